@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/peer"
 
 	"writ/actors/entity"
+	"writ/internal/api/apilimits"
 	"writ/internal/api/auth"
 	"writ/internal/platform/system"
 	nodev1 "writ/proto/writ/node/v1"
@@ -44,6 +45,8 @@ const (
 // is closed to make space.
 type Connections struct {
 	max, spare  int
+	maxStreams  int64        // of one connection
+	busy        atomic.Int64 // the number of connections with a call in progress
 	credentials *auth.Credentials
 
 	mu        sync.Mutex
@@ -61,10 +64,10 @@ type ConnectionStats struct {
 	TimedOut, Displaced, Reclaimed, Refused uint64
 }
 
-// NewConnections makes an empty set that admits up to limit connections of clients.
-func NewConnections(limit int, credentials *auth.Credentials) *Connections {
+// NewConnections makes an empty set that admits connections within the limits.
+func NewConnections(limits apilimits.Limits, credentials *auth.Credentials) *Connections {
 	return &Connections{
-		max: limit, spare: min(system.OpenFilesMax()/spareShare, maxSpare),
+		max: limits.Connections, maxStreams: int64(limits.ConnectionStreams), spare: min(system.OpenFilesMax()/spareShare, maxSpare),
 		credentials: credentials, tenants: map[string]map[*Conn]bool{},
 	}
 }
@@ -261,8 +264,8 @@ func ConnOf(ctx context.Context) *Conn {
 
 // Begin keeps the connection from counting as idle until End is called.
 func (c *Conn) Begin() {
-	if c != nil {
-		c.calls.Add(1)
+	if c != nil && c.calls.Add(1) == 1 {
+		c.set.busy.Add(1)
 	}
 }
 
@@ -270,7 +273,9 @@ func (c *Conn) Begin() {
 func (c *Conn) End() {
 	if c != nil {
 		c.lastUsed.Store(int64(time.Since(c.opened)))
-		c.calls.Add(-1)
+		if c.calls.Add(-1) == 0 {
+			c.set.busy.Add(-1)
+		}
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
+	"writ/internal/api/apilimits"
 )
 
 // wire notes that it was closed.
@@ -36,7 +37,7 @@ func isClosed(c *Conn) bool {
 
 func newConnections(t *testing.T, most int) (set *Connections, accept func() *Conn) {
 	t.Helper()
-	set = NewConnections(most, mustParse(t, `{"a": "acme", "b": "beta"}`))
+	set = NewConnections(apilimits.Limits{Connections: most, ConnectionStreams: 16}, mustParse(t, `{"a": "acme", "b": "beta"}`))
 	return set, func() *Conn {
 		c, err := set.Listen(dialer{}).Accept()
 		if err != nil {

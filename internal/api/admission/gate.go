@@ -1,6 +1,8 @@
 package admission
 
 import (
+	"cmp"
+	"context"
 	"maps"
 	"sync"
 	"time"
@@ -69,13 +71,13 @@ const (
 	rateBurst = time.Second
 )
 
-// mayWait reports whether a call is a read that waits for a version.
-func mayWait(request proto.Message) bool {
+// waitsForVersion reports whether a call is a read that waits for a version.
+func waitsForVersion(request proto.Message) bool {
 	switch r := request.(type) {
 	case *writv1.ReadRequest:
 		return r.GetMinVersion() > 0 && r.GetConsistency() != writv1.Consistency_STALE
 	case *nodev1.ForwardRequest:
-		return mayWait(r.GetRead())
+		return waitsForVersion(r.GetRead())
 	}
 	return false
 }
@@ -126,16 +128,21 @@ type charge struct {
 	waits  int
 	// decoding marks the preparation of a call that will be admitted itself afterwards.
 	decoding bool
+	// alwaysWaits marks a call that is refused if it may not wait.
+	alwaysWaits bool
+	// noWait names a limit outside the gate that forbids the call to wait, or is "".
+	noWait string
 }
 
-// Enter admits a tenant's call or refuses it with OVERLOADED. An admitted caller calls
-// leave once.
-func (a *Gate) Enter(tenant string, request proto.Message) (leave func(), err error) {
-	c := charge{tenant: tenant, bytes: int64(proto.Size(request))}
-	if mayWait(request) {
+// Enter admits a tenant's call or refuses it with OVERLOADED. An admitted caller must call leave once.
+// If noWait is not empty, the call must not wait for a deferred reply, because the named limit is nearly reached.
+func (a *Gate) Enter(ctx context.Context, tenant string, request proto.Message) (leave func(), noWait string, err error) {
+	c := charge{tenant: tenant, bytes: int64(proto.Size(request)), alwaysWaits: alwaysWaits(request)}
+	c.noWait, _ = ctx.Value(noWaitKey{}).(string)
+	if waitsForVersion(request) {
 		c.waits = 1
 	}
-	return a.take(c)
+	return a.admit(c)
 }
 
 // EnterSized is like [Gate.Enter] for a call that is charged for the size of its answer.
@@ -152,15 +159,26 @@ func (a *Gate) Reserve(tenant string, bytes int) (leave func(), err error) {
 }
 
 func (a *Gate) take(c charge) (leave func(), err error) {
+	leave, _, err = a.admit(c)
+	return leave, err
+}
+
+func (a *Gate) admit(c charge) (leave func(), noWait string, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	t := a.tenant(c.tenant)
-	if err = a.checkTotal(c); err == nil && c.tenant != "" {
+	noWait = cmp.Or(c.noWait, a.nearlyFull(t, c))
+	err = a.checkTotal(c)
+	if err == nil && c.alwaysWaits && noWait != "" && t.calls > 0 { // under a limit of 1 the only call must pass
+		err = entity.Errorf(entity.Overloaded, "this call may have to wait, and the rest of limit %s is kept for calls that do not: retry", noWait).
+			With("limit", noWait)
+	}
+	if err == nil && c.tenant != "" {
 		err = a.checkTenant(t, c)
 	}
 	if err != nil {
 		t.refused++
-		return nil, err
+		return nil, "", err
 	}
 	if !c.decoding {
 		t.admitted++
@@ -173,7 +191,7 @@ func (a *Gate) take(c charge) (leave func(), err error) {
 		defer a.mu.Unlock()
 		a.total.add(-1, -waits, -bytes)
 		t.add(-1, -waits, -bytes)
-	}, nil
+	}, noWait, nil
 }
 
 func (p *inProgress) add(calls, waits int, bytes int64) {

@@ -82,7 +82,7 @@ func NewEntityService(cfg EntityConfig) (*EntityService, error) {
 
 // NewConnections returns an empty set of connections with the service's credentials and limit.
 func (s *EntityService) NewConnections() *admission.Connections {
-	return admission.NewConnections(s.limits.Connections, s.credentials)
+	return admission.NewConnections(s.limits, s.credentials)
 }
 
 // Submit sends one command. A stored rejection is returned as an error status
@@ -147,7 +147,7 @@ func (s *EntityService) begin(traceparent, tenant string, req *writv1.SubmitRequ
 
 // forward checks a command and carries it to its leader.
 func (s *EntityService) forward(ctx context.Context, tenant, traceparent string, from entity.Caller, req *writv1.SubmitRequest) (*writv1.SubmitResponse, error) {
-	leave, err := s.gate.Enter(tenant, req)
+	leave, noWait, err := s.gate.Enter(ctx, tenant, req)
 	if err != nil {
 		return nil, err
 	}
@@ -159,7 +159,7 @@ func (s *EntityService) forward(ctx context.Context, tenant, traceparent string,
 	call := &nodev1.ForwardRequest{Tenant: tenant}
 	call.Trace, call.Client, call.Source = traceparent, from.Client, from.Source
 	call.Call = &nodev1.ForwardRequest_Submit{Submit: checked}
-	resp, err := s.forwarder.Route(ctx, call)
+	resp, err := execute(ctx, call, noWait, s.forwarder.Route)
 	if err != nil {
 		return nil, err
 	}
@@ -176,7 +176,7 @@ func (s *EntityService) Read(ctx context.Context, req *writv1.ReadRequest) (*wri
 	if err != nil {
 		return nil, s.status(err)
 	}
-	leave, err := s.gate.Enter(id.Tenant, req)
+	leave, _, err := s.gate.Enter(ctx, id.Tenant, req)
 	if err != nil {
 		return nil, s.status(err)
 	}
@@ -218,17 +218,17 @@ func (s *EntityService) outcome(ctx context.Context, method string, permission a
 	if err != nil {
 		return nil, s.status(err)
 	}
-	leave, err := s.gate.Enter(id.Tenant, req)
-	if err != nil {
-		return nil, s.status(err)
-	}
-	defer leave()
 	checked, err := s.validator.outcome(ctx, req)
 	if err != nil {
 		return nil, s.status(err)
 	}
 	call := &nodev1.ForwardRequest{Tenant: id.Tenant}
 	set(call, checked)
+	leave, _, err := s.gate.Enter(ctx, id.Tenant, call)
+	if err != nil {
+		return nil, s.status(err)
+	}
+	defer leave()
 	resp, err := s.forwarder.Route(ctx, call)
 	if err != nil {
 		return nil, s.status(err)

@@ -50,7 +50,7 @@ func (s *NodeService) deliver(ctx context.Context, req *nodev1.DeliverBatchReque
 	if err := s.check(req.GetClusterId(), req.GetShard(), ref); err != nil {
 		return err
 	}
-	leave, err := s.gate.Enter("", req)
+	leave, _, err := s.gate.Enter(ctx, "", req)
 	if err != nil {
 		return err
 	}

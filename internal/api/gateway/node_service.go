@@ -74,12 +74,12 @@ func (s *NodeService) Forward(ctx context.Context, req *nodev1.ForwardRequest) (
 	if err != nil {
 		return nil, s.status(err)
 	}
-	leave, err := s.gate.Enter(req.GetTenant(), req)
+	leave, noWait, err := s.gate.Enter(ctx, req.GetTenant(), req)
 	if err != nil {
 		return nil, s.status(err)
 	}
 	defer leave()
-	resp, err := s.cfg.Executor.Execute(ctx, req)
+	resp, err := execute(ctx, req, noWait, s.cfg.Executor.Execute)
 	return resp, s.status(err)
 }
 

@@ -6,12 +6,14 @@ import (
 	"io"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
+	"writ/internal/api/admission"
 	"writ/internal/api/apilimits"
 	writv1 "writ/proto/writ/v1"
 )
@@ -54,6 +56,7 @@ type streamServer[Req streamRequest] struct {
 
 	jobs    chan streamJob[Req]
 	running sync.WaitGroup
+	active  atomic.Int64 // the number of commands in progress
 
 	mu      sync.Mutex
 	cancels map[uint64]context.CancelFunc // of the commands in progress, by tag
@@ -136,6 +139,13 @@ func (s *streamServer[Req]) start(req Req) {
 	s.mu.Lock()
 	s.cancels[req.GetTag()] = job.cancel
 	s.mu.Unlock()
+	if admission.NearlyFull(int(s.active.Add(1)), s.window) {
+		limit := "gateway.StreamInFlight"
+		if s.shared {
+			limit = "gateway.ConnectionStreams"
+		}
+		job.ctx = admission.WithoutWaiting(job.ctx, limit)
+	}
 	select {
 	case s.jobs <- job:
 		return
@@ -165,6 +175,7 @@ func (s *streamServer[Req]) work() {
 		delete(s.cancels, job.req.GetTag())
 		s.mu.Unlock()
 		job.cancel()
+		s.active.Add(-1)
 		s.send(answer)
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"writ/internal/api/apilimits"
 	"writ/internal/api/auth"
 	"writ/internal/api/gateway"
+	"writ/internal/util/pause"
 )
 
 const (
@@ -23,6 +24,10 @@ const (
 	// idleTimeout is longer than that of the usual proxies: the side that sends must close first.
 	idleTimeout = 11 * time.Minute
 	headerBytes = 64 << 10
+	// minWait is the lowest value of the parameter wait. Ordinary commands would time out below it.
+	minWait = 100 * time.Millisecond
+	// answerGrace is how long interrupted calls get to send their answers before the ports are closed.
+	answerGrace = 500 * time.Millisecond
 )
 
 // Config holds what an [API] needs.
@@ -42,6 +47,9 @@ type Config struct {
 type API struct {
 	cfg         Config
 	connections *admission.Connections
+	// base is the parent of every request's context, and interrupt ends it.
+	base      context.Context //nolint:containedctx // the lifetime of the API
+	interrupt context.CancelFunc
 
 	mu       sync.Mutex
 	stopping bool // no call is added to calls once it is set
@@ -49,7 +57,11 @@ type API struct {
 }
 
 // New makes the API.
-func New(cfg Config) *API { return &API{cfg: cfg, connections: cfg.Service.NewConnections()} }
+func New(cfg Config) *API {
+	a := &API{cfg: cfg, connections: cfg.Service.NewConnections()}
+	a.base, a.interrupt = context.WithCancel(context.Background())
+	return a
+}
 
 // Connections bounds those of all ports together. Serve each port through its Listen method.
 func (a *API) Connections() *admission.Connections { return a.connections }
@@ -100,6 +112,7 @@ func (a *API) Server(p Port) *http.Server {
 	}
 	return &http.Server{
 		Handler:           http.HandlerFunc(handle),
+		BaseContext:       func(net.Listener) context.Context { return a.base },
 		ReadHeaderTimeout: 5 * time.Second, IdleTimeout: idleTimeout, MaxHeaderBytes: headerBytes,
 	}
 }
@@ -159,7 +172,7 @@ func (a *API) serve(w http.ResponseWriter, r *http.Request, call func(*http.Requ
 		return
 	}
 	defer a.calls.Done()
-	ctx, cancel := context.WithTimeout(gateway.WithPeer(r.Context(), r.RemoteAddr), callTimeout)
+	ctx, cancel := context.WithTimeout(gateway.WithPeer(connOf(r).Context(r.Context()), r.RemoteAddr), callTimeout)
 	defer cancel()
 	r = r.WithContext(ctx)
 	if err := call(r); err != nil {
@@ -179,12 +192,20 @@ func (a *API) enter() error {
 	return nil
 }
 
-// Drain refuses new calls and waits for those in progress. When ctx ends first it calls
-// breakOff, which must close the servers. It returns when no call runs any more.
+// Drain refuses new calls and waits for those in progress. If ctx ends first, it interrupts them, so
+// that they answer with an unknown outcome. If some still run after that, it calls breakOff, which must close
+// the servers. It returns when all calls have ended.
 func (a *API) Drain(ctx context.Context, breakOff func()) {
 	a.mu.Lock()
 	a.stopping = true
 	a.mu.Unlock()
-	defer context.AfterFunc(ctx, breakOff)()
+	drained, done := context.WithCancel(context.Background())
+	defer done()
+	defer context.AfterFunc(ctx, func() {
+		a.interrupt()
+		if pause.For(drained, answerGrace) {
+			breakOff()
+		}
+	})()
 	a.calls.Wait()
 }

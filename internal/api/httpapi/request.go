@@ -2,6 +2,7 @@ package httpapi
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"net/url"
@@ -9,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 	"unicode/utf8"
 
 	"google.golang.org/protobuf/reflect/protoregistry"
@@ -58,11 +60,15 @@ type options struct {
 	ifVersion     *uint64
 	minVersion    uint64
 	noWait, stale bool
+	wait          time.Duration // 0: callTimeout
 }
 
 func optionsOf(query string, allowed []string) (o options, err error) {
 	// No value here has a space, and few people encode the + of a time zone.
 	_, err = checkedParameters(strings.ReplaceAll(query, "+", "%2B"), allowed, o.set)
+	if err == nil && o.noWait && o.wait > 0 {
+		err = entity.Errorf(entity.Invalid, "the parameters wait and no_wait contradict each other: give one of them")
+	}
 	return o, err
 }
 
@@ -104,6 +110,11 @@ func (o *options) set(name, text string) (err error) {
 	case "no_wait":
 		o.noWait, err = strconv.ParseBool(text)
 		want = "true or false"
+	case "wait":
+		o.wait, err = time.ParseDuration(text)
+		if err != nil || o.wait < minWait || o.wait > callTimeout {
+			return fmt.Errorf("write a duration from %v to %v with its unit, such as 5s", minWait, callTimeout)
+		}
 	case "stale":
 		o.stale, err = strconv.ParseBool(text)
 		want = "true or false"

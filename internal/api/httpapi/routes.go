@@ -27,13 +27,13 @@ type route struct {
 }
 
 func routes() []route {
-	read, issued := []string{"min_version", "stale"}, []string{"issued_at"}
+	read, issued := []string{"min_version", "stale", "wait"}, []string{"issued_at"}
 	return []route{
 		{"read", "Read the state", http.MethodGet, "", read, false, false, (*API).read},
 		{"query", "Ask a query", http.MethodPost, "/*/query", read, false, true, (*API).read},
-		{"submit", "Send a command, once for each key", http.MethodPost, "/*", []string{"issued_at", "if_version", "no_wait"}, true, true, (*API).submit},
+		{"submit", "Send a command, once for each key", http.MethodPost, "/*", []string{"issued_at", "if_version", "no_wait", "wait"}, true, true, (*API).submit},
 		{"outcome", "Ask what became of a key", http.MethodGet, "/*/outcome", issued, true, false, (*API).outcome},
-		{"cancel", "Make sure that a key is never executed", http.MethodPost, "/*/cancel", issued, true, false, (*API).cancel},
+		{"cancel", "Make sure that a key is never executed", http.MethodPost, "/*/cancel", []string{"issued_at", "wait"}, true, false, (*API).cancel},
 	}
 }
 
@@ -89,6 +89,11 @@ func (a *API) client(w http.ResponseWriter, r *http.Request, path string) error 
 		return err
 	}
 	c.caller = id
+	if c.wait > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, c.wait)
+		defer cancel()
+	}
 	return rt.serve(a, w, r.WithContext(ctx), c)
 }
 

@@ -1,0 +1,51 @@
+package gateway
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"writ/actors/entity"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// retryWithoutWait is when a caller that was not allowed to wait should ask again.
+const retryWithoutWait = time.Second
+
+// execute passes a call to send. If noWait names a limit, a command does not wait for its deferred reply. Its
+// caller gets OUTCOME_UNKNOWN instead, as after a wait that has timed out, and retries with the same key.
+func execute(ctx context.Context, call *nodev1.ForwardRequest, noWait string,
+	send func(context.Context, *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error),
+) (*nodev1.ForwardResponse, error) {
+	if noWait == "" || call.GetSubmit() == nil || call.GetSubmit().GetNoWait() {
+		return send(ctx, call)
+	}
+	own, submit := shallowCopy(call), shallowCopy(call.GetSubmit()) // the caller may send its request again
+	submit.NoWait, own.Call = true, &nodev1.ForwardRequest_Submit{Submit: submit}
+	resp, err := send(ctx, own)
+	pending, ok := errors.AsType[*entity.Error](err)
+	if !ok || pending.Reason != entity.InFlight {
+		return resp, err
+	}
+	unknown := entity.Errorf(entity.OutcomeUnknown,
+		"the command is in progress, and too many calls are open under limit %s to wait for it: retry later with the same key", noWait)
+	unknown.Details = maps.Clone(pending.Details)
+	return nil, unknown.With("limit", noWait).Retry(retryWithoutWait)
+}
+
+// shallowCopy returns a message that shares the values of its fields with m, so that no payload is copied.
+func shallowCopy[M proto.Message](m M) M {
+	from := m.ProtoReflect()
+	to := from.New()
+	from.Range(func(field protoreflect.FieldDescriptor, value protoreflect.Value) bool {
+		to.Set(field, value)
+		return true
+	})
+	to.SetUnknown(from.GetUnknown())
+	own, _ := to.Interface().(M)
+	return own
+}
