@@ -1,11 +1,35 @@
 package entitytest
 
-// tendJournals does a round of the work on read models and retention, and reports whether more
-// can be done at once.
-func (w *World) tendJournals() bool {
+import (
+	"slices"
+
+	journals "writ/internal/journal"
+)
+
+// maintainJournals does a round of the work on read models and retention, and reports whether the
+// world has more to do. A read model is finished when it is current, stuck or incomplete, or when it
+// waits for events that do not move, as those to a held kind.
+func (w *World) maintainJournals() bool {
+	w.t.Helper()
 	n := w.node.Load()
 	if !n.journals.Used() {
 		return false
 	}
-	return n.catalog.TendJournals(n.leadership.Context()) || n.leadership.Context().Err() != nil
+	more, unfinished := n.catalog.MaintainJournals(n.leadership.Context())
+	w.do(func() error {
+		// The node runs rounds of its own, which may have emitted events since Quiesce looked.
+		moving, err := w.moving()
+		if err != nil {
+			return err
+		}
+		lanes, err := w.openLanes()
+		for _, l := range lanes {
+			unfinished = slices.DeleteFunc(unfinished, func(kind string) bool {
+				return l.Destination.Kind == kind || l.Destination.Kind == journals.LedgerKind
+			})
+		}
+		more = more || moving != nil
+		return err
+	})
+	return more || len(unfinished) > 0 || n.leadership.Context().Err() != nil
 }

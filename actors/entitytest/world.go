@@ -122,7 +122,7 @@ func (w *World) Quiesce() {
 			moving, err = w.moving()
 			return err
 		})
-		if moving == nil && !w.tendJournals() {
+		if moving == nil && !w.maintainJournals() {
 			return
 		}
 		if moving == nil && time.Since(began) > maxQuiesce {

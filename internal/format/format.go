@@ -54,6 +54,8 @@ const (
 	Splits uint32 = 4
 	// UnknownOutcomes is the first format in which a source's problem records that its outcome is unknown.
 	UnknownOutcomes uint32 = 5
+	// JournalLogTimes is the first format in which a journal entry stores its log time.
+	JournalLogTimes uint32 = 5
 
 	// current is the format of this version.
 	current uint32 = 5

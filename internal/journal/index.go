@@ -5,7 +5,6 @@ import (
 	"hash/crc32"
 	"math"
 	"slices"
-	"time"
 
 	"google.golang.org/protobuf/encoding/protowire"
 
@@ -18,6 +17,13 @@ import (
 
 // Behind is the class, in a target's index, of the entities that have work left.
 const Behind = 1
+
+// These are the values in class 0 of a read model's upkeep index.
+const (
+	// Unshown marks an entity that has not switched to any revision, and whose state is still empty.
+	Unshown    = "1"
+	hasGarbage = "2"
+)
 
 func behindIndex(kind string, revision uint32) string {
 	return fmt.Sprintf("%sbehind/%s/%d", Hidden, kind, revision)
@@ -32,7 +38,7 @@ func upkeepIndex(def *entity.Definition) string {
 	for _, j := range def.Journals() {
 		retention = fmt.Appendf(retention, "%s %d %d ", j.Name, j.MaxAge, j.MaxEntries)
 	}
-	return fmt.Sprintf("%strim/%08x", Hidden, crc32.ChecksumIEEE(retention))
+	return fmt.Sprintf("%sretain/%08x", Hidden, crc32.ChecksumIEEE(retention))
 }
 
 // Indexes are the names of the kind's hidden indexes. p may be nil.
@@ -63,8 +69,10 @@ func (p *Plan) Indexed(indexed []byte, h *journalv1.Header) []byte {
 		}
 	}
 	switch due := p.due(h); {
+	case p.IsModel() && h.GetShown() == 0:
+		return appendValue(indexed, p.Upkeep, 0, Unshown)
 	case p.IsModel() && len(h.GetGarbage()) > 0:
-		return appendValue(indexed, p.Upkeep, 0, "1")
+		return appendValue(indexed, p.Upkeep, 0, hasGarbage)
 	case p.IsModel():
 		return appendValue(indexed, p.Upkeep, h.GetShown(), "1")
 	case due == never:
@@ -113,10 +121,10 @@ func dueOf(kept *entity.KeptJournal, j *journalv1.Journal) int64 {
 	switch {
 	case kept == nil || j.GetRemoved() == j.GetLast():
 		return never
-	case surplus(kept, j) > j.GetRemoved():
+	case surplus(kept, j) > j.GetRemoved(), kept.MaxAge > 0 && j.GetOldestLogTime() == 0:
 		return 0
 	case kept.MaxAge > 0:
-		return j.GetOldest() + int64(kept.MaxAge+kept.MaxAge/ageSlices)
+		return j.GetOldestLogTime() + int64(kept.MaxAge+kept.MaxAge/ageSlices)
 	}
 	return never
 }
@@ -130,7 +138,7 @@ func surplus(kept *entity.KeptJournal, j *journalv1.Journal) uint64 {
 }
 
 // hasWork reports whether the entity should be tended now.
-func (p *Plan) hasWork(h *journalv1.Header, now time.Time) bool {
-	return p.due(h) <= now.UnixNano() || p.IsModel() && (h.GetShown() == 0 || len(h.GetGarbage()) > 0) ||
+func (p *Plan) hasWork(h *journalv1.Header, logTime int64) bool {
+	return p.due(h) <= logTime || p.IsModel() && (h.GetShown() == 0 || len(h.GetGarbage()) > 0) ||
 		slices.ContainsFunc(p.Targets, func(t Target) bool { return p.behind(h, t) })
 }

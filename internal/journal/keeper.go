@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"slices"
 	"sync"
+	"time"
 
 	"writ/actors/entity"
+	journalv1 "writ/proto/writ/journal/v1"
 )
 
 // Keeper is what one node knows about journals and read models. It is safe for concurrent use.
@@ -15,6 +17,7 @@ type Keeper struct {
 
 	mu      sync.RWMutex
 	serving map[Model]uint32
+	check   func(Model) error
 }
 
 // Model names the read model of one tenant.
@@ -95,6 +98,42 @@ func (k *Keeper) Learn(tenant string, serving map[string]uint32) {
 		m := Model{tenant, kind}
 		k.serving[m] = max(k.serving[m], revision)
 	}
+}
+
+// SetServingCheck sets the function with which [Keeper.CheckShown] asks the cluster about a read model
+// for which this node knows no serving revision. The function returns nil if an empty state is a true answer.
+func (k *Keeper) SetServingCheck(check func(Model) error) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.check = check
+}
+
+// CheckShown returns an error if the state of a read model's entity is empty only because no revision
+// serves yet, or because the entity has not switched to it. header reads the entity's current header.
+func (k *Keeper) CheckShown(m Model, header func() (*journalv1.Header, error)) error {
+	k.mu.RLock()
+	serves, check := k.serving[m] > 0, k.check
+	k.mu.RUnlock()
+	h, err := header()
+	if err == nil && h.GetShown() == 0 && !serves && check != nil {
+		if err := check(m); err != nil {
+			return err
+		}
+		h, err = header() // the rebuild may have reached the entity in the meantime
+	}
+	if err == nil && h.GetShown() == 0 && len(h.GetSlots()) > 0 {
+		return ErrSwitching(m.Kind)
+	}
+	return err
+}
+
+// RetryUnserved is the time after which a caller should try again to read a model that does not serve yet.
+const RetryUnserved = 250 * time.Millisecond
+
+// ErrSwitching returns the error for a read that finds an entity before its first switch.
+func ErrSwitching(kind string) error {
+	return entity.Errorf(entity.NotExecuted, `read model %q is switching to its first revision: retry, or see "writ projections status"`, kind).
+		Retry(RetryUnserved)
 }
 
 // Wake says that there may be background work.

@@ -111,3 +111,18 @@ func (t *Turn) report(lost map[string]*journalv1.Losses) {
 		t.Context.Emit(entity.To(LedgerKind, LedgerID), &journalv1.Lost{Journals: lost})
 	}
 }
+
+// recoveryKey takes the place of a journal in the ledger's losses. See [AddMismatches].
+const recoveryKey = Hidden + "recovery"
+
+// AddMismatches records in a ledger that a forced recovery has found events for a revision at only one
+// end of their lane. Such a revision does not equal the fold of its journals.
+func AddMismatches(l *journalv1.Ledger, kind string, revision uint32, events uint64) {
+	losses := &journalv1.Losses{Adjustments: map[string]int64{revisionKey(kind, revision): int64(events)}}
+	_ = addLosses(nil, l, &journalv1.Lost{Journals: map[string]*journalv1.Losses{recoveryKey: losses}}) // it never fails
+}
+
+// Mismatches returns the number of events that [AddMismatches] has recorded for a revision.
+func Mismatches(l *journalv1.Ledger, kind string, revision uint32) uint64 {
+	return Missing(l, kind, revision, []string{recoveryKey})
+}

@@ -2,9 +2,7 @@ package journal
 
 import (
 	"cmp"
-	"context"
 	"errors"
-	"fmt"
 	"slices"
 
 	"google.golang.org/protobuf/proto"
@@ -24,10 +22,13 @@ func findSlot(h *journalv1.Header, revision uint32) *journalv1.Slot {
 
 func waits(s *journalv1.Slot) bool { return s.GetFolded() < s.GetStored() }
 
-// Take is the handler of a Feed in a read model.
+// Take handles a Feed in an entity of a read model. It folds the entries that it can, and stores the
+// others for later.
 //
-// A feed that this binary cannot fold is stored, and not refused. Its lane carries other
-// revisions too, which must go on during a deploy and after a rollback.
+// A feed is stored, and not refused, if this binary cannot fold it. Its lane also carries the feeds of
+// other revisions, which must continue during a deploy and after a rollback. There is one exception:
+// if a fold of the serving revision fails and no rebuild is under way, Take fails. Only that lane is
+// then parked, and the entries of other sources continue.
 func (t *Turn) Take(state proto.Message, feed *journalv1.Feed) error {
 	if err := t.load(); err != nil {
 		return err
@@ -44,88 +45,52 @@ func (t *Turn) Take(state proto.Message, feed *journalv1.Feed) error {
 		t.header.Slots = append(t.header.Slots, slot)
 	}
 	feed.SourceKind, feed.SourceId = t.Context.Source().Kind, t.Context.Source().ID
-	fold, events, err := t.open(feed)
-	if err != nil || waits(slot) {
-		slot.Stored, t.changed = slot.GetStored()+1, true
-		err = put(t.Context, feedKey(slot, slot.GetStored()), feed)
+	var err error
+	if waits(slot) {
+		if err = t.store(slot, feed); err == nil {
+			err = t.foldStored(state, slot)
+		}
 	} else {
-		err = t.fold(state, slot, feed, fold, events)
+		parks := slot.GetRevision() == t.header.GetShown() && slot.GetRevision() == Newest(t.Plan.Def).Revision
+		err = t.fold(state, slot, feed, parks)
+		if len(feed.GetEntries()) > 0 && (err == nil || isStuck(err)) {
+			err = t.store(slot, feed)
+		}
 	}
-	if err != nil {
+	if err != nil && !isStuck(err) { // maintenance reports why a stored feed is stuck
 		return err
 	}
 	return t.conclude()
 }
 
-// open finds the fold of a feed and decodes its events.
-func (t *Turn) open(feed *journalv1.Feed) (*entity.JournalFold, []proto.Message, error) {
-	p := t.Plan.Def.Projection(feed.GetRevision())
-	fold := p.Fold(feed.GetSourceKind(), feed.GetJournal())
-	events := make([]proto.Message, len(feed.GetEntries()))
-	for i, e := range feed.GetEntries() {
-		err := errNoFold
-		if fold != nil {
-			events[i], err = decode(fold, e)
-		}
-		if err != nil {
-			return nil, nil, &StuckError{entity.To(feed.GetSourceKind(), feed.GetSourceId()), feed.GetJournal(), e.GetSequence(), err}
-		}
-	}
-	return fold, events, nil
+// store appends a feed to the slot's queue.
+func (t *Turn) store(slot *journalv1.Slot, feed *journalv1.Feed) error {
+	slot.Stored, t.changed = slot.GetStored()+1, true
+	return put(t.Context, feedKey(slot, slot.GetStored()), feed)
 }
 
-var errNoFold = errors.New("this binary's revision does not fold that journal: when you remove a fold, raise the revision")
-
-// fold applies a feed's events to a slot.
-func (t *Turn) fold(shown proto.Message, slot *journalv1.Slot, feed *journalv1.Feed, fold *entity.JournalFold, events []proto.Message) (err error) {
-	state, hidden := shown, slot.GetRevision() != t.header.GetShown()
-	if hidden {
-		if state, err = t.hiddenState(slot); err != nil {
+// foldStored folds feeds from the slot's queue until the queue is empty, the commit is full, or an
+// entry fails.
+func (t *Turn) foldStored(state proto.Message, slot *journalv1.Slot) error {
+	for waits(slot) && t.folded < batchEntries && t.bytes <= t.Limits.Bytes {
+		key, feed := feedKey(slot, slot.GetFolded()+1), &journalv1.Feed{}
+		if err := t.tables().read(key, feed); err != nil {
 			return err
 		}
-	}
-	source := entity.Ref{Tenant: t.Context.Tenant(), Kind: feed.GetSourceKind(), ID: feed.GetSourceId()}
-	for i, e := range feed.GetEntries() {
-		c := entity.NewContext(t.Context.Self(), source, timeOf(e))
-		if err := t.apply(c, slot, func() error { return fold.Apply(c, state, events[i]) }); err != nil {
-			return fmt.Errorf("revision %d, entry %d in journal %q of %s/%s: %w", slot.GetRevision(), e.GetSequence(), feed.GetJournal(), source.Kind, source.ID, err)
+		stored := len(feed.GetEntries())
+		t.bytes += proto.Size(feed)
+		if err := t.fold(state, slot, feed, false); err != nil {
+			return err
 		}
-		if slot.GetExists() == c.Deleted() {
-			slot.Exists, t.changed = !c.Deleted(), true
+		switch left := len(feed.GetEntries()); {
+		case left == 0:
+			remove(t.Context, key)
+			slot.Folded, t.changed = slot.GetFolded()+1, true
+		case left < stored:
+			return put(t.Context, key, feed)
+		default:
+			return nil
 		}
-		if c.Deleted() {
-			proto.Reset(state)
-			t.discard(tablesPrefix(slot))
-			slot.Scope++
-		}
-	}
-	if hidden {
-		return put(t.Context, stateKey(slot), state)
-	}
-	return nil
-}
-
-// apply runs a fold with the tables of its slot.
-func (t *Turn) apply(c *entity.Context, slot *journalv1.Slot, run func() error) (err error) {
-	prefix := tablesPrefix(slot)
-	c.SetTables(t.tables().under(prefix))
-	defer func() {
-		if failure := c.Failure(); failure != nil { // a table method has panicked with it
-			_, err = recover(), failure
-			t.Context.Abort(failure)
-		}
-	}()
-	if err := run(); err != nil {
-		return err
-	}
-	if len(c.Emitted())+len(c.Timers())+len(c.Journaled()) > 0 {
-		return errors.New("a fold must not emit events, set timers or append to journals, because a rebuild would repeat that")
-	}
-	for _, e := range c.Entries() {
-		t.Context.SetEntry(&entity.Entry{Key: prefix + e.Key, Type: e.Type, Data: e.Data})
-	}
-	for _, line := range c.Logged() {
-		_ = t.Context.Log().Handler().Handle(context.Background(), line) // it only keeps the line
 	}
 	return nil
 }
@@ -135,11 +100,7 @@ func (t *Turn) hiddenState(slot *journalv1.Slot) (proto.Message, error) {
 	if e == nil || err != nil {
 		return t.Plan.Def.NewState(), err
 	}
-	state, err := t.Plan.Def.DecodeState(e.Type, e.Data)
-	if _, other := errors.AsType[*entity.OtherStateError](err); other { // as for a state that is not hidden
-		return nil, entity.Errorf(entity.NotExecuted, "revision %d cannot be read on this node: %v", slot.GetRevision(), err)
-	}
-	return state, err
+	return t.Plan.Def.DecodeState(e.Type, e.Data)
 }
 
 // show makes the serving revision the entity's state, and discards those before it.
@@ -151,6 +112,9 @@ func (t *Turn) show(state proto.Message) error {
 	proto.Reset(state)
 	if slot := findSlot(t.header, serving); slot != nil {
 		next, err := t.hiddenState(slot)
+		if _, other := errors.AsType[*entity.OtherStateError](err); other { // a node with another binary may read it
+			return entity.Errorf(entity.NotExecuted, "revision %d cannot be read on this node: %v", serving, err)
+		}
 		if err != nil {
 			return err
 		}
@@ -174,9 +138,14 @@ func (t *Turn) discard(prefix string) {
 // conclude removes some garbage, and deletes the entity if no revision has anything in it.
 func (t *Turn) conclude() error {
 	h := t.header
-	for most := t.removals(batchRemovals); len(h.GetGarbage()) > 0 && most > 0; {
+	most, free := 0, 0
+	if len(h.GetGarbage()) > 0 {
+		most = t.removals(batchRemovals)
+		free = (t.Limits.Record-t.Limits.State)/2 - sizeOf(t.Context.Entries())
+	}
+	for len(h.GetGarbage()) > 0 && most > 0 && free > 0 {
 		prefix := string(h.GetGarbage()[0])
-		for from := prefix; most > 0; most-- {
+		for from := prefix; most > 0 && free > 0; most-- {
 			e, err := t.tables().First(from, prefix+entity.EntriesEnd)
 			if err != nil {
 				return err
@@ -186,7 +155,7 @@ func (t *Turn) conclude() error {
 				break
 			}
 			remove(t.Context, e.Key)
-			from = e.Key + "\x00"
+			from, free = e.Key+"\x00", free-len(e.Key)-entryFraming
 		}
 	}
 	if len(h.GetGarbage()) == 0 && !slices.ContainsFunc(h.GetSlots(), func(s *journalv1.Slot) bool { return s.GetExists() || waits(s) }) {
@@ -195,32 +164,14 @@ func (t *Turn) conclude() error {
 	return t.save()
 }
 
-// tendModel switches to the serving revision, and folds the feeds that wait for a revision.
-func (t *Turn) tendModel(state proto.Message, revision uint32) error {
+// maintainModel switches the entity to the serving revision, and folds the stored feeds of a revision.
+func (t *Turn) maintainModel(state proto.Message, revision uint32) error {
 	if err := t.show(state); err != nil {
 		return err
 	}
-	var stuck error
-	slot := findSlot(t.header, revision)
-	for folded := 0; waits(slot) && folded < feedEntries; {
-		key, feed := feedKey(slot, slot.GetFolded()+1), &journalv1.Feed{}
-		if err := t.tables().read(key, feed); err != nil {
-			return err
-		}
-		if folded > 0 && (folded+len(feed.GetEntries()) > feedEntries || t.bytes+proto.Size(feed) > t.Limits.Bytes) {
-			break
-		}
-		fold, events, err := t.open(feed)
-		stuck = err
-		if stuck != nil {
-			break
-		}
-		if err := t.fold(state, slot, feed, fold, events); err != nil {
-			return err
-		}
-		remove(t.Context, key)
-		slot.Folded, t.changed = slot.GetFolded()+1, true
-		folded, t.bytes = folded+len(events), t.bytes+proto.Size(feed)
+	err := t.foldStored(state, findSlot(t.header, revision))
+	if err != nil && !isStuck(err) {
+		return err
 	}
-	return cmp.Or(t.conclude(), stuck)
+	return cmp.Or(t.conclude(), err)
 }

@@ -20,17 +20,29 @@ import (
 type digest struct {
 	t       *testing.T
 	state   *structpb.Struct
-	tables  map[string]*entity.Entry
+	tables  tables
 	serving uint32
 }
 
-func (d *digest) First(from, to string) (*entity.Entry, error) {
-	for _, key := range slices.Sorted(maps.Keys(d.tables)) {
+// tables are the stored tables of one entity.
+type tables map[string]*entity.Entry
+
+func (all tables) First(from, to string) (*entity.Entry, error) {
+	for _, key := range slices.Sorted(maps.Keys(all)) {
 		if from <= key && key < to {
-			return d.tables[key], nil
+			return all[key], nil
 		}
 	}
 	return nil, nil
+}
+
+func (all tables) commit(c *entity.Context) {
+	for _, e := range c.Entries() {
+		all[e.Key] = e
+		if e.Type == "" {
+			delete(all, e.Key)
+		}
+	}
 }
 
 func (d *digest) turn(binary uint32, do func(*journal.Turn) error) {
@@ -41,16 +53,11 @@ func (d *digest) turn(binary uint32, do func(*journal.Turn) error) {
 	}
 	keeper, c := journal.New(registry), entity.NewContext(entity.Ref{Kind: "digest", ID: "d0"}, entity.Ref{Kind: "diary", ID: "j0"}, time.Now())
 	keeper.Learn("", map[string]uint32{"digest": d.serving})
-	c.SetTables(d)
-	if err := do(&journal.Turn{Keeper: keeper, Plan: keeper.Plan("digest"), Context: c, Limits: journal.Limits{Entries: 100, Bytes: 1 << 10}}); err != nil {
+	c.SetTables(d.tables)
+	if err := do(&journal.Turn{Keeper: keeper, Plan: keeper.Plan("digest"), Context: c, Limits: journal.Limits{Entries: 100, Bytes: 1 << 10, State: 1 << 20, Record: 1 << 22}}); err != nil {
 		d.t.Fatal(err)
 	}
-	for _, e := range c.Entries() {
-		d.tables[e.Key] = e
-		if e.Type == "" {
-			delete(d.tables, e.Key)
-		}
-	}
+	d.tables.commit(c)
 }
 
 func (d *digest) feed(binary, revision uint32, n int64) {
@@ -75,9 +82,8 @@ func TestFeedsUnderChangingLeaders(t *testing.T) {
 	d := &digest{t: t, state: &structpb.Struct{}, tables: map[string]*entity.Entry{}, serving: 1}
 	d.feed(1, 1, 1)
 	d.feed(2, 1, 2) // the new binary lacks revision 1
+	d.want(1, "1", 1)
 	d.feed(1, 1, 3) // and this one must not overtake it
-	d.want(1, "1", 2)
-	d.turn(1, func(t *journal.Turn) error { return t.Maintain(d.state, &journalv1.Maintenance{Revision: 1}) })
 	d.want(1, "1-3", 0)
 
 	d.feed(2, 2, 1)

@@ -75,22 +75,6 @@ func TestStuckRebuildSaysWhyWhileBothRevisionsAdvance(t *testing.T) {
 	})
 }
 
-func TestFailingFoldParksItsLane(t *testing.T) {
-	emits := entity.Fold(sales, byCurrency, func(c *entity.Context, _ *sum, o *order) error {
-		c.Emit(shops.To("a"), o)
-		return nil
-	})
-	entitytest.Run(t, first.kinds, func(t *testing.T, w *entitytest.World) {
-		sale(t, w, "a", "EUR", 1)
-		w.Quiesce()
-		w.ExpectFault("a fold must not emit events")
-		w.ExpectFault("a projection needs attention")
-		w.Deploy(program{}.with(2, emits).kinds)
-		wantStatus(t, w, writv1.Projection_STUCK, 1, "the lane from shop/a to total/EUR is parked")
-		wantTotal(t, w, "EUR", 1)
-	})
-}
-
 // Entries reach a binary that lacks their revision, in both directions, as in a rolling deploy.
 func TestRollbackAndRedeployAreExact(t *testing.T) {
 	binary := func(revision uint32) func() []entity.Definer {

@@ -99,12 +99,17 @@ func (t *Turn) append() (map[string]int, error) {
 			j.Cleared = j.GetLast()
 			continue
 		}
+		e := &journalv1.Entry{
+			Sequence: j.GetLast() + 1, Time: c.Time().UnixNano(), Version: t.Version, Type: change.Type, Data: change.Data,
+		}
+		if t.StoresLogTime {
+			e.LogTime = max(t.LogTime, 1)
+		}
 		if j.GetRemoved() == j.GetLast() {
-			j.Oldest = c.Time().UnixNano()
+			j.Oldest, j.OldestLogTime = e.GetTime(), e.GetLogTime()
 		}
 		j.Last++
 		appended[change.Journal]++
-		e := &journalv1.Entry{Sequence: j.GetLast(), Time: c.Time().UnixNano(), Version: t.Version, Type: change.Type, Data: change.Data}
 		if err := put(c, entryKey(j.GetName(), j.GetLast()), e); err != nil {
 			return nil, err
 		}
@@ -168,6 +173,7 @@ func (t *Turn) send(j *journalv1.Journal, to Target, at *journalv1.Position, mos
 		if err != nil {
 			return err
 		}
+		e.LogTime = 0 // it has no meaning in another shard
 		id, err := t.route(fold, e)
 		if err != nil {
 			return &StuckError{entity.To(fold.Kind, c.ID()), j.GetName(), e.GetSequence(), err}
@@ -212,8 +218,8 @@ func timeOf(e *journalv1.Entry) time.Time { return time.Unix(0, e.GetTime()).UTC
 
 // trim removes entries that are past the retention, except those that a target still needs.
 func (t *Turn) trim(j *journalv1.Journal, most int) error {
-	kept, now := t.Plan.Def.Journal(j.GetName()), t.Context.Time()
-	if dueOf(kept, j) > now.UnixNano() {
+	kept := t.Plan.Def.Journal(j.GetName())
+	if dueOf(kept, j) > t.LogTime {
 		return nil
 	}
 	sent := j.GetLast()
@@ -225,8 +231,8 @@ func (t *Turn) trim(j *journalv1.Journal, most int) error {
 		if err != nil {
 			return err
 		}
-		j.Oldest = e.GetTime()
-		past := e.GetSequence() <= surplus(kept, j) || kept.MaxAge > 0 && now.Sub(timeOf(e)) >= kept.MaxAge
+		t.setOldest(j, e, kept.MaxAge > 0)
+		past := e.GetSequence() <= surplus(kept, j) || kept.MaxAge > 0 && t.LogTime-j.GetOldestLogTime() >= int64(kept.MaxAge)
 		if !past || most <= 0 || e.GetSequence() > sent {
 			break
 		}
@@ -234,6 +240,22 @@ func (t *Turn) trim(j *journalv1.Journal, most int) error {
 		j.Removed, j.RemovedStamp, t.changed = e.GetSequence(), stampOf(e), true
 	}
 	return nil
+}
+
+// setOldest records that e is the journal's oldest entry, and the log time from which its age counts.
+//
+// An entry that was written before format 5 has only a wall-clock time, which may have been wrong.
+// If the journal has a retention by age, the age of such entries counts from when they are first seen.
+func (t *Turn) setOldest(j *journalv1.Journal, e *journalv1.Entry, ages bool) {
+	since := e.GetLogTime()
+	if since == 0 && ages {
+		if e.GetSequence() > j.GetSeenThrough() {
+			j.SeenThrough, j.SeenAt, t.changed = j.GetLast(), max(t.LogTime, 1), true
+		}
+		since = j.GetSeenAt()
+	}
+	t.changed = t.changed || since != j.GetOldestLogTime()
+	j.Oldest, j.OldestLogTime = e.GetTime(), since
 }
 
 // maintainSource sends one batch to a revision, once the batch before it has arrived. Without a

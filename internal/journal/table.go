@@ -1,6 +1,7 @@
 package journal
 
 import (
+	"bytes"
 	"encoding/binary"
 	"fmt"
 
@@ -33,6 +34,16 @@ func feedKey(s *journalv1.Slot, n uint64) string {
 
 func tablesPrefix(s *journalv1.Slot) string {
 	return numbered(revisionPrefix(s.GetRevision())+"t", s.GetScope())
+}
+
+// BuiltRevision reports whether a table key holds the hidden state or a stored feed of a revision, and
+// returns that revision. A commit that writes such a key is a step of the revision's rebuild.
+func BuiltRevision(key []byte) (revision uint32, ok bool) {
+	rest, ok := bytes.CutPrefix(key, []byte(Hidden+"r"))
+	if !ok || len(rest) <= 8 || rest[8] == 't' {
+		return 0, false
+	}
+	return uint32(binary.BigEndian.Uint64(rest)), true
 }
 
 // Reader is [entity.Entries.First].

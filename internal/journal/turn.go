@@ -9,13 +9,20 @@ import (
 	journalv1 "writ/proto/writ/journal/v1"
 )
 
-// One commit sends, folds or removes at most this much in the background.
+// These constants bound the background work of one commit.
 const (
-	batchEntries  = 512
+	// batchEntries is the number of entries that a commit sends, or folds from stored feeds.
+	batchEntries = 512
+	// batchRemovals is the number of table entries that a commit removes.
 	batchRemovals = 2048
-	// feedEntries leaves a fold about 40 table changes per entry.
+	// feedEntries is the number of entries in one feed.
 	feedEntries = 256
 )
+
+// BookkeepingEntries is the number of table entries that a commit of a read model may change in
+// addition to [Limits.Entries]: the header, two hidden states and two stored feeds. A fold thus has
+// the same budget in a rebuild as in live folding.
+const BookkeepingEntries = 5
 
 // Turn is one run of a handler in an entity whose kind has a [Plan].
 type Turn struct {
@@ -26,6 +33,10 @@ type Turn struct {
 	// event before it.
 	Version, Sequence uint64
 	Limits            Limits
+	// LogTime is the shard's log time, by which entries age. Unlike the wall clock, it never runs ahead.
+	LogTime int64
+	// StoresLogTime is true if the cluster's format lets an entry store its log time.
+	StoresLogTime bool
 	// Delivered reports whether the entity's events up to a sequence have been applied by the
 	// entities of these kinds.
 	Delivered func(through uint64, kinds ...string) (bool, error)
@@ -36,6 +47,7 @@ type Turn struct {
 	header  *journalv1.Header
 	changed bool // the header
 	bytes   int  // of the entries sent
+	folded  int  // the number of entries folded
 }
 
 // Limits are those of the runtime that a turn must stay within.
@@ -44,6 +56,8 @@ type Limits struct {
 	Events, Entries int
 	// Bytes bounds the entries that are sent, and Name an id.
 	Bytes, Name int
+	// State bounds the size of a state or a table entry, and Record that of a commit.
+	State, Record int
 }
 
 func (t *Turn) tables() Reader { return t.Context.FirstEntry }
@@ -82,22 +96,17 @@ func (t *Turn) Finish(indexed []byte) (_ []byte, work bool, err error) {
 			return nil, false, err
 		}
 	}
-	return t.Plan.Indexed(indexed, t.header), t.Plan.hasWork(t.header, t.Context.Time()), t.save()
+	return t.Plan.Indexed(indexed, t.header), t.Plan.hasWork(t.header, t.LogTime), t.save()
 }
 
 // Maintain does a part of the entity's background work. If the error is a [*StuckError] and the
 // context has changes, they are valid and should be committed.
-func (t *Turn) Maintain(state proto.Message, work *journalv1.Maintenance) (err error) {
-	defer func() {
-		if p := recover(); p != nil { // it is tried every few seconds, so the log gets no stack
-			err = fmt.Errorf("the fold panicked: %v", p)
-		}
-	}()
+func (t *Turn) Maintain(state proto.Message, work *journalv1.Maintenance) error {
 	if err := t.load(); err != nil {
 		return err
 	}
 	if t.Plan.IsModel() {
-		return t.tendModel(state, work.GetRevision())
+		return t.maintainModel(state, work.GetRevision())
 	}
 	return t.maintainSource(work)
 }
@@ -110,6 +119,8 @@ type StuckError struct {
 	Cause    error
 }
 
-func (e *StuckError) Error() string {
-	return fmt.Sprintf("entry %d in journal %q of %s/%s: %v", e.Sequence, e.Journal, e.Source.Kind, e.Source.ID, e.Cause)
+func (e *StuckError) Error() string { return fmt.Sprintf("%s: %v", e.place(), e.Cause) }
+
+func (e *StuckError) place() string {
+	return fmt.Sprintf("entry %d in journal %q of %s/%s", e.Sequence, e.Journal, e.Source.Kind, e.Source.ID)
 }

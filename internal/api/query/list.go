@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"writ/actors/entity"
+	"writ/internal/journal"
 	"writ/internal/shardwalk"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
@@ -88,6 +89,12 @@ func (c *Service) gather(ctx context.Context, tenant string, shards sharding.Map
 	}
 	if all.GetUnindexed() > 0 && !list.GetSelection().GetPartial() {
 		return nil, nil, incomplete(list.GetSelection(), all.GetUnindexed(), failed)
+	}
+	// Each shard has checked its own entities. If there are none, the first rebuild may not have reached any.
+	if sel := list.GetSelection(); all.GetCount() == 0 && !sel.GetPartial() && c.isModel(sel.GetKind()) {
+		if err := c.checkServing(ctx, journal.Model{Tenant: tenant, Kind: sel.GetKind()}); err != nil {
+			return nil, nil, err
+		}
 	}
 	all.Age = durationpb.New(time.Duration(age))
 	return parts, all, nil

@@ -71,18 +71,18 @@ func (r *round) jobsOf(shard uint32, plan *journal.Plan, n persistence.IndexStat
 }
 
 // run tends one page of a job.
-func (r *round) run(ctx context.Context, j job, store *persistence.Store) {
+func (r *round) run(ctx context.Context, j job, h holding) {
 	p := r.rebuilder.jobs[j]
 	if p == nil {
 		p = &progress{moved: time.Now()}
 	}
-	page, err := j.page(store, p.after)
+	page, err := j.page(h, p.after)
 	if err == nil && len(page) == 0 && p.after != (persistence.Place{}) {
 		if !p.failed {
 			p.problem = ""
 		}
 		p.after, p.failed = persistence.Place{}, false
-		page, err = j.page(store, p.after)
+		page, err = j.page(h, p.after)
 	}
 	if err == nil && len(page) == 0 {
 		return
@@ -107,13 +107,13 @@ func (r *round) blocks(j job) bool {
 	return j.model != "" && (j.revision == 0 || j.revision == journal.Newest(r.cfg.Registry.Kind(j.model)).Revision)
 }
 
-func (j job) page(store *persistence.Store, after persistence.Place) (page []persistence.Place, err error) {
+func (j job) page(h holding, after persistence.Place) (page []persistence.Place, err error) {
 	sel := persistence.Selection{Tenant: j.tenant, Kind: j.kind, Index: j.index}
 	if j.model == "" {
-		sel.To = journal.DueValue(time.Now().UnixNano() + 1)
+		sel.To = journal.DueValue(h.leadership.LogTime() + 1)
 	}
 	for step := (persistence.Step{More: true, Last: after}); step.More && len(page) < tendPage && err == nil; {
-		step, err = store.Select(sel, step.Last, func(e persistence.Selected) bool {
+		step, err = h.store.Select(sel, step.Last, func(e persistence.Selected) bool {
 			page = append(page, e.Place)
 			return len(page) < tendPage
 		})

@@ -137,11 +137,16 @@ func judge(def *entity.Definition, ledger *journalv1.Ledger, parts []*nodev1.Pro
 		Kind: def.Name(), ServingRevision: serving, Revision: newest.Revision,
 		MissingEntries: journal.Missing(ledger, def.Name(), newest.Revision, journal.Journals(newest)),
 	}
+	for _, part := range parts {
+		p.Revision = max(p.GetRevision(), part.GetRevision())
+	}
+	mismatches := journal.Mismatches(ledger, def.Name(), newest.Revision)
+	p.MissingEntries += mismatches
 	var others int
 	var problem string
 	var unswitched uint64
 	for _, part := range parts {
-		if part.GetRevision() != newest.Revision {
+		if part.GetRevision() != p.GetRevision() {
 			others++
 		}
 		p.Entities, p.Behind, problem = p.GetEntities()+part.GetEntities(), p.GetBehind()+part.GetBehind(), cmp.Or(problem, part.GetProblem())
@@ -153,13 +158,27 @@ func judge(def *entity.Definition, ledger *journalv1.Ledger, parts []*nodev1.Pro
 	}
 	switch {
 	case others > 0:
-		p.State, p.Reason = writv1.Projection_DEPLOYING, fmt.Sprintf("the leaders of %d of %d shards do not have revision %d as their newest: finish the deploy, or roll it back", others, len(parts), newest.Revision)
+		p.State, p.Reason = writv1.Projection_DEPLOYING, fmt.Sprintf(
+			"the leaders of %d of %d shards do not have revision %d as their newest: finish the deploy, or roll it back",
+			others, len(parts), p.GetRevision())
+	case p.GetRevision() > newest.Revision:
+		p.State, p.Reason = writv1.Projection_DEPLOYING, fmt.Sprintf(
+			"all leaders have revision %d, but the node that answered has revision %d: finish the deploy, or roll it back",
+			p.GetRevision(), newest.Revision)
 	case serving > newest.Revision:
-		p.State, p.Reason = writv1.Projection_STUCK, fmt.Sprintf("revision %d has replaced revision %d, which this binary has: deploy revision %d again, or these functions as revision %d", serving, newest.Revision, serving, serving+1)
+		p.State, p.Reason = writv1.Projection_STUCK, fmt.Sprintf(
+			"revision %d has replaced revision %d, which this binary has: deploy revision %d again, or these functions as revision %d",
+			serving, newest.Revision, serving, serving+1)
 	case problem != "":
 		p.State, p.Reason = writv1.Projection_STUCK, problem
+	case mismatches > 0 && !def.AllowsGaps():
+		p.State, p.Reason = writv1.Projection_INCOMPLETE, fmt.Sprintf(
+			"revision %d differs from its journals, because a forced recovery took shards from different moments: "+
+				"to rebuild it, deploy the same functions as revision %d", newest.Revision, newest.Revision+1)
 	case p.GetMissingEntries() > 0 && !def.AllowsGaps():
-		p.State, p.Reason = writv1.Projection_INCOMPLETE, fmt.Sprintf("revision %d lacks %d entries, which retention or the deletion of entities has removed: to accept that, give the kind the option entity.AllowGaps", newest.Revision, p.GetMissingEntries())
+		p.State, p.Reason = writv1.Projection_INCOMPLETE, fmt.Sprintf(
+			"revision %d lacks %d entries, which retention or the deletion of entities has removed: "+
+				"to accept that, give the kind the option entity.AllowGaps", newest.Revision, p.GetMissingEntries())
 	case serving < newest.Revision || p.GetBehind() > 0:
 		p.State = writv1.Projection_REBUILDING
 	case unswitched > 0:

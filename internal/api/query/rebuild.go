@@ -87,7 +87,7 @@ func (c *Service) Projections() map[string]*ProjectionGauges {
 func (c *Service) RunJournals(ctx context.Context) {
 	every := cmp.Or(c.cfg.JournalsEvery, lookEvery)
 	for pause := roundPause; c.cfg.Journals.Used(); {
-		switch c.round(ctx) {
+		switch c.round(ctx).activity {
 		case working:
 			pause = roundPause
 		case waiting:
@@ -115,15 +115,19 @@ func (c *Service) RunJournals(ctx context.Context) {
 	}
 }
 
-// TendJournals does one round of [Service.RunJournals], and reports whether the next one can get
-// further without anything else happening.
-func (c *Service) TendJournals(ctx context.Context) bool { return c.round(ctx) == working }
+// MaintainJournals does one round of [Service.RunJournals]. It reports whether another round would make
+// progress at once, and lists the read models that are not yet current, stuck or incomplete.
+func (c *Service) MaintainJournals(ctx context.Context) (more bool, unfinished []string) {
+	r := c.round(ctx)
+	return r.activity == working, r.unfinished
+}
 
 // holding is a tenant's entities in one shard that is led here.
 type holding struct {
-	shard uint32
-	store *persistence.Store
-	kinds []persistence.IndexStats
+	shard      uint32
+	store      *persistence.Store
+	leadership Leadership
+	kinds      []persistence.IndexStats
 }
 
 // round is one step of all work.
@@ -134,15 +138,17 @@ type round struct {
 	jobs     map[job]*progress
 	problems map[shardModel]string
 	gauges   map[string]*ProjectionGauges
+	// unfinished lists the read models that will change their state without an operator.
+	unfinished []string
 }
 
-func (c *Service) round(ctx context.Context) activity {
+func (c *Service) round(ctx context.Context) *round {
 	b := &c.rebuilder
 	select {
 	case b.turn <- struct{}{}:
 		defer func() { <-b.turn }()
 	case <-ctx.Done():
-		return idle
+		return &round{}
 	}
 	r := &round{
 		Service: c, states: map[journal.Model]writv1.Projection_State{}, jobs: map[job]*progress{},
@@ -165,7 +171,7 @@ func (c *Service) round(ctx context.Context) activity {
 		r.note(working)
 	}
 	b.problems, b.gauges = r.problems, r.gauges
-	return r.activity
+	return r
 }
 
 func (r *round) note(a activity) { r.activity = max(r.activity, a) }
@@ -193,7 +199,7 @@ func (r *round) holdings() map[string][]holding {
 			}
 			held := tenants[n.Tenant]
 			if len(held) == 0 || held[len(held)-1].shard != shard {
-				held = append(held, holding{shard: shard, store: replica.Store})
+				held = append(held, holding{shard: shard, store: replica.Store, leadership: replica.Leadership})
 			}
 			held[len(held)-1].kinds = append(held[len(held)-1].kinds, n)
 			tenants[n.Tenant] = held
@@ -222,7 +228,7 @@ func (r *round) tenant(ctx context.Context, tenant string, held []holding) {
 				}
 			}
 			for _, j := range r.jobsOf(h.shard, plan, n, agreed) {
-				r.run(ctx, j, h.store)
+				r.run(ctx, j, h)
 			}
 		}
 	}
@@ -246,9 +252,13 @@ func (r *round) model(ctx context.Context, m journal.Model, held []holding) (agr
 	if err != nil || state != writv1.Projection_CURRENT {
 		r.note(waiting)
 	}
+	needsAttention := state == writv1.Projection_STUCK || state == writv1.Projection_INCOMPLETE
+	if err != nil || state != writv1.Projection_CURRENT && !needsAttention {
+		r.unfinished = append(r.unfinished, m.Kind)
+	}
 	switch {
 	case state == before:
-	case state == writv1.Projection_STUCK || state == writv1.Projection_INCOMPLETE:
+	case needsAttention:
 		log.Warn("a projection needs attention", slog.String("state", state.String()), slog.String("reason", p.GetReason()))
 	case state == writv1.Projection_DEPLOYING || p.GetServingRevision() < p.GetRevision():
 		log.Info("a projection has a new revision", slog.String("state", state.String()), slog.Uint64("revision", uint64(p.GetRevision())))
@@ -284,8 +294,16 @@ func (r *round) advance(ctx context.Context, m journal.Model, held []holding) (_
 		b.ledgers[m.Tenant] = readLedger{ledger.Ledger, time.Now()}
 	}
 	p := judge(def, ledger.Ledger, parts)
-	complete := counted && p.GetBehind() == 0
-	if !complete || p.GetState() != writv1.Projection_REBUILDING || p.GetServingRevision() == newest.Revision {
+	if !counted || !canSwitch(p) {
+		return p, nil
+	}
+	// The shards answer at different times. The first census proves that all entries have arrived, but
+	// may have missed an entity that stored the last of them without folding them.
+	if parts, err = r.census(ctx, m); err != nil {
+		return nil, err
+	}
+	p = judge(def, ledger.Ledger, parts)
+	if !canSwitch(p) {
 		return p, nil
 	}
 	to := &journalv1.Switch{Kind: m.Kind, Revision: newest.Revision}
@@ -300,4 +318,10 @@ func (r *round) advance(ctx context.Context, m journal.Model, held []holding) (_
 	}
 	r.note(working)
 	return p, fault.Point(fault.AfterSwitch)
+}
+
+// canSwitch reports whether a status says that the newest revision is complete, and does not serve yet.
+func canSwitch(p *writv1.Projection) bool {
+	complete := p.GetBehind() == 0
+	return complete && p.GetState() == writv1.Projection_REBUILDING && p.GetServingRevision() < p.GetRevision()
 }

@@ -105,6 +105,11 @@ func (c *Service) searchList(ctx context.Context, store *persistence.Store, tena
 		Tenant: tenant, Kind: asked.GetKind(), Prefix: asked.GetPrefix(), Deleted: asked.GetDeleted(),
 		Index: persistence.Index{Name: asked.GetIndex(), Revision: req.GetRevision()}, From: asked.GetFrom(), To: asked.GetTo(),
 	}
+	if !asked.GetPartial() {
+		if err := c.checkSwitched(ctx, store, journal.Model{Tenant: tenant, Kind: sel.Kind}); err != nil {
+			return nil, err
+		}
+	}
 	if value := asked.GetValue(); value != "" {
 		sel.From, sel.To = value, value+"\x00"
 	}

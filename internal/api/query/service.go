@@ -22,6 +22,7 @@ import (
 type Leadership interface {
 	Propose(rec *recordv1.Record, done func(error))
 	Barrier(done func(error))
+	LogTime() int64
 }
 
 // Replica is a node's replica of a shard at one moment.
@@ -78,6 +79,7 @@ type Service struct {
 	reading, building *pace.Pacer
 	poked             chan struct{}
 	rebuilder         rebuilder
+	verdicts          verdicts
 	serving           context.Context //nolint:containedctx // it is what Stop ends
 	stop              context.CancelFunc
 }
@@ -101,6 +103,7 @@ func New(cfg Config) *Service {
 	processors := float64(runtime.GOMAXPROCS(0))
 	c.reading, c.building = pace.New(readingShare*processors, c.applied), pace.New(buildingShare*processors, c.applied)
 	c.serving, c.stop = context.WithCancel(context.Background())
+	cfg.Journals.SetServingCheck(func(m journal.Model) error { return c.checkServing(c.serving, m) })
 	return c
 }
 

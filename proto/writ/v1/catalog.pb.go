@@ -1197,7 +1197,7 @@ type Projection struct {
 	Reason string `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
 	// 0 until the first revision is complete.
 	ServingRevision uint32 `protobuf:"varint,4,opt,name=serving_revision,json=servingRevision,proto3" json:"serving_revision,omitempty"`
-	// The newest revision in the binary of the node that answers.
+	// The newest revision of any shard leader, or of the node that answers.
 	Revision uint32 `protobuf:"varint,5,opt,name=revision,proto3" json:"revision,omitempty"`
 	// The entities that have the journals or belong to the read model, and those
 	// of them that have work left.

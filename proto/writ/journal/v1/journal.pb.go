@@ -112,13 +112,22 @@ type Journal struct {
 	Name    string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Removed uint64                 `protobuf:"varint,2,opt,name=removed,proto3" json:"removed,omitempty"`
 	Last    uint64                 `protobuf:"varint,3,opt,name=last,proto3" json:"last,omitempty"`
-	// The time of the oldest entry, Unix nanoseconds.
+	// The wall-clock time of the oldest entry, in Unix nanoseconds. Only nodes of
+	// format 4 read it.
 	Oldest int64 `protobuf:"varint,4,opt,name=oldest,proto3" json:"oldest,omitempty"`
 	// The stamp of the entry that was removed last. See Cursor.
 	RemovedStamp uint64 `protobuf:"fixed64,5,opt,name=removed_stamp,json=removedStamp,proto3" json:"removed_stamp,omitempty"`
 	// Entries up to this one are to be removed, whatever the retention.
-	Cleared       uint64      `protobuf:"varint,6,opt,name=cleared,proto3" json:"cleared,omitempty"`
-	Positions     []*Position `protobuf:"bytes,7,rep,name=positions,proto3" json:"positions,omitempty"`
+	Cleared   uint64      `protobuf:"varint,6,opt,name=cleared,proto3" json:"cleared,omitempty"`
+	Positions []*Position `protobuf:"bytes,7,rep,name=positions,proto3" json:"positions,omitempty"`
+	// The log time from which the age of the oldest entry counts, or 0 if that is
+	// unknown. It only schedules the retention. A node of format 4 leaves it too
+	// low, which does no harm.
+	OldestLogTime int64 `protobuf:"varint,8,opt,name=oldest_log_time,json=oldestLogTime,proto3" json:"oldest_log_time,omitempty"`
+	// The entries up to seen_through existed at the log time seen_at. The age of
+	// an entry without a log time of its own counts from then.
+	SeenThrough   uint64 `protobuf:"varint,9,opt,name=seen_through,json=seenThrough,proto3" json:"seen_through,omitempty"`
+	SeenAt        int64  `protobuf:"varint,10,opt,name=seen_at,json=seenAt,proto3" json:"seen_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -202,6 +211,27 @@ func (x *Journal) GetPositions() []*Position {
 	return nil
 }
 
+func (x *Journal) GetOldestLogTime() int64 {
+	if x != nil {
+		return x.OldestLogTime
+	}
+	return 0
+}
+
+func (x *Journal) GetSeenThrough() uint64 {
+	if x != nil {
+		return x.SeenThrough
+	}
+	return 0
+}
+
+func (x *Journal) GetSeenAt() int64 {
+	if x != nil {
+		return x.SeenAt
+	}
+	return 0
+}
+
 // Position is how far a journal was sent to one revision of a read model.
 type Position struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
@@ -281,7 +311,8 @@ type Slot struct {
 	Exists bool `protobuf:"varint,2,opt,name=exists,proto3" json:"exists,omitempty"`
 	// Counts those deletions. It is part of the keys of the revision's tables.
 	Scope uint64 `protobuf:"varint,3,opt,name=scope,proto3" json:"scope,omitempty"`
-	// The feeds folded + 1 to stored wait for a binary that can fold them.
+	// The feeds folded + 1 to stored are stored in the entity's tables, and wait
+	// to be folded.
 	Folded        uint64 `protobuf:"varint,4,opt,name=folded,proto3" json:"folded,omitempty"`
 	Stored        uint64 `protobuf:"varint,5,opt,name=stored,proto3" json:"stored,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -360,9 +391,12 @@ type Entry struct {
 	// Unix nanoseconds.
 	Time int64 `protobuf:"varint,2,opt,name=time,proto3" json:"time,omitempty"`
 	// The entity's version after the commit that appended it.
-	Version       uint64 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
-	Type          string `protobuf:"bytes,4,opt,name=type,proto3" json:"type,omitempty"`
-	Data          []byte `protobuf:"bytes,5,opt,name=data,proto3" json:"data,omitempty"`
+	Version uint64 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
+	Type    string `protobuf:"bytes,4,opt,name=type,proto3" json:"type,omitempty"`
+	Data    []byte `protobuf:"bytes,5,opt,name=data,proto3" json:"data,omitempty"`
+	// The shard's log time when the entry was appended. It needs format 5, and is
+	// not sent in a Feed.
+	LogTime       int64 `protobuf:"varint,6,opt,name=log_time,json=logTime,proto3" json:"log_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -430,6 +464,13 @@ func (x *Entry) GetData() []byte {
 		return x.Data
 	}
 	return nil
+}
+
+func (x *Entry) GetLogTime() int64 {
+	if x != nil {
+		return x.LogTime
+	}
+	return 0
 }
 
 // Cursor names the last entry that a client has read. The stamp tells it from
@@ -626,7 +667,8 @@ type Ledger struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// By read model.
 	Serving map[string]uint32 `protobuf:"bytes,1,rep,name=serving,proto3" json:"serving,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
-	// By "kind/journal".
+	// By "kind/journal". The key "~recovery" counts the events that a forced
+	// recovery found at only one end of a lane to a read model.
 	Journals      map[string]*Losses `protobuf:"bytes,2,rep,name=journals,proto3" json:"journals,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -853,7 +895,7 @@ const file_writ_journal_v1_journal_proto_rawDesc = "" +
 	"\agarbage\x18\x05 \x03(\fR\agarbage\x1a:\n" +
 	"\fServingEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"\xdb\x01\n" +
+	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"\xbf\x02\n" +
 	"\aJournal\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aremoved\x18\x02 \x01(\x04R\aremoved\x12\x12\n" +
@@ -861,7 +903,11 @@ const file_writ_journal_v1_journal_proto_rawDesc = "" +
 	"\x06oldest\x18\x04 \x01(\x03R\x06oldest\x12#\n" +
 	"\rremoved_stamp\x18\x05 \x01(\x06R\fremovedStamp\x12\x18\n" +
 	"\acleared\x18\x06 \x01(\x04R\acleared\x127\n" +
-	"\tpositions\x18\a \x03(\v2\x19.writ.journal.v1.PositionR\tpositions\"p\n" +
+	"\tpositions\x18\a \x03(\v2\x19.writ.journal.v1.PositionR\tpositions\x12&\n" +
+	"\x0foldest_log_time\x18\b \x01(\x03R\roldestLogTime\x12!\n" +
+	"\fseen_through\x18\t \x01(\x04R\vseenThrough\x12\x17\n" +
+	"\aseen_at\x18\n" +
+	" \x01(\x03R\x06seenAt\"p\n" +
 	"\bPosition\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\rR\brevision\x12\x12\n" +
@@ -872,13 +918,14 @@ const file_writ_journal_v1_journal_proto_rawDesc = "" +
 	"\x06exists\x18\x02 \x01(\bR\x06exists\x12\x14\n" +
 	"\x05scope\x18\x03 \x01(\x04R\x05scope\x12\x16\n" +
 	"\x06folded\x18\x04 \x01(\x04R\x06folded\x12\x16\n" +
-	"\x06stored\x18\x05 \x01(\x04R\x06stored\"y\n" +
+	"\x06stored\x18\x05 \x01(\x04R\x06stored\"\x94\x01\n" +
 	"\x05Entry\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12\x12\n" +
 	"\x04time\x18\x02 \x01(\x03R\x04time\x12\x18\n" +
 	"\aversion\x18\x03 \x01(\x04R\aversion\x12\x12\n" +
 	"\x04type\x18\x04 \x01(\tR\x04type\x12\x12\n" +
-	"\x04data\x18\x05 \x01(\fR\x04data\":\n" +
+	"\x04data\x18\x05 \x01(\fR\x04data\x12\x19\n" +
+	"\blog_time\x18\x06 \x01(\x03R\alogTime\":\n" +
 	"\x06Cursor\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12\x14\n" +
 	"\x05stamp\x18\x02 \x01(\x06R\x05stamp\"\xac\x01\n" +

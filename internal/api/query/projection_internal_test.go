@@ -1,0 +1,44 @@
+package query
+
+import (
+	"strings"
+	"testing"
+
+	"writ/actors/entity"
+	"writ/internal/journal"
+	journalv1 "writ/proto/writ/journal/v1"
+	nodev1 "writ/proto/writ/node/v1"
+	writv1 "writ/proto/writ/v1"
+	"writ/test/readmodel"
+)
+
+func TestStatusOfAReadModel(t *testing.T) {
+	t.Parallel()
+	registry, err := entity.NewRegistry(readmodel.Kinds(1)...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct {
+		leaders    []uint32
+		mismatches uint64
+		state      writv1.Projection_State
+		newest     uint32
+		reason     string
+	}{
+		{[]uint32{1, 1, 1}, 0, writv1.Projection_CURRENT, 1, ""},
+		{[]uint32{1, 2, 1}, 0, writv1.Projection_DEPLOYING, 2, "2 of 3 shards do not have revision 2"},
+		{[]uint32{2, 2, 2}, 0, writv1.Projection_DEPLOYING, 2, "the node that answered has revision 1"},
+		{[]uint32{1, 1, 1}, 3, writv1.Projection_INCOMPLETE, 1, "the same functions as revision 2"},
+	} {
+		ledger := &journalv1.Ledger{Serving: map[string]uint32{"digest": 1}}
+		journal.AddMismatches(ledger, "digest", 1, c.mismatches)
+		var parts []*nodev1.ProjectionPart
+		for _, revision := range c.leaders {
+			parts = append(parts, &nodev1.ProjectionPart{Revision: revision})
+		}
+		p := judge(registry.Kind("digest"), ledger, parts)
+		if p.GetState() != c.state || p.GetRevision() != c.newest || !strings.Contains(p.GetReason(), c.reason) {
+			t.Errorf("%+v: the status is {%v}", c, p)
+		}
+	}
+}

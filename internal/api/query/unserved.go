@@ -1,0 +1,113 @@
+package query
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"writ/actors/entity"
+	"writ/internal/journal"
+	"writ/persistence"
+	nodev1 "writ/proto/writ/node/v1"
+	writv1 "writ/proto/writ/v1"
+)
+
+// Until the first revision of a read model serves, the states of all its entities are empty. Reads,
+// queries and lists then fail with the reason, because an empty state would look like a result.
+
+// verdicts caches the results of [Service.checkServing] briefly, because each needs a census of all shards.
+type verdicts struct {
+	mu     sync.Mutex
+	began  time.Time
+	byName map[journal.Model]error
+}
+
+func (v *verdicts) get(m journal.Model) (known bool, verdict error) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if time.Since(v.began) >= journal.RetryUnserved {
+		v.began, v.byName = time.Now(), map[journal.Model]error{}
+	}
+	verdict, known = v.byName[m]
+	return known, verdict
+}
+
+func (v *verdicts) put(m journal.Model, verdict error) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.byName[m] = verdict
+}
+
+// isModel reports whether a kind is a read model in this binary.
+func (c *Service) isModel(kind string) bool { return journal.Newest(c.cfg.Registry.Kind(kind)) != nil }
+
+// checkServing returns nil if a revision of the read model serves, or if the tenant has nothing to fold.
+// Otherwise its error says why no revision serves.
+func (c *Service) checkServing(ctx context.Context, m journal.Model) error {
+	if c.cfg.Journals.Serving(m) > 0 {
+		return nil
+	}
+	if known, verdict := c.verdicts.get(m); known {
+		return verdict
+	}
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	ledger, err := c.ledger(ctx, m.Tenant, nil)
+	if ledger.GetServing()[m.Kind] > 0 {
+		return nil
+	}
+	var parts []*nodev1.ProjectionPart
+	if err == nil {
+		parts, err = c.census(ctx, m)
+	}
+	if err != nil {
+		return entity.Errorf(entity.NotExecuted, "cannot tell whether read model %q serves: %v", m.Kind, err)
+	}
+	p := judge(c.cfg.Registry.Kind(m.Kind), ledger, parts)
+	// A leader whose binary lacks the read model has counted nothing.
+	counted := !slices.ContainsFunc(parts, func(part *nodev1.ProjectionPart) bool { return part.GetRevision() == 0 })
+	var verdict error
+	if !counted || p.GetEntities() > 0 || p.GetState() == writv1.Projection_INCOMPLETE {
+		verdict = errUnserved(p)
+	}
+	c.verdicts.put(m, verdict)
+	return verdict
+}
+
+// errUnserved turns the status of a read model without a serving revision into the error for its readers.
+// As for an index, the caller is told to retry unless an operator has to act first.
+func errUnserved(p *writv1.Projection) error {
+	reason := p.GetReason()
+	if reason == "" {
+		reason = fmt.Sprintf("revision %d is being built, and %d entities are left: retry", p.GetRevision(), p.GetBehind())
+	}
+	e := entity.Errorf(entity.NotExecuted, "read model %q does not serve yet: %s", p.GetKind(), reason).Retry(journal.RetryUnserved)
+	if p.GetState() == writv1.Projection_STUCK || p.GetState() == writv1.Projection_INCOMPLETE {
+		e = entity.Errorf(entity.HandlerPanic, "read model %q cannot serve: %s", p.GetKind(), reason)
+	}
+	return e.With("projection", p.GetState().String())
+}
+
+// checkSwitched returns an error if a shard has entities of a read model that show no revision yet.
+func (c *Service) checkSwitched(ctx context.Context, store *persistence.Store, m journal.Model) error {
+	plan := c.hidden(m.Kind)
+	if plan == nil || !plan.IsModel() {
+		return nil
+	}
+	unshown := persistence.Selection{
+		Tenant: m.Tenant, Kind: m.Kind, Index: persistence.Index{Name: plan.Upkeep}, From: journal.Unshown, To: journal.Unshown + "\x00",
+	}
+	found := false
+	if _, err := store.Select(unshown, persistence.Place{}, func(persistence.Selected) bool {
+		found = true
+		return false
+	}); err != nil || !found {
+		return err
+	}
+	if err := c.checkServing(ctx, m); err != nil {
+		return err
+	}
+	return journal.ErrSwitching(m.Kind)
+}

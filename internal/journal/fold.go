@@ -1,0 +1,230 @@
+package journal
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+
+	"google.golang.org/protobuf/proto"
+
+	"writ/actors/entity"
+	journalv1 "writ/proto/writ/journal/v1"
+)
+
+// These are upper estimates of the bytes that a record needs beside the keys and values of its tables.
+const (
+	entryFraming  = 32
+	recordFraming = 1 << 10
+)
+
+var errNoFold = errors.New("this binary's revision does not fold that journal: when you remove a fold, raise the revision")
+
+// fold applies the first entries of a feed to a slot, and removes them from the feed. It stops before
+// an entry that fails or that does not fit into the commit.
+//
+// The error is a [*StuckError] if the feed's first entry cannot be folded. With parks, the failure or
+// panic of any entry is passed on as it is, and the turn must not be committed.
+func (t *Turn) fold(shown proto.Message, slot *journalv1.Slot, feed *journalv1.Feed, parks bool) error {
+	a := attempt{Turn: t, feed: feed, shown: shown, state: shown, parks: parks}
+	if err := a.decode(); err != nil {
+		return err
+	}
+	if slot.GetRevision() != t.header.GetShown() {
+		var err error
+		a.state, err = t.hiddenState(slot)
+		if _, other := errors.AsType[*entity.OtherStateError](err); other {
+			return a.stuckAt(0, err)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	var before proto.Message
+	if !parks || len(a.events) > 1 { // live folding of one entry never needs a second attempt
+		before = proto.Clone(a.state)
+	}
+	for n := len(a.events); n > 0; {
+		fewer, err := a.run(slot, n)
+		if fewer == n {
+			return a.keep(slot, n)
+		}
+		if err != nil && !isStuck(err) {
+			return err
+		}
+		proto.Reset(a.state)
+		proto.Merge(a.state, before)
+		if fewer == 0 {
+			return err
+		}
+		n = fewer
+	}
+	return nil
+}
+
+// attempt folds entries on trial. Its changes reach the turn only if all entries succeed and fit into
+// the commit. Folds depend only on their arguments, so a failed attempt can be repeated with fewer entries.
+type attempt struct {
+	*Turn
+	feed   *journalv1.Feed
+	rule   *entity.JournalFold
+	events []proto.Message
+	parks  bool
+	// state is folded in place. It is the entity's state, shown, unless the revision is hidden.
+	state, shown proto.Message
+
+	// These are the results of the last run.
+	slot    *journalv1.Slot
+	changes *entity.Context
+	garbage []string
+	logged  []slog.Record
+}
+
+// decode finds the feed's fold, and decodes its events.
+func (a *attempt) decode() error {
+	p := a.Plan.Def.Projection(a.feed.GetRevision())
+	a.rule = p.Fold(a.feed.GetSourceKind(), a.feed.GetJournal())
+	for i, e := range a.feed.GetEntries() {
+		if a.rule == nil {
+			return a.stuckAt(i, errNoFold)
+		}
+		event, err := decode(a.rule, e)
+		if err != nil {
+			return a.stuckAt(i, err)
+		}
+		a.events = append(a.events, event)
+	}
+	return nil
+}
+
+func (a *attempt) stuckAt(i int, cause error) *StuckError {
+	f := a.feed
+	return &StuckError{entity.To(f.GetSourceKind(), f.GetSourceId()), f.GetJournal(), f.GetEntries()[i].GetSequence(), cause}
+}
+
+// failedAt returns the error for an entry that its revision cannot fold.
+func (a *attempt) failedAt(i int, cause error) error {
+	if a.parks {
+		return fmt.Errorf("revision %d, %s: %w", a.feed.GetRevision(), a.stuckAt(i, nil).place(), cause)
+	}
+	return a.stuckAt(i, fmt.Errorf("revision %d failed: %w", a.feed.GetRevision(), cause))
+}
+
+// run folds the first n entries, and returns n if they can be committed. Otherwise it returns a lower
+// number to try next, with an error if the entry after those has failed.
+func (a *attempt) run(slot *journalv1.Slot, n int) (int, error) {
+	a.slot, a.garbage, a.logged = proto.CloneOf(slot), nil, nil
+	a.changes = entity.NewContext(a.Context.Self(), entity.Ref{}, a.Context.Time())
+	a.changes.SetTables(a.tables())
+	source := entity.Ref{Tenant: a.Context.Tenant(), Kind: a.feed.GetSourceKind(), ID: a.feed.GetSourceId()}
+	bytes := 0
+	for i, e := range a.feed.GetEntries()[:n] {
+		c := entity.NewContext(a.Context.Self(), source, timeOf(e))
+		err := a.apply(c, a.events[i])
+		if failure := c.Failure(); entity.ReasonOf(failure) == entity.NotExecuted { // the store has failed, not the fold
+			return i, failure
+		}
+		if err != nil {
+			return i, a.failedAt(i, err)
+		}
+		bytes += sizeOf(c.Entries())
+		full := len(a.Context.Entries())+len(a.changes.Entries()) > a.Limits.Entries || bytes > a.Limits.Record/2
+		if full && a.folded+i > 0 {
+			return i, nil
+		}
+	}
+	switch err := a.checkSize(n); {
+	case err == nil:
+		return n, nil
+	case n > 1 || a.folded > 0:
+		return n / 2, nil
+	default:
+		return 0, a.failedAt(0, err)
+	}
+}
+
+// apply runs the fold for one entry, with the tables of the slot.
+func (a *attempt) apply(c *entity.Context, event proto.Message) (err error) {
+	prefix := tablesPrefix(a.slot)
+	c.SetTables(Reader(a.changes.FirstEntry).under(prefix))
+	defer func() {
+		if failure := c.Failure(); failure != nil { // a table method has panicked with it
+			_, err = recover(), failure
+		} else if !a.parks { // it is retried every few seconds, so the log gets no stack
+			if p := recover(); p != nil {
+				err = fmt.Errorf("the fold panicked: %v", p)
+			}
+		}
+	}()
+	if err := a.rule.Apply(c, a.state, event); err != nil {
+		return err
+	}
+	if len(c.Emitted())+len(c.Timers())+len(c.Journaled()) > 0 {
+		return errors.New("a fold must not emit events, set timers or append to journals, because a rebuild would repeat that")
+	}
+	if n := len(c.Entries()); n > a.Limits.Entries {
+		return entity.TooMany("changed entries of tables", "entities.Entries", n, a.Limits.Entries)
+	}
+	for _, e := range c.Entries() {
+		if len(e.Data) > a.Limits.State {
+			return entity.OverLimit("entry of a table", "entities.State", len(e.Data), a.Limits.State)
+		}
+		a.changes.SetEntry(&entity.Entry{Key: prefix + e.Key, Type: e.Type, Data: e.Data})
+	}
+	a.logged = append(a.logged, c.Logged()...)
+	a.slot.Exists = !c.Deleted()
+	if c.Deleted() {
+		proto.Reset(a.state)
+		a.garbage = append(a.garbage, prefix)
+		a.slot.Scope++
+	}
+	return nil
+}
+
+// checkSize returns an error if the state or the commit would be too large after the first n entries.
+func (a *attempt) checkSize(n int) error {
+	if a.parks && len(a.events) == 1 { // the runtime checks the exact size, and refuses the feed
+		return nil
+	}
+	size := proto.Size(a.state)
+	if size > a.Limits.State {
+		return entity.OverLimit("state", "entities.State", size, a.Limits.State)
+	}
+	if a.state != a.shown {
+		size += proto.Size(a.shown)
+	}
+	size += proto.Size(a.header) + proto.Size(&journalv1.Feed{Entries: a.feed.GetEntries()[n:]})
+	size += sizeOf(a.Context.Entries()) + sizeOf(a.changes.Entries()) + recordFraming
+	if size > a.Limits.Record {
+		return entity.OverLimit("record", "entities.Record", size, a.Limits.Record)
+	}
+	return nil
+}
+
+// keep adds the results of a run over n entries to the turn.
+func (a *attempt) keep(slot *journalv1.Slot, n int) error {
+	for _, e := range a.changes.Entries() {
+		a.Context.SetEntry(e)
+	}
+	for _, prefix := range a.garbage {
+		a.discard(prefix)
+	}
+	for _, line := range a.logged {
+		_ = a.Context.Log().Handler().Handle(context.Background(), line) // this handler only stores the line
+	}
+	a.changed = a.changed || slot.GetExists() != a.slot.GetExists()
+	slot.Exists, slot.Scope = a.slot.GetExists(), a.slot.GetScope()
+	a.feed.Entries, a.folded = a.feed.GetEntries()[n:], a.folded+n
+	if a.state != a.shown {
+		return put(a.Context, stateKey(slot), a.state)
+	}
+	return nil
+}
+
+// sizeOf estimates the bytes that changes of tables take in a record.
+func sizeOf(entries []*entity.Entry) (size int) {
+	for _, e := range entries {
+		size += len(e.Key) + len(e.Type) + len(e.Data) + entryFraming
+	}
+	return size
+}
