@@ -56,6 +56,8 @@ type client struct {
 	cut     *Cut
 	holder  string
 	wanted  atomic.Pointer[wanted]
+	// leaderOnly makes entries that the leader lacks count as a gap, without asking the other replicas.
+	leaderOnly bool
 }
 
 // wanted is what the nodes are to keep.
@@ -155,7 +157,7 @@ func (o Options) insist(ctx context.Context, step func() error) error {
 			return err
 		case code == codes.Unimplemented:
 			return errors.New("a node runs a version without backups: start this version on all nodes first")
-		case code != codes.Unavailable && code != codes.DeadlineExceeded && code != codes.Canceled && !errors.Is(err, errUnproven):
+		case !transient(err):
 			return err
 		case since.IsZero():
 			since = time.Now()
@@ -171,6 +173,13 @@ func (o Options) insist(ctx context.Context, step func() error) error {
 			return ctx.Err()
 		}
 	}
+}
+
+// transient reports whether a step has failed because a part of the cluster is unavailable, or because
+// it found no consistent cut.
+func transient(err error) bool {
+	code := status.Code(err)
+	return code == codes.Unavailable || code == codes.DeadlineExceeded || code == codes.Canceled || errors.Is(err, errUnproven)
 }
 
 // readMeta gives the meta state in a version or a later one.

@@ -171,7 +171,7 @@ func (a *Archive) newest(ctx context.Context, o Options, meta *nodev1.MetaState)
 	}
 	switch last := l.Backups[len(l.Backups)-1]; {
 	case last.Cluster != meta.GetClusterId():
-		return nil, nil, fmt.Errorf("%q holds backups of cluster %q, and this is %q: give each cluster, also a restored one, a directory of its own", a.url, last.Cluster, meta.GetClusterId())
+		return nil, nil, a.errOtherCluster(last.Cluster, meta.GetClusterId())
 	case last.Key != "" && a.keys.public == "":
 		return nil, nil, fmt.Errorf("the backups in %q are encrypted: give --key-file, or another directory for plain ones", a.url)
 	}
@@ -196,6 +196,11 @@ func (a *Archive) newest(ctx context.Context, o Options, meta *nodev1.MetaState)
 	return l, nil, nil
 }
 
+func (a *Archive) errOtherCluster(archived, found string) error {
+	return fmt.Errorf("%q holds backups of cluster %q, and this is %q: give each cluster, also a restored one, a directory of its own",
+		a.url, archived, found)
+}
+
 // leadsTo reports whether the shards of a meta state are the cut's or their relatives, in the same epoch.
 func (c *Cut) leadsTo(meta *nodev1.MetaState) bool {
 	shards, err := c.shardMap()
@@ -218,6 +223,9 @@ func (c *creation) takeOver(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	// Here a gap only means that the shard is copied again, which is not worth waiting for nodes that are down.
+	c.leaderOnly = true
+	defer func() { c.leaderOnly = false }()
 	spread := len(c.cut.Logs) > maxLogs
 	for _, s := range c.cut.Shards {
 		if s.File.Name == "" || shardmap.HasSplit(placed, s.Shard) || s.LogBytes > max(s.File.Bytes, logBytesFew) || spread && s.LogBytes > 0 {

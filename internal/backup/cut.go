@@ -9,7 +9,9 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/format"
+	"writ/internal/journal"
 	"writ/internal/util/protoref"
+	journalv1 "writ/proto/writ/journal/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -62,9 +64,13 @@ type position struct {
 type causes struct {
 	done  map[step]position // the last entry that may have done it
 	needs map[position][]step
+	// builds lists the entries that have added to a revision of a read model before its switch.
+	builds map[step][]position
 }
 
-func newCauses() *causes { return &causes{map[step]position{}, map[position][]step{}} }
+func newCauses() *causes {
+	return &causes{map[step]position{}, map[position][]step{}, map[step][]position{}}
+}
 
 // add takes in an entry; those of a shard must come in order.
 func (c *causes) add(shard int, e *nodev1.LogEntry) error {
@@ -96,6 +102,9 @@ func (c *causes) add(shard int, e *nodev1.LogEntry) error {
 			need(step{ref(mark.GetSource()), self, mark.GetLaneSequence(), false})
 			c.done[step{ref(mark.GetSource()), self, mark.GetLaneSequence(), true}] = at
 		}
+		if err := c.addSwitches(at, commit); err != nil {
+			return fmt.Errorf("the journals of %v: %w", self, err)
+		}
 		for _, m := range commit.GetMutations() {
 			ledger := &sinkv1.Ledger{}
 			if m.GetValue().GetType() != string(proto.MessageName(ledger)) {
@@ -107,6 +116,46 @@ func (c *causes) add(shard int, e *nodev1.LogEntry) error {
 			for _, call := range append(ledger.GetPending(), ledger.GetEnded()...) {
 				need(step{entity.Ref{Tenant: self.Tenant, Kind: call.GetSourceKind(), ID: call.GetSourceId()}, self, call.GetLaneSequence(), false})
 			}
+		}
+	}
+	return nil
+}
+
+// addSwitches records a commit's part in the switch of a read model, which does not travel through lanes:
+//
+//	entities build a revision → the ledger switches to it → entities switch, and drop the older revisions
+//
+// These steps are named like an event from the model's kind to the ledger, with the revision as its sequence.
+func (c *causes) addSwitches(at position, commit *recordv1.Commit) error {
+	self := protoref.Entity(commit.GetEntity())
+	stepOf := func(kind string, revision uint32, switched bool) step {
+		ledger := entity.Ref{Tenant: self.Tenant, Kind: journal.LedgerKind}
+		return step{entity.Ref{Tenant: self.Tenant, Kind: kind}, ledger, uint64(revision), switched}
+	}
+	for _, m := range commit.GetMutations() {
+		ledger, header := &journalv1.Ledger{}, &journalv1.Header{}
+		var err error
+		switch revision, builds := journal.BuiltRevision(m.GetSubkey()); {
+		case builds && !m.GetDelete():
+			built := stepOf(self.Kind, revision, false)
+			c.builds[built] = append(c.builds[built], at)
+		case self.Kind == journal.LedgerKind && len(commit.GetApplied()) == 0: // an event never switches
+			err = proto.Unmarshal(m.GetValue().GetData(), ledger)
+		case m.GetValue().GetType() == string(proto.MessageName(header)):
+			err = proto.Unmarshal(m.GetValue().GetData(), header)
+		}
+		if err != nil {
+			return err
+		}
+		for kind, revision := range ledger.GetServing() {
+			c.done[stepOf(kind, revision, true)] = at
+			c.needs[at] = append(c.needs[at], stepOf(kind, revision, false))
+		}
+		for kind, revision := range header.GetServing() {
+			c.needs[at] = append(c.needs[at], stepOf(kind, revision, true))
+		}
+		if header.GetShown() > 0 {
+			c.needs[at] = append(c.needs[at], stepOf(self.Kind, header.GetShown(), true))
 		}
 	}
 	return nil
@@ -132,6 +181,9 @@ func (c *causes) cut(noted [][notes]uint64) ([]uint64, error) {
 		}
 		for _, s := range c.needs[unread[0]] {
 			if cause, ok := c.done[s]; ok {
+				extend(cause)
+			}
+			for _, cause := range c.builds[s] {
 				extend(cause)
 			}
 		}

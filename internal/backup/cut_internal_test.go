@@ -9,6 +9,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"writ/internal/journal"
+	journalv1 "writ/proto/writ/journal/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -121,5 +123,42 @@ func TestCutLacksNoCause(t *testing.T) {
 	}
 	if unproven == 0 {
 		t.Error("no refused record has spoiled a cut: that case is not tested")
+	}
+}
+
+// Shard 0 has the ledger, shard 1 an entity of the read model, and shard 2 the journal's owner. The
+// second note has passed the step of only one of them.
+func TestCutKeepsTheOrderOfASwitch(t *testing.T) {
+	t.Parallel()
+	commit := func(kind, key string, m proto.Message) *recordv1.Record {
+		data, err := proto.Marshal(m)
+		must(t, err)
+		return &recordv1.Record{Body: &recordv1.Record_Commit{Commit: &recordv1.Commit{
+			Entity:    &recordv1.Ref{Tenant: "t", Kind: kind, Id: "x"},
+			Mutations: []*recordv1.Mutation{{Subkey: []byte(key), Value: &recordv1.Payload{Type: string(proto.MessageName(m)), Data: data}}},
+		}}}
+	}
+	serving := map[string]uint32{"total": 2}
+	logs := [][]*recordv1.Record{
+		{commit(journal.LedgerKind, "", &journalv1.Ledger{Serving: serving})},
+		{commit("total", "~r\x00\x00\x00\x00\x00\x00\x00\x02s", &journalv1.Cursor{}), commit("total", "~h", &journalv1.Header{Shown: 2})},
+		{commit("shop", "~h", &journalv1.Header{Serving: serving})},
+	}
+	for name, tt := range map[string]struct{ noted, want []uint64 }{
+		"the ledger has switched":     {[]uint64{1, 0, 0}, []uint64{1, 1, 0}},
+		"the read model has switched": {[]uint64{0, 2, 0}, []uint64{1, 2, 0}},
+		"the owner has switched":      {[]uint64{0, 0, 1}, []uint64{1, 1, 1}},
+	} {
+		c, noted := newCauses(), make([][notes]uint64, len(logs))
+		for shard, log := range logs {
+			noted[shard] = [notes]uint64{0, tt.noted[shard], uint64(len(log)), uint64(len(log))}
+			for i, record := range log {
+				data, err := proto.Marshal(&recordv1.Entry{Records: []*recordv1.Record{record}})
+				must(t, errors.Join(err, c.add(shard, &nodev1.LogEntry{Index: uint64(i + 1), Data: data})))
+			}
+		}
+		if cut, err := c.cut(noted); err != nil || !slices.Equal(cut, tt.want) {
+			t.Errorf("%s: the cut is %v (%v), want %v", name, cut, err, tt.want)
+		}
 	}
 }

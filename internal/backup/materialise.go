@@ -300,7 +300,7 @@ func (r *rebuild) checkSource(end *nodev1.AuditLane) error {
 	r.content.Lanes++
 	from, to := protoref.Entity(end.GetSource()), protoref.Entity(end.GetDestination())
 	mark, err := r.stores[r.owners.Locate(to)].Applied(to, from)
-	if err == nil && end.GetConfirmed() > mark.GetLaneSequence() {
+	if err == nil && verify.Claimed(end, mark.GetLaneSequence()) > mark.GetLaneSequence() {
 		err = fmt.Errorf("lane %q → %q is confirmed up to %d, but applied only up to %d", from, to, end.GetConfirmed(), mark.GetLaneSequence())
 	}
 	return err

@@ -25,6 +25,11 @@ const (
 	announceEvery = time.Minute
 	// The pauses after backups that failed.
 	againLeast, maxAgain = 5 * time.Second, 10 * time.Minute
+	// checkEvery is how often Run checks that it still talks to the same cluster.
+	checkEvery = 30 * time.Second
+	// refusalGrace is how long a cluster must keep refusing the process before Run gives up. A node
+	// can pass on another node's refusal for a moment, for example when a tunnel between them closes.
+	refusalGrace = 5 * time.Second
 )
 
 // Schedule gives the time of the backup that follows one.
@@ -87,10 +92,11 @@ type Plan struct {
 	Made func(*Cut)
 }
 
-// Run makes backups and archives the log between them, until the context ends.
-// The schedule counts from the archive's newest backup, so a restart neither
-// loses one nor adds one. It fails if the start does, or the cluster refuses
-// it; other failures are reported and retried.
+// Run makes backups and archives the log between them, until the context ends. The schedule counts from
+// the archive's newest backup, so a restart neither skips a backup nor adds one.
+//
+// Run returns an error if it cannot start, if the cluster keeps refusing it, or if another cluster has
+// taken the place of the one that it began with. It reports all other failures, and retries.
 func (a *Archive) Run(ctx context.Context, o Options, p Plan) error {
 	o = o.withDefaults()
 	meta, err := o.readMeta(ctx, 0)
@@ -101,6 +107,15 @@ func (a *Archive) Run(ctx context.Context, o Options, p Plan) error {
 	if err != nil {
 		return err
 	}
+	// A check must not wait for a backup that is retrying, so it runs beside the backups and cancels them.
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	check := func(ctx context.Context) {
+		if err := a.checkCluster(ctx, o, meta.GetClusterId()); err != nil {
+			fail(fatalError{err})
+		}
+	}
+	defer repeat(ctx, checkEvery, check)()
 	var due time.Time
 	var broken <-chan error
 	stop := func() {}
@@ -108,7 +123,7 @@ func (a *Archive) Run(ctx context.Context, o Options, p Plan) error {
 	if last != nil {
 		last.Meta, last.MetaFile = meta, File{}
 		due = p.Schedule(l.Backups[len(l.Backups)-1].Until)
-		broken, stop = a.newClient(o, *last).follow(ctx, p.LogEvery)
+		broken, stop = a.newClient(o, *last).follow(ctx, p.LogEvery, check)
 	}
 	retry := backoff.ExponentialBackOff{InitialInterval: againLeast, Multiplier: 2, MaxInterval: maxAgain}
 	for {
@@ -117,15 +132,19 @@ func (a *Archive) Run(ctx context.Context, o Options, p Plan) error {
 		}
 		select {
 		case <-ctx.Done():
-			return nil
+			return fatalCause(ctx)
 		case <-time.After(time.Until(due)):
 		case err := <-broken:
 			o.Remark(fmt.Sprintf("%v; a new backup closes the gap", err))
 		}
-		switch made, err := a.create(ctx, o); { // points go on meanwhile
+		made, err := a.create(ctx, o) // points continue in the meantime
+		if err != nil {
+			check(ctx)
+		}
+		switch {
 		case ctx.Err() != nil:
-			return nil
-		case err != nil && last == nil, refused(err):
+			return fatalCause(ctx)
+		case err != nil && last == nil && !mayPass(err):
 			return err
 		case err != nil:
 			o.Remark(fmt.Sprintf("the backup has failed: %v", err))
@@ -133,15 +152,52 @@ func (a *Archive) Run(ctx context.Context, o Options, p Plan) error {
 		default:
 			stop()
 			last, due = made.cut, p.Schedule(made.cut.Until)
-			broken, stop = made.follow(ctx, p.LogEvery)
+			broken, stop = made.follow(ctx, p.LogEvery, check)
 			retry.Reset()
 			p.Made(last)
 		}
 	}
 }
 
-// refused reports whether an error is permanent, and needs a restart with
-// another token or location.
+// fatalError is the cause with which [Archive.Run] cancels its own work.
+type fatalError struct{ err error }
+
+func (e fatalError) Error() string { return e.err.Error() }
+
+// fatalCause returns the error that has ended a run, or nil if its caller has stopped it.
+func fatalCause(ctx context.Context) error {
+	fatal, _ := errors.AsType[fatalError](context.Cause(ctx))
+	return fatal.err
+}
+
+// checkCluster returns an error if the process can only continue with other settings, because the cluster
+// has another id or keeps refusing it. A cluster that does not answer is not an error.
+func (a *Archive) checkCluster(ctx context.Context, o Options, id string) error {
+	for began := time.Now(); ; {
+		call, cancel := context.WithTimeout(ctx, callFor)
+		res, err := o.Cluster.ReadMeta(call, &nodev1.ReadMetaRequest{})
+		cancel()
+		switch found := res.GetMeta().GetClusterId(); {
+		case found != "" && found != id:
+			return a.errOtherCluster(id, found)
+		case !refused(err):
+			return nil
+		case time.Since(began) >= refusalGrace:
+			return err
+		case !wait(ctx, refusalGrace/10):
+			return nil
+		}
+	}
+}
+
+// mayPass reports whether a backup has failed for a reason in the cluster that can end by itself. A
+// refusal counts as such, because [Archive.checkCluster] decides whether it lasts.
+func mayPass(err error) bool {
+	_, gap := errors.AsType[*gapError](err)
+	return gap || transient(err) || refused(err) && status.Code(err) != codes.InvalidArgument
+}
+
+// refused reports whether the cluster has rejected a call for its token or its arguments.
 func refused(err error) bool {
 	code := status.Code(err)
 	return code == codes.Unauthenticated || code == codes.PermissionDenied || code == codes.InvalidArgument
@@ -149,7 +205,7 @@ func refused(err error) bool {
 
 // follow adds points behind the cut until stop, or until it tells why no more can follow. Stop
 // releases the logs unless the context has ended: a process that restarts needs them.
-func (t *client) follow(running context.Context, every time.Duration) (_ <-chan error, stop func()) {
+func (t *client) follow(running context.Context, every time.Duration, check func(context.Context)) (_ <-chan error, stop func()) {
 	if every == 0 {
 		t.release(running)
 		return nil, func() {}
@@ -160,9 +216,12 @@ func (t *client) follow(running context.Context, every time.Duration) (_ <-chan 
 	stopKeeping := repeat(ctx, keepEvery, t.keep)
 	stopPoints := repeat(ctx, every, func(ctx context.Context) {
 		err := t.point(ctx)
+		if refused(err) {
+			check(ctx)
+		}
 		switch _, gap := errors.AsType[*gapError](err); {
 		case ctx.Err() != nil:
-		case gap, refused(err), errors.Is(err, fs.ErrNotExist), errors.Is(err, errDamaged):
+		case gap, errors.Is(err, fs.ErrNotExist), errors.Is(err, errDamaged):
 			broken <- fmt.Errorf("the archived log has a gap from %s on: %w", t.cut.Until.Format(TimeLayout), err)
 			cancel()
 		case err != nil:

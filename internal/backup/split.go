@@ -92,7 +92,7 @@ func (t *client) followSplits(ctx context.Context, sealed []uint32) error {
 		if s.Index == 0 {
 			return nil
 		}
-		res, err := t.readSealed(ctx, &nodev1.ReadLogRequest{Of: t.history(s.Shard), First: s.Index + 1})
+		res, err := t.readAnyReplica(ctx, &nodev1.ReadLogRequest{Of: t.history(s.Shard), First: s.Index + 1}, false)
 		seals[i] = res.GetSealIndex()
 		return err
 	}); err != nil {
@@ -112,33 +112,34 @@ func (t *client) followSplits(ctx context.Context, sealed []uint32) error {
 	return nil
 }
 
-// readFrame reads entries from a shard's leader or, if the shard has split, from a sealed replica.
+// readFrame reads entries from a shard's leader. It asks the other replicas if the shard has split, or if
+// the leader lacks the entries, as it does when it was filled from a snapshot.
 func (t *client) readFrame(ctx context.Context, req *nodev1.ReadLogRequest) (*nodev1.ReadLogResponse, error) {
 	call, cancel := context.WithTimeout(ctx, callFor)
 	defer cancel()
 	res, err := t.Cluster.ReadLog(call, req)
 	switch {
-	case shardwalk.Sealed(err):
-		return t.readSealed(ctx, req)
-	case res.GetGone():
+	case res.GetGone() && t.leaderOnly:
 		return nil, &gapError{req.GetOf().GetShard(), req.GetFirst()}
+	case res.GetGone(), shardwalk.Sealed(err):
+		return t.readAnyReplica(ctx, req, res.GetGone())
 	}
 	return res, err
 }
 
-// sealedCallFor bounds a call to one of the nodes that may have a sealed replica.
-const sealedCallFor = callFor / 4
+// replicaTimeout bounds a call to one of the nodes that may have a replica.
+const replicaTimeout = callFor / 4
 
-// readSealed asks one node after the other: a shard that has split has no placement any more. If
-// those that answer do not have the entries, it waits only briefly for the others, which may be
-// lost for good.
-func (t *client) readSealed(ctx context.Context, req *nodev1.ReadLogRequest) (*nodev1.ReadLogResponse, error) {
+// readAnyReplica asks one node after the other for entries. It asks all nodes, because the placement
+// may be outdated, and a shard that has split has none. gone is true if a replica is already known to
+// lack the entries. If the nodes that answer lack them, it waits only briefly for the others, which may
+// be lost for good.
+func (t *client) readAnyReplica(ctx context.Context, req *nodev1.ReadLogRequest, gone bool) (*nodev1.ReadLogResponse, error) {
 	nodes := t.nodesFor(req.GetOf().GetShard())
 	for began := time.Now(); ; {
 		var failed error
-		gone := false
 		for _, req.Node = range nodes {
-			call, cancel := context.WithTimeout(ctx, sealedCallFor)
+			call, cancel := context.WithTimeout(ctx, replicaTimeout)
 			res, err := t.Cluster.ReadLog(call, req)
 			cancel()
 			switch {

@@ -52,15 +52,15 @@ func (p *pass) step(ctx context.Context, w *laneWalk) (err error) {
 	if err != nil {
 		return err
 	}
-	here := map[laneEnd]uint64{}
+	here := map[laneEnd]*nodev1.AuditLane{}
 	for _, l := range lanes {
-		here[laneEnd{l.LaneName, Lost}] = Claimed(describe(l.LaneName, l.Lane, nil))
+		here[laneEnd{l.LaneName, Lost}] = describe(l.LaneName, l.Lane, nil)
 		if p.ordered != nil && l.Lane.GetStatus() == recordv1.Lane_PAUSED {
 			p.ordered.Paused++
 		}
 	}
 	for _, m := range marks {
-		here[laneEnd{m.LaneName, Phantom}] = m.Mark.GetLaneSequence()
+		here[laneEnd{m.LaneName, Phantom}] = describe(m.LaneName, nil, m.Mark)
 	}
 	if p.ordered == nil { // ends that disagreed are not left until the walk comes by again
 		for end := range s.lanes {
@@ -68,7 +68,7 @@ func (p *pass) step(ctx context.Context, w *laneWalk) (err error) {
 			if err != nil {
 				return err
 			}
-			here[end] = Claimed(side)
+			here[end] = side
 		}
 	}
 	if err := p.compare(ctx, here); err != nil {
@@ -92,7 +92,7 @@ func (p *pass) step(ctx context.Context, w *laneWalk) (err error) {
 
 // compare asks the other ends of lanes for the number that must not be below the one here. A
 // shard that does not answer keeps no other from being asked.
-func (p *pass) compare(ctx context.Context, here map[laneEnd]uint64) (failed error) {
+func (p *pass) compare(ctx context.Context, here map[laneEnd]*nodev1.AuditLane) (failed error) {
 	type question struct {
 		shard uint32
 		class Class
@@ -115,14 +115,14 @@ func (p *pass) compare(ctx context.Context, here map[laneEnd]uint64) (failed err
 			}
 			for _, name := range names {
 				end := laneEnd{name, q.class}
-				claimed := here[end]
+				claimed := Claimed(here[end], there[name].GetApplied())
 				if claimed > max(there[name].GetApplied(), there[name].GetNumbered()) {
 					// A purge may have removed the other end since this one was read.
 					side, err := endOf(p.store, name, q.class == Phantom)
 					if err != nil {
 						return err
 					}
-					claimed = min(claimed, Claimed(side))
+					claimed = min(claimed, Claimed(side, there[name].GetApplied()))
 				}
 				p.judge(end, claimed, there[name])
 			}
@@ -157,9 +157,11 @@ func (p *pass) lookUpOwners(ctx context.Context, tree sharding.Tree, shard uint3
 	})
 }
 
-// Claimed is the number of events that one end of a lane expects the other end to have.
-func Claimed(end *nodev1.AuditLane) uint64 {
-	if end.GetClosing() {
+// Claimed returns the number of events that one end of a lane expects the other end to have. applied is
+// the other end's mark, or 0 if it has none. A closing lane expects either a complete mark or none,
+// because a purge removes the mark before the lane.
+func Claimed(end *nodev1.AuditLane, applied uint64) uint64 {
+	if end.GetClosing() && applied == 0 {
 		return 0
 	}
 	return max(end.GetApplied(), end.GetConfirmed()) // an end has one of the two

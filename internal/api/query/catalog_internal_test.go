@@ -120,3 +120,5 @@ func TestLifeOfAnIndex(t *testing.T) {
 		}
 	})
 }
+
+func (*alone) LogTime() int64 { return 0 }

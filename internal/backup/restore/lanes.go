@@ -45,7 +45,7 @@ func (all stores) reconcile(ctx context.Context, store persistence.Orphan, r *Re
 		mark, err := all.of(name.Destination).Applied(name.Destination, name.Source)
 		applied, confirmed := mark.GetLaneSequence(), end.GetConfirmed()
 		r.addWaiting(name.Destination.Kind, end.GetNumbered()-min(max(applied, confirmed), end.GetNumbered()))
-		if err != nil || verify.Claimed(end) <= applied {
+		if err != nil || verify.Claimed(end, applied) <= applied {
 			return cmp.Or(err, ctx.Err())
 		}
 		r.addLane(name, AtDestination, applied+1, confirmed)

@@ -35,7 +35,9 @@ type Report struct {
 	Sources   []string          `json:"sources"`
 	TimersDue uint64            `json:"timers_due"`
 	Lanes     []Lane            `json:"lanes"`
-	Damage    []string          `json:"damage"`
+	// ReadModels are those that differ from their journals, because they are destinations of Lanes.
+	ReadModels []ReadModel `json:"read_models"`
+	Damage     []string    `json:"damage"`
 	// StableKeys: calls that are made again have the idempotency keys that the old cluster gave them.
 	StableKeys  bool          `json:"stable_keys"`
 	Uncommitted []Uncommitted `json:"uncommitted"`
@@ -100,6 +102,8 @@ type Lane struct {
 	MissingAt   string `json:"missing_at"`
 	First       uint64 `json:"first"`
 	Last        uint64 `json:"last"`
+
+	name persistence.LaneName
 }
 
 func (l Lane) String() string {
@@ -110,7 +114,7 @@ func newReport(m *Material) *Report {
 	r := &Report{
 		Forced: m.Cut.IsZero(), FormerClusterID: m.Meta.GetClusterId(), Cut: m.Cut.UTC(), Sinks: map[string]uint64{}, Lanes: []Lane{},
 		Sources: append([]string{}, slices.Sorted(maps.Keys(m.Meta.GetSources()))...), Damage: append([]string{}, m.Damage...),
-		StableKeys: stableKeys(m.Meta), Uncommitted: []Uncommitted{},
+		StableKeys: stableKeys(m.Meta), Uncommitted: []Uncommitted{}, ReadModels: []ReadModel{},
 	}
 	for name := range m.Meta.GetSinks() {
 		r.Sinks[name] = 0
@@ -120,7 +124,7 @@ func newReport(m *Material) *Report {
 
 func (r *Report) addLane(name persistence.LaneName, missingAt string, first, last uint64) {
 	from, to := name.Source, name.Destination
-	r.Lanes = append(r.Lanes, Lane{from.Tenant, from.Kind + "/" + from.ID, to.Kind + "/" + to.ID, missingAt, first, last})
+	r.Lanes = append(r.Lanes, Lane{from.Tenant, from.Kind + "/" + from.ID, to.Kind + "/" + to.ID, missingAt, first, last, name})
 }
 
 func (r *Report) addWaiting(kind string, events uint64) {

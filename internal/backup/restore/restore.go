@@ -156,6 +156,9 @@ func examine(ctx context.Context, m *Material, shards sharding.Map, force bool) 
 	if !r.Forced && !force && len(r.Lanes) > 0 {
 		return nil, fmt.Errorf("the backup is not a consistent cut: the ends of %d lanes disagree, such as %v; restore another backup, or add --force to preview a repair", len(r.Lanes), r.Lanes[0])
 	}
+	if err := all.markReadModels(r); err != nil {
+		return nil, err
+	}
 	for i, store := range all.open {
 		if err := r.addShard(ctx, store, m.Shards[i]); err != nil {
 			return nil, fmt.Errorf("shard %d: %w", m.Shards[i].Shard, err)

@@ -410,9 +410,9 @@ type ReadLogRequest struct {
 	// Both are included.
 	First uint64 `protobuf:"varint,2,opt,name=first,proto3" json:"first,omitempty"`
 	Last  uint64 `protobuf:"varint,3,opt,name=last,proto3" json:"last,omitempty"`
-	// Set for a shard that has split, and so has no leader that answers: the node
-	// whose sealed replica is read. If first is above last, the response has only
-	// seal_index.
+	// The node whose replica is read in place of the leader's. It is set if the
+	// shard has split, or if its leader lacks the entries. If first is above last,
+	// the replica must be sealed, and the response has only seal_index.
 	Node          string `protobuf:"bytes,70,opt,name=node,proto3" json:"node,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
