@@ -298,6 +298,7 @@ linters:
             writ/internal/verify$, writ/persistence$, writ/persistence/replica$, writ/proto/,
             writ/sharding$, writ/sharding/cluster$,
             writ/internal/shardmap$,
+            writ/internal/journal$,
           ]
           deny: *other-layers
         localnode: # Joins storage, gossip and the runtime.

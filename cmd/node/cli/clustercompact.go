@@ -1,15 +1,21 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	adminclient "writ/internal/admin/client"
+	"writ/internal/shardmap"
+	"writ/internal/shardwalk"
+	"writ/internal/util/pause"
 	nodev1 "writ/proto/writ/node/v1"
+	"writ/sharding"
 )
 
 // clusterCompactCommand rewrites shard files, one replica after the other.
@@ -29,27 +35,9 @@ type compactedReplica struct {
 
 // Run implements the subcommand.
 func (c *clusterCompactCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster, admin nodev1.AdminServiceClient) error {
-	s, err := cluster.Status(ctx)
+	replicas, err := c.compact(ctx, std, admin, cluster.Status)
 	if err != nil {
 		return err
-	}
-	replicas := c.replicas(s.GetMeta())
-	if len(replicas) == 0 {
-		return fmt.Errorf("no replica matches --shard %v and --node %q: see \"writ cluster shards\"", c.Shard, c.Node)
-	}
-	if err := c.eraseCallReasons(ctx, std, admin, replicas); err != nil {
-		return err
-	}
-	for i := range replicas {
-		r := &replicas[i]
-		res, err := admin.CompactReplica(ctx, &nodev1.CompactReplicaRequest{Shard: r.Shard, Node: r.Node})
-		if err != nil {
-			return fmt.Errorf("compacted %d of %s: %w", i, count(len(replicas), "replica"), err)
-		}
-		r.BytesBefore, r.BytesAfter = res.GetBytesBefore(), res.GetBytesAfter()
-		if !c.JSON {
-			fmt.Fprintf(std.out, "shard %d on %s: %.1f MiB, was %.1f MiB\n", r.Shard, r.Node, float64(r.BytesAfter)/(1<<20), float64(r.BytesBefore)/(1<<20))
-		}
 	}
 	if err := c.purgeLogs(ctx, std, admin, replicas); err != nil {
 		return err
@@ -62,22 +50,75 @@ func (c *clusterCompactCommand) Run(ctx context.Context, std streams, cluster *a
 
 // eraseCallReasons removes the receivers' error texts that versions up to 0.3.0 left in the ledgers
 // of sinks. It runs before the compaction, which then removes their bytes.
-func (c *clusterCompactCommand) eraseCallReasons(ctx context.Context, std streams, admin nodev1.AdminServiceClient, replicas []compactedReplica) error {
+func (c *clusterCompactCommand) eraseCallReasons(
+	ctx context.Context, std streams, admin nodev1.AdminServiceClient, tree sharding.Tree, replicas []compactedReplica,
+) error {
 	for i, r := range replicas {
 		if !c.PurgeLog || i > 0 && replicas[i-1].Shard == r.Shard {
 			continue
 		}
-		res, err := admin.EraseCallReasons(ctx, &nodev1.EraseCallReasonsRequest{Shard: r.Shard})
+		var undefined []string
+		err := shardwalk.Descend(ctx, tree, r.Shard, func(shard uint32) error {
+			res, err := admin.EraseCallReasons(ctx, &nodev1.EraseCallReasonsRequest{Shard: shard})
+			undefined = append(undefined, res.GetUndefinedSinks()...)
+			return err
+		})
 		if status.Code(err) == codes.Unimplemented {
 			fmt.Fprintf(std.err, "warning: receivers' error texts remain in shard %d: upgrade all nodes, and run this again\n", r.Shard)
 		} else if err != nil {
 			return fmt.Errorf("nothing was compacted, because receivers' error texts could not be erased in shard %d: %w", r.Shard, err)
 		}
-		for _, name := range res.GetUndefinedSinks() {
+		for _, name := range undefined {
 			fmt.Fprintf(std.err, "warning: error texts of the removed sink %s remain in shard %d: define the sink again, and repeat this\n", name, r.Shard)
 		}
 	}
 	return nil
+}
+
+// compactPatience is how long a compaction waits for a replica that a split or a move is still creating.
+const compactPatience = 2 * time.Minute
+
+// compact compacts the selected replicas, and returns them. It reads the placement again before each
+// replica, so it follows splits and moves.
+func (c *clusterCompactCommand) compact(
+	ctx context.Context, std streams, admin nodev1.AdminServiceClient, readStatus func(context.Context) (*nodev1.StatusResponse, error),
+) (done []compactedReplica, _ error) {
+	s, err := readStatus(ctx)
+	if err != nil {
+		return nil, err
+	}
+	planned := c.remaining(s.GetMeta(), nil)
+	if len(planned) == 0 {
+		return nil, fmt.Errorf("no replica matches --shard %v and --node %q: see \"writ cluster shards\"", c.Shard, c.Node)
+	}
+	if err := c.eraseCallReasons(ctx, std, admin, shardmap.Tree(s.GetMeta()), planned); err != nil {
+		return nil, err
+	}
+	for left, progressed := planned, time.Now(); len(left) > 0; {
+		r, total := left[0], count(len(done)+len(left), "replica")
+		res, failed := admin.CompactReplica(ctx, &nodev1.CompactReplicaRequest{Shard: r.Shard, Node: r.Node})
+		if failed == nil {
+			r.BytesBefore, r.BytesAfter = res.GetBytesBefore(), res.GetBytesAfter()
+			done, progressed = append(done, r), time.Now()
+			if !c.JSON {
+				fmt.Fprintf(std.out, "shard %d on %s: %.1f MiB, was %.1f MiB\n", r.Shard, r.Node, float64(r.BytesAfter)/(1<<20), float64(r.BytesBefore)/(1<<20))
+			}
+		}
+		if s, err = readStatus(ctx); err != nil {
+			return nil, fmt.Errorf("compacted %d of %s: %w", len(done), total, cmp.Or(failed, err))
+		}
+		left = c.remaining(s.GetMeta(), done)
+		if failed == nil || !slices.Contains(left, r) {
+			continue
+		}
+		changing := !slices.Contains(planned, r) || slices.ContainsFunc(s.GetMeta().GetSplits(), func(split *nodev1.Split) bool {
+			return split.GetParent() == r.Shard && split.GetPhase() != nodev1.Split_QUEUED
+		})
+		if !changing || time.Since(progressed) > compactPatience || !pause.For(ctx, 250*time.Millisecond) {
+			return nil, fmt.Errorf("compacted %d of %s: %w", len(done), total, failed)
+		}
+	}
+	return done, nil
 }
 
 func (c *clusterCompactCommand) purgeLogs(ctx context.Context, std streams, admin nodev1.AdminServiceClient, replicas []compactedReplica) error {
@@ -97,10 +138,16 @@ func (c *clusterCompactCommand) purgeLogs(ctx context.Context, std streams, admi
 	return nil
 }
 
-func (c *clusterCompactCommand) replicas(meta *nodev1.MetaState) (list []compactedReplica) {
+// remaining lists the selected replicas that are not done. --shard also selects a shard's descendants.
+func (c *clusterCompactCommand) remaining(meta *nodev1.MetaState, done []compactedReplica) (list []compactedReplica) {
+	tree := shardmap.Tree(meta)
 	for _, p := range meta.GetShards() {
+		if len(c.Shard) > 0 && !slices.ContainsFunc(c.Shard, func(shard uint32) bool { return tree.Covers(shard, p.GetShard()) }) {
+			continue
+		}
 		for _, r := range p.GetReplicas() {
-			if (len(c.Shard) == 0 || slices.Contains(c.Shard, p.GetShard())) && (len(c.Node) == 0 || slices.Contains(c.Node, r.GetNode())) {
+			compacted := slices.ContainsFunc(done, func(d compactedReplica) bool { return d.Shard == p.GetShard() && d.Node == r.GetNode() })
+			if !compacted && (len(c.Node) == 0 || slices.Contains(c.Node, r.GetNode())) {
 				list = append(list, compactedReplica{Shard: p.GetShard(), Node: r.GetNode()})
 			}
 		}

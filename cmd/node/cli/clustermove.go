@@ -7,6 +7,7 @@ import (
 	"time"
 
 	adminclient "writ/internal/admin/client"
+	"writ/internal/shardmap"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -127,6 +128,9 @@ func (c *clusterMoveCommand) Run(ctx context.Context, std streams, cluster *admi
 		now := adminclient.ShardOf(s, c.Shard)
 		result.Leader, result.Voters = now.GetLeader(), append([]string{}, now.GetVoters()...)
 		left := move.StepsLeft(now)
+		if shards, err := shardmap.Of(s.GetMeta()); err == nil && shardmap.HasSplit(shards, c.Shard) {
+			return left, fmt.Errorf("shard %d has split in the meantime: see writ cluster shards, and move its children instead", c.Shard)
+		}
 		if left > 0 && !move.Planned(s) {
 			return left, fmt.Errorf("the cluster has since placed shard %d differently, to balance replicas and leaderships: see writ cluster shards", c.Shard)
 		}

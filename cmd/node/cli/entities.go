@@ -39,7 +39,7 @@ type selectionFlags struct {
 	Value   *string       `help:"With --index: only this exact value."`
 	From    string        `help:"With --index: lower bound, inclusive, compared as text."`
 	To      string        `help:"With --index: upper bound, exclusive, compared as text."`
-	Partial bool          `help:"With --index: answer even if the index is still being built."`
+	Partial bool          `help:"Answer even if the index, or the first revision of a read model, is still being built."`
 	Deleted bool          `help:"Include deleted entities."`
 	Stale   bool          `help:"Read from any replica instead of the leader. The result may be out of date."`
 	Timeout time.Duration `help:"How long to retry each request. Default: 60s, or 5s if no node is reachable."`

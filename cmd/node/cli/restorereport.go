@@ -83,6 +83,11 @@ func printMissing(w io.Writer, r *restore.Report) {
 		fmt.Fprintf(w, "- In %s, events that only the source or only the destination has recorded. The lanes keep working; correct the affected entities with commands.\n", count(len(r.Lanes), "lane"))
 	}
 	printFirst(w, r.Lanes)
+	if len(r.ReadModels) > 0 {
+		fmt.Fprintf(w, "- Correct results of %s, which commands cannot fix. To rebuild a read model from its journals, raise its revision.\n",
+			count(len(r.ReadModels), "read model"))
+	}
+	printFirst(w, r.ReadModels)
 }
 
 func printFirst[T fmt.Stringer](w io.Writer, list []T) {

@@ -146,7 +146,7 @@ func (c *tenantsRemoveCommand) resetLedger(ctx context.Context, admin nodev1.Adm
 // removeKind deletes the tenant's entities of one kind, or without --yes only counts them.
 func (c *tenantsRemoveCommand) removeKind(ctx context.Context, cluster *adminclient.Cluster, cl *client.Client, kind string) (n uint64, _ error) {
 	for token, more := "", true; more; more = token != "" {
-		page, err := client.ListPage(ctx, cl, anyKind(kind), client.ListOptions{PageToken: token, PageSize: removePage})
+		page, err := client.ListPage(ctx, cl, anyKind(kind), client.ListOptions{PageToken: token, PageSize: removePage, Partial: true})
 		cluster.Answered()
 		if err != nil {
 			return n, err

@@ -104,13 +104,13 @@ func (s *backupService) ReadLog(ctx context.Context, req *nodev1.ReadLogRequest)
 			return s.backupServer.ReadLog(r, req)
 		})
 	case s.node.ID:
-		return s.readSealedLog(req)
+		return s.readLocalLog(req)
 	}
 	return forwardBackup(ctx, s, req.GetNode(), "itself", req, nodev1.BackupServiceClient.ReadLog)
 }
 
-// readSealedLog needs no leader: a replica that has applied the seal has all entries before it.
-func (s *backupService) readSealedLog(req *nodev1.ReadLogRequest) (*nodev1.ReadLogResponse, error) {
+// readLocalLog reads from this node's replica. It needs no leader, because it returns only applied entries.
+func (s *backupService) readLocalLog(req *nodev1.ReadLogRequest) (*nodev1.ReadLogResponse, error) {
 	p, shard := s.node.Parts(), req.GetOf().GetShard()
 	if p == nil {
 		return nil, grpcerr.ToStatus(s.node.ErrNotFormed())
@@ -120,8 +120,10 @@ func (s *backupService) readSealedLog(req *nodev1.ReadLogRequest) (*nodev1.ReadL
 		return &nodev1.ReadLogResponse{Gone: true}, nil
 	}
 	store := r.Store()
-	if store == nil || store.Seal() == nil {
-		return nil, grpcerr.ToStatus(entity.Errorf(entity.NotExecuted, "the replica of shard %d on node %s has not reached its seal", shard, s.node.ID))
+	// An unsealed replica cannot name the seal, and a follower may yet get the entries that it lacks.
+	if store == nil || store.Seal() == nil &&
+		(req.GetFirst() > req.GetLast() || req.GetFirst() > store.Meta().GetIndex() && r.Leadership() == nil) {
+		return nil, grpcerr.ToStatus(entity.Errorf(entity.NotExecuted, "the replica of shard %d on node %s is still catching up", shard, s.node.ID))
 	}
 	return fromReplica(s, req.GetOf(), r, store, func(r *replica.Replica) (*nodev1.ReadLogResponse, error) {
 		if req.GetFirst() > req.GetLast() {

@@ -1,0 +1,234 @@
+package cli
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"writ/actors/account"
+	"writ/actors/entity"
+	"writ/actors/entitytest"
+	"writ/cmd/node/node"
+	"writ/internal/backup"
+	"writ/internal/backup/restore"
+	"writ/internal/format"
+	"writ/internal/util/protoref"
+	"writ/internal/util/wait"
+	"writ/persistence"
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+	writv1 "writ/proto/writ/v1"
+	"writ/sharding"
+	"writ/test/readmodel"
+)
+
+// archiveLog runs a backup process until the test ends, and fails the test if it reports a gap.
+func archiveLog(t *testing.T, o backup.Options) (_ *backup.Archive, ended <-chan error) {
+	t.Helper()
+	archive, _ := openArchive(t)
+	o.Remark = func(text string) {
+		if strings.Contains(text, "gap") {
+			t.Error(text)
+		}
+	}
+	daily, _ := backup.ParseSchedule("24h")
+	result := make(chan error, 1)
+	var running sync.WaitGroup
+	t.Cleanup(running.Wait)
+	running.Go(func() {
+		result <- archive.Run(t.Context(), o, backup.Plan{Schedule: daily, LogEvery: 100 * time.Millisecond, Made: func(*backup.Cut) {}})
+	})
+	nextPoint(t, archive)
+	return archive, result
+}
+
+func TestArchivedLogIsReadFromAReplicaThatHasIt(t *testing.T) {
+	skipIfShort(t)
+	c := operate(t, 3, account.Kinds, twoShards)
+	var held sync.RWMutex
+	archive, _ := archiveLog(t, c.backupOptions(func(req any) {
+		if _, note := req.(*nodev1.NoteIndexRequest); note {
+			held.RLock()
+			defer held.RUnlock()
+		}
+	}))
+	c.Kill("n3")
+	c.writ("cluster", "split", "0")
+	nextPoint(t, archive)
+	func() {
+		held.Lock()
+		defer held.Unlock()
+		c.depositRound()
+		c.writ("cluster", "compact", "--shard", "0", "--node", "n1", "--node", "n2") // writes the deposits to the files
+		c.Restart("n3")                                                              // it gets the children as snapshots
+		c.writ("cluster", "move", "2", "--to", "n3")
+	}()
+	nextPoint(t, archive)
+}
+
+// swapped is a connection whose server can be replaced, and that can refuse calls.
+type swapped struct {
+	grpc.ClientConnInterface
+	to      atomic.Pointer[grpc.ClientConn]
+	refusal atomic.Int32 // the number of calls left to refuse
+}
+
+func (s *swapped) Invoke(ctx context.Context, method string, req, res any, opts ...grpc.CallOption) error {
+	if s.refusal.Add(-1) >= 0 {
+		return status.Error(codes.PermissionDenied, "no tunnel")
+	}
+	return s.to.Load().Invoke(ctx, method, req, res, opts...)
+}
+
+func (o operated) conn() *grpc.ClientConn {
+	o.t.Helper()
+	conn, err := grpc.NewClient(o.Addresses("n1").GRPC, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	noError(o.t, err)
+	o.t.Cleanup(func() { _ = conn.Close() })
+	return conn
+}
+
+func TestBackupRunEndsOnlyForAnotherCluster(t *testing.T) {
+	skipIfShort(t)
+	c := operate(t, 1, account.Kinds, twoShards)
+	conn := &swapped{ClientConnInterface: c.conn()}
+	conn.to.Store(c.conn())
+	archive, ended := archiveLog(t, backup.Options{Cluster: nodev1.NewBackupServiceClient(conn), Share: 100})
+	conn.refusal.Store(4)
+	nextPoint(t, archive)
+
+	conn.to.Store(operate(t, 1, account.Kinds, twoShards, namedShop).conn())
+	wait.Until(t, "the backup process ends", func() bool { return len(ended) > 0 })
+	if err := <-ended; err == nil || !strings.Contains(err.Error(), "a directory of its own") {
+		t.Errorf("it has ended with %v", err)
+	}
+}
+
+// splitsFirst splits shard 1 before the first compaction.
+type splitsFirst struct {
+	nodev1.AdminServiceClient
+	split func()
+}
+
+func (s splitsFirst) CompactReplica(ctx context.Context, req *nodev1.CompactReplicaRequest, opts ...grpc.CallOption) (*nodev1.CompactReplicaResponse, error) {
+	if req.GetShard() == 1 {
+		s.split()
+	}
+	return s.AdminServiceClient.CompactReplica(ctx, req, opts...)
+}
+
+func TestCompactFollowsASplit(t *testing.T) {
+	skipIfShort(t)
+	c := operate(t, 1, account.Kinds, twoShards)
+	admin := splitsFirst{nodev1.NewAdminServiceClient(c.conn()), sync.OnceFunc(func() { c.writ("cluster", "split", "1") })}
+	done, err := new(clusterCompactCommand).compact(t.Context(), streams{out: io.Discard}, admin, func(ctx context.Context) (*nodev1.StatusResponse, error) {
+		return admin.Status(ctx, &nodev1.StatusRequest{})
+	})
+	noError(t, err)
+	for _, shard := range []uint32{0, 4, 5} {
+		if !slices.ContainsFunc(done, func(r compactedReplica) bool { return r.Shard == shard }) {
+			t.Errorf("shard %d is not among %v", shard, done)
+		}
+	}
+}
+
+// Both lanes are closing after two events. One destination has applied only one, and the purge has
+// removed the other's mark.
+func TestClosingLaneWhoseDestinationLacksAnEvent(t *testing.T) {
+	skipIfShort(t)
+	first, archive := t.TempDir(), t.TempDir()
+	operate(t, 1, account.Kinds, func(cfg *node.Config) { cfg.Shards = 1 }).backUp(first)
+	dir, _ := restoreBackup(t, first)
+	files, _ := filepath.Glob(filepath.Join(dir, "shards", "*.db"))
+	store, err := persistence.OpenOrphan(files[0])
+	noError(t, err)
+	ref := func(id string) entity.Ref { return entity.Ref{Tenant: "default", Kind: "account", ID: id} }
+	for _, to := range []string{"lacks", "purged"} {
+		noError(t, store.RaiseLane(persistence.LaneName{Source: ref("x"), Destination: ref(to)}, 2))
+		meta := store.Meta()
+		step := &recordv1.Purge{Step: recordv1.Purge_CLOSE_LANE, Entity: protoref.Of(ref("x")), Other: protoref.Of(ref(to)), Number: 2}
+		entry, _ := proto.Marshal(&recordv1.Entry{Format: format.Purge, Records: []*recordv1.Record{
+			{Epoch: meta.GetEpoch(), Term: meta.GetTerm(), Body: &recordv1.Record_Purge{Purge: step}},
+		}})
+		results, err := store.Apply(meta.GetIndex()+1, meta.GetTerm(), entry)
+		noError(t, err)
+		noError(t, results[0])
+	}
+	noError(t, store.RaiseMark(persistence.LaneName{Source: ref("x"), Destination: ref("lacks")}, 1))
+	noError(t, store.Close())
+
+	c := operate(t, 1, account.Kinds, on(dir))
+	call(t, "audit", "--deep", "--addr", c.Addresses("n1").GRPC).says(t, 1, "confirmed up to 2, but applied only up to 1")
+	c.backUp(archive)
+	dir, report := restoreBackup(t, archive, "--force", "--yes")
+	if len(report.Lanes) != 1 || report.Lanes[0].Destination != "account/lacks" || report.Lanes[0].MissingAt != restore.AtDestination {
+		t.Fatalf("the report has the lanes %v", report.Lanes)
+	}
+	r := resumed(t, dir)
+	wait.For(t, func(ctx context.Context) (bool, error) {
+		shown, err := r.Client().Show(ctx, "account", "x")
+		if err == nil && len(shown.GetOutgoing()) > 0 {
+			err = fmt.Errorf("the lanes are not purged: %v", shown.GetOutgoing())
+		}
+		return true, err
+	})
+}
+
+func TestRecoveryMarksAWrongReadModel(t *testing.T) {
+	skipIfShort(t)
+	binary := func(revision uint32) func() []entity.Definer {
+		return func() []entity.Definer { return readmodel.Kinds(revision) }
+	}
+	await := func(c operated, state writv1.Projection_State) {
+		t.Helper()
+		wait.For(t, func(ctx context.Context) (bool, error) {
+			p, err := c.Client().Projection(ctx, "digest")
+			if err == nil && p.GetState() != state {
+				err = fmt.Errorf("the read model is {%v}, want %v", p, state)
+			}
+			return true, err
+		})
+	}
+	old, archive := t.TempDir(), t.TempDir()
+	c := operate(t, 1, binary(1), twoShards, on(old))
+	write := func() {
+		for i := range 8 {
+			entitytest.Call(t, c.Client(), readmodel.Write(), fmt.Sprint("j", i), &readmodel.Count{Value: 1})
+		}
+		c.Quiesce()
+	}
+	write()
+	await(c, writv1.Projection_CURRENT)
+	c.backUp(archive)
+	write()
+	c.Kill("n1")
+	files, _ := filepath.Glob(filepath.Join(old, "shards", "*.db"))
+	noError(t, os.Remove(files[sharding.Locate(2, entity.Ref{Tenant: "default", Kind: "digest", ID: "d0"})]))
+
+	dir, report := t.TempDir(), restore.Report{}
+	res := call(t, "cluster", "recover", old, "--fill-from", archive, "--id", "n1", "--dir", dir, "--yes", "--json")
+	if json.Unmarshal([]byte(res.out), &report) != nil || !slices.Equal(report.ReadModels, []restore.ReadModel{{Tenant: "default", Kind: "digest", Revision: 1}}) {
+		t.Fatalf("the report does not name the read model: %v", res)
+	}
+	r := operate(t, 1, binary(1), on(dir))
+	r.writ("cluster", "resume")
+	await(r, writv1.Projection_INCOMPLETE)
+	r.Audit()
+	r.Kill("n1")
+	await(operate(t, 1, binary(2), on(dir)), writv1.Projection_CURRENT)
+}
