@@ -2,6 +2,7 @@ package activation
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"slices"
 
@@ -35,7 +36,11 @@ func (j *journals) turn(ctx *entity.Context) *journal.Turn {
 	cfg := a.cfg
 	return &journal.Turn{
 		Keeper: cfg.Journals, Plan: cfg.Journals.Plan(a.ref.Kind), Context: ctx, Version: a.current.version + 1, Sequence: a.sequence,
-		Limits:    journal.Limits{Events: cfg.Limits.Rows, Entries: cfg.Limits.Entries, Bytes: min(feedBytes, cfg.Limits.JournalEntry()), Name: cfg.Limits.Name},
+		LogTime: a.leadership.LogTime(), StoresLogTime: cfg.Format() >= format.JournalLogTimes,
+		Limits: journal.Limits{
+			Events: cfg.Limits.Rows, Entries: cfg.Limits.Entries, Bytes: min(feedBytes, cfg.Limits.JournalEntry()),
+			Name: cfg.Limits.Name, State: cfg.Limits.State, Record: cfg.Limits.Record,
+		},
 		Delivered: j.delivered, Congested: a.usage.Pending.Load() > int64(cfg.Limits.Outbox/2),
 	}
 }
@@ -104,7 +109,8 @@ func (j *journals) feedHandler(event string) *entity.Handler {
 	}
 	return entity.NewHandler(func(ctx *entity.Context, state proto.Message, feed *journalv1.Feed) error {
 		err := j.turn(ctx).Take(state, feed)
-		if entity.ReasonOf(err) == entity.NotExecuted { // trouble of this node: no attempt counts
+		// These errors keep their reason. NotExecuted is a failure of this node, for which no attempt counts.
+		if reason := entity.ReasonOf(err); reason == entity.NotExecuted || reason == entity.TooLarge {
 			ctx.Abort(err)
 		}
 		return err
@@ -183,4 +189,31 @@ func (j *journals) answerUncommitted(c *admission.Call, err error) {
 	default:
 		c.Answer(errors.New(err.Error()), nil)
 	}
+}
+
+// shownSnapshot returns the snapshot from which an entity answers a read. For a read model, it fails
+// if the state is empty only because the entity shows no revision yet.
+func (q *Query) shownSnapshot(s snapshot) (snapshot, error) {
+	if !q.model || proto.Size(s.state) > 0 {
+		return s, nil
+	}
+	store := q.node.storeOf(q.shard)
+	if store == nil {
+		return s, ErrNoReplica(q.node.cfg.Node, q.shard)
+	}
+	model := journal.Model{Tenant: q.ref.Tenant, Kind: q.ref.Kind}
+	err := q.node.cfg.Journals.CheckShown(model, func() (*journalv1.Header, error) {
+		ctx, unpin := context.WithCancel(context.Background())
+		defer unpin()
+		rec, tables, err := store.PinEntity(ctx, q.ref)
+		if err == nil && rec.GetVersion() > s.version { // the state must be of the header's version
+			s, err = decodeState(q.node.cfg.Registry.Kind(q.ref.Kind), rec)
+		}
+		if err != nil {
+			return nil, q.node.unreadTable(q.ref, err)
+		}
+		h, err := journal.Reader(tables.First).Header()
+		return h, q.node.unreadTable(q.ref, err)
+	})
+	return s, err
 }

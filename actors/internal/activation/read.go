@@ -81,9 +81,12 @@ func (q *Query) Answer(value any) (*nodev1.ForwardResponse, error) {
 
 // respond runs the query on a clone: user code may write to what it gets.
 func (q *Query) respond(s snapshot) (*nodev1.ForwardResponse, error) {
+	s, err := q.shownSnapshot(s)
+	if err != nil {
+		return nil, err
+	}
 	result := s.state
 	if q.handler != nil {
-		var err error
 		if result, err = q.run(proto.Clone(s.state), unpinnedTables{}); errors.Is(err, errUnpinned) {
 			result, s.version, err = q.runPinned(s.version)
 		}

@@ -13,6 +13,7 @@ import (
 	"writ/actors/entity"
 	"writ/actors/internal/config"
 	"writ/internal/format"
+	"writ/internal/journal"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -78,13 +79,16 @@ func (n *Node) unreadTable(ref entity.Ref, err error) error {
 
 // compose adds to a commit what a handler did to tables.
 func (t *tables) compose(commit *recordv1.Commit, d *decision) error {
-	limits := &t.a.cfg.Limits
+	limits, changed := &t.a.cfg.Limits, len(d.entries)
+	if journal.Newest(t.a.def) != nil { // package journal applies the limit to the fold itself
+		changed -= journal.BookkeepingEntries
+	}
 	switch {
 	case d.deleted: // Apply drops them
 		return t.checkDroppable()
 	case len(d.entries) == 0:
 		return nil
-	case len(d.entries) > limits.Entries:
+	case changed > limits.Entries:
 		return entity.TooMany("changed entries of tables", config.LimitName("Entries"), len(d.entries), limits.Entries)
 	case t.a.cfg.Format() < format.Tables:
 		return errOldFormat("tables")

@@ -151,34 +151,51 @@ func TestCompactFollowsASplit(t *testing.T) {
 // removed the other's mark.
 func TestClosingLaneWhoseDestinationLacksAnEvent(t *testing.T) {
 	skipIfShort(t)
-	first, archive := t.TempDir(), t.TempDir()
-	operate(t, 1, account.Kinds, func(cfg *node.Config) { cfg.Shards = 1 }).backUp(first)
-	dir, _ := restoreBackup(t, first)
-	files, _ := filepath.Glob(filepath.Join(dir, "shards", "*.db"))
-	store, err := persistence.OpenOrphan(files[0])
-	noError(t, err)
+	old, archive := t.TempDir(), t.TempDir()
+	operate(t, 1, account.Kinds, func(cfg *node.Config) { cfg.Shards = 1 }, on(old)).Kill("n1")
+	open := func(dir string) persistence.Orphan {
+		files, _ := filepath.Glob(filepath.Join(dir, "shards", "*.db"))
+		store, err := persistence.OpenOrphan(files[0])
+		noError(t, err)
+		return store
+	}
 	ref := func(id string) entity.Ref { return entity.Ref{Tenant: "default", Kind: "account", ID: id} }
+	lacks := persistence.LaneName{Source: ref("x"), Destination: ref("lacks")}
+	wantLane := func(report restore.Report, first uint64) {
+		t.Helper()
+		if l := report.Lanes; len(l) != 1 || l[0].Destination != "account/lacks" || l[0].MissingAt != restore.AtDestination || l[0].First != first {
+			t.Fatalf("the report has the lanes %v", l)
+		}
+	}
+	store := open(old)
 	for _, to := range []string{"lacks", "purged"} {
 		noError(t, store.RaiseLane(persistence.LaneName{Source: ref("x"), Destination: ref(to)}, 2))
-		meta := store.Meta()
+		meta, term := store.Meta(), uint64(100) // beyond the log, which a recovery would apply on top
 		step := &recordv1.Purge{Step: recordv1.Purge_CLOSE_LANE, Entity: protoref.Of(ref("x")), Other: protoref.Of(ref(to)), Number: 2}
 		entry, _ := proto.Marshal(&recordv1.Entry{Format: format.Purge, Records: []*recordv1.Record{
-			{Epoch: meta.GetEpoch(), Term: meta.GetTerm(), Body: &recordv1.Record_Purge{Purge: step}},
+			{Epoch: meta.GetEpoch(), Term: term, Body: &recordv1.Record_Purge{Purge: step}},
 		}})
-		results, err := store.Apply(meta.GetIndex()+1, meta.GetTerm(), entry)
+		results, err := store.Apply(meta.GetIndex()+100, term, entry)
 		noError(t, err)
 		noError(t, results[0])
 	}
-	noError(t, store.RaiseMark(persistence.LaneName{Source: ref("x"), Destination: ref("lacks")}, 1))
+	noError(t, store.RaiseMark(lacks, 1))
 	noError(t, store.Close())
-
-	c := operate(t, 1, account.Kinds, on(dir))
-	call(t, "audit", "--deep", "--addr", c.Addresses("n1").GRPC).says(t, 1, "confirmed up to 2, but applied only up to 1")
-	c.backUp(archive)
-	dir, report := restoreBackup(t, archive, "--force", "--yes")
-	if len(report.Lanes) != 1 || report.Lanes[0].Destination != "account/lacks" || report.Lanes[0].MissingAt != restore.AtDestination {
-		t.Fatalf("the report has the lanes %v", report.Lanes)
+	dir, report := t.TempDir(), restore.Report{}
+	res := call(t, "cluster", "recover", old, "--id", "n1", "--dir", dir, "--yes", "--json")
+	if err := json.Unmarshal([]byte(res.out), &report); err != nil {
+		t.Fatal(res)
 	}
+	wantLane(report, 2)
+
+	store = open(dir)
+	noError(t, store.RaiseLane(lacks, 3))
+	noError(t, store.Close())
+	c := operate(t, 1, account.Kinds, on(dir))
+	call(t, "audit", "--deep", "--addr", c.Addresses("n1").GRPC).says(t, 1, "confirmed up to 3, but applied only up to 2")
+	c.backUp(archive)
+	dir, report = restoreBackup(t, archive, "--force", "--yes")
+	wantLane(report, 3)
 	r := resumed(t, dir)
 	wait.For(t, func(ctx context.Context) (bool, error) {
 		shown, err := r.Client().Show(ctx, "account", "x")
@@ -225,10 +242,10 @@ func TestRecoveryMarksAWrongReadModel(t *testing.T) {
 	if json.Unmarshal([]byte(res.out), &report) != nil || !slices.Equal(report.ReadModels, []restore.ReadModel{{Tenant: "default", Kind: "digest", Revision: 1}}) {
 		t.Fatalf("the report does not name the read model: %v", res)
 	}
-	r := operate(t, 1, binary(1), on(dir))
+	r := operate(t, 1, binary(1), twoShards, namedShop, on(dir))
 	r.writ("cluster", "resume")
 	await(r, writv1.Projection_INCOMPLETE)
 	r.Audit()
 	r.Kill("n1")
-	await(operate(t, 1, binary(2), on(dir)), writv1.Projection_CURRENT)
+	await(operate(t, 1, binary(2), twoShards, namedShop, on(dir)), writv1.Projection_CURRENT)
 }
