@@ -59,26 +59,36 @@ func archiveLog(t *testing.T, o backup.Options) (_ *backup.Archive, ended <-chan
 
 func TestArchivedLogIsReadFromAReplicaThatHasIt(t *testing.T) {
 	skipIfShort(t)
-	c := operate(t, 3, account.Kinds, twoShards)
+	c := operate(t, 4, account.Kinds, twoShards)
 	var held sync.RWMutex
+	var askedFollower atomic.Bool
 	archive, _ := archiveLog(t, c.backupOptions(func(req any) {
+		if read, ok := req.(*nodev1.ReadLogRequest); ok && read.GetNode() != "" {
+			askedFollower.Store(true)
+		}
 		if _, note := req.(*nodev1.NoteIndexRequest); note {
 			held.RLock()
 			defer held.RUnlock()
 		}
 	}))
-	c.Kill("n3")
-	c.writ("cluster", "split", "0")
-	nextPoint(t, archive)
+	s, err := nodev1.NewAdminServiceClient(c.conn()).Status(t.Context(), &nodev1.StatusRequest{})
+	noError(t, err)
+	replicas, spare := s.GetMeta().GetShards()[0].GetReplicas(), []string{"n1", "n2", "n3", "n4"}
+	for _, r := range replicas {
+		spare = slices.DeleteFunc(spare, func(node string) bool { return node == r.GetNode() })
+	}
 	func() {
 		held.Lock()
 		defer held.Unlock()
 		c.depositRound()
-		c.writ("cluster", "compact", "--shard", "0", "--node", "n1", "--node", "n2") // writes the deposits to the files
-		c.Restart("n3")                                                              // it gets the children as snapshots
-		c.writ("cluster", "move", "2", "--to", "n3")
+		c.writ("cluster", "compact", "--shard", "0") // the shard's files, and so its snapshots, now have the deposits
+		c.writ("cluster", "move", "0", "--from", replicas[0].GetNode(), "--to", spare[0])
+		c.writ("cluster", "move", "0", "--to", spare[0])
 	}()
 	nextPoint(t, archive)
+	if !askedFollower.Load() {
+		t.Error("the new leader had all entries, so this test proves nothing")
+	}
 }
 
 // swapped is a connection whose server can be replaced, and that can refuse calls.
