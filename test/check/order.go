@@ -63,8 +63,8 @@ func Order(told map[Lane]int64, heard map[Lane]Heard) error {
 	return f.err()
 }
 
-// prefix is n if the sequence is 1 to n, else -1.
-func (h Heard) prefix() int64 {
+// Prefix returns n if the sequence is 1 to n, and -1 otherwise.
+func (h Heard) Prefix() int64 {
 	n, _ := strconv.ParseInt(string(h[strings.LastIndexByte(string(h), '-')+1:]), 10, 64)
 	if h != Whole(n) {
 		return -1

@@ -68,13 +68,13 @@ func Projection(h Rebuilds) error {
 
 func (h Rebuilds) checkPrefixes(f *findings, read Folded) {
 	for _, journal := range slices.Sorted(maps.Keys(read.Entries)) {
-		if n := read.Entries[journal].prefix(); n < 0 || n > h.Length[journal] || h.Entity[journal] != read.Entity {
+		if n := read.Entries[journal].Prefix(); n < 0 || n > h.Length[journal] || h.Entity[journal] != read.Entity {
 			f.add("%s has folded %q of %s, which has %d entries for %s", read.Entity, read.Entries[journal], journal, h.Length[journal], h.Entity[journal])
 		}
 	}
 	before := h.Before[read.revision()]
 	for _, journal := range slices.Sorted(maps.Keys(before)) {
-		if h.Entity[journal] == read.Entity && read.Entries[journal].prefix() < before[journal] {
+		if h.Entity[journal] == read.Entity && read.Entries[journal].Prefix() < before[journal] {
 			f.add("%s has served revision %d with %q of %s, which had %d entries before the deploy", read.Entity, read.revision(), read.Entries[journal], journal, before[journal])
 		}
 	}
@@ -94,7 +94,7 @@ func (r Folded) precedes(other Folded) bool {
 		return order < 0
 	}
 	for journal, heard := range other.Entries {
-		if r.Entries[journal].prefix() < heard.prefix() {
+		if r.Entries[journal].Prefix() < heard.Prefix() {
 			return true
 		}
 	}

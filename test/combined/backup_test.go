@@ -1,0 +1,160 @@
+package combined
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"google.golang.org/protobuf/encoding/protojson"
+
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// archive is a process that runs "writ backup run" for one generation of the cluster.
+type archive struct {
+	stop func()
+
+	mu      sync.Mutex
+	remarks []string
+}
+
+// Write collects the process's standard error.
+func (a *archive) Write(p []byte) (int, error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.remarks = append(a.remarks, strings.TrimSpace(string(p)))
+	return len(p), nil
+}
+
+func (a *archive) lastRemarks() []string {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return slices.Clone(a.remarks[max(0, len(a.remarks)-3):])
+}
+
+// backups is the location of the current cluster's manual backups, or of its archived log.
+func (w *world) backups(name string) string { return w.path(fmt.Sprint(name, "-", w.generation)) }
+
+// startArchive makes a manual backup and starts to archive the log. The schedule has no second
+// backup within a run, so any further backup is one that closes a gap.
+func (w *world) startArchive() {
+	w.must(w.eventually(time.Second, func() error { return w.writ("backup", "create", "--to", w.backups("manual")).err() }))
+	ctx, cancel := context.WithCancel(w.ctx)
+	a, first := &archive{}, make(chan struct{})
+	var running sync.WaitGroup
+	reader, writer := io.Pipe()
+	args := append([]string{"backup", "run", "--to", w.backups("log"), "--log-every", "10s", "--json"}, w.connection()...)
+	running.Go(func() {
+		status := w.execute(ctx, nil, args, writer, a)
+		if ctx.Err() == nil {
+			w.report(violated("a final error is never given for a passing condition", "writ backup run has exited with %d: %q", status, a.lastRemarks()))
+		}
+		_ = writer.Close() // closing a pipe does not fail
+	})
+	running.Go(func() {
+		backups := json.NewDecoder(reader)
+		_ = backups.Decode(new(json.RawMessage)) // an exit is reported above
+		close(first)
+		for last := time.Now(); backups.Decode(new(json.RawMessage)) == nil; last = time.Now() {
+			w.count("gaps")
+			if !w.was(logDiscarded, later(last.Add(-time.Minute), time.Now().Add(-3*time.Minute)), time.Now()) {
+				w.report(violated("the archived log has no gap while a replica has the entries", "%q", a.lastRemarks()))
+			}
+		}
+	})
+	<-first
+	a.stop = func() { cancel(); running.Wait() }
+	w.archive = a
+}
+
+func later(a, b time.Time) time.Time {
+	if a.After(b) {
+		return a
+	}
+	return b
+}
+
+func backUp(w *world, _ *rand.Rand) { w.operate("backup", "create", "--to", w.backups("manual")) }
+
+// restoreReport is the part of RESTORE.json that the checks need.
+type restoreReport struct {
+	Cut   time.Time
+	Lanes []reportedLane
+}
+
+// reportedLane is a lane whose ends a forced recovery has taken from different moments.
+type reportedLane struct{ Tenant, Source, Destination string }
+
+// reportedLanes returns the lanes of all reports so far.
+func (w *world) reportedLanes() []reportedLane {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.timeline.lanes
+}
+
+// restore replaces the cluster by one from a backup or from the archived log.
+func restore(w *world, r *rand.Rand) {
+	args := []string{"backup", "restore", "--from", w.backups(pick(r, "manual", "log", "log"))}
+	w.replaceCluster(w.nodes[0], args, func(report restoreReport) (periodKind, time.Time) { return rolledBack, report.Cut })
+}
+
+// forceRecovery replaces the cluster by one from a single node's directory. Shards of which that
+// node has no replica come from a backup.
+func forceRecovery(w *world, r *rand.Rand) {
+	survivor, intactUntil := pick(r, w.nodes...), w.settledAt
+	if len(w.nodes) > 3 {
+		intactUntil = w.start
+	}
+	args := []string{"cluster", "recover", survivor.dir, "--yes", "--fill-from", w.backups(pick(r, "manual", "log"))}
+	w.replaceCluster(survivor, args, func(restoreReport) (periodKind, time.Time) { return rolledBack | unrelatedCuts, intactUntil })
+}
+
+// replaceCluster follows the manual's procedure for a restore. args is the subcommand that writes the
+// first node's directory, and loss says which commands its result may lack.
+func (w *world) replaceCluster(first *machine, args []string, loss func(restoreReport) (periodKind, time.Time)) {
+	defer w.begin(faulty | logDiscarded)()
+	w.endFaults()
+	w.archive.stop()
+	var formerDirs []string
+	for _, m := range w.nodes {
+		w.killNode(m)
+		formerDirs = append(formerDirs, m.dir)
+		w.replaceDisk(m)
+	}
+	w.stopClients()
+	w.operations.Wait()
+	w.describe("writ %s", strings.ReplaceAll(strings.Join(args, " "), w.dir+"/", ""))
+	out := w.writOf(nil, args, "--id", first.name, "--dir", first.dir, "--json")
+	var report restoreReport
+	if out.status != 0 || json.Unmarshal([]byte(out.stdout), &report) != nil {
+		w.must(violated("a cluster can be restored", "%v", out))
+	}
+	defer w.beginAt(loss(report))()
+	w.mu.Lock()
+	w.timeline.lanes = append(w.timeline.lanes, report.Lanes...)
+	w.mu.Unlock()
+	for _, dir := range formerDirs {
+		w.must(os.RemoveAll(dir))
+	}
+	w.generation++
+	w.startAll()
+	w.must(w.eventually(time.Second, func() error {
+		out := w.writ("cluster", "resume", "--json")
+		var resumed nodev1.ResumeResponse
+		if protojson.Unmarshal([]byte(out.stdout), &resumed) != nil || resumed.GetTimersHeld() {
+			return violated("a restored cluster resumes", "%v", out)
+		}
+		return nil
+	}))
+	w.settledAt = time.Now()
+	w.startArchive()
+	w.pass(time.Second) // new requests must be issued after the fence time
+	w.startClients()
+}

@@ -1,0 +1,158 @@
+package combined
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"writ/actors/client"
+	"writ/actors/entity"
+	"writ/test/check"
+)
+
+// callTimeout is the time within which a healthy cluster must answer.
+const callTimeout = 30 * time.Second
+
+// request is one business request, with all that its sender has learned about it. It is used by one
+// goroutine at a time.
+type request struct {
+	entity.Ref
+	cause   string // also the idempotency key
+	command proto.Message
+	// window is the shortest idempotency window that the entity's kind ever has.
+	window    time.Duration
+	ifVersion *uint64
+
+	issuedAt   time.Time
+	answeredAt time.Time // of the last attempt
+	decidedAt  time.Time // of the answer that made the verdict Executed or Rejected
+	// verdict is Refused while it is certain that no attempt has had an effect.
+	verdict check.Verdict
+	reason  string
+	reply   proto.Message
+}
+
+func newRequest(ref entity.Ref, cause string, command proto.Message, window time.Duration) *request {
+	return &request{Ref: ref, cause: cause, command: command, window: window, issuedAt: time.Now(), verdict: check.Refused}
+}
+
+func (q *request) String() string {
+	verdict := [...]string{"unknown", "executed", "rejected", "not executed"}[q.verdict]
+	return fmt.Sprintf("%T %s to %v (%s %s)", q.command, q.cause, q.Ref, verdict, q.reason)
+}
+
+func (w *world) as(tenant string, timeout time.Duration) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(client.WithTenant(w.ctx, tenant), timeout)
+}
+
+// submit sends a request with the Go client, which retries until the timeout, and checks the answer.
+func (w *world) submit(q *request, timeout time.Duration) {
+	ctx, cancel := w.as(q.Tenant, timeout)
+	defer cancel()
+	began := time.Now()
+	out, err := w.client.Submit(ctx, q.Kind, q.ID, q.cause, q.command, client.SubmitOptions{IssuedAt: q.issuedAt, IfVersion: q.ifVersion})
+	rejected, isRejected := errors.AsType[*client.RejectedError](err)
+	failure, _ := errors.AsType[*client.Error](err)
+	switch {
+	case err == nil:
+		w.learn(q, check.Executed, "", out.Reply)
+	case isRejected && entity.Unfinished(rejected.Reason):
+		w.learn(q, check.Unknown, rejected.Reason, nil)
+	case isRejected:
+		w.learn(q, check.Rejected, rejected.Reason, nil)
+	case failure == nil:
+		w.report(err)
+	default:
+		w.checkFailure(q, failure, began, timeout)
+		if client.IsUnknown(err) {
+			w.learn(q, check.Unknown, failure.Reason, nil)
+		} else {
+			w.learn(q, check.Refused, failure.Reason, nil)
+		}
+	}
+}
+
+// learn adds the result of an attempt to a request, and checks that it agrees with earlier ones.
+func (w *world) learn(q *request, verdict check.Verdict, reason string, reply proto.Message) {
+	decided := q.verdict == check.Executed || q.verdict == check.Rejected
+	q.answeredAt = time.Now()
+	switch {
+	case verdict == check.Executed || verdict == check.Rejected:
+		if decided && !w.lost(q) && (verdict != q.verdict || reason != q.reason || !proto.Equal(reply, q.reply)) {
+			w.report(violated("a retry gets the first outcome", "%v replied {%v}, and then %s {%v}", q, q.reply, reason, reply))
+		}
+		q.verdict, q.reason, q.reply, q.decidedAt = verdict, reason, reply, time.Now()
+	case verdict == check.Unknown && !decided, q.verdict == check.Refused:
+		q.verdict, q.reason = verdict, reason
+	}
+	w.count(fmt.Sprintf("%s/%s", q.Kind, [...]string{"unknown", "executed", "rejected", "refused"}[verdict]))
+	w.debugf("%v", q)
+}
+
+// checkFailure checks that an error is one that the manual allows at this moment.
+func (w *world) checkFailure(q *request, failure *client.Error, began time.Time, timeout time.Duration) {
+	now := time.Now()
+	switch failure.Reason {
+	case client.ReasonExpired:
+		if now.Sub(q.issuedAt) < q.window/2 && !w.was(rolledBack|clockWrong, q.issuedAt, now) {
+			w.report(violated("a key does not expire within its window", "%v, %v after it was issued: %v", q, now.Sub(q.issuedAt), failure))
+		}
+	case client.ReasonVersionMismatch, client.ReasonCancelled: // the features that cause them check them
+	case client.ReasonInvalid:
+		if !w.was(clockWrong, began, now) { // a node whose clock is behind refuses issued_at
+			w.checkFinal(q.String(), failure)
+		}
+	default:
+		w.checkFinal(q.String(), failure)
+		if timeout >= callTimeout && w.healthySince(began) && failure.Details[entity.PendingUntil] == "" {
+			w.report(violated("a healthy cluster decides every command", "%v: %v", q, failure))
+		}
+	}
+}
+
+// checkFinal reports an error that tells a well-behaved client to give up. The application's
+// requests are all valid and permitted.
+func (w *world) checkFinal(what string, err error) {
+	final := []string{
+		client.ReasonInvalid, client.ReasonTooLarge, client.ReasonKeyReused, client.ReasonUnauthenticated,
+		client.ReasonDenied, client.ReasonHandlerPanic,
+	}
+	if failure, ok := errors.AsType[*client.Error](err); ok && slices.Contains(final, failure.Reason) {
+		w.report(violated("a final error is never given for a passing condition", "%s: %v", what, err))
+	}
+}
+
+// lost reports whether a restore or a recovery may have undone a request, or its decision.
+func (w *world) lost(q *request) bool {
+	if q.decidedAt.IsZero() {
+		return w.was(rolledBack, q.issuedAt, q.answeredAt)
+	}
+	return w.was(rolledBack, q.decidedAt, q.decidedAt)
+}
+
+// checkEffects compares the number of times that a request took effect with what its sender was told.
+func (w *world) checkEffects(q *request, times int64) {
+	switch {
+	case times > 1:
+		w.report(violated("a request takes effect at most once", "%v took effect %d times", q, times))
+	case times == 0 && q.verdict == check.Executed && !w.lost(q):
+		w.report(violated("an executed command is not lost", "%v has no effect", q))
+	case times == 1 && (q.verdict == check.Rejected || q.verdict == check.Refused) && !w.was(unrelatedCuts, q.issuedAt, q.answeredAt):
+		w.report(violated(`"not executed" and "rejected" are true`, "%v took effect", q))
+	}
+}
+
+// get reads an entity's state and version.
+func get[S proto.Message](w *world, kind entity.Name[S], tenant, id string) (state S, version uint64, err error) {
+	ctx, cancel := w.as(tenant, callTimeout)
+	defer cancel()
+	state, read, err := client.Get(ctx, w.client, kind, id)
+	if err != nil {
+		return state, 0, fmt.Errorf("read %s/%s/%s: %w", tenant, kind, id, err)
+	}
+	return state, read.Version, nil
+}

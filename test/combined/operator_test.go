@@ -1,0 +1,108 @@
+package combined
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+
+	"writ/cmd/node/cli"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// output is the result of a subcommand.
+type output struct {
+	args           []string
+	status         int
+	stdout, stderr string
+}
+
+func (o output) String() string {
+	return fmt.Sprintf("writ %s: status %d: %s %s", strings.Join(o.args, " "), o.status, o.stdout, o.stderr)
+}
+
+func (o output) err() error {
+	if o.status != 0 {
+		return errors.New(o.String())
+	}
+	return nil
+}
+
+// writ runs a subcommand against the cluster, with the operator's token.
+func (w *world) writ(args ...string) output {
+	return w.writOf(nil, args, w.connection()...)
+}
+
+func (w *world) connection() []string {
+	return []string{"--addr", strings.Join(w.addresses(grpcPort), ","), "--token", operatorToken}
+}
+
+// writOf runs a subcommand of a release's binary. The release may be nil if the subcommand needs no kinds.
+func (w *world) writOf(r release, args []string, more ...string) output {
+	ctx, cancel := context.WithTimeout(w.ctx, patience)
+	defer cancel()
+	var stdout, stderr strings.Builder
+	status := w.execute(ctx, r, slices.Concat(args, more), &stdout, &stderr)
+	out := output{args, status, stdout.String(), stderr.String()}
+	w.debugf("%v", out)
+	return out
+}
+
+func (w *world) execute(ctx context.Context, r release, args []string, stdout, stderr io.Writer) int {
+	if r == nil {
+		return cli.Run(ctx, args, stdout, stderr)
+	}
+	return cli.Run(ctx, args, stdout, stderr, w.kinds(r)...)
+}
+
+// operate runs a subcommand in the background. It must succeed unless a fault or a deploy interferes.
+func (w *world) operate(args ...string) {
+	w.describe("writ %s", strings.Join(args, " "))
+	began := time.Now()
+	w.operations.Go(func() {
+		out := w.writ(args...)
+		if out.status != 0 && w.healthySince(began) && len(w.deploysSince(began.Add(-recoveryTime))) == 1 {
+			w.report(violated("an operation succeeds in a healthy cluster", "%v", out))
+		}
+	})
+}
+
+// list runs a subcommand that prints one message of type M on each line.
+func list[T any, M interface {
+	*T
+	proto.Message
+}](w *world, args ...string) (messages []M, err error) {
+	out := w.writ(append(args, "--json")...)
+	for line := range strings.Lines(out.stdout) {
+		m := M(new(T))
+		err = errors.Join(err, protojson.Unmarshal([]byte(line), m))
+		messages = append(messages, m)
+	}
+	return messages, errors.Join(err, out.err())
+}
+
+// shards returns the current shards with their replicas, or nil if the cluster does not answer.
+func (w *world) shards() []*nodev1.ShardPlacement {
+	var status nodev1.StatusResponse
+	if protojson.Unmarshal([]byte(w.writ("cluster", "shards", "--json").stdout), &status) != nil {
+		return nil
+	}
+	return status.GetMeta().GetShards()
+}
+
+// checkLanes requires that every lane is empty, or is stuck for a reason that a feature confirms.
+func (w *world) checkLanes() error {
+	lanes, err := list[nodev1.LaneInfo](w, "lanes", "list")
+	for _, lane := range lanes {
+		if !slices.ContainsFunc(w.features, func(f feature) bool { return f.explains(w, lane) }) {
+			return violated("whatever is stuck is listed with its true reason", "nothing explains the lane %v", lane)
+		}
+	}
+	return err
+}

@@ -1,0 +1,78 @@
+package combined
+
+import (
+	"fmt"
+	"hash/fnv"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// stepsPerSeed is the number of actions in a plan before it is shortened.
+const stepsPerSeed = 16
+
+// plan is what a seed has chosen. Each step has its own random numbers, so removing a step does not
+// change the choices of the others.
+type plan struct {
+	seed  uint64
+	nodes int
+	steps []step
+}
+
+type step struct {
+	number int
+	action action
+}
+
+func newPlan(seed uint64) plan {
+	p := plan{seed: seed, nodes: pick(random(seed, "nodes"), 1, 3, 3, 3, 4, 4)}
+	var enabled []action
+	for round := 0; len(enabled) == 0; round++ {
+		for _, a := range allActions() {
+			if p.nodes >= a.minNodes && random(seed, a.name, round).IntN(5) < 2 {
+				enabled = append(enabled, slices.Repeat([]action{a}, a.weight)...)
+			}
+		}
+	}
+	r := random(seed, "steps")
+	for number := range stepsPerSeed {
+		p.steps = append(p.steps, step{number + 1, pick(r, enabled...)})
+	}
+	return p
+}
+
+// only returns the plan with the steps whose numbers are in a comma-separated list.
+func (p plan) only(list string) plan {
+	numbers := strings.Split(list, ",")
+	p.steps = slices.DeleteFunc(slices.Clone(p.steps), func(s step) bool {
+		return !slices.Contains(numbers, strconv.Itoa(s.number))
+	})
+	return p
+}
+
+// list is the inverse of only. It starts with 0 if there are no steps, so that it is never empty.
+func (p plan) list() string {
+	if len(p.steps) == 0 {
+		return "0"
+	}
+	var numbers []string
+	for _, s := range p.steps {
+		numbers = append(numbers, strconv.Itoa(s.number))
+	}
+	return strings.Join(numbers, ",")
+}
+
+// random returns the seed's stream of random numbers for one purpose.
+func random(seed uint64, purpose string, numbers ...int) *rand.Rand {
+	h := fnv.New64a()
+	_, _ = fmt.Fprint(h, purpose, numbers) // a hash does not fail
+	return rand.New(rand.NewPCG(seed, h.Sum64()))
+}
+
+func pick[T any](r *rand.Rand, values ...T) T { return values[r.IntN(len(values))] }
+
+func between(r *rand.Rand, from, to time.Duration) time.Duration {
+	return (from + time.Duration(r.Int64N(int64(to-from)))).Round(time.Millisecond)
+}
