@@ -12,6 +12,7 @@ import (
 
 	"github.com/cenkalti/backoff/v5"
 
+	"writ/internal/util/longlock"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding"
 )
@@ -172,7 +173,7 @@ func (p *pass) report(node string) *nodev1.ReportResponse {
 	p.mu.Lock()
 	ask := p.asked[node]
 	if ask == nil {
-		ask = sync.OnceValue(func() *nodev1.ReportResponse { return p.r.ask(p.ctx, node) })
+		ask = longlock.OnceValue(func() *nodev1.ReportResponse { return p.r.ask(p.ctx, node) })
 		p.asked[node] = ask
 	}
 	p.mu.Unlock()

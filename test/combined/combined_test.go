@@ -21,28 +21,27 @@ import (
 )
 
 const (
-	seedsVariable    = "COMBINED_SEEDS"    // comma-separated seeds to run instead of the fixed ones
+	seedsVariable    = "COMBINED_SEEDS"    // comma-separated seeds to run
 	stepsVariable    = "COMBINED_STEPS"    // comma-separated numbers of the steps to keep
 	durationVariable = "COMBINED_DURATION" // run new seeds for this long
 	shortenVariable  = "COMBINED_SHORTEN"  // the maximum number of reruns that shorten a failed plan
 	verboseVariable  = "COMBINED_VERBOSE"  // also print every call and the nodes' logs
 	childVariable    = "COMBINED_CHILD"    // the directory of a child process
 
-	fixedSeeds = "1,2,3,4"
 	// violationMark begins each line in which a child process reports a violation.
 	violationMark = "VIOLATION "
 	// stepMark begins each line in which a child process describes an action.
 	stepMark = "STEP "
 )
 
-// TestCombined runs the fixed seeds, or those that the environment selects. Each run has a process
+// TestCombined runs the seeds that the environment selects. Each run has a process
 // of its own, so that a panic or a deadlock in a node fails only that seed and can be shortened.
 func TestCombined(t *testing.T) {
 	if dir := os.Getenv(childVariable); dir != "" {
 		runChild(t, dir)
 	}
-	if testing.Short() {
-		t.Skip("each seed takes several seconds")
+	if os.Getenv(seedsVariable)+os.Getenv(durationVariable) == "" {
+		t.Skip("each seed takes several seconds; \"make combined\" selects the seeds")
 	}
 	run := func(seed uint64) { t.Run(fmt.Sprint("seed", seed), func(t *testing.T) { testSeed(t, seed) }) }
 	if text := os.Getenv(durationVariable); text != "" {
@@ -56,7 +55,7 @@ func TestCombined(t *testing.T) {
 		}
 		return
 	}
-	for text := range strings.SplitSeq(cmp.Or(os.Getenv(seedsVariable), fixedSeeds), ",") {
+	for text := range strings.SplitSeq(os.Getenv(seedsVariable), ",") {
 		run(number(t, seedsVariable, text))
 	}
 }
@@ -174,25 +173,34 @@ func runChild(t *testing.T, dir string) {
 // watchVirtualTime ends the process if virtual time stands still. That happens when a goroutine
 // spins, or waits for a mutex whose holder waits for time to pass.
 func watchVirtualTime(seconds *atomic.Int64) {
-	const patience = 20 // checks; counting them, not the time, allows for a machine that was suspended
-	last, unchanged := int64(-1), 0
+	const maxCPU = 20 * time.Second // for one virtual second; wall time would depend on the machine's load
+	last, cpuAtLast := int64(-1), time.Duration(0)
 	for range time.Tick(time.Second) {
-		now := seconds.Load()
-		if unchanged++; now != last {
-			last, unchanged = now, 0
-		}
-		if unchanged < patience {
+		if now := seconds.Load(); now != last {
+			last, cpuAtLast = now, system.ProcessorTime()
 			continue
 		}
-		var stacks bytes.Buffer
-		_ = pprof.Lookup("goroutine").WriteTo(&stacks, 2) // a buffer does not fail
-		fmt.Fprintf(os.Stdout, "%svirtual time advances: these goroutines prevent it\n", violationMark)
-		for stack := range strings.SplitSeq(stacks.String(), "\n\n") {
-			header, _, _ := strings.Cut(stack, "\n")
-			if strings.Contains(header, "synctest bubble") && !strings.Contains(header, "(durable)") {
-				fmt.Fprintf(os.Stdout, "%s\n\n", stack)
-			}
+		stacks, deadlocked := busyGoroutines()
+		if deadlocked || system.ProcessorTime()-cpuAtLast > maxCPU {
+			fmt.Fprintf(os.Stdout, "%svirtual time advances: these goroutines prevent it\n%s\n", violationMark, strings.Join(stacks, "\n\n"))
+			os.Exit(0)
 		}
-		os.Exit(0)
 	}
+}
+
+// busyGoroutines returns the stacks of the goroutines that keep time from advancing. deadlocked means
+// that all of them wait for a lock, and that no other goroutine runs.
+func busyGoroutines() (stacks []string, deadlocked bool) {
+	var all bytes.Buffer
+	_ = pprof.Lookup("goroutine").WriteTo(&all, 2) // a buffer does not fail
+	deadlocked = true
+	for _, stack := range strings.Split(all.String(), "\n\n")[1:] { // the first is this goroutine
+		header, _, _ := strings.Cut(stack, "\n")
+		if strings.Contains(header, "synctest bubble") && !strings.Contains(header, "(durable)") {
+			stacks, deadlocked = append(stacks, stack), deadlocked && strings.Contains(header, "Mutex.")
+		} else if strings.Contains(header, "[run") {
+			deadlocked = false
+		}
+	}
+	return stacks, deadlocked && len(stacks) > 0
 }

@@ -28,6 +28,7 @@ import (
 	"writ/internal/platform/caps"
 	"writ/internal/platform/disk"
 	"writ/internal/platform/heap"
+	"writ/internal/platform/socket"
 	"writ/internal/platform/system"
 	"writ/internal/security/keys"
 	"writ/internal/security/tlsnet"
@@ -194,7 +195,7 @@ func (n *Node) bind() (err error) {
 		name, addr string
 		to         *net.Listener
 	}{{"grpc", n.cfg.GRPC, &n.listeners.grpc}, {"http", n.cfg.HTTP, &n.listeners.http}, {"raft", n.cfg.Raft, &n.listeners.raft}} {
-		if *l.to, err = net.Listen("tcp", l.addr); err != nil {
+		if *l.to, err = socket.Listen(l.addr); err != nil {
 			return fmt.Errorf("%s address %s: %w; is another node running here?", l.name, l.addr, err)
 		}
 	}
@@ -246,7 +247,8 @@ func (n *Node) advertised(l net.Listener) string {
 func (n *Node) openGateway() (err error) {
 	limits := n.cfg.Limits.Gateway
 	if n.pool, err = route.NewPool(route.PoolConfig{
-		Addresses: n.local.Table, Peers: n.local.LivePeers, Network: n.keys.Network, Secret: n.keys.Secret, Limits: limits, Logger: n.log,
+		Node: n.cfg.ID, Addresses: n.local.Table, Peers: n.local.LivePeers,
+		Network: n.keys.Network, Secret: n.keys.Secret, Limits: limits, Logger: n.log,
 	}); err != nil {
 		return err
 	}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net"
 	"strings"
-	"sync"
 	"time"
 
 	"google.golang.org/grpc"
@@ -16,6 +15,7 @@ import (
 
 	"writ/internal/api/dial"
 	"writ/internal/api/route"
+	"writ/internal/util/longlock"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -39,7 +39,7 @@ type Conn struct {
 	probe   Probe
 	first   int // the endpoint to try first
 
-	mu     sync.Mutex
+	mu     longlock.Mutex
 	node   *nodeConn // nil before the first call
 	closed bool
 }

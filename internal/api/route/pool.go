@@ -57,6 +57,8 @@ const (
 
 // PoolConfig says how to connect to other nodes.
 type PoolConfig struct {
+	// Node is the name of this node.
+	Node      string
 	Addresses Addresses
 	// Peers lists the other live nodes for [Pool.Mesh]; nil: none.
 	Peers func() []mesh.Peer
@@ -72,6 +74,7 @@ type PoolConfig struct {
 // Pool keeps one connection for each kind of traffic to each node that was called. It is
 // safe for concurrent use.
 type Pool struct {
+	node      string
 	addresses Addresses
 	network   *tlsnet.Network
 	mesh      *mesh.Mesh
@@ -137,7 +140,7 @@ func NewPool(cfg PoolConfig) (*Pool, error) {
 	if cfg.Peers == nil {
 		cfg.Peers = func() []mesh.Peer { return nil }
 	}
-	p := &Pool{addresses: cfg.Addresses, network: cfg.Network, links: make(map[linkKey]*link)}
+	p := &Pool{node: cfg.Node, addresses: cfg.Addresses, network: cfg.Network, links: make(map[linkKey]*link)}
 	p.mesh = mesh.New(cfg.Peers, meshTransport{p}, cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler)))
 	p.options = slices.Concat(options, []grpc.DialOption{grpc.WithContextDialer(p.mesh.Dial)})
 	return p, nil
@@ -220,7 +223,7 @@ func (p *Pool) use(key linkKey, address string) (l, old *link, err error) {
 	if l == nil {
 		var direct []grpc.DialOption
 		if key.traffic == tunnels {
-			direct = append(direct, grpc.WithContextDialer(p.network.Dial))
+			direct = append(direct, grpc.WithContextDialer(meshTransport{p}.Dial))
 		}
 		conn, err := p.Connect(address, direct...)
 		if err != nil {

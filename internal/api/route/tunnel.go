@@ -11,6 +11,7 @@ import (
 	"writ/actors/entity"
 	"writ/internal/api/grpcerr"
 	"writ/internal/api/mesh"
+	"writ/internal/platform/socket"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -21,8 +22,8 @@ const tunnelFrameBytes = 32 << 10
 type meshTransport struct{ pool *Pool }
 
 // Probe implements mesh.Transport. It skips TLS: the question is whether packets arrive.
-func (meshTransport) Probe(ctx context.Context, address string) error {
-	conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
+func (t meshTransport) Probe(ctx context.Context, address string) error {
+	conn, err := socket.Dial(socket.WithOrigin(ctx, t.pool.node), address)
 	if err != nil {
 		return err
 	}
@@ -31,7 +32,7 @@ func (meshTransport) Probe(ctx context.Context, address string) error {
 
 // Dial implements mesh.Transport.
 func (t meshTransport) Dial(ctx context.Context, address string) (net.Conn, error) {
-	return t.pool.network.Dial(ctx, address)
+	return t.pool.network.Dial(socket.WithOrigin(ctx, t.pool.node), address)
 }
 
 // Tunnel implements mesh.Transport. Each of the two legs has its own TLS session. A node of

@@ -1,0 +1,45 @@
+// Package longlock has locks that may be held while their holder waits for the network or a timer.
+// Under testing/synctest, time stands still while a goroutine waits for a sync.Mutex or a sync.Once,
+// so such a holder would never finish. Waiting for these locks lets time pass.
+package longlock
+
+import "sync"
+
+// Mutex is a mutual exclusion lock. Its zero value is unlocked.
+type Mutex struct {
+	mu       sync.Mutex
+	unlocked sync.Cond
+	held     bool
+}
+
+// Lock waits until the mutex is free, and locks it.
+func (m *Mutex) Lock() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.unlocked.L == nil {
+		m.unlocked.L = &m.mu
+	}
+	for m.held {
+		m.unlocked.Wait()
+	}
+	m.held = true
+}
+
+// Unlock unlocks the mutex.
+func (m *Mutex) Unlock() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.held = false
+	m.unlocked.Signal()
+}
+
+// OnceValue is like [sync.OnceValue].
+func OnceValue[T any](f func() T) func() T {
+	var m Mutex
+	once := sync.OnceValue(f)
+	return func() T {
+		m.Lock()
+		defer m.Unlock()
+		return once()
+	}
+}
