@@ -41,7 +41,7 @@ linters:
           files:
             - "**/actors/entity/*.go"
             - "!$test"
-          allow: [$gostd, google.golang.org/protobuf, github.com/robfig/cron/v3, writ/internal/commandjson$, writ/proto/writ/sink/v1$]
+          allow: [$gostd, google.golang.org/protobuf, writ/internal/util/cron$, writ/internal/commandjson$, writ/proto/writ/sink/v1$]
           deny: [{pkg: net, desc: entity only declares types}]
         proto: # Generated code.
           list-mode: lax
@@ -465,10 +465,10 @@ linters:
           list-mode: lax
           files: [$all, "!**/internal/backup/*.go"]
           deny: [{pkg: filippo.io/age, desc: only internal/backup}]
-        cron-in-backup-and-entity:
+        cron-library-in-tests:
           list-mode: lax
-          files: [$all, "!**/internal/backup/*.go", "!**/actors/entity/calendar.go"]
-          deny: [{pkg: github.com/robfig/cron, desc: only internal/backup and the calendar of actors/entity}]
+          files: [$all, "!$test"]
+          deny: [{pkg: github.com/robfig/cron, desc: use internal/util/cron}]
         no-grpc-in-the-core:
           list-mode: lax
           files: [

@@ -7,15 +7,40 @@ import (
 	"time"
 	_ "time/tzdata" // a container image may have no zone database
 
-	"github.com/robfig/cron/v3"
+	"writ/internal/util/cron"
 )
 
 // maxMonths keeps the second occurrence within the times that can be stored.
 const maxMonths = 1200
 
+const (
+	maxCronBytes = 256
+	// An anchor is stored in Unix nanoseconds, which cover these years.
+	minAnchorYear, maxAnchorYear = 1700, 2261
+	// offsetRange is how far before and after a time a change of the zone's offset can affect it.
+	offsetRange = 24 * time.Hour
+)
+
+// Validate checks the fields that say how the timer repeats: Every, Cron, Months, Anchor and Zone.
+// [Context.SetTimer] with an invalid timer fails the handler, so call Validate first if the values
+// come from a customer, and pass its error on:
+//
+//	t := entity.Timer{Cron: cmd.GetCron(), Zone: cmd.GetZone(), Command: &shopv1.Report{}}
+//	if err := t.Validate(); err != nil {
+//		return nil, c.Invalid("cron", "%v", err)
+//	}
+//	c.SetTimer("report", t)
+func (t Timer) Validate() error {
+	if t.Every != 0 && t.Every < time.Millisecond {
+		return fmt.Errorf("the value of Every is %v: give at least 1ms", t.Every)
+	}
+	_, err := t.Calendar(time.Time{})
+	return err
+}
+
 // Calendar is for the runtime: the occurrences of a timer with Cron or Months.
 type Calendar struct {
-	cron   cron.Schedule // nil: by months
+	cron   *cron.Expression // nil if the timer repeats by months
 	months int
 	start  time.Time
 	zone   *time.Location
@@ -25,6 +50,8 @@ type Calendar struct {
 // none of them. Months are counted from start.
 func (t *Timer) Calendar(start time.Time) (*Calendar, error) {
 	switch {
+	case !t.Anchor.IsZero() && (t.Months == 0 || t.Anchor.Year() < minAnchorYear || t.Anchor.Year() > maxAnchorYear):
+		return nil, fmt.Errorf("set Anchor only with Months, and to a year from %d to %d", minAnchorYear, maxAnchorYear)
 	case t.Cron == "" && t.Months == 0 && t.Zone == "":
 		return nil, nil
 	case t.Every != 0 || (t.Cron == "") == (t.Months == 0):
@@ -36,49 +63,59 @@ func (t *Timer) Calendar(start time.Time) (*Calendar, error) {
 	if err != nil || zone == time.Local { //nolint:gosmopolitan // refused, because it differs between nodes
 		return nil, fmt.Errorf("the Zone %.64q is not an IANA time zone, such as Europe/Berlin", t.Zone)
 	}
+	if !t.Anchor.IsZero() {
+		start = t.Anchor
+	}
 	c := &Calendar{months: t.Months, start: start, zone: zone}
 	if t.Cron == "" {
 		return c, nil
 	}
-	if len(t.Cron) > 256 || strings.Contains(t.Cron, "TZ=") || strings.Contains(t.Cron, "@every") {
-		return nil, fmt.Errorf("the Cron expression %.64q must have at most 256 bytes, no time zone (set Zone) and no @every (set Every)", t.Cron)
+	if len(t.Cron) > maxCronBytes || strings.Contains(t.Cron, "TZ=") || strings.Contains(t.Cron, "@every") {
+		return nil, fmt.Errorf("the Cron expression %.64q must have at most %d bytes, no time zone (set Zone) and no @every (set Every)",
+			t.Cron, maxCronBytes)
 	}
-	if c.cron, err = cron.ParseStandard(t.Cron); err != nil {
+	if c.cron, err = cron.Parse(t.Cron); err != nil {
 		return nil, fmt.Errorf("the Cron expression %.64q is not valid: %w", t.Cron, err)
-	}
-	if c.cron.Next(time.Unix(0, 0).UTC()).IsZero() {
-		return nil, fmt.Errorf("the Cron expression %.64q matches no date", t.Cron)
 	}
 	return c, nil
 }
 
-// After is the first occurrence that is later than t. Occurrences are found on the zone's wall
-// clock, so a change to or from daylight saving time neither drops nor repeats one.
+// After returns the first occurrence that is later than t. Occurrences are found on the zone's wall
+// clock, so a change to or from daylight saving time neither drops nor repeats a fixed time of day.
 func (c *Calendar) After(t time.Time) time.Time {
-	wall := c.wall(t)
 	if c.cron != nil {
-		// From a little earlier: an occurrence in a skipped hour is due after that hour.
-		wall = wall.Add(min(0, c.offset(t.Add(-time.Hour))-c.offset(t)))
-		for {
-			next := c.cron.Next(wall)
-			if next.IsZero() { // it looks five years ahead, and 29 February can take eight
-				wall = wall.AddDate(4, 0, 0)
-				continue
-			}
-			wall = next
-			if c.instant(wall).After(t) {
-				return c.instant(wall)
-			}
-		}
+		return c.cronAfter(t)
 	}
 	if c.start.After(t) {
 		return c.start
 	}
-	start := c.wall(c.start)
+	wall, start := c.wall(t), c.wall(c.start)
 	passed := (wall.Year()-start.Year())*12 + int(wall.Month()-start.Month())
 	for n := max(1, passed/c.months); ; n++ {
 		if at := c.instant(addMonths(start, n*c.months)); at.After(t) {
 			return at
+		}
+	}
+}
+
+// cronAfter returns the first match of the cron expression after t. Around a change of the zone's
+// offset, wall times are not in the order of their instants, so it compares all nearby matches.
+func (c *Calendar) cronAfter(t time.Time) (first time.Time) {
+	wall := t.UTC().Add(min(c.offset(t.Add(-offsetRange)), c.offset(t.Add(offsetRange))))
+	for {
+		wall = c.cron.Next(wall)
+		instants := []time.Time{c.instant(wall)}
+		// An interval such as */15 continues through the hour that the clocks show twice.
+		if second := wall.Add(-c.offset(wall.Add(offsetRange))); c.cron.IsInterval() && c.wall(second).Equal(wall) {
+			instants = append(instants, second)
+		}
+		for _, at := range instants {
+			if at.After(t) && (first.IsZero() || at.Before(first)) {
+				first = at
+			}
+		}
+		if !first.IsZero() && wall.Sub(first) >= max(c.offset(first.Add(-offsetRange)), c.offset(first.Add(offsetRange))) {
+			return first
 		}
 	}
 }
@@ -100,8 +137,7 @@ func (c *Calendar) wall(t time.Time) time.Time { return t.UTC().Add(c.offset(t))
 // instant is when the zone's clocks first show wall. A time that they skip is read with the
 // offset from before the change, as in RFC 5545: 02:30 becomes 03:30.
 func (c *Calendar) instant(wall time.Time) time.Time {
-	const day = 24 * time.Hour
-	before, after := wall.Add(-c.offset(wall.Add(-day))), wall.Add(-c.offset(wall.Add(day)))
+	before, after := wall.Add(-c.offset(wall.Add(-offsetRange))), wall.Add(-c.offset(wall.Add(offsetRange)))
 	if !c.wall(before).Equal(wall) && c.wall(after).Equal(wall) {
 		return after
 	}

@@ -8,6 +8,7 @@ import (
 	"hash"
 	"math"
 	"slices"
+	"strconv"
 	"strings"
 
 	"google.golang.org/protobuf/encoding/protowire"
@@ -194,11 +195,10 @@ func (w *walker) float(f float64) {
 	w.number(math.Float64bits(f))
 }
 
-// UnknownField looks for content that this program does not know, at any depth:
-// a field number that its message type lacks, an Any that does not hold what it
-// says, or Anys nested too deep to look into. It returns the path, such as
-// "lines[2].7" for field 7 of the third line. An Any of a type that is not
-// linked in does not count as unknown.
+// UnknownField looks for content that this binary does not know, at any depth: a field number that
+// its message type lacks, an enum value that is neither declared nor reserved, an Any whose bytes do
+// not match its type, or Anys that are nested too deeply to check. It returns the path, such as
+// "lines[2].7" for field 7 of the third line. An Any of a type that is not linked in does not count.
 func UnknownField(m proto.Message) (path string, found bool) {
 	path = unknownIn(m.ProtoReflect(), 0)
 	return strings.TrimPrefix(path, "."), path != ""
@@ -215,7 +215,7 @@ func unknownIn(m protoreflect.Message, depth int) string {
 	if m.Descriptor().FullName() == anyName {
 		return unknownInAny(m, depth)
 	}
-	if !nests(m.Descriptor()) {
+	if !hasMessageOrEnum(m.Descriptor()) {
 		return ""
 	}
 	for _, fd := range populated(m) {
@@ -226,11 +226,11 @@ func unknownIn(m protoreflect.Message, depth int) string {
 	return ""
 }
 
-// nests reports whether a message can hold other messages.
-func nests(d protoreflect.MessageDescriptor) bool {
+// hasMessageOrEnum reports whether a message has fields whose values can be unknown.
+func hasMessageOrEnum(d protoreflect.MessageDescriptor) bool {
 	fields := d.Fields()
 	for i := range fields.Len() {
-		if fields.Get(i).Message() != nil {
+		if fd := fields.Get(i); fd.Message() != nil || fd.Enum() != nil {
 			return true
 		}
 	}
@@ -238,29 +238,41 @@ func nests(d protoreflect.MessageDescriptor) bool {
 }
 
 func unknownInField(fd protoreflect.FieldDescriptor, v protoreflect.Value, depth int) string {
+	element := fd
+	if fd.IsMap() {
+		element = fd.MapValue()
+	}
 	switch {
+	case element.Message() == nil && element.Enum() == nil:
 	case fd.IsMap():
-		if fd.MapValue().Message() == nil {
-			return ""
-		}
 		entries := v.Map()
 		for _, k := range sortedKeys(entries) {
-			if path := unknownIn(entries.Get(k).Message(), depth); path != "" {
+			if path := unknownInValue(element, entries.Get(k), depth); path != "" {
 				return "[" + k.String() + "]" + path
 			}
 		}
-	case fd.Message() == nil:
-		return ""
 	case fd.IsList():
 		for i := range v.List().Len() {
-			if path := unknownIn(v.List().Get(i).Message(), depth); path != "" {
-				return "[" + protoreflect.ValueOfInt64(int64(i)).String() + "]" + path
+			if path := unknownInValue(element, v.List().Get(i), depth); path != "" {
+				return "[" + strconv.Itoa(i) + "]" + path
 			}
 		}
 	default:
-		return unknownIn(v.Message(), depth)
+		return unknownInValue(element, v, depth)
 	}
 	return ""
+}
+
+// unknownInValue checks a single message or enum value.
+func unknownInValue(fd protoreflect.FieldDescriptor, v protoreflect.Value, depth int) string {
+	enum := fd.Enum()
+	if enum == nil {
+		return unknownIn(v.Message(), depth)
+	}
+	if enum.IsPlaceholder() || enum.Values().ByNumber(v.Enum()) != nil || enum.ReservedRanges().Has(v.Enum()) {
+		return ""
+	}
+	return " (enum value " + strconv.Itoa(int(v.Enum())) + ")"
 }
 
 func unknownInAny(m protoreflect.Message, depth int) string {

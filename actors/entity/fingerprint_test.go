@@ -85,8 +85,11 @@ func sampleType(tb testing.TB) protoreflect.MessageType {
 	zero := &descriptorpb.EnumValueDescriptorProto{Name: new("E_ZERO"), Number: proto.Int32(0)}
 	file, err := protodesc.NewFile(&descriptorpb.FileDescriptorProto{
 		Name: new("sample.proto"), Package: new("sample"), Syntax: new("proto3"),
-		Dependency:  []string{"google/protobuf/any.proto"},
-		EnumType:    []*descriptorpb.EnumDescriptorProto{{Name: new("E"), Value: []*descriptorpb.EnumValueDescriptorProto{zero}}},
+		Dependency: []string{"google/protobuf/any.proto"},
+		EnumType: []*descriptorpb.EnumDescriptorProto{{
+			Name: new("E"), Value: []*descriptorpb.EnumValueDescriptorProto{zero},
+			ReservedRange: []*descriptorpb.EnumDescriptorProto_EnumReservedRange{{Start: proto.Int32(3), End: proto.Int32(3)}},
+		}},
 		MessageType: []*descriptorpb.DescriptorProto{m},
 	}, protoregistry.GlobalFiles)
 	if err != nil {
@@ -261,6 +264,9 @@ func TestUnknownField(t *testing.T) {
 		{"in an any", text(27, pack("type.googleapis.com/google.protobuf.Duration", strange)), "any.(google.protobuf.Duration).99"},
 		{"in an any itself", text(27, pack("/google.protobuf.Duration"), strange), "any.99"},
 		{"any of a type not linked in", text(27, pack("/not.linked.in", strange)), ""},
+		{"undeclared enum value", number(14, 2), "an_enum (enum value 2)"},
+		{"nested enum value", text(21, number(14, 2)), "children[0].an_enum (enum value 2)"},
+		{"reserved enum value", number(14, 3), ""},
 		{"empty any", text(27), ""},
 		{"any with other bytes", text(27, pack("/google.protobuf.Duration", []byte{0xff})), "any.(google.protobuf.Duration)"},
 		{"anys without end", text(27, deep), "any" + repeat(".(google.protobuf.Any)", 17)},

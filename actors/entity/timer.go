@@ -28,12 +28,20 @@ type Timer struct {
 	// rejected does not end the series.
 	Every time.Duration
 	// Cron makes the timer fire at the times of a five-field cron expression,
-	// such as "0 3 * * MON", starting at At or After from now.
+	// such as "0 3 * * MON", starting at At or After from now. Sunday is 0, 7
+	// or SUN, "L" is the month's last day, "TUE#1" its first Tuesday and "FRIL"
+	// its last Friday. If both the day of the month and the day of the week are
+	// restricted, a day has to match only one of them.
 	Cron string
 	// Months makes the timer repeat after this many calendar months, on the same
 	// day and at the same time; in a month without that day, on its last day.
 	// Without At and After, it is first due this many months from now.
 	Months int
+	// Anchor sets the day and time from which Months are counted, such as the
+	// start of an imported subscription. The timer is first due at the first
+	// occurrence from At or After on, or after now. Earlier occurrences do not
+	// count as missed.
+	Anchor time.Time
 	// Zone is the IANA time zone of Cron or Months, such as "Europe/Berlin".
 	// Empty means UTC.
 	Zone string
@@ -63,7 +71,7 @@ type TimerChange struct {
 }
 
 // SetTimer sets a timer of this entity. It replaces the one with the same name.
-// The name is 1 to 200 bytes.
+// The name is 1 to 200 bytes. An invalid timer fails the handler; see [Timer.Validate].
 func (c *Context) SetTimer(name string, t Timer) {
 	c.timers = append(c.timers, TimerChange{Name: name, Set: &t})
 }

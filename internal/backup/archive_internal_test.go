@@ -123,6 +123,7 @@ func TestSchedules(t *testing.T) {
 	last := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 	for text, hours := range map[string]float64{
 		"0 13 * * 7": 1, "0 13 * * 5-7": 1, "0 13 * * fri-sun": 1, "0 13 * * 2-7/2": 49, "0 13 * * 3,7": 1, "0 13 * * 8": 0,
+		"0 12 L * *": 720, "0 12 * * Tuesday#1": 48,
 		" 6H ": 6, "30 2 * * *": 14.5, "@daily": 12, "0 0 * * TUE": 36, "": 0, "0s": 0, "-1h": 0, "1d": 0, "0 0 30 2 *": 0,
 	} {
 		if next, err := ParseSchedule(text); (err == nil) != (hours > 0) || err == nil && next(last).Sub(last).Hours() != hours {

@@ -184,10 +184,12 @@ func transient(err error) bool {
 
 // readMeta gives the meta state in a version or a later one.
 func (o Options) readMeta(ctx context.Context, version uint64) (meta *nodev1.MetaState, err error) {
+	var clockErr error
 	err = o.insist(ctx, func() error {
 		ctx, cancel := context.WithTimeout(ctx, callFor)
 		defer cancel()
 		res, err := o.Cluster.ReadMeta(ctx, &nodev1.ReadMetaRequest{})
+		clockErr = checkClock(res.GetTime())
 		meta = res.GetMeta()
 		if err == nil && (meta.GetVersion() < version || len(meta.GetShards()) == 0) {
 			return status.Error(codes.Unavailable, "the leader of the meta group is behind")
@@ -197,7 +199,19 @@ func (o Options) readMeta(ctx context.Context, version uint64) (meta *nodev1.Met
 	if meta.GetActiveFormat() > format.Max {
 		err = fmt.Errorf("the cluster writes format %d and this program reads formats up to %d: use the version of the nodes", meta.GetActiveFormat(), format.Max)
 	}
-	return meta, err
+	return meta, cmp.Or(err, clockErr)
+}
+
+// maxClockLead is how far this machine's clock may be ahead of the cluster's.
+const maxClockLead = 5 * time.Minute
+
+// checkClock fails if this machine's clock is far ahead of clusterTime, which is 0 if unknown. A backup
+// with a date in the future would expire all others, and would hide later ones from a restore.
+func checkClock(clusterTime int64) error {
+	if lead := time.Since(time.Unix(0, clusterTime)); clusterTime != 0 && lead > maxClockLead {
+		return fmt.Errorf("this machine's clock is %v ahead of the cluster's, so no backup is made: correct the clock that is wrong", lead.Round(time.Second))
+	}
+	return nil
 }
 
 func (t *client) history(shard uint32) *nodev1.ShardHistory {

@@ -27,11 +27,17 @@ type Pruned struct {
 // Expired names the backups that the rules do not keep. The newest whole one is never among them.
 func (r Retention) Expired(l *Listing) []string {
 	expired, whole, reached := []string{}, 0, false
+	// Ages count from the newest backup, whose time was checked against the cluster's. A clock that
+	// is ahead on this machine therefore removes nothing early.
+	now := time.Now()
+	if n := len(l.Backups); n > 0 && l.Backups[n-1].Until.Before(now) {
+		now = l.Backups[n-1].Until
+	}
 	for _, b := range slices.Backward(l.Backups) {
 		if r != (Retention{}) && whole >= r.Count && reached {
 			expired = append(expired, b.ID)
 		} else if len(b.Missing) == 0 {
-			whole, reached = whole+1, r.Age == 0 || time.Since(b.Until) >= r.Age
+			whole, reached = whole+1, r.Age == 0 || now.Sub(b.Until) >= r.Age
 		}
 	}
 	return expired

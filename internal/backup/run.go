@@ -6,17 +6,15 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/cenkalti/backoff/v5"
-	"github.com/robfig/cron/v3"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"writ/internal/util/cron"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -41,46 +39,11 @@ func ParseSchedule(text string) (Schedule, error) {
 	if d, err := time.ParseDuration(text); err == nil && d >= time.Second {
 		return func(last time.Time) time.Time { return last.Add(d) }, nil
 	}
-	fields := strings.Fields(text)
-	if len(fields) == 5 {
-		fields[4] = sundayAsZero(fields[4])
-	}
-	s, err := cron.ParseStandard("TZ=UTC " + strings.Join(fields, " "))
-	if err == nil && strings.HasPrefix(text, "@every") {
-		err = errors.New("@every is not supported")
-	} else if err == nil && s.Next(time.Now()).IsZero() {
-		err = errors.New("that date never occurs")
-	}
+	s, err := cron.Parse(text)
 	if err != nil {
 		return nil, fmt.Errorf("%q is not a valid schedule (%w): write an interval of at least 1s, such as 6h, or five cron fields in UTC, such as '30 2 * * *'", text, err)
 	}
 	return s.Next, nil
-}
-
-var untilSunday = regexp.MustCompile(`^([0-6]|mon|tue|wed|thu|fri|sat)-(?:7|sun)(?:/([1-7]))?$`)
-
-// sundayAsZero rewrites days of the week for the cron library, which unlike crontab does not
-// accept 7 for Sunday.
-func sundayAsZero(field string) string {
-	var days []string
-	for item := range strings.SplitSeq(field, ",") {
-		switch match := untilSunday.FindStringSubmatch(item); {
-		case item == "7" || item == "7-7":
-			days = append(days, "0")
-		case match == nil || match[1] == "0" && strings.Contains(item, "sun"):
-			days = append(days, item)
-		default:
-			first, err := strconv.Atoi(match[1])
-			if err != nil {
-				first = slices.Index([]string{"sun", "mon", "tue", "wed", "thu", "fri", "sat"}, match[1])
-			}
-			step, _ := strconv.Atoi(match[2])
-			for day := first; day <= 7; day += max(step, 1) {
-				days = append(days, strconv.Itoa(day%7))
-			}
-		}
-	}
-	return strings.Join(days, ",")
 }
 
 // Plan says what Run does.

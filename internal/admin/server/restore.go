@@ -22,7 +22,7 @@ func (a *admin) Resume(ctx context.Context, req *nodev1.ResumeRequest) (*nodev1.
 			}
 		}
 		err = p.Meta.Update(ctx, func(s *nodev1.MetaState) (err error) {
-			res, err = restore.Resume(s, req, a.node.Clock())
+			res, err = restore.Resume(s, req, a.node.Clocks.ClusterTime())
 			return err
 		})
 		return res, err
