@@ -13,6 +13,8 @@ tests:
       - {series: 'writ_guarantee_precondition_met{job="pods",namespace="staging",instance="n1",precondition="lanes_agree"}', values: 1x90}
       - {series: 'writ_guarantee_precondition_met{job="pods",namespace="prod",instance="n1",precondition="meta_group"}', values: 0x90}
       - {series: 'writ_guarantee_precondition_met{job="pods",namespace="staging",instance="n1",precondition="meta_group"}', values: 1x90}
+      - {series: 'writ_guarantee_precondition_met{job="pods",namespace="prod",instance="n1",precondition="clocks_agree"}', values: 0x90}
+      - {series: 'writ_guarantee_precondition_met{job="pods",namespace="staging",instance="n1",precondition="clocks_agree"}', values: 1x90}
       - {series: 'writ_idempotency_oldest_pending_age_seconds{job="pods",namespace="prod",instance="n1"}', values: 200x90}
       - {series: 'writ_idempotency_oldest_pending_age_seconds{job="pods",namespace="staging",instance="n1"}', values: 0x90}
       - {series: 'writ_idempotency_configured_ttl_seconds{job="pods",namespace="prod",instance="n1",kind="account"}', values: 60x90}
@@ -54,6 +56,7 @@ tests:
           - {labels: '{alertname="WritBackupLogBehind",namespace="prod"}', value: 1}
           - {labels: '{alertname="WritBackupOld",namespace="prod"}', value: 1}
           - {labels: '{alertname="WritCapNear",namespace="prod"}', value: 1}
+          - {labels: '{alertname="WritClockWrong",namespace="prod"}', value: 1}
           - {labels: '{alertname="WritDegradedForLong",namespace="prod"}', value: 1}
           - {labels: '{alertname="WritDiskNearlyFull",namespace="prod"}', value: 1}
           - {labels: '{alertname="WritEffectPerKeyAboveOne",namespace="prod"}', value: 1}

@@ -125,6 +125,37 @@ groups:
           up{job="writ"}
           or (up and on (job, namespace, cluster, instance) last_over_time(writ_disk_total_bytes[1d]))
           or (up and on (job, namespace, cluster, instance) last_over_time(writ:node_up[1d]))
+      - alert: WritClockWrong
+        expr: writ_guarantee_precondition_met{precondition="clocks_agree"} == 0
+        for: 2m
+        labels: {severity: page}
+        annotations:
+          runbook: docs/operate/alerts.md#writclockwrong
+          summary: The clock of {{ $labels.instance }} is wrong
+          description: The node fires no timers and removes nothing by age. Run "writ cluster status", and correct the clock.
+      - alert: WritClockJumped
+        expr: increase(writ_clock_incidents_total[15m]) > 0
+        labels: {severity: ticket}
+        annotations:
+          runbook: docs/operate/alerts.md#writclockjumped
+          summary: The clock of {{ $labels.instance }} has jumped, or was far from the others
+          description: The node's log says by how much. Check its time synchronization.
+      - alert: WritClockOffset
+        expr: abs(writ_clock_offset_seconds) > 0.1
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          runbook: docs/operate/alerts.md#writclockoffset
+          summary: The clock of {{ $labels.instance }} is more than 100 ms from the others
+          description: Timers can fire early or late by that much. Check the node's time synchronization.
+      - alert: WritZoneAtRisk
+        expr: max by (job, namespace, cluster) (writ_zones_at_risk) == 1
+        for: 30m
+        labels: {severity: ticket}
+        annotations:
+          runbook: docs/operate/alerts.md#writzoneatrisk
+          summary: Losing one zone could cost shards their majority
+          description: Run "writ cluster status"; it names the zone, or the nodes that have none.
       - alert: WritNodeDown
         expr: writ:node_up == 0
         for: 10s

@@ -17,6 +17,51 @@ tests:
               runbook: docs/operate/alerts.md#writeffectperkeyaboveone
               summary: Shard 1 has more effects than keys (1.002 per key)
               description: A command has taken effect more than once, or a shard is inconsistent. Writ does not repair this. Run "writ audit --deep".
+  - name: a clock that stays wrong pages, and a jump, an offset or a zone at risk gets a ticket
+    interval: 1m
+    input_series:
+      - {series: 'writ_guarantee_precondition_met{instance="n1",precondition="clocks_agree"}', values: '0x32'}
+      - {series: 'writ_guarantee_precondition_met{instance="n2",precondition="clocks_agree"}', values: '1 1 0 1x29'}
+      - {series: 'writ_clock_incidents_total{instance="n2"}', values: '0 0 1x30'}
+      - {series: 'writ_clock_offset_seconds{instance="n2"}', values: '0.01x32'}
+      - {series: 'writ_clock_offset_seconds{instance="n3"}', values: '-0.5x32'}
+      - {series: 'writ_zones_at_risk{instance="n1"}', values: '1x32'}
+      - {series: 'writ_zones_at_risk{instance="n2"}', values: '1x32'}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: WritClockWrong}
+      - eval_time: 3m
+        alertname: WritClockWrong
+        exp_alerts:
+          - exp_labels: {severity: page, instance: n1, precondition: clocks_agree}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writclockwrong
+              summary: The clock of n1 is wrong
+              description: The node fires no timers and removes nothing by age. Run "writ cluster status", and correct the clock.
+      - eval_time: 3m
+        alertname: WritClockJumped
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: n2}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writclockjumped
+              summary: The clock of n2 has jumped, or was far from the others
+              description: The node's log says by how much. Check its time synchronization.
+      - eval_time: 16m
+        alertname: WritClockOffset
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: n3}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writclockoffset
+              summary: The clock of n3 is more than 100 ms from the others
+              description: Timers can fire early or late by that much. Check the node's time synchronization.
+      - {eval_time: 29m, alertname: WritZoneAtRisk}
+      - eval_time: 31m
+        alertname: WritZoneAtRisk
+        exp_alerts:
+          - exp_labels: {severity: ticket}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writzoneatrisk
+              summary: Losing one zone could cost shards their majority
+              description: Run "writ cluster status"; it names the zone, or the nodes that have none.
   - name: reduced redundancy pages only if it lasts
     interval: 1m
     input_series:

@@ -93,7 +93,7 @@ func (o *Overview) health(g *writv1.Guarantee) {
 	}
 	for _, p := range g.GetPreconditions() {
 		if !p.GetMet() && !p.GetUnknown() && !coveredByStatus(p) && p.GetName() != "sinks_ready" { // sinks get their own warnings below
-			o.add(Warning{Urgent: true, Title: "This precondition of the guarantee is not met: " + p.GetAbout(), Text: strings.Join(p.GetReasons(), "; ")})
+			o.add(Warning{Urgent: !p.GetAdvisory(), Title: "This precondition of the guarantee is not met: " + p.GetAbout(), Text: strings.Join(p.GetReasons(), "; ")})
 		}
 	}
 }
