@@ -217,7 +217,7 @@ func (t *timers) build(set *entity.Timer, now time.Time, from origin) (*recordv1
 		return nil, err
 	}
 	timer := &recordv1.Timer{Due: due, Next: due, Message: payload, Every: int64(set.Every), Calendar: calendar, Trace: from.trace}
-	t.setCause(timer, set.Cron != "" || repeats(timer) && !set.At.IsZero(), now, from)
+	t.setCause(timer, set.Cron != "" || !set.Anchor.IsZero() || repeats(timer) && !set.At.IsZero(), now, from)
 	if !repeats(timer) && due <= from.awaited.GetDeadline() {
 		timer.Awaited = from.awaited
 	}

@@ -6,6 +6,7 @@ import (
 	"writ/actors/entity"
 	"writ/actors/internal/nanos"
 	"writ/internal/format"
+	"writ/internal/util/cron"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -25,18 +26,28 @@ func (t *timers) firstDue(set *entity.Timer, now time.Time) (int64, *recordv1.Ti
 		return nanos.Due(at), nil, nil
 	case t.a.cfg.Format() < format.Calendars: // an older node would fire it once and remove it
 		return 0, nil, entity.Errorf(entity.NotExecuted, `timers with Cron or Months need format %d: upgrade all nodes, then run "writ cluster upgrade"`, format.Calendars)
+	case t.a.cfg.Format() < format.CronForms && usesExtendedCron(set): // an older node could not fire it
+		return 0, nil, entity.Errorf(entity.NotExecuted,
+			`the cron expression %.64q needs format %d: upgrade all nodes, then run "writ cluster upgrade"`, set.Cron, format.CronForms)
 	}
 	stored := &recordv1.Timer_Calendar{Cron: set.Cron, Months: uint32(set.Months), Zone: set.Zone} //nolint:gosec // checked by Calendar
-	if set.Months > 0 {
+	if !set.Anchor.IsZero() {
+		stored.Start = set.Anchor.UnixNano()
+	} else if set.Months > 0 {
 		stored.Start = nanos.Due(at)
 	}
 	switch {
 	case set.At.IsZero() && set.After == 0:
 		at = calendar.After(now)
-	case set.Cron != "":
+	case set.Cron != "" || !set.Anchor.IsZero():
 		at = calendar.After(time.Unix(0, nanos.Due(at)-1))
 	}
 	return nanos.Due(at), stored, nil
+}
+
+func usesExtendedCron(set *entity.Timer) bool {
+	expression, err := cron.Parse(set.Cron)
+	return err == nil && expression.Extended()
 }
 
 // occurrenceAfter is a repeating timer's first occurrence that is later than a time, which must

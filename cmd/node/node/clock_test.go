@@ -1,0 +1,46 @@
+package node_test
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	"writ/actors/client"
+	"writ/cmd/node/node"
+)
+
+// A clock that is a year ahead for a moment is reported, and fires no timer early, even on a single node.
+func TestClockJumpFiresNoTimer(t *testing.T) {
+	t.Parallel()
+	k, wrong := &alarms{}, &clocks{}
+	c := newCluster(t, 1, func(cfg *node.Config) { cfg.Kinds, cfg.Clock, cfg.Shards = k.kinds(), wrong.of(cfg.ID), 1 })
+	cl := c.client()
+	for id, after := range map[string]string{"late": "1h", "soon": "1s"} {
+		if _, err := cl.Submit(t.Context(), "alarm", id, "k", &wrapperspb.StringValue{Value: "set " + after}, client.SubmitOptions{}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	wrong.set(map[string]time.Duration{"n1": 365 * 24 * time.Hour})
+	c.awaitPrecondition("n1", "clocks_agree", false)
+	<-time.After(2 * time.Second) // the first timers fall due meanwhile, which wakes the shard
+	wrong.set(nil)
+	eventually(t, func(ctx context.Context) (any, error) {
+		res, err := cl.Read(ctx, "alarm", "soon", client.ReadOptions{})
+		if err != nil {
+			return nil, err
+		}
+		if n, _ := res.State.(*wrapperspb.Int64Value); n.GetValue() != 10 {
+			return nil, fmt.Errorf("%d timers have fired", n.GetValue())
+		}
+		return nil, nil
+	})
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if len(k.early) > 0 || !strings.Contains(c.metrics(t.Context(), "n1"), "writ_clock_incidents_total 1") {
+		t.Errorf("timers fired early by %v, or the jump was not counted once", k.early)
+	}
+}
