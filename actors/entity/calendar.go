@@ -38,7 +38,9 @@ func (t Timer) Validate() error {
 	return err
 }
 
-// Calendar is for the runtime: the occurrences of a timer with Cron or Months.
+// Calendar computes the occurrences of a timer that has Cron or Months.
+//
+// Deprecated: Only Writ's runtime uses this.
 type Calendar struct {
 	cron   *cron.Expression // nil if the timer repeats by months
 	months int
@@ -46,8 +48,10 @@ type Calendar struct {
 	zone   *time.Location
 }
 
-// Calendar is for the runtime: it checks Cron, Months and Zone, and returns nil if the timer has
-// none of them. Months are counted from start.
+// Calendar validates Cron, Months, Anchor and Zone, and returns nil if the timer has none of them. Months are
+// counted from Anchor if it is set, and otherwise from start.
+//
+// Deprecated: Only Writ's runtime uses this.
 func (t *Timer) Calendar(start time.Time) (*Calendar, error) {
 	switch {
 	case !t.Anchor.IsZero() && (t.Months == 0 || t.Anchor.Year() < minAnchorYear || t.Anchor.Year() > maxAnchorYear):
@@ -120,7 +124,7 @@ func (c *Calendar) cronAfter(t time.Time) (first time.Time) {
 	}
 }
 
-// addMonths takes the last day of a month that is too short.
+// addMonths adds months to t. If the resulting month lacks t's day, it uses the month's last day.
 func addMonths(t time.Time, months int) time.Time {
 	first := t.AddDate(0, months, 1-t.Day())
 	return first.AddDate(0, 0, min(t.Day(), first.AddDate(0, 1, -1).Day())-1)
@@ -131,11 +135,11 @@ func (c *Calendar) offset(t time.Time) time.Duration {
 	return time.Duration(seconds) * time.Second
 }
 
-// wall is what the zone's clocks show at t, written as a time in UTC.
+// wall returns the time that the zone's clocks show at t, expressed as a time in UTC.
 func (c *Calendar) wall(t time.Time) time.Time { return t.UTC().Add(c.offset(t)) }
 
-// instant is when the zone's clocks first show wall. A time that they skip is read with the
-// offset from before the change, as in RFC 5545: 02:30 becomes 03:30.
+// instant returns the moment at which the zone's clocks first show wall. A time that they skip is read with
+// the offset from before the change, as in RFC 5545: 02:30 becomes 03:30.
 func (c *Calendar) instant(wall time.Time) time.Time {
 	before, after := wall.Add(-c.offset(wall.Add(-offsetRange))), wall.Add(-c.offset(wall.Add(offsetRange)))
 	if !c.wall(before).Equal(wall) && c.wall(after).Equal(wall) {

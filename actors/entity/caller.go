@@ -6,12 +6,12 @@ import (
 	"strings"
 )
 
-// Private keeps clients from sending a command. Only the entity's own timers and the named
-// sources can, and those with a [Source.Route] to it: the API refuses the command, and the OpenAPI
-// document leaves it out.
+// Private prevents clients from sending a command: the API refuses it, and the OpenAPI document leaves it
+// out. Only the entity's own timers, the named sources, and sources with a [Source.Route] to the command can
+// send it.
 //
-// If the handler rejects the command of a timer that does not repeat, the timer is parked, as
-// the lane of a rejected event is: there is no client who would hear of the rejection.
+// If the handler rejects the command of a timer that does not repeat, the timer is parked, because no client
+// would see the rejection.
 func Private(sources ...string) HandleOption {
 	return func(h *Handler) { h.private, h.sources = true, append(h.sources, sources...) }
 }
@@ -19,7 +19,9 @@ func Private(sources ...string) HandleOption {
 // Private reports whether the command was declared with the option [Private].
 func (h *Handler) Private() bool { return h.private }
 
-// Admit is for the runtime: it refuses a caller who may not send the command.
+// Admit returns an error if the caller is not allowed to send the command.
+//
+// Deprecated: Only Writ's runtime uses this.
 func (h *Handler) Admit(from Caller) error {
 	if !h.private || from.Timer != "" || from.Source != "" && slices.Contains(h.sources, from.Source) {
 		return nil
@@ -31,17 +33,17 @@ func (h *Handler) Admit(from Caller) error {
 	return Errorf(Denied, "command %s is private; it is accepted only from %s", h.name(), senders)
 }
 
-// Caller is who sent a command. At most one field is set.
+// Caller identifies the sender of a command. At most one field is set.
 type Caller struct {
 	// Client is the name of the client's token. It is "anybody" on a cluster without tokens.
 	Client string
 	// Source is the name of the source whose webhook or record became the command.
 	Source string
-	// Timer is the name of the timer that fired. A schedule's begins with [SchedulePrefix].
+	// Timer is the name of the timer that fired. For a schedule, it begins with [SchedulePrefix].
 	Timer string
 }
 
-// Caller is who sent the command being handled. It is zero in an event and in a query; for the
+// Caller returns the sender of the command being handled. It is zero in an event and in a query; for the
 // emitter of an event, see [Context.Source].
 func (c *Context) Caller() Caller {
 	if c.caller == nil {
@@ -50,5 +52,7 @@ func (c *Context) Caller() Caller {
 	return *c.caller
 }
 
-// SetCaller is for the runtime. The caller must not be changed afterwards.
+// SetCaller sets the value that [Context.Caller] returns. It must not be modified afterwards.
+//
+// Deprecated: Only Writ's runtime uses this.
 func (c *Context) SetCaller(from *Caller) { c.caller = from }

@@ -24,10 +24,11 @@ type Context struct {
 	tables  Entries
 	entries changedEntries
 	failure error
-	rare    *rareChanges // nil: none
+	rare    *rareChanges // nil until it is needed
 }
 
-// rareChanges are what few handlers produce. They are kept apart because every message allocates a Context.
+// rareChanges holds the results that few handlers produce. They are allocated separately to keep Context
+// small, because every message allocates one.
 type rareChanges struct {
 	logged    []slog.Record
 	replies   []ReplyChange
@@ -48,7 +49,9 @@ func (c *Context) writeRare() *rareChanges {
 	return c.rare
 }
 
-// Emission is an event that a handler wants sent.
+// Emission is an event that a handler has emitted.
+//
+// Deprecated: Only Writ's runtime uses this.
 type Emission struct {
 	To    Ref
 	Event proto.Message
@@ -57,14 +60,17 @@ type Emission struct {
 	Keyed bool
 }
 
-// NewContext is for the runtime: it returns the context for one call of a
-// handler. The source is the emitter of the event being handled, or zero for a
-// command.
+// NewContext returns the context for one call of a handler. The source is the emitter of the event being
+// handled, or zero for a command.
+//
+// Deprecated: Only Writ's runtime uses this.
 func NewContext(self, source Ref, now time.Time) *Context {
 	return &Context{self: self, source: source, now: now}
 }
 
-// Emitted is for the runtime: the events emitted so far, in order.
+// Emitted returns the events emitted so far, in order.
+//
+// Deprecated: Only Writ's runtime uses this.
 func (c *Context) Emitted() []Emission { return c.emitted }
 
 // Self names the entity that handles the message.
@@ -73,7 +79,7 @@ func (c *Context) Self() Ref { return c.self }
 // ID is the id of the entity that handles the message.
 func (c *Context) ID() string { return c.self.ID }
 
-// Tenant is the tenant of the entity; everything that it emits stays there.
+// Tenant is the entity's tenant. Events that the entity emits stay within that tenant.
 func (c *Context) Tenant() string { return c.self.Tenant }
 
 // Source names the emitter of the event being handled. It is zero in a command.
@@ -112,7 +118,9 @@ func (c *Context) EmitWithKey(to Address, event proto.Message, key string) {
 // so an old command or event is still recognized as a duplicate.
 func (c *Context) Delete() { c.deleted = true }
 
-// Deleted is for the runtime.
+// Deleted reports whether the handler has called [Context.Delete].
+//
+// Deprecated: Only Writ's runtime uses this.
 func (c *Context) Deleted() bool { return c.deleted }
 
 // Reject returns the error with which a handler rejects a message. For a

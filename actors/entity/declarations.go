@@ -11,20 +11,24 @@ import (
 	"strings"
 )
 
-// declaration is the program's part of the definition of a sink or a source.
+// declaration is the part of a sink's or source's definition that is written in Go code.
 type declaration struct{ name, settings string }
 
-// jsonObject holds what encoding/json decodes.
+// jsonObject is a JSON object as encoding/json decodes it.
 type jsonObject = map[string]any
 
-// Sinks is for the runtime: the settings of the declared sinks, as JSON objects by name. The caller
-// must not change the map.
+// Sinks returns the settings of the declared sinks, as JSON objects by name. The caller must not modify the
+// map.
+//
+// Deprecated: Only Writ's runtime uses this.
 func (r *Registry) Sinks() map[string]string { return r.sinks }
 
-// Sources is [Registry.Sinks] for sources. Their settings include their routes.
+// Sources is like [Registry.Sinks], but for sources. Their settings include their routes.
+//
+// Deprecated: Only Writ's runtime uses this.
 func (r *Registry) Sources() map[string]string { return r.sources }
 
-// declare gathers the sinks and sources of all kinds.
+// declare collects and validates the sink and source declarations of all kinds.
 func (r *Registry) declare() (errs []error) {
 	sinks, sources := declarations{}, declarations{}
 	routes := map[[2]string][]jsonObject{} // by source and type of record
@@ -60,7 +64,7 @@ func (r *Registry) declare() (errs []error) {
 	return errs
 }
 
-// declarations are settings by name.
+// declarations maps the names of sinks or sources to their settings.
 type declarations map[string]jsonObject
 
 func (all declarations) add(d declaration) error {

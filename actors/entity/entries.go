@@ -5,7 +5,9 @@ import (
 	"strings"
 )
 
-// Entry is for the runtime: an entry of a [Table], or its removal. It is never changed.
+// Entry is an entry of a [Table], or the removal of one. It is immutable.
+//
+// Deprecated: Only Writ's runtime uses this.
 type Entry struct {
 	// Key is the table's name, a zero byte and the key within the table.
 	Key string
@@ -14,18 +16,23 @@ type Entry struct {
 	Data []byte
 }
 
-// EntriesEnd is for the runtime: it sorts after the key of every [Entry].
+// EntriesEnd sorts after the key of every [Entry].
+//
+// Deprecated: Only Writ's runtime uses this.
 const EntriesEnd = "\xff"
 
-// Entries is for the runtime: all tables of one entity, or changes to them.
+// Entries gives ordered access to all tables of one entity, or to a set of changes to them.
+//
+// Deprecated: Only Writ's runtime uses this.
 type Entries interface {
 	// First returns the entry with the smallest key in from ≤ key < to, or nil.
 	First(from, to string) (*Entry, error)
 }
 
-// FirstOver is for the runtime: it is [Entries.First] on the result of applying
-// changes to the underlying entries, which may be nil. It does not read
-// underlying entries that a change hides.
+// FirstOver is like [Entries.First] on the result of applying changes to the entries below, which may be nil.
+// It does not read entries that a change hides.
+//
+// Deprecated: Only Writ's runtime uses this.
 func FirstOver(changes, below Entries, from, to string) (*Entry, error) {
 	for from < to {
 		change, err := changes.First(from, to)
@@ -49,7 +56,7 @@ func FirstOver(changes, below Entries, from, to string) (*Entry, error) {
 	return nil, nil
 }
 
-// changedEntries are what one handler has put and deleted, in the order of their keys.
+// changedEntries holds the entries that one handler has put or deleted, sorted by key.
 type changedEntries []*Entry
 
 func (l *changedEntries) find(key string) (int, bool) {
@@ -71,16 +78,21 @@ func (l *changedEntries) First(from, to string) (*Entry, error) {
 	return nil, nil
 }
 
-// SetTables is for the runtime: the entries that the handler finds. Without it there are none.
+// SetTables sets the stored table entries that the handler can read. By default there are none.
+//
+// Deprecated: Only Writ's runtime uses this.
 func (c *Context) SetTables(tables Entries) { c.tables = tables }
 
-// Entries is for the runtime: what was put and deleted, in the order of the keys.
+// Entries returns the table entries that the handler has put or deleted, sorted by key.
+//
+// Deprecated: Only Writ's runtime uses this.
 func (c *Context) Entries() []*Entry { return c.entries }
 
-// Failure is for the runtime: it returns the error with which a [Table] method
-// aborted the handler by panicking. The error counts even if the handler
-// recovered, because the handler could otherwise mistake an unreadable entry
-// for a missing one.
+// Failure returns the error with which a [Table] method aborted the handler by panicking. The error counts
+// even if the handler recovered, because the handler could otherwise mistake an unreadable entry for a
+// missing one.
+//
+// Deprecated: Only Writ's runtime uses this.
 func (c *Context) Failure() error { return c.failure }
 
 func (c *Context) fail(err error) {

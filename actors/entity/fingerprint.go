@@ -17,30 +17,33 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 )
 
-// FingerprintAlgorithm is the algorithm version stored with every fingerprint.
-// Any change to the computation needs a new version.
+// FingerprintAlgorithm is the algorithm version stored with every fingerprint. Any change to the computation
+// needs a new version.
+//
+// Deprecated: Only Writ's runtime uses this.
 const FingerprintAlgorithm = 1
 
-// anyDepth bounds how deep a message in a google.protobuf.Any is looked into:
-// each level is decoded again, so without a bound a small message could cost much.
-const anyDepth = 16
+// maxAnyDepth limits how many nested google.protobuf.Any messages are unpacked. Each level is decoded again, so
+// without a limit a small message could be expensive.
+const maxAnyDepth = 16
 
 const anyName protoreflect.FullName = "google.protobuf.Any"
 
-// Fingerprint is a SHA-256 over what a command means: its type and its
-// populated fields. It does not depend on the serialized bytes, which differ
-// between languages and even between two calls in one process.
+// Fingerprint returns a SHA-256 hash of a command's type and populated fields. It does not depend on the
+// serialized bytes, which differ between languages and even between two calls in one process.
 //
-// Fields are hashed in order of their numbers, and map entries in order of
-// their keys. A zero value is hashed only if its field has explicit presence. A
-// message in an Any is hashed by content if its type is linked into the binary,
-// and by its bytes otherwise. Unknown fields are ignored, so refuse them first
-// with [UnknownField].
+// Fields are hashed in order of their numbers, and map entries in order of their keys. A zero value is hashed
+// only if its field has explicit presence. A message in an Any is hashed by content if its type is linked
+// into the binary, and by its bytes otherwise. Unknown fields are ignored, so refuse them first with
+// [UnknownField].
+//
+// Deprecated: Only Writ's runtime uses this.
 func Fingerprint(command proto.Message) []byte { return new(walker).command(command) }
 
-// Fingerprints returns [Fingerprint] and, if that unpacked an Any, appends a
-// second fingerprint computed without unpacking it. A binary that lacks the
-// type in the Any can compare the second one.
+// Fingerprints returns [Fingerprint] and, if that unpacked an Any, appends a second fingerprint computed
+// without unpacking it. A binary that lacks the type in the Any can compare the second one.
+//
+// Deprecated: Only Writ's runtime uses this.
 func Fingerprints(command proto.Message) []byte {
 	w := new(walker)
 	sum := w.command(command)
@@ -50,12 +53,13 @@ func Fingerprints(command proto.Message) []byte {
 	return append(sum, (&walker{opaque: w.opened}).command(command)...)
 }
 
-// typesTried bounds the work of SameCommand, which doubles with each type.
-const typesTried = 4
+// maxTypesTried limits the work of SameCommand, which doubles with each type that it considers.
+const maxTypesTried = 4
 
-// SameCommand reports whether stored is the result of [Fingerprint] or
-// [Fingerprints] for this command, even if it was computed by a binary that
-// links different types.
+// SameCommand reports whether stored is the result of [Fingerprint] or [Fingerprints] for this command, even
+// if it was computed by a binary that links different types.
+//
+// Deprecated: Only Writ's runtime uses this.
 func SameCommand(command proto.Message, stored []byte) bool {
 	matches := func(w *walker) bool {
 		sum := w.command(command)
@@ -65,8 +69,8 @@ func SameCommand(command proto.Message, stored []byte) bool {
 	if matches(own) || len(own.opened) > 0 && matches(&walker{opaque: own.opened}) {
 		return true
 	}
-	// A single fingerprint may be of a program that had only some of the types.
-	types := own.opened[:min(len(own.opened), typesTried)]
+	// A single stored fingerprint may come from a binary that linked only some of the types.
+	types := own.opened[:min(len(own.opened), maxTypesTried)]
 	for lacking := 1; lacking < 1<<len(types); lacking++ {
 		w := new(walker)
 		for i, name := range types {
@@ -89,15 +93,14 @@ func (w *walker) command(command proto.Message) []byte {
 	return w.sum.Sum(nil)
 }
 
-// walker feeds a hash with a form that can be read in one way only: numbers in
-// eight bytes, texts behind their length, the end of a message marked by the
-// field number 0.
+// walker writes a message to a hash in an unambiguous encoding: numbers take eight bytes, strings follow
+// their length, and the field number 0 ends a message.
 type walker struct {
 	sum hash.Hash
 	buf [8]byte
 
-	opaque []string // types in an Any that count by their bytes, as if they were not linked in
-	opened []string // those that were looked into
+	opaque []string // types in an Any to hash by their bytes, as if they were not linked in
+	opened []string // types in an Any that were unpacked
 }
 
 func (w *walker) number(n uint64) {
@@ -134,13 +137,12 @@ func (w *walker) message(m protoreflect.Message, depth int) {
 	w.number(0)
 }
 
-// any writes the name of the content's type, without the host that may stand
-// before it, and the content.
+// any hashes an Any: the name of its content's type without the URL prefix, and then the content.
 func (w *walker) any(m protoreflect.Message, depth int) {
 	name, data := anyParts(m)
 	w.text(name)
 	content := anyContent(name, data)
-	if content == nil || depth >= anyDepth || slices.Contains(w.opaque, name) {
+	if content == nil || depth >= maxAnyDepth || slices.Contains(w.opaque, name) {
 		w.number(0)
 		w.text(string(data))
 		return
@@ -187,7 +189,7 @@ func (w *walker) value(fd protoreflect.FieldDescriptor, v protoreflect.Value, de
 	}
 }
 
-// float writes all values that are not a number as one.
+// float hashes a floating-point number. All NaN values get the same hash.
 func (w *walker) float(f float64) {
 	if math.IsNaN(f) {
 		f = math.NaN()
@@ -195,10 +197,12 @@ func (w *walker) float(f float64) {
 	w.number(math.Float64bits(f))
 }
 
-// UnknownField looks for content that this binary does not know, at any depth: a field number that
-// its message type lacks, an enum value that is neither declared nor reserved, an Any whose bytes do
-// not match its type, or Anys that are nested too deeply to check. It returns the path, such as
-// "lines[2].7" for field 7 of the third line. An Any of a type that is not linked in does not count.
+// UnknownField looks for content that this binary does not know, at any depth: a field number that its
+// message type lacks, an enum value that is neither declared nor reserved, an Any whose bytes do not match
+// its type, or Anys that are nested too deeply to check. It returns the path, such as "lines[2].7" for field
+// 7 of the third line. An Any of a type that is not linked in does not count.
+//
+// Deprecated: Only Writ's runtime uses this.
 func UnknownField(m proto.Message) (path string, found bool) {
 	path = unknownIn(m.ProtoReflect(), 0)
 	return strings.TrimPrefix(path, "."), path != ""
@@ -281,7 +285,7 @@ func unknownInAny(m protoreflect.Message, depth int) string {
 		return ""
 	}
 	at := ".(" + name + ")"
-	if depth >= anyDepth {
+	if depth >= maxAnyDepth {
 		return at
 	}
 	content := anyContent(name, data)
@@ -297,14 +301,14 @@ func unknownInAny(m protoreflect.Message, depth int) string {
 	return ""
 }
 
-// anyParts reads the fields of an Any, whichever Go type stands for it.
+// anyParts returns the type name and the bytes of an Any. It works for generated and dynamic messages.
 func anyParts(m protoreflect.Message) (name string, data []byte) {
 	fields := m.Descriptor().Fields()
 	url := m.Get(fields.ByNumber(1)).String()
 	return url[strings.LastIndexByte(url, '/')+1:], m.Get(fields.ByNumber(2)).Bytes()
 }
 
-// anyContent is the message in an Any, nil if it cannot be decoded.
+// anyContent decodes the message in an Any. It returns nil if that is not possible.
 func anyContent(name string, data []byte) protoreflect.Message {
 	t, err := protoregistry.GlobalTypes.FindMessageByName(protoreflect.FullName(name))
 	if err != nil {
@@ -317,7 +321,7 @@ func anyContent(name string, data []byte) protoreflect.Message {
 	return m
 }
 
-// populated lists the present fields of a message by number.
+// populated returns the fields that are set in a message, sorted by number.
 func populated(m protoreflect.Message) []protoreflect.FieldDescriptor {
 	fields := make([]protoreflect.FieldDescriptor, 0, 8)
 	m.Range(func(fd protoreflect.FieldDescriptor, _ protoreflect.Value) bool {

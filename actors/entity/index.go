@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	indexesMax = 16
+	maxIndexes = 16
 	// IndexOrderBytes is the length of the prefix by which an index sorts its
 	// values.
 	IndexOrderBytes = 256
@@ -40,8 +40,8 @@ func Index[S proto.Message](k *Kind[S], name string, value func(S) string, optio
 		d.wrong("index %q is defined twice", name)
 	case value == nil || slices.ContainsFunc(options, func(o IndexOption) bool { return o == nil }):
 		d.wrong("the function or an option of index %q is nil", name)
-	case len(d.indexes) == indexesMax:
-		d.wrong("index %q exceeds the limit: a kind has at most %d", name, indexesMax)
+	case len(d.indexes) == maxIndexes:
+		d.wrong("index %q exceeds the limit: a kind has at most %d", name, maxIndexes)
 	default:
 		i := index{name: name, value: func(state proto.Message) string { return value(state.(S)) }}
 		for _, o := range options {
@@ -80,9 +80,10 @@ func (i index) of(state proto.Message) (value string, err error) {
 	return IndexValue(value), nil
 }
 
-// IndexValue returns a value in the form that an index stores. The end of a
-// long value is replaced by a hash, so that values of any length can be looked
-// up.
+// IndexValue returns a value in the form that an index stores. The end of a long value is replaced by a hash,
+// so that values of any length can be looked up.
+//
+// Deprecated: Only Writ's runtime uses this.
 func IndexValue(value string) string {
 	if len(value) <= IndexOrderBytes {
 		return value
@@ -94,7 +95,7 @@ func IndexValue(value string) string {
 	return fmt.Sprintf("%s…%.16x", value[:end], sha256.Sum256([]byte(value)))
 }
 
-// Indexes are the names of the kind's indexes, in order.
+// Indexes returns the names of the kind's indexes, sorted.
 func (d *Definition) Indexes() (names []string) {
 	for _, i := range d.indexes {
 		names = append(names, i.name)
@@ -102,7 +103,8 @@ func (d *Definition) Indexes() (names []string) {
 	return names
 }
 
-// IndexRevision is the revision of an index. The error, INVALID, lists those that exist.
+// IndexRevision returns the revision of an index. If the index does not exist, the error is INVALID and lists
+// the kind's indexes.
 func (d *Definition) IndexRevision(name string) (uint32, error) {
 	for _, i := range d.indexes {
 		if i.name == name {
@@ -115,10 +117,10 @@ func (d *Definition) IndexRevision(name string) (uint32, error) {
 	return 0, Errorf(Invalid, "kind %q has no index %.64q; it has: %s", d.name, name, strings.Join(d.Indexes(), ", "))
 }
 
-// Indexed is for the runtime: it returns the index values of a state as an
-// encoded writ.record.v1.Indexed, which also lists the index functions that
-// failed. The error gives the cause. Pass nil for a state that cannot be
-// decoded.
+// Indexed returns the index values of a state as an encoded writ.record.v1.Indexed, which also lists the
+// index functions that failed. The error gives the cause. Pass nil for a state that cannot be decoded.
+//
+// Deprecated: Only Writ's runtime uses this.
 func (d *Definition) Indexed(state proto.Message) (encoded []byte, failures error) {
 	for _, i := range d.indexes {
 		value, err := i.of(state)

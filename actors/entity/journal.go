@@ -65,8 +65,8 @@ func (j Journal[S, E]) Keep(k *Kind[S], options ...JournalOption) {
 // them allows it.
 type JournalOption func(*KeptJournal) error
 
-// RetainFor removes entries that are older than age. They are removed in the background, a 24th
-// of the age at a time.
+// RetainFor removes entries that are older than age. They are removed in the background, in batches that each
+// cover a 24th of that age.
 func RetainFor(age time.Duration) JournalOption {
 	return func(j *KeptJournal) error {
 		j.MaxAge = age
@@ -88,8 +88,8 @@ func RetainLast(n int) JournalOption {
 	}
 }
 
-// Append adds the event, as it is now, to the entity's journal. The entry commits with the state
-// or is dropped with it.
+// Append adds a copy of the event to the entity's journal. The entry commits with the state or is dropped
+// with it.
 func (j Journal[S, E]) Append(c *Context, event E) {
 	if any(event) == nil || !event.ProtoReflect().IsValid() {
 		c.fail(fmt.Errorf("journal %s: the event is nil", j.name))
@@ -101,8 +101,8 @@ func (j Journal[S, E]) Append(c *Context, event E) {
 	c.writeRare().journaled = append(c.Journaled(), JournalChange{Kind: j.Kind(), Journal: j.name, Type: string(proto.MessageName(event)), Data: data})
 }
 
-// Clear has all entries so far removed in the background. Later entries continue the numbering.
-// Use it before you delete an entity that has more entries than one deletion may remove.
+// Clear removes all existing entries in the background. Later entries continue the numbering. Use it before
+// you delete an entity that has more entries than one deletion may remove.
 func (j Journal[S, E]) Clear(c *Context) {
 	c.writeRare().journaled = append(c.Journaled(), JournalChange{Kind: j.Kind(), Journal: j.name})
 }
@@ -118,19 +118,25 @@ type JournalEntry[E proto.Message] struct {
 	Event E
 }
 
-// KeptJournal is for the runtime: a journal without its Go types.
+// KeptJournal describes a journal without its Go types.
+//
+// Deprecated: Only Writ's runtime uses this.
 type KeptJournal struct {
 	Name string
 	Type protoreflect.MessageType
-	// The retention. 0: no limit.
+	// MaxAge and MaxEntries set the retention. Zero means no limit.
 	MaxAge     time.Duration
 	MaxEntries uint64
 }
 
-// Journals is for the runtime: the kind's journals, in the order of their definition.
+// Journals returns the kind's journals, in the order of their definition.
+//
+// Deprecated: Only Writ's runtime uses this.
 func (d *Definition) Journals() []*KeptJournal { return d.journals }
 
-// Journal is for the runtime: it finds a journal by name, nil if there is none.
+// Journal returns the journal with the given name, or nil.
+//
+// Deprecated: Only Writ's runtime uses this.
 func (d *Definition) Journal(name string) *KeptJournal {
 	if i := slices.IndexFunc(d.journals, func(j *KeptJournal) bool { return j.Name == name }); i >= 0 {
 		return d.journals[i]
@@ -138,28 +144,40 @@ func (d *Definition) Journal(name string) *KeptJournal {
 	return nil
 }
 
-// JournalChange is for the runtime: an appended event, or without a Type, a [Journal.Clear].
+// JournalChange is an appended event or, if Type is empty, a call of [Journal.Clear].
+//
+// Deprecated: Only Writ's runtime uses this.
 type JournalChange struct {
 	Kind, Journal string
 	Type          string
 	Data          []byte
 }
 
-// Journaled is for the runtime: what was done to journals, in order.
+// Journaled returns the handler's changes to journals, in order.
+//
+// Deprecated: Only Writ's runtime uses this.
 func (c *Context) Journaled() []JournalChange { return c.readRare().journaled }
 
-// FirstEntry is for the runtime: it is [Entries.First] on the tables as the handler has left them.
+// FirstEntry is like [Entries.First] on the entity's tables, including the handler's changes.
+//
+// Deprecated: Only Writ's runtime uses this.
 func (c *Context) FirstEntry(from, to string) (*Entry, error) {
 	return FirstOver(&c.entries, c.tables, from, to)
 }
 
-// SetEntry is for the runtime: it puts or removes an entry under any key.
+// SetEntry puts or removes an entry under any key.
+//
+// Deprecated: Only Writ's runtime uses this.
 func (c *Context) SetEntry(e *Entry) { c.entries.set(e) }
 
-// Abort is for the runtime: it sets the error that [Context.Failure] returns.
+// Abort sets the error that [Context.Failure] returns.
+//
+// Deprecated: Only Writ's runtime uses this.
 func (c *Context) Abort(err error) { c.failure = err }
 
-// NewHandler is for the runtime: it makes a handler that belongs to no kind.
+// NewHandler makes a handler that belongs to no kind.
+//
+// Deprecated: Only Writ's runtime uses this.
 func NewHandler[M proto.Message](fn func(c *Context, state proto.Message, message M) error) *Handler {
 	var zero M
 	return &Handler{Type: messageType(zero), call: func(c *Context, state, message proto.Message) (proto.Message, error) {

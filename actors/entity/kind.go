@@ -98,7 +98,7 @@ func Read[S, Q, R proto.Message](k *Kind[S], fn func(S, Q) (R, error)) {
 	k.def.add("query", k.def.queries, replying(func(_ *Context, s S, q Q) (R, error) { return fn(s, q) }), fn == nil, reply)
 }
 
-// replying is the handler of a command or query.
+// replying wraps a typed command or query function in a Handler.
 func replying[S, M, R proto.Message](fn func(*Context, S, M) (R, error)) *Handler {
 	var zero M
 	return &Handler{Type: messageType(zero), call: func(c *Context, s, m proto.Message) (proto.Message, error) {
@@ -113,14 +113,14 @@ func replying[S, M, R proto.Message](fn func(*Context, S, M) (R, error)) *Handle
 	}}
 }
 
-// Handler is one command, event or query of a kind.
+// Handler is the untyped handler of one command, event or query. Applications do not use it directly.
 type Handler struct {
 	Type protoreflect.MessageType
 	// Reply is nil for an event, and where the handler chooses the type.
 	Reply       protoreflect.MessageType
 	AtLeastOnce bool
 	private     bool
-	sources     []string // that may send a private command
+	sources     []string // the sources that may send a private command
 	routes      []sourceRoute
 	call        func(*Context, proto.Message, proto.Message) (proto.Message, error)
 }
@@ -139,15 +139,15 @@ func (h *Handler) Call(c *Context, state, message proto.Message) (proto.Message,
 	return h.call(c, state, message)
 }
 
-// Definition is a kind without its Go types. It is immutable once registered
-// and safe for concurrent use.
+// Definition is a kind without its Go types. It is immutable once registered and safe for concurrent use.
+// Applications define kinds through [Kind], and do not use it directly.
 type Definition struct {
 	name     string
 	state    protoreflect.MessageType
 	commands map[protoreflect.FullName]*Handler
 	events   map[protoreflect.FullName]*Handler
 	queries  map[protoreflect.FullName]*Handler
-	indexes  []index // by name
+	indexes  []index // sorted by name
 	schema   uint32
 	window   time.Duration
 	problems []error
@@ -156,10 +156,10 @@ type Definition struct {
 	idleExpiry    time.Duration
 
 	journals    []*KeptJournal
-	projections []*Projection // by revision
+	projections []*Projection // sorted by revision
 	allowsGaps  bool
 
-	upgrades  map[protoreflect.FullName]*Handler // by the former state
+	upgrades  map[protoreflect.FullName]*Handler // by the former state's message name
 	schedules []Schedule
 
 	sinks   []sinkDeclaration
@@ -167,7 +167,7 @@ type Definition struct {
 	answers *Handler                // nil unless a request has an answer
 
 	internal bool
-	// carrier handles the one event that every kind takes: see [Registry.Carry].
+	// carrier handles the event that every kind accepts; see [Registry.Carry].
 	carrier    atomic.Pointer[Handler]
 	registered atomic.Bool
 }
@@ -175,7 +175,7 @@ type Definition struct {
 // Name is the kind's name.
 func (d *Definition) Name() string { return d.name }
 
-// NewState is the state of an entity that has never handled anything.
+// NewState returns the initial state of an entity.
 func (d *Definition) NewState() proto.Message { return d.state.New().Interface() }
 
 // Schema is the version stored beside states and events.
@@ -185,10 +185,10 @@ func (d *Definition) Schema() uint32 { return d.schema }
 // cluster's.
 func (d *Definition) Window() time.Duration { return d.window }
 
-// Command finds the handler of a command by its message's full name, nil if none.
+// Command returns the handler of the command with the given full message name, or nil.
 func (d *Definition) Command(name string) *Handler { return d.commands[protoreflect.FullName(name)] }
 
-// Event finds the handler of an event, nil if none.
+// Event returns the handler of the event with the given full message name, or nil.
 func (d *Definition) Event(name string) *Handler {
 	if d.answers != nil && name == answerEvent {
 		return d.answers
@@ -202,16 +202,16 @@ func (d *Definition) Event(name string) *Handler {
 	return nil
 }
 
-// Commands are the full names of the messages of all commands, in order.
+// Commands returns the full message names of all commands, sorted.
 func (d *Definition) Commands() []string { return namesOf(d.commands) }
 
-// Events are the full names of the messages of all events, in order.
+// Events returns the full message names of all events, sorted.
 func (d *Definition) Events() []string { return namesOf(d.events) }
 
-// FormerStates are the full names of the state messages that [Upgrade] converts, in order.
+// FormerStates returns the full names of the state messages that [Upgrade] converts, sorted.
 func (d *Definition) FormerStates() []string { return namesOf(d.upgrades) }
 
-// Queries are the full names of the messages of all queries, in order.
+// Queries returns the full message names of all queries, sorted.
 func (d *Definition) Queries() []string { return namesOf(d.queries) }
 
 func namesOf(handlers map[protoreflect.FullName]*Handler) []string {
@@ -223,19 +223,19 @@ func namesOf(handlers map[protoreflect.FullName]*Handler) []string {
 	return names
 }
 
-// Query finds the handler of a query, nil if none.
+// Query returns the handler of the query with the given full message name, or nil.
 func (d *Definition) Query(name string) *Handler { return d.queries[protoreflect.FullName(name)] }
 
-// wrong keeps what is wrong with a definition until the registry asks for it.
+// wrong records a problem with the definition, which [NewRegistry] reports later.
 func (d *Definition) wrong(format string, args ...any) {
 	d.problems = append(d.problems, fmt.Errorf(format, args...))
 }
 
-// add takes a handler into the definition. reply is the zero value of its reply's
-// type: nil where it has none, or leaves the type to the handler.
+// add registers a handler in the map to. reply is the zero value of the reply type. It is nil if the handler
+// has no reply or chooses the type itself.
 func (d *Definition) add(what string, to map[protoreflect.FullName]*Handler, h *Handler, missing bool, reply proto.Message) {
 	name := h.name()
-	if d.registered.Load() { // it may be in use: nobody checks the handler, and maps are read without a lock
+	if d.registered.Load() { // the maps are read without a lock, and the handler would not be validated
 		panic(fmt.Sprintf("entity: %s %s is defined after kind %q was registered: define all of a kind before NewRegistry", what, name, d.name))
 	}
 	if h.Type == nil {
@@ -255,8 +255,8 @@ func (d *Definition) add(what string, to map[protoreflect.FullName]*Handler, h *
 	to[name] = h
 }
 
-// linked reports whether a message's type is the one that its name finds in the
-// program: else what was stored could not be read again.
+// linked reports whether t is the type that the global protobuf registry has under its name. Otherwise a
+// stored message of that type could not be decoded again.
 func linked(t protoreflect.MessageType) bool {
 	if t == nil {
 		return false
@@ -309,9 +309,8 @@ func validKindName(name string) bool {
 	return true
 }
 
-// messageType is the type of a message of which there is only the zero value; nil
-// for an interface, and for messages that are not generated: dynamic ones have no
-// type of their own, and panic.
+// messageType returns the type of a message, given its zero value. It returns nil for an interface and for a
+// dynamic message, whose zero value panics when asked for its type.
 func messageType(zero proto.Message) (t protoreflect.MessageType) {
 	if zero == nil {
 		return nil
@@ -327,8 +326,7 @@ func messageType(zero proto.Message) (t protoreflect.MessageType) {
 // Definer is a kind of any state type.
 type Definer interface{ Definition() *Definition }
 
-// Registry is the checked set of kinds of a node. It is immutable and safe for
-// concurrent use.
+// Registry is the validated set of a node's kinds. It is immutable and safe for concurrent use.
 type Registry struct {
 	kinds          map[string]*Definition
 	sinks, sources map[string]string
@@ -369,11 +367,11 @@ func NewRegistry(kinds ...Definer) (*Registry, error) {
 	return r, nil
 }
 
-// Kind finds a kind by name, nil if it is not registered.
+// Kind returns the kind with the given name, or nil if it is not registered.
 func (r *Registry) Kind(name string) *Definition { return r.kinds[name] }
 
-// Find finds a kind by name. The error, INVALID, lists the kinds that exist: a
-// misspelt name must not look like an empty entity.
+// Find is like Kind, but returns an INVALID error that lists the registered kinds, so that a misspelled name
+// does not look like an empty entity.
 func (r *Registry) Find(name string) (*Definition, error) {
 	if def := r.kinds[name]; def != nil {
 		return def, nil
@@ -385,10 +383,10 @@ func (r *Registry) Find(name string) (*Definition, error) {
 	return nil, Errorf(Invalid, "kind %.64q is not registered; registered: %s", name, registered)
 }
 
-// All are the definitions of all kinds, in any order.
+// All yields the definitions of all kinds, in no particular order.
 func (r *Registry) All() iter.Seq[*Definition] { return maps.Values(r.kinds) }
 
-// Kinds returns the names of all kinds that are not [Internal], in order.
+// Kinds returns the sorted names of all kinds, except Writ's internal ones.
 func (r *Registry) Kinds() []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(r.kinds)), func(name string) bool { return r.kinds[name].internal })
 }

@@ -6,19 +6,21 @@ import (
 	"slices"
 )
 
-// Log returns a logger whose lines reach the node's log when what the handler did is
-// committed, with entity, version, key or source, and trace. Nothing is written for a
-// handler that refuses or fails, for a replay or for a query. A leader that is lost just
-// after the commit loses its lines: what must not be lost is an event.
+// Log returns a logger for the handler. Its lines are written to the node's log when the handler's changes
+// commit, together with the entity, version, key or source, and trace. Nothing is written if the handler
+// refuses or fails, or for a replay or a query. Lines are lost if the leader fails just after the commit, so
+// emit an event for anything that must not be lost.
 func (c *Context) Log() *slog.Logger { return slog.New(heldLog{c: c}) }
 
-// Logged is for the runtime: the lines so far.
+// Logged returns the lines that the handler has logged so far.
+//
+// Deprecated: Only Writ's runtime uses this.
 func (c *Context) Logged() []slog.Record { return c.readRare().logged }
 
-// heldLog keeps lines in a context.
+// heldLog is a slog.Handler that buffers lines in a Context.
 type heldLog struct {
 	c *Context
-	// with are the calls of WithAttrs and WithGroup, in order.
+	// with records the calls of WithAttrs and WithGroup, in order.
 	with []logScope
 }
 
@@ -51,7 +53,7 @@ func (l heldLog) Handle(_ context.Context, r slog.Record) error {
 	return nil
 }
 
-// frozen turns values that may still change, such as the state, into text.
+// frozen converts mutable values, such as the state, to text, because the line is written later.
 func frozen(attrs []slog.Attr) []slog.Attr {
 	attrs = slices.Clone(attrs)
 	for i := range attrs {

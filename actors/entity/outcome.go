@@ -43,7 +43,7 @@ type Rejection struct {
 	details *Details // a pointer, since programs compare rejections with ==
 }
 
-// Details are those of [Context.RejectWith], nil if there are none.
+// Details returns the details that were passed to [Context.RejectWith], or nil.
 func (r *Rejection) Details() Details {
 	if r.details == nil {
 		return nil
@@ -110,12 +110,14 @@ func Errorf(reason Reason, format string, args ...any) *Error {
 	return &Error{Reason: reason, Message: fmt.Sprintf(format, args...)}
 }
 
-// maxLimit is more than any limit can mean, and little enough that no sum of limits
-// and sizes overflows.
+// maxLimit is the largest value of any limit. It is small enough that sums of limits and sizes cannot
+// overflow.
 const maxLimit = 1 << 40
 
-// CheckLimit validates the configured value of a limit. The error uses the
-// limit's name in docs/reference/limits.md.
+// CheckLimit validates the configured value of a limit. The error uses the limit's name in
+// docs/reference/limits.md.
+//
+// Deprecated: Only Writ's runtime uses this.
 func CheckLimit(name string, value int64) error {
 	switch {
 	case value <= 0:
@@ -126,14 +128,17 @@ func CheckLimit(name string, value int64) error {
 	return nil
 }
 
-// OverLimit returns the error for something that exceeds a size limit. All such
-// errors are created here so that they have the same details: "limit" (the name
-// in docs/reference/limits.md), "max" and "size".
+// OverLimit returns the error for something that exceeds a size limit. All such errors are created here so
+// that they have the same details: "limit" (the name in docs/reference/limits.md), "max" and "size".
+//
+// Deprecated: Only Writ's runtime uses this.
 func OverLimit(what, limit string, size, maximum int) *Error {
 	return overLimit("the %s has %d bytes, limit %s is %d", what, limit, size, maximum)
 }
 
-// TooMany is [OverLimit] for a limit on a count.
+// TooMany is like [OverLimit], but for a limit on a count.
+//
+// Deprecated: Only Writ's runtime uses this.
 func TooMany(what, limit string, number, maximum int) *Error {
 	return overLimit("too many %s: %d, limit %s is %d", what, limit, number, maximum)
 }
@@ -143,9 +148,10 @@ func overLimit(format, what, limit string, size, maximum int) *Error {
 		With("limit", limit).With("max", strconv.Itoa(maximum)).With("size", strconv.Itoa(size))
 }
 
-// Overload returns the error for work that is refused because a capacity limit
-// is currently reached. Its details are "limit" (the name in docs/reference/limits.md)
-// and "max".
+// Overload returns the error for work that is refused because a capacity limit is currently reached. Its
+// details are "limit" (the name in docs/reference/limits.md) and "max".
+//
+// Deprecated: Only Writ's runtime uses this.
 func Overload(limit string, maximum int64, format string, args ...any) *Error {
 	return Errorf(Overloaded, format+" (limit %s is %d): retry later with the same key", append(args, limit, maximum)...).
 		With("limit", limit).With("max", strconv.FormatInt(maximum, 10))
@@ -166,7 +172,7 @@ func (e *Error) Retry(after time.Duration) *Error {
 	return e
 }
 
-// ReasonOf returns the reason of an error, "" if it has none.
+// ReasonOf returns the reason of an error, or "" if it has none.
 func ReasonOf(err error) Reason {
 	if e, ok := errors.AsType[*Error](err); ok {
 		return e.Reason

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// maxRevisions allows the serving revision beside the one that replaces it.
+// maxRevisions leaves room for the serving revision and the one that replaces it.
 const maxRevisions = 2
 
 // Project makes a kind a read model: its entities are computed from journals, each entry of
@@ -83,13 +83,17 @@ func AllowGaps() KindOption { return func(def *Definition) { def.allowsGaps = tr
 // AllowsGaps reports whether the kind has the option [AllowGaps].
 func (d *Definition) AllowsGaps() bool { return d.allowsGaps }
 
-// Projection is for the runtime: one revision of a read model.
+// Projection is one revision of a read model.
+//
+// Deprecated: Only Writ's runtime uses this.
 type Projection struct {
 	Revision uint32
 	Folds    []*JournalFold
 }
 
-// JournalFold is for the runtime: a [FoldRule] without its Go types.
+// JournalFold is a [FoldRule] without its Go types.
+//
+// Deprecated: Only Writ's runtime uses this.
 type JournalFold struct {
 	Kind, Journal string
 	Type          protoreflect.MessageType
@@ -97,7 +101,7 @@ type JournalFold struct {
 	Apply         func(c *Context, state, event proto.Message) error
 }
 
-// Fold finds the fold of a journal, nil if there is none. p may be nil.
+// Fold returns the fold of a journal, or nil if there is none. p may be nil.
 func (p *Projection) Fold(kind, journal string) *JournalFold {
 	if p != nil {
 		for _, f := range p.Folds {
@@ -109,11 +113,14 @@ func (p *Projection) Fold(kind, journal string) *JournalFold {
 	return nil
 }
 
-// Projections is for the runtime: the revisions of a read model, lowest first. Other kinds have
-// none.
+// Projections returns the revisions of a read model, lowest first. Other kinds have none.
+//
+// Deprecated: Only Writ's runtime uses this.
 func (d *Definition) Projections() []*Projection { return d.projections }
 
-// Projection is for the runtime: it finds a revision, nil if this binary lacks it.
+// Projection returns the given revision, or nil if this binary lacks it.
+//
+// Deprecated: Only Writ's runtime uses this.
 func (d *Definition) Projection(revision uint32) *Projection {
 	for _, p := range d.projections {
 		if p.Revision == revision {
@@ -123,8 +130,8 @@ func (d *Definition) Projection(revision uint32) *Projection {
 	return nil
 }
 
-// checkProjections refuses whatever would change a read model besides its folds: a rebuild would
-// lose such changes.
+// checkProjections validates the kind's projections. It refuses any other way of changing a read model,
+// because a rebuild would lose such changes.
 func (d *Definition) checkProjections(r *Registry) (errs []error) {
 	switch {
 	case len(d.projections) == 0 && d.allowsGaps:

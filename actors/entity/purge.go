@@ -24,5 +24,5 @@ func ExpireIdle(after time.Duration) KindOption {
 // PurgesDeleted reports whether the kind has the option [PurgeDeleted].
 func (d *Definition) PurgesDeleted() bool { return d.purgesDeleted }
 
-// IdleExpiry is the time given to [ExpireIdle], 0 if entities do not expire.
+// IdleExpiry returns the time given to [ExpireIdle], or 0 if entities do not expire.
 func (d *Definition) IdleExpiry() time.Duration { return d.idleExpiry }

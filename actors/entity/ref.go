@@ -10,7 +10,7 @@ type Ref struct {
 	ID     string
 }
 
-// String is for logs and messages only.
+// String formats the reference for logs and messages. Do not use the result as a key.
 func (r Ref) String() string { return fmt.Sprintf("%s/%s/%q", r.Tenant, r.Kind, r.ID) }
 
 // Address names an entity within the tenant of the entity that uses it.
@@ -19,5 +19,5 @@ type Address struct {
 	ID   string
 }
 
-// To is the address of the entity id of a kind, in the tenant of the emitter.
+// To returns the address of an entity in the emitter's tenant.
 func To(kind, id string) Address { return Address{Kind: kind, ID: id} }

@@ -12,8 +12,9 @@ import (
 // trailers, so each value is truncated to an equal share of 480 bytes.
 type Details = map[string]string
 
-// OwnDetails is for the runtime: it returns a copy of details without the
-// reserved names, or nil if none is left.
+// OwnDetails returns a copy of details without the reserved names, or nil if none is left.
+//
+// Deprecated: Only Writ's runtime uses this.
 func OwnDetails(all Details) Details {
 	own := maps.Clone(all)
 	maps.DeleteFunc(own, func(name, _ string) bool { return name == "outcome" || name == "version" || name == "accepted_at" })
@@ -23,7 +24,7 @@ func OwnDetails(all Details) Details {
 	return own
 }
 
-// RejectWith is [Context.Reject] with details, which are stored and replayed too.
+// RejectWith is like [Context.Reject], and adds details that are stored and replayed with the rejection.
 func (c *Context) RejectWith(details Details, code Code, reason, format string, args ...any) error {
 	return (&Rejection{Code: code, Reason: reason, Message: fmt.Sprintf(format, args...)}).With(details)
 }

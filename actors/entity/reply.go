@@ -15,8 +15,8 @@ import (
 // MaxReplyDelay is the longest time that [Context.ReplyLater] accepts.
 const MaxReplyDelay = 24 * time.Hour
 
-// The reasons with which Writ rejects a deferred command that has no fallback reply. Unlike other
-// rejections, they do not say that the command had no effect: the work that it began may go on.
+// These are the reasons with which Writ rejects a deferred command that has no fallback reply. Unlike other
+// rejections, they do not mean that the command had no effect: the work that it began may continue.
 const (
 	// ReplyTimeout means that the deadline has passed.
 	ReplyTimeout = "REPLY_TIMEOUT"
@@ -59,9 +59,9 @@ type Pending[C, R proto.Message] struct {
 	command C
 }
 
-// Pending returns the deferred command that the message being handled follows from: through any
-// chain of events, answers of sinks and timers that do not repeat. It returns nil if there is no
-// such command of this type in this entity, or if its reply is no longer pending.
+// Pending returns the deferred command that caused the message being handled, through any chain of events,
+// sink answers and timers that do not repeat. It returns nil if this entity has no such command of this type,
+// or if its reply is no longer pending.
 func (Command[S, C, R]) Pending(c *Context) *Pending[C, R] {
 	if list := pending[C, R](c, false); len(list) > 0 {
 		return list[0]
@@ -69,8 +69,8 @@ func (Command[S, C, R]) Pending(c *Context) *Pending[C, R] {
 	return nil
 }
 
-// AllPending returns the entity's deferred commands of this type, oldest first. Use it where the
-// result comes by another way than the command's own events, for example in a webhook.
+// AllPending returns the entity's deferred commands of this type, oldest first. Use it when the result does
+// not arrive through the command's own events, for example when it comes in a webhook.
 func (Command[S, C, R]) AllPending(c *Context) []*Pending[C, R] { return pending[C, R](c, true) }
 
 func pending[C, R proto.Message](c *Context, all bool) (list []*Pending[C, R]) {
@@ -90,7 +90,7 @@ func pending[C, R proto.Message](c *Context, all bool) (list []*Pending[C, R]) {
 		if err := proto.Unmarshal(r.Data, command); err != nil {
 			c.fail(fmt.Errorf("the deferred command %s: %w", r.Type, err))
 		}
-		if path, found := DropReserved(command); found { // a newer node has deferred it
+		if path, found := DropReserved(command); found { // the command was deferred by a newer binary
 			c.fail(Errorf(NotExecuted, "the deferred command %s has a field that this node does not know: %.256s (if the field was removed, reserve its number)", r.Type, path))
 		}
 		list = append(list, &Pending[C, R]{c, r.Name, command.(C)})
@@ -106,7 +106,7 @@ func (p *Pending[C, R]) Command() (command C) {
 	return command
 }
 
-// Reply completes the command with the reply as it is now.
+// Reply completes the command with a copy of the reply.
 func (p *Pending[C, R]) Reply(reply R) { p.complete(ReplyChange{Reply: proto.Clone(reply)}) }
 
 // Reject completes the command with a rejection. It undoes nothing: the handler must compensate
@@ -131,41 +131,52 @@ func (c *Context) completed(name string) bool {
 	return slices.ContainsFunc(c.Replies(), func(r ReplyChange) bool { return r.Name == name })
 }
 
-// ReplyChange is for the runtime: a reply that a handler has deferred or completed.
+// ReplyChange describes a reply that a handler has deferred or completed.
+//
+// Deprecated: Only Writ's runtime uses this.
 type ReplyChange struct {
-	// Name is that of a completed reply's timer. It is empty if the change defers a reply.
+	// Name is the name of the completed reply's timer. It is empty if the change defers a reply.
 	Name string
-	// Reply is the fallback of a deferral.
+	// Reply is the completed reply, or the fallback reply of a deferral.
 	Reply     proto.Message
 	Rejection *Rejection
 
-	// The rest describes a deferral. Command is nil if the handler was an event's.
+	// The remaining fields describe a deferral. Command is nil if an event's handler tried to defer.
 	Within  time.Duration
 	Command proto.Message
-	// Carrier is the event in which the command came, from the entity CarriedFrom.
+	// Carrier is the event that carried the command, and CarriedFrom the entity that emitted it.
 	Carrier     proto.Message
 	CarriedFrom Ref
 }
 
-// StoredReply is for the runtime: a pending reply with its encoded command.
+// StoredReply is a pending reply with its encoded command.
+//
+// Deprecated: Only Writ's runtime uses this.
 type StoredReply struct {
 	Name, Type string
 	Data       []byte
 }
 
-// StoredReplies is for the runtime: the pending replies of one entity.
+// StoredReplies gives access to the pending replies of one entity.
+//
+// Deprecated: Only Writ's runtime uses this.
 type StoredReplies interface {
-	// Find returns all of them, oldest first, or only the one that the message follows from.
+	// Find returns all pending replies, oldest first. If all is false, it returns only the one whose command
+	// caused the current message.
 	Find(all bool) ([]StoredReply, error)
 }
 
-// SetReplies is for the runtime: the replies that the handler finds. Without it there are none.
+// SetReplies sets the pending replies that the handler can find. By default there are none.
+//
+// Deprecated: Only Writ's runtime uses this.
 func (c *Context) SetReplies(stored StoredReplies) { c.stored = stored }
 
-// Replies is for the runtime: what was done to replies, in order.
+// Replies returns the handler's changes to replies, in order.
+//
+// Deprecated: Only Writ's runtime uses this.
 func (c *Context) Replies() []ReplyChange { return c.readRare().replies }
 
-// deferral is the change that defers the handled command's reply, nil if there is none.
+// deferral returns the change that defers the current command's reply, or nil.
 func (c *Context) deferral() *ReplyChange {
 	if c == nil || c.rare == nil { // a query needs no context
 		return nil
@@ -178,8 +189,10 @@ func (c *Context) deferral() *ReplyChange {
 	return nil
 }
 
-// DeferCarried is for the runtime: it reports whether the command that [Context.Try] has run
-// deferred its reply. If so, the event that carried it is kept for [Registry.Report].
+// DeferCarried reports whether the command that [Context.Try] has run deferred its reply. If so, it keeps the
+// event that carried the command, for [Registry.Report].
+//
+// Deprecated: Only Writ's runtime uses this.
 func (c *Context) DeferCarried(event proto.Message) bool {
 	d := c.deferral()
 	if d != nil {
@@ -188,13 +201,17 @@ func (c *Context) DeferCarried(event proto.Message) bool {
 	return d != nil
 }
 
-// SetReport is for the runtime: it defines [Registry.Report], before the registry is used.
+// SetReport sets the function behind [Registry.Report]. Call it before the registry is used.
+//
+// Deprecated: Only Writ's runtime uses this.
 func (r *Registry) SetReport(fn func(carrier proto.Message, rejection *Rejection) proto.Message) {
 	r.report = fn
 }
 
-// Report is for the runtime: it is the event that tells the sender of a carried command how its
-// deferred reply has ended, or nil if there is nothing to tell. The rejection is nil for a reply.
+// Report returns the event that tells the sender of a carried command how its deferred reply ended, or nil if
+// no event is needed. The rejection is nil if the command succeeded.
+//
+// Deprecated: Only Writ's runtime uses this.
 func (r *Registry) Report(carrier proto.Message, rejection *Rejection) proto.Message {
 	if r.report == nil {
 		return nil
@@ -203,7 +220,7 @@ func (r *Registry) Report(carrier proto.Message, rejection *Rejection) proto.Mes
 }
 
 const (
-	// ReplyPrefix begins the name of the timer that holds a pending reply.
+	// ReplyPrefix is the name prefix of the timers that hold pending replies.
 	ReplyPrefix = "writ.reply/"
 	// ReplyTimerLength is the length of such a name.
 	ReplyTimerLength = len(ReplyPrefix) + 2*replyHashBytes
@@ -211,14 +228,18 @@ const (
 	replyHashBytes = 16
 )
 
-// ReplyTimer is for the runtime: the name of the timer that holds the pending reply to a key. The
-// names are stored, so what is hashed must never change.
+// ReplyTimer returns the name of the timer that holds the pending reply for a key. These names are stored, so
+// the hash must never change.
+//
+// Deprecated: Only Writ's runtime uses this.
 func ReplyTimer(commandType, key string) string {
 	sum := sha256.Sum256(append(append(binary.AppendUvarint(nil, uint64(len(commandType))), commandType...), key...))
 	return ReplyPrefix + hex.EncodeToString(sum[:replyHashBytes])
 }
 
 // IsReplyTimer reports whether a timer holds a pending reply.
+//
+// Deprecated: Only Writ's runtime uses this.
 func IsReplyTimer(name string) bool {
 	return len(name) == ReplyTimerLength && strings.HasPrefix(name, ReplyPrefix)
 }

@@ -8,9 +8,11 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// DropReserved is for the runtime: it is [UnknownField] for a message that was stored. It first
-// removes, at any depth, the fields whose numbers the message's type reserves. Those were written
-// by an older binary. Any other unknown field may come from a newer one, and must not be lost.
+// DropReserved is like [UnknownField], but for a stored message. It first removes, at any depth, the fields
+// whose numbers the message's type reserves, which an older binary wrote. Any other unknown field may come
+// from a newer binary, and must not be lost.
+//
+// Deprecated: Only Writ's runtime uses this.
 func DropReserved(m proto.Message) (unknown string, found bool) {
 	if _, found := UnknownField(m); !found {
 		return "", false

@@ -50,7 +50,9 @@ func Singleton[S proto.Message](k *Kind[S], id, name string, t Timer, tenants ..
 // sets.
 const SchedulePrefix = "writ.schedule/"
 
-// Schedule is for the runtime: a timer that [Singleton] has declared.
+// Schedule is a timer that [Singleton] has declared.
+//
+// Deprecated: Only Writ's runtime uses this.
 type Schedule struct {
 	Entity Ref
 	// Name is the timer's name, including [SchedulePrefix].
@@ -58,7 +60,7 @@ type Schedule struct {
 	Timer Timer
 }
 
-// Next is the first of the schedule's times that is not before from.
+// Next returns the schedule's first occurrence that is not before from.
 func (s *Schedule) Next(from time.Time) time.Time {
 	if calendar, _ := s.Timer.Calendar(from); calendar != nil { // the registry has checked it
 		return calendar.After(from.Add(-1))
@@ -75,11 +77,14 @@ func (s *Schedule) Next(from time.Time) time.Time {
 	return next
 }
 
-// Schedules is for the runtime: it returns the schedules of all singletons of
-// the kind.
+// Schedules returns the schedules of all singletons of the kind.
+//
+// Deprecated: Only Writ's runtime uses this.
 func (d *Definition) Schedules() []Schedule { return d.schedules }
 
-// Schedule is for the runtime: it finds one by its timer's name, nil if there is none.
+// Schedule returns the entity's schedule with the given timer name, or nil.
+//
+// Deprecated: Only Writ's runtime uses this.
 func (d *Definition) Schedule(of Ref, name string) *Schedule {
 	if i := slices.IndexFunc(d.schedules, func(s Schedule) bool { return s.Entity == of && s.Name == name }); i >= 0 {
 		return &d.schedules[i]

@@ -32,7 +32,7 @@ func (t Table[V]) Get(c *Context, key string) (value V, ok bool) {
 	return t.decode(c, e), true
 }
 
-// Put stores the value as it is now.
+// Put stores a copy of the value under a key.
 func (t Table[V]) Put(c *Context, key string, value V) {
 	if len(key) > maxTableKey {
 		c.fail(OverLimit("key in table "+string(t), "of a table's key", len(key), maxTableKey))

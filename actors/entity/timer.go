@@ -18,10 +18,10 @@ type Timer struct {
 	// now. Times later than April 2262 are clamped to it.
 	At    time.Time
 	After time.Duration
-	// Exactly one of Command and Event. It must not be changed afterwards.
+	// Set exactly one of Command and Event. The message must not be modified afterwards.
 	Command proto.Message
 	Event   proto.Message
-	// To is where an Event goes.
+	// To is the destination of Event.
 	To Address
 	// Every makes the timer repeat at this interval, which must be at least a
 	// millisecond. Set at most one of Every, Cron and Months. A firing that is
@@ -61,7 +61,9 @@ const (
 	CatchUpAll
 )
 
-// TimerChange is what a handler did to one timer.
+// TimerChange is a handler's change to one timer.
+//
+// Deprecated: Only Writ's runtime uses this.
 type TimerChange struct {
 	Name string
 	// Set is the new timer. If it is nil, the timer is moved to MoveTo, or, if that
@@ -91,8 +93,12 @@ func (c *Context) CancelTimer(name string) {
 // client's command and in an event.
 func (c *Context) Due() time.Time { return c.due }
 
-// SetDue is for the runtime.
+// SetDue sets the value that [Context.Due] returns.
+//
+// Deprecated: Only Writ's runtime uses this.
 func (c *Context) SetDue(due time.Time) { c.due = due }
 
-// Timers is for the runtime: what was done to timers, in order.
+// Timers returns the handler's changes to timers, in order.
+//
+// Deprecated: Only Writ's runtime uses this.
 func (c *Context) Timers() []TimerChange { return c.timers }

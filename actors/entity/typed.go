@@ -12,16 +12,17 @@ type Name[S proto.Message] string
 // Kind begins the definition of the kind, as [NewKind] does.
 func (n Name[S]) Kind(options ...KindOption) *Kind[S] { return NewKind[S](string(n), options...) }
 
-// To is the address of one entity of the kind, as [To] makes it.
+// To returns the address of one entity of the kind.
 func (n Name[S]) To(id string) Address { return To(string(n), id) }
 
-// declared is what commands, events and queries have in common.
+// declared holds the kind that a command, event, query, journal or sink belongs to.
 type declared[S proto.Message] struct{ kind Name[S] }
 
 // Kind is the name of the kind that handles the message.
 func (d declared[S]) Kind() string { return string(d.kind) }
 
-// belongs checks what the compiler cannot: two kinds may have the same state message.
+// belongs records a problem if k is not the declared kind. The compiler cannot check this, because two kinds
+// may have the same state message.
 func (d declared[S]) belongs(k *Kind[S], message proto.Message) {
 	if d.Kind() != k.def.name {
 		k.def.wrong("%T is declared for kind %q", message, d.kind)

@@ -46,16 +46,19 @@ func (d *Definition) checkUpgrades() (errs []error) {
 	return errs
 }
 
-// OtherStateError is for the runtime: a stored state has neither the kind's
-// current message type nor one that [Upgrade] converts.
+// OtherStateError reports that a stored state has neither the kind's current message type nor one that
+// [Upgrade] converts.
+//
+// Deprecated: Only Writ's runtime uses this.
 type OtherStateError struct{ Stored, Defined string }
 
 func (e *OtherStateError) Error() string {
 	return fmt.Sprintf("its stored state is a %s, and the kind is defined here with a %s: keep the state message, or convert the former one with entity.Upgrade", e.Stored, e.Defined)
 }
 
-// DecodeState is for the runtime: it decodes a stored state of the named
-// message type, and upgrades it if necessary.
+// DecodeState decodes a stored state of the named message type, and upgrades it if necessary.
+//
+// Deprecated: Only Writ's runtime uses this.
 func (d *Definition) DecodeState(message string, data []byte) (state proto.Message, err error) {
 	of, h := d.state, d.upgrades[protoreflect.FullName(message)]
 	if h != nil {
