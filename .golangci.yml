@@ -524,6 +524,8 @@ linters:
       - {path-except: '^(persistence/[^/]+\.go|persistence/internal/|actors/(entity|account)/|sharding/[^/]+\.go)', linters: [forbidigo], text: 'state machine'}
       - {path: '_test\.go', linters: [forbidigo], text: 'state machine'}
       - {path: '^(cmd|examples)/', linters: [forbidigo], text: 'slog'}
+      # These names of actors/entity are deprecated for applications only.
+      - {linters: [staticcheck], text: "SA1019: .*Only Writ's runtime uses this"}
       # If the terminal is closed, there is nowhere to report the error.
       - {path: '^(cmd|internal/bulk|test/compat)/', linters: [errcheck], source: 'fmt\.Fprint'}
 formatters:

@@ -8,11 +8,10 @@ import (
 	"writ/actors/entity"
 )
 
-// Hash is the place of an entity in the hash space: xxhash64, seed 0, over
-// tenant, kind and id, each preceded by its length in bytes as a uvarint. The
-// lengths keep ("a", "bc") and ("ab", "c") apart.
+// Hash returns an entity's position in the hash space. It is xxhash64 with seed 0 over the tenant, kind and
+// id, each preceded by its length in bytes as a uvarint. The lengths keep ("a", "bc") and ("ab", "c") apart.
 func Hash(ref entity.Ref) uint64 {
-	var buf [128]byte // long enough for most entities: no allocation
+	var buf [128]byte // avoids an allocation for most entities
 	b := buf[:0]
 	for _, part := range [3]string{ref.Tenant, ref.Kind, ref.ID} {
 		b = binary.AppendUvarint(b, uint64(len(part)))

@@ -10,18 +10,18 @@ import (
 	"writ/actors/entity"
 )
 
-// MaxNumber is the highest shard number. Gossip has 20 bits for one.
+// MaxNumber is the highest shard number. Gossip's leader hints allow 20 bits for it.
 const MaxNumber = 1<<20 - 1
 
-// Tree is the numbering of shards in a cluster that began with this many. The children of
-// shard s are 2s+n and 2s+n+1, and each owns half of its range. A number therefore tells a
-// shard's range and ancestors, whether or not the shard exists. A Tree must not be zero.
+// Tree defines the numbering of shards. Its value n is the number of shards that the cluster began with, and
+// must not be zero. The children of shard s are 2s+n and 2s+n+1, and each owns half of its range. A shard's
+// number therefore determines its range and its ancestors, whether or not the shard exists.
 type Tree uint32
 
 // Depth is the number of splits that lead to a shard: 0 for an initial one.
 func (t Tree) Depth(shard uint32) int { return bits.Len32(shard/uint32(t)+1) - 1 }
 
-// Range is the hashes that a shard owns.
+// Range returns the range of hashes that a shard owns.
 func (t Tree) Range(shard uint32) Range {
 	cells := uint32(t) << t.Depth(shard)
 	return cell(shard+uint32(t)-cells, cells)
@@ -33,13 +33,13 @@ func (t Tree) Children(shard uint32) (low, high uint32) {
 	return low, low + 1
 }
 
-// CanSplit reports whether there are numbers for a shard's children.
+// CanSplit reports whether the numbers of a shard's children would be within [MaxNumber].
 func (t Tree) CanSplit(shard uint32) bool {
 	_, high := t.Children(shard)
 	return shard <= MaxNumber && high <= MaxNumber
 }
 
-// Parent is the shard whose split made a shard, or false for an initial one.
+// Parent returns the shard whose split created the given one. It returns false for an initial shard.
 func (t Tree) Parent(shard uint32) (uint32, bool) {
 	if shard < uint32(t) {
 		return 0, false
@@ -53,16 +53,16 @@ func (t Tree) Covers(ancestor, shard uint32) bool {
 	return down >= 0 && (shard+uint32(t))>>down == ancestor+uint32(t)
 }
 
-// At is the shard of a depth that owns a hash.
+// At returns the shard at the given depth that owns a hash.
 func (t Tree) At(depth int, hash uint64) uint32 {
 	cells := uint32(t) << depth
 	return cells - uint32(t) + locate(cells, hash)
 }
 
-// Map is the shards of a cluster at one moment: their ranges cover every hash once. It is
-// immutable. The zero Map, which has no shards, stands for a cluster that has not formed.
+// Map is an immutable snapshot of a cluster's shards, whose ranges cover every hash once. The zero Map has no
+// shards, and represents a cluster that has not formed.
 //
-// A Map only routes. It may be out of date, so a shard checks each entity against its own range.
+// A Map is used only for routing. It may be out of date, so a shard checks each entity against its own range.
 type Map struct {
 	tree Tree
 	// shards is in the order of their ranges, and lasts holds the end of each range.
@@ -79,8 +79,8 @@ func Unsplit(n uint32) Map {
 	return m
 }
 
-// NewMap is the map of the given shards, in any order, of a cluster that began with initial
-// shards. It fails unless their ranges cover every hash exactly once.
+// NewMap returns the map of the given shards, which may be in any order. initial is the number of shards that
+// the cluster began with. NewMap fails unless the shards' ranges cover every hash exactly once.
 func NewMap(initial uint32, shards []uint32) (Map, error) {
 	if initial == 0 || len(shards) == 0 {
 		return Map{}, fmt.Errorf("a cluster needs shards, but this one began with %d and has %d", initial, len(shards))
@@ -110,7 +110,7 @@ func NewMap(initial uint32, shards []uint32) (Map, error) {
 	return m, nil
 }
 
-// Tree is the numbering of the map's shards, and also the number that the cluster began with.
+// Tree returns the numbering of the map's shards. Its value is the cluster's initial number of shards.
 func (m Map) Tree() Tree { return m.tree }
 
 // Len is the number of shards.
@@ -150,7 +150,7 @@ func (m Map) position(hash uint64) int {
 	return i
 }
 
-// Depth is the depth of the map's most often split shard.
+// Depth returns the greatest depth of any shard in the map.
 func (m Map) Depth() int {
 	if m.Len() == 0 {
 		return 0
@@ -158,8 +158,8 @@ func (m Map) Depth() int {
 	return m.tree.Depth(slices.Max(m.shards))
 }
 
-// Split is the map in which a shard's children have replaced it. If the map does not have the
-// shard, or the shard cannot split, it is the same map.
+// Split returns a map in which a shard is replaced by its children. It returns m unchanged if m does not have
+// the shard, or if the shard cannot split.
 func (m Map) Split(shard uint32) Map {
 	i, ok := m.Index(shard)
 	if !ok || !m.tree.CanSplit(shard) {

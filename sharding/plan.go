@@ -9,36 +9,35 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// Node is a registered node that may hold replicas: active or draining. A
-// removed node is not listed, and an incarnation that has been replaced is not
-// either: their replicas have to go.
+// Node is a registered node that may hold replicas, because it is active or draining. Removed nodes and
+// replaced incarnations are not listed, so the planner moves their replicas away.
 type Node struct {
 	Name, Incarnation, Zone string
-	// Draining nodes keep what they hold, get nothing new and should not lead. One
-	// replica leaves them if a shard has no other that could lead.
+	// Draining nodes keep their replicas, get no new ones, and should not lead. If all replicas of a shard
+	// are on draining nodes, one of them is moved.
 	Draining bool
-	// Dead nodes have been out of reach for longer than the grace time.
+	// Dead nodes have been unreachable for longer than the grace period.
 	Dead bool
 }
 
-// Replica is one copy of a shard: an incarnation of a node and a generation
-// that is never given out twice in a cluster.
+// Replica is one copy of a shard. It is identified by a node's incarnation and by a generation number that is
+// unique in the cluster.
 type Replica struct {
 	Node, Incarnation string
 	Generation        uint64
 }
 
-// Placement says which replicas a shard should have and which of them should
-// lead, by the name of its node.
+// Placement lists the replicas that a shard should have. Preferred names the node that should lead it.
 type Placement struct {
 	Shard     uint32
 	Replicas  []Replica
 	Preferred string
 }
 
-// Phase is what a shard's Raft group is doing, compared with its placement.
-// Settled → Moving → Settled at every step; Unformed → Settled once, at first
-// start; any of them ↔ Leaderless with the quorum.
+// Phase describes how a shard's Raft group relates to its placement.
+//
+// A shard starts as Unformed and then becomes Settled. Each change of its placement takes it through Moving
+// and back to Settled. It is Leaderless while it has no quorum.
 type Phase uint8
 
 const (
@@ -48,48 +47,49 @@ const (
 	Moving
 	// Leaderless means that there is no quorum, so a new placement would change nothing.
 	Leaderless
-	// Unformed means that there has never been a leader. The replicas bootstrap
-	// the group from the placement, which must therefore stay as it is.
+	// Unformed means that there has never been a leader. The replicas bootstrap the group from the placement,
+	// so the placement must not change.
 	Unformed
-	// Splitting means that the shard is being split. Its children start on the nodes
-	// of its placement, so nothing in it changes.
+	// Splitting means that the shard is being split. Its children start on the nodes of its placement, so the
+	// placement must not change.
 	Splitting
 )
 
 // BaseWeight is the weight of a replica, and of a leadership, of a shard that is empty and idle.
 const BaseWeight = 8
 
-// Weight is what a shard weighs beyond [BaseWeight]. Its size counts for every replica.
-// Its load counts for every replica, and for its leadership.
+// Weight is a shard's weight in addition to [BaseWeight]. Size counts for every replica. Load counts for
+// every replica, and also for the leadership.
 type Weight struct{ Size, Load uint32 }
 
-// View is all that Next looks at. Shards may have any numbers.
+// View is the input of [Next] and [Steps]. Shard numbers need not be contiguous.
 type View struct {
 	Placements  []Placement
 	Nodes       []Node
 	Replication int
-	// Phases of the shards; a shard that is missing counts as settled.
+	// Phases has the phase of each shard. A missing shard counts as settled.
 	Phases map[uint32]Phase
 	// Broken holds the generations of replicas that will never work again.
 	Broken map[uint64]bool
-	// MaxMoving bounds the shards in motion; less than 1 counts as 1.
+	// MaxMoving limits the number of shards that move at the same time. Less than 1 counts as 1.
 	MaxMoving int
-	// MaxMovingPerNode bounds the shards in motion that have a replica on one node; 0: no bound.
+	// MaxMovingPerNode limits the number of moving shards that have a replica on the same node. Zero means no
+	// limit.
 	MaxMovingPerNode int
-	// Weights of the shards; a shard that is missing has the base weight alone.
+	// Weights has the extra weight of each shard. A missing shard has only the base weight.
 	Weights map[uint32]Weight
 }
 
-// Change is one step: the new placement of one shard and why.
+// Change is one step of a plan: the new placement of one shard, and the reason for it.
 type Change struct {
 	Placement Placement
 	Reason    string
 }
 
-// Initial places shards 0 … shards-1 on the nodes that are neither draining nor
-// dead: min(replication, nodes) replicas each, on different nodes, in as many
-// zones as there are, replicas and preferred leaders evenly spread. The answer
-// does not depend on the order of the nodes. It is nil without a usable node.
+// Initial places the shards 0 to shards-1 on the nodes that are neither draining nor dead. Each shard gets
+// min(replication, nodes) replicas, on different nodes and in as many zones as possible. Replicas and
+// preferred leaders are spread evenly. The result does not depend on the order of the nodes, and is nil if no
+// node is usable.
 func Initial(shards uint32, nodes []Node, replication int, nextGeneration func() uint64) []Placement {
 	p := newPlanner(View{Nodes: nodes, Replication: replication})
 	if len(p.usable) == 0 || replication < 1 {
@@ -120,19 +120,21 @@ func Initial(shards uint32, nodes []Node, replication int, nextGeneration func()
 	return places
 }
 
-// Next is the next step from the placements in force towards good ones, false
-// if there is nothing to do now. In order of urgency it replaces replicas that
-// are lost (removed, replaced, dead or broken), adds missing ones, names
-// another leader where the preferred one cannot lead, moves one replica of a shard
-// that has all of them on draining nodes, drops surplus replicas,
-// and, only while nothing is under-replicated, evens out zones and load; at last
-// it evens out the leaders.
+// Next returns the next step from the current placements towards good ones, or false if there is nothing to
+// do now. It considers these steps, most urgent first:
 //
-// It changes one replica at a time, never takes a replica away without a
-// substitute unless there is none or one too many, and never touches the
-// replicas of a shard that is leaderless, unformed or splitting. Repeated with its own
-// answers it comes to an end. The answer depends on the view alone, not on the
-// order of its lists.
+//  1. Replace replicas that are lost (removed, replaced, dead or broken).
+//  2. Add missing replicas.
+//  3. Choose another leader where the preferred one cannot lead.
+//  4. Move one replica of a shard whose replicas are all on draining nodes.
+//  5. Drop surplus replicas.
+//  6. Balance zones and load, but only while no shard is under-replicated.
+//  7. Balance the leaders.
+//
+// A step changes one replica. It removes a replica without a substitute only if the replica is surplus or no
+// substitute exists. It never changes the replicas of a shard that is leaderless, unformed or splitting.
+// Applying the steps repeatedly always terminates. The result does not depend on the order of the view's
+// lists.
 func Next(v View, nextGeneration func() uint64) (Change, bool) {
 	if changes := Steps(v, 1, nextGeneration); len(changes) > 0 {
 		return changes[0], true
@@ -171,31 +173,31 @@ func Steps(v View, limit int, nextGeneration func() uint64) (changes []Change) {
 	return changes
 }
 
-// planner is a view in a fixed order, with sums that follow each change. Its stages yield
-// changes, and expect each one to be set before they go on.
+// planner holds a view in sorted form, with totals that it updates after each change. Each of its stages
+// yields changes, and expects the caller to apply one with set before it yields the next.
 type planner struct {
 	View
-	shards []*shard // by number
+	shards []*shard // sorted by number
 	hosts  map[string]*host
-	usable []*host // by name
-	zones  []int   // that have a usable host
-	moving int     // shards in motion
-	// weighted: some leadership weighs more than another.
+	usable []*host // sorted by name
+	zones  []int   // the zones that have a usable host
+	moving int     // the number of shards that are moving
+	// weighted is true if not all leaderships have the same weight.
 	weighted bool
 }
 
-// host is a node, with what is placed on it.
+// host is a node together with the replicas that are placed on it.
 type host struct {
 	Node
 	zone            int
-	listed          bool     // in the view
+	listed          bool     // the view lists the node
 	usable          bool     // may get replicas and lead
-	shards          []*shard // that have a replica here, by number
+	shards          []*shard // the shards with a replica here, sorted by number
 	replicas, leads burden
-	moving          int // shards in motion with a healthy replica here
+	moving          int // the number of moving shards with a healthy replica here
 }
 
-// burden is a number of replicas or leaderships, and their weight.
+// burden is the number and total weight of a host's replicas or leaderships.
 type burden struct{ count, weight int64 }
 
 func (b *burden) add(sign int, weight int64) {
@@ -205,7 +207,7 @@ func (b *burden) add(sign int, weight int64) {
 
 func (h *host) replica() Replica { return Replica{Node: h.Name, Incarnation: h.Incarnation} }
 
-// shard is a placement whose names are looked up.
+// shard is a placement whose node names are resolved to hosts.
 type shard struct {
 	Placement
 	phase              Phase
@@ -218,8 +220,8 @@ type shard struct {
 type member struct {
 	Replica
 	host       *host
-	registered bool // its incarnation is still a node
-	healthy    bool // it counts for the replication
+	registered bool // the replica's incarnation is the node's current one
+	healthy    bool // the replica counts towards the replication factor
 }
 
 func (m member) mayLead() bool { return m.healthy && m.host.usable }
@@ -250,7 +252,7 @@ func newPlanner(v View) *planner {
 	return p
 }
 
-// add takes in a shard whose number is higher than all before.
+// add adds a shard, whose number must be higher than those of all shards added before.
 func (p *planner) add(s *shard) {
 	p.shards = append(p.shards, s)
 	p.resolve(s)
@@ -294,7 +296,7 @@ func (p *planner) resolve(s *shard) {
 	}
 }
 
-// count adds a shard to the sums, or with a negative sign takes it out.
+// count adds a shard to the totals if sign is 1, and subtracts it if sign is -1.
 func (p *planner) count(s *shard, sign int) {
 	if s.phase == Moving {
 		p.moving += sign
@@ -317,13 +319,14 @@ func (p *planner) free(h *host) bool {
 	return h.moving < cmp.Or(max(p.MaxMovingPerNode, 0), math.MaxInt)
 }
 
-// mayMove reports whether a shard may be set in motion now.
+// mayMove reports whether a shard may start a move now.
 func (p *planner) mayMove(s *shard) bool {
 	return s.phase == Settled && p.moving < max(p.MaxMoving, 1) &&
 		!slices.ContainsFunc(s.members, func(m member) bool { return m.healthy && !p.free(m.host) })
 }
 
-// leader is the host that should lead: the one whose leaderships weigh least. It is nil if none may.
+// leader returns the host that should lead, which is the one with the least leadership weight. It returns nil
+// if no member may lead.
 func (p *planner) leader(number uint32, members []member) (best *host) {
 	for _, m := range members {
 		if h := m.host; m.mayLead() && (best == nil || h.leads.weight < best.leads.weight ||
@@ -334,9 +337,9 @@ func (p *planner) leader(number uint32, members []member) (best *host) {
 	return best
 }
 
-// best is the usable host for one more replica of a shard beside those it keeps: the emptiest
-// zone first, then a host that is free, then the least weight, then the highest score. It is nil
-// if there is none.
+// best returns the best usable host for a new replica of a shard, given the replicas to keep, or nil. It
+// prefers the zone with the fewest of those replicas, then a host that can take another move, then the least
+// weight, and then the highest score.
 func (p *planner) best(s *shard, keep []member, allow func(*host) bool) (best *host) {
 	for _, h := range p.usable {
 		if holds(keep, h) || (allow != nil && !allow(h)) {
@@ -375,8 +378,8 @@ func holds(members []member, h *host) bool {
 	return false
 }
 
-// score is the rendezvous weight of a node for a shard: every node computes the
-// same, and a node that comes or goes changes nothing among the others.
+// score returns a node's rendezvous hash for a shard. It breaks ties in the same way on every node, and
+// adding or removing a node does not change the order of the others.
 func score(shard uint32, node string) uint64 {
 	b := make([]byte, 0, 64)
 	b = append(b, byte(shard>>24), byte(shard>>16), byte(shard>>8), byte(shard))

@@ -7,17 +7,17 @@ import (
 	"slices"
 )
 
-// tolerance: weights are estimates, so a node may exceed another by this fraction of what size and
-// load add to its own weight. Without weights, counts are evened out exactly.
+// tolerance allows for the fact that weights are estimates. A node may exceed another by 1/tolerance of the
+// weight that size and load add to it. Without such weights, the counts are balanced exactly.
 const tolerance = 16
 
-// exceeds reports whether moving a weight from b to another burden is worth it. Such a move
-// lowers the sum of the squared weights, so balancing comes to an end.
+// exceeds reports whether it is worth moving a weight from b to other. Every such move lowers the sum of the
+// squared weights, so balancing terminates.
 func (b burden) exceeds(other burden, weight int64) bool {
 	return b.weight-other.weight > weight+(b.weight-b.count*BaseWeight)/tolerance
 }
 
-// spreadZones moves a replica into a zone where its shard has fewer.
+// spreadZones moves replicas into zones in which their shards have fewer replicas.
 func (p *planner) spreadZones(yield func(*shard, Change) bool) {
 	if !p.mayRebalance() {
 		return
@@ -32,7 +32,8 @@ func (p *planner) spreadZones(yield func(*shard, Change) bool) {
 	}
 }
 
-// betterZone finds a replica that crowds its zone, on the heaviest host, and where it should go.
+// betterZone finds a replica that could move to a zone with fewer of the shard's replicas, and a host for it
+// there. It prefers the replica on the heaviest host.
 func (p *planner) betterZone(s *shard) (from member, to *host) {
 	for _, m := range s.members {
 		others := inZone(s.members, m.host.zone) - 1
@@ -47,18 +48,18 @@ func (p *planner) betterZone(s *shard) (from member, to *host) {
 	return from, to
 }
 
-// spreadLoad moves replicas from heavy hosts to light ones, across the widest gaps first, so
-// that a node that joins gets its share by few moves.
+// spreadLoad moves replicas from heavy hosts to light ones. It starts with the largest differences, so that a
+// new node gets its share in few moves.
 func (p *planner) spreadLoad(yield func(*shard, Change) bool) {
 	if !p.mayRebalance() {
 		return
 	}
-	widest := int64(0) // of the gaps that a move can narrow, now or when its hosts are free
+	widest := int64(0) // the largest gap that a move can narrow, now or once its hosts are free
 	for _, pair := range p.imbalances() {
 		from, to := pair.from, pair.to
 		switch free := p.free(from) && p.free(to); {
 		case 2*pair.gap < widest:
-			return // the moves that have to wait may close this gap too
+			return // the pending moves across larger gaps may close this one too
 		case pair.gap != from.replicas.weight-to.replicas.weight, widest > 0 && !free:
 			continue
 		}
@@ -89,9 +90,9 @@ func (p *planner) imbalances() (found []imbalance) {
 	return found
 }
 
-// movable finds the shard whose replica should go from one host to another now: none that would
-// crowd a zone, one that halves the gap best, rather not one that leads, then by score.
-// possible also counts the shards that have to wait for other moves.
+// movable picks the shard whose replica should move between two hosts now. It skips moves that would worsen
+// the spread over zones. It prefers the shard that leaves the smallest gap, then one that is not led from the
+// source, and then the highest score. possible is also true if the only candidates must wait for other moves.
 func (p *planner) movable(from, to *host) (best *shard, replica member, possible bool) {
 	gap := from.replicas.weight - to.replicas.weight
 	rest := func(s *shard) int64 { return max(gap-2*s.weight, 2*s.weight-gap) }
@@ -116,8 +117,8 @@ func (p *planner) movable(from, to *host) (best *shard, replica member, possible
 	return best, replica, possible
 }
 
-// mayRebalance: only while every shard has all the replicas it can have, and
-// few enough are in motion.
+// mayRebalance reports whether balancing may start. Every shard must have all the replicas that it can have,
+// and fewer than MaxMoving shards may be moving.
 func (p *planner) mayRebalance() bool {
 	return p.moving < max(p.MaxMoving, 1) && !slices.ContainsFunc(p.shards, func(s *shard) bool {
 		return s.phase == Leaderless || s.phase == Unformed || s.healthy() < p.Replication && s.healthy() < p.attainable(s)
@@ -135,20 +136,20 @@ func (p *planner) attainable(s *shard) (n int) {
 	return n
 }
 
-// spreadLeaders hands preferred leaderships on from heavy hosts to light ones.
+// spreadLeaders transfers preferred leaderships from heavy hosts to light ones.
 func (p *planner) spreadLeaders(yield func(*shard, Change) bool) {
 	for {
-		s, to := p.nextHandOver()
+		s, to := p.nextTransfer()
 		if s == nil || !yield(s, ledBy(s, to, fmt.Sprintf("leaders: from %s to %s", s.Preferred, to.Name))) {
 			return
 		}
 	}
 }
 
-func (p *planner) nextHandOver() (*shard, *host) {
+func (p *planner) nextTransfer() (*shard, *host) {
 	sources := slices.Clone(p.usable)
 	slices.SortStableFunc(sources, func(a, b *host) int { return cmp.Compare(b.leads.weight, a.leads.weight) })
-	seen := map[*host]bool{} // shared: where a heavy source found nothing, a lighter one finds nothing
+	seen := map[*host]bool{} // shared, because a lighter source cannot succeed where a heavier one failed
 	for _, source := range sources {
 		if seen[source] || !source.leads.exceeds(sources[len(sources)-1].leads, BaseWeight) {
 			continue
@@ -160,10 +161,10 @@ func (p *planner) nextHandOver() (*shard, *host) {
 	return nil, nil
 }
 
-// lastHop searches, breadth first, the nearest host that should take a leadership of the source,
-// if need be by way of hosts between them. The last hop is taken first, so that no host ever
-// gets more than the heaviest had. Leaderships of different weights go only directly: the hops of
-// a longer way would not cancel out.
+// lastHop searches breadth first for the nearest host that should take over a leadership from source,
+// directly or through a chain of transfers between other hosts. It returns the last transfer of the chain, so
+// that no host ever leads more than the heaviest one did. If leaderships differ in weight, it considers only
+// direct transfers, because the transfers of a chain would not cancel out.
 func (p *planner) lastHop(source *host, seen map[*host]bool) (*shard, *host) {
 	seen[source] = true
 	for queue := []*host{source}; len(queue) > 0; queue = queue[1:] {
@@ -185,7 +186,7 @@ func (p *planner) lastHop(source *host, seen map[*host]bool) (*shard, *host) {
 	return nil, nil
 }
 
-// even takes all balancing steps at once; for placements that nobody serves yet.
+// even applies all balancing steps at once. It is only for placements that are not in use yet.
 func (p *planner) even() {
 	for changed := true; changed; {
 		changed = false

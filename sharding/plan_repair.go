@@ -6,12 +6,11 @@ import (
 	"slices"
 )
 
-// replaceLost gives a shard another replica for one that is lost. Without a
-// node to put it on, a replica whose node is dead stays (the node may come
-// back), and one whose node is gone for good is dropped.
+// replaceLost replaces lost replicas. If no node can take the substitute, a replica on a dead node stays,
+// because the node may return. A replica on a node that is permanently gone is dropped.
 func (p *planner) replaceLost(yield func(*shard, Change) bool) {
 	for _, s := range p.byUrgency(func(s *shard) bool { return s.healthy() < len(s.members) }) {
-		// A shard that is moving already may change its way.
+		// A shard that is already moving may be redirected.
 		if s.phase != Moving && !p.mayMove(s) {
 			continue
 		}
@@ -23,7 +22,7 @@ func (p *planner) replaceLost(yield func(*shard, Change) bool) {
 
 func (p *planner) repair(s *shard) (Change, bool) {
 	lost := slices.DeleteFunc(slices.Clone(s.members), func(m member) bool { return m.healthy })
-	// Those that will never come back first.
+	// Start with the replicas that can never return.
 	slices.SortStableFunc(lost, func(a, b member) int {
 		return cmp.Or(compareBool(a.registered, b.registered), cmp.Compare(a.Node, b.Node), cmp.Compare(a.Generation, b.Generation))
 	})
@@ -42,8 +41,8 @@ func (p *planner) repair(s *shard) (Change, bool) {
 	return Change{}, false
 }
 
-// substitute finds the host for the successor of a lost replica. A broken
-// replica's own node is as good as ever.
+// substitute finds the host for the replacement of a lost replica. A broken replica is replaced on its own
+// node if that node is usable.
 func (p *planner) substitute(s *shard, keep []member, lost member) *host {
 	if lost.registered && lost.host.usable && !holds(keep, lost.host) {
 		return lost.host
@@ -63,7 +62,7 @@ func (p *planner) addMissing(yield func(*shard, Change) bool) {
 	}
 }
 
-// dropSurplus takes away one replica too many.
+// dropSurplus removes one replica from each shard that has too many.
 func (p *planner) dropSurplus(yield func(*shard, Change) bool) {
 	for _, s := range p.shards {
 		if len(s.members) <= max(p.Replication, 1) || !p.mayMove(s) {
@@ -85,7 +84,7 @@ func (p *planner) dropSurplus(yield func(*shard, Change) bool) {
 	}
 }
 
-// fixLeader names another preferred leader where the present one cannot lead.
+// fixLeader chooses another preferred leader where the current one cannot lead.
 func (p *planner) fixLeader(yield func(*shard, Change) bool) {
 	for _, s := range p.shards {
 		if s.preferred != nil || s.phase == Splitting {
@@ -114,7 +113,8 @@ func (p *planner) addLeader(yield func(*shard, Change) bool) {
 	}
 }
 
-// byUrgency lists the shards that need something, those with the fewest healthy replicas first.
+// byUrgency returns the shards for which needy is true, starting with those that have the fewest healthy
+// replicas.
 func (p *planner) byUrgency(needy func(*shard) bool) (list []*shard) {
 	for _, s := range p.shards {
 		if needy(s) {
@@ -134,12 +134,13 @@ func (s *shard) healthy() (n int) {
 	return n
 }
 
-// swapped puts a new replica in an old one's stead.
+// swapped returns the change that replaces a replica with a new one on another host.
 func (p *planner) swapped(s *shard, from member, to *host, reason string) Change {
 	return p.change(s, with(without(s.members, from), to), reason)
 }
 
-// change gives a shard other replicas, and keeps the preferred leader among them.
+// change returns the change that gives a shard these replicas. It chooses a new preferred leader if the
+// current one is not among them or cannot lead.
 func (p *planner) change(s *shard, members []member, reason string) Change {
 	place := Placement{Shard: s.Shard, Preferred: s.Preferred}
 	held, leads := false, false
@@ -164,7 +165,7 @@ func ledBy(s *shard, leader *host, reason string) Change {
 	return Change{Placement: Placement{Shard: s.Shard, Replicas: s.Replicas, Preferred: leader.Name}, Reason: reason}
 }
 
-// with adds a new replica on a usable host.
+// with returns members plus a new replica on a usable host.
 func with(members []member, h *host) []member {
 	return append(slices.Clip(members), member{Replica: h.replica(), host: h, registered: true, healthy: true})
 }

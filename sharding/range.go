@@ -15,7 +15,7 @@ type Range struct{ First, Last uint64 }
 // Contains reports whether the hash h lies in the range.
 func (r Range) Contains(h uint64) bool { return r.First <= h && h <= r.Last }
 
-// String is for logs and messages only.
+// String formats the range for logs and messages.
 func (r Range) String() string { return fmt.Sprintf("%016x-%016x", r.First, r.Last) }
 
 // Split cuts the hash space into n contiguous ranges whose sizes differ by at
@@ -31,7 +31,7 @@ func Split(n uint32) []Range {
 	return ranges
 }
 
-// cell is range i of n.
+// cell returns range i of Split(n).
 func cell(i, n uint32) Range {
 	if i+1 == n {
 		return Range{First: first(i, n), Last: math.MaxUint64}
@@ -39,9 +39,8 @@ func cell(i, n uint32) Range {
 	return Range{First: first(i, n), Last: first(i+1, n) - 1}
 }
 
-// Locate is the shard that owns an entity where the hash space is split into n
-// ranges: the same answer as a search in Split(n). It is 0 for n = 0. Once a
-// shard has split, only [Map.Locate] gives the shard's number.
+// Locate returns the index of the range in Split(n) that contains an entity's hash, or 0 for n = 0. That is
+// the entity's shard until a shard splits; after that, use [Map.Locate].
 func Locate(n uint32, ref entity.Ref) uint32 { return locate(n, Hash(ref)) }
 
 // locate is ⌊h · n / 2^64⌋.

@@ -7,15 +7,15 @@ import (
 	"strings"
 )
 
-// Server names one replica of a group for all time: a node, the incarnation of
-// its disk, and the generation that placement gave to this replica.
+// Server permanently identifies one replica of a Raft group by its node, the incarnation of that node's data
+// directory, and the generation that the placement gave it.
 type Server struct {
 	Node        string `json:"node"`
 	Incarnation string `json:"incarnation"`
 	Generation  uint64 `json:"generation"`
 }
 
-// String is node#incarnation#generation. Votes and configurations are stored so.
+// String returns node#incarnation#generation. Votes and configurations are stored in this form.
 func (s Server) String() string {
 	return s.Node + "#" + s.Incarnation + "#" + strconv.FormatUint(s.Generation, 10)
 }

@@ -21,7 +21,7 @@ type Sink[S, Q, A proto.Message] struct {
 	use            *sinkUse
 }
 
-// sinkUse is shared by the copies of a Sink.
+// sinkUse records how the kind uses a sink. All copies of a Sink share it.
 type sinkUse struct{ attached, answered atomic.Bool }
 
 // NewSink declares a sink, for the kind that sends to it. settings is the part of the sink's JSON
@@ -57,7 +57,8 @@ func (d Sink[S, Q, A]) EmitWithKey(c *Context, id string, request Q, key string)
 	c.EmitWithKey(To(d.name, id), request, key)
 }
 
-// admit aborts a handler whose request would be sent without its settings, or lose its answer.
+// admit aborts the handler if its request would be sent without the sink's settings, or would lose its
+// answer.
 func (d Sink[S, Q, A]) admit(c *Context, request Q) {
 	switch {
 	case c.self.Kind != d.Kind():
@@ -82,7 +83,7 @@ type Answer[Q, A proto.Message] struct {
 	Settled bool
 	// ID is the id or the idempotency key under which the receiver knows the request.
 	ID string
-	// The reply as it came. The names of headers are in lower case.
+	// Status, Headers and Body are the raw reply. Header names are in lower case.
 	Status  int
 	Headers map[string]string
 	Body    []byte
@@ -106,8 +107,8 @@ func (d Sink[S, Q, A]) OnAnswer(k *Kind[S], fn func(*Context, S, Answer[Q, A]) e
 	})
 }
 
-// WithoutAnswer takes the place of OnAnswer if the kind need not hear the outcome. A request that
-// the receiver declines then parks its lane.
+// WithoutAnswer replaces OnAnswer if the kind does not need the outcome. A request that the receiver declines
+// then parks its lane.
 func (d Sink[S, Q, A]) WithoutAnswer(k *Kind[S]) { d.attach(k, nil) }
 
 func (d Sink[S, Q, A]) attach(k *Kind[S], answer answerFunc) {
@@ -141,7 +142,7 @@ type sinkDeclaration struct {
 	request, reply protoreflect.FullName
 }
 
-// SinkMessages are the full names of the requests and replies of the kind's declared sinks.
+// SinkMessages returns the full names of the requests and replies of the kind's declared sinks.
 func (d *Definition) SinkMessages() (names []string) {
 	for _, s := range d.sinks {
 		names = append(names, string(s.request), string(s.reply))
@@ -159,7 +160,9 @@ type answerFunc func(c *Context, state proto.Message, raw *sinkv1.Answer) error
 
 const answerEvent = "writ.sink.v1.Answer"
 
-// WantsAnswer is for the runtime: it reports whether the kind is told the outcome of a request.
+// WantsAnswer reports whether the kind is told the outcome of a request.
+//
+// Deprecated: Only Writ's runtime uses this.
 func (d *Definition) WantsAnswer(sink, request string) bool {
 	if answer, declared := d.calls[sinkCall{sink, protoreflect.FullName(request)}]; declared {
 		return answer != nil
@@ -167,7 +170,7 @@ func (d *Definition) WantsAnswer(sink, request string) bool {
 	return d.events[answerEvent] != nil
 }
 
-// answer passes an answer to the handler of its request, or else to that of all answers.
+// answer passes an answer to the handler for its request type, or else to the kind's handler for all answers.
 func (d *Definition) answer(c *Context, state, event proto.Message) (proto.Message, error) {
 	raw := event.(*sinkv1.Answer)
 	call := sinkCall{c.source.Kind, raw.GetEvent().MessageName()}

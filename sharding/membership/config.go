@@ -14,19 +14,19 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// Member is what a node tells about itself. Addresses are host:port; a host
-// that is empty or unspecified (0.0.0.0) means the address that the node uses
-// for gossip.
+// Member is a node's description of itself. Addresses are host:port. An empty or unspecified host (0.0.0.0)
+// means the host that the node uses for gossip.
 type Member struct {
 	Name, Incarnation string
 	GRPC, HTTP, Raft  string
-	// Gossip is filled in by this package: the address as the others see it.
+	// Gossip is the gossip address as other nodes see it. This package fills it in.
 	Gossip    string
 	Zone      string
-	ClusterID string // empty: belongs to no cluster yet
-	// Position is a resumed cluster's place among restored clusters, else empty.
+	ClusterID string // empty if the node belongs to no cluster yet
+	// Position identifies a restored cluster's place in the history of restores. It is empty until such a
+	// cluster is resumed.
 	Position string
-	Alive    bool // as believed here and now
+	Alive    bool // according to this node's failure detector
 }
 
 // Clocks compares the members' wall clocks by means of gossip's probes. Its methods must not block.
@@ -40,45 +40,45 @@ type Clocks interface {
 	Left(member string)
 }
 
-// Config is what Start needs.
+// Config configures [Start].
 type Config struct {
 	// Self is this node. Name and incarnation are required.
 	Self Member
-	// Cluster is the name of the cluster, required: members with another name do
-	// not hear each other. At most 255 bytes.
+	// Cluster is the name of the cluster, of 1 to 255 bytes. Nodes with different cluster names ignore each
+	// other.
 	Cluster string
-	// Keys have 16, 24 or 32 bytes. The first encrypts gossip, and each decrypts it. An empty
-	// one stands for plain text.
+	// Keys have 16, 24 or 32 bytes each. The first one encrypts gossip, and all of them can decrypt it. An
+	// empty key means plain text.
 	Keys [][]byte
 	// Bind is the address to listen on, UDP and TCP. Port 0 takes a free one.
 	Bind string
-	// Advertise is the host:port at which others reach this node. Empty: the
-	// bind address, and if that is unspecified, a private address of the machine.
+	// Advertise is the host:port at which other nodes reach this one. The default is the bind address or, if
+	// that is unspecified, a private address of the machine.
 	Advertise string
 	// Join holds the seeds, host:port. Names are resolved again at every attempt.
 	Join []string
-	// RejoinInterval is the time between attempts to find lost members, give or
-	// take a quarter. Default 10 s.
+	// RejoinInterval is the time between attempts to find lost members, with 25% jitter. The default is 10
+	// seconds.
 	RejoinInterval time.Duration
 	// Clocks exchanges clock readings with the other members. It may be nil.
 	Clocks Clocks
 	Logger *slog.Logger
 
-	tune  func(*memberlist.Config) // tests: shorter intervals
-	block func(addr string) bool   // tests: true cuts the way to an address
+	tune  func(*memberlist.Config) // lets tests shorten the intervals
+	block func(addr string) bool   // lets tests block traffic to an address
 }
 
 const (
-	rejoinIntervalDefault = 10 * time.Second
+	defaultRejoinInterval = 10 * time.Second
 	resolveTimeout        = 3 * time.Second
-	nameBytesMax          = 128
-	// Members of another cluster are refused, and not probed: they are heard of
-	// when one side tries to join the other, once in a rejoin interval.
+	maxNameBytes          = 128
+	// foreignNodeTTL is how many rejoin intervals a node of another cluster is remembered for. Such nodes are
+	// not probed, and are seen only when one side tries to join the other.
 	foreignNodeTTL = 3
 )
 
 func (c Config) withDefaults() Config {
-	c.RejoinInterval = cmp.Or(c.RejoinInterval, rejoinIntervalDefault)
+	c.RejoinInterval = cmp.Or(c.RejoinInterval, defaultRejoinInterval)
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
@@ -91,11 +91,11 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// Validate names everything that is wrong.
+// Validate reports every problem with the configuration.
 func (c Config) Validate() error {
 	var errs []error
-	if n := len(c.Self.Name); n == 0 || n > nameBytesMax {
-		errs = append(errs, fmt.Errorf("the node's name must have 1 to %d bytes", nameBytesMax))
+	if n := len(c.Self.Name); n == 0 || n > maxNameBytes {
+		errs = append(errs, fmt.Errorf("the node's name must have 1 to %d bytes", maxNameBytes))
 	}
 	if c.Self.Incarnation == "" {
 		errs = append(errs, errors.New("the node's incarnation is missing"))

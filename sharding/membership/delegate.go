@@ -8,22 +8,21 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// Kinds of messages between nodes: the first byte.
+// The first byte of a message is its type.
 const (
 	messageHint   = 1
-	messageAsk    = 2 // who has this name?
-	messageAnswer = 3 // I have
+	messageAsk    = 2 // asks which process uses a node name
+	messageAnswer = 3 // answers messageAsk
 )
 
-// delegate is what memberlist calls, often under its own lock. Everything here
-// copies into a table, a queue or a one-slot channel and returns; nothing calls
-// memberlist.
+// delegate implements memberlist's callbacks, which often run under memberlist's lock. They must therefore
+// never block or call memberlist; they only update a table, a queue or a buffered channel.
 type delegate struct{ g *Gossip }
 
-// NodeMeta tells the others about this node.
+// NodeMeta returns this node's encoded metadata.
 func (d delegate) NodeMeta(int) []byte { return *d.g.entry.Load() }
 
-// NotifyMsg takes a message of this package in.
+// NotifyMsg handles a message that this package has sent from another node.
 func (d delegate) NotifyMsg(b []byte) {
 	if len(b) == 0 {
 		return
@@ -37,7 +36,7 @@ func (d delegate) NotifyMsg(b []byte) {
 			d.g.logger.Debug("gossip: instance message dropped", slog.Any("error", err))
 			return
 		}
-		select { // one that is lost is asked again
+		select { // a dropped message is sent again
 		case d.g.instances <- m:
 		default:
 		}
@@ -46,18 +45,17 @@ func (d delegate) NotifyMsg(b []byte) {
 	}
 }
 
-// GetBroadcasts hands out leader hints.
+// GetBroadcasts returns the queued leader hints.
 func (d delegate) GetBroadcasts(overhead, limit int) [][]byte {
 	return d.g.queue.GetBroadcasts(overhead, limit)
 }
 
-// LocalState carries all hints to a node that syncs, so that latecomers know
-// them at once.
+// LocalState returns all hints for a full sync, so that a joining node learns them at once.
 func (d delegate) LocalState(bool) []byte {
 	return encodeHints(d.g.table.own().ClusterID, d.g.hints.all()...)
 }
 
-// MergeRemoteState takes the other's hints.
+// MergeRemoteState merges the hints that another node has sent in a full sync.
 func (d delegate) MergeRemoteState(b []byte, _ bool) { d.takeHints(b, false) }
 
 func (d delegate) takeHints(b []byte, spread bool) {
@@ -70,17 +68,17 @@ func (d delegate) takeHints(b []byte, spread bool) {
 	if own == "" || own != clusterID {
 		return
 	}
-	news := false
+	updated := false
 	for _, h := range list {
 		if !d.g.hints.merge(h) {
 			continue
 		}
-		news = true
+		updated = true
 		if spread {
 			d.g.spread(h)
 		}
 	}
-	if news {
+	if updated {
 		d.g.signal()
 	}
 }
@@ -124,7 +122,7 @@ func (d delegate) heard(n *memberlist.Node) {
 	d.g.signal()
 }
 
-// NotifyAlive refuses members of another cluster and entries that make no sense.
+// NotifyAlive refuses members of another cluster, and members with invalid metadata.
 func (d delegate) NotifyAlive(n *memberlist.Node) error {
 	if n.Name == d.g.name {
 		return nil
@@ -141,14 +139,15 @@ func (d delegate) NotifyAlive(n *memberlist.Node) error {
 	return nil
 }
 
-// NotifyMerge refuses a sync with a group of which nobody could be admitted. A
-// group of both kinds is let in: its members are sifted one by one.
+// NotifyMerge refuses a sync if all of the peer's live members belong to another cluster. If only some do, it
+// allows the sync, and NotifyAlive filters the members individually.
 func (d delegate) NotifyMerge(peers []*memberlist.Node) error {
 	var refusal error
-	welcome := false
+	admissible := false
 	for _, n := range peers {
-		// memberlist tells of a conflict only while the ghost of this node's last run counts
-		// as alive, and takes the new address only when told again after the ghost's death.
+		// The peer still lists this node's previous run at another address. memberlist reports a conflict
+		// only while that stale entry is alive, and accepts the new address only in a sync after the entry
+		// has died. Setting contested schedules such a sync.
 		if n.Name == d.g.name && n.Address() != d.g.address.String() {
 			d.g.contested.Store(true)
 		}
@@ -161,19 +160,19 @@ func (d delegate) NotifyMerge(peers []*memberlist.Node) error {
 		}
 		own, isForeign := d.g.table.isForeign(m.ClusterID)
 		if !isForeign {
-			welcome = true
+			admissible = true
 			continue
 		}
 		d.g.table.foreign(m.Name, m.ClusterID, m.Position)
 		refusal = fmt.Errorf("node %s belongs to cluster %s, this node to %s", m.Name, m.ClusterID, own)
 	}
-	if welcome {
+	if admissible {
 		return nil
 	}
 	return refusal
 }
 
-// NotifyConflict hears of two addresses for one name; only the own one matters.
+// NotifyConflict is called when two addresses claim one name. It ignores all names but this node's.
 func (d delegate) NotifyConflict(existing, other *memberlist.Node) {
 	if existing.Name != d.g.name {
 		return

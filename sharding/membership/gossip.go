@@ -19,10 +19,10 @@ import (
 	"writ/internal/fault"
 )
 
-// Gossip is this node's part in the gossip. It is safe for concurrent use.
+// Gossip is this node's member of the gossip protocol. It is safe for concurrent use.
 type Gossip struct {
 	name    string
-	id      string // of this process
+	id      string // random, and identifies this process
 	started int64  // Unix nanoseconds
 	address netip.AddrPort
 	config  Config
@@ -32,33 +32,32 @@ type Gossip struct {
 	queue *memberlist.TransmitLimitedQueue
 	table *table
 	hints *hints
-	entry atomic.Pointer[[]byte] // what NodeMeta tells
+	entry atomic.Pointer[[]byte] // the encoded metadata that NodeMeta returns
 
-	changed   chan struct{}      // one slot
-	poke      chan struct{}      // one slot: the rejoin loop has something to do
-	conflicts chan string        // one slot: who else has this node's name
-	instances chan instance      // few slots
-	settle    chan chan struct{} // asks for all conflicts to be settled
-	failed    chan error         // one slot
-	settled   chan struct{}      // closed once
+	changed   chan struct{}      // signals a change of members or hints
+	poke      chan struct{}      // wakes the rejoin loop
+	conflicts chan string        // the address of another process that claims this node's name
+	instances chan instance      // incoming questions and answers about the name
+	settle    chan chan struct{} // requests that all known conflicts be resolved
+	failed    chan error         // receives at most one error
+	settled   chan struct{}      // closed after the first join round
 
-	contested   atomic.Bool // a conflict over the name was heard of
-	established atomic.Bool // the name is this process's
-	beaten      atomic.Bool // the name is another process's
+	contested   atomic.Bool // another address has claimed this node's name
+	established atomic.Bool // this process has secured the name
+	nameLost    atomic.Bool // another process has won the name
 
 	keyring  memberlist.Keyring
-	otherKey sync.Map // of gossip addresses whose last answer could not be decrypted
+	otherKey sync.Map // the set of gossip addresses whose last answer could not be decrypted
 
 	cancel context.CancelFunc
-	stop   context.CancelFunc // of the rejoin loop alone
+	stop   context.CancelFunc // stops the rejoin and repeat loops
 	wait   sync.WaitGroup
 
 	mu     sync.Mutex // guards closed; held while leaving and closing
 	closed bool
 }
 
-// Start opens the gossip port and begins to look for the others. It does not
-// wait for them.
+// Start opens the gossip port and starts looking for other nodes. It does not wait for them.
 func Start(c Config) (*Gossip, error) {
 	c = c.withDefaults()
 	if err := c.Validate(); err != nil {
@@ -113,8 +112,8 @@ func create(ctx context.Context, c Config) (*Gossip, error) {
 	return g, nil
 }
 
-// settings of memberlist. Its LAN profile detects a dead member in 5 to 6 s;
-// what must be faster is Raft's business.
+// settings returns memberlist's configuration. The LAN profile detects a dead member in 5 to 6 seconds. That
+// is fast enough, because failover relies on Raft.
 func (g *Gossip) settings(t *transport, logger *log.Logger) *memberlist.Config {
 	d := delegate{g}
 	m := memberlist.DefaultLANConfig()
@@ -131,17 +130,17 @@ func (g *Gossip) settings(t *transport, logger *log.Logger) *memberlist.Config {
 	if g.config.Clocks != nil {
 		m.Ping = d
 	}
-	// A node that is back at another address takes its name over as soon as its
-	// last run is known to be dead.
+	// Let a node that restarts at another address reclaim its name as soon as its previous run is known to be
+	// dead.
 	m.DeadNodeReclaimTime = time.Millisecond
 	m.TCPTimeout = 5 * time.Second
 	m.UDPBufferSize = 1400
-	m.EnableCompression = false // it takes 64 KiB of memory for each ping
+	m.EnableCompression = false // compression would allocate 64 KiB for each ping
 	g.config.tune(m)
 	return m
 }
 
-// describe sets what the others are told about this node.
+// describe sets the metadata that other nodes receive about this one.
 func (g *Gossip) describe(self Member) error {
 	b, err := encodeEntry(self, g.id, g.started)
 	if err != nil {
@@ -154,35 +153,33 @@ func (g *Gossip) describe(self Member) error {
 // Self is this node as it describes itself, with its gossip address.
 func (g *Gossip) Self() Member { return g.table.own() }
 
-// Members lists the members of this cluster, and those that belong to none yet,
-// by name, this node and the dead ones included.
+// Members returns the members of this cluster and those without a cluster, sorted by name. It includes this
+// node and dead members.
 func (g *Gossip) Members() []Member { return g.table.list() }
 
-// ForeignNodes lists, by cluster id, the living members of other clusters that call
-// themselves by this cluster's name. Whoever goes by the name alone may reach
-// either cluster.
+// ForeignNodes returns, by cluster id, the live members of other clusters that use this cluster's name. This
+// is dangerous, because clients may reach either cluster.
 func (g *Gossip) ForeignNodes() map[string][]string { return g.table.foreignNodes() }
 
-// ForeignPosition is the position that members of another cluster have announced, "" for none.
+// ForeignPosition returns the [Member.Position] that members of another cluster have announced, or "".
 func (g *Gossip) ForeignPosition(clusterID string) string { return g.table.foreignPosition(clusterID) }
 
 // Lookup finds a member by name, dead or alive.
 func (g *Gossip) Lookup(name string) (Member, bool) { return g.table.lookup(name) }
 
-// Changed has one slot: a value means that members or hints have changed since
-// the last one was taken. It is for one reader.
+// Changed returns a channel that receives a value after members or hints have changed. Changes are coalesced,
+// and there must be only one reader.
 func (g *Gossip) Changed() <-chan struct{} { return g.changed }
 
-// Settled is closed when the first round of joining is over and this process is
-// known to be the only one under its name. The others may all be out of reach.
+// Settled returns a channel that is closed once the first round of joining is over and no other process was
+// found under this node's name. It does not imply that any other node was reached.
 func (g *Gossip) Settled() <-chan struct{} { return g.settled }
 
-// Failed yields one error when another process turns out to have this node's
-// name and to have had it first: this process must end.
+// Failed returns a channel that yields an error if an older process is found under this node's name. This
+// process must then exit.
 func (g *Gossip) Failed() <-chan error { return g.failed }
 
-// SetClusterID says to which cluster this node belongs from now on. Members of
-// another one disappear.
+// SetClusterID sets the cluster that this node belongs to. Members of other clusters are hidden from then on.
 func (g *Gossip) SetClusterID(id string) error {
 	self := g.table.own()
 	self.ClusterID = id
@@ -209,8 +206,8 @@ func (g *Gossip) setSelf(self Member) error {
 	return nil
 }
 
-// Announce spreads a leader hint. Hints that are not newer than what is known,
-// that make no sense or that come before the cluster id are dropped.
+// Announce broadcasts a leader hint. It drops the hint if it is invalid or not newer than the known one, or
+// if the cluster id is not set yet.
 func (g *Gossip) Announce(h LeaderHint) {
 	if g.table.own().ClusterID != "" && g.hints.merge(h) {
 		g.spread(h)
@@ -218,7 +215,7 @@ func (g *Gossip) Announce(h LeaderHint) {
 	}
 }
 
-// repeatEvery is how often a node repeats what it leads.
+// repeatEvery is how often a node announces its leaderships again.
 const repeatEvery = 2 * time.Second
 
 // repeat announces every few seconds which shards this node leads. Each node that
@@ -242,7 +239,7 @@ func (g *Gossip) repeat(ctx context.Context) {
 	}
 }
 
-// Hint is the newest hint about a shard.
+// Hint returns the newest leader hint for a shard.
 func (g *Gossip) Hint(shard uint32) (LeaderHint, bool) { return g.hints.get(shard) }
 
 func (g *Gossip) spread(h LeaderHint) {
@@ -261,8 +258,8 @@ func signal(slot chan struct{}) {
 	}
 }
 
-// Leave tells the others that this node leaves on purpose, and waits until that
-// has been sent. Call Close afterwards.
+// Leave tells the other nodes that this one is stopping, and waits until the message has been sent. Call
+// Close afterwards.
 func (g *Gossip) Leave(timeout time.Duration) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -276,8 +273,8 @@ func (g *Gossip) Leave(timeout time.Duration) error {
 	return nil
 }
 
-// Close ends gossip without telling the others, and waits for its goroutines. To
-// the others this node has died.
+// Close stops gossip without telling the other nodes, and waits for its goroutines. Unless Leave was called,
+// the other nodes see a failure.
 func (g *Gossip) Close() error {
 	g.mu.Lock()
 	defer g.mu.Unlock()

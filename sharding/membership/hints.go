@@ -12,25 +12,25 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// LeaderHint says which node leads a shard. It may be out of date; of two hints
-// the one with the higher (epoch, term) is the newer.
+// LeaderHint says which node leads a shard, and may be out of date. The hint with the higher (epoch, term) is
+// the newer one.
 type LeaderHint struct {
 	Shard       uint32
 	Epoch, Term uint64
 	Node        string
 }
 
-// Limits of what a hint may say. Terms never get near the limit, and without it
-// one damaged hint would outrank all others for ever.
+// These limits bound the values in hints. Real terms never approach the limit; without it, one corrupt hint
+// could outrank all others forever.
 const (
-	hintShardMax  = 1<<20 - 1
-	hintNumberMax = 1<<48 - 1
-	hintsMax      = 1 << 16
+	maxHintShard  = 1<<20 - 1
+	maxHintNumber = 1<<48 - 1
+	maxHints      = 1 << 16
 )
 
 func (h LeaderHint) valid() bool {
-	return h.Shard <= hintShardMax && h.Epoch <= hintNumberMax && h.Term > 0 && h.Term <= hintNumberMax &&
-		h.Node != "" && len(h.Node) <= nameBytesMax && utf8.ValidString(h.Node)
+	return h.Shard <= maxHintShard && h.Epoch <= maxHintNumber && h.Term > 0 && h.Term <= maxHintNumber &&
+		h.Node != "" && len(h.Node) <= maxNameBytes && utf8.ValidString(h.Node)
 }
 
 func (h LeaderHint) newer(than LeaderHint) bool {
@@ -40,15 +40,15 @@ func (h LeaderHint) newer(than LeaderHint) bool {
 	return h.Term > than.Term
 }
 
-// hints is the newest hint of every shard. It is safe for concurrent use.
+// hints holds the newest hint of every shard. It is safe for concurrent use.
 type hints struct {
 	mu     sync.Mutex
 	newest map[uint32]LeaderHint
-	ended  func(shard uint32) bool // nil: no shard has
+	ended  func(shard uint32) bool // reports whether a shard has split; may be nil
 }
 
-// RetireHints forgets the hints of shards that have split, and ignores those that other nodes
-// still spread. Otherwise each would be repeated for ever by the shard's last leader.
+// RetireHints forgets the hints of the shards for which ended is true, and ignores later ones. Otherwise the
+// last leader of a shard that has split would repeat its hint forever.
 func (g *Gossip) RetireHints(ended func(shard uint32) bool) {
 	t := g.hints
 	t.mu.Lock()
@@ -57,12 +57,12 @@ func (g *Gossip) RetireHints(ended func(shard uint32) bool) {
 	maps.DeleteFunc(t.newest, func(shard uint32, _ LeaderHint) bool { return ended(shard) })
 }
 
-// merge takes a hint in and reports whether it was news.
+// merge stores a hint if it is valid and newer than the known one, and reports whether it did.
 func (t *hints) merge(h LeaderHint) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	old, known := t.newest[h.Shard]
-	if !h.valid() || (known && !h.newer(old)) || (!known && (len(t.newest) >= hintsMax || t.ended != nil && t.ended(h.Shard))) {
+	if !h.valid() || (known && !h.newer(old)) || (!known && (len(t.newest) >= maxHints || t.ended != nil && t.ended(h.Shard))) {
 		return false
 	}
 	if t.newest == nil {
@@ -89,7 +89,7 @@ func (t *hints) all() []LeaderHint {
 	return list
 }
 
-// encodeHints: cluster id, then the hints to the end.
+// encodeHints encodes the cluster id, followed by the hints.
 func encodeHints(clusterID string, list ...LeaderHint) []byte {
 	b := appendText(nil, clusterID)
 	for _, h := range list {
@@ -103,14 +103,14 @@ func encodeHints(clusterID string, list ...LeaderHint) []byte {
 
 var errMalformed = errors.New("malformed message")
 
-// decodeHints takes all or nothing: one bad hint spoils the message.
+// decodeHints decodes a message of hints. If one hint is invalid, it rejects the whole message.
 func decodeHints(b []byte) (clusterID string, list []LeaderHint, err error) {
 	r := reader{b: b}
 	clusterID = r.text()
 	for len(r.b) > 0 && !r.bad {
 		shard := r.number()
-		h := LeaderHint{Shard: uint32(min(shard, hintShardMax+1)), Epoch: r.number(), Term: r.number(), Node: r.text()}
-		if !h.valid() || len(list) == hintsMax {
+		h := LeaderHint{Shard: uint32(min(shard, maxHintShard+1)), Epoch: r.number(), Term: r.number(), Node: r.text()}
+		if !h.valid() || len(list) == maxHints {
 			return "", nil, errMalformed
 		}
 		list = append(list, h)
@@ -125,7 +125,7 @@ func appendText(b []byte, s string) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(s))), s...)
 }
 
-// reader takes a message apart; after the first fault it reads zeros.
+// reader decodes a message. After the first error, it sets bad and returns zero values.
 type reader struct {
 	b   []byte
 	bad bool
@@ -152,7 +152,7 @@ func (r *reader) text() string {
 	return s
 }
 
-// hintBroadcast is a hint on its way; a newer one of the same shard replaces it.
+// hintBroadcast is a hint in the broadcast queue. A newer hint for the same shard replaces it.
 type hintBroadcast struct {
 	shard   uint32
 	message []byte

@@ -10,22 +10,22 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// instance is one process, in the question who has a name and in its answer.
-// Gossip alone cannot tell a second process under the same name from the ghost
-// of this node's last run at another address, so it is asked at that address.
+// instance is a message that identifies one process, either as the question of who uses a node name or as the
+// answer. Gossip cannot tell a second process with the same name from a stale entry of this node's previous
+// run, so the node asks the other address directly.
 type instance struct {
 	kind    byte
 	name    string
-	id      string // drawn by every process
+	id      string // random, and different for every process
 	started int64  // Unix nanoseconds
-	reply   string // where to answer
+	reply   string // the address to which the answer goes
 }
 
 const (
 	askAttempts = 5
 	askInterval = 200 * time.Millisecond
-	// A process that has just started gives up at once when it finds its name
-	// taken. One that was there before waits this long for that to happen.
+	// yieldGrace is how long an established process waits for a new one with the same name to exit. The new
+	// process gives up as soon as it finds its name taken.
 	yieldGrace = 3 * time.Second
 )
 
@@ -49,8 +49,8 @@ func (g *Gossip) instance(kind byte) instance {
 	return instance{kind: kind, name: g.name, id: g.id, started: g.started, reply: g.address.String()}
 }
 
-// watchName answers questions for this node's name and settles conflicts over
-// it. It is the only reader of instance messages.
+// watchName answers questions about this node's name, and resolves conflicts over it. It is the only reader
+// of instance messages.
 func (g *Gossip) watchName(ctx context.Context) {
 	for {
 		select {
@@ -71,8 +71,7 @@ func (g *Gossip) watchName(ctx context.Context) {
 	}
 }
 
-// uncontested waits until every conflict heard of so far is settled, and
-// reports whether this node keeps its name.
+// uncontested waits until all known conflicts are resolved, and reports whether this process keeps its name.
 func (g *Gossip) uncontested(ctx context.Context) bool {
 	done := make(chan struct{})
 	select {
@@ -84,7 +83,7 @@ func (g *Gossip) uncontested(ctx context.Context) bool {
 	case <-ctx.Done():
 		return false
 	case <-done:
-		return !g.beaten.Load()
+		return !g.nameLost.Load()
 	}
 }
 
@@ -95,14 +94,14 @@ func (g *Gossip) answer(m instance) {
 	g.send(m.reply, g.instance(messageAnswer))
 }
 
-// send is best effort: what is lost is asked again.
+// send sends an instance message on a best-effort basis. The asking side retries.
 func (g *Gossip) send(addr string, m instance) {
 	if err := g.list.SendToAddress(memberlist.Address{Addr: addr, Name: g.name}, m.encode()); err != nil {
 		g.logger.Debug("gossip: instance message not sent", slog.String("to", addr), slog.Any("error", err))
 	}
 }
 
-// settleConflict: somebody else is said to have this node's name, at addr.
+// settleConflict decides which process keeps this node's name, after gossip has reported the name at addr.
 func (g *Gossip) settleConflict(ctx context.Context, addr string) {
 	established := g.established.Load()
 	other, alive := g.ask(ctx, addr)
@@ -113,20 +112,20 @@ func (g *Gossip) settleConflict(ctx context.Context, addr string) {
 		other, alive = g.ask(ctx, addr)
 	}
 	if !alive {
-		return // the ghost of an earlier run: the others will notice
+		return // a stale entry of an earlier run, which the failure detector will remove
 	}
 	if established && (g.started < other.started || (g.started == other.started && g.id < other.id)) {
 		g.logger.Error("gossip: another process uses this node's name", slog.String("address", addr))
 		return
 	}
-	g.beaten.Store(true)
+	g.nameLost.Store(true)
 	select {
 	case g.failed <- fmt.Errorf("node %q is running already, at %s: two processes must not use the same name or copies of one data directory", g.name, addr):
 	default:
 	}
 }
 
-// ask finds out whether another process with this node's name lives at addr.
+// ask reports whether another process with this node's name is running at addr.
 func (g *Gossip) ask(ctx context.Context, addr string) (instance, bool) {
 	ticker := time.NewTicker(askInterval)
 	defer ticker.Stop()
@@ -149,8 +148,8 @@ func (g *Gossip) ask(ctx context.Context, addr string) (instance, bool) {
 	return instance{}, false
 }
 
-// answerFor answers questions for a while, false if the context ended first. Who
-// is not answered takes this process for the ghost of an earlier run, and stays.
+// answerFor answers questions for the duration d, and returns false if the context ends first. Without an
+// answer, the other process would mistake this one for a stale entry and keep running.
 func (g *Gossip) answerFor(ctx context.Context, d time.Duration) bool {
 	timer := time.NewTimer(d)
 	defer timer.Stop()

@@ -9,9 +9,8 @@ import (
 	"time"
 )
 
-// rejoin looks for members that are not there: the seeds, and everyone who was
-// ever seen and lost. It runs on every node, seeds too, for as long as the node
-// lives: after a long partition nobody else would ask.
+// rejoin keeps trying to join the seeds and all members that were lost. It runs on every node until the node
+// stops, because memberlist does not heal a long partition by itself.
 func (g *Gossip) rejoin(ctx context.Context) {
 	j := joiner{g: g, seen: map[string]string{}}
 	for first := true; ; first = false {
@@ -32,15 +31,15 @@ func (g *Gossip) rejoin(ctx context.Context) {
 
 type joiner struct {
 	g    *Gossip
-	seen map[string]string // what was logged last about a seed
-	sync bool              // next round: also with all who are there
+	seen map[string]string // the state that was last logged for each seed
+	sync bool              // the next round also syncs with all live members
 }
 
-// How long to the next attempt while there is reason for haste: nobody has been
-// found, or the others still hold the ghost of this node's last run.
+// fastRejoinInterval replaces the rejoin interval while no other node has been found, or while other nodes
+// still hold a stale entry of this node's previous run.
 const fastRejoinInterval = time.Second
 
-// pause waits for the next round, give or take a quarter of the interval.
+// pause waits until the next round is due, with 25% jitter. It returns false if the context ends.
 func (j *joiner) pause(ctx context.Context) bool {
 	d := j.g.config.RejoinInterval
 	contested := j.g.contested.Load()
@@ -54,16 +53,16 @@ func (j *joiner) pause(ctx context.Context) bool {
 	case <-ctx.Done():
 		return false
 	case <-timer.C:
-	case <-j.g.poke: // the cluster id has been set
+	case <-j.g.poke: // this node's metadata has changed
 		if err := j.g.list.UpdateNode(time.Second); err != nil {
 			j.g.logger.Debug("gossip: this node's updated entry has not been broadcast yet", slog.Any("error", err))
 		}
-		j.sync = true // fetches the hints that were dropped before
+		j.sync = true // fetch the hints that were dropped while the cluster id was unknown
 	}
 	return true
 }
 
-// round asks everyone who is missing, all at the same time.
+// round tries to join all missing seeds and members in parallel.
 func (j *joiner) round(ctx context.Context, first bool) {
 	var group sync.WaitGroup
 	var mu sync.Mutex
@@ -78,10 +77,10 @@ func (j *joiner) round(ctx context.Context, first bool) {
 		})
 	}
 	for _, addr := range j.g.table.missing() {
-		group.Go(func() { _ = j.g.join(addr) }) // logged by the change it makes
+		group.Go(func() { _ = j.g.join(addr) }) // a member that stays away is expected
 	}
 	for _, m := range j.g.Members() {
-		if j.sync && m.Alive && m.Name != j.g.name { // each of them buries a ghost in its own time
+		if j.sync && m.Alive && m.Name != j.g.name { // each member expires the stale entry at a different time
 			group.Go(func() { _ = j.g.join(m.Gossip) })
 		}
 	}
@@ -102,7 +101,7 @@ func seeds(list []string) map[string]bool {
 	return set
 }
 
-// States of a seed, as logged when they change.
+// These are the states of a seed. Each change is logged.
 const (
 	seedJoined     = "joined"
 	seedSelf       = "is this node"
@@ -111,7 +110,7 @@ const (
 	seedSilent     = "does not answer: trying again"
 )
 
-// seed asks one seed, unless the member at its address is there already.
+// seed joins one seed, unless a live member already has its address, and returns the seed's state.
 func (j *joiner) seed(ctx context.Context, seed string, present map[netip.AddrPort]bool, first bool) string {
 	host, port, _ := splitPort(seed)
 	found, err := resolve(ctx, host)

@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// UseKeys replaces [Config.Keys]. Whether plain text is sent or taken stays as it was at the start.
+// UseKeys replaces [Config.Keys]. It cannot change whether plain text is sent or accepted.
 func (g *Gossip) UseKeys(keys [][]byte) error {
 	keys = slices.DeleteFunc(slices.Clone(keys), isPlain)
 	if len(keys) == 0 {
@@ -16,7 +16,8 @@ func (g *Gossip) UseKeys(keys [][]byte) error {
 	unwanted := func(key []byte) bool {
 		return !slices.ContainsFunc(keys, func(k []byte) bool { return bytes.Equal(k, key) })
 	}
-	// Only from the end: to remove another, memberlist moves keys that are being read.
+	// Remove keys only from the end of the ring. To remove any other key, memberlist shifts a slice that
+	// other goroutines are reading.
 	for held := g.keyring.GetKeys(); slices.ContainsFunc(held, unwanted); held = held[:len(held)-1] {
 		errs = append(errs, g.keyring.RemoveKey(held[len(held)-1]))
 	}

@@ -8,9 +8,8 @@ import (
 	"time"
 )
 
-// logWriter takes memberlist's lines, "[LEVEL] memberlist: text", into slog. A
-// line that keeps coming back is written once in a while only. What the library
-// calls an error is trouble with some other node: a warning here.
+// logWriter forwards memberlist's log lines, "[LEVEL] memberlist: text", to slog, and suppresses repeated
+// lines for a while. It logs the library's errors as warnings, because they concern other nodes.
 type logWriter struct {
 	logger *slog.Logger
 
@@ -20,7 +19,7 @@ type logWriter struct {
 
 const (
 	logRepeatAfter = 30 * time.Second
-	logLinesMax    = 256
+	maxLogLines    = 256
 )
 
 func (w *logWriter) Write(line []byte) (int, error) {
@@ -55,7 +54,7 @@ func (w *logWriter) repeated(text string) bool {
 	if at, ok := w.last[text]; ok && now.Sub(at) < logRepeatAfter {
 		return true
 	}
-	if w.last == nil || len(w.last) >= logLinesMax {
+	if w.last == nil || len(w.last) >= maxLogLines {
 		w.last = map[string]time.Time{}
 	}
 	w.last[text] = now

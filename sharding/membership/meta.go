@@ -10,13 +10,12 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// entry is a node's metadata in gossip: at most 512 bytes, so keys are short and
-// a host that repeats is written once. An address without a host stands at the
-// node's gossip address; one that begins with '=' stands at the host of GRPC.
+// entry is a node's metadata in gossip. It must fit into 512 bytes, so the keys are short and repeated hosts
+// are omitted. An address of the form ":port" uses the gossip host, and "=port" uses the host of GRPC.
 type entry struct {
 	Format      int    `json:"v"`
 	Incarnation string `json:"i"`
-	Instance    string `json:"p"` // drawn again by every process
+	Instance    string `json:"p"` // random, and different for every process
 	Started     int64  `json:"s"` // Unix nanoseconds
 	GRPC        string `json:"g,omitempty"`
 	HTTP        string `json:"h,omitempty"`
@@ -28,7 +27,7 @@ type entry struct {
 
 const entryFormat = 1
 
-// encodeEntry packs a member's metadata. The error says how much too large it is.
+// encodeEntry encodes a member's metadata, and fails if it is too large for gossip.
 func encodeEntry(m Member, instance string, started int64) ([]byte, error) {
 	gossip, _, _ := splitPort(m.Gossip)
 	grpc, err := packAddress(m.GRPC, gossip, "")
@@ -73,7 +72,7 @@ func packAddress(address, gossip, shared string) (string, error) {
 	return address, nil
 }
 
-// decodeEntry unpacks what a node told about itself.
+// decodeEntry decodes and validates a node's metadata.
 func decodeEntry(n *memberlist.Node) (Member, entry, error) {
 	var e entry
 	if err := json.Unmarshal(n.Meta, &e); err != nil {
@@ -82,7 +81,7 @@ func decodeEntry(n *memberlist.Node) (Member, entry, error) {
 	if e.Format != entryFormat {
 		return Member{}, e, fmt.Errorf("the entry of node %q has format %d, not %d", n.Name, e.Format, entryFormat)
 	}
-	if n.Name == "" || len(n.Name) > nameBytesMax || e.Incarnation == "" {
+	if n.Name == "" || len(n.Name) > maxNameBytes || e.Incarnation == "" {
 		return Member{}, e, errors.New("a node has no valid name or incarnation")
 	}
 	m := Member{Name: n.Name, Incarnation: e.Incarnation, Gossip: n.Address(), Zone: e.Zone, ClusterID: e.ClusterID, Position: e.Position}
@@ -94,7 +93,7 @@ func decodeEntry(n *memberlist.Node) (Member, entry, error) {
 	return m, e, nil
 }
 
-// atHost gives an address without a host the host that gossip uses.
+// atHost fills in the gossip host if an address has no host.
 func atHost(address, gossip string) string {
 	host, port, err := net.SplitHostPort(address)
 	if err != nil || !unspecified(host) {

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// join syncs with whoever is at an address, and notes whether its key is in the way.
+// join syncs with the node at an address, and records whether that failed because of a different key.
 func (g *Gossip) join(addr string) error {
 	_, err := g.list.Join([]string{addr})
 	if keysDiffer(err) {
@@ -17,15 +17,16 @@ func (g *Gossip) join(addr string) error {
 	return err
 }
 
-// keysDiffer also holds if only one side has a key. memberlist tells by its words alone.
+// keysDiffer reports whether an error means that two nodes have different keys, or that only one has a key.
+// memberlist has no error type for this, so the text must be matched.
 func keysDiffer(err error) bool {
 	return err != nil && (strings.Contains(err.Error(), "could decrypt") || strings.Contains(err.Error(), "encryption is"))
 }
 
-// CutOff says why this node has too little gossip to pass calls on, "" if it has enough:
-// it needs the address of each leader, and most of the voters alive. So a single node
-// without gossip is cut off, and the others are not. While no voters are known, only a
-// key that differs counts.
+// CutOff says why gossip gives this node too little information to route calls, or returns "". The node needs
+// the address of every leader, and must see a majority of the voters alive. A single node without gossip
+// therefore counts as cut off, while the others do not. If no voters are known yet, only a different gossip
+// key is reported.
 func (g *Gossip) CutOff(leaders, voters []string) string {
 	missing := slices.DeleteFunc(slices.Clone(voters), func(name string) bool {
 		m, _ := g.Lookup(name)
@@ -52,7 +53,8 @@ func (g *Gossip) CutOff(leaders, voters []string) string {
 	return fmt.Sprintf("no gossip with %s: unless they are down, check --join, and that the gossip ports are open for TCP and UDP", strings.Join(slices.Compact(missing), ", "))
 }
 
-// withOtherKey leaves out the addresses of those who have joined this node since.
+// withOtherKey returns the addresses that answered with a different key, except those of members that have
+// joined since.
 func (g *Gossip) withOtherKey() (addrs []string) {
 	members := g.Members()
 	for addr := range g.otherKey.Range {

@@ -8,19 +8,17 @@ import (
 	"time"
 )
 
-// table is what this node has heard of the others. memberlist forgets a dead
-// member after a while; the table does not, for it has to be found again. It is
-// safe for concurrent use and calls nobody while it holds its lock.
+// table holds what this node knows about other members. Unlike memberlist, it remembers dead members, so that
+// they can be rejoined. It is safe for concurrent use, and makes no calls while it holds its lock.
 type table struct {
 	mu      sync.Mutex
 	self    Member
 	members map[string]*known
 	refused map[string]foreignNode // by name
-	life    time.Duration          // of what was heard of a foreign node
+	life    time.Duration          // how long a foreign node is remembered
 }
 
-// foreignNode is a node of another cluster under this one's name, when it was last
-// heard of.
+// foreignNode is a node of another cluster that uses this cluster's name.
 type foreignNode struct {
 	position  string
 	clusterID string
@@ -29,10 +27,10 @@ type foreignNode struct {
 
 type known struct {
 	Member
-	since time.Time // of the last change between alive and not
+	since time.Time // when Alive last changed
 }
 
-const deadMax = 1024
+const maxDead = 1024
 
 func newTable(self Member, life time.Duration) *table {
 	self.Alive = true
@@ -51,7 +49,7 @@ func (t *table) setOwn(m Member) {
 	t.self = m
 }
 
-// heard takes in what a member told about itself.
+// heard stores a member's metadata, and marks the member as alive.
 func (t *table) heard(m Member) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -74,7 +72,7 @@ func (t *table) lost(name string) {
 	t.forget()
 }
 
-// forget drops the member that is dead for longest if there are too many.
+// forget drops the member that has been dead the longest, if too many dead members are stored.
 func (t *table) forget() {
 	oldest, dead := "", 0
 	for name, m := range t.members {
@@ -86,7 +84,7 @@ func (t *table) forget() {
 			oldest = name
 		}
 	}
-	if dead > deadMax {
+	if dead > maxDead {
 		delete(t.members, oldest)
 	}
 }
@@ -99,12 +97,12 @@ func (t *table) foreign(name, clusterID, position string) {
 		m.ClusterID = clusterID
 	}
 	maps.DeleteFunc(t.refused, func(_ string, s foreignNode) bool { return time.Since(s.heard) > t.life })
-	if len(t.refused) < deadMax {
+	if len(t.refused) < maxDead {
 		t.refused[name] = foreignNode{clusterID: clusterID, position: position, heard: time.Now()}
 	}
 }
 
-// foreignNodes lists the living members of other clusters under this one's name.
+// foreignNodes returns, by cluster id, the live members of other clusters that use this cluster's name.
 func (t *table) foreignNodes() map[string][]string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -139,7 +137,7 @@ func (t *table) foreignPosition(clusterID string) string {
 	return ""
 }
 
-// isForeign reports whether a cluster id is another one than this node's.
+// isForeign returns this node's cluster id, and reports whether clusterID names a different cluster.
 func (t *table) isForeign(clusterID string) (own string, isForeign bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -148,7 +146,7 @@ func (t *table) isForeign(clusterID string) (own string, isForeign bool) {
 
 func differ(a, b string) bool { return a != "" && b != "" && a != b }
 
-// list returns the members of this cluster and those of none, by name.
+// list returns the members of this cluster and those without a cluster, sorted by name.
 func (t *table) list() []Member {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -193,7 +191,7 @@ func (t *table) size() int {
 	return n
 }
 
-// present holds the gossip addresses of the members believed alive.
+// present returns the gossip addresses of the members believed alive.
 func (t *table) present() map[netip.AddrPort]bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -17,8 +17,8 @@ import (
 	"writ/internal/platform/socket"
 )
 
-// transport is memberlist's own one, whose dials end when the node closes, and
-// whose ways can be cut in tests.
+// transport wraps memberlist's transport so that dials are cancelled when the node closes, and so that tests
+// can block addresses.
 type transport struct {
 	memberlist.NodeAwareTransport
 	node  string
@@ -51,7 +51,7 @@ func (t *transport) WriteTo(b []byte, addr string) (time.Time, error) {
 
 func (t *transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, error) {
 	if t.block(a.Addr) {
-		return time.Now(), nil // lost on the way, as datagrams are
+		return time.Now(), nil // drop the datagram silently, as a network would
 	}
 	return t.NodeAwareTransport.WriteToAddress(b, a)
 }
@@ -91,8 +91,8 @@ func listen(ctx context.Context, c Config, logger *log.Logger) (*transport, erro
 	return nil, fmt.Errorf("listen for gossip on %s: %w", c.Bind, err)
 }
 
-// advertised is the address that the others are told: as configured, or the
-// bind address, or a private address of this machine.
+// advertised returns the address that other nodes should use. That is the configured one, or else the bind
+// address, or else a private address of this machine.
 func advertised(ctx context.Context, c Config, bound int) (netip.AddrPort, error) {
 	host, port, _ := splitPort(c.Bind)
 	if c.Advertise != "" {

@@ -58,8 +58,8 @@ func TestHintTable(t *testing.T) {
 	t.Parallel()
 	var table hints
 	for _, step := range []struct {
-		hint LeaderHint
-		news bool
+		hint    LeaderHint
+		updated bool
 	}{
 		{LeaderHint{Shard: 1, Term: 3, Node: "a"}, true},
 		{LeaderHint{Shard: 1, Term: 3, Node: "b"}, false},
@@ -74,8 +74,8 @@ func TestHintTable(t *testing.T) {
 		{LeaderHint{Shard: math.MaxUint32, Term: 1, Node: "a"}, false},
 		{LeaderHint{Shard: 0, Term: 1, Node: "c"}, true},
 	} {
-		if got := table.merge(step.hint); got != step.news {
-			t.Errorf("%+v: news %v", step.hint, got)
+		if got := table.merge(step.hint); got != step.updated {
+			t.Errorf("%+v: updated %v", step.hint, got)
 		}
 	}
 	want := []LeaderHint{{Shard: 0, Term: 1, Node: "c"}, {Shard: 1, Epoch: 1, Term: 1, Node: "b"}}
