@@ -251,7 +251,7 @@ func TestNewAddressIsToldUntilItIsTaken(t *testing.T) {
 		t.Fatal(err)
 	}
 	b = start(t, unsynced("b", addr(a), addr(c)))
-	// As after a suspicion that it has refuted: updated of its death is too old to be answered.
+	// As after a suspicion that it has refuted: news of its death is too old to be answered.
 	for range 5 {
 		_ = b.list.UpdateNode(time.Nanosecond)
 	}
@@ -466,7 +466,7 @@ func TestLostHintsComeAgain(t *testing.T) {
 		return ok
 	}
 	await(t, b, "the hint", knows)
-	for a.queue.NumQueued()+b.queue.NumQueued() > 0 { // until it is not updated any more
+	for a.queue.NumQueued()+b.queue.NumQueued() > 0 { // until it is not news any more
 		<-time.After(10 * time.Millisecond)
 	}
 	b.hints.mu.Lock()
