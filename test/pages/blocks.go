@@ -7,34 +7,34 @@ import (
 	"strings"
 )
 
-// Block is a fenced block of commands: its info string begins with "sh".
+// Block is a fenced block of commands, which is one whose info string begins with "sh".
 type Block struct {
-	// Line is where the first command stands on the page.
+	// Line is the line number of the first command.
 	Line int
 	Text string
-	// Machine is the one that the info string names, as in "sh host2"; empty: the page's first.
+	// Machine is the host in the info string, as in "sh host2". If it is empty, the page's first host runs the block.
 	Machine string
-	// Interrupt: the text before it has the reader press Ctrl-C, as in "End the nodes with Ctrl-C".
+	// Interrupt is set if the text before the block tells the reader to press Ctrl-C.
 	Interrupt bool
 }
 
 var (
 	fence   = regexp.MustCompile("^( *)(```+|~~~+) *(.*?) *$")
 	machine = regexp.MustCompile(`^host[1-9]$`)
-	// A block in one of these languages shows something: nobody types it into a shell.
+	// shown matches the languages of blocks that are only displayed, and never run.
 	shown     = regexp.MustCompile(`^(text|json|yaml|go|js|sql|mermaid)$`)
 	interrupt = regexp.MustCompile(`\b(?:End|Press|Stop)\b[^.]*\bCtrl-C\b`)
-	// A node that is started in the foreground: no "&" follows, but that of "2>&1".
+	// server matches a command that starts a node in the foreground. Its only "&" may be in a redirection.
 	server = regexp.MustCompile(`^(?:\S*/)?(?:writ|go run \S+) +(?:serve|dev)\b(?:[^&]|>&)*$`)
 )
 
-// Blocks finds the blocks of commands on a page. A block that is neither typed nor
-// shown is an error: else a slip in its info string would hide its commands from the test.
+// Blocks returns the blocks of commands on a page. It reports a block with an unknown info string
+// as an error, because a typo there would otherwise hide the block's commands from the test.
 func Blocks(page string) (blocks []Block, err error) {
 	var (
-		open  []string // the fence that the present block began with
+		open  []string // the opening fence of the current block
 		block Block
-		prose string // since the last block of commands
+		prose string // the text since the last block of commands
 		errs  []error
 	)
 	for i, line := range strings.Split(page, "\n") {
@@ -64,7 +64,7 @@ func Blocks(page string) (blocks []Block, err error) {
 	return blocks, errors.Join(errs...)
 }
 
-// place reads the info string, and reports whether the block is typed.
+// place sets the block's machine from its info string, and reports whether the block is to be run.
 func (b *Block) place(info string) (typed bool, err error) {
 	words := strings.Fields(info)
 	switch {
