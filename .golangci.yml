@@ -301,6 +301,13 @@ linters:
             writ/internal/journal$,
           ]
           deny: *other-layers
+        export: # Reads a cluster through its client, or the shard files of a backup.
+          list-mode: lax
+          files:
+            - "**/internal/export/*.go"
+            - "!$test"
+          allow: [writ/actors/client$, writ/actors/entity$, writ/internal/catalogjson$, writ/internal/journal$, writ/persistence$, writ/proto/]
+          deny: *other-layers
         localnode: # Joins storage, gossip and the runtime.
           list-mode: lax
           files:

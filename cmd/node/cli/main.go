@@ -30,6 +30,7 @@ type commands struct {
 	Cancel   cancelCommand   `cmd:"" group:"Commands and queries" help:"Ensure that a command that has not been executed yet never will be."`
 	Entities entitiesCommand `cmd:"" group:"Commands and queries" help:"List, count, show and watch entities."`
 	Journal  journalCommand  `cmd:"" group:"Commands and queries" help:"Read the events that an entity has kept."`
+	Export   exportCommand   `cmd:"" group:"Commands and queries" help:"Write states, tables and journals as JSON lines, from a cluster or a backup."`
 
 	Explain explainCommand `cmd:"" group:"Events and timers" help:"Trace a key, an event or an entity, and show what it is waiting for."`
 	Lanes   lanesCommand   `cmd:"" group:"Events and timers" help:"Inspect and repair lanes, the ordered event streams between entities."`

@@ -1,0 +1,127 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/reflect/protoregistry"
+
+	adminclient "writ/internal/admin/client"
+	"writ/internal/backup"
+	"writ/internal/export"
+	"writ/internal/util/plural"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// exportCommand writes states, tables and journals as JSON lines.
+type exportCommand struct {
+	tenantTarget `embed:""`
+
+	Kind     []string      `help:"Export only these kinds. Default: all kinds."`
+	States   bool          `help:"Export states. Without --states, --tables and --journals, all three are exported."`
+	Tables   bool          `help:"Export the entries of tables."`
+	Journals bool          `help:"Export the entries of journals."`
+	Timeout  time.Duration `default:"60s" help:"How long to retry each request to the cluster."`
+
+	From    *string `placeholder:"PLACE" help:"Read a backup instead of the cluster: a directory, or s3://BUCKET/PREFIX. Without --tenant, all tenants are exported."`
+	Backup  *string `xor:"point" placeholder:"ID" help:"With --from: ID of a backup, from \"writ backup list\". Default: the latest state, including the archived log."`
+	At      *string `xor:"point" placeholder:"TIME" help:"With --from: use the latest restore point that contains nothing after this time, e.g. 2026-03-01T14:30:00Z."`
+	KeyFile string  `env:"WRIT_BACKUP_KEY_FILE" placeholder:"FILE" help:"With --from: file with the secret key, if the backup is encrypted."`
+	Scratch string  `placeholder:"DIR" help:"With --from: directory in which the shards are temporarily unpacked, unencrypted. Default: the system's temporary directory."`
+}
+
+// Validate refuses flags that would silently export other data than intended.
+func (c *exportCommand) Validate() error {
+	switch {
+	case c.From == nil && (c.Backup != nil || c.At != nil || c.Scratch != ""):
+		return errors.New("--backup, --at and --scratch are for an export from a backup: add --from")
+	case c.From != nil && *c.From == "":
+		return errors.New("--from is empty: give the location of the backups, or leave it out to read the cluster")
+	case slices.Contains(c.Kind, ""):
+		return errors.New("--kind is empty: name a kind, or leave it out for all kinds")
+	case c.Timeout <= 0:
+		return errors.New("--timeout must be positive")
+	}
+	return nil
+}
+
+// Run implements the subcommand.
+func (c *exportCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster, kinds definers) (err error) {
+	all := !c.States && !c.Tables && !c.Journals
+	sel := export.Selection{
+		Tenant: cluster.Tenant, Kinds: c.Kind, States: all || c.States, Tables: all || c.Tables, Journals: all || c.Journals,
+	}
+	var w *export.Writer
+	if c.From == nil {
+		w = export.NewWriter(std.out, cluster.Types(ctx))
+		err = c.fromCluster(ctx, cluster, sel, w)
+	} else {
+		w = export.NewWriter(std.out, protoregistry.GlobalTypes)
+		err = c.fromBackup(ctx, std, kinds, sel, w)
+	}
+	if err = cmp.Or(err, w.Flush()); err != nil {
+		if w.States+w.TableEntries+w.JournalEntries > 0 {
+			fmt.Fprintln(std.err, "the export is incomplete: discard it, and run the command again")
+		}
+		return err
+	}
+	for _, name := range slices.Sorted(maps.Keys(w.Undecoded)) {
+		fmt.Fprintf(std.err, "WARNING: %s of type %s could not be decoded, and were written as \"bytes\": use the binary that the nodes run\n",
+			count(int(w.Undecoded[name]), "message"), oneLine(name))
+	}
+	for _, kind := range slices.Sorted(maps.Keys(w.Unserved)) {
+		fmt.Fprintf(std.err, "WARNING: left out %s of read model %s, for which no revision was serving yet\n",
+			plural.Of(w.Unserved[kind], "entity", "entities"), oneLine(kind))
+	}
+	fmt.Fprintf(std.err, "exported %s, %s and %s\n", count(int(w.States), "state"),
+		plural.Of(w.TableEntries, "table entry", "table entries"), plural.Of(w.JournalEntries, "journal entry", "journal entries"))
+	return nil
+}
+
+func (c *exportCommand) fromCluster(ctx context.Context, cluster *adminclient.Cluster, sel export.Selection, w *export.Writer) error {
+	status, err := adminclient.Ask(ctx, cluster, nodev1.NewAdminServiceClient, nodev1.AdminServiceClient.Status, &nodev1.StatusRequest{Schemas: true})
+	if err != nil {
+		return err
+	}
+	if sel.Tenant == "" {
+		id, err := askSecurity(ctx, cluster, &nodev1.WhoAmIRequest{}, nodev1.SecurityServiceClient.WhoAmI)
+		if err != nil {
+			return err
+		}
+		sel.Tenant = id.GetTenant()
+	}
+	cl, err := cluster.Client()
+	if err != nil {
+		return err
+	}
+	cluster.Answered()
+	return export.FromCluster(ctx, export.Cluster{Client: cl, Schemas: status.GetSchemas(), Timeout: c.Timeout}, sel, w)
+}
+
+func (c *exportCommand) fromBackup(ctx context.Context, std streams, kinds definers, sel export.Selection, w *export.Writer) (err error) {
+	archive, point, err := (&backupPoint{backupPlace{*c.From}, c.KeyFile, c.Backup, c.At}).open(ctx)
+	if err != nil {
+		return err
+	}
+	dir, err := os.MkdirTemp(c.Scratch, "writ-export-")
+	if err != nil {
+		return fmt.Errorf("--scratch must name a directory with enough free space for all shards: %w", err)
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	cut, err := archive.Materialise(ctx, point, dir, backupProgress(std.err, isTerminal(std.err)))
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(std.err, "reading backup %s, cut at %s\n", cut.ID, cut.Until.Format(backup.TimeLayout))
+	from := export.Backup{Kinds: kinds}
+	for _, s := range cut.Shards {
+		from.Files = append(from.Files, backup.ShardPath(dir, s.Shard))
+	}
+	return export.FromBackup(ctx, from, sel, w)
+}

@@ -1,0 +1,123 @@
+package export
+
+import (
+	"bufio"
+	"encoding/json"
+	"io"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoregistry"
+	"google.golang.org/protobuf/types/known/anypb"
+)
+
+// Selection says which data is exported.
+type Selection struct {
+	// Tenant is empty for all tenants of a backup. A cluster exports the tenant of its client.
+	Tenant string
+	// Kinds is empty for all kinds.
+	Kinds []string
+	// States, Tables and Journals select the parts of each entity.
+	States, Tables, Journals bool
+}
+
+func (s Selection) hasKind(kind string) bool {
+	return len(s.Kinds) == 0 || slices.Contains(s.Kinds, kind)
+}
+
+// These are the values of [Line.Part].
+const (
+	PartState   = "state"
+	PartTable   = "table"
+	PartJournal = "journal"
+)
+
+// Line is a state, an entry of a table, or an entry of a journal. Its JSON form is a public format.
+type Line struct {
+	Part   string `json:"part"`
+	Tenant string `json:"tenant"`
+	Kind   string `json:"kind"`
+	ID     string `json:"id"`
+	// Version is the version of a state, or the version that appended a journal entry.
+	Version uint64 `json:"version,omitempty"`
+	Table   string `json:"table,omitempty"`
+	// Key is a table's key, formatted by catalogjson.KeyText.
+	Key      string    `json:"key,omitempty"`
+	Journal  string    `json:"journal,omitempty"`
+	Sequence uint64    `json:"sequence,omitempty"`
+	Time     time.Time `json:"time,omitzero"`
+	// Type is the full name of the message. The message is in Value, or in Bytes if it cannot be decoded.
+	Type  string          `json:"type"`
+	Value json.RawMessage `json:"value,omitempty"`
+	Bytes []byte          `json:"bytes,omitzero"`
+}
+
+// Types resolves the names of messages.
+type Types interface {
+	protoregistry.MessageTypeResolver
+	protoregistry.ExtensionTypeResolver
+}
+
+// Summary counts what an export has written.
+type Summary struct {
+	States, TableEntries, JournalEntries uint64
+	// Undecoded counts, by type, the messages that were written as bytes.
+	Undecoded map[string]uint64
+	// Unserved counts, by kind, the entities of read models that were left out because they show no revision.
+	Unserved map[string]uint64
+}
+
+// Writer encodes lines. It is for one goroutine.
+type Writer struct {
+	Summary
+	buffer *bufio.Writer
+	lines  *json.Encoder
+	types  Types
+}
+
+// NewWriter returns a writer that decodes messages with the given types. The caller must flush it.
+func NewWriter(to io.Writer, types Types) *Writer {
+	w := &Writer{Summary: Summary{Undecoded: map[string]uint64{}, Unserved: map[string]uint64{}}, types: types}
+	w.buffer = bufio.NewWriterSize(to, 64<<10)
+	w.lines = json.NewEncoder(w.buffer)
+	w.lines.SetEscapeHTML(false)
+	return w
+}
+
+// Flush writes the buffered lines.
+func (w *Writer) Flush() error { return w.buffer.Flush() }
+
+// write completes a line with its message, which may be packed in an Any, and writes it.
+func (w *Writer) write(l Line, m proto.Message) error {
+	var err error
+	packed, isPacked := m.(*anypb.Any)
+	if isPacked {
+		l.Type = string(packed.MessageName())
+		m, err = anypb.UnmarshalNew(packed, proto.UnmarshalOptions{Resolver: w.types})
+	} else {
+		l.Type = string(proto.MessageName(m))
+	}
+	if err == nil {
+		l.Value, err = protojson.MarshalOptions{UseProtoNames: true, EmitUnpopulated: true, Resolver: w.types}.Marshal(m)
+	}
+	if err != nil { // one message that has no JSON form must not end the export, nor be lost
+		w.Undecoded[l.Type]++
+		l.Value, l.Bytes = nil, append([]byte{}, packed.GetValue()...)
+		if !isPacked {
+			if l.Bytes, err = proto.Marshal(m); err != nil {
+				return err
+			}
+		}
+	}
+	switch l.Part {
+	case PartState:
+		w.States++
+	case PartTable:
+		w.TableEntries++
+	case PartJournal:
+		w.JournalEntries++
+	}
+	return w.lines.Encode(l)
+}
