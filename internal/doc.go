@@ -6,6 +6,7 @@
 //	localnode/  admission control, readiness and the routing table of one node
 //	admin/      admin services, their client, the web console, the audit log
 //	backup/     backups, log archiving and restore
+//	export/     states, tables and journals as JSON lines
 //	security/   TLS, gossip keys and token files
 //	telemetry/  metrics and traces
 //	verify/     the consistency check behind "writ audit"

@@ -139,6 +139,12 @@ func wantRefusals(t *testing.T, w *entitytest.World, want string) {
 			_, err := client.ListPage(ctx, cl, totals, client.ListOptions{States: true})
 			return err
 		},
+		"a stream": func(ctx context.Context) (err error) {
+			for _, err = range client.Watch(ctx, cl, totals, client.WatchOptions{Existing: true}) {
+				break
+			}
+			return err
+		},
 		"a count": func(ctx context.Context) error { _, err := client.Count(ctx, cl, totals); return err },
 	} {
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)

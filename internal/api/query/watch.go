@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
+	"writ/internal/journal"
 	"writ/internal/shardmap"
 	"writ/internal/shardwalk"
 	nodev1 "writ/proto/writ/node/v1"
@@ -108,6 +109,11 @@ func (w *watch) begin(ctx context.Context, req *writv1.WatchRequest) error {
 	case w.serving.Err() != nil:
 		return errStopping()
 	case req.GetCursor() == "":
+		if w.isModel(w.of.Kind) {
+			if err := w.checkServing(ctx, journal.Model{Tenant: w.of.Tenant, Kind: w.of.Kind}); err != nil {
+				return err
+			}
+		}
 		err = w.beginNow(ctx, shards, req.GetExisting())
 	case !w.scope.read(req.GetCursor(), w.cursor):
 		return entity.Errorf(entity.Invalid, "the cursor is invalid or belongs to another stream: pass it unchanged, with the same kind and id")
