@@ -60,6 +60,8 @@ func archiveLog(t *testing.T, o backup.Options) (_ *backup.Archive, ended <-chan
 func TestArchivedLogIsReadFromAReplicaThatHasIt(t *testing.T) {
 	skipIfShort(t)
 	c := operate(t, 4, account.Kinds, twoShards)
+	c.depositRound()
+	c.writ("cluster", "compact", "--purge-log") // a new replica then needs a snapshot
 	var held sync.RWMutex
 	var askedFollower atomic.Bool
 	archive, _ := archiveLog(t, c.backupOptions(func(req any) {
