@@ -62,3 +62,29 @@ func anchors(t *testing.T, path string) map[string]bool {
 	}
 	return found
 }
+
+var sourcePath = regexp.MustCompile("`((?:actors|cmd|connectors|deploy|examples|internal|persistence|scripts|sharding|test)/[\\w./-]*\\w)`")
+
+// The changelog is exempt, because it names the paths of earlier versions.
+func TestPagesNamePathsThatExist(t *testing.T) {
+	walkPages(t, func(page, text string) {
+		for _, m := range sourcePath.FindAllStringSubmatch(text, -1) {
+			if _, err := os.Stat(filepath.Join(root, m[1])); err != nil && page != "CHANGELOG.md" {
+				t.Errorf("%s names %s, which is not in the tree", page, m[1])
+			}
+		}
+	})
+}
+
+func TestEveryPageIsInAnIndex(t *testing.T) {
+	walkPages(t, func(page, _ string) {
+		dir := "docs/"
+		if strings.HasPrefix(page, "docs/decisions/0") {
+			dir = "docs/decisions/"
+		}
+		name, inManual := strings.CutPrefix(page, dir)
+		if inManual && name != "README.md" && !strings.Contains(read(t, dir+"README.md"), "]("+name+")") {
+			t.Errorf("%sREADME.md does not link to %s", dir, name)
+		}
+	})
+}
