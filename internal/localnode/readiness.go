@@ -40,7 +40,7 @@ func (n *Node) Readiness() Readiness {
 	// A shard that has lost its majority is down at every node. If that counted, a load
 	// balancer would drop the nodes that serve the other shards.
 	p, lost := n.Parts(), 0
-	placed := p.Meta.State().GetShards()
+	placed := n.Placements(p.Meta.State())
 	for _, place := range placed {
 		if r.Shards[place.GetShard()] != "" && n.lostMajority(p, place) {
 			r.Shards[place.GetShard()] = "no leader is known: a majority of the shard's voters is down"
@@ -110,7 +110,7 @@ func (n *Node) unready() Readiness {
 	if reason := p.Agent.Refused(); reason != "" {
 		r.Reasons["registry"] = reason
 	}
-	placed := p.Meta.State().GetShards()
+	placed := n.Placements(p.Meta.State())
 	if len(placed) == 0 {
 		r.Reasons["placement"] = "no shards are placed yet"
 		if state := p.Agent.State(); state != "" {
@@ -165,13 +165,13 @@ func (n *Node) shardReason(p *Parts, place *nodev1.ShardPlacement) string {
 	if r := p.Host.Replica(place.GetShard()); r != nil {
 		_, reason := r.Ready()
 		voters, _ := r.Members()
-		return cmp.Or(reason, p.UnderReplicated(place.GetShard(), len(voters)))
+		return cmp.Or(reason, awaitedCopy(p.Meta.State(), r), p.UnderReplicated(place.GetShard(), len(voters)))
 	}
 	for _, r := range place.GetReplicas() {
 		switch {
 		case r.GetNode() != n.ID:
 		case r.GetIncarnation() == n.Identity.Incarnation():
-			return "the replica is not open yet"
+			return cmp.Or(n.MissingChild(place.GetShard()), "the replica is not open yet")
 		default:
 			// Whoever restarts nodes one by one must wait: until then the group is
 			// one voter short, and the next loss may be one too many.

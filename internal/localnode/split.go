@@ -2,9 +2,12 @@ package localnode
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
+	"slices"
 	"time"
 
+	"writ/internal/shardmap"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding"
@@ -84,4 +87,56 @@ func splitProgress(st replica.SplitStatus) *nodev1.SplitProgress {
 		progress.Stage = nodev1.SplitProgress_SEALED
 	}
 	return progress
+}
+
+// Placements returns the placements of the shards that serve, as far as this node knows. They differ from those
+// of the meta state at the end of a split: as soon as a parent is sealed, its children take its place, on its nodes.
+func (n *Node) Placements(state *nodev1.MetaState) []*nodev1.ShardPlacement {
+	var serving []*nodev1.ShardPlacement
+	var add func(place *nodev1.ShardPlacement)
+	add = func(place *nodev1.ShardPlacement) {
+		if !n.Table.Sealed(place.GetShard()) {
+			serving = append(serving, place)
+			return
+		}
+		tree := shardmap.Tree(state)
+		low, high := tree.Children(place.GetShard())
+		for _, child := range []uint32{low, high} {
+			r := tree.Range(child)
+			add(&nodev1.ShardPlacement{
+				Shard: child, RangeFirst: r.First, RangeLast: r.Last, Epoch: place.GetEpoch(), Replicas: place.GetReplicas(),
+			})
+		}
+	}
+	for _, place := range state.GetShards() {
+		add(place)
+	}
+	return serving
+}
+
+// MissingChild describes a child of an unfinished split that this node should have and has not created yet.
+// It returns "" for any other shard. The other voters of such a child cannot lose one more node.
+func (n *Node) MissingChild(shard uint32) string {
+	p := n.Parts()
+	if p == nil || n.Table.Placed(shard) || p.Host.Replica(shard) != nil || !slices.Contains(n.Table.Replicas(shard), n.ID) {
+		return ""
+	}
+	parent, _ := n.Table.Map().Tree().Parent(shard)
+	reason := fmt.Sprintf("shard %d has split, and this node has not created its replica of this child yet", parent)
+	if r := p.Host.Replica(parent); r != nil && r.SplitStatus().Problem != "" {
+		reason += ": " + r.SplitStatus().Problem
+	}
+	return reason
+}
+
+// awaitedCopy describes a replica that has not finished copying, although its leader may seal the shard at any
+// moment. The children would then start without this node. It returns "" for any other replica.
+func awaitedCopy(state *nodev1.MetaState, r *replica.Replica) string {
+	sealing := slices.ContainsFunc(state.GetSplits(), func(split *nodev1.Split) bool {
+		return split.GetParent() == r.Shard() && split.GetPhase() == nodev1.Split_SEALING
+	})
+	if phase := r.SplitStatus().Phase; sealing && (phase == replica.NotSplitting || phase == replica.SplitCopying) {
+		return "the shard is about to split, and this node has not finished copying it"
+	}
+	return ""
 }

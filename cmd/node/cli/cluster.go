@@ -170,19 +170,22 @@ func metaRole(s *nodev1.StatusResponse, node string) string {
 
 func printShards(w io.Writer, s *nodev1.StatusResponse) error {
 	local := map[uint32]*nodev1.ShardStatus{}
-	for _, sh := range s.GetShards() {
+	for _, sh := range slices.Concat(s.GetShards(), s.GetChildren()) {
 		local[sh.GetShard()] = sh
 	}
 	table := newTable(w)
 	fmt.Fprintln(table, "SHARD\tLEADER\tPREFERRED\tTERM\tREPLICAS\tVOTERS\tLEARNERS\tAPPLIED\tRANGE\tSTATE")
-	for _, p := range s.GetMeta().GetShards() {
+	places, sealed := withChildren(s.GetMeta(), local)
+	for _, p := range places {
 		placed := make([]string, 0, len(p.GetReplicas()))
 		for _, r := range p.GetReplicas() {
 			placed = append(placed, r.GetNode())
 		}
 		sh := local[p.GetShard()]
 		state := or(sh.GetState(), "elsewhere")
-		if state == "serving" && sh.GetLeader() == "" {
+		if sealed[p.GetShard()] {
+			state = "sealed"
+		} else if state == "serving" && sh.GetLeader() == "" {
 			state = "no leader" // the replica is healthy, but the shard cannot serve
 		}
 		if sh.GetReason() != "" {

@@ -177,3 +177,22 @@ func printSplits(w io.Writer, s *nodev1.StatusResponse) {
 		fmt.Fprintln(w, oneLine(line))
 	}
 }
+
+// withChildren returns the placed shards, each followed by those of its children that have a status, and the set
+// of the shards that have such children.
+func withChildren(meta *nodev1.MetaState, statuses map[uint32]*nodev1.ShardStatus) (places []*nodev1.ShardPlacement, sealed map[uint32]bool) {
+	children := map[uint32][]*nodev1.ShardPlacement{}
+	for _, split := range meta.GetSplits() {
+		children[split.GetParent()] = split.GetChildren()
+	}
+	sealed = map[uint32]bool{}
+	for _, place := range meta.GetShards() {
+		places = append(places, place)
+		for _, child := range children[place.GetShard()] {
+			if statuses[child.GetShard()] != nil {
+				places, sealed[place.GetShard()] = append(places, child), true
+			}
+		}
+	}
+	return places, sealed
+}

@@ -5,6 +5,7 @@ package node_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"net/url"
 	"testing"
@@ -12,8 +13,10 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"writ/actors/client"
+	"writ/cmd/node/node"
 	"writ/internal/fault"
 	accountv1 "writ/proto/writ/account/v1"
+	nodev1 "writ/proto/writ/node/v1"
 	testingv1 "writ/proto/writ/testing/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -105,4 +108,32 @@ func TestFaultOutcomeUnknown(t *testing.T) {
 		t.Errorf("outcome %v, %v; want EXECUTED", out, err)
 	}
 	c.audit()
+}
+
+// A node whose parent shard is sealed must not be ready before it has the children, or a rolling restart would go
+// on to the next node. The test is not parallel, because the fault point holds the splits of the whole process.
+func TestFaultNodeWithoutTheChildrenOfASplitIsNotReady(t *testing.T) {
+	c := newCluster(t, 1, func(cfg *node.Config) { cfg.Shards = 1 })
+	c.arm(fault.AfterSeal, fault.Hold)
+	defer c.arm(fault.AfterSeal, fault.None)
+	c.splitTo(2)
+	admin := c.admin()
+	st := eventually(t, func(ctx context.Context) (*nodev1.StatusResponse, error) {
+		st, err := admin.Status(ctx, &nodev1.StatusRequest{})
+		if len(st.GetChildren()) != 2 {
+			return nil, fmt.Errorf("the status lists the children %v: %w", st.GetChildren(), err)
+		}
+		return st, nil
+	})
+	if child := st.GetChildren()[0]; child.GetState() != "missing" {
+		t.Errorf("a child that does not exist has the status %v", child)
+	}
+	if st, err := admin.Status(t.Context(), &nodev1.StatusRequest{}); err != nil || st.GetReady() {
+		t.Errorf("the node is ready without the children (%v)", err)
+	}
+	c.awaitPrecondition("n1", "replicas_complete", false)
+	c.arm(fault.AfterSeal, fault.None)
+	c.awaitShards(2)
+	c.awaitReady()
+	c.awaitPrecondition("n1", "replicas_complete", true)
 }

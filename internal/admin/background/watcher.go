@@ -134,8 +134,8 @@ func (w *Watcher) observe() guarantee.Observation {
 		o.Drift, o.Windows = guarantee.Drift(o.Contract, n.Window, n.RetryHorizon), guarantee.Windows(o.Contract, n.Registry)
 	}
 	o.Replicate, o.State = guarantee.WantedReplicas(state), state
-	for _, shard := range n.Table.Map().Shards() {
-		o.Shards = append(o.Shards, observeShard(n.Node, p, shard))
+	for _, place := range n.Placements(state) {
+		o.Shards = append(o.Shards, observeShard(n.Node, p, place.GetShard()))
 	}
 	return o
 }
@@ -150,6 +150,7 @@ func observeShard(n *localnode.Node, p *localnode.Parts, shard uint32) guarantee
 	}
 	r := p.Host.Replica(shard)
 	if r == nil {
+		s.Missing = n.MissingChild(shard)
 		return s
 	}
 	st := r.Status()

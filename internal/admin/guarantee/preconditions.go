@@ -69,6 +69,8 @@ type ObservedShard struct {
 	Live, Voters int
 	// Dead are the nodes of the placement that gossip does not have alive.
 	Dead []string
+	// Missing says why this node lacks its replica of a child of a split, or is "".
+	Missing string
 	// Trouble of the local replica, "" if there is none or no replica.
 	Trouble string
 }
@@ -184,6 +186,8 @@ func replicasComplete(o Observation) string {
 	var reasons []string
 	for _, s := range o.Shards {
 		switch {
+		case s.Missing != "":
+			reasons = append(reasons, fmt.Sprintf("shard %d: %s", s.Shard, s.Missing))
 		case s.Leads && s.Live < o.Replicate:
 			reasons = append(reasons, fmt.Sprintf("shard %d: %d of %d voters are alive, %d are required", s.Shard, s.Live, s.Voters, o.Replicate))
 		case s.Leads:

@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"crypto/rand"
+	"slices"
 	"sync"
 	"time"
 
@@ -70,6 +71,11 @@ func (a *admin) Status(ctx context.Context, req *nodev1.StatusRequest) (*nodev1.
 	for _, placed := range res.GetMeta().GetShards() {
 		res.Shards = append(res.Shards, a.shardStatus(p, placed.GetShard()))
 	}
+	for _, place := range n.Placements(res.GetMeta()) {
+		if !slices.Contains(res.GetMeta().GetShards(), place) {
+			res.Children = append(res.Children, a.shardStatus(p, place.GetShard()))
+		}
+	}
 	var links sync.WaitGroup
 	defer links.Wait()
 	if req.GetLinks() {
@@ -78,7 +84,7 @@ func (a *admin) Status(ctx context.Context, req *nodev1.StatusRequest) (*nodev1.
 	if len(res.GetMeta().GetSplits()) > 0 {
 		links.Go(func() { res.Splits = cluster.DescribeSplits(ctx, res.GetMeta(), reporter{n}) })
 	}
-	askLeaders(ctx, reporter{n}, n.ID, res.GetShards())
+	askLeaders(ctx, reporter{n}, n.ID, slices.Concat(res.GetShards(), res.GetChildren()))
 	return res, nil
 }
 
@@ -154,6 +160,8 @@ func (a *admin) shardStatus(p *localnode.Parts, shard uint32) *nodev1.ShardStatu
 	if r := p.Host.Replica(shard); r != nil {
 		out = localnode.ReplicaStatus(r)
 		out.FileBytes = r.FileBytes()
+	} else if reason := a.node.MissingChild(shard); reason != "" {
+		out.State, out.Reason = "missing", reason
 	}
 	if leader, term := a.node.Table.Leader(shard); term >= out.GetTerm() {
 		out.Leader, out.Term = leader, term

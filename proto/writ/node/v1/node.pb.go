@@ -2936,6 +2936,9 @@ type StatusResponse struct {
 	StopCheck *StopCheck `protobuf:"bytes,52,opt,name=stop_check,json=stopCheck,proto3" json:"stop_check,omitempty"`
 	// One for each of meta.splits, in the same order.
 	Splits []*SplitStatus `protobuf:"bytes,60,rep,name=splits,proto3" json:"splits,omitempty"`
+	// The children of the shards that are sealed. They serve in their parents' place, but are not in
+	// meta.shards and shards until their split has finished. Nodes before version 0.4.0 send none.
+	Children []*ShardStatus `protobuf:"bytes,61,rep,name=children,proto3" json:"children,omitempty"`
 	// By kind, if they were asked for. Nodes of version 0.1 send none.
 	Schemas       map[string]*KindSchema `protobuf:"bytes,70,rep,name=schemas,proto3" json:"schemas,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
@@ -3101,6 +3104,13 @@ func (x *StatusResponse) GetStopCheck() *StopCheck {
 func (x *StatusResponse) GetSplits() []*SplitStatus {
 	if x != nil {
 		return x.Splits
+	}
+	return nil
+}
+
+func (x *StatusResponse) GetChildren() []*ShardStatus {
+	if x != nil {
+		return x.Children
 	}
 	return nil
 }
@@ -7128,7 +7138,7 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a;\n" +
 	"\rJournalsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xe0\x06\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x97\a\n" +
 	"\x0eStatusResponse\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x1d\n" +
 	"\n" +
@@ -7154,7 +7164,8 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\bwarnings\x183 \x03(\v2\x15.writ.v1.PreconditionR\bwarnings\x126\n" +
 	"\n" +
 	"stop_check\x184 \x01(\v2\x17.writ.node.v1.StopCheckR\tstopCheck\x121\n" +
-	"\x06splits\x18< \x03(\v2\x19.writ.node.v1.SplitStatusR\x06splits\x12C\n" +
+	"\x06splits\x18< \x03(\v2\x19.writ.node.v1.SplitStatusR\x06splits\x125\n" +
+	"\bchildren\x18= \x03(\v2\x19.writ.node.v1.ShardStatusR\bchildren\x12C\n" +
 	"\aschemas\x18F \x03(\v2).writ.node.v1.StatusResponse.SchemasEntryR\aschemas\x1aT\n" +
 	"\fSchemasEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12.\n" +
@@ -7723,142 +7734,143 @@ var file_writ_node_v1_node_proto_depIdxs = []int32{
 	118, // 46: writ.node.v1.StatusResponse.warnings:type_name -> writ.v1.Precondition
 	35,  // 47: writ.node.v1.StatusResponse.stop_check:type_name -> writ.node.v1.StopCheck
 	119, // 48: writ.node.v1.StatusResponse.splits:type_name -> writ.node.v1.SplitStatus
-	101, // 49: writ.node.v1.StatusResponse.schemas:type_name -> writ.node.v1.StatusResponse.SchemasEntry
-	120, // 50: writ.node.v1.ShardStatus.split:type_name -> writ.node.v1.SplitProgress
-	43,  // 51: writ.node.v1.AuditShardResponse.replicas:type_name -> writ.node.v1.ReplicaHash
-	42,  // 52: writ.node.v1.AuditShardResponse.lanes:type_name -> writ.node.v1.LaneComparison
-	102, // 53: writ.node.v1.LaneComparison.marked:type_name -> writ.node.v1.LaneComparison.MarkedEntry
-	103, // 54: writ.node.v1.LaneComparison.skipped:type_name -> writ.node.v1.LaneComparison.SkippedEntry
-	121, // 55: writ.node.v1.AuditLane.source:type_name -> writ.record.v1.Ref
-	121, // 56: writ.node.v1.AuditLane.destination:type_name -> writ.record.v1.Ref
-	51,  // 57: writ.node.v1.ListLanesRequest.filter:type_name -> writ.node.v1.LaneFilter
-	80,  // 58: writ.node.v1.ListLanesRequest.after:type_name -> writ.node.v1.LaneName
-	121, // 59: writ.node.v1.LaneInfo.source:type_name -> writ.record.v1.Ref
-	121, // 60: writ.node.v1.LaneInfo.destination:type_name -> writ.record.v1.Ref
-	122, // 61: writ.node.v1.LaneInfo.lane:type_name -> writ.record.v1.Lane
-	80,  // 62: writ.node.v1.ShowLaneRequest.lane:type_name -> writ.node.v1.LaneName
-	52,  // 63: writ.node.v1.ShowLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
-	111, // 64: writ.node.v1.ShowLaneResponse.rows:type_name -> writ.record.v1.Row
-	80,  // 65: writ.node.v1.ChangeLaneRequest.lane:type_name -> writ.node.v1.LaneName
-	3,   // 66: writ.node.v1.ChangeLaneRequest.verb:type_name -> writ.node.v1.ChangeLaneRequest.Verb
-	52,  // 67: writ.node.v1.ChangeLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
-	51,  // 68: writ.node.v1.ListOutboxRequest.filter:type_name -> writ.node.v1.LaneFilter
-	111, // 69: writ.node.v1.OutboxRow.row:type_name -> writ.record.v1.Row
-	123, // 70: writ.node.v1.OutboxRow.status:type_name -> writ.record.v1.Lane.Status
-	121, // 71: writ.node.v1.ChangeTimerRequest.entity:type_name -> writ.record.v1.Ref
-	4,   // 72: writ.node.v1.ChangeTimerRequest.action:type_name -> writ.node.v1.ChangeTimerRequest.Action
-	121, // 73: writ.node.v1.TimerInfo.entity:type_name -> writ.record.v1.Ref
-	124, // 74: writ.node.v1.TimerInfo.timer:type_name -> writ.record.v1.Timer
-	66,  // 75: writ.node.v1.ListCrashesResponse.crashes:type_name -> writ.node.v1.Crash
-	2,   // 76: writ.node.v1.SetNodeStateRequest.state:type_name -> writ.node.v1.NodeEntry.State
-	104, // 77: writ.node.v1.SetContractRequest.window_by_kind:type_name -> writ.node.v1.SetContractRequest.WindowByKindEntry
-	29,  // 78: writ.node.v1.SetContractResponse.contract:type_name -> writ.node.v1.Contract
-	25,  // 79: writ.node.v1.PauseDestinationRequest.destination:type_name -> writ.node.v1.PausedDestination
-	25,  // 80: writ.node.v1.PauseDestinationResponse.paused:type_name -> writ.node.v1.PausedDestination
-	121, // 81: writ.node.v1.LaneName.source:type_name -> writ.record.v1.Ref
-	121, // 82: writ.node.v1.LaneName.destination:type_name -> writ.record.v1.Ref
-	80,  // 83: writ.node.v1.LookupLanesRequest.lanes:type_name -> writ.node.v1.LaneName
-	45,  // 84: writ.node.v1.LookupLanesResponse.lanes:type_name -> writ.node.v1.AuditLane
-	23,  // 85: writ.node.v1.NoteCrashesRequest.counts:type_name -> writ.node.v1.CrashCount
-	125, // 86: writ.node.v1.GuaranteeResponse.guarantee:type_name -> writ.v1.Guarantee
-	121, // 87: writ.node.v1.InspectRequest.entity:type_name -> writ.record.v1.Ref
-	121, // 88: writ.node.v1.InspectRequest.source:type_name -> writ.record.v1.Ref
-	126, // 89: writ.node.v1.InspectResponse.entity:type_name -> writ.record.v1.EntityRecord
-	127, // 90: writ.node.v1.InspectResponse.key:type_name -> writ.record.v1.KeyRecord
-	91,  // 91: writ.node.v1.InspectResponse.outgoing:type_name -> writ.node.v1.InspectedLane
-	45,  // 92: writ.node.v1.InspectResponse.incoming:type_name -> writ.node.v1.AuditLane
-	128, // 93: writ.node.v1.InspectResponse.ledger:type_name -> writ.sink.v1.Ledger
-	124, // 94: writ.node.v1.InspectResponse.pending:type_name -> writ.record.v1.Timer
-	121, // 95: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
-	122, // 96: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
-	111, // 97: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
-	26,  // 98: writ.node.v1.MetaState.NodesEntry.value:type_name -> writ.node.v1.NodeEntry
-	129, // 99: writ.node.v1.MetaState.SinksEntry.value:type_name -> writ.node.v1.Definition
-	129, // 100: writ.node.v1.MetaState.SourcesEntry.value:type_name -> writ.node.v1.Definition
-	36,  // 101: writ.node.v1.StatusResponse.SchemasEntry.value:type_name -> writ.node.v1.KindSchema
-	5,   // 102: writ.node.v1.NodeService.Forward:input_type -> writ.node.v1.ForwardRequest
-	9,   // 103: writ.node.v1.NodeService.DeliverBatch:input_type -> writ.node.v1.DeliverBatchRequest
-	13,  // 104: writ.node.v1.NodeService.Promise:input_type -> writ.node.v1.PromiseRequest
-	15,  // 105: writ.node.v1.NodeService.Register:input_type -> writ.node.v1.RegisterRequest
-	17,  // 106: writ.node.v1.NodeService.ReplicaStatus:input_type -> writ.node.v1.ReplicaStatusRequest
-	19,  // 107: writ.node.v1.NodeService.Report:input_type -> writ.node.v1.ReportRequest
-	81,  // 108: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
-	83,  // 109: writ.node.v1.NodeService.NoteCrashes:input_type -> writ.node.v1.NoteCrashesRequest
-	85,  // 110: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
-	130, // 111: writ.node.v1.NodeService.Search:input_type -> writ.node.v1.SearchRequest
-	34,  // 112: writ.node.v1.AdminService.Status:input_type -> writ.node.v1.StatusRequest
-	40,  // 113: writ.node.v1.AdminService.AuditShard:input_type -> writ.node.v1.AuditShardRequest
-	44,  // 114: writ.node.v1.AdminService.AuditLanes:input_type -> writ.node.v1.AuditLanesRequest
-	46,  // 115: writ.node.v1.AdminService.DiskProbe:input_type -> writ.node.v1.DiskProbeRequest
-	50,  // 116: writ.node.v1.AdminService.ListLanes:input_type -> writ.node.v1.ListLanesRequest
-	70,  // 117: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
-	72,  // 118: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
-	131, // 119: writ.node.v1.AdminService.Split:input_type -> writ.node.v1.SplitRequest
-	47,  // 120: writ.node.v1.AdminService.CompactReplica:input_type -> writ.node.v1.CompactReplicaRequest
-	92,  // 121: writ.node.v1.AdminService.PurgeLog:input_type -> writ.node.v1.PurgeLogRequest
-	74,  // 122: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
-	132, // 123: writ.node.v1.AdminService.Resume:input_type -> writ.node.v1.ResumeRequest
-	76,  // 124: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
-	87,  // 125: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
-	53,  // 126: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
-	55,  // 127: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
-	78,  // 128: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
-	59,  // 129: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
-	60,  // 130: writ.node.v1.AdminService.ChangeTimer:input_type -> writ.node.v1.ChangeTimerRequest
-	62,  // 131: writ.node.v1.AdminService.DeleteEntities:input_type -> writ.node.v1.DeleteEntitiesRequest
-	65,  // 132: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
-	68,  // 133: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
-	57,  // 134: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
-	89,  // 135: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
-	133, // 136: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
-	134, // 137: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
-	135, // 138: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
-	136, // 139: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
-	137, // 140: writ.node.v1.AdminService.EraseCallReasons:input_type -> writ.node.v1.EraseCallReasonsRequest
-	6,   // 141: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
-	10,  // 142: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
-	14,  // 143: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
-	16,  // 144: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
-	18,  // 145: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
-	20,  // 146: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
-	82,  // 147: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
-	84,  // 148: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
-	86,  // 149: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
-	138, // 150: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
-	37,  // 151: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
-	41,  // 152: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
-	45,  // 153: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
-	49,  // 154: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
-	52,  // 155: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
-	71,  // 156: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
-	73,  // 157: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
-	139, // 158: writ.node.v1.AdminService.Split:output_type -> writ.node.v1.SplitResponse
-	48,  // 159: writ.node.v1.AdminService.CompactReplica:output_type -> writ.node.v1.CompactReplicaResponse
-	93,  // 160: writ.node.v1.AdminService.PurgeLog:output_type -> writ.node.v1.PurgeLogResponse
-	75,  // 161: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
-	140, // 162: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
-	77,  // 163: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
-	88,  // 164: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
-	54,  // 165: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
-	56,  // 166: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
-	79,  // 167: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
-	64,  // 168: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
-	61,  // 169: writ.node.v1.AdminService.ChangeTimer:output_type -> writ.node.v1.ChangeTimerResponse
-	63,  // 170: writ.node.v1.AdminService.DeleteEntities:output_type -> writ.node.v1.DeleteEntitiesResponse
-	67,  // 171: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
-	69,  // 172: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
-	58,  // 173: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
-	90,  // 174: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
-	141, // 175: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
-	142, // 176: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
-	143, // 177: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
-	144, // 178: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
-	145, // 179: writ.node.v1.AdminService.EraseCallReasons:output_type -> writ.node.v1.EraseCallReasonsResponse
-	141, // [141:180] is the sub-list for method output_type
-	102, // [102:141] is the sub-list for method input_type
-	102, // [102:102] is the sub-list for extension type_name
-	102, // [102:102] is the sub-list for extension extendee
-	0,   // [0:102] is the sub-list for field type_name
+	38,  // 49: writ.node.v1.StatusResponse.children:type_name -> writ.node.v1.ShardStatus
+	101, // 50: writ.node.v1.StatusResponse.schemas:type_name -> writ.node.v1.StatusResponse.SchemasEntry
+	120, // 51: writ.node.v1.ShardStatus.split:type_name -> writ.node.v1.SplitProgress
+	43,  // 52: writ.node.v1.AuditShardResponse.replicas:type_name -> writ.node.v1.ReplicaHash
+	42,  // 53: writ.node.v1.AuditShardResponse.lanes:type_name -> writ.node.v1.LaneComparison
+	102, // 54: writ.node.v1.LaneComparison.marked:type_name -> writ.node.v1.LaneComparison.MarkedEntry
+	103, // 55: writ.node.v1.LaneComparison.skipped:type_name -> writ.node.v1.LaneComparison.SkippedEntry
+	121, // 56: writ.node.v1.AuditLane.source:type_name -> writ.record.v1.Ref
+	121, // 57: writ.node.v1.AuditLane.destination:type_name -> writ.record.v1.Ref
+	51,  // 58: writ.node.v1.ListLanesRequest.filter:type_name -> writ.node.v1.LaneFilter
+	80,  // 59: writ.node.v1.ListLanesRequest.after:type_name -> writ.node.v1.LaneName
+	121, // 60: writ.node.v1.LaneInfo.source:type_name -> writ.record.v1.Ref
+	121, // 61: writ.node.v1.LaneInfo.destination:type_name -> writ.record.v1.Ref
+	122, // 62: writ.node.v1.LaneInfo.lane:type_name -> writ.record.v1.Lane
+	80,  // 63: writ.node.v1.ShowLaneRequest.lane:type_name -> writ.node.v1.LaneName
+	52,  // 64: writ.node.v1.ShowLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
+	111, // 65: writ.node.v1.ShowLaneResponse.rows:type_name -> writ.record.v1.Row
+	80,  // 66: writ.node.v1.ChangeLaneRequest.lane:type_name -> writ.node.v1.LaneName
+	3,   // 67: writ.node.v1.ChangeLaneRequest.verb:type_name -> writ.node.v1.ChangeLaneRequest.Verb
+	52,  // 68: writ.node.v1.ChangeLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
+	51,  // 69: writ.node.v1.ListOutboxRequest.filter:type_name -> writ.node.v1.LaneFilter
+	111, // 70: writ.node.v1.OutboxRow.row:type_name -> writ.record.v1.Row
+	123, // 71: writ.node.v1.OutboxRow.status:type_name -> writ.record.v1.Lane.Status
+	121, // 72: writ.node.v1.ChangeTimerRequest.entity:type_name -> writ.record.v1.Ref
+	4,   // 73: writ.node.v1.ChangeTimerRequest.action:type_name -> writ.node.v1.ChangeTimerRequest.Action
+	121, // 74: writ.node.v1.TimerInfo.entity:type_name -> writ.record.v1.Ref
+	124, // 75: writ.node.v1.TimerInfo.timer:type_name -> writ.record.v1.Timer
+	66,  // 76: writ.node.v1.ListCrashesResponse.crashes:type_name -> writ.node.v1.Crash
+	2,   // 77: writ.node.v1.SetNodeStateRequest.state:type_name -> writ.node.v1.NodeEntry.State
+	104, // 78: writ.node.v1.SetContractRequest.window_by_kind:type_name -> writ.node.v1.SetContractRequest.WindowByKindEntry
+	29,  // 79: writ.node.v1.SetContractResponse.contract:type_name -> writ.node.v1.Contract
+	25,  // 80: writ.node.v1.PauseDestinationRequest.destination:type_name -> writ.node.v1.PausedDestination
+	25,  // 81: writ.node.v1.PauseDestinationResponse.paused:type_name -> writ.node.v1.PausedDestination
+	121, // 82: writ.node.v1.LaneName.source:type_name -> writ.record.v1.Ref
+	121, // 83: writ.node.v1.LaneName.destination:type_name -> writ.record.v1.Ref
+	80,  // 84: writ.node.v1.LookupLanesRequest.lanes:type_name -> writ.node.v1.LaneName
+	45,  // 85: writ.node.v1.LookupLanesResponse.lanes:type_name -> writ.node.v1.AuditLane
+	23,  // 86: writ.node.v1.NoteCrashesRequest.counts:type_name -> writ.node.v1.CrashCount
+	125, // 87: writ.node.v1.GuaranteeResponse.guarantee:type_name -> writ.v1.Guarantee
+	121, // 88: writ.node.v1.InspectRequest.entity:type_name -> writ.record.v1.Ref
+	121, // 89: writ.node.v1.InspectRequest.source:type_name -> writ.record.v1.Ref
+	126, // 90: writ.node.v1.InspectResponse.entity:type_name -> writ.record.v1.EntityRecord
+	127, // 91: writ.node.v1.InspectResponse.key:type_name -> writ.record.v1.KeyRecord
+	91,  // 92: writ.node.v1.InspectResponse.outgoing:type_name -> writ.node.v1.InspectedLane
+	45,  // 93: writ.node.v1.InspectResponse.incoming:type_name -> writ.node.v1.AuditLane
+	128, // 94: writ.node.v1.InspectResponse.ledger:type_name -> writ.sink.v1.Ledger
+	124, // 95: writ.node.v1.InspectResponse.pending:type_name -> writ.record.v1.Timer
+	121, // 96: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
+	122, // 97: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
+	111, // 98: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
+	26,  // 99: writ.node.v1.MetaState.NodesEntry.value:type_name -> writ.node.v1.NodeEntry
+	129, // 100: writ.node.v1.MetaState.SinksEntry.value:type_name -> writ.node.v1.Definition
+	129, // 101: writ.node.v1.MetaState.SourcesEntry.value:type_name -> writ.node.v1.Definition
+	36,  // 102: writ.node.v1.StatusResponse.SchemasEntry.value:type_name -> writ.node.v1.KindSchema
+	5,   // 103: writ.node.v1.NodeService.Forward:input_type -> writ.node.v1.ForwardRequest
+	9,   // 104: writ.node.v1.NodeService.DeliverBatch:input_type -> writ.node.v1.DeliverBatchRequest
+	13,  // 105: writ.node.v1.NodeService.Promise:input_type -> writ.node.v1.PromiseRequest
+	15,  // 106: writ.node.v1.NodeService.Register:input_type -> writ.node.v1.RegisterRequest
+	17,  // 107: writ.node.v1.NodeService.ReplicaStatus:input_type -> writ.node.v1.ReplicaStatusRequest
+	19,  // 108: writ.node.v1.NodeService.Report:input_type -> writ.node.v1.ReportRequest
+	81,  // 109: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
+	83,  // 110: writ.node.v1.NodeService.NoteCrashes:input_type -> writ.node.v1.NoteCrashesRequest
+	85,  // 111: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
+	130, // 112: writ.node.v1.NodeService.Search:input_type -> writ.node.v1.SearchRequest
+	34,  // 113: writ.node.v1.AdminService.Status:input_type -> writ.node.v1.StatusRequest
+	40,  // 114: writ.node.v1.AdminService.AuditShard:input_type -> writ.node.v1.AuditShardRequest
+	44,  // 115: writ.node.v1.AdminService.AuditLanes:input_type -> writ.node.v1.AuditLanesRequest
+	46,  // 116: writ.node.v1.AdminService.DiskProbe:input_type -> writ.node.v1.DiskProbeRequest
+	50,  // 117: writ.node.v1.AdminService.ListLanes:input_type -> writ.node.v1.ListLanesRequest
+	70,  // 118: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
+	72,  // 119: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
+	131, // 120: writ.node.v1.AdminService.Split:input_type -> writ.node.v1.SplitRequest
+	47,  // 121: writ.node.v1.AdminService.CompactReplica:input_type -> writ.node.v1.CompactReplicaRequest
+	92,  // 122: writ.node.v1.AdminService.PurgeLog:input_type -> writ.node.v1.PurgeLogRequest
+	74,  // 123: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
+	132, // 124: writ.node.v1.AdminService.Resume:input_type -> writ.node.v1.ResumeRequest
+	76,  // 125: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
+	87,  // 126: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
+	53,  // 127: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
+	55,  // 128: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
+	78,  // 129: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
+	59,  // 130: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
+	60,  // 131: writ.node.v1.AdminService.ChangeTimer:input_type -> writ.node.v1.ChangeTimerRequest
+	62,  // 132: writ.node.v1.AdminService.DeleteEntities:input_type -> writ.node.v1.DeleteEntitiesRequest
+	65,  // 133: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
+	68,  // 134: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
+	57,  // 135: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
+	89,  // 136: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
+	133, // 137: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
+	134, // 138: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
+	135, // 139: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
+	136, // 140: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
+	137, // 141: writ.node.v1.AdminService.EraseCallReasons:input_type -> writ.node.v1.EraseCallReasonsRequest
+	6,   // 142: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
+	10,  // 143: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
+	14,  // 144: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
+	16,  // 145: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
+	18,  // 146: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
+	20,  // 147: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
+	82,  // 148: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
+	84,  // 149: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
+	86,  // 150: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
+	138, // 151: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
+	37,  // 152: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
+	41,  // 153: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
+	45,  // 154: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
+	49,  // 155: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
+	52,  // 156: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
+	71,  // 157: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
+	73,  // 158: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
+	139, // 159: writ.node.v1.AdminService.Split:output_type -> writ.node.v1.SplitResponse
+	48,  // 160: writ.node.v1.AdminService.CompactReplica:output_type -> writ.node.v1.CompactReplicaResponse
+	93,  // 161: writ.node.v1.AdminService.PurgeLog:output_type -> writ.node.v1.PurgeLogResponse
+	75,  // 162: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
+	140, // 163: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
+	77,  // 164: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
+	88,  // 165: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
+	54,  // 166: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
+	56,  // 167: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
+	79,  // 168: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
+	64,  // 169: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
+	61,  // 170: writ.node.v1.AdminService.ChangeTimer:output_type -> writ.node.v1.ChangeTimerResponse
+	63,  // 171: writ.node.v1.AdminService.DeleteEntities:output_type -> writ.node.v1.DeleteEntitiesResponse
+	67,  // 172: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
+	69,  // 173: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
+	58,  // 174: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
+	90,  // 175: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
+	141, // 176: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
+	142, // 177: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
+	143, // 178: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
+	144, // 179: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
+	145, // 180: writ.node.v1.AdminService.EraseCallReasons:output_type -> writ.node.v1.EraseCallReasonsResponse
+	142, // [142:181] is the sub-list for method output_type
+	103, // [103:142] is the sub-list for method input_type
+	103, // [103:103] is the sub-list for extension type_name
+	103, // [103:103] is the sub-list for extension extendee
+	0,   // [0:103] is the sub-list for field type_name
 }
 
 func init() { file_writ_node_v1_node_proto_init() }
