@@ -405,6 +405,7 @@ func TestSeedThatCannotBeResolved(t *testing.T) {
 	j := joiner{g: b, seen: map[string]string{}}
 	for range 3 {
 		j.round(t.Context(), false)
+		j.attempts.Wait()
 	}
 	if n := strings.Count(log.String(), "cannot be resolved"); n != 2 { // one by the node, one by the joiner above
 		t.Errorf("%d lines:\n%s", n, log.String())

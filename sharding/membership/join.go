@@ -13,6 +13,7 @@ import (
 // stops, because memberlist does not heal a long partition by itself.
 func (g *Gossip) rejoin(ctx context.Context) {
 	j := joiner{g: g, seen: map[string]string{}}
+	defer j.attempts.Wait()
 	for first := true; ; first = false {
 		g.contested.Store(false)
 		j.round(ctx, first)
@@ -31,65 +32,100 @@ func (g *Gossip) rejoin(ctx context.Context) {
 
 type joiner struct {
 	g    *Gossip
+	sync bool // whether the next round also exchanges state with all live members
+
+	attempts sync.WaitGroup
+	running  sync.Map // the seeds and addresses for which an attempt is in progress
+
+	mu   sync.Mutex
 	seen map[string]string // the state that was last logged for each seed
-	sync bool              // the next round also syncs with all live members
 }
 
 // fastRejoinInterval replaces the rejoin interval while no other node has been found, or while other nodes
 // still hold a stale entry of this node's previous run.
 const fastRejoinInterval = time.Second
 
-// pause waits until the next round is due, with 25% jitter. It returns false if the context ends.
-func (j *joiner) pause(ctx context.Context) bool {
-	d := j.g.config.RejoinInterval
-	contested := j.g.contested.Load()
-	if contested || (len(j.g.config.Join) > 0 && j.g.table.size() == 1) {
-		d = min(d, fastRejoinInterval)
-	}
-	j.sync = contested
-	timer := time.NewTimer(d - d/4 + rand.N(d/2+1))
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-		return false
-	case <-timer.C:
-	case <-j.g.poke: // this node's metadata has changed
-		if err := j.g.list.UpdateNode(time.Second); err != nil {
-			j.g.logger.Debug("gossip: this node's updated entry has not been broadcast yet", slog.Any("error", err))
-		}
-		j.sync = true // fetch the hints that were dropped while the cluster id was unknown
-	}
-	return true
+// returnWindow is how long a member that has come back is asked about the members that are still missing.
+const returnWindow = 10 * time.Second
+
+// urgent reports whether rounds should follow each other at fastRejoinInterval.
+func (j *joiner) urgent() bool {
+	t := j.g.table
+	return j.g.contested.Load() || len(j.g.config.Join) > 0 && t.size() == 1 || len(j.returned()) > 0
 }
 
-// round tries to join all missing seeds and members in parallel.
+// returned lists the addresses of the members that have just come back, if others are still missing. Such a
+// member may reach a node whose link to this one is broken. That node can only refute its death once it hears of
+// it, so this node passes its view on instead of waiting for memberlist's periodic exchange.
+func (j *joiner) returned() []string {
+	if len(j.g.table.missing()) == 0 {
+		return nil
+	}
+	return j.g.table.aliveSince(time.Now().Add(-returnWindow))
+}
+
+// pause waits for the next round, give or take a quarter of the interval. It ends early if a round becomes urgent.
+func (j *joiner) pause(ctx context.Context) bool {
+	jitter := func(d time.Duration) time.Duration { return d - d/4 + rand.N(d/2+1) }
+	due := time.NewTimer(jitter(j.g.config.RejoinInterval))
+	defer due.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return false
+		case <-j.g.poke: // this node's metadata has changed
+			if err := j.g.list.UpdateNode(time.Second); err != nil {
+				j.g.logger.Debug("gossip: this node's updated entry has not been broadcast yet", slog.Any("error", err))
+			}
+			j.sync = true // fetch the hints that were dropped while the cluster id was unknown
+			return true
+		case <-time.After(jitter(fastRejoinInterval)):
+			if !j.urgent() {
+				continue
+			}
+		case <-due.C:
+		}
+		j.sync = j.g.contested.Load()
+		return true
+	}
+}
+
+// round tries to join all seeds and missing members at the same time. Only the first round waits for all its
+// attempts: an address that drops packets takes seconds to fail, and must not delay the next try at the others.
 func (j *joiner) round(ctx context.Context, first bool) {
-	var group sync.WaitGroup
-	var mu sync.Mutex
-	outcome := map[string]string{}
-	asked := j.g.table.present()
+	var round sync.WaitGroup
+	attempt := func(name string, try func()) {
+		if _, busy := j.running.LoadOrStore(name, nil); !busy {
+			round.Go(func() {
+				defer j.running.Delete(name)
+				try()
+			})
+		}
+	}
+	present := j.g.table.present()
 	for seed := range seeds(j.g.config.Join) {
-		group.Go(func() {
-			state := j.seed(ctx, seed, asked, first)
-			mu.Lock()
-			defer mu.Unlock()
-			outcome[seed] = state
-		})
+		attempt("seed "+seed, func() { j.logSeed(ctx, seed, j.seed(ctx, seed, present, first)) })
 	}
-	for _, addr := range j.g.table.missing() {
-		group.Go(func() { _ = j.g.join(addr) }) // a member that stays away is expected
+	addresses := append(j.g.table.missing(), j.returned()...)
+	if j.sync { // each member forgets this node's previous process in its own time
+		addresses = append(addresses, j.g.table.aliveSince(time.Time{})...)
 	}
-	for _, m := range j.g.Members() {
-		if j.sync && m.Alive && m.Name != j.g.name { // each member expires the stale entry at a different time
-			group.Go(func() { _ = j.g.join(m.Gossip) })
-		}
+	for _, addr := range addresses {
+		attempt(addr, func() { _ = j.g.join(addr) }) // a member that stays away is expected
 	}
-	group.Wait()
-	for seed, state := range outcome {
-		if ctx.Err() == nil && j.seen[seed] != state {
-			j.seen[seed] = state
-			j.g.logger.Info("gossip: seed "+state, slog.String("seed", seed))
-		}
+	if first {
+		round.Wait()
+	}
+	j.attempts.Go(round.Wait)
+}
+
+// logSeed logs the state of a seed if it has changed.
+func (j *joiner) logSeed(ctx context.Context, seed, state string) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if ctx.Err() == nil && j.seen[seed] != state {
+		j.seen[seed] = state
+		j.g.logger.Info("gossip: seed "+state, slog.String("seed", seed))
 	}
 }
 

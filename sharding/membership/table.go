@@ -216,3 +216,16 @@ func (t *table) missing() []string {
 	}
 	return list
 }
+
+// aliveSince lists the gossip addresses of the other live members that joined or came back after a time.
+func (t *table) aliveSince(after time.Time) []string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	var list []string
+	for name, m := range t.members {
+		if m.Alive && name != t.self.Name && m.since.After(after) && !differ(t.self.ClusterID, m.ClusterID) {
+			list = append(list, m.Gossip)
+		}
+	}
+	return list
+}
