@@ -417,6 +417,7 @@ linters:
             - "**/test/mutants/*.go"
             - "**/test/pages/*.go"
             - "**/test/readmodel/*.go"
+            - "**/test/sdk/*.go"
             - "**/test/servers/*.go"
             - "**/test/sim/*.go"
             - "**/test/sources/*.go"

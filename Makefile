@@ -194,6 +194,10 @@ fuzz: ## Every fuzz test with FUZZ=50000 inputs, heavy ones with a 500th of that
 console: build ## The console in chromium; CONSOLE_PICTURES=/a/directory keeps a picture of each view
 	WRIT_NODE='$(CURDIR)/dist/writ' go test -C test/console -v -vet=off -count=1 -timeout=15m . | grep -a --line-buffered -vE '^=== '
 
+.PHONY: lint-sdk
+lint-sdk: ## Lint and type-check the clients for Python and TypeScript
+	@scripts/lint-sdk
+
 .PHONY: pages
 pages: build ## Type every command of README.md and docs as it stands there, PAGE=upgrade for one page
 	@go mod download # the readers' machines have no network
@@ -284,7 +288,7 @@ soak-short: build ## Three minutes of load on a million entities in a 512 MiB co
 #   little CPU time to keep its leaders.
 # - pages runs commands with their default timeouts.
 # - console: Chromium cancels its requests whenever Docker adds or removes a network interface.
-CI := chaos-beside lint test-next -sim -model -check-generate -compat +test-slow faults mutants +pages +console +race
+CI := chaos-beside lint -lint-sdk test-next -sim -model -check-generate -compat +test-slow faults mutants +pages +console +race
 
 .PHONY: ci
 ci: tools build ## Everything that must pass for each change
@@ -318,8 +322,9 @@ nightly: tools $(if $(filter +chaos-beside faults +timing,$(nightly-stages)),too
 ## Shipping it: docs/operate/install.md.
 
 .PHONY: package
-package: build ## A Debian package and an archive of the working tree, in dist/
+package: build ## A Debian package, an archive, a Python wheel and an npm archive of the working tree, in dist/
 	@scripts/package dist/writ dist
+	@scripts/package-sdk dist
 
 .PHONY: release
 release: ## Program, package, archive, module and image of TAG=v0.4.0

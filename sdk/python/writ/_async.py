@@ -1,0 +1,153 @@
+"""The client for asyncio."""
+
+import asyncio
+import ssl
+from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
+from contextlib import closing
+from datetime import datetime
+from typing import TypeVar
+
+from . import _requests as requests
+from ._results import Changes, Entity, KeyOutcome, Outcome, Reply, Selection
+from ._retry import MAX_SILENCE, Call, Cluster, Request, Response, TransportError
+from ._streams import Connection, Pool, within
+
+T = TypeVar("T")
+
+
+class AsyncClient:
+    """A client for one cluster and one event loop, with the arguments and methods of Client.
+
+    If a task is cancelled during submit, its command may still take effect. Pass a key of your own if
+    you need to find out.
+    """
+
+    def __init__(
+        self,
+        nodes: Sequence[str],
+        *,
+        token: str | None = None,
+        tenant: str | None = None,
+        tls: ssl.SSLContext | None = None,
+        timeout: float = 60,
+    ) -> None:
+        self._cluster = Cluster(nodes, token, tenant, tls)
+        self._timeout = timeout
+        self._pool = Pool()
+
+    async def __aenter__(self) -> "AsyncClient":
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+    async def close(self) -> None:
+        """Closes the idle connections."""
+        self._pool.close()
+
+    async def submit(
+        self,
+        kind: str,
+        id: str,
+        command: object,
+        fields: Mapping[str, object] | None = None,
+        *,
+        key: str | None = None,
+        issued_at: datetime | None = None,
+        if_version: int | None = None,
+        timeout: float | None = None,
+    ) -> Outcome:
+        """Sends a command until its outcome is known. See Client.submit."""
+        return await self._run(requests.submit(kind, id, command, fields, key, issued_at, if_version), timeout)
+
+    async def outcome(
+        self, kind: str, id: str, command: str, key: str, *, issued_at: datetime | None = None
+    ) -> KeyOutcome:
+        """Looks up what happened to a key, without sending its command."""
+        return await self._run(requests.ask("outcome", kind, id, command, key, issued_at))
+
+    async def cancel(
+        self, kind: str, id: str, command: str, key: str, *, issued_at: datetime | None = None
+    ) -> KeyOutcome:
+        """Prevents a key from being executed. If it already was, the result has its outcome."""
+        return await self._run(requests.ask("cancel", kind, id, command, key, issued_at))
+
+    async def read(self, kind: str, id: str, *, min_version: int | None = None, stale: bool = False) -> Reply:
+        """Returns an entity's state. With min_version, it waits until the entity has that version."""
+        return await self._run(requests.read(kind, id, min_version, stale))
+
+    async def query(
+        self,
+        kind: str,
+        id: str,
+        query: object,
+        fields: Mapping[str, object] | None = None,
+        *,
+        min_version: int | None = None,
+        stale: bool = False,
+    ) -> Reply:
+        """Runs a query, given like the command of submit."""
+        return await self._run(requests.query(kind, id, query, fields, min_version, stale))
+
+    async def count(self, kind: str, where: Selection = Selection()) -> int:
+        """Counts the selected entities."""
+        return await self._run(requests.count(kind, where))
+
+    async def list(
+        self, kind: str, where: Selection = Selection(), *, states: bool = True, page_size: int = 1000
+    ) -> AsyncIterator[Entity]:
+        """Yields the selected entities, and fetches them page by page."""
+        token = None
+        while token != "":
+            entities, token = await self._run(requests.page(kind, where, states, page_size, token))
+            for entity in entities:
+                yield entity
+
+    async def watch(
+        self, kind: str, id: str | None = None, *, cursor: str | None = None, existing: bool = False
+    ) -> AsyncGenerator[Changes, None]:
+        """Yields the changes to a kind or to one entity. See Client.watch."""
+        watch = requests.Watch(self._cluster, kind, id, cursor, existing, self._timeout)
+        while True:
+            node, limit = watch.call.begin()
+            try:
+                with closing(await Connection.open(node, limit)) as connection:
+                    await within(MAX_SILENCE, connection.send(watch.call))
+                    while isinstance(event := await within(MAX_SILENCE, _next_event(connection, watch)), Changes):
+                        yield event
+                        watch.advance(event)
+                pause = watch.call.refused(event)
+            except TransportError as error:
+                pause = watch.call.failed(error)
+            await asyncio.sleep(pause)
+
+    async def _run(self, request: Request[T], timeout: float | None = None) -> T:
+        call = Call(self._cluster, request, self._timeout if timeout is None else timeout)
+        while True:
+            try:
+                response = await self._attempt(call)
+            except TransportError as error:
+                await asyncio.sleep(call.failed(error))
+                continue
+            if result := call.result(response):
+                return result[0]
+            await asyncio.sleep(call.refused(response))
+
+    async def _attempt(self, call: Call[T]) -> Response:
+        node, limit = call.begin()
+        connection = self._pool.take(node) or await Connection.open(node, limit)
+        try:
+            response = await within(limit, connection.exchange(call))
+        except BaseException:
+            connection.close()
+            raise
+        self._pool.put(connection)
+        return response
+
+
+async def _next_event(connection: Connection, watch: requests.Watch) -> Changes | Response:
+    if connection.status != 200:
+        return await connection.read()
+    while True:
+        if event := watch.on_line(await connection.readline()):
+            return event

@@ -1,0 +1,149 @@
+"""Builds the requests of the HTTP API, and parses their responses."""
+
+import dataclasses
+import json
+import uuid
+from datetime import datetime, timezone
+from typing import Literal
+from urllib.parse import quote, urlencode
+
+from ._json import Json, encode, format_time, parse_time
+from ._results import Changes, Entity, KeyOutcome, Outcome, Reply, Selection
+from ._retry import Body, Call, Cluster, Request, Response, integer, parse_object, printable, stored_error
+
+
+def _path(*segments: str, suffix: str = "", **parameters: str | int | None) -> str:
+    if not all(isinstance(s, str) and s for s in segments):
+        raise ValueError(f"the kind, id and message name must be strings that are not empty: got {segments}")
+    given = {k: "true" if v is True else v for k, v in parameters.items() if v is not None and v is not False}
+    # Dots are escaped too, so that the ids "." and ".." are not taken for directories.
+    escaped = (quote(s, safe="") if s.strip(".") else s.replace(".", "%2E") for s in segments)
+    return "/v1/" + "/".join(escaped) + suffix + ("?" + urlencode(given) if given else "")
+
+
+def _key_header(key: str) -> dict[str, str]:
+    # The quoted form keeps commas, spaces and words such as "null" unambiguous.
+    return {"Idempotency-Key": json.dumps(printable("the idempotency key", key))}
+
+
+def _message(message: object, fields: object) -> tuple[str, bytes]:
+    if isinstance(message, str):
+        return message, encode(fields)
+    if fields is None and dataclasses.is_dataclass(message) and not isinstance(message, type):
+        return type(message).__name__, encode(message)
+    raise TypeError("give the message as a dataclass instance, or as its name followed by its fields")
+
+
+def _outcome(body: Body, key: str, attempts: int) -> Outcome:
+    at = body.get("accepted_at")
+    accepted_at = parse_time(at) if isinstance(at, str) else None
+    return Outcome(body.get("reply"), body["replayed"] is True, integer(body, "version"), accepted_at, key, attempts)
+
+
+def submit(
+    kind: str,
+    id: str,
+    command: object,
+    fields: object,
+    key: str | None,
+    issued_at: datetime | None,
+    if_version: int | None,
+) -> Request[Outcome]:
+    name, body = _message(command, fields)
+    used = str(uuid.uuid4()) if key is None else key
+    issued_at = issued_at or datetime.now(timezone.utc)
+    path = _path(kind, id, name, issued_at=format_time(issued_at), if_version=if_version)
+    return Request("POST", path, lambda b, n: _outcome(b, used, n), _key_header(used), body, used, issued_at)
+
+
+def ask(
+    what: Literal["outcome", "cancel"], kind: str, id: str, command: str, key: str, issued_at: datetime | None
+) -> Request[KeyOutcome]:
+    def parse(body: Body, attempts: int) -> KeyOutcome:
+        state = str(body["state"])
+        if body["executed"] == "yes":
+            return KeyOutcome(state, "yes", _outcome(body, key, attempts), None)
+        error = stored_error(body) if body.get("rejected") else None
+        if error:
+            error.key = key
+        return KeyOutcome(state, "no" if body["executed"] == "no" else "unknown", None, error)
+
+    path = _path(kind, id, command, what, issued_at=format_time(issued_at) if issued_at else None)
+    return Request("GET" if what == "outcome" else "POST", path, parse, _key_header(key))
+
+
+def read(kind: str, id: str, min_version: int | None, stale: bool) -> Request[Reply]:
+    path = _path(kind, id, min_version=min_version, stale=stale)
+    return Request("GET", path, lambda b, _: Reply(b["state"], integer(b, "version")))
+
+
+def query(kind: str, id: str, query: object, fields: object, min_version: int | None, stale: bool) -> Request[Reply]:
+    name, body = _message(query, fields)
+    path = _path(kind, id, name, "query", min_version=min_version, stale=stale)
+    return Request("POST", path, lambda b, _: Reply(b["reply"], integer(b, "version")), body=body)
+
+
+def _selection(s: Selection) -> dict[str, str | int | None]:
+    return {
+        "prefix": s.prefix,
+        "index": s.index,
+        "value": s.value,
+        "from": s.start,
+        "to": s.end,
+        "deleted": s.deleted,
+        "stale": s.stale,
+    }
+
+
+def _entities(items: Json) -> list[Entity]:
+    if not isinstance(items, list):
+        raise TypeError("entities is not a list")
+    return [_entity(item) for item in items if isinstance(item, dict)]
+
+
+def _entity(e: Body) -> Entity:
+    index_value = str(e["index_value"]) if "index_value" in e else None
+    return Entity(str(e["id"]), integer(e, "version"), e.get("state"), e.get("deleted") is True, index_value)
+
+
+def page(kind: str, where: Selection, states: bool, size: int, token: str | None) -> Request[tuple[list[Entity], str]]:
+    path = _path(kind, suffix="", states=states, page_size=size, page_token=token, **_selection(where))
+    return Request("GET", path, lambda b, _: (_entities(b["entities"]), str(b.get("next_page_token", ""))))
+
+
+def count(kind: str, where: Selection) -> Request[int]:
+    return Request("GET", _path(kind, suffix=":count", **_selection(where)), lambda b, _: int(str(b["count"])))
+
+
+def _changes(body: Body, _: int) -> Changes:
+    return Changes(_entities(body["entities"]), str(body["cursor"]), body["caught_up"] is True)
+
+
+class Watch:
+    """The position of a change stream, and the attempts to reopen it there."""
+
+    def __init__(
+        self, cluster: Cluster, kind: str, id: str | None, cursor: str | None, existing: bool, timeout: float
+    ) -> None:
+        self._cluster, self._timeout = cluster, timeout
+        self._kind, self._id, self._existing = kind, id, existing
+        self.call = self._call_from(cursor)
+
+    def _call_from(self, cursor: str | None) -> Call[Changes]:
+        path = _path(self._kind, suffix=":watch", id=self._id, cursor=cursor, existing=self._existing and not cursor)
+        return Call(self._cluster, Request("GET", path, _changes), self._timeout)
+
+    def on_line(self, line: bytes) -> Changes | Response | None:
+        """Parses a line of server-sent events. A Response is the error that ends the stream."""
+        if not (line.startswith(b"data: ") and line.endswith(b"\n")):
+            return None
+        data = line.removeprefix(b"data: ")
+        body = parse_object(data)
+        if body and "reason" in body:
+            return Response(503, None, json.dumps({**body, "executed": "no"}).encode())
+        result = self.call.result(Response(200, None, data))
+        return result[0] if result else Response(200, None, b"")
+
+    def advance(self, changes: Changes) -> None:
+        """Records that the caller has handled a batch, and restarts the timeout."""
+        self.call = self._call_from(changes.cursor)

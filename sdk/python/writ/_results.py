@@ -1,0 +1,78 @@
+"""The results of calls."""
+
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Literal
+
+from ._errors import OutcomeUnknownError, RejectedError
+from ._json import Json
+
+
+@dataclass(frozen=True)
+class Outcome:
+    """An executed command."""
+
+    reply: Json
+    replayed: bool
+    """True if an earlier attempt with the same key executed it."""
+    version: int
+    accepted_at: datetime | None
+    key: str
+    attempts: int
+
+
+@dataclass(frozen=True)
+class KeyOutcome:
+    """What is known about an idempotency key."""
+
+    state: str
+    """EXECUTED, REJECTED, CANCELLED, IN_FLIGHT or NEVER_SEEN."""
+    executed: Literal["yes", "no", "unknown"]
+    outcome: Outcome | None
+    error: RejectedError | OutcomeUnknownError | None
+    """The error that a retry of the command would raise, if the outcome is a stored one."""
+
+
+@dataclass(frozen=True)
+class Reply:
+    """An entity's state, or its answer to a query."""
+
+    value: Json
+    version: int
+    """0 if the entity has never received a command or an event."""
+
+
+@dataclass(frozen=True)
+class Entity:
+    """An entity in a list or a change stream."""
+
+    id: str
+    version: int
+    state: Json
+    deleted: bool
+    index_value: str | None
+
+
+@dataclass(frozen=True)
+class Changes:
+    """A batch of a change stream. Store cursor to continue after it."""
+
+    entities: list[Entity]
+    cursor: str
+    caught_up: bool
+
+
+@dataclass(frozen=True)
+class Selection:
+    """Selects entities of a kind, by the prefix of their id or by an index."""
+
+    prefix: str | None = None
+    index: str | None = None
+    value: str | None = None
+    start: str | None = None
+    """The lowest index value, inclusive."""
+    end: str | None = None
+    """The highest index value, exclusive."""
+    deleted: bool = False
+    stale: bool = False
+    """Lets any replica answer, so that the result may be out of date."""

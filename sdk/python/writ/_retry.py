@@ -1,0 +1,207 @@
+"""Decides where a call's attempts go and when it ends. It does no I/O, so both clients share it."""
+
+import json
+import random
+import ssl
+import time
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from datetime import datetime
+from typing import Generic, NamedTuple, TypeVar
+from urllib.parse import quote, urlsplit
+
+from ._errors import NotExecutedError, OutcomeUnknownError, RejectedError, WritError
+from ._json import Json
+
+T = TypeVar("T")
+Body = dict[str, Json]
+
+RETRIED = frozenset({"NOT_EXECUTED", "OVERLOADED", "NOT_YET", "OUTCOME_UNKNOWN", "IN_FLIGHT"})
+
+# The first attempts are short, so that a frozen node is left quickly. Later ones outlast the 30 seconds
+# for which a node waits for a deferred reply.
+MIN_ATTEMPT, MAX_ATTEMPT = 5.0, 35.0
+MIN_PAUSE, MAX_PAUSE = 0.025, 2.0
+
+# No retry starts this close to the deadline. Cutting it off would turn "not executed" into "unknown".
+LAST_ATTEMPT = 0.25
+
+# A node sends a batch at least every five seconds, so a stream that is silent for this long is dead.
+MAX_SILENCE = 20.0
+
+# The most idle connections that a client keeps per node.
+MAX_IDLE = 64
+
+
+class Node(NamedTuple):
+    url: str
+    host: str
+    port: int
+    prefix: str
+    tls: ssl.SSLContext | None
+
+
+class Cluster:
+    """The addresses and credentials of a client."""
+
+    def __init__(self, urls: Sequence[str], token: str | None, tenant: str | None, tls: ssl.SSLContext | None):
+        urls = [u.strip() for u in (urls.split(",") if isinstance(urls, str) else urls) if u.strip()]
+        if not urls:
+            raise ValueError("give the URL of at least one node, such as http://localhost:7401")
+        if tls is None and any(url.startswith("https:") for url in urls):
+            tls = ssl.create_default_context()
+        self.nodes = [_parse_node(url, tls) for url in urls]
+        self.preferred = random.randrange(len(self.nodes))
+        self.headers = {"Content-Type": "application/json"}
+        if token:
+            self.headers["Authorization"] = "Bearer " + printable("the token", token.strip())
+        if tenant is not None:
+            self.headers["Writ-Tenant"] = quote(printable("the tenant", tenant, ascii_only=False), safe="")
+
+
+def _parse_node(url: str, tls: ssl.SSLContext | None) -> Node:
+    parts = urlsplit(url)
+    if parts.scheme not in ("http", "https") or not parts.hostname or parts.query or parts.username:
+        raise ValueError(f"{url!r} is not the URL of a node's HTTP port: write it as http://localhost:7401")
+    secure = parts.scheme == "https"
+    if tls is not None and not secure:
+        raise ValueError(f"{url!r} would not use TLS: write https://")
+    return Node(url, parts.hostname, parts.port or (443 if secure else 80), parts.path.rstrip("/"), tls)
+
+
+def printable(what: str, text: str, ascii_only: bool = True) -> str:
+    """Returns text if it can be sent in a header. The error never repeats it, because it may be secret."""
+    if not (text and text.isprintable() and (text.isascii() or not ascii_only)):
+        raise ValueError(f"{what} must not be empty, and must be printable{' ASCII' if ascii_only else ''}")
+    return text
+
+
+@dataclass(frozen=True)
+class Request(Generic[T]):
+    method: str
+    path: str
+    parse: Callable[[Body, int], T]
+    """Builds the result from the response and the number of attempts."""
+    headers: Mapping[str, str] = field(default_factory=dict)
+    body: bytes | None = None
+    key: str | None = None
+    """Set only for a command."""
+    issued_at: datetime | None = None
+
+
+class Response(NamedTuple):
+    status: int
+    retry_after: str | None
+    body: bytes
+
+
+class TransportError(Exception):
+    """An attempt got no complete response."""
+
+    def __init__(self, cause: BaseException, sent: bool) -> None:
+        super().__init__(str(cause) or type(cause).__name__)
+        self.sent = sent
+        self.permanent = isinstance(cause, ssl.SSLCertVerificationError)
+
+
+def stored_error(body: Body) -> RejectedError | OutcomeUnknownError:
+    """Converts a stored rejection. An unfinished deferred reply is stored as one, but may have taken effect."""
+    if body.get("executed") != "no":
+        return OutcomeUnknownError(*_problem(body))
+    error = RejectedError(*_problem(body))
+    error.replayed, error.version = body.get("replayed") is True, integer(body, "version")
+    return error
+
+
+def _problem(body: Body) -> tuple[str, str, dict[str, str]]:
+    metadata = body.get("metadata")
+    details = {name: str(value) for name, value in metadata.items()} if isinstance(metadata, dict) else {}
+    return str(body.get("reason", "")), str(body.get("detail", "")), details
+
+
+def integer(body: Body, name: str) -> int:
+    value = body.get(name)
+    return value if isinstance(value, int) else 0
+
+
+def parse_object(text: bytes) -> Body | None:
+    try:
+        value: Json = json.loads(text)
+    except (ValueError, RecursionError):
+        return None
+    return value if isinstance(value, dict) else None
+
+
+class Call(Generic[T]):
+    """The attempts of one request. After each failure, its methods return a pause or raise the final error."""
+
+    def __init__(self, cluster: Cluster, request: Request[T], timeout: float) -> None:
+        if not timeout > 0:
+            raise ValueError(f"the timeout is {timeout}: give a positive number of seconds")
+        self.request = request
+        self.headers = {**cluster.headers, **request.headers}
+        self._cluster = cluster
+        self._index = cluster.preferred
+        self._deadline = time.monotonic() + timeout
+        self._attempts = 0
+        self._attempt_limit = MIN_ATTEMPT
+        self._pause = MIN_PAUSE
+        self._in_doubt = False
+        self._untrusted: set[int] = set()
+
+    def begin(self) -> tuple[Node, float]:
+        """Returns the node and the time limit of the next attempt."""
+        self._attempts += 1
+        return self._cluster.nodes[self._index], max(0.001, min(self._attempt_limit, self._deadline - time.monotonic()))
+
+    def result(self, response: Response) -> tuple[T] | None:
+        """Returns the result in a tuple, or None if the response is not a success from Writ."""
+        body = parse_object(response.body) if response.status == 200 else None
+        if body is None or self.request.key is not None and body.get("executed") != "yes":
+            return None
+        try:
+            result = self.request.parse(body, self._attempts)
+        except (KeyError, TypeError, ValueError):
+            return None
+        self.succeeded()
+        return (result,)
+
+    def succeeded(self) -> None:
+        self._cluster.preferred = self._index
+
+    def refused(self, response: Response) -> float:
+        body = parse_object(response.body)
+        if body is None or not body.get("reason") or body.get("executed") not in ("no", "unknown"):
+            # A proxy may have passed the request on before it failed.
+            self._in_doubt = True
+            detail = f"{self._cluster.nodes[self._index].url} answered with status {response.status}, but not as Writ"
+            return self._retry(("", detail, {}), response.status >= 500 or response.status in (408, 429))
+        if body.get("rejected"):
+            raise self._describe(stored_error(body))
+        self._in_doubt |= body["executed"] == "unknown"
+        wait = float(response.retry_after) if response.retry_after and response.retry_after.isdecimal() else 0
+        return self._retry(_problem(body), str(body["reason"]) in RETRIED, wait)
+
+    def failed(self, error: TransportError) -> float:
+        self._in_doubt |= error.sent
+        if error.sent:
+            self._attempt_limit = min(2 * self._attempt_limit, MAX_ATTEMPT)
+        if error.permanent:
+            self._untrusted.add(self._index)
+        detail = f"no answer from {self._cluster.nodes[self._index].url}: {error}"
+        return self._retry(("", detail, {}), len(self._untrusted) < len(self._cluster.nodes))
+
+    def _retry(self, problem: tuple[str, str, dict[str, str]], helps: bool, wait: float = 0) -> float:
+        wait += random.uniform(0, self._pause)
+        if helps and time.monotonic() + wait + LAST_ATTEMPT < self._deadline:
+            self._pause = min(2 * self._pause, MAX_PAUSE)
+            self._index = (self._index + 1) % len(self._cluster.nodes)
+            return wait
+        if self.request.key is None:
+            raise self._describe(WritError(*problem))
+        # A later refusal says nothing about an attempt whose answer was lost.
+        raise self._describe((OutcomeUnknownError if self._in_doubt else NotExecutedError)(*problem))
+
+    def _describe(self, error: WritError) -> WritError:
+        error.attempts, error.key, error.issued_at = self._attempts, self.request.key, self.request.issued_at
+        return error

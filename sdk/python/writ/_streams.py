@@ -1,0 +1,128 @@
+"""The part of HTTP/1.1 that AsyncClient needs. The standard library has no client for asyncio."""
+
+import asyncio
+from collections.abc import Awaitable
+from typing import TypeVar
+
+from ._retry import MAX_IDLE, Call, Node, Response, TransportError
+
+T = TypeVar("T")
+
+_PIECE_BYTES = 1 << 16
+
+
+async def within(timeout: float, operation: Awaitable[T], sent: bool = True) -> T:
+    """Awaits I/O, and turns its failures and malformed responses into a TransportError."""
+    try:
+        return await asyncio.wait_for(operation, timeout)
+    except (OSError, EOFError, ValueError, asyncio.TimeoutError, asyncio.LimitOverrunError) as error:
+        raise TransportError(error, sent) from error
+
+
+class Connection:
+    """A connection to one node, for one request at a time."""
+
+    def __init__(self, node: Node, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        self.node = node
+        self.status = 0
+        self._reader, self._writer = reader, writer
+        self._headers: dict[str, str] = {}
+        self._left: int | None = 0  # bytes of the body or chunk; None if the body ends with the connection
+        self._chunked = False  # more chunks follow
+        self._buffer = bytearray()
+
+    @classmethod
+    async def open(cls, node: Node, timeout: float) -> "Connection":
+        reader, writer = await within(timeout, asyncio.open_connection(node.host, node.port, ssl=node.tls), sent=False)
+        return cls(node, reader, writer)
+
+    def close(self) -> None:
+        self._writer.transport.abort()
+
+    def reusable(self) -> bool:
+        closed = self._reader.at_eof() or self._writer.is_closing()
+        return not closed and self._left == 0 and self._headers.get("connection", "").lower() != "close"
+
+    async def exchange(self, call: Call[T]) -> Response:
+        await self.send(call)
+        return await self.read()
+
+    async def send(self, call: Call[T]) -> None:
+        """Sends a request, and reads the status and the headers of its response."""
+        request, node = call.request, self.node
+        body = request.body or b""
+        host = f"[{node.host}]" if ":" in node.host else node.host
+        headers = {**call.headers, "Host": f"{host}:{node.port}", "Content-Length": str(len(body))}
+        lines = [f"{request.method} {node.prefix}{request.path} HTTP/1.1", *(f"{k}: {v}" for k, v in headers.items())]
+        self._writer.write("\r\n".join(lines).encode() + b"\r\n\r\n" + body)
+        await self._writer.drain()
+
+        status, *fields = (await self._reader.readuntil(b"\r\n\r\n")).decode("latin-1").strip().split("\r\n")
+        self.status = int(status.partition(" ")[2][:3])
+        self._headers = {k.lower(): v.strip() for k, _, v in (f.partition(":") for f in fields)}
+        self._chunked = self._headers.get("transfer-encoding", "").lower() == "chunked"
+        length = self._headers.get("content-length")
+        self._left = 0 if self._chunked else None if length is None else int(length)
+
+    async def read(self) -> Response:
+        """Reads the whole body."""
+        pieces = []
+        while piece := await self._piece():
+            pieces.append(piece)
+        return Response(self.status, self._headers.get("retry-after"), b"".join(pieces))
+
+    async def readline(self) -> bytes:
+        """Reads the next line of the body, and raises EOFError after the last one."""
+        searched = 0
+        while (end := self._buffer.find(b"\n", searched) + 1) == 0:
+            searched = len(self._buffer)
+            piece = await self._piece()
+            if not piece:
+                raise EOFError("the stream has ended")
+            self._buffer += piece
+        line = bytes(self._buffer[:end])
+        del self._buffer[:end]
+        return line
+
+    async def _piece(self) -> bytes:
+        if self._left is None:
+            return await self._reader.read(_PIECE_BYTES)
+        if self._left == 0 and self._chunked:
+            self._left = int((await self._reader.readline()).partition(b";")[0], 16)
+            if self._left == 0:
+                self._chunked = False
+                while (await self._reader.readline()).strip():  # trailers
+                    pass
+        piece = await self._reader.readexactly(min(self._left, _PIECE_BYTES))
+        self._left -= len(piece)
+        if self._left == 0 and self._chunked:
+            await self._reader.readexactly(len(b"\r\n"))
+        return piece
+
+
+class Pool:
+    """Keeps idle connections for reuse."""
+
+    def __init__(self) -> None:
+        self._idle: dict[Node, list[Connection]] = {}
+
+    def take(self, node: Node) -> Connection | None:
+        while idle := self._idle.get(node):
+            connection = idle.pop()
+            if connection.reusable():
+                return connection
+            connection.close()
+        return None
+
+    def put(self, connection: Connection) -> None:
+        idle = self._idle.setdefault(connection.node, [])
+        if connection.reusable() and len(idle) < MAX_IDLE:
+            idle.append(connection)
+        else:
+            connection.close()
+
+    def close(self) -> None:
+        for connections in self._idle.values():
+            for connection in connections:
+                connection.close()
+        self._idle.clear()

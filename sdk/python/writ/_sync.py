@@ -1,0 +1,244 @@
+"""The blocking client."""
+
+import http.client
+import ssl
+import threading
+import time
+from collections.abc import Generator, Iterator, Mapping, Sequence
+from contextlib import closing
+from datetime import datetime
+from typing import TypeVar
+
+from . import _requests as requests
+from ._results import Changes, Entity, KeyOutcome, Outcome, Reply, Selection
+from ._retry import MAX_IDLE, MAX_SILENCE, Call, Cluster, Node, Request, Response, TransportError
+
+T = TypeVar("T")
+_IO_ERRORS = (OSError, http.client.HTTPException)
+
+
+class Client:
+    """A client for one cluster. It is safe to share between threads.
+
+    nodes are the URLs of the nodes' HTTP APIs. tenant acts for another tenant than the token's own.
+    tls verifies https nodes; the default trusts the system's authorities. timeout is the number of
+    seconds for which a call is retried.
+    """
+
+    def __init__(
+        self,
+        nodes: Sequence[str],
+        *,
+        token: str | None = None,
+        tenant: str | None = None,
+        tls: ssl.SSLContext | None = None,
+        timeout: float = 60,
+    ) -> None:
+        self._cluster = Cluster(nodes, token, tenant, tls)
+        self._timeout = timeout
+        self._pool = _Pool()
+
+    def __enter__(self) -> "Client":
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Closes the idle connections."""
+        self._pool.close()
+
+    def submit(
+        self,
+        kind: str,
+        id: str,
+        command: object,
+        fields: Mapping[str, object] | None = None,
+        *,
+        key: str | None = None,
+        issued_at: datetime | None = None,
+        if_version: int | None = None,
+        timeout: float | None = None,
+    ) -> Outcome:
+        """Sends a command, and retries it on all nodes until its outcome is known or the timeout ends.
+
+        command is a dataclass instance whose class has the command's name, or that name followed by
+        fields. A missing key is generated, which protects only the retries of this call. To survive a
+        crash of your program, store a key and issued_at first, and pass both to every call.
+
+        It raises RejectedError, NotExecutedError or OutcomeUnknownError.
+        """
+        return self._run(requests.submit(kind, id, command, fields, key, issued_at, if_version), timeout)
+
+    def outcome(self, kind: str, id: str, command: str, key: str, *, issued_at: datetime | None = None) -> KeyOutcome:
+        """Looks up what happened to a key, without sending its command."""
+        return self._run(requests.ask("outcome", kind, id, command, key, issued_at))
+
+    def cancel(self, kind: str, id: str, command: str, key: str, *, issued_at: datetime | None = None) -> KeyOutcome:
+        """Prevents a key from being executed. If it already was, the result has its outcome."""
+        return self._run(requests.ask("cancel", kind, id, command, key, issued_at))
+
+    def read(self, kind: str, id: str, *, min_version: int | None = None, stale: bool = False) -> Reply:
+        """Returns an entity's state. With min_version, it waits until the entity has that version."""
+        return self._run(requests.read(kind, id, min_version, stale))
+
+    def query(
+        self,
+        kind: str,
+        id: str,
+        query: object,
+        fields: Mapping[str, object] | None = None,
+        *,
+        min_version: int | None = None,
+        stale: bool = False,
+    ) -> Reply:
+        """Runs a query, given like the command of submit."""
+        return self._run(requests.query(kind, id, query, fields, min_version, stale))
+
+    def count(self, kind: str, where: Selection = Selection()) -> int:
+        """Counts the selected entities."""
+        return self._run(requests.count(kind, where))
+
+    def list(
+        self, kind: str, where: Selection = Selection(), *, states: bool = True, page_size: int = 1000
+    ) -> Iterator[Entity]:
+        """Yields the selected entities, and fetches them page by page."""
+        token = None
+        while token != "":
+            entities, token = self._run(requests.page(kind, where, states, page_size, token))
+            yield from entities
+
+    def watch(
+        self, kind: str, id: str | None = None, *, cursor: str | None = None, existing: bool = False
+    ) -> Generator[Changes, None, None]:
+        """Yields the changes to a kind or to one entity, and reconnects where it stopped.
+
+        With existing, it starts with all entities. An idle stream yields empty batches.
+        """
+        watch = requests.Watch(self._cluster, kind, id, cursor, existing, self._timeout)
+        while True:
+            node, limit = watch.call.begin()
+            try:
+                with closing(_connect(node, limit)) as connection:
+                    end = yield from _follow(_send(connection, node, watch.call, MAX_SILENCE), watch)
+                pause = watch.call.refused(end)
+            except TransportError as error:
+                pause = watch.call.failed(error)
+            time.sleep(pause)
+
+    def _run(self, request: Request[T], timeout: float | None = None) -> T:
+        call = Call(self._cluster, request, self._timeout if timeout is None else timeout)
+        while True:
+            try:
+                response = self._attempt(call)
+            except TransportError as error:
+                time.sleep(call.failed(error))
+                continue
+            if result := call.result(response):
+                return result[0]
+            time.sleep(call.refused(response))
+
+    def _attempt(self, call: Call[T]) -> Response:
+        node, limit = call.begin()
+        connection = self._pool.take(node) or _connect(node, limit)
+        try:
+            response = _read(_send(connection, node, call, limit))
+        except BaseException:
+            connection.close()
+            raise
+        self._pool.put(node, connection)
+        return response
+
+
+class _Pool:
+    """Keeps idle connections for reuse."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._idle: dict[Node, list[http.client.HTTPConnection]] = {}
+
+    def take(self, node: Node) -> http.client.HTTPConnection | None:
+        with self._lock:
+            while idle := self._idle.get(node):
+                connection = idle.pop()
+                if _is_open(connection):
+                    return connection
+                connection.close()
+        return None
+
+    def put(self, node: Node, connection: http.client.HTTPConnection) -> None:
+        with self._lock:
+            idle = self._idle.setdefault(node, [])
+            if connection.sock is not None and len(idle) < MAX_IDLE:
+                idle.append(connection)
+                return
+        connection.close()
+
+    def close(self) -> None:
+        with self._lock:
+            idle, self._idle = self._idle, {}
+        for connections in idle.values():
+            for connection in connections:
+                connection.close()
+
+
+def _is_open(connection: http.client.HTTPConnection) -> bool:
+    """Checks an idle connection. Sending on one that the node has closed would leave the outcome unknown."""
+    connection.sock.settimeout(0)
+    try:
+        connection.sock.recv(1)
+    except (BlockingIOError, ssl.SSLWantReadError):
+        return True
+    except OSError:
+        pass
+    return False
+
+
+def _connect(node: Node, timeout: float) -> http.client.HTTPConnection:
+    connection = (
+        http.client.HTTPSConnection(node.host, node.port, timeout=timeout, context=node.tls)
+        if node.tls
+        else http.client.HTTPConnection(node.host, node.port, timeout=timeout)
+    )
+    try:
+        connection.connect()
+    except OSError as error:
+        connection.close()
+        raise TransportError(error, sent=False) from error
+    return connection
+
+
+def _send(
+    connection: http.client.HTTPConnection, node: Node, call: Call[T], timeout: float
+) -> http.client.HTTPResponse:
+    try:
+        connection.sock.settimeout(timeout)
+        connection.request(call.request.method, node.prefix + call.request.path, call.request.body, call.headers)
+        return connection.getresponse()
+    except _IO_ERRORS as error:
+        raise TransportError(error, sent=True) from error
+
+
+def _read(response: http.client.HTTPResponse) -> Response:
+    try:
+        return Response(response.status, response.getheader("Retry-After"), response.read())
+    except _IO_ERRORS as error:
+        raise TransportError(error, sent=True) from error
+
+
+def _follow(response: http.client.HTTPResponse, watch: requests.Watch) -> Generator[Changes, None, Response]:
+    """Yields the batches of one connection, and returns the error that ends it."""
+    with response:
+        if response.status != 200:
+            return _read(response)
+        try:
+            for line in response:
+                event = watch.on_line(line)
+                if isinstance(event, Response):
+                    return event
+                if event:
+                    yield event
+                    watch.advance(event)
+        except _IO_ERRORS as error:
+            raise TransportError(error, sent=True) from error
+    raise TransportError(EOFError("the stream has ended"), sent=True)

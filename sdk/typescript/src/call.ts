@@ -1,0 +1,190 @@
+import type { Cluster } from "./cluster.js";
+import { NotExecutedError, OutcomeUnknownError, Problem, RejectedError, WritError } from "./errors.js";
+import { JsonObject, isObject, parseObject } from "./json.js";
+import type { CallOptions } from "./types.js";
+
+const RETRIED = new Set(["NOT_EXECUTED", "OVERLOADED", "NOT_YET", "OUTCOME_UNKNOWN", "IN_FLIGHT"]);
+
+// The first attempts are short, so that a frozen node is left quickly. Later ones outlast the 30 seconds
+// for which a node waits for a deferred reply.
+const MIN_ATTEMPT_MS = 5_000;
+const MAX_ATTEMPT_MS = 35_000;
+const MIN_PAUSE_MS = 25;
+const MAX_PAUSE_MS = 2_000;
+
+// No retry starts this close to the deadline. Cutting it off would turn "not executed" into "unknown".
+const LAST_ATTEMPT_MS = 250;
+
+// Node.js gives these codes to failures before a request is sent. A browser gives none, so there every
+// failure counts as possibly sent.
+const NOT_CONNECTED = /^(ECONNREFUSED|ENOTFOUND|EAI_AGAIN|UND_ERR_CONNECT_TIMEOUT)$/;
+const UNTRUSTED = /CERT|^UNABLE_TO_VERIFY_LEAF_SIGNATURE$/;
+
+export interface Request {
+  method: "GET" | "POST";
+  path: string;
+  headers?: Record<string, string>;
+  body?: string;
+  /** Set only for a command. */
+  key?: string;
+  issuedAt?: Date;
+}
+
+/** One HTTP request. It is aborted when its timer runs out, or when the caller's signal fires. */
+export class Attempt {
+  private readonly controller = new AbortController();
+  readonly signal = this.controller.signal;
+  private readonly abort = () => this.controller.abort();
+
+  constructor(private readonly caller?: AbortSignal) {
+    caller?.addEventListener("abort", this.abort);
+  }
+
+  /** Awaits one step of the request, and aborts the request if that takes longer than ms. */
+  async within<T>(ms: number, step: Promise<T>): Promise<T> {
+    const timer = setTimeout(this.abort, ms);
+    try {
+      return await step;
+    } finally {
+      clearTimeout(timer);
+    }
+  }
+
+  end(): void {
+    this.caller?.removeEventListener("abort", this.abort);
+    this.abort();
+  }
+}
+
+/** The attempts of one request. After a failure, its methods wait for the next attempt or throw the final error. */
+export class Call {
+  attempts = 0;
+  private index: number;
+  private readonly deadline: number;
+  private attemptMs = MIN_ATTEMPT_MS;
+  private pauseMs = MIN_PAUSE_MS;
+  private inDoubt = false;
+  private readonly untrusted = new Set<number>();
+
+  constructor(private readonly cluster: Cluster, private readonly request: Request, private readonly options: CallOptions) {
+    const timeoutMs = options.timeoutMs ?? cluster.timeoutMs;
+    if (!(timeoutMs > 0)) throw new RangeError(`timeoutMs is ${timeoutMs}: give a positive number`);
+    this.index = cluster.preferred;
+    this.deadline = performance.now() + timeoutMs;
+  }
+
+  /** Repeats the request until a response has status 200 and the field expected. */
+  async run(expected: string): Promise<JsonObject> {
+    for (;;) {
+      const attempt = this.begin();
+      let response: Response, text: string;
+      try {
+        response = await attempt.within(this.limit(), this.send(attempt));
+        text = await attempt.within(this.limit(), response.text());
+      } catch (error) {
+        await this.failed(error);
+        continue;
+      } finally {
+        attempt.end();
+      }
+      const body = parseObject(text);
+      if (response.status === 200 && body?.[expected] !== undefined && (!this.request.key || body.executed === "yes")) {
+        this.succeeded();
+        return body;
+      }
+      await this.refused(response.status, body, response.headers.get("Retry-After"));
+    }
+  }
+
+  begin(): Attempt {
+    if (this.options.signal?.aborted) throw this.finalError({ reason: "", detail: "the call was aborted" });
+    this.attempts++;
+    return new Attempt(this.options.signal);
+  }
+
+  /** The time limit of the current attempt. */
+  limit(): number {
+    return Math.max(1, Math.min(this.attemptMs, this.deadline - performance.now()));
+  }
+
+  send({ signal }: Attempt): Promise<Response> {
+    const { method, path, headers, body } = this.request;
+    const init: RequestInit = { method, body, signal, redirect: "manual", headers: { ...this.cluster.headers, ...headers } };
+    return this.cluster.fetch(this.node() + path, init);
+  }
+
+  succeeded(): void {
+    this.cluster.preferred = this.index;
+  }
+
+  /** Handles a response that is not a success. */
+  refused(status: number, body?: JsonObject, retryAfter?: string | null): Promise<void> {
+    if (!body?.reason || (body.executed !== "no" && body.executed !== "unknown")) {
+      this.inDoubt = true; // a proxy may have passed the request on before it failed
+      const detail = `${this.node()} answered with status ${status}, but not as Writ`;
+      return this.retry({ reason: "", detail }, status >= 500 || status === 408 || status === 429);
+    }
+    if (body.rejected) throw this.describe(storedError(body));
+    this.inDoubt ||= body.executed === "unknown";
+    return this.retry(problemOf(body), RETRIED.has(String(body.reason)), 1000 * Number(retryAfter) || 0);
+  }
+
+  /** Handles an attempt that got no complete response. */
+  failed(error: unknown): Promise<void> {
+    const cause = isObject(error) && isObject(error.cause) ? error.cause : error;
+    const code = isObject(cause) ? String(cause.code) : "";
+    if (UNTRUSTED.test(code)) {
+      this.untrusted.add(this.index);
+    } else if (!NOT_CONNECTED.test(code)) {
+      this.inDoubt = true;
+      this.attemptMs = Math.min(2 * this.attemptMs, MAX_ATTEMPT_MS);
+    }
+    const detail = `no answer from ${this.node()}: ${(cause instanceof Error && cause.message) || code || String(cause)}`;
+    return this.retry({ reason: "", detail }, this.untrusted.size < this.cluster.nodes.length);
+  }
+
+  private async retry(problem: Problem, helps: boolean, waitMs = 0): Promise<void> {
+    waitMs += Math.random() * this.pauseMs;
+    if (!helps || performance.now() + waitMs + LAST_ATTEMPT_MS >= this.deadline) throw this.finalError(problem);
+    this.pauseMs = Math.min(2 * this.pauseMs, MAX_PAUSE_MS);
+    this.index = (this.index + 1) % this.cluster.nodes.length;
+    await sleep(waitMs, this.options.signal);
+  }
+
+  private finalError(problem: Problem): WritError {
+    if (this.request.key === undefined) return this.describe(new WritError(problem));
+    // A later refusal says nothing about an attempt whose answer was lost.
+    return this.describe(this.inDoubt ? new OutcomeUnknownError(problem) : new NotExecutedError(problem));
+  }
+
+  private describe(error: WritError): WritError {
+    return Object.assign(error, { attempts: this.attempts, key: this.request.key, issuedAt: this.request.issuedAt });
+  }
+
+  private node(): string {
+    return this.cluster.nodes[this.index] ?? "";
+  }
+}
+
+/** Converts a stored rejection. An unfinished deferred reply is stored as one, but may have taken effect. */
+export function storedError(body: JsonObject): RejectedError | OutcomeUnknownError {
+  if (body.executed !== "no") return new OutcomeUnknownError(problemOf(body));
+  return new RejectedError(problemOf(body), body.replayed === true, Number(body.version ?? 0));
+}
+
+function problemOf({ reason, detail, metadata }: JsonObject): Problem {
+  const details = Object.entries(isObject(metadata) ? metadata : {}).map(([name, value]) => [name, String(value)] as const);
+  return { reason: String(reason ?? ""), detail: String(detail ?? ""), metadata: Object.fromEntries(details) };
+}
+
+function sleep(ms: number, signal?: AbortSignal): Promise<void> {
+  return new Promise((resolve) => {
+    const wake = () => {
+      clearTimeout(timer);
+      signal?.removeEventListener("abort", wake);
+      resolve();
+    };
+    const timer = setTimeout(wake, signal?.aborted ? 0 : ms);
+    signal?.addEventListener("abort", wake);
+  });
+}

@@ -1,0 +1,37 @@
+import type { ClientOptions } from "./types.js";
+
+/** The validated addresses and credentials of a client. */
+export class Cluster {
+  readonly nodes: string[];
+  readonly headers: Record<string, string> = { "Content-Type": "application/json" };
+  readonly timeoutMs: number;
+  readonly fetch: typeof fetch;
+  /** The index of the node that answered last. */
+  preferred: number;
+
+  constructor({ nodes, token, tenant, timeoutMs, fetch: ownFetch }: ClientOptions) {
+    if (!Array.isArray(nodes) || nodes.length === 0) {
+      throw new TypeError("nodes must list the URL of at least one node, such as http://localhost:7401");
+    }
+    this.nodes = nodes.map((url: string) => url.trim().replace(/\/+$/, ""));
+    for (const url of this.nodes) {
+      if (!/^https?:\/\/[^/?#@\s]+(\/[^?#\s]*)?$/.test(url)) {
+        throw new TypeError(`"${url}" is not the URL of a node's HTTP port: write it as http://localhost:7401`);
+      }
+    }
+    if (token) this.headers.Authorization = `Bearer ${printable("the token", token.trim())}`;
+    if (tenant === "") throw new TypeError("the tenant is empty: name one, or leave it out for the token's own");
+    if (tenant !== undefined) this.headers["Writ-Tenant"] = encodeURIComponent(tenant);
+    this.timeoutMs = timeoutMs ?? 60_000;
+    this.fetch = (url, init) => (ownFetch ?? fetch)(url, init); // browsers refuse fetch as a method of ours
+    this.preferred = Math.floor(Math.random() * this.nodes.length);
+  }
+}
+
+/** Returns text if it can be sent in a header. The error never repeats it, because it may be secret. */
+export function printable(what: string, text: string): string {
+  if (typeof text !== "string" || !/^[ -~]+$/.test(text)) {
+    throw new TypeError(`${what} must not be empty, and must be printable ASCII`);
+  }
+  return text;
+}

@@ -1,0 +1,56 @@
+/** The fields of an error response. */
+export interface Problem {
+  reason: string;
+  detail: string;
+  metadata?: Record<string, string>;
+}
+
+/** A call has failed. A command always throws one of the three subclasses. */
+export class WritError extends Error {
+  name = "WritError";
+  /** A stable name such as KEY_REUSED, or the handler's own. It is empty if no node answered. */
+  readonly reason: string;
+  /** An explanation for people. */
+  readonly detail: string;
+  /** Details for programs, such as the name of a limit. */
+  readonly metadata: Record<string, string>;
+  attempts = 0;
+  /** The command's idempotency key. Pass it to a retry, together with issuedAt. */
+  key?: string;
+  issuedAt?: Date;
+
+  constructor({ reason, detail, metadata }: Problem, prefix = "") {
+    super(prefix + (reason ? `${reason}: ${detail}` : detail));
+    this.reason = reason;
+    this.detail = detail;
+    this.metadata = metadata ?? {};
+  }
+}
+
+/** The handler rejected the command. Every retry with the same key gets this answer. */
+export class RejectedError extends WritError {
+  name = "RejectedError";
+
+  constructor(problem: Problem, readonly replayed: boolean, readonly version: number) {
+    super(problem);
+  }
+}
+
+/** No attempt of this call executed the command. An earlier call with the same key may have. */
+export class NotExecutedError extends WritError {
+  name = "NotExecutedError";
+}
+
+/**
+ * The command may have taken effect, or may still do so. Never send it with a new key.
+ *
+ * A retry with the same key and issuedAt is safe. It fails in the same way if the reason is EXPIRED,
+ * REPLY_TIMEOUT or REPLY_ABANDONED; read the entity to find out what happened then.
+ */
+export class OutcomeUnknownError extends WritError {
+  name = "OutcomeUnknownError";
+
+  constructor(problem: Problem) {
+    super(problem, "the command may have taken effect: ");
+  }
+}

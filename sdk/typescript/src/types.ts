@@ -1,0 +1,113 @@
+import type { OutcomeUnknownError, RejectedError } from "./errors.js";
+
+export interface ClientOptions {
+  /** The URLs of the nodes' HTTP APIs, such as http://localhost:7401. */
+  nodes: readonly string[];
+  token?: string;
+  /** Acts for this tenant instead of the token's own. */
+  tenant?: string;
+  /** How long a call is retried. Default: 60,000. */
+  timeoutMs?: number;
+  /** Replaces the global fetch, for example to trust a private certificate authority. */
+  fetch?: typeof fetch;
+}
+
+export interface CallOptions {
+  timeoutMs?: number;
+  /** Ends the call. A command that was already sent then throws OutcomeUnknownError. */
+  signal?: AbortSignal;
+}
+
+export interface KeyOptions extends CallOptions {
+  /** The time of the command's first attempt. */
+  issuedAt?: Date;
+}
+
+export interface SubmitOptions extends KeyOptions {
+  /**
+   * The idempotency key. A missing one is generated, which protects only the retries of this call. To
+   * survive a crash of your program, store a key and issuedAt first, and pass both to every call.
+   */
+  key?: string;
+  /** Executes the command only if the entity has this version. */
+  ifVersion?: number;
+}
+
+export interface ReadOptions extends CallOptions {
+  /** Waits until the entity has this version. */
+  minVersion?: number;
+  /** Lets any replica answer, so that the result may be out of date. */
+  stale?: boolean;
+}
+
+/** Selects entities of a kind, by the prefix of their id or by an index. */
+export interface Selection extends CallOptions {
+  prefix?: string;
+  index?: string;
+  value?: string;
+  /** The lowest index value, inclusive. */
+  from?: string;
+  /** The highest index value, exclusive. */
+  to?: string;
+  deleted?: boolean;
+  stale?: boolean;
+}
+
+export interface ListOptions extends Selection {
+  /** Includes the entities' states. Default: true. */
+  states?: boolean;
+  pageSize?: number;
+}
+
+export interface WatchOptions extends CallOptions {
+  /** Watches only this entity. */
+  id?: string;
+  /** Continues after the batch that had this cursor. */
+  cursor?: string;
+  /** Without a cursor: starts with all existing entities. */
+  existing?: boolean;
+}
+
+/** An executed command. */
+export interface Outcome<T> {
+  reply: T;
+  /** True if an earlier attempt with the same key executed it. */
+  replayed: boolean;
+  version: number;
+  acceptedAt?: Date;
+  key: string;
+  attempts: number;
+}
+
+/** What is known about an idempotency key. */
+export interface KeyOutcome<T> {
+  /** EXECUTED, REJECTED, CANCELLED, IN_FLIGHT or NEVER_SEEN. */
+  state: string;
+  executed: "yes" | "no" | "unknown";
+  outcome?: Outcome<T>;
+  /** The error that a retry of the command would throw, if the outcome is a stored one. */
+  error?: RejectedError | OutcomeUnknownError;
+}
+
+/** An entity's state, or its answer to a query. */
+export interface Reply<T> {
+  value: T;
+  /** 0 if the entity has never received a command or an event. */
+  version: number;
+}
+
+/** An entity in a list or a change stream. */
+export interface Entity<T> {
+  id: string;
+  version: number;
+  state?: T;
+  deleted: boolean;
+  indexValue?: string;
+}
+
+/** A batch of a change stream. Store cursor to continue after it. */
+export interface Changes<T> {
+  entities: Entity<T>[];
+  cursor: string;
+  caughtUp: boolean;
+}

@@ -1,0 +1,38 @@
+// Makes one call with the TypeScript client, and prints each result as a line of JSON.
+import { Client, WritError } from "writ";
+
+function show(result) {
+  if (result instanceof Error) {
+    const { reason, replayed, key, attempts, metadata } = result;
+    return { error: result instanceof WritError ? result.name : "BadInput", reason, replayed, key, attempts, metadata };
+  }
+  if (typeof result === "number") return { count: result };
+  if (result.executed) return { ...show(result.error || result.outcome || {}), state: result.state, executed: result.executed };
+  if (result.entities) return { entities: result.entities.map(show), cursor: result.cursor };
+  if (result.id) return { id: result.id, value: result.state };
+  return "reply" in result ? { ...result, value: result.reply } : result;
+}
+
+const emit = (result) => console.log(JSON.stringify(show(result)));
+
+async function main(c) {
+  const { nodes, token, tenant, kind, id, name, fields, key, prefix, index, value, cursor } = c;
+  const client = new Client({ nodes, token, tenant, timeoutMs: 1000 * (c.timeout || 60) });
+  const issuedAt = c.issued_at && new Date(1000 * c.issued_at);
+  const result = {
+    submit: () => client.submit(kind, id, name, fields, { key, issuedAt, ifVersion: c.if_version }),
+    outcome: () => client.outcome(kind, id, name, key),
+    cancel: () => client.cancel(kind, id, name, key),
+    read: () => client.read(kind, id),
+    query: () => client.query(kind, id, name, fields),
+    count: () => client.count(kind, { prefix, index, value }),
+    list: () => client.list(kind, { prefix, index, value, pageSize: 2 }),
+    watch: () => client.watch(kind, { id, cursor, existing: true }),
+  }[c.op]();
+  if (result instanceof Promise) return emit(await result);
+  for await (const item of result) emit(item);
+}
+
+// Numbers of 16 digits or more become bigints.
+const call = process.argv[2].replace(/:(\d{16,})/g, ':"bigint $1"');
+main(JSON.parse(call, (_, v) => (/^bigint /.test(v) ? BigInt(v.slice("bigint ".length)) : v))).catch(emit);

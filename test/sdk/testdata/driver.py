@@ -1,0 +1,68 @@
+"""Makes one call with Client or AsyncClient, and prints each result as a line of JSON."""
+
+import asyncio
+import dataclasses
+import inspect
+import json
+import ssl
+import sys
+from datetime import datetime
+
+import writ
+
+
+def show(result):
+    if isinstance(result, Exception):
+        fields = {name: getattr(result, name, None) for name in ("reason", "replayed", "key", "attempts", "metadata")}
+        return {"error": type(result).__name__ if isinstance(result, writ.WritError) else "BadInput", **fields}
+    if isinstance(result, writ.KeyOutcome):
+        return {**show(result.error or result.outcome or {}), "state": result.state, "executed": result.executed}
+    if isinstance(result, writ.Changes):
+        return {"entities": [show(e) for e in result.entities], "cursor": result.cursor}
+    if isinstance(result, writ.Entity):
+        return {"id": result.id, "value": result.state}
+    if isinstance(result, writ.Outcome):
+        return {"value": result.reply, "replayed": result.replayed, "key": result.key, "attempts": result.attempts}
+    if isinstance(result, int):
+        return {"count": result}
+    return dataclasses.asdict(result) if dataclasses.is_dataclass(result) else result
+
+
+def emit(result):
+    print(json.dumps(show(result)), flush=True)
+
+
+def start(client, c):
+    kind, id, name, fields, key = (c.get(k) for k in ("kind", "id", "name", "fields", "key"))
+    at = datetime.fromtimestamp(c["issued_at"]).astimezone() if c.get("issued_at") else None
+    where = writ.Selection(prefix=c.get("prefix"), index=c.get("index"), value=c.get("value"))
+    return {
+        "submit": lambda: client.submit(kind, id, name, fields, key=key, issued_at=at, if_version=c.get("if_version")),
+        "outcome": lambda: client.outcome(kind, id, name, key),
+        "cancel": lambda: client.cancel(kind, id, name, key),
+        "read": lambda: client.read(kind, id),
+        "query": lambda: client.query(kind, id, name, fields),
+        "count": lambda: client.count(kind, where),
+        "list": lambda: client.list(kind, where, page_size=2),
+        "watch": lambda: client.watch(kind, id, cursor=c.get("cursor"), existing=True),
+    }[c["op"]]()
+
+
+async def main(cls, c):
+    tls = ssl.create_default_context(cafile=c["ca"]) if c.get("ca") else None
+    client = cls(c["nodes"], token=c.get("token"), tenant=c.get("tenant"), tls=tls, timeout=c.get("timeout", 60))
+    result = start(client, c)
+    if inspect.isasyncgen(result):
+        async for item in result:
+            emit(item)
+    elif inspect.isgenerator(result):
+        for item in result:
+            emit(item)
+    else:
+        emit(await result if inspect.isawaitable(result) else result)
+
+
+try:
+    asyncio.run(main(getattr(writ, sys.argv[1]), json.loads(sys.argv[2])))
+except (writ.WritError, ValueError, TypeError) as error:
+    emit(error)
