@@ -15,8 +15,8 @@ import (
 // newCatalog answers lists and streams of changes.
 func (w *World) newCatalog(n *node) *query.Service {
 	return query.New(query.Config{
-		Journals: n.journals, Forward: w.network.Route, Maintain: n.runtime.Maintain, JournalsEvery: time.Hour,
-		Registry: n.registry, Logger: slog.New(logHandler{journal: w.journal}),
+		Journals: n.journal, Forward: w.network.Route, Maintain: n.runtime.Maintain, JournalsEvery: time.Hour,
+		Registry: n.registry, Logger: slog.New(logHandler{runLog: w.runLog}),
 		ClusterID: func() string { return nodeName }, Map: func() sharding.Map { return sharding.Unsplit(1) }, Format: func() uint32 { return format.Max },
 		Replica: func(uint32) query.Replica { return query.Replica{Store: w.store, Leadership: w.node.Load().leadership} },
 		Route: func(ctx context.Context, req *nodev1.SearchRequest, local query.Search) (*nodev1.SearchResponse, error) {
@@ -34,7 +34,7 @@ func (w *World) newCatalog(n *node) *query.Service {
 // look in every virtual minute.
 func (w *World) buildIndexes(n *node) {
 	for def := range n.registry.All() {
-		if len(def.Indexes()) > 0 || n.journals.Used() {
+		if len(def.Indexes()) > 0 || n.journal.Used() {
 			go n.catalog.Run(n.leadership.Context())
 			go n.catalog.RunJournals(n.leadership.Context())
 			return

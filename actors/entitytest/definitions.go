@@ -39,7 +39,7 @@ func Serve[S, Q, A proto.Message](w *World, sink entity.Sink[S, Q, A], answer fu
 			return nil
 		}
 		reply, status := answer(request)
-		if status/100 != 2 && !w.outside.declines(sink.Name(), status) {
+		if status/100 != 2 && !w.external.declines(sink.Name(), status) {
 			w.t.Errorf("sink %s does not take status %d as a decision, so a node would retry or park the request; to simulate an outage, use World.Hold", sink.Name(), status)
 		}
 		a := &sinkv1.Answer{Taken: status/100 == 2, Status: uint32(status)}
@@ -57,9 +57,9 @@ func (w *World) DefineSinks(file string) {
 	w.t.Helper()
 	texts, err := definitions.Parse([]byte(file))
 	w.must(err)
-	maps.Copy(w.outside.sinks, texts)
-	w.outside.publish(w.node.Load().registry)
-	state := w.outside.state.Load()
+	maps.Copy(w.external.sinks, texts)
+	w.external.publish(w.node.Load().registry)
+	state := w.external.state.Load()
 	for _, name := range slices.Sorted(maps.Keys(texts)) {
 		if _, err := w.node.Load().sinks.Describe(name, state.GetSinks()[name].GetJson(), state); err != nil {
 			w.t.Fatalf("sink %q: %v", name, err)
@@ -76,7 +76,7 @@ type simulated struct {
 }
 
 // publish completes the sinks' definitions with the declarations of the kinds that are about to run.
-func (o *outside) publish(registry *entity.Registry) {
+func (o *external) publish(registry *entity.Registry) {
 	state := proto.CloneOf(o.state.Load())
 	state.Sinks = map[string]*nodev1.Definition{}
 	for name, text := range o.sinks {
@@ -97,7 +97,7 @@ func (o *outside) publish(registry *entity.Registry) {
 	o.state.Store(state)
 }
 
-func (o *outside) declines(sink string, status int) bool {
+func (o *external) declines(sink string, status int) bool {
 	listed, _ := o.declined.Load(sink)
 	if statuses := listed.([]int); statuses != nil {
 		return slices.Contains(statuses, status)
@@ -116,8 +116,8 @@ func (w *World) DefineSources(file string) {
 
 func (w *World) defineSources(texts map[string]string) {
 	w.t.Helper()
-	w.outside.sources.Version++
-	_, err := definitions.Change(w.outside.sources, w.sources(), &nodev1.ChangeDefinitionsRequest{Class: nodev1.Definition_SOURCE, Set: texts, Confirmed: true})
+	w.external.sources.Version++
+	_, err := definitions.Change(w.external.sources, w.sources(), &nodev1.ChangeDefinitionsRequest{Class: nodev1.Definition_SOURCE, Set: texts, Confirmed: true})
 	w.must(err)
 }
 
@@ -128,7 +128,7 @@ func (w *World) defineSources(texts map[string]string) {
 // *entity.Rejection if the handler rejects the command, and otherwise what the sender would be told.
 func (w *World) Webhook(name, id, body string, headers ...string) error {
 	w.t.Helper()
-	sources, state := w.sources(), w.outside.sources
+	sources, state := w.sources(), w.external.sources
 	if state.GetSources()[name] == nil {
 		if sources.Declarations()[name] == "" {
 			w.t.Fatalf("source %q is neither declared by a route of a command nor defined by DefineSources", name)
@@ -150,12 +150,12 @@ func (w *World) sources() *source.Sources {
 	limits := actors.DefaultLimits()
 	return source.New(source.Config{
 		Registry: w.node.Load().registry, Service: w.network.entities, Forwarder: w.network, Secrets: anySecret,
-		Meta: func() *nodev1.MetaState { return w.outside.sources }, Leads: func(entity.Ref) bool { return true },
+		Meta: func() *nodev1.MetaState { return w.external.sources }, Leads: func(entity.Ref) bool { return true },
 		Window: func(_ *nodev1.Contract, def *entity.Definition) time.Duration {
 			return cmp.Or(def.Window(), defaultWindow)
 		},
 		Limits: source.Limits{Message: min(limits.Command, limits.Event), ID: limits.Name, Rows: limits.Rows, Entries: limits.Entries},
-		Logger: slog.New(logHandler{journal: w.journal}),
+		Logger: slog.New(logHandler{runLog: w.runLog}),
 	})
 }
 

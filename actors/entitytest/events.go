@@ -26,11 +26,11 @@ type Event[E proto.Message] struct {
 func Emitted[E proto.Message](w *World) (events []Event[E]) {
 	w.t.Helper()
 	w.scheduler.between(func() {})
-	for _, row := range w.journal.emitted() {
-		message, err := (&anypb.Any{TypeUrl: row.GetEvent().GetType(), Value: row.GetEvent().GetData()}).UnmarshalNew()
+	for _, event := range w.runLog.emitted() {
+		message, err := (&anypb.Any{TypeUrl: event.GetEvent().GetType(), Value: event.GetEvent().GetData()}).UnmarshalNew()
 		w.must(err)
 		if e, ok := message.(E); ok {
-			lane := laneOf(row)
+			lane := laneOf(event)
 			events = append(events, Event[E]{lane.Source, lane.Destination, e})
 		}
 	}
@@ -42,12 +42,12 @@ func Emitted[E proto.Message](w *World) (events []Event[E]) {
 // receiver replies to it.
 func (w *World) Emit(from, to entity.Address, event proto.Message) {
 	w.t.Helper()
-	row := &recordv1.Row{Source: refOf(from), Destination: refOf(to), Epoch: epoch, Event: w.payload(event), Hops: 1}
-	w.plant(from, func(commit *recordv1.Commit, stored *recordv1.EntityRecord) error {
-		name := laneOf(row)
+	pending := &recordv1.Row{Source: refOf(from), Destination: refOf(to), Epoch: epoch, Event: w.payload(event), Hops: 1}
+	w.inject(from, func(commit *recordv1.Commit, stored *recordv1.EntityRecord) error {
+		name := laneOf(pending)
 		lane, err := w.store.Lane(name.Source, name.Destination)
-		row.Sequence, row.LaneSequence, row.AcceptedAt = stored.GetSourceSequence()+1, lane.GetNumbered()+1, time.Now().UnixNano()
-		commit.Rows = []*recordv1.Row{row}
+		pending.Sequence, pending.LaneSequence, pending.AcceptedAt = stored.GetSourceSequence()+1, lane.GetNumbered()+1, time.Now().UnixNano()
+		commit.Rows = []*recordv1.Row{pending}
 		return err
 	})
 }
@@ -61,14 +61,14 @@ func (w *World) Put(at entity.Address, state proto.Message) {
 	value := w.payload(state)
 	_, err = def.DecodeState(value.GetType(), value.GetData())
 	w.must(err)
-	w.plant(at, func(commit *recordv1.Commit, _ *recordv1.EntityRecord) error {
+	w.inject(at, func(commit *recordv1.Commit, _ *recordv1.EntityRecord) error {
 		commit.Mutations = []*recordv1.Mutation{{Bucket: recordv1.Bucket_STATE, Value: value}}
 		return nil
 	})
 }
 
 // plant commits behind the runtime's back, and so between two terms.
-func (w *World) plant(at entity.Address, fill func(*recordv1.Commit, *recordv1.EntityRecord) error) {
+func (w *World) inject(at entity.Address, fill func(*recordv1.Commit, *recordv1.EntityRecord) error) {
 	w.t.Helper()
 	w.do(func() error {
 		stored, err := w.store.Entity(protoref.Entity(refOf(at)))

@@ -74,7 +74,7 @@ func (w *World) commit() bool {
 		if p.Record == nil {
 			continue
 		}
-		if w.crashes(round, "before the commit of: "+w.journal.describe(p.Record)) {
+		if w.crashes(round, "before the commit of: "+w.runLog.describe(p.Record)) {
 			return true
 		}
 		p.commitResult = w.apply(n.leadership, p.Record)
@@ -104,10 +104,10 @@ func (w *World) crashes(round []*proposal, where string) bool {
 		crash = random.Uint64N(20+w.boundaries) < 2
 	}
 	if crash {
-		w.journal.note("CRASH " + where)
+		w.runLog.note("CRASH " + where)
 		w.stop(round)
 		if err := w.start(); err != nil {
-			w.journal.fault(err.Error())
+			w.runLog.fault(err.Error())
 		}
 	}
 	return crash
@@ -125,11 +125,11 @@ func (w *World) apply(l *leadership, rec *recordv1.Record) error {
 		results, err = w.store.Apply(w.index.Add(1), l.Term(), entry)
 	}
 	if err != nil {
-		w.journal.fault("the store has failed: " + err.Error())
+		w.runLog.fault("the store has failed: " + err.Error())
 		return err
 	}
 	if results[0] == nil && rec.GetCommit() != nil {
-		w.journal.committed(rec)
+		w.runLog.committed(rec)
 	}
 	return results[0]
 }

@@ -34,8 +34,8 @@ type network struct {
 	mu sync.Mutex
 	// decided are the commands that have an outcome under a key.
 	decided []*nodev1.ForwardRequest
-	// putOff are the lanes whose last delivery was answered "not yet".
-	putOff map[persistence.LaneName]notYet
+	// postponed are the lanes whose last delivery was answered "not yet".
+	postponed map[persistence.LaneName]notYet
 }
 
 type notYet struct {
@@ -48,7 +48,7 @@ func (n *network) serve() error {
 	registry, limits := n.world.node.Load().registry, apilimits.DefaultLimits()
 	entities, err := gateway.NewEntityService(gateway.EntityConfig{
 		Registry: registry, Forwarder: n, Credentials: auth.OpenCredentials(), Limits: limits,
-		Logger: slog.New(logHandler{journal: n.world.journal}),
+		Logger: slog.New(logHandler{runLog: n.world.runLog}),
 	})
 	if err != nil {
 		return err
@@ -150,19 +150,19 @@ func (n *network) carry(ctx context.Context, req *nodev1.DeliverRequest) (*nodev
 	if req.GetPurge() != nil { // no handler sees it, so its order tests nothing
 		return n.deliver(ctx, req)
 	}
-	rows := req.GetRows()
-	lane := laneOf(rows[0])
-	lot, err := n.world.scheduler.travel(ctx, fmt.Sprintf("event %v %020d", lane.Source, rows[0].GetSequence()), lane.Destination.Kind)
+	events := req.GetRows()
+	lane := laneOf(events[0])
+	draw, err := n.world.scheduler.travel(ctx, fmt.Sprintf("event %v %020d", lane.Source, events[0].GetSequence()), lane.Destination.Kind)
 	if err != nil {
 		return nil, err
 	}
 	// Rows that stay behind come again, so other lanes get in between.
-	answer, err := n.deliver(ctx, &nodev1.DeliverRequest{Rows: rows[:len(rows)-int(lot%uint64(len(rows)))], Stamp: req.GetStamp()})
+	answer, err := n.deliver(ctx, &nodev1.DeliverRequest{Rows: events[:len(events)-int(draw%uint64(len(events)))], Stamp: req.GetStamp()})
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	delete(n.putOff, lane)
+	delete(n.postponed, lane)
 	if entity.ReasonOf(err) == entity.NotYet {
-		n.putOff[lane] = notYet{n.world.changes(), err}
+		n.postponed[lane] = notYet{n.world.changes(), err}
 	}
 	return answer, err
 }
@@ -178,7 +178,7 @@ func (n *network) deliver(ctx context.Context, lane *nodev1.DeliverRequest) (ans
 func (n *network) waits(lane persistence.LaneName) notYet {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.putOff[lane]
+	return n.postponed[lane]
 }
 
 func (n *network) commands() []*nodev1.ForwardRequest {
@@ -187,6 +187,6 @@ func (n *network) commands() []*nodev1.ForwardRequest {
 	return n.decided
 }
 
-func laneOf(row *recordv1.Row) persistence.LaneName {
-	return persistence.LaneName{Source: protoref.Entity(row.GetSource()), Destination: protoref.Entity(row.GetDestination())}
+func laneOf(event *recordv1.Row) persistence.LaneName {
+	return persistence.LaneName{Source: protoref.Entity(event.GetSource()), Destination: protoref.Entity(event.GetDestination())}
 }

@@ -12,7 +12,7 @@ import (
 	"writ/actors/source"
 	"writ/connectors"
 	"writ/internal/api/query"
-	journals "writ/internal/journal"
+	"writ/internal/journal"
 	"writ/internal/util/fakeleader"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"
@@ -28,7 +28,7 @@ type node struct {
 	registry   *entity.Registry
 	runtime    *actors.Runtime
 	sinks      *sink.Set
-	journals   *journals.Keeper
+	journal    *journal.Keeper
 	catalog    *query.Service
 	leadership *leadership
 }
@@ -38,15 +38,15 @@ func (w *World) start() error {
 	if err != nil {
 		return fmt.Errorf("a node would not start: %w", err)
 	}
-	n := node{registry: registry, journals: journals.New(registry), sinks: sink.NewSet(sink.Config{
-		Node: nodeName, Registry: registry, Connectors: map[string]connectors.Open{"receiver": w.outside.open},
-		State: w.outside.state.Load, Clock: time.Now, Count: func(string, connectors.Outcome, bool) {},
+	n := node{registry: registry, journal: journal.New(registry), sinks: sink.NewSet(sink.Config{
+		Node: nodeName, Registry: registry, Connectors: map[string]connectors.Open{"receiver": w.external.open},
+		State: w.external.state.Load, Clock: time.Now, Count: func(string, connectors.Outcome, bool) {},
 	})}
 	shards := sharding.Unsplit(1)
 	n.runtime, err = actors.New(actors.Config{
 		Node: nodeName, Registry: registry, Sinks: n.sinks, Courier: w.network, Map: func() sharding.Map { return shards },
-		Journals:  n.journals,
-		Logger:    slog.New(logHandler{journal: w.journal}),
+		Journals:  n.journal,
+		Logger:    slog.New(logHandler{runLog: w.runLog}),
 		Freshness: func(uint32) (uint64, time.Duration) { return w.index.Load(), 0 },
 		// Fail at once where a node would retry or wait for an upgrade.
 		MaxAttempts: 1, UpgradePatience: time.Nanosecond,
@@ -84,7 +84,7 @@ func (w *World) stop(round []*proposal) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	if err := n.runtime.Close(ctx); err != nil {
-		w.journal.fault("a handler or a sink's answer does not return")
+		w.runLog.fault("a handler or a sink's answer does not return")
 		return
 	}
 	n.sinks.Close()

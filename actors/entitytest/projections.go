@@ -3,7 +3,7 @@ package entitytest
 import (
 	"slices"
 
-	journals "writ/internal/journal"
+	"writ/internal/journal"
 )
 
 // maintainJournals does a round of the work on read models and retention, and reports whether the
@@ -12,7 +12,7 @@ import (
 func (w *World) maintainJournals() bool {
 	w.t.Helper()
 	n := w.node.Load()
-	if !n.journals.Used() {
+	if !n.journal.Used() {
 		return false
 	}
 	more, unfinished := n.catalog.MaintainJournals(n.leadership.Context())
@@ -25,7 +25,7 @@ func (w *World) maintainJournals() bool {
 		lanes, err := w.openLanes()
 		for _, l := range lanes {
 			unfinished = slices.DeleteFunc(unfinished, func(kind string) bool {
-				return l.Destination.Kind == kind || l.Destination.Kind == journals.LedgerKind
+				return l.Destination.Kind == kind || l.Destination.Kind == journal.LedgerKind
 			})
 		}
 		more = more || moving != nil

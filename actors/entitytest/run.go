@@ -80,7 +80,7 @@ func runSeed(t *testing.T, seed uint64, kinds func() []entity.Definer, test func
 	pattern := "^" + strings.ReplaceAll(regexp.QuoteMeta(t.Name()), "/", "$/^") + "$"
 	return run(t, seed, kinds, func(t *testing.T, w *World) {
 		t.Helper()
-		w.journal.epilogue = fmt.Sprintf("repeat this run: ENTITYTEST_SEED=%d go test -run '%s'", seed, strings.ReplaceAll(pattern, "'", "."))
+		w.runLog.epilogue = fmt.Sprintf("repeat this run: ENTITYTEST_SEED=%d go test -run '%s'", seed, strings.ReplaceAll(pattern, "'", "."))
 		test(t, w)
 	})
 }

@@ -15,7 +15,7 @@ import (
 type scheduler struct {
 	random *rand.Rand // nil: not shuffled; only the scheduler's goroutine draws
 	wake   chan struct{}
-	chores chan func()
+	tasks  chan func()
 
 	mu    sync.Mutex
 	trips []*trip
@@ -32,7 +32,7 @@ type trip struct {
 }
 
 func newScheduler(seed uint64) *scheduler {
-	s := &scheduler{wake: make(chan struct{}, 1), chores: make(chan func()), held: map[string]int{}}
+	s := &scheduler{wake: make(chan struct{}, 1), tasks: make(chan func()), held: map[string]int{}}
 	if seed >= firstShuffled {
 		s.random = rand.New(rand.NewPCG(seed, 0))
 	}
@@ -41,7 +41,7 @@ func newScheduler(seed uint64) *scheduler {
 
 // run works until ctx ends. commit reports whether it has had anything to do.
 func (s *scheduler) run(ctx context.Context, commit func() bool) {
-	var chore func()
+	var task func()
 	for ctx.Err() == nil {
 		synctest.Wait()
 		if commit() {
@@ -50,12 +50,12 @@ func (s *scheduler) run(ctx context.Context, commit func() bool) {
 		arrived, next := s.arrive()
 		switch {
 		case arrived:
-		case chore != nil:
-			chore()
-			chore = nil
+		case task != nil:
+			task()
+			task = nil
 		default:
 			select {
-			case chore = <-s.chores:
+			case task = <-s.tasks:
 			case <-next:
 			case <-s.wake:
 			case <-ctx.Done():
@@ -72,27 +72,27 @@ func (s *scheduler) poke() {
 }
 
 // between runs a chore when all is done that can be done at this instant.
-func (s *scheduler) between(chore func()) {
+func (s *scheduler) between(task func()) {
 	done := make(chan struct{})
-	s.chores <- func() {
+	s.tasks <- func() {
 		defer close(done)
-		chore()
+		task()
 	}
 	<-done
 }
 
 // travel waits for a trip's turn. The lot is random in a shuffled run, else 0.
-func (s *scheduler) travel(ctx context.Context, name, kind string) (lot uint64, err error) {
+func (s *scheduler) travel(ctx context.Context, name, kind string) (draw uint64, err error) {
 	t := &trip{name: name, kind: kind, lost: ctx.Err, arrived: make(chan uint64, 1)}
 	s.mu.Lock()
 	s.trips = append(s.trips, t)
 	s.mu.Unlock()
 	s.poke()
 	select {
-	case lot = <-t.arrived:
+	case draw = <-t.arrived:
 	case <-ctx.Done():
 	}
-	return lot, ctx.Err()
+	return draw, ctx.Err()
 }
 
 // arrive ends the first trip that is due, or tells when one will be.
@@ -133,11 +133,11 @@ func (s *scheduler) delay() time.Duration {
 	if s.random == nil {
 		return 0
 	}
-	most := 2 * time.Millisecond
+	limit := 2 * time.Millisecond
 	if s.random.IntN(3) == 0 {
-		most = 60 * time.Millisecond
+		limit = 60 * time.Millisecond
 	}
-	return time.Duration(s.random.Int64N(int64(most)))
+	return time.Duration(s.random.Int64N(int64(limit)))
 }
 
 func (s *scheduler) hold(kind string, by int) {

@@ -39,11 +39,11 @@ func newReceiver(answer func(connectors.Event) *sinkv1.Answer) *Receiver {
 func (w *World) Sink(name string, answer func(connectors.Event) *sinkv1.Answer) *Receiver {
 	w.t.Helper()
 	r, registry := newReceiver(answer), w.node.Load().registry
-	if _, served := w.outside.receivers.LoadOrStore(name, r); served || registry.Kind(name) != nil {
+	if _, served := w.external.receivers.LoadOrStore(name, r); served || registry.Kind(name) != nil {
 		w.t.Fatalf("sink %q: a kind or a sink has this name already", name)
 	}
-	w.outside.sinks[name] = cmp.Or(w.outside.sinks[name], `{"tenants": ["*"]}`)
-	w.outside.publish(registry)
+	w.external.sinks[name] = cmp.Or(w.external.sinks[name], `{"tenants": ["*"]}`)
+	w.external.publish(registry)
 	return r
 }
 
@@ -82,7 +82,7 @@ func (r *Receiver) receive(e *connectors.Event) connectors.Result {
 }
 
 // outside is the sinks and sources of a world, which outlive its nodes.
-type outside struct {
+type external struct {
 	state     atomic.Pointer[nodev1.MetaState]
 	receivers sync.Map // by sink
 	declined  sync.Map // by sink: the statuses that it lists as such
@@ -92,21 +92,21 @@ type outside struct {
 	sources *nodev1.MetaState
 }
 
-func newOutside() *outside {
-	o := &outside{sinks: map[string]string{}, sources: &nodev1.MetaState{ActiveFormat: format.Max}}
+func newExternal() *external {
+	o := &external{sinks: map[string]string{}, sources: &nodev1.MetaState{ActiveFormat: format.Max}}
 	o.state.Store(&nodev1.MetaState{ClusterId: nodeName})
 	return o
 }
 
-func (o *outside) open(settings []byte, _ connectors.Secrets) (connectors.Connector, error) {
-	c := connector{outside: o}
+func (o *external) open(settings []byte, _ connectors.Secrets) (connectors.Connector, error) {
+	c := connector{external: o}
 	err := json.Unmarshal(settings, &c.sink)
 	return c, err
 }
 
 type connector struct {
-	outside *outside
-	sink    string
+	external *external
+	sink     string
 }
 
 func (connector) Promise() connectors.Promise { return connectors.Promise{} }
@@ -119,7 +119,7 @@ func (c connector) Send(ctx context.Context, events []connectors.Event) (results
 			results = []connectors.Result{connectors.Unfit(fmt.Errorf("the test's answer panicked: %v", p))}
 		}
 	}()
-	r, served := c.outside.receivers.Load(c.sink)
+	r, served := c.external.receivers.Load(c.sink)
 	if !served {
 		r = newReceiver(nil)
 	}

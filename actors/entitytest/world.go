@@ -37,8 +37,8 @@ type World struct {
 	store     *persistence.Store
 	scheduler *scheduler
 	network   *network
-	journal   *journal
-	outside   *outside
+	runLog    *runLog
+	external  *external
 	client    *client.Client
 	watchdog  *time.Timer
 	releases  []func()
@@ -53,9 +53,9 @@ type World struct {
 
 func newWorld(t *testing.T, seed uint64, kinds func() []entity.Definer) *World {
 	t.Helper()
-	w := &World{t: t, seed: seed, kinds: kinds, began: time.Now(), scheduler: newScheduler(seed), journal: newJournal(t), outside: newOutside()}
-	w.network = &network{world: w, putOff: map[persistence.LaneName]notYet{}}
-	t.Cleanup(w.journal.print)
+	w := &World{t: t, seed: seed, kinds: kinds, began: time.Now(), scheduler: newScheduler(seed), runLog: newRunLog(t), external: newExternal()}
+	w.network = &network{world: w, postponed: map[persistence.LaneName]notYet{}}
+	t.Cleanup(w.runLog.print)
 
 	var err error
 	w.store, err = persistence.Create(persistence.Config{
@@ -95,10 +95,10 @@ func (w *World) must(err error) {
 }
 
 // do runs a chore while the world stands still.
-func (w *World) do(chore func() error) {
+func (w *World) do(task func() error) {
 	w.t.Helper()
 	var err error
-	w.scheduler.between(func() { err = chore() })
+	w.scheduler.between(func() { err = task() })
 	w.must(err)
 }
 
@@ -205,7 +205,7 @@ func (w *World) Outage(d time.Duration) {
 	w.watchdog.Stop()
 	defer w.watchdog.Reset(maxWait)
 	w.do(func() error {
-		w.journal.note("CRASH by the test")
+		w.runLog.note("CRASH by the test")
 		w.stop(nil)
 		time.Sleep(d)
 		return w.start()
@@ -219,10 +219,10 @@ func (w *World) Deploy(kinds func() []entity.Definer) {
 	registry, err := source.NewRegistry(kinds()...)
 	w.must(err)
 	w.do(func() error {
-		w.journal.note("DEPLOY")
+		w.runLog.note("DEPLOY")
 		w.stop(nil)
 		w.kinds = kinds
-		w.outside.publish(registry)
+		w.external.publish(registry)
 		return w.start()
 	})
 	w.do(w.network.serve)
@@ -235,11 +235,11 @@ func (w *World) Redeliver() {
 	w.t.Helper()
 	w.Quiesce()
 	before, n := w.changes(), w.node.Load()
-	for _, row := range w.journal.emitted() {
-		name := laneOf(row)
+	for _, event := range w.runLog.emitted() {
+		name := laneOf(event)
 		lane, err := w.store.Lane(name.Source, name.Destination)
-		if err == nil && row.GetLaneSequence() <= lane.GetConfirmed() {
-			_, err = w.network.deliver(w.t.Context(), &nodev1.DeliverRequest{Rows: []*recordv1.Row{row}})
+		if err == nil && event.GetLaneSequence() <= lane.GetConfirmed() {
+			_, err = w.network.deliver(w.t.Context(), &nodev1.DeliverRequest{Rows: []*recordv1.Row{event}})
 		}
 		if entity.ReasonOf(err) == entity.NotExecuted && w.store.UsesPurge() {
 			err = nil // the fence of a purge has stopped it
@@ -267,7 +267,7 @@ func (w *World) conclude() {
 	w.must(err)
 	for _, l := range lanes {
 		if why := w.network.waits(l.LaneName).why; why != nil {
-			w.journal.fault(fmt.Sprintf("at the end an event from %v still waits for %v: %v", l.Source, l.Destination, why))
+			w.runLog.fault(fmt.Sprintf("at the end an event from %v still waits for %v: %v", l.Source, l.Destination, why))
 		}
 	}
 	audit, err := w.store.Audit(w.t.Context())
@@ -275,5 +275,5 @@ func (w *World) conclude() {
 	for _, finding := range audit.Findings {
 		w.t.Errorf("audit: %s", finding)
 	}
-	w.journal.conclude()
+	w.runLog.conclude()
 }

@@ -44,17 +44,17 @@ func Open(_ context.Context, p Place) (*Archive, error) {
 }
 
 // summer measures a file as it is stored.
-type summer struct {
+type checksummer struct {
 	hash  hash.Hash
 	bytes int64
 }
 
-func (s *summer) Write(p []byte) (int, error) {
+func (s *checksummer) Write(p []byte) (int, error) {
 	s.bytes += int64(len(p))
 	return s.hash.Write(p)
 }
 
-func (s *summer) file(name string) File {
+func (s *checksummer) file(name string) File {
 	return File{name, s.bytes, fmt.Sprintf("%x", s.hash.Sum(nil))}
 }
 
@@ -71,7 +71,7 @@ func (a *Archive) put(ctx context.Context, backup, what string, fill func(io.Wri
 	if a.keys.public != "" {
 		name += encrypted
 	}
-	sum := &summer{hash: sha256.New()}
+	sum := &checksummer{hash: sha256.New()}
 	err := a.store.Put(ctx, name, func(w io.Writer) error { return a.keys.encrypt(io.MultiWriter(w, sum), fill) })
 	return sum.file(name), err
 }
@@ -83,7 +83,7 @@ func (a *Archive) get(ctx context.Context, f File, read func(io.Reader) error) e
 		return fmt.Errorf("%s: %w", f.Name, err)
 	}
 	defer stored.Close()
-	sum := &summer{hash: sha256.New()}
+	sum := &checksummer{hash: sha256.New()}
 	frames, err := a.keys.decrypt(f.Name, io.TeeReader(stored, sum))
 	if err == nil {
 		err = decompress(frames, read)
@@ -95,7 +95,7 @@ func (a *Archive) get(ctx context.Context, f File, read func(io.Reader) error) e
 	if _, unread := io.Copy(sum, stored); unread != nil {
 		err = unread
 	} else if sum.file(f.Name) != f {
-		err = fmt.Errorf("%w: its checksum is wrong (%d bytes of %d)", errDamaged, sum.bytes, f.Bytes)
+		err = fmt.Errorf("%w: its checksum is wrong (%d bytes of %d)", errCorrupt, sum.bytes, f.Bytes)
 	}
 	if err != nil {
 		return fmt.Errorf("%s: %w", f.Name, err)

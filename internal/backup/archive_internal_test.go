@@ -157,7 +157,7 @@ func FuzzParsers(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		_, _ = parseKeys(text)
 		_, _ = ParseSchedule(text)
-		c, err := unseal(fmt.Appendf(nil, `{"sha256":"%x","cut":%s}`, sha256.Sum256([]byte(text)), text))
+		c, err := decodeManifest(fmt.Appendf(nil, `{"sha256":"%x","cut":%s}`, sha256.Sum256([]byte(text)), text))
 		if err == nil && slices.ContainsFunc(c.Files(), func(f File) bool { return !filepath.IsLocal(f.Name) }) {
 			t.Errorf("it names %v", c.Files())
 		}

@@ -22,20 +22,21 @@ import (
 
 	"writ/internal/format"
 	"writ/internal/shardwalk"
+	"writ/internal/util/pause"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
 const (
-	// callFor bounds one call, and patience the attempts at one step: it outlasts elections,
+	// callTimeout bounds one call, and patience the attempts at one step: it outlasts elections,
 	// and the time until a node has room for its next copy.
-	callFor = 10 * time.Second
-	timeout = 2 * time.Minute
-	// maxSetbacks ends a step that fails late each time.
-	maxSetbacks = 5
-	// keepEvery is far below keepFor, and short enough for the nodes to know their load.
-	keepEvery = 2 * time.Second
-	// shardsAtOnce is how many shards are called together.
-	shardsAtOnce = 32
+	callTimeout  = 10 * time.Second
+	retryTimeout = 2 * time.Minute
+	// maxTimeoutResets ends a step that fails late each time.
+	maxTimeoutResets = 5
+	// keepInterval is far below keepTimeout, and short enough for the nodes to know their load.
+	keepInterval = 2 * time.Second
+	// maxParallelShards is how many shards are called together.
+	maxParallelShards = 32
 )
 
 // gapError says that a shard's log does not go on where the archive ends.
@@ -74,8 +75,8 @@ func (a *Archive) newClient(o Options, from Cut) *client {
 	return t
 }
 
-func (t *client) want() {
-	w := &wanted{t.cut.Meta.GetNodes(), make([]uint64, t.cut.tree()), map[uint32]uint64{}}
+func (c *client) want() {
+	w := &wanted{c.cut.Meta.GetNodes(), make([]uint64, c.cut.tree()), map[uint32]uint64{}}
 	keep := func(shard uint32, first uint64) {
 		if int(shard) < len(w.first) {
 			w.first[shard] = first
@@ -83,8 +84,8 @@ func (t *client) want() {
 			w.firstOfChildren[shard] = first
 		}
 	}
-	tree := t.cut.tree()
-	for _, s := range t.cut.Shards {
+	tree := c.cut.tree()
+	for _, s := range c.cut.Shards {
 		// Not only those in Sealed: a node keeps the log of a shard that is not named.
 		for above, ok := tree.Parent(s.Shard); ok; above, ok = tree.Parent(above) {
 			keep(above, 0)
@@ -94,24 +95,26 @@ func (t *client) want() {
 		}
 		keep(s.Shard, max(s.Index, 1)) // also before its copy, which a split may follow at once
 	}
-	t.wanted.Store(w)
+	c.wanted.Store(w)
 }
 
 // keep asks all nodes to keep their logs. One that does not hear it costs a copy at worst.
-func (t *client) keep(ctx context.Context) { t.tell(ctx, t.wanted.Load()) }
+func (c *client) keep(ctx context.Context) { c.sendKeepLog(ctx, c.wanted.Load()) }
 
-// release follows the last keep. A node that does not hear it keeps its logs for keepFor.
-func (t *client) release(ctx context.Context) { t.tell(ctx, &wanted{nodes: t.wanted.Load().nodes}) }
+// release follows the last keep. A node that does not hear it keeps its logs for keepTimeout.
+func (c *client) release(ctx context.Context) {
+	c.sendKeepLog(ctx, &wanted{nodes: c.wanted.Load().nodes})
+}
 
 // tell cannot be cancelled, because a request that was abandoned could arrive after the release.
-func (t *client) tell(ctx context.Context, w *wanted) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), keepEvery)
+func (c *client) sendKeepLog(ctx context.Context, w *wanted) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), keepInterval)
 	defer cancel()
 	var wg sync.WaitGroup
 	for name, node := range w.nodes {
 		if node.GetState() != nodev1.NodeEntry_REMOVED {
 			wg.Go(func() {
-				_, _ = t.Cluster.KeepLog(ctx, &nodev1.KeepLogRequest{Node: name, Holder: t.holder, First: w.first, FirstOfChildren: w.firstOfChildren})
+				_, _ = c.Cluster.KeepLog(ctx, &nodev1.KeepLogRequest{Node: name, Holder: c.holder, First: w.first, FirstOfChildren: w.firstOfChildren})
 			})
 		}
 	}
@@ -119,11 +122,11 @@ func (t *client) tell(ctx context.Context, w *wanted) {
 }
 
 // repeat calls do at once and then after each pause, until stop, which waits for it.
-func repeat(ctx context.Context, pause time.Duration, do func(context.Context)) (stop func()) {
+func repeat(ctx context.Context, interval time.Duration, do func(context.Context)) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		for do(ctx); wait(ctx, pause); {
+		for do(ctx); pause.For(ctx, interval); {
 			do(ctx)
 		}
 	})
@@ -133,23 +136,14 @@ func repeat(ctx context.Context, pause time.Duration, do func(context.Context)) 
 	}
 }
 
-// wait reports whether the context has outlasted the time.
-func wait(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
-	return ctx.Err() == nil
-}
-
 // insist retries a step after a transient failure of the cluster. Its retry
 // timeout starts at the first failure, which may come hours into a copy. It
 // restarts after an attempt that outlasted all timeouts, because that attempt
 // made progress and then met a new failure.
-func (o Options) insist(ctx context.Context, step func() error) error {
+func (o Options) retry(ctx context.Context, step func() error) error {
 	pauses := backoff.ExponentialBackOff{InitialInterval: 50 * time.Millisecond, Multiplier: 2, MaxInterval: time.Second}
 	var since time.Time
-	for told, setbacks := false, 0; ; {
+	for warned, resets := false, 0; ; {
 		began := time.Now()
 		err := step()
 		switch code := status.Code(err); {
@@ -161,15 +155,15 @@ func (o Options) insist(ctx context.Context, step func() error) error {
 			return err
 		case since.IsZero():
 			since = time.Now()
-		case time.Since(began) > 2*callFor && setbacks < maxSetbacks:
-			since, told, setbacks = time.Now(), false, setbacks+1
-		case time.Since(since) > timeout:
+		case time.Since(began) > 2*callTimeout && resets < maxTimeoutResets:
+			since, warned, resets = time.Now(), false, resets+1
+		case time.Since(since) > retryTimeout:
 			return err
-		case time.Since(since) > callFor/2 && !told:
-			told = true
-			o.Remark(fmt.Sprintf("trying for up to %v: %v", timeout, err))
+		case time.Since(since) > callTimeout/2 && !warned:
+			warned = true
+			o.Remark(fmt.Sprintf("trying for up to %v: %v", retryTimeout, err))
 		}
-		if !wait(ctx, pauses.NextBackOff()) {
+		if !pause.For(ctx, pauses.NextBackOff()) {
 			return ctx.Err()
 		}
 	}
@@ -185,8 +179,8 @@ func transient(err error) bool {
 // readMeta gives the meta state in a version or a later one.
 func (o Options) readMeta(ctx context.Context, version uint64) (meta *nodev1.MetaState, err error) {
 	var clockErr error
-	err = o.insist(ctx, func() error {
-		ctx, cancel := context.WithTimeout(ctx, callFor)
+	err = o.retry(ctx, func() error {
+		ctx, cancel := context.WithTimeout(ctx, callTimeout)
 		defer cancel()
 		res, err := o.Cluster.ReadMeta(ctx, &nodev1.ReadMetaRequest{})
 		clockErr = checkClock(res.GetTime())
@@ -214,14 +208,14 @@ func checkClock(clusterTime int64) error {
 	return nil
 }
 
-func (t *client) history(shard uint32) *nodev1.ShardHistory {
-	return &nodev1.ShardHistory{ClusterId: t.cut.Cluster, Shard: shard, Epoch: t.cut.shard(shard).Epoch}
+func (c *client) history(shard uint32) *nodev1.ShardHistory {
+	return &nodev1.ShardHistory{ClusterId: c.cut.Cluster, Shard: shard, Epoch: c.cut.shard(shard).Epoch}
 }
 
-// together calls do for 0 to n-1, shardsAtOnce at a time, until the first error.
-func together(ctx context.Context, n int, do func(ctx context.Context, i int) error) error {
+// together calls do for 0 to n-1, maxParallelShards at a time, until the first error.
+func parallel(ctx context.Context, n int, do func(ctx context.Context, i int) error) error {
 	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(shardsAtOnce)
+	group.SetLimit(maxParallelShards)
 	for i := range n {
 		group.Go(func() error {
 			if err := ctx.Err(); err != nil {
@@ -235,18 +229,18 @@ func together(ctx context.Context, n int, do func(ctx context.Context, i int) er
 
 // note has all shards note their index, and lists those that have split instead. They are asked
 // at once, because the cut grows with the time that a round takes.
-func (t *client) note(ctx context.Context) (noted []*nodev1.NoteIndexResponse, sealed []uint32, err error) {
-	ctx, cancel := context.WithTimeout(ctx, callFor)
+func (c *client) note(ctx context.Context) (noted []*nodev1.NoteIndexResponse, sealed []uint32, err error) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	noted, errs := make([]*nodev1.NoteIndexResponse, len(t.cut.Shards)), make([]error, len(t.cut.Shards))
+	noted, errs := make([]*nodev1.NoteIndexResponse, len(c.cut.Shards)), make([]error, len(c.cut.Shards))
 	var wg sync.WaitGroup
-	for i, s := range t.cut.Shards {
+	for i, s := range c.cut.Shards {
 		wg.Go(func() {
-			noted[i], errs[i] = t.Cluster.NoteIndex(ctx, &nodev1.NoteIndexRequest{Of: t.history(s.Shard)})
+			noted[i], errs[i] = c.Cluster.NoteIndex(ctx, &nodev1.NoteIndexRequest{Of: c.history(s.Shard)})
 		})
 	}
 	wg.Wait()
-	for i, s := range t.cut.Shards {
+	for i, s := range c.cut.Shards {
 		if shardwalk.Sealed(errs[i]) {
 			sealed, errs[i] = append(sealed, s.Shard), nil
 		}
@@ -255,10 +249,10 @@ func (t *client) note(ctx context.Context) (noted []*nodev1.NoteIndexResponse, s
 }
 
 // readLog writes the frames of a shard's entries, each with one call of Write.
-func (t *client) readLog(ctx context.Context, shard uint32, first, last uint64, w io.Writer) (written int64, err error) {
+func (c *client) readLog(ctx context.Context, shard uint32, first, last uint64, w io.Writer) (written int64, err error) {
 	for first <= last && err == nil {
-		err = t.insist(ctx, func() error {
-			res, err := t.readFrame(ctx, &nodev1.ReadLogRequest{Of: t.history(shard), First: first, Last: last})
+		err = c.retry(ctx, func() error {
+			res, err := c.readFrame(ctx, &nodev1.ReadLogRequest{Of: c.history(shard), First: first, Last: last})
 			if err != nil {
 				return err
 			}
@@ -283,9 +277,9 @@ func (w *sharedWriter) Write(frame []byte) (int, error) {
 }
 
 // visit shows a few entries.
-func (t *client) visit(ctx context.Context, shard uint32, first, last uint64, visit func(*nodev1.LogEntry) error) error {
+func (c *client) visit(ctx context.Context, shard uint32, first, last uint64, visit func(*nodev1.LogEntry) error) error {
 	var frames bytes.Buffer
-	if _, err := t.readLog(ctx, shard, first, last, &frames); err != nil {
+	if _, err := c.readLog(ctx, shard, first, last, &frames); err != nil {
 		return err
 	}
 	return decompress(&frames, entries(visit))
@@ -297,8 +291,8 @@ func sumOf(e *nodev1.LogEntry) []byte {
 }
 
 // continues fails with a gap unless the shard's log has the entry at which an earlier cut ends.
-func (t *client) continues(ctx context.Context, s ShardCut) error {
-	return t.visit(ctx, s.Shard, s.Index, s.Index, func(e *nodev1.LogEntry) error {
+func (c *client) continues(ctx context.Context, s ShardCut) error {
+	return c.visit(ctx, s.Shard, s.Index, s.Index, func(e *nodev1.LogEntry) error {
 		if !bytes.Equal(sumOf(e), s.Entry) {
 			return &gapError{s.Shard, s.Index}
 		}
@@ -308,124 +302,124 @@ func (t *client) continues(ctx context.Context, s ShardCut) error {
 
 // fetch archives the entries up to the given indexes, in one file, for those of the given shards
 // whose copy has begun. After an error the cut is as before.
-func (t *client) fetch(ctx context.Context, to map[uint32]uint64) (err error) {
+func (c *client) fetch(ctx context.Context, to map[uint32]uint64) (err error) {
 	var l Log
-	var behind []*ShardCut
-	shards := slices.Clone(t.cut.Shards)
+	var lagging []*ShardCut
+	shards := slices.Clone(c.cut.Shards)
 	for i, s := range shards {
 		switch last, wanted := to[s.Shard]; {
 		case wanted && s.Index > last: // the log has gone back
 			return &gapError{s.Shard, s.Index}
 		case s.Index > 0 && s.Index < last:
-			l.Shards, behind = append(l.Shards, s.Shard), append(behind, &shards[i])
+			l.Shards, lagging = append(l.Shards, s.Shard), append(lagging, &shards[i])
 		}
 	}
-	if len(behind) == 0 {
+	if len(lagging) == 0 {
 		return nil
 	}
-	if l.File, err = t.archive.put(ctx, t.cut.Backup, "log", func(w io.Writer) error {
+	if l.File, err = c.archive.put(ctx, c.cut.Backup, "log", func(w io.Writer) error {
 		shared := &sharedWriter{to: w}
-		return together(ctx, len(behind), func(ctx context.Context, i int) error {
-			s := behind[i]
-			n, err := t.readLog(ctx, s.Shard, s.Index+1, to[s.Shard], shared)
+		return parallel(ctx, len(lagging), func(ctx context.Context, i int) error {
+			s := lagging[i]
+			n, err := c.readLog(ctx, s.Shard, s.Index+1, to[s.Shard], shared)
 			s.Index, s.LogBytes = to[s.Shard], s.LogBytes+n
 			return err
 		})
 	}); err != nil {
 		return err
 	}
-	t.cut.Shards, t.cut.Logs = shards, append(t.cut.Logs, l)
-	t.want()
+	c.cut.Shards, c.cut.Logs = shards, append(c.cut.Logs, l)
+	c.want()
 	return nil
 }
 
 // advance takes a cut of now, and archives all that it needs but its manifest.
-func (t *client) advance(ctx context.Context) error {
+func (c *client) advance(ctx context.Context) error {
 	var to map[uint32]uint64
 	var version uint64
-	if err := t.insist(ctx, func() (err error) {
-		to, version, err = t.find(ctx)
+	if err := c.retry(ctx, func() (err error) {
+		to, version, err = c.find(ctx)
 		return err
 	}); err != nil {
 		return err
 	}
 	// No entry of the cut may rest on a sink or a format that its meta state does not have.
-	meta, err := t.readMeta(ctx, version)
+	meta, err := c.readMeta(ctx, version)
 	if err != nil {
 		return err
 	}
-	if t.cut.MetaFile.Name == "" || !proto.Equal(meta, t.cut.Meta) {
+	if c.cut.MetaFile.Name == "" || !proto.Equal(meta, c.cut.Meta) {
 		encoded, err := proto.Marshal(meta)
 		if err == nil {
-			t.cut.MetaFile, err = t.archive.put(ctx, t.cut.Backup, "meta", writing(compress(encoded)))
+			c.cut.MetaFile, err = c.archive.put(ctx, c.cut.Backup, "meta", writing(compress(encoded)))
 		}
 		if err != nil {
 			return err
 		}
 	}
-	t.cut.Meta, t.cut.Format = meta, max(format.Backups, meta.GetActiveFormat())
-	return t.fetch(ctx, to)
+	c.cut.Meta, c.cut.Format = meta, max(format.Backups, meta.GetActiveFormat())
+	return c.fetch(ctx, to)
 }
 
 // takeNotes makes the four rounds of notes. It begins again whenever a shard has split.
-func (t *client) takeNotes(ctx context.Context) (noted [][notes]uint64, metaVersion uint64, err error) {
+func (c *client) takeNotes(ctx context.Context) (noted [][notes]uint64, metaVersion uint64, err error) {
 	for n := 0; n < notes; n++ {
 		if n == 0 {
-			noted, t.cut.Time = make([][notes]uint64, len(t.cut.Shards)), time.Now().UTC()
+			noted, c.cut.Time = make([][notes]uint64, len(c.cut.Shards)), time.Now().UTC()
 		}
-		all, sealed, err := t.note(ctx)
+		all, sealed, err := c.note(ctx)
 		if len(sealed) > 0 {
-			all, n, err = nil, -1, t.followSplits(ctx, sealed)
+			all, n, err = nil, -1, c.followSplits(ctx, sealed)
 		}
 		if err != nil {
 			return nil, 0, err
 		}
 		for i, res := range all {
 			noted[i][n], metaVersion = res.GetIndex(), max(metaVersion, res.GetMetaVersion())
-			if n == noteLeast {
-				t.cut.Shards[i].HashIndex, t.cut.Shards[i].Hash = res.GetIndex(), res.GetHash()
+			if n == noteStart {
+				c.cut.Shards[i].HashIndex, c.cut.Shards[i].Hash = res.GetIndex(), res.GetHash()
 			}
 		}
 	}
-	t.cut.Until = time.Now().UTC().Truncate(time.Millisecond).Add(time.Millisecond)
+	c.cut.Until = time.Now().UTC().Truncate(time.Millisecond).Add(time.Millisecond)
 	return noted, metaVersion, nil
 }
 
 // find is one attempt at a cut, as cut.go describes it. It fills in times and checksums.
-func (t *client) find(ctx context.Context) (to map[uint32]uint64, metaVersion uint64, err error) {
-	noted, metaVersion, err := t.takeNotes(ctx)
+func (c *client) find(ctx context.Context) (to map[uint32]uint64, metaVersion uint64, err error) {
+	noted, metaVersion, err := c.takeNotes(ctx)
 	if err != nil {
 		return nil, 0, err
 	}
 	var mu sync.Mutex
-	c, sums := newCauses(), map[position][]byte{}
-	if err := together(ctx, len(noted), func(ctx context.Context, i int) error {
-		return t.visit(ctx, t.cut.Shards[i].Shard, noted[i][noteSettled], noted[i][noteSeen], func(e *nodev1.LogEntry) error {
+	found, sums := newCauses(), map[position][]byte{}
+	if err := parallel(ctx, len(noted), func(ctx context.Context, i int) error {
+		return c.visit(ctx, c.cut.Shards[i].Shard, noted[i][noteSettled], noted[i][noteLast], func(e *nodev1.LogEntry) error {
 			mu.Lock()
 			defer mu.Unlock()
 			sums[position{i, e.GetIndex()}] = sumOf(e)
-			return c.add(i, e)
+			return found.add(i, e)
 		})
 	}); err != nil {
 		return nil, 0, err
 	}
-	indexes, err := c.cut(noted)
+	indexes, err := found.cut(noted)
 	to = map[uint32]uint64{}
 	for i, index := range indexes {
-		s := &t.cut.Shards[i]
+		s := &c.cut.Shards[i]
 		to[s.Shard], s.Entry = index, sums[position{i, index}]
 	}
 	return to, metaVersion, err
 }
 
 // announce tells the cluster what the archive has. The cut is good without that.
-func (t *client) announce(ctx context.Context, times *nodev1.BackupTimes) {
-	ctx, cancel := context.WithTimeout(ctx, callFor)
+func (c *client) announce(ctx context.Context, times *nodev1.BackupTimes) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	if err := t.insist(ctx, func() error {
-		_, err := t.Cluster.NoteBackup(ctx, &nodev1.NoteBackupRequest{ClusterId: t.cut.Cluster, Times: times})
+	if err := c.retry(ctx, func() error {
+		_, err := c.Cluster.NoteBackup(ctx, &nodev1.NoteBackupRequest{ClusterId: c.cut.Cluster, Times: times})
 		return err
 	}); err != nil && !errors.Is(err, context.Canceled) {
-		t.Remark(fmt.Sprintf("%s is complete, but the cluster's metrics may not show it: %v", t.cut.ID, err))
+		c.Remark(fmt.Sprintf("%s is complete, but the cluster's metrics may not show it: %v", c.cut.ID, err))
 	}
 }

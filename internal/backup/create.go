@@ -13,18 +13,19 @@ import (
 
 	"writ/internal/shardmap"
 	"writ/internal/shardwalk"
+	"writ/internal/util/pause"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
 const (
-	// shareDefault keeps the copy, the log and the receiver of the copies
+	// defaultShare keeps the copy, the log and the receiver of the copies
 	// together within a tenth of two CPUs.
-	shareDefault = 10
-	// fetchEvery is how much log gathers on the nodes while files are copied.
-	fetchEvery = 15 * time.Second
-	// A shard is copied again when its log is larger than its file and than logBytesFew, or
+	defaultShare = 10
+	// fetchInterval is how much log gathers on the nodes while files are copied.
+	fetchInterval = 15 * time.Second
+	// A shard is copied again when its log is larger than its file and than minLogBytes, or
 	// spread over more than maxLogs files: a restore would take longer and longer.
-	logBytesFew = 1 << 20
+	minLogBytes = 1 << 20
 	maxLogs     = 1000
 	// maxGaps is how often one backup copies a shard again.
 	maxGaps = 3
@@ -54,7 +55,7 @@ type Progress struct {
 }
 
 func (o Options) withDefaults() Options {
-	o.Share = cmp.Or(o.Share, shareDefault)
+	o.Share = cmp.Or(o.Share, defaultShare)
 	if o.Progress == nil {
 		o.Progress = func(Progress) {}
 	}
@@ -108,14 +109,14 @@ func (a *Archive) create(ctx context.Context, o Options) (_ *client, err error) 
 			c.cut.forget(s.Shard)
 		}
 	}
-	stopKeeping := repeat(ctx, keepEvery, c.keep)
+	stopKeeping := repeat(ctx, keepInterval, c.keep)
 	defer func() {
 		stopKeeping()
 		if err != nil {
 			c.release(ctx)
 		}
 	}()
-	for _, step := range []func(context.Context) error{c.takeOver, c.complete, c.check} {
+	for _, step := range []func(context.Context) error{c.reuseShards, c.complete, c.check} {
 		if err := step(ctx); err != nil {
 			a.discard(ctx, id)
 			return nil, err
@@ -132,18 +133,18 @@ func (a *Archive) create(ctx context.Context, o Options) (_ *client, err error) 
 // begin says in the archive that a backup runs, until end. See Prune.
 func (a *Archive) begin(ctx context.Context, id string) (end func(), err error) {
 	name := id + "/running"
-	say := func(ctx context.Context) error { return a.store.Put(ctx, name, writing([]byte(id+"\n"))) }
-	if err := say(ctx); err != nil {
+	renew := func(ctx context.Context) error { return a.store.Put(ctx, name, writing([]byte(id+"\n"))) }
+	if err := renew(ctx); err != nil {
 		return nil, err
 	}
 	stop := repeat(ctx, 0, func(ctx context.Context) {
-		if wait(ctx, deadAfter/10) {
-			_ = say(ctx) // check finds out if it has done harm
+		if pause.For(ctx, deadAfter/10) {
+			_ = renew(ctx) // check finds out if it has done harm
 		}
 	})
 	return func() {
 		stop()
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), callFor)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), callTimeout)
 		defer cancel()
 		_ = a.store.Remove(ctx, name) // else it grows old
 	}, nil
@@ -152,7 +153,7 @@ func (a *Archive) begin(ctx context.Context, id string) (end func(), err error) 
 // discard removes what a failed backup has written, or attempt after attempt would fill the
 // archive. What it cannot remove is left to Prune.
 func (a *Archive) discard(ctx context.Context, id string) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), callFor)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), callTimeout)
 	defer cancel()
 	files, _ := a.store.List(ctx)
 	for _, f := range files {
@@ -184,7 +185,7 @@ func (a *Archive) newest(ctx context.Context, o Options, meta *nodev1.MetaState)
 	}
 	c, err := a.resolve(ctx, l, m.backup, m.id)
 	switch {
-	case errors.Is(err, errDamaged), errors.Is(err, fs.ErrNotExist):
+	case errors.Is(err, errCorrupt), errors.Is(err, fs.ErrNotExist):
 		o.Remark(fmt.Sprintf("all shards are copied again: %v", err))
 	case err != nil:
 		return nil, nil, err
@@ -216,9 +217,9 @@ type creation struct {
 	gaps    map[uint32]int
 }
 
-// takeOver keeps of the cut before those shards that their logs continue at little cost.
+// reuseShards keeps of the cut before those shards that their logs continue at little cost.
 // The children of a split get files of their own, so that the parent's can be pruned.
-func (c *creation) takeOver(ctx context.Context) error {
+func (c *creation) reuseShards(ctx context.Context) error {
 	placed, err := shardmap.Of(c.cut.Meta)
 	if err != nil {
 		return err
@@ -228,7 +229,7 @@ func (c *creation) takeOver(ctx context.Context) error {
 	defer func() { c.leaderOnly = false }()
 	spread := len(c.cut.Logs) > maxLogs
 	for _, s := range c.cut.Shards {
-		if s.File.Name == "" || shardmap.HasSplit(placed, s.Shard) || s.LogBytes > max(s.File.Bytes, logBytesFew) || spread && s.LogBytes > 0 {
+		if s.File.Name == "" || shardmap.HasSplit(placed, s.Shard) || s.LogBytes > max(s.File.Bytes, minLogBytes) || spread && s.LogBytes > 0 {
 			c.cut.forget(s.Shard)
 			continue
 		}
@@ -248,7 +249,7 @@ func (c *creation) complete(ctx context.Context) (err error) {
 	for {
 		if i := slices.IndexFunc(c.cut.Shards, ShardCut.needsCopy); i >= 0 {
 			shard := c.cut.Shards[i].Shard
-			if err = c.insist(ctx, func() error { return c.copy(ctx, shard) }); shardwalk.Sealed(err) {
+			if err = c.retry(ctx, func() error { return c.copy(ctx, shard) }); shardwalk.Sealed(err) {
 				c.cut.replace(shard, 0)
 				continue
 			}
@@ -292,7 +293,7 @@ func (c *creation) copy(ctx context.Context, shard uint32) error {
 			}
 			done, _ := slices.BinarySearchFunc(c.cut.Shards, shard, byNumber)
 			c.Progress(Progress{"copying shards", float64(done) + float64(chunk.GetSent())/float64(chunk.GetSize()), len(c.cut.Shards)})
-			if err := c.keepUp(ctx, shard); err != nil {
+			if err := c.fetchLogs(ctx, shard); err != nil {
 				return err
 			}
 		}
@@ -305,9 +306,9 @@ func (c *creation) copy(ctx context.Context, shard uint32) error {
 	return nil
 }
 
-// keepUp fetches the logs now and then, so that the copies may take any time.
-func (c *creation) keepUp(ctx context.Context, copying uint32) error {
-	if time.Since(c.fetched) < fetchEvery {
+// fetchLogs fetches the logs now and then, so that the copies may take any time.
+func (c *creation) fetchLogs(ctx context.Context, copying uint32) error {
+	if time.Since(c.fetched) < fetchInterval {
 		return nil
 	}
 	defer func() { c.fetched = time.Now() }()

@@ -35,9 +35,9 @@ import (
 // make the cut larger. If it passes a third note, it is not proven, and is taken again.
 const (
 	noteSettled = iota
-	noteLeast
-	maxNote
-	noteSeen
+	noteStart
+	noteLimit
+	noteLast
 	notes
 )
 
@@ -173,10 +173,10 @@ func (c *causes) cut(noted [][notes]uint64) ([]uint64, error) {
 	}
 	for shard, n := range noted {
 		cut[shard] = n[noteSettled]
-		extend(position{shard, n[noteLeast]})
+		extend(position{shard, n[noteStart]})
 	}
 	for ; len(unread) > 0; unread = unread[1:] {
-		if unread[0].index > noted[unread[0].shard][maxNote] {
+		if unread[0].index > noted[unread[0].shard][noteLimit] {
 			return nil, errUnproven
 		}
 		for _, s := range c.needs[unread[0]] {

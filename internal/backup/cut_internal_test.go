@@ -99,7 +99,7 @@ func TestCutLacksNoCause(t *testing.T) {
 		}
 		c := newCauses()
 		for shard, n := range noted {
-			for index := n[noteSettled]; index <= n[noteSeen]; index++ {
+			for index := n[noteSettled]; index <= n[noteLast]; index++ {
 				data, err := proto.Marshal(w.log[shard][index])
 				must(t, errors.Join(err, c.add(shard, &nodev1.LogEntry{Shard: uint32(shard), Index: index, Data: data})))
 			}
@@ -115,7 +115,7 @@ func TestCutLacksNoCause(t *testing.T) {
 		for from := range worldShards {
 			for to := range worldShards {
 				source, destination := w.after[from][cut[from]][from][to], w.after[to][cut[to]][from][to]
-				if cut[from] < noted[from][noteLeast] || destination[called] > source[numbered] || !slices.IsSorted([]uint64{source[confirmed], destination[applied], source[numbered]}) {
+				if cut[from] < noted[from][noteStart] || destination[called] > source[numbered] || !slices.IsSorted([]uint64{source[confirmed], destination[applied], source[numbered]}) {
 					t.Fatalf("seed %d, cut %v of %v: lane %d → %d is %v at its source and %v at its destination", seed, cut, noted, from, to, source, destination)
 				}
 			}

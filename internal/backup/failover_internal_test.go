@@ -91,7 +91,7 @@ func TestBackupLeavesANodeThatIsCutOff(t *testing.T) {
 	}
 
 	o = fresh()
-	if err := o.insist(ctx, func() error {
+	if err := o.retry(ctx, func() error {
 		stream, err := o.Cluster.CopyShard(ctx, &nodev1.CopyShardRequest{})
 		if err == nil {
 			_, err = stream.Recv()

@@ -16,7 +16,7 @@ import (
 const (
 	// MaxLogEvery is the longest time between two points. Twice as much without one is a gap.
 	MaxLogEvery = time.Minute
-	gapLeast    = 2 * MaxLogEvery
+	minGap      = 2 * MaxLogEvery
 	// deadAfter is the age of a file "running" from which on nobody is taken to renew it.
 	deadAfter = 15 * time.Minute
 	// TimeLayout shows a time exactly enough to name a cut.
@@ -110,7 +110,7 @@ func (a *Archive) List(ctx context.Context) (*Listing, error) {
 			case err == nil:
 				last = &Listed{Summary: c.Summary(), cut: c}
 				l.Backups, l.cuts = append(l.Backups, last), append(l.cuts, moment{c.ID, c.ID, c.Until})
-			case errors.Is(err, errDamaged):
+			case errors.Is(err, errCorrupt):
 				l.Damaged = append(l.Damaged, err.Error())
 			case !errors.Is(err, fs.ErrNotExist): // else it was pruned just now
 				return nil, err
@@ -134,7 +134,7 @@ func (a *Archive) List(ctx context.Context) (*Listing, error) {
 func (l *Listing) Empty() bool { return len(l.files) == 0 }
 
 func (b *Listed) addPoint(at time.Time) {
-	if len(b.Log) == 0 || at.Sub(b.Log[len(b.Log)-1].To) > gapLeast {
+	if len(b.Log) == 0 || at.Sub(b.Log[len(b.Log)-1].To) > minGap {
 		b.Log = append(b.Log, Span{From: at})
 	}
 	span := &b.Log[len(b.Log)-1]
@@ -182,7 +182,7 @@ func (l *Listing) find(p Point) (moment, error) {
 		switch age := p.Time.Sub(m.until); {
 		case age < 0:
 			next = "the next is at " + m.until.Format(TimeLayout)
-		case age > gapLeast:
+		case age > minGap:
 			return moment{}, fmt.Errorf("%s is in a gap of the archived log: the previous recovery point is at %s, and %s; pass a time outside the gap to --at", p.Time.UTC().Format(TimeLayout), m.until.Format(TimeLayout), next)
 		default:
 			return m, nil

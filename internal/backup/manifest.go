@@ -138,40 +138,40 @@ func manifestOf(backup, id string) string {
 }
 
 // sealed is a manifest with its checksum.
-type sealed struct {
+type checksummedCut struct {
 	SHA256 string          `json:"sha256"`
 	Cut    json.RawMessage `json:"cut"`
 }
 
-func seal(c *Cut) ([]byte, error) {
+func encodeManifest(c *Cut) ([]byte, error) {
 	text, err := json.Marshal(c)
 	if err != nil {
 		return nil, err
 	}
-	return json.Marshal(sealed{fmt.Sprintf("%x", sha256.Sum256(text)), text})
+	return json.Marshal(checksummedCut{fmt.Sprintf("%x", sha256.Sum256(text)), text})
 }
 
-// errDamaged is wrapped by errors that reading again does not fix.
-var errDamaged = errors.New("it is damaged")
+// errCorrupt is wrapped by errors that reading again does not fix.
+var errCorrupt = errors.New("it is damaged")
 
-func unseal(text []byte) (*Cut, error) {
-	var s sealed
+func decodeManifest(text []byte) (*Cut, error) {
+	var s checksummedCut
 	var compact bytes.Buffer
 	if json.Unmarshal(text, &s) != nil || json.Compact(&compact, s.Cut) != nil || s.SHA256 != fmt.Sprintf("%x", sha256.Sum256(compact.Bytes())) {
-		return nil, fmt.Errorf("%w: its checksum is wrong", errDamaged)
+		return nil, fmt.Errorf("%w: its checksum is wrong", errCorrupt)
 	}
 	c := &Cut{}
-	healthy := json.Unmarshal(s.Cut, c) == nil && len(c.Shards) > 0 && (c.After == "") == (c.ID == c.Backup)
+	valid := json.Unmarshal(s.Cut, c) == nil && len(c.Shards) > 0 && (c.After == "") == (c.ID == c.Backup)
 	if c.Format > format.Max {
 		return nil, fmt.Errorf("it is of format %d and this program reads formats up to %d: use a newer version", c.Format, format.Max)
 	}
-	healthy = healthy && (c.After == "" || manifestName.MatchString(manifestOf(c.Backup, c.After)))
-	healthy = healthy && c.shardsFit()
+	valid = valid && (c.After == "" || manifestName.MatchString(manifestOf(c.Backup, c.After)))
+	valid = valid && c.shardsFit()
 	for _, f := range c.Files() {
-		healthy = healthy && ownName.MatchString(f.Name)
+		valid = valid && ownName.MatchString(f.Name)
 	}
-	if !healthy {
-		return nil, fmt.Errorf("%w: its content is invalid", errDamaged)
+	if !valid {
+		return nil, fmt.Errorf("%w: its content is invalid", errCorrupt)
 	}
 	return c, nil
 }
@@ -200,7 +200,7 @@ func (c *Cut) shardsFit() bool {
 }
 
 func (a *Archive) writeManifest(ctx context.Context, c *Cut) error {
-	text, err := seal(c)
+	text, err := encodeManifest(c)
 	if err != nil {
 		return err
 	}
@@ -216,10 +216,10 @@ func (a *Archive) readManifest(ctx context.Context, backup, id string) (c *Cut, 
 	defer r.Close()
 	text, err := io.ReadAll(io.LimitReader(r, maxManifest))
 	if err == nil {
-		c, err = unseal(text)
+		c, err = decodeManifest(text)
 	}
 	if err == nil && (c.Backup != backup || c.ID != id) {
-		err = fmt.Errorf("%w: it was written as %q", errDamaged, manifestOf(c.Backup, c.ID))
+		err = fmt.Errorf("%w: it was written as %q", errCorrupt, manifestOf(c.Backup, c.ID))
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
@@ -227,24 +227,24 @@ func (a *Archive) readManifest(ctx context.Context, backup, id string) (c *Cut, 
 	return c, nil
 }
 
-// readAtOnce manifests are asked for together: a day has thousands, and a bucket is far away.
-const readAtOnce = 32
+// maxParallelReads manifests are asked for together: a day has thousands, and a bucket is far away.
+const maxParallelReads = 32
 
 // backwards makes a reader of a backup's manifests that fetches those before one along with it.
 func (a *Archive) backwards(ctx context.Context, l *Listing, backup string) func(id string) (*Cut, error) {
 	cuts := slices.DeleteFunc(slices.Clone(l.cuts), func(m moment) bool { return m.backup != backup })
-	var ahead sync.Map
+	var prefetched sync.Map
 	return func(id string) (*Cut, error) {
-		if c, ok := ahead.LoadAndDelete(id); ok {
+		if c, ok := prefetched.LoadAndDelete(id); ok {
 			return c.(*Cut), nil
 		}
 		var wg sync.WaitGroup
 		defer wg.Wait()
 		end := max(0, slices.IndexFunc(cuts, func(m moment) bool { return m.id == id }))
-		for _, m := range cuts[max(0, end+1-readAtOnce):end] {
+		for _, m := range cuts[max(0, end+1-maxParallelReads):end] {
 			wg.Go(func() {
 				if c, err := a.readManifest(ctx, backup, m.id); err == nil { // else again, if it is needed
-					ahead.Store(m.id, c)
+					prefetched.Store(m.id, c)
 				}
 			})
 		}
@@ -267,7 +267,7 @@ func (a *Archive) resolve(ctx context.Context, l *Listing, backup, id string) (*
 		}
 		earlier := slices.Concat(at.Sealed, at.Shards)
 		if seen[at.ID] || at.tree() != c.tree() || slices.ContainsFunc(earlier, func(s ShardCut) bool { return c.shard(s.Shard) == nil }) {
-			return nil, fmt.Errorf("%s: %w: it does not follow %s", id, errDamaged, at.ID)
+			return nil, fmt.Errorf("%s: %w: it does not follow %s", id, errCorrupt, at.ID)
 		}
 		logs = append(logs, at.Logs)
 		for _, s := range earlier {

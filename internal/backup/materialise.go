@@ -33,8 +33,8 @@ func ShardPath(dir string, shard uint32) string {
 // cluster had: by checksums and the leaders' state hashes. It does not recount them, or no
 // backup of a cluster that failed its audit could be restored. After an error the directory is
 // the caller's to clear.
-func (a *Archive) Materialise(ctx context.Context, p Point, dir string, tell func(Progress)) (*Cut, error) {
-	c, _, err := a.unpack(ctx, p, dir, tell, false)
+func (a *Archive) Materialise(ctx context.Context, p Point, dir string, progress func(Progress)) (*Cut, error) {
+	c, _, err := a.unpack(ctx, p, dir, progress, false)
 	return c, err
 }
 
@@ -48,11 +48,11 @@ type Content struct {
 }
 
 // Verify is Materialise with a recount, and a look at both ends of every lane.
-func (a *Archive) Verify(ctx context.Context, p Point, dir string, tell func(Progress)) (*Cut, Content, error) {
-	return a.unpack(ctx, p, dir, tell, true)
+func (a *Archive) Verify(ctx context.Context, p Point, dir string, progress func(Progress)) (*Cut, Content, error) {
+	return a.unpack(ctx, p, dir, progress, true)
 }
 
-func (a *Archive) unpack(ctx context.Context, p Point, dir string, tell func(Progress), recount bool) (*Cut, Content, error) {
+func (a *Archive) unpack(ctx context.Context, p Point, dir string, progress func(Progress), recount bool) (*Cut, Content, error) {
 	l, m, err := a.choose(ctx, p)
 	if err != nil {
 		return nil, Content{}, err
@@ -65,9 +65,9 @@ func (a *Archive) unpack(ctx context.Context, p Point, dir string, tell func(Pro
 		return nil, Content{}, err
 	}
 	if missing := l.missing(c); len(missing) > 0 {
-		return nil, Content{}, damage{fmt.Errorf("backup %s needs files that are missing or of another size: %s", c.ID, strings.Join(missing, ", "))}
+		return nil, Content{}, corruption{fmt.Errorf("backup %s needs files that are missing or of another size: %s", c.ID, strings.Join(missing, ", "))}
 	}
-	r := a.newRebuild(c, c.Shards, dir, tell)
+	r := a.newRebuild(c, c.Shards, dir, progress)
 	if c.Meta, err = a.readMeta(ctx, c); err == nil {
 		err = r.fill(ctx)
 	}
@@ -113,11 +113,11 @@ func (a *Archive) readMeta(ctx context.Context, c *Cut) (*nodev1.MetaState, erro
 
 // rebuild brings some shards of a cut to its indexes.
 type rebuild struct {
-	archive *Archive
-	cut     *Cut
-	shards  []ShardCut // with their ancestors
-	tell    func(Progress)
-	dir     string
+	archive  *Archive
+	cut      *Cut
+	shards   []ShardCut // with their ancestors
+	progress func(Progress)
+	dir      string
 	// By shard. A sealed shard has a store only until it is halved, and its children from then on.
 	stores  map[uint32]*persistence.Store
 	reached map[uint32]uint64
@@ -125,8 +125,8 @@ type rebuild struct {
 	content Content
 }
 
-func (a *Archive) newRebuild(c *Cut, shards []ShardCut, dir string, tell func(Progress)) *rebuild {
-	return &rebuild{archive: a, cut: c, shards: c.withAncestors(shards), tell: tell, dir: dir, stores: map[uint32]*persistence.Store{}, reached: map[uint32]uint64{}}
+func (a *Archive) newRebuild(c *Cut, shards []ShardCut, dir string, progress func(Progress)) *rebuild {
+	return &rebuild{archive: a, cut: c, shards: c.withAncestors(shards), progress: progress, dir: dir, stores: map[uint32]*persistence.Store{}, reached: map[uint32]uint64{}}
 }
 
 func (r *rebuild) close() (err error) {
@@ -149,7 +149,7 @@ func (r *rebuild) fill(ctx context.Context) error {
 		if s.Parent != nil {
 			continue
 		}
-		r.tell(Progress{"reading shards", float64(i), len(r.shards)})
+		r.progress(Progress{"reading shards", float64(i), len(r.shards)})
 		if err := r.download(ctx, s); err != nil {
 			return err
 		}
@@ -162,7 +162,7 @@ func (r *rebuild) fill(ctx context.Context) error {
 		if len(wanted) == 0 {
 			continue
 		}
-		r.tell(Progress{"applying logs", float64(i), len(r.cut.Logs)})
+		r.progress(Progress{"applying logs", float64(i), len(r.cut.Logs)})
 		if err := r.archive.get(ctx, l.File, entries(func(e *nodev1.LogEntry) error {
 			if !slices.Contains(wanted, e.GetShard()) {
 				return nil
@@ -174,10 +174,10 @@ func (r *rebuild) fill(ctx context.Context) error {
 	}
 	for _, s := range r.shards {
 		if _, sealed := slices.BinarySearchFunc(r.cut.Sealed, s.Shard, byNumber); sealed != (r.stores[s.Shard] == nil) {
-			return damage{fmt.Errorf("the archived log of shard %d, which ends at entry %d, and the cut disagree on whether it has split", s.Shard, r.reached[s.Shard])}
+			return corruption{fmt.Errorf("the archived log of shard %d, which ends at entry %d, and the cut disagree on whether it has split", s.Shard, r.reached[s.Shard])}
 		}
 		if r.reached[s.Shard] != s.Index {
-			return damage{fmt.Errorf("shard %d ends at entry %d, the cut is at %d", s.Shard, r.reached[s.Shard], s.Index)}
+			return corruption{fmt.Errorf("shard %d ends at entry %d, the cut is at %d", s.Shard, r.reached[s.Shard], s.Index)}
 		}
 	}
 	return nil
@@ -198,25 +198,25 @@ func (r *rebuild) download(ctx context.Context, s ShardCut) error {
 
 func (r *rebuild) open(ctx context.Context, shard uint32) error {
 	path := ShardPath(r.dir, shard)
-	head, err := persistence.Peek(path)
+	header, err := persistence.Peek(path)
 	if err != nil {
 		return err
 	}
 	store, err := persistence.Open(persistence.Config{
 		Path: path, ClusterID: r.cut.Cluster, Shard: shard, Epoch: r.cut.shard(shard).Epoch,
-		Range: persistence.RangeOf(head), Generation: head.GetReplicaGeneration(),
+		Range: persistence.RangeOf(header), Generation: header.GetReplicaGeneration(),
 	})
 	if err != nil {
 		return err
 	}
-	r.stores[shard], r.reached[shard] = store, head.GetIndex()
-	return r.arrive(ctx, shard)
+	r.stores[shard], r.reached[shard] = store, header.GetIndex()
+	return r.checkReached(ctx, shard)
 }
 
 func (r *rebuild) apply(ctx context.Context, e *nodev1.LogEntry) error {
 	shard := e.GetShard()
 	if e.GetIndex() != r.reached[shard]+1 || r.stores[shard] == nil {
-		return damage{fmt.Errorf("shard %d: entry %d follows entry %d", shard, e.GetIndex(), r.reached[shard])}
+		return corruption{fmt.Errorf("shard %d: entry %d follows entry %d", shard, e.GetIndex(), r.reached[shard])}
 	}
 	r.reached[shard]++
 	if len(e.GetData()) == 0 {
@@ -230,11 +230,11 @@ func (r *rebuild) apply(ctx context.Context, e *nodev1.LogEntry) error {
 	if err = errors.Join(err, ctx.Err()); err != nil {
 		return err
 	}
-	return r.arrive(ctx, shard)
+	return r.checkReached(ctx, shard)
 }
 
 // arrive checks a shard at the index that it has reached, and replaces it by its children if it is sealed.
-func (r *rebuild) arrive(ctx context.Context, shard uint32) error {
+func (r *rebuild) checkReached(ctx context.Context, shard uint32) error {
 	parent := r.stores[shard]
 	if parent.Seal() == nil {
 		return r.compare(shard)
@@ -242,7 +242,7 @@ func (r *rebuild) arrive(ctx context.Context, shard uint32) error {
 	children := persistence.ChildrenOf(parent.Seal())
 	for i, child := range children {
 		// A child that is not made from this parent must not overwrite its own copy.
-		children[i].Path, children[i].Generation = ShardPath(r.dir, child.Shard)+".half", 1
+		children[i].Path, children[i].Generation = ShardPath(r.dir, child.Shard)+".child", 1
 	}
 	delete(r.stores, shard)
 	if err := errors.Join(parent.Halve(ctx, children), parent.Close(), os.Remove(ShardPath(r.dir, shard))); err != nil {
@@ -266,7 +266,7 @@ func (r *rebuild) arrive(ctx context.Context, shard uint32) error {
 func (r *rebuild) compare(shard uint32) error {
 	if s := r.cut.shard(shard); r.reached[shard] == s.HashIndex {
 		if _, hash := r.stores[shard].StateHash(); !bytes.Equal(hash, s.Hash) {
-			return damage{fmt.Errorf("shard %d has the state hash %x at entry %d, its leader had %x", shard, hash, s.HashIndex, s.Hash)}
+			return corruption{fmt.Errorf("shard %d has the state hash %x at entry %d, its leader had %x", shard, hash, s.HashIndex, s.Hash)}
 		}
 	}
 	return nil
@@ -278,7 +278,7 @@ func (r *rebuild) check(ctx context.Context) (err error) {
 	}
 	for i, shard := range r.owners.Shards() {
 		store := r.stores[shard]
-		r.tell(Progress{"checking shards", float64(i), len(r.stores)})
+		r.progress(Progress{"checking shards", float64(i), len(r.stores)})
 		found, err := store.Audit(ctx)
 		if err != nil {
 			return err

@@ -26,7 +26,7 @@ type Pruned struct {
 
 // Expired names the backups that the rules do not keep. The newest whole one is never among them.
 func (r Retention) Expired(l *Listing) []string {
-	expired, whole, reached := []string{}, 0, false
+	expired, complete, reached := []string{}, 0, false
 	// Ages count from the newest backup, whose time was checked against the cluster's. A clock that
 	// is ahead on this machine therefore removes nothing early.
 	now := time.Now()
@@ -34,10 +34,10 @@ func (r Retention) Expired(l *Listing) []string {
 		now = l.Backups[n-1].Until
 	}
 	for _, b := range slices.Backward(l.Backups) {
-		if r != (Retention{}) && whole >= r.Count && reached {
+		if r != (Retention{}) && complete >= r.Count && reached {
 			expired = append(expired, b.ID)
 		} else if len(b.Missing) == 0 {
-			whole, reached = whole+1, r.Age == 0 || now.Sub(b.Until) >= r.Age
+			complete, reached = complete+1, r.Age == 0 || now.Sub(b.Until) >= r.Age
 		}
 	}
 	return expired

@@ -15,16 +15,17 @@ import (
 	"google.golang.org/grpc/status"
 
 	"writ/internal/util/cron"
+	"writ/internal/util/pause"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
 const (
-	// announceEvery keeps points from filling the log of the meta group.
-	announceEvery = time.Minute
+	// announceInterval keeps points from filling the log of the meta group.
+	announceInterval = time.Minute
 	// The pauses after backups that failed.
-	againLeast, maxAgain = 5 * time.Second, 10 * time.Minute
-	// checkEvery is how often Run checks that it still talks to the same cluster.
-	checkEvery = 30 * time.Second
+	minRetryPause, maxRetryPause = 5 * time.Second, 10 * time.Minute
+	// checkInterval is how often Run checks that it still talks to the same cluster.
+	checkInterval = 30 * time.Second
 	// refusalGrace is how long a cluster must keep refusing the process before Run gives up. A node
 	// can pass on another node's refusal for a moment, for example when a tunnel between them closes.
 	refusalGrace = 5 * time.Second
@@ -78,7 +79,7 @@ func (a *Archive) Run(ctx context.Context, o Options, p Plan) error {
 			fail(fatalError{err})
 		}
 	}
-	defer repeat(ctx, checkEvery, check)()
+	defer repeat(ctx, checkInterval, check)()
 	var due time.Time
 	var broken <-chan error
 	stop := func() {}
@@ -88,7 +89,7 @@ func (a *Archive) Run(ctx context.Context, o Options, p Plan) error {
 		due = p.Schedule(l.Backups[len(l.Backups)-1].Until)
 		broken, stop = a.newClient(o, *last).follow(ctx, p.LogEvery, check)
 	}
-	retry := backoff.ExponentialBackOff{InitialInterval: againLeast, Multiplier: 2, MaxInterval: maxAgain}
+	pauses := backoff.ExponentialBackOff{InitialInterval: minRetryPause, Multiplier: 2, MaxInterval: maxRetryPause}
 	for {
 		if time.Until(due) > 0 {
 			o.Remark("the next backup is due at " + due.UTC().Format(time.RFC3339))
@@ -111,12 +112,12 @@ func (a *Archive) Run(ctx context.Context, o Options, p Plan) error {
 			return err
 		case err != nil:
 			o.Remark(fmt.Sprintf("the backup has failed: %v", err))
-			due = time.Now().Add(retry.NextBackOff())
+			due = time.Now().Add(pauses.NextBackOff())
 		default:
 			stop()
 			last, due = made.cut, p.Schedule(made.cut.Until)
 			broken, stop = made.follow(ctx, p.LogEvery, check)
-			retry.Reset()
+			pauses.Reset()
 			p.Made(last)
 		}
 	}
@@ -137,7 +138,7 @@ func fatalCause(ctx context.Context) error {
 // has another id or keeps refusing it. A cluster that does not answer is not an error.
 func (a *Archive) checkCluster(ctx context.Context, o Options, id string) error {
 	for began := time.Now(); ; {
-		call, cancel := context.WithTimeout(ctx, callFor)
+		call, cancel := context.WithTimeout(ctx, callTimeout)
 		res, err := o.Cluster.ReadMeta(call, &nodev1.ReadMetaRequest{})
 		cancel()
 		switch found := res.GetMeta().GetClusterId(); {
@@ -147,7 +148,7 @@ func (a *Archive) checkCluster(ctx context.Context, o Options, id string) error 
 			return nil
 		case time.Since(began) >= refusalGrace:
 			return err
-		case !wait(ctx, refusalGrace/10):
+		case !pause.For(ctx, refusalGrace/10):
 			return nil
 		}
 	}
@@ -168,30 +169,30 @@ func refused(err error) bool {
 
 // follow adds points behind the cut until stop, or until it tells why no more can follow. Stop
 // releases the logs unless the context has ended: a process that restarts needs them.
-func (t *client) follow(running context.Context, every time.Duration, check func(context.Context)) (_ <-chan error, stop func()) {
+func (c *client) follow(running context.Context, every time.Duration, check func(context.Context)) (_ <-chan error, stop func()) {
 	if every == 0 {
-		t.release(running)
+		c.release(running)
 		return nil, func() {}
 	}
 	broken := make(chan error, 1)
 	ctx, cancel := context.WithCancel(running)
 	var announced time.Time
-	stopKeeping := repeat(ctx, keepEvery, t.keep)
+	stopKeeping := repeat(ctx, keepInterval, c.keep)
 	stopPoints := repeat(ctx, every, func(ctx context.Context) {
-		err := t.point(ctx)
+		err := c.point(ctx)
 		if refused(err) {
 			check(ctx)
 		}
 		switch _, gap := errors.AsType[*gapError](err); {
 		case ctx.Err() != nil:
-		case gap, errors.Is(err, fs.ErrNotExist), errors.Is(err, errDamaged):
-			broken <- fmt.Errorf("the archived log has a gap from %s on: %w", t.cut.Until.Format(TimeLayout), err)
+		case gap, errors.Is(err, fs.ErrNotExist), errors.Is(err, errCorrupt):
+			broken <- fmt.Errorf("the archived log has a gap from %s on: %w", c.cut.Until.Format(TimeLayout), err)
 			cancel()
 		case err != nil:
-			t.Remark(fmt.Sprintf("the log is archived only up to %s: %v", t.cut.Until.Format(TimeLayout), err))
-		case time.Since(announced) > announceEvery:
+			c.Remark(fmt.Sprintf("the log is archived only up to %s: %v", c.cut.Until.Format(TimeLayout), err))
+		case time.Since(announced) > announceInterval:
 			announced = time.Now()
-			t.announce(ctx, &nodev1.BackupTimes{Log: t.cut.Time.UnixNano()})
+			c.announce(ctx, &nodev1.BackupTimes{Log: c.cut.Time.UnixNano()})
 		}
 	})
 	return broken, func() {
@@ -199,29 +200,29 @@ func (t *client) follow(running context.Context, every time.Duration, check func
 		stopPoints()
 		stopKeeping()
 		if running.Err() == nil {
-			t.release(running)
+			c.release(running)
 		}
 	}
 }
 
 // point archives a cut of now as what it adds to the one before, which stays after an error.
-func (t *client) point(ctx context.Context) error {
+func (c *client) point(ctx context.Context) error {
 	// Another program may have pruned the backup, without which points are worth nothing.
-	if _, err := t.archive.readManifest(ctx, t.cut.Backup, t.cut.Backup); err != nil {
+	if _, err := c.archive.readManifest(ctx, c.cut.Backup, c.cut.Backup); err != nil {
 		return err
 	}
-	next := t.archive.newClient(t.Options, *t.cut)
-	next.cut.After, next.cut.Logs = t.cut.ID, nil
+	next := c.archive.newClient(c.Options, *c.cut)
+	next.cut.After, next.cut.Logs = c.cut.ID, nil
 	if err := next.advance(ctx); err != nil {
 		return err
 	}
 	// Only now: advance may have waited for a cluster that came back with an older directory.
-	if err := together(ctx, len(t.cut.Shards), func(ctx context.Context, i int) error {
-		before := t.cut.Shards[i]
+	if err := parallel(ctx, len(c.cut.Shards), func(ctx context.Context, i int) error {
+		before := c.cut.Shards[i]
 		if now := next.cut.shard(before.Shard); now.Index == before.Index && bytes.Equal(now.Entry, before.Entry) {
 			return nil // advance has just read that entry
 		}
-		return t.continues(ctx, before)
+		return c.continues(ctx, before)
 	}); err != nil {
 		return err
 	}
@@ -229,10 +230,10 @@ func (t *client) point(ctx context.Context) error {
 		next.cut.shard(s.Shard).File = File{}
 	}
 	next.cut.ID = newID(next.cut.Until)
-	if err := t.archive.writeManifest(ctx, next.cut); err != nil {
+	if err := c.archive.writeManifest(ctx, next.cut); err != nil {
 		return err
 	}
-	t.cut = next.cut
-	t.want()
+	c.cut = next.cut
+	c.want()
 	return nil
 }

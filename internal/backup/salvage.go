@@ -16,14 +16,14 @@ import (
 )
 
 // damage is an error in an archive's content that says so in its own words.
-type damage struct{ error }
+type corruption struct{ error }
 
-func (d damage) Is(target error) bool { return target == errDamaged }
+func (d corruption) Is(target error) bool { return target == errCorrupt }
 
 // IsDamage reports whether an error is due to an archive's content, so that trying again cannot help.
 func IsDamage(err error) bool {
 	_, inShard := errors.AsType[*persistence.Damage](err)
-	return inShard || errors.Is(err, errDamaged)
+	return inShard || errors.Is(err, errCorrupt)
 }
 
 // Salvaged is what could be read of a cut, completed from older backups.
@@ -47,7 +47,7 @@ type SalvagedShard struct {
 // Salvage is [Archive.Materialise] for a cut that may be damaged. It takes a shard, or the meta
 // state, that cannot be read from the newest older backup that has it intact. Any other error
 // ends it: a bad connection is no reason to lose data.
-func (a *Archive) Salvage(ctx context.Context, p Point, dir string, tell func(Progress)) (*Salvaged, error) {
+func (a *Archive) Salvage(ctx context.Context, p Point, dir string, progress func(Progress)) (*Salvaged, error) {
 	l, m, err := a.choose(ctx, p)
 	if err != nil {
 		return nil, err
@@ -83,7 +83,7 @@ func (a *Archive) Salvage(ctx context.Context, p Point, dir string, tell func(Pr
 	}
 	for _, wanted := range chosen.Shards {
 		if _, err := s.firstIntact(a, cuts, fmt.Sprint("shard ", wanted.Shard), func(c *Cut) error {
-			return s.rebuild(ctx, a, c, wanted.Shard, dir, tell)
+			return s.rebuild(ctx, a, c, wanted.Shard, dir, progress)
 		}); err != nil {
 			return nil, err
 		}
@@ -92,10 +92,10 @@ func (a *Archive) Salvage(ctx context.Context, p Point, dir string, tell func(Pr
 }
 
 // rebuild adds a cut's part of a shard: the shard itself, or the ancestor that had not split yet.
-func (s *Salvaged) rebuild(ctx context.Context, a *Archive, c *Cut, shard uint32, dir string, tell func(Progress)) error {
+func (s *Salvaged) rebuild(ctx context.Context, a *Archive, c *Cut, shard uint32, dir string, progress func(Progress)) error {
 	i := slices.IndexFunc(c.Shards, func(s ShardCut) bool { return c.tree().Covers(s.Shard, shard) })
 	if i < 0 {
-		return damage{errors.New("it has split further than in the later backup")}
+		return corruption{errors.New("it has split further than in the later backup")}
 	}
 	shard = c.Shards[i].Shard
 	dir = filepath.Join(dir, fmt.Sprint(c.ID, "-", shard))
@@ -103,7 +103,7 @@ func (s *Salvaged) rebuild(ctx context.Context, a *Archive, c *Cut, shard uint32
 	if slices.Contains(s.Shards, found) {
 		return nil
 	}
-	r := a.newRebuild(c, c.Shards[i:i+1], dir, tell)
+	r := a.newRebuild(c, c.Shards[i:i+1], dir, progress)
 	err := r.fill(ctx)
 	if err = errors.Join(err, r.close()); err != nil {
 		_ = os.RemoveAll(dir) // if it stays, the next attempt fails

@@ -20,10 +20,10 @@ import (
 const (
 	// frameBytes is how much is compressed and sent at once.
 	frameBytes = 512 << 10
-	// keepFor is how long a node keeps its log for a backup that says nothing.
-	keepFor = time.Minute
-	// maxRest is the longest silence of a copy: its receiver has logs to fetch meanwhile.
-	maxRest = 500 * time.Millisecond
+	// keepTimeout is how long a node keeps its log for a backup that says nothing.
+	keepTimeout = time.Minute
+	// maxCopyPause is the longest silence of a copy: its receiver has logs to fetch meanwhile.
+	maxCopyPause = 500 * time.Millisecond
 )
 
 // compress makes one frame. Frames in a row are a valid file, so what a node has compressed
@@ -54,23 +54,23 @@ func NewServer(replicas func() []*replica.Replica) *Server {
 }
 
 // KeepLog keeps the logs of followers too: any of them may lead when the entries are read.
-func (g *Server) KeepLog(ctx context.Context, req *nodev1.KeepLogRequest) {
-	for _, r := range g.replicas() {
+func (s *Server) KeepLog(ctx context.Context, req *nodev1.KeepLogRequest) {
+	for _, r := range s.replicas() {
 		if first, named := req.GetFirstOfChildren()[r.Shard()]; named {
-			r.KeepLog(req.GetHolder(), first, keepFor)
+			r.KeepLog(req.GetHolder(), first, keepTimeout)
 		} else if int(r.Shard()) < len(req.GetFirst()) {
-			r.KeepLog(req.GetHolder(), req.GetFirst()[r.Shard()], keepFor)
+			r.KeepLog(req.GetHolder(), req.GetFirst()[r.Shard()], keepTimeout)
 		} else if len(req.GetFirst()) == 0 {
 			r.KeepLog(req.GetHolder(), 0, 0)
 		} else { // the backup has not heard of this split yet
-			r.RenewLog(req.GetHolder(), keepFor)
+			r.RenewLog(req.GetHolder(), keepTimeout)
 		}
 	}
-	_ = g.pacer.Throttle(ctx, 0) // so that it knows the load when this node's turn comes
+	_ = s.pacer.Throttle(ctx, 0) // so that it knows the load when this node's turn comes
 }
 
 // CopyShard sends a shard's file, and rests for the work that this takes.
-func (g *Server) CopyShard(ctx context.Context, r *replica.Replica, share uint32, send func(*nodev1.CopyShardResponse) error) error {
+func (s *Server) CopyShard(ctx context.Context, r *replica.Replica, share uint32, send func(*nodev1.CopyShardResponse) error) error {
 	began := time.Now()
 	file, index, size, err := r.Copy()
 	if err != nil {
@@ -89,11 +89,11 @@ func (g *Server) CopyShard(ctx context.Context, r *replica.Replica, share uint32
 		}
 		sent += int64(n)
 		frame := compress(plain[:n])
-		for owed := time.Since(began) * (100 - percent) / percent; owed >= 0; owed, frame = owed-maxRest, nil {
+		for owed := time.Since(began) * (100 - percent) / percent; owed >= 0; owed, frame = owed-maxCopyPause, nil {
 			if err := send(&nodev1.CopyShardResponse{Index: index, Size: size, Sent: sent, Frame: frame}); err != nil {
 				return err
 			}
-			if err := g.pacer.Throttle(ctx, min(owed, maxRest)); err != nil {
+			if err := s.pacer.Throttle(ctx, min(owed, maxCopyPause)); err != nil {
 				return err
 			}
 		}
@@ -102,7 +102,7 @@ func (g *Server) CopyShard(ctx context.Context, r *replica.Replica, share uint32
 }
 
 // ReadLog does not rest: the log must be read as fast as it is written.
-func (g *Server) ReadLog(r *replica.Replica, req *nodev1.ReadLogRequest) (*nodev1.ReadLogResponse, error) {
+func (s *Server) ReadLog(r *replica.Replica, req *nodev1.ReadLogRequest) (*nodev1.ReadLogResponse, error) {
 	entries, err := r.Entries(req.GetFirst(), req.GetLast(), frameBytes)
 	if errors.Is(err, replica.ErrNotInLog) {
 		return &nodev1.ReadLogResponse{Gone: true}, nil

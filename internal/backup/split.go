@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"writ/internal/shardwalk"
+	"writ/internal/util/pause"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding"
 )
@@ -85,14 +86,14 @@ func (c *Cut) replace(shard uint32, seal uint64) {
 }
 
 // followSplits replaces sealed shards by their children, after archiving the rest of their logs.
-func (t *client) followSplits(ctx context.Context, sealed []uint32) error {
+func (c *client) followSplits(ctx context.Context, sealed []uint32) error {
 	seals := make([]uint64, len(sealed))
-	if err := together(ctx, len(sealed), func(ctx context.Context, i int) error {
-		s := t.cut.shard(sealed[i])
+	if err := parallel(ctx, len(sealed), func(ctx context.Context, i int) error {
+		s := c.cut.shard(sealed[i])
 		if s.Index == 0 {
 			return nil
 		}
-		res, err := t.readAnyReplica(ctx, &nodev1.ReadLogRequest{Of: t.history(s.Shard), First: s.Index + 1}, false)
+		res, err := c.readAnyReplica(ctx, &nodev1.ReadLogRequest{Of: c.history(s.Shard), First: s.Index + 1}, false)
 		seals[i] = res.GetSealIndex()
 		return err
 	}); err != nil {
@@ -100,47 +101,47 @@ func (t *client) followSplits(ctx context.Context, sealed []uint32) error {
 	}
 	to := map[uint32]uint64{}
 	for i, shard := range sealed {
-		to[shard] = max(seals[i], t.cut.shard(shard).Index) // a copy can be from after the seal
+		to[shard] = max(seals[i], c.cut.shard(shard).Index) // a copy can be from after the seal
 	}
-	if err := t.fetch(ctx, to); err != nil {
+	if err := c.fetch(ctx, to); err != nil {
 		return err
 	}
 	for i, shard := range sealed {
-		t.cut.replace(shard, seals[i])
+		c.cut.replace(shard, seals[i])
 	}
-	t.want()
+	c.want()
 	return nil
 }
 
 // readFrame reads entries from a shard's leader. It asks the other replicas if the shard has split, or if
 // the leader lacks the entries, as it does when it was filled from a snapshot.
-func (t *client) readFrame(ctx context.Context, req *nodev1.ReadLogRequest) (*nodev1.ReadLogResponse, error) {
-	call, cancel := context.WithTimeout(ctx, callFor)
+func (c *client) readFrame(ctx context.Context, req *nodev1.ReadLogRequest) (*nodev1.ReadLogResponse, error) {
+	call, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	res, err := t.Cluster.ReadLog(call, req)
+	res, err := c.Cluster.ReadLog(call, req)
 	switch {
-	case res.GetGone() && t.leaderOnly:
+	case res.GetGone() && c.leaderOnly:
 		return nil, &gapError{req.GetOf().GetShard(), req.GetFirst()}
 	case res.GetGone(), shardwalk.Sealed(err):
-		return t.readAnyReplica(ctx, req, res.GetGone())
+		return c.readAnyReplica(ctx, req, res.GetGone())
 	}
 	return res, err
 }
 
 // replicaTimeout bounds a call to one of the nodes that may have a replica.
-const replicaTimeout = callFor / 4
+const replicaTimeout = callTimeout / 4
 
 // readAnyReplica asks one node after the other for entries. It asks all nodes, because the placement
 // may be outdated, and a shard that has split has none. gone is true if a replica is already known to
 // lack the entries. If the nodes that answer lack them, it waits only briefly for the others, which may
 // be lost for good.
-func (t *client) readAnyReplica(ctx context.Context, req *nodev1.ReadLogRequest, gone bool) (*nodev1.ReadLogResponse, error) {
-	nodes := t.nodesFor(req.GetOf().GetShard())
+func (c *client) readAnyReplica(ctx context.Context, req *nodev1.ReadLogRequest, gone bool) (*nodev1.ReadLogResponse, error) {
+	nodes := c.nodesFor(req.GetOf().GetShard())
 	for began := time.Now(); ; {
 		var failed error
 		for _, req.Node = range nodes {
 			call, cancel := context.WithTimeout(ctx, replicaTimeout)
-			res, err := t.Cluster.ReadLog(call, req)
+			res, err := c.Cluster.ReadLog(call, req)
 			cancel()
 			switch {
 			case err == nil && !res.GetGone():
@@ -153,21 +154,21 @@ func (t *client) readAnyReplica(ctx context.Context, req *nodev1.ReadLogRequest,
 				failed = err
 			}
 		}
-		switch late := time.Since(began) > callFor; {
+		switch late := time.Since(began) > callTimeout; {
 		case failed == nil, gone && late:
 			return nil, &gapError{req.GetOf().GetShard(), req.GetFirst()}
 		case late:
 			return nil, status.Errorf(codes.Unavailable, "no node that may have the log of shard %d answers: %v", req.GetOf().GetShard(), failed)
-		case !wait(ctx, 100*time.Millisecond):
+		case !pause.For(ctx, 100*time.Millisecond):
 			return nil, ctx.Err()
 		}
 	}
 }
 
 // nodesFor lists all nodes, beginning with those on which the shard or a relative was placed.
-func (t *client) nodesFor(shard uint32) []string {
-	likely, tree := map[string]bool{}, t.cut.tree()
-	for _, p := range t.cut.Meta.GetShards() {
+func (c *client) nodesFor(shard uint32) []string {
+	likely, tree := map[string]bool{}, c.cut.tree()
+	for _, p := range c.cut.Meta.GetShards() {
 		if tree.Covers(p.GetShard(), shard) || tree.Covers(shard, p.GetShard()) {
 			for _, r := range p.GetReplicas() {
 				likely[r.GetNode()] = true
@@ -175,7 +176,7 @@ func (t *client) nodesFor(shard uint32) []string {
 		}
 	}
 	nodes := slices.Sorted(maps.Keys(likely))
-	for name, node := range t.cut.Meta.GetNodes() {
+	for name, node := range c.cut.Meta.GetNodes() {
 		if !likely[name] && node.GetState() != nodev1.NodeEntry_REMOVED {
 			nodes = append(nodes, name)
 		}

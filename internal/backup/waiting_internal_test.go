@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"writ/internal/backup/objectstore"
+	"writ/internal/util/pause"
 )
 
 func TestTimeoutRestartsAfterWork(t *testing.T) {
@@ -22,10 +23,10 @@ func TestTimeoutRestartsAfterWork(t *testing.T) {
 			takes    time.Duration
 			failures int
 			done     bool
-		}{{time.Hour, 3, true}, {time.Hour, 20, false}, {callFor, 20, false}} {
+		}{{time.Hour, 3, true}, {time.Hour, 20, false}, {callTimeout, 20, false}} {
 			left := tt.failures
-			err := Options{}.withDefaults().insist(t.Context(), func() error {
-				wait(t.Context(), tt.takes)
+			err := Options{}.withDefaults().retry(t.Context(), func() error {
+				pause.For(t.Context(), tt.takes)
 				left--
 				if left < 0 {
 					return nil
@@ -43,14 +44,14 @@ func TestTimeoutRestartsAfterWork(t *testing.T) {
 type farStore struct{ objectstore.Store }
 
 func (s farStore) Get(ctx context.Context, name string) (io.ReadCloser, error) {
-	wait(ctx, time.Second)
+	pause.For(ctx, time.Second)
 	return s.Store.Get(ctx, name)
 }
 
 func TestPointsAreReadTogether(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		const points = readAtOnce + 5
+		const points = maxParallelReads + 5
 		a := newArchive(t)
 		c := dated(t, a, 1, nil)
 		for range points {

@@ -37,7 +37,7 @@ func (t *Turn) Take(state proto.Message, feed *journalv1.Feed) error {
 		return err
 	}
 	if feed.GetRevision() < t.header.GetShown() {
-		return t.conclude()
+		return t.cleanUp()
 	}
 	slot := findSlot(t.header, feed.GetRevision())
 	if slot == nil {
@@ -60,7 +60,7 @@ func (t *Turn) Take(state proto.Message, feed *journalv1.Feed) error {
 	if err != nil && !isStuck(err) { // maintenance reports why a stored feed is stuck
 		return err
 	}
-	return t.conclude()
+	return t.cleanUp()
 }
 
 // store appends a feed to the slot's queue.
@@ -136,16 +136,16 @@ func (t *Turn) discard(prefix string) {
 }
 
 // conclude removes some garbage, and deletes the entity if no revision has anything in it.
-func (t *Turn) conclude() error {
+func (t *Turn) cleanUp() error {
 	h := t.header
-	most, free := 0, 0
+	limit, free := 0, 0
 	if len(h.GetGarbage()) > 0 {
-		most = t.removals(batchRemovals)
+		limit = t.removals(batchRemovals)
 		free = (t.Limits.Record-t.Limits.State)/2 - sizeOf(t.Context.Entries())
 	}
-	for len(h.GetGarbage()) > 0 && most > 0 && free > 0 {
+	for len(h.GetGarbage()) > 0 && limit > 0 && free > 0 {
 		prefix := string(h.GetGarbage()[0])
-		for from := prefix; most > 0 && free > 0; most-- {
+		for from := prefix; limit > 0 && free > 0; limit-- {
 			e, err := t.tables().First(from, prefix+entity.EntriesEnd)
 			if err != nil {
 				return err
@@ -173,5 +173,5 @@ func (t *Turn) maintainModel(state proto.Message, revision uint32) error {
 	if err != nil && !isStuck(err) {
 		return err
 	}
-	return cmp.Or(t.conclude(), err)
+	return cmp.Or(t.cleanUp(), err)
 }

@@ -50,15 +50,15 @@ func (t *Turn) record() error {
 		for _, to := range t.targets(j) {
 			// Twice as many as it appends: a busy entity must catch up too. But a rebuild is
 			// begun only by tending, which waits until all leaders have the revision.
-			most := 2 * n
+			limit := 2 * n
 			if deleted {
-				most = max(most, batchEntries)
+				limit = max(limit, batchEntries)
 			} else if t.Congested || findPosition(j, to).GetSent() == 0 && before > 0 {
 				continue
 			}
 			at := t.position(j, to)
 			replays, gap := at.GetSent() < before, at.GetSent() < j.GetRemoved()
-			if err := t.send(j, to, at, most); err != nil && !isStuck(err) {
+			if err := t.send(j, to, at, limit); err != nil && !isStuck(err) {
 				return err
 			}
 			// Not at every step, or tending would wait for a sequence that keeps moving.
@@ -158,7 +158,7 @@ func (t *Turn) awaitDelivery(at *journalv1.Position) {
 }
 
 // send emits the next entries, as many as the commit has room for, and moves the position.
-func (t *Turn) send(j *journalv1.Journal, to Target, at *journalv1.Position, most int) error {
+func (t *Turn) send(j *journalv1.Journal, to Target, at *journalv1.Position, limit int) error {
 	c := t.Context
 	if at.GetSent() < j.GetRemoved() {
 		if len(c.Emitted()) >= t.Limits.Events {
@@ -168,7 +168,7 @@ func (t *Turn) send(j *journalv1.Journal, to Target, at *journalv1.Position, mos
 		at.Sent, t.changed = j.GetRemoved(), true
 	}
 	fold, feeds := to.Fold(t.Plan.Def.Name(), j.GetName()), map[string]*journalv1.Feed{}
-	for ; most > 0 && at.GetSent() < j.GetLast(); most-- {
+	for ; limit > 0 && at.GetSent() < j.GetLast(); limit-- {
 		e, err := t.tables().entry(j.GetName(), at.GetSent()+1)
 		if err != nil {
 			return err
@@ -217,7 +217,7 @@ func (t *Turn) route(fold *entity.JournalFold, e *journalv1.Entry) (id string, e
 func timeOf(e *journalv1.Entry) time.Time { return time.Unix(0, e.GetTime()).UTC() }
 
 // trim removes entries that are past the retention, except those that a target still needs.
-func (t *Turn) trim(j *journalv1.Journal, most int) error {
+func (t *Turn) trim(j *journalv1.Journal, limit int) error {
 	kept := t.Plan.Def.Journal(j.GetName())
 	if dueOf(kept, j) > t.LogTime {
 		return nil
@@ -226,14 +226,14 @@ func (t *Turn) trim(j *journalv1.Journal, most int) error {
 	for _, to := range t.targets(j) {
 		sent = min(sent, findPosition(j, to).GetSent())
 	}
-	for most = t.removals(most); j.GetRemoved() < j.GetLast(); most-- {
+	for limit = t.removals(limit); j.GetRemoved() < j.GetLast(); limit-- {
 		e, err := t.tables().entry(j.GetName(), j.GetRemoved()+1)
 		if err != nil {
 			return err
 		}
 		t.setOldest(j, e, kept.MaxAge > 0)
 		past := e.GetSequence() <= surplus(kept, j) || kept.MaxAge > 0 && t.LogTime-j.GetOldestLogTime() >= int64(kept.MaxAge)
-		if !past || most <= 0 || e.GetSequence() > sent {
+		if !past || limit <= 0 || e.GetSequence() > sent {
 			break
 		}
 		remove(t.Context, entryKey(j.GetName(), e.GetSequence()))

@@ -76,8 +76,8 @@ func (t *Turn) save() error {
 }
 
 // removals is how many table entries may still be removed, beside the header's change.
-func (t *Turn) removals(most int) int {
-	return min(most, t.Limits.Entries-len(t.Context.Entries())-1)
+func (t *Turn) removals(limit int) int {
+	return min(limit, t.Limits.Entries-len(t.Context.Entries())-1)
 }
 
 func (t *Turn) serving(kind string) uint32 {

@@ -33,7 +33,7 @@ func (n *Node) Searchable(shard uint32) (none query.Replica) {
 	if ready, _ := r.Ready(); st.State != replica.Serving || st.AppliedIndex == 0 || !ready && st.Leader != "" {
 		return none
 	}
-	return query.Replica{Store: r.Store(), Age: max(0, time.Since(st.Contact)), Adrift: st.Leader == ""}
+	return query.Replica{Store: r.Store(), Age: max(0, time.Since(st.Contact)), Leaderless: st.Leader == ""}
 }
 
 // Executor is this node's runtime for the gateway; before the cluster is

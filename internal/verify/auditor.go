@@ -47,14 +47,14 @@ const (
 	hashWait   = 10 * time.Second
 	// auditThrottle is how many times as long the auditor rests as it has read stores.
 	auditThrottle = 50
-	// auditSoon is the delay between gaining a leadership and the next round.
-	auditSoon = time.Second
-	// auditAgain is when an unchanged shard is recounted and walked all the same. Both
+	// firstAuditDelay is the delay between gaining a leadership and the next round.
+	firstAuditDelay = time.Second
+	// maxAuditAge is when an unchanged shard is recounted and walked all the same. Both
 	// write into logs, for they need a checkpoint and barriers: an idle cluster should
 	// hardly do so.
-	auditAgain = 30 * time.Minute
-	// laneSlice is the number of lanes compared in one round, on each side.
-	laneSlice = 5000
+	maxAuditAge = 30 * time.Minute
+	// lanesPerStep is the number of lanes compared in one round, on each side.
+	lanesPerStep = 5000
 	// auditTimeout bounds the work on one shard in one round.
 	auditTimeout = time.Minute
 )
@@ -157,16 +157,16 @@ func (a *Auditor) Run(ctx context.Context, interval time.Duration) {
 		case <-ctx.Done():
 			return
 		case <-a.leads:
-			if soon := time.Now().Add(auditSoon); soon.Before(due) {
+			if soon := time.Now().Add(firstAuditDelay); soon.Before(due) {
 				due = soon
-				timer.Reset(auditSoon)
+				timer.Reset(firstAuditDelay)
 			}
 			continue
 		case <-timer.C:
 		}
-		rest := max(interval, auditThrottle*a.Round(ctx))
-		due = time.Now().Add(rest)
-		timer.Reset(rest)
+		delay := max(interval, auditThrottle*a.Round(ctx))
+		due = time.Now().Add(delay)
+		timer.Reset(delay)
 	}
 }
 
@@ -194,7 +194,7 @@ func (a *Auditor) Round(ctx context.Context) (worked time.Duration) {
 		ctx, cancel := context.WithTimeout(ctx, auditTimeout)
 		stop := context.AfterFunc(leadership.Context(), cancel)
 		p := &pass{Auditor: a, replica: r, leadership: leadership}
-		if err := p.inTurn(ctx, func() error { return p.background(ctx, reports) }); err != nil && ctx.Err() == nil && !shardmap.IsSealed(err) {
+		if err := p.exclusively(ctx, func() error { return p.background(ctx, reports) }); err != nil && ctx.Err() == nil && !shardmap.IsSealed(err) {
 			a.log.Warn("audit not finished", slog.Uint64("shard", uint64(r.Shard())), slog.Any("error", err))
 		}
 		worked += p.worked
@@ -206,13 +206,13 @@ func (a *Auditor) Round(ctx context.Context) (worked time.Duration) {
 
 // Order audits a shard now, whatever was found before; with lanes, all its ends of lanes too.
 // If one of those cannot be compared it fails: its result never leaves anything out.
-func (a *Auditor) Order(ctx context.Context, r *replica.Replica, leadership *replica.Leadership, lanes bool) (res *nodev1.AuditShardResponse, err error) {
-	p := &pass{Auditor: a, replica: r, leadership: leadership, ordered: &nodev1.LaneComparison{Marked: map[string]uint64{}, Skipped: map[string]uint64{}}}
-	err = p.inTurn(ctx, func() (err error) {
+func (a *Auditor) AuditNow(ctx context.Context, r *replica.Replica, leadership *replica.Leadership, lanes bool) (res *nodev1.AuditShardResponse, err error) {
+	p := &pass{Auditor: a, replica: r, leadership: leadership, requested: &nodev1.LaneComparison{Marked: map[string]uint64{}, Skipped: map[string]uint64{}}}
+	err = p.exclusively(ctx, func() (err error) {
 		if res, err = p.recount(ctx); err != nil || !lanes {
 			return err
 		}
-		res.Lanes = p.ordered
+		res.Lanes = p.requested
 		for w := new(laneWalk); ; {
 			if err := p.step(ctx, w); err != nil || w.over() {
 				return err

@@ -24,11 +24,11 @@ import (
 //	confirmed (here, first) ≤ applied (there, later): else events were lost
 //	applied (here, first) ≤ numbered (there, later): else events are phantoms
 
-// findingsMax bounds what is kept about the lanes of one shard.
-const findingsMax = 1000
+// maxFindings bounds what is kept about the lanes of one shard.
+const maxFindings = 1000
 
-// lookupMax bounds the lanes of one look-up.
-const lookupMax = 1000
+// maxLookup bounds the lanes of one look-up.
+const maxLookup = 1000
 
 // lookupTimeout is how long an ordered pass asks again: for an election, or a new connection.
 const lookupTimeout = 3 * time.Second
@@ -43,10 +43,10 @@ func (p *pass) step(ctx context.Context, w *laneWalk) (err error) {
 	var marks []persistence.MarkState
 	began := time.Now()
 	if w.sources != nil {
-		lanes, err = p.store.LanesOf(persistence.EveryLane, *w.sources, laneSlice)
+		lanes, err = p.store.LanesOf(persistence.EveryLane, *w.sources, lanesPerStep)
 	}
 	if w.marks != nil && err == nil {
-		marks, err = p.store.MarksAfter(*w.marks, laneSlice)
+		marks, err = p.store.MarksAfter(*w.marks, lanesPerStep)
 	}
 	p.worked += time.Since(began)
 	if err != nil {
@@ -55,14 +55,14 @@ func (p *pass) step(ctx context.Context, w *laneWalk) (err error) {
 	here := map[laneEnd]*nodev1.AuditLane{}
 	for _, l := range lanes {
 		here[laneEnd{l.LaneName, Lost}] = describe(l.LaneName, l.Lane, nil)
-		if p.ordered != nil && l.Lane.GetStatus() == recordv1.Lane_PAUSED {
-			p.ordered.Paused++
+		if p.requested != nil && l.Lane.GetStatus() == recordv1.Lane_PAUSED {
+			p.requested.Paused++
 		}
 	}
 	for _, m := range marks {
 		here[laneEnd{m.LaneName, Phantom}] = describe(m.LaneName, nil, m.Mark)
 	}
-	if p.ordered == nil { // ends that disagreed are not left until the walk comes by again
+	if p.requested == nil { // ends that disagreed are not left until the walk comes by again
 		for end := range s.lanes {
 			side, err := endOf(p.store, end.LaneName, end.class == Phantom)
 			if err != nil {
@@ -72,17 +72,17 @@ func (p *pass) step(ctx context.Context, w *laneWalk) (err error) {
 		}
 	}
 	if err := p.compare(ctx, here); err != nil {
-		if p.ordered != nil {
+		if p.requested != nil {
 			return err
 		}
 		w.hash = "" // the next walk will tell
 	}
 	w.sources, w.marks = nil, nil
-	if len(lanes) == laneSlice {
-		w.sources = new(lanes[laneSlice-1].LaneName) // a copy: a pointer would keep the whole slice
+	if len(lanes) == lanesPerStep {
+		w.sources = new(lanes[lanesPerStep-1].LaneName) // a copy: a pointer would keep the whole slice
 	}
-	if len(marks) == laneSlice {
-		w.marks = new(marks[laneSlice-1].LaneName)
+	if len(marks) == lanesPerStep {
+		w.marks = new(marks[lanesPerStep-1].LaneName)
 	}
 	if w.over() && w.hash == s.hash && len(s.recount)+len(s.replicas)+len(s.lanes) == 0 {
 		s.healthyHash, s.healthyAt = s.hash, time.Now()
@@ -103,9 +103,9 @@ func (p *pass) compare(ctx context.Context, here map[laneEnd]*nodev1.AuditLane) 
 		asked[q] = append(asked[q], end.LaneName)
 	}
 	for q, all := range asked {
-		for names := range slices.Chunk(all, lookupMax) {
+		for names := range slices.Chunk(all, maxLookup) {
 			there, err := p.lookUpOwners(ctx, shards.Tree(), q.shard, q.class, names)
-			for began := time.Now(); err != nil && p.ordered != nil && failed == nil && ctx.Err() == nil && time.Since(began) < lookupTimeout; {
+			for began := time.Now(); err != nil && p.requested != nil && failed == nil && ctx.Err() == nil && time.Since(began) < lookupTimeout; {
 				<-time.After(lookupTimeout / 30)
 				there, err = p.lookUpOwners(ctx, shards.Tree(), q.shard, q.class, names)
 			}
@@ -124,7 +124,7 @@ func (p *pass) compare(ctx context.Context, here map[laneEnd]*nodev1.AuditLane) 
 					}
 					claimed = min(claimed, Claimed(side, there[name].GetApplied()))
 				}
-				p.judge(end, claimed, there[name])
+				p.recordEnd(end, claimed, there[name])
 			}
 		}
 	}
@@ -168,16 +168,16 @@ func Claimed(end *nodev1.AuditLane, applied uint64) uint64 {
 }
 
 // judge keeps, or takes back, what is found about one end of a lane.
-func (p *pass) judge(end laneEnd, here uint64, other *nodev1.AuditLane) {
+func (p *pass) recordEnd(end laneEnd, here uint64, other *nodev1.AuditLane) {
 	there, text := other.GetApplied(), "lost: lane %s confirmed up to %d, but applied only up to %d"
 	if end.class == Phantom {
-		there, text = other.GetNumbered(), "phantom: lane %s applied up to %d, but only %d rows were numbered"
+		there, text = other.GetNumbered(), "phantom: lane %s applied up to %d, but only %d events were numbered"
 	}
 	now := laneFinding{events: excess(here, there)}
 	if from, to := end.Source, end.Destination; now.events > 0 {
 		now.text = fmt.Sprintf(text, fmt.Sprintf("%s: %s/%q → %s/%q", from.Tenant, from.Kind, from.ID, to.Kind, to.ID), here, there)
 	}
-	if sum := p.ordered; sum != nil {
+	if sum := p.requested; sum != nil {
 		if end.class == Phantom {
 			sum.Phantoms += now.events
 			sum.Marked[end.Destination.Kind] += here
@@ -185,7 +185,7 @@ func (p *pass) judge(end laneEnd, here uint64, other *nodev1.AuditLane) {
 		} else {
 			sum.Lost += now.events
 		}
-		if now.events > 0 && len(sum.GetFindings()) < findingsMax {
+		if now.events > 0 && len(sum.GetFindings()) < maxFindings {
 			sum.Findings = append(sum.Findings, now.text)
 		} else if now.events > 0 {
 			sum.Unlisted++
@@ -202,7 +202,7 @@ func (p *pass) judge(end laneEnd, here uint64, other *nodev1.AuditLane) {
 	switch {
 	case now.events == 0:
 		delete(s.lanes, end)
-	case now != before && (before.events > 0 || len(s.lanes) < findingsMax):
+	case now != before && (before.events > 0 || len(s.lanes) < maxFindings):
 		p.count(p.replica.Shard(), end.class, now.text)
 		s.lanes[end] = now
 	}
@@ -223,8 +223,8 @@ func (a *Auditor) Lookup(ctx context.Context, shard uint32, asDestination bool, 
 
 // Ends answers a look-up.
 func Ends(store *persistence.Store, req *nodev1.LookupLanesRequest) (*nodev1.LookupLanesResponse, error) {
-	if len(req.GetLanes()) > lookupMax {
-		return nil, entity.Errorf(entity.Invalid, "%d lanes were requested, but the limit is %d", len(req.GetLanes()), lookupMax)
+	if len(req.GetLanes()) > maxLookup {
+		return nil, entity.Errorf(entity.Invalid, "%d lanes were requested, but the limit is %d", len(req.GetLanes()), maxLookup)
 	}
 	res := &nodev1.LookupLanesResponse{}
 	for _, name := range req.GetLanes() {
@@ -244,9 +244,9 @@ func EachEnd(store *persistence.Store, asDestination bool, visit func(*nodev1.Au
 		var lanes []persistence.LaneState
 		var marks []persistence.MarkState
 		if asDestination {
-			marks, err = store.MarksAfter(at, lookupMax)
+			marks, err = store.MarksAfter(at, maxLookup)
 		} else {
-			lanes, err = store.LanesOf(persistence.EveryLane, at, lookupMax)
+			lanes, err = store.LanesOf(persistence.EveryLane, at, maxLookup)
 		}
 		for _, m := range marks {
 			at, page = m.LaneName, append(page, describe(m.LaneName, nil, m.Mark))

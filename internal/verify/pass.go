@@ -21,12 +21,12 @@ type pass struct {
 	leadership *replica.Leadership
 	store      *persistence.Store
 	known      *shardAudit
-	ordered    *nodev1.LaneComparison // nil in the background
+	requested  *nodev1.LaneComparison // nil in the background
 	worked     time.Duration          // reading the store
 }
 
-// inTurn does the pass's work when no other one is at its shard.
-func (p *pass) inTurn(ctx context.Context, work func() error) error {
+// exclusively does the pass's work when no other one is at its shard.
+func (p *pass) exclusively(ctx context.Context, work func() error) error {
 	p.store = p.replica.Store()
 	if p.store == nil {
 		return entity.Errorf(entity.NotExecuted, "shard %d is not open on node %s any more", p.replica.Shard(), p.node)
@@ -47,11 +47,11 @@ func (p *pass) background(ctx context.Context, reports map[string][]*nodev1.Shar
 	_, hash := p.store.StateHash()
 	switch now := string(hash); {
 	// A replica that differed may have been fixed, which changes nothing here.
-	case now != s.hash || len(s.replicas) > 0 || time.Since(s.finished) >= auditAgain || p.otherContent(ctx, reports):
+	case now != s.hash || len(s.replicas) > 0 || time.Since(s.finished) >= maxAuditAge || p.otherContent(ctx, reports):
 		if _, err := p.recount(ctx); err != nil {
 			return err
 		}
-	case now == s.healthyHash && len(s.lanes) == 0 && time.Since(s.healthyAt) < auditAgain:
+	case now == s.healthyHash && len(s.lanes) == 0 && time.Since(s.healthyAt) < maxAuditAge:
 		return nil
 	}
 	return p.step(ctx, &s.walk)
@@ -89,7 +89,7 @@ func (p *pass) recount(ctx context.Context) (*nodev1.AuditShardResponse, error) 
 	}
 	began := time.Now()
 	count := p.store.Recount
-	if p.ordered != nil {
+	if p.requested != nil {
 		count = p.store.Audit
 	}
 	found, err := count(ctx)
@@ -159,7 +159,7 @@ func (p *pass) compareReplicas(ctx context.Context, checkpoint string, res *node
 }
 
 func (p *pass) hashOf(ctx context.Context, node, checkpoint string) *nodev1.ReplicaHash {
-	if p.ordered == nil && !p.cluster.Alive(node) {
+	if p.requested == nil && !p.cluster.Alive(node) {
 		return &nodev1.ReplicaHash{Node: node, Error: "not alive"}
 	}
 	ctx, cancel := context.WithTimeout(ctx, hashWait)

@@ -211,7 +211,7 @@ func (c *testCluster) phantom() {
 	res, err := patiently(c.t, func(ctx context.Context) (*nodev1.AuditFindingsResponse, error) {
 		return c.admin().AuditFindings(ctx, &nodev1.AuditFindingsRequest{Shard: shard})
 	})
-	if err != nil || len(res.GetFindings()) != 1 || !strings.Contains(res.GetFindings()[0], "applied up to 1, but only 0 rows were numbered") {
+	if err != nil || len(res.GetFindings()) != 1 || !strings.Contains(res.GetFindings()[0], "applied up to 1, but only 0 events were numbered") {
 		c.t.Errorf("findings %v, %v", res, err)
 	}
 }

@@ -41,7 +41,7 @@ func (a *admin) AuditShard(ctx context.Context, req *nodev1.AuditShardRequest) (
 	if r == nil {
 		return nil, grpcerr.ToStatus(p.ErrGone(req.GetShard()))
 	}
-	res, err := a.node.Auditor.Order(ctx, r, leadership, req.GetLanes())
+	res, err := a.node.Auditor.AuditNow(ctx, r, leadership, req.GetLanes())
 	if a.node.Table.Sealed(req.GetShard()) { // meanwhile: whatever was not compared is compared in its children
 		return nil, grpcerr.ToStatus(shardmap.ErrSealed(req.GetShard()))
 	}

@@ -19,8 +19,8 @@ import (
 )
 
 const (
-	lookEvery  = time.Minute
-	buildAgain = time.Second
+	checkInterval   = time.Minute
+	buildRetryPause = time.Second
 	// keepRemoved is how long a leader keeps an index that its binary lacks:
 	// during a deployment it is the binary that is out of date.
 	keepRemoved = 10 * time.Minute
@@ -32,14 +32,14 @@ const (
 )
 
 // Poke tells Run and RunJournals that there may be work: a new leadership, or a new format.
-func (c *Service) Poke() {
-	c.cfg.Journals.Wake()
-	c.pokeBuilder()
+func (s *Service) Poke() {
+	s.cfg.Journals.Wake()
+	s.pokeBuilder()
 }
 
-func (c *Service) pokeBuilder() {
+func (s *Service) pokeBuilder() {
 	select {
-	case c.poked <- struct{}{}:
+	case s.poked <- struct{}{}:
 	default:
 	}
 }
@@ -47,28 +47,28 @@ func (c *Service) pokeBuilder() {
 // Run brings the indexes of the shards led here in line with the binary, until
 // the context ends. It keeps no progress: the index statistics tell every
 // leader what is left to do.
-func (c *Service) Run(ctx context.Context) {
+func (s *Service) Run(ctx context.Context) {
 	builders := map[uint32]*builder{}
 	for ctx.Err() == nil {
-		next := lookEvery
-		shards := c.cfg.Map()
+		next := checkInterval
+		shards := s.cfg.Map()
 		maps.DeleteFunc(builders, func(shard uint32, _ *builder) bool { return !shards.Has(shard) })
 		for _, shard := range shards.Shards() {
-			r := c.cfg.Replica(shard)
-			if r.Leadership == nil || c.cfg.Format() < format.Catalog {
+			r := s.cfg.Replica(shard)
+			if r.Leadership == nil || s.cfg.Format() < format.Catalog {
 				delete(builders, shard)
 				continue
 			}
 			if b := builders[shard]; b == nil || b.Leadership != r.Leadership {
-				builders[shard] = &builder{Service: c, Replica: r, shard: shard, began: time.Now()}
+				builders[shard] = &builder{Service: s, Replica: r, shard: shard, began: time.Now()}
 			}
 			if err := builders[shard].build(ctx); err != nil {
-				c.cfg.Logger.Debug("indexing is postponed", slog.Uint64("shard", uint64(shard)), slog.Any("error", err))
-				next = buildAgain
+				s.cfg.Logger.Debug("indexing is postponed", slog.Uint64("shard", uint64(shard)), slog.Any("error", err))
+				next = buildRetryPause
 			}
 		}
 		select {
-		case <-c.poked:
+		case <-s.poked:
 		case <-time.After(next):
 		case <-ctx.Done():
 		}
@@ -88,7 +88,7 @@ type builder struct {
 }
 
 // arrears compares a census with the indexes that a kind has now.
-func (c *Service) arrears(def *entity.Definition, n persistence.IndexStats) (missing, failed, removed bool) {
+func (s *Service) indexWork(def *entity.Definition, n persistence.IndexStats) (missing, failed, removed bool) {
 	others := len(n.Indexed) + len(n.Failed)
 	for _, name := range def.Indexes() {
 		revision, _ := def.IndexRevision(name)
@@ -97,7 +97,7 @@ func (c *Service) arrears(def *entity.Definition, n persistence.IndexStats) (mis
 		failed = failed || n.Failed[i] > 0
 		others -= int(min(n.Indexed[i], 1) + min(n.Failed[i], 1))
 	}
-	for _, name := range c.hidden(def.Name()).Indexes() {
+	for _, name := range s.hidden(def.Name()).Indexes() {
 		byClass, unindexed := classes(n, name)
 		missing, others = missing || unindexed > 0, others-len(byClass)
 	}
@@ -115,7 +115,7 @@ func (b *builder) build(ctx context.Context) (err error) {
 		if def == nil {
 			continue
 		}
-		missing, failed, removed := b.arrears(def, n)
+		missing, failed, removed := b.indexWork(def, n)
 		if missing || !b.tried && (failed || b.changed[n.Kind]) || removed && time.Since(b.began) >= keepRemoved {
 			if err := b.pass(ctx, def, n.Tenant); err != nil {
 				return err
@@ -134,7 +134,7 @@ func (b *builder) sample() (map[string]bool, error) {
 		if def == nil || len(def.Indexes()) == 0 || len(n.Indexed) == 0 || changed[n.Kind] || sampled[n.Kind] >= sampleSize {
 			continue
 		}
-		if missing, failed, removed := b.arrears(def, n); missing || failed || removed {
+		if missing, failed, removed := b.indexWork(def, n); missing || failed || removed {
 			continue
 		}
 		sampled[n.Kind] += n.Live
@@ -154,7 +154,7 @@ func (b *builder) sample() (map[string]bool, error) {
 
 // pass goes through the entities of one kind and tenant.
 func (b *builder) pass(ctx context.Context, def *entity.Definition, tenant string) error {
-	if err := b.numbered(ctx); err != nil {
+	if err := b.ensureChangeNumbers(ctx); err != nil {
 		return err
 	}
 	w, written := walk{def: def, hidden: b.hidden(def.Name()), tenant: tenant}, 0
@@ -218,8 +218,8 @@ type walk struct {
 }
 
 // next makes records for those of the next entities whose stored values are not the right ones.
-func (w *walk) next(store *persistence.Store, maximum int) (records []*recordv1.Record, err error) {
-	p := partialResult{maximum: maximum, maxBytes: 1 << 20, states: true}
+func (w *walk) next(store *persistence.Store, limit int) (records []*recordv1.Record, err error) {
+	p := partialResult{limit: limit, maxBytes: 1 << 20, states: true}
 	var stored []persistence.Selected
 	w.step, err = store.Select(persistence.Selection{Tenant: w.tenant, Kind: w.def.Name()}, w.step.Last, func(e persistence.Selected) bool {
 		stored = append(stored, persistence.Selected{Changed: e.Changed, Indexed: bytes.Clone(e.Indexed)})

@@ -114,7 +114,7 @@ func TestLifeOfAnIndex(t *testing.T) {
 		if res, err := c.List(t.Context(), "t", req); len(res.GetEntities()) != 1 || !res.GetEntities()[0].GetState().MessageIs(&testingv1.Told{}) {
 			t.Errorf("after the upgrade: %v, %v", res, err)
 		}
-		<-time.After(2 * lookEvery)
+		<-time.After(2 * checkInterval)
 		if _, err := c.List(t.Context(), "t", req); entity.ReasonOf(err) != entity.NotExecuted || store.Meta().GetHashes()[recordv1.Bucket_INDEXES-1] != 0 {
 			t.Errorf("after the removal: %v, %v", err, store.Meta())
 		}

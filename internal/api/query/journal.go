@@ -19,19 +19,19 @@ import (
 )
 
 // ReadJournal returns one page of an entity's journal.
-func (c *Service) ReadJournal(ctx context.Context, tenant string, req *writv1.ReadJournalRequest) (*writv1.ReadJournalResponse, error) {
-	shards, err := c.shards()
-	if err = cmp.Or(err, c.journalsActive()); err != nil {
+func (s *Service) ReadJournal(ctx context.Context, tenant string, req *writv1.ReadJournalRequest) (*writv1.ReadJournalResponse, error) {
+	shards, err := s.shards()
+	if err = cmp.Or(err, s.journalsActive()); err != nil {
 		return nil, err
 	}
-	name, err := c.journalName(req.GetEntity().GetKind(), req.GetJournal())
+	name, err := s.journalName(req.GetEntity().GetKind(), req.GetJournal())
 	if err != nil {
 		return nil, err
 	}
 	if req.GetCursor() != "" && req.GetFromSequence() != 0 {
 		return nil, entity.Errorf(entity.Invalid, "give either a cursor or a sequence to start from")
 	}
-	res, err := c.askOwner(ctx, shards, refOf(tenant, req.GetEntity()), &nodev1.SearchRequest{
+	res, err := s.askOwner(ctx, shards, refOf(tenant, req.GetEntity()), &nodev1.SearchRequest{
 		Tenant: tenant, Leader: true,
 		Call: &nodev1.SearchRequest_Journal{Journal: &writv1.ReadJournalRequest{
 			Entity: req.GetEntity(), Journal: name, Cursor: req.GetCursor(), FromSequence: req.GetFromSequence(), PageSize: req.GetPageSize(),
@@ -40,16 +40,16 @@ func (c *Service) ReadJournal(ctx context.Context, tenant string, req *writv1.Re
 	return res.GetJournal(), err
 }
 
-func (c *Service) journalsActive() error {
-	if c.cfg.Format() < format.Journals {
+func (s *Service) journalsActive() error {
+	if s.cfg.Format() < format.Journals {
 		return entity.Errorf(entity.NotExecuted, `journals need format %d: upgrade all nodes, then run "writ cluster upgrade"`, format.Journals)
 	}
 	return nil
 }
 
 // journalName refuses a journal that does not exist, which would look like an empty one.
-func (c *Service) journalName(kind, name string) (string, error) {
-	def, err := c.cfg.Registry.Find(kind)
+func (s *Service) journalName(kind, name string) (string, error) {
+	def, err := s.cfg.Registry.Find(kind)
 	if err != nil {
 		return "", err
 	}
@@ -68,10 +68,10 @@ func (c *Service) journalName(kind, name string) (string, error) {
 	return name, nil
 }
 
-func (c *Service) searchJournal(ctx context.Context, store *persistence.Store, tenant string, req *writv1.ReadJournalRequest) (*nodev1.SearchResponse, error) {
+func (s *Service) searchJournal(ctx context.Context, store *persistence.Store, tenant string, req *writv1.ReadJournalRequest) (*nodev1.SearchResponse, error) {
 	ref := refOf(tenant, req.GetEntity())
 	scope := scopeOf("journal", tenant, ref.Kind, ref.ID, req.GetJournal())
-	sel := journal.Selection{Journal: req.GetJournal(), From: req.GetFromSequence(), Entries: int(min(cmp.Or(req.GetPageSize(), pageDefault), maxPage)), Bytes: c.bytes}
+	sel := journal.Selection{Journal: req.GetJournal(), From: req.GetFromSequence(), Entries: int(min(cmp.Or(req.GetPageSize(), defaultPage), maxPage)), Bytes: s.bytes}
 	if req.GetCursor() != "" {
 		sel.After = (&journalv1.Cursor{})
 		if !scope.read(req.GetCursor(), sel.After) {
@@ -92,12 +92,12 @@ func (c *Service) searchJournal(ctx context.Context, store *persistence.Store, t
 			Sequence: e.GetSequence(), Time: timestamppb.New(time.Unix(0, e.GetTime())), Version: e.GetVersion(),
 			Event: &anypb.Any{TypeUrl: typePrefix + e.GetType(), Value: e.GetData()}, Cursor: cursor,
 		})
-		cost.looked, cost.bytes = cost.looked+int(entityCost/lookCost), cost.bytes+len(e.GetData())
+		cost.scanned, cost.bytes = cost.scanned+int(entityCost/scanCost), cost.bytes+len(e.GetData())
 	}
 	if res.Cursor, err = scope.token(page.Next); err != nil {
 		return nil, err
 	}
-	return &nodev1.SearchResponse{Journal: res}, c.rest(ctx, &cost)
+	return &nodev1.SearchResponse{Journal: res}, s.throttle(ctx, &cost)
 }
 
 func readPage(ctx context.Context, store *persistence.Store, ref entity.Ref, sel journal.Selection) (*journal.Page, error) {
@@ -111,11 +111,11 @@ func readPage(ctx context.Context, store *persistence.Store, ref entity.Ref, sel
 }
 
 // hidden is what gives a kind its hidden indexes, nil if it has none.
-func (c *Service) hidden(kind string) *journal.Plan {
-	if c.cfg.Format() < format.Journals {
+func (s *Service) hidden(kind string) *journal.Plan {
+	if s.cfg.Format() < format.Journals {
 		return nil
 	}
-	return c.cfg.Journals.Plan(kind)
+	return s.cfg.Journals.Plan(kind)
 }
 
 // classes counts the entities in a hidden index by class, and those that are not in it yet.

@@ -21,29 +21,29 @@ import (
 )
 
 const (
-	pageDefault = 100
+	defaultPage = 100
 	maxPage     = 10_000
 	// maxID is what a store could hold, whatever the limits say.
 	maxID = 32 << 10
 )
 
 // List returns one page.
-func (c *Service) List(ctx context.Context, tenant string, req *writv1.ListRequest) (*writv1.ListResponse, error) {
-	shards, err := c.shards()
+func (s *Service) List(ctx context.Context, tenant string, req *writv1.ListRequest) (*writv1.ListResponse, error) {
+	shards, err := s.shards()
 	if err != nil {
 		return nil, err
 	}
-	sel, size := req.GetSelection(), min(cmp.Or(req.GetPageSize(), pageDefault), maxPage)
-	list := &nodev1.SearchList{Selection: sel, After: &nodev1.ListPlace{}, States: req.GetStates(), Limit: size, Bytes: uint32(c.bytes)}
+	sel, size := req.GetSelection(), min(cmp.Or(req.GetPageSize(), defaultPage), maxPage)
+	list := &nodev1.SearchList{Selection: sel, After: &nodev1.ListPlace{}, States: req.GetStates(), Limit: size, Bytes: uint32(s.bytes)}
 	scope := scopeOf("list", tenant, sel.GetKind(), sel.GetPrefix(), sel.GetIndex(), sel.GetValue(), sel.GetFrom(), sel.GetTo())
 	if token := req.GetPageToken(); token != "" && !scope.read(token, list.GetAfter()) {
 		return nil, entity.Errorf(entity.Invalid, "the page token is invalid or belongs to another list: pass it unchanged, with the same selection")
 	}
-	parts, all, err := c.gather(ctx, tenant, shards, req.GetConsistency(), list)
+	parts, all, err := s.gather(ctx, tenant, shards, req.GetConsistency(), list)
 	if err != nil {
 		return nil, err
 	}
-	entities, last := merge(parts, int(size), c.bytes)
+	entities, last := merge(parts, int(size), s.bytes)
 	res := &writv1.ListResponse{Entities: entities, Age: all.GetAge(), Unindexed: all.GetUnindexed()}
 	if last != nil {
 		res.NextPageToken, err = scope.token(last)
@@ -52,20 +52,20 @@ func (c *Service) List(ctx context.Context, tenant string, req *writv1.ListReque
 }
 
 // Count tells how many entities a selection has.
-func (c *Service) Count(ctx context.Context, tenant string, req *writv1.CountRequest) (*writv1.CountResponse, error) {
-	shards, err := c.shards()
+func (s *Service) Count(ctx context.Context, tenant string, req *writv1.CountRequest) (*writv1.CountResponse, error) {
+	shards, err := s.shards()
 	if err != nil {
 		return nil, err
 	}
-	_, all, err := c.gather(ctx, tenant, shards, req.GetConsistency(), &nodev1.SearchList{Selection: req.GetSelection()})
+	_, all, err := s.gather(ctx, tenant, shards, req.GetConsistency(), &nodev1.SearchList{Selection: req.GetSelection()})
 	return all, err
 }
 
 // gather asks all shards, and adds up what they say.
-func (c *Service) gather(ctx context.Context, tenant string, shards sharding.Map, consistency writv1.Consistency, list *nodev1.SearchList) (
+func (s *Service) gather(ctx context.Context, tenant string, shards sharding.Map, consistency writv1.Consistency, list *nodev1.SearchList) (
 	parts []*nodev1.SearchResponse, all *writv1.CountResponse, err error,
 ) {
-	if list.Revision, err = c.checkSelection(list.GetSelection()); err != nil {
+	if list.Revision, err = s.checkSelection(list.GetSelection()); err != nil {
 		return nil, nil, err
 	}
 	list.Selection = proto.CloneOf(list.GetSelection())
@@ -73,7 +73,7 @@ func (c *Service) gather(ctx context.Context, tenant string, shards sharding.Map
 		list.Selection.Value = new(entity.IndexValue(list.GetSelection().GetValue()))
 	}
 	if parts, err = shardwalk.All(ctx, shards, func(ctx context.Context, shard uint32) (*nodev1.SearchResponse, error) {
-		return c.part(ctx, &nodev1.SearchRequest{
+		return s.part(ctx, &nodev1.SearchRequest{
 			Shard: shard, Tenant: tenant, Leader: consistency != writv1.Consistency_STALE, Call: &nodev1.SearchRequest_List{List: shareOf(list, shards.Tree(), shard)},
 		})
 	}); err != nil {
@@ -91,8 +91,8 @@ func (c *Service) gather(ctx context.Context, tenant string, shards sharding.Map
 		return nil, nil, incomplete(list.GetSelection(), all.GetUnindexed(), failed)
 	}
 	// Each shard has checked its own entities. If there are none, the first rebuild may not have reached any.
-	if sel := list.GetSelection(); all.GetCount() == 0 && !sel.GetPartial() && c.isModel(sel.GetKind()) {
-		if err := c.checkServing(ctx, journal.Model{Tenant: tenant, Kind: sel.GetKind()}); err != nil {
+	if sel := list.GetSelection(); all.GetCount() == 0 && !sel.GetPartial() && s.isModel(sel.GetKind()) {
+		if err := s.checkServing(ctx, journal.Model{Tenant: tenant, Kind: sel.GetKind()}); err != nil {
 			return nil, nil, err
 		}
 	}
@@ -110,10 +110,10 @@ func shareOf(page *nodev1.SearchList, tree sharding.Tree, shard uint32) *nodev1.
 }
 
 // part is one shard's answer. For a count it fetches all partial results.
-func (c *Service) part(ctx context.Context, req *nodev1.SearchRequest) (*nodev1.SearchResponse, error) {
+func (s *Service) part(ctx context.Context, req *nodev1.SearchRequest) (*nodev1.SearchResponse, error) {
 	var before *nodev1.SearchResponse
 	for {
-		res, err := c.ask(ctx, req)
+		res, err := s.ask(ctx, req)
 		if err != nil {
 			return nil, err
 		}
@@ -137,33 +137,33 @@ func incomplete(sel *writv1.Selection, unindexed, failed uint64) error {
 }
 
 // checkSelection refuses what would look like an answer and be none. It gives the index's revision.
-func (c *Service) checkSelection(sel *writv1.Selection) (uint32, error) {
-	def, err := c.cfg.Registry.Find(sel.GetKind())
+func (s *Service) checkSelection(sel *writv1.Selection) (uint32, error) {
+	def, err := s.cfg.Registry.Find(sel.GetKind())
 	if err != nil {
 		return 0, err
 	}
-	var wrong string
+	var problem string
 	switch exact, ranged := sel.Value != nil, sel.GetFrom() != "" || sel.GetTo() != ""; {
 	case len(sel.GetPrefix()) > maxID:
-		wrong = "the prefix is longer than any id"
+		problem = "the prefix is longer than any id"
 	case sel.GetIndex() == "" && (exact || ranged):
-		wrong = "value, from and to are for an index: name one"
+		problem = "value, from and to are for an index: name one"
 	case sel.GetIndex() == "":
 		return 0, nil
 	case exact && ranged:
-		wrong = "give either a value, or from and to"
+		problem = "give either a value, or from and to"
 	case exact && sel.GetValue() == "":
-		wrong = "the value is empty, and an index leaves such entities out: give one, or ask for any value"
+		problem = "the value is empty, and an index leaves such entities out: give one, or ask for any value"
 	case sel.GetDeleted():
-		wrong = "deleted entities are in no index: list them without one"
+		problem = "deleted entities are in no index: list them without one"
 	case max(len(sel.GetFrom()), len(sel.GetTo())) > entity.IndexOrderBytes:
-		wrong = "from and to have at most " + strconv.Itoa(entity.IndexOrderBytes) + " bytes"
+		problem = "from and to have at most " + strconv.Itoa(entity.IndexOrderBytes) + " bytes"
 	case sel.GetTo() != "" && sel.GetFrom() > sel.GetTo():
-		wrong = "from is greater than to: values are compared as text, so write numbers with leading zeros"
+		problem = "from is greater than to: values are compared as text, so write numbers with leading zeros"
 	default:
 		return def.IndexRevision(sel.GetIndex())
 	}
-	return 0, entity.Errorf(entity.Invalid, "%s", wrong)
+	return 0, entity.Errorf(entity.Invalid, "%s", problem)
 }
 
 // merge makes a page of the shards' parts. It ends where the first shard that has more has

@@ -18,12 +18,12 @@ import (
 )
 
 const (
-	// tendPage bounds the entities of one job whose events are on their way, so that a rebuild
+	// maintenancePage bounds the entities of one job whose events are on their way, so that a rebuild
 	// goes no faster than its read model.
-	tendPage = 256
+	maintenancePage = 256
 	// pageTimeout is how long a page that does not get on keeps the later ones waiting.
-	pageTimeout = 2 * time.Second
-	tendCost    = 50 * time.Microsecond
+	pageTimeout     = 2 * time.Second
+	maintenanceCost = 50 * time.Microsecond
 )
 
 // job is the entities of one shard, tenant and kind in one class of a hidden index.
@@ -71,7 +71,7 @@ func (r *round) jobsOf(shard uint32, plan *journal.Plan, n persistence.IndexStat
 }
 
 // run tends one page of a job.
-func (r *round) run(ctx context.Context, j job, h holding) {
+func (r *round) run(ctx context.Context, j job, h tenantShard) {
 	p := r.rebuilder.jobs[j]
 	if p == nil {
 		p = &progress{moved: time.Now()}
@@ -107,15 +107,15 @@ func (r *round) blocks(j job) bool {
 	return j.model != "" && (j.revision == 0 || j.revision == journal.Newest(r.cfg.Registry.Kind(j.model)).Revision)
 }
 
-func (j job) page(h holding, after persistence.Place) (page []persistence.Place, err error) {
+func (j job) page(h tenantShard, after persistence.Place) (page []persistence.Place, err error) {
 	sel := persistence.Selection{Tenant: j.tenant, Kind: j.kind, Index: j.index}
 	if j.model == "" {
 		sel.To = journal.DueValue(h.leadership.LogTime() + 1)
 	}
-	for step := (persistence.Step{More: true, Last: after}); step.More && len(page) < tendPage && err == nil; {
+	for step := (persistence.Step{More: true, Last: after}); step.More && len(page) < maintenancePage && err == nil; {
 		step, err = h.store.Select(sel, step.Last, func(e persistence.Selected) bool {
 			page = append(page, e.Place)
-			return len(page) < tendPage
+			return len(page) < maintenancePage
 		})
 	}
 	return page, err
@@ -161,7 +161,7 @@ func (r *round) maintain(ctx context.Context, j job, p *progress, page []persist
 	case commits > 0:
 		p.moved = time.Now()
 		r.note(working)
-		_ = r.building.Throttle(ctx, time.Duration(commits)*tendCost) // the caller sees the context end
+		_ = r.building.Throttle(ctx, time.Duration(commits)*maintenanceCost) // the caller sees the context end
 	case time.Since(p.moved) >= pageTimeout:
 		p.after, p.moved = page[len(page)-1], time.Now()
 	}

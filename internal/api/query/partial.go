@@ -15,25 +15,25 @@ import (
 
 const (
 	typePrefix = "type.googleapis.com/"
-	// maxLook bounds the entities that one partial result scans, however few it
+	// maxScanned bounds the entities that one partial result scans, however few it
 	// finds.
-	maxLook = 8192
+	maxScanned = 8192
 )
 
 // partialResult is what a replica collects for one answer.
 type partialResult struct {
-	maximum, maxBytes int
-	states            bool
+	limit, maxBytes int
+	states          bool
 	// further: it is not the first of its list.
-	further bool
+	continued bool
 
-	entities      []*writv1.Entity
-	bytes, looked int
-	typeURL       string // of the last state
+	entities       []*writv1.Entity
+	bytes, scanned int
+	typeURL        string // of the last state
 }
 
 func (p *partialResult) hasSpace() bool {
-	return p.looked < maxLook && (len(p.entities) == 0 || len(p.entities) < p.maximum && p.bytes < p.maxBytes)
+	return p.scanned < maxScanned && (len(p.entities) == 0 || len(p.entities) < p.limit && p.bytes < p.maxBytes)
 }
 
 // take is a persistence.Visitor. States pass without being decoded.
@@ -60,7 +60,7 @@ func sizeOf(e *writv1.Entity) int {
 // encoding, merging and garbage collection, and on a busy node a clock would
 // measure the wait for a CPU.
 const (
-	lookCost   = 150 * time.Nanosecond
+	scanCost   = 150 * time.Nanosecond
 	entityCost = 1500 * time.Nanosecond
 	byteCost   = 3 * time.Nanosecond
 	// partialCost is that of the call between nodes, and of confirming the leader.
@@ -69,18 +69,18 @@ const (
 	freeCost = 50 * time.Microsecond
 )
 
-func (c *Service) rest(ctx context.Context, p *partialResult) error {
-	cost := time.Duration(p.looked)*lookCost + time.Duration(len(p.entities))*entityCost + time.Duration(p.bytes)*byteCost
-	if cost <= freeCost && !p.further {
+func (s *Service) throttle(ctx context.Context, p *partialResult) error {
+	cost := time.Duration(p.scanned)*scanCost + time.Duration(len(p.entities))*entityCost + time.Duration(p.bytes)*byteCost
+	if cost <= freeCost && !p.continued {
 		return nil
 	}
-	return c.reading.Throttle(ctx, cost+partialCost)
+	return s.reading.Throttle(ctx, cost+partialCost)
 }
 
 // upgraded replaces states of an earlier message. What cannot be upgraded goes out as it is
 // stored, under its own type: one such entity must not end a list.
-func (c *Service) upgraded(kind string, entities []*writv1.Entity) []*writv1.Entity {
-	def := c.cfg.Registry.Kind(kind)
+func (s *Service) upgraded(kind string, entities []*writv1.Entity) []*writv1.Entity {
+	def := s.cfg.Registry.Kind(kind)
 	if def == nil || len(entities) == 0 {
 		return entities
 	}

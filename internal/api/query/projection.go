@@ -19,36 +19,36 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// standingLanes bounds the parked and paused lanes of a shard that one status looks at.
-const standingLanes = 1024
+// maxStoppedLanes bounds the parked and paused lanes of a shard that one status looks at.
+const maxStoppedLanes = 1024
 
 // GetProjection asks all shards how far a tenant's read model is.
-func (c *Service) GetProjection(ctx context.Context, tenant string, req *writv1.GetProjectionRequest) (*writv1.Projection, error) {
-	def, err := c.cfg.Registry.Find(req.GetKind())
+func (s *Service) GetProjection(ctx context.Context, tenant string, req *writv1.GetProjectionRequest) (*writv1.Projection, error) {
+	def, err := s.cfg.Registry.Find(req.GetKind())
 	if err != nil {
 		return nil, err
 	}
 	if journal.Newest(def) == nil {
 		return nil, entity.Errorf(entity.Invalid, "kind %q is not a read model: it has no entity.Project", def.Name())
 	}
-	parts, err := c.census(ctx, journal.Model{Tenant: tenant, Kind: def.Name()})
+	parts, err := s.census(ctx, journal.Model{Tenant: tenant, Kind: def.Name()})
 	if err != nil {
 		return nil, err
 	}
-	ledger, err := c.ledger(ctx, tenant, nil) // afterwards: it has heard of the gaps of all that is counted as done
+	ledger, err := s.ledger(ctx, tenant, nil) // afterwards: it has heard of the gaps of all that is counted as done
 	if err != nil {
 		return nil, err
 	}
-	return judge(def, ledger, parts), nil
+	return projectionStatus(def, ledger, parts), nil
 }
 
-func (c *Service) census(ctx context.Context, m journal.Model) ([]*nodev1.ProjectionPart, error) {
-	shards, err := c.shards()
-	if err = cmp.Or(err, c.journalsActive()); err != nil {
+func (s *Service) census(ctx context.Context, m journal.Model) ([]*nodev1.ProjectionPart, error) {
+	shards, err := s.shards()
+	if err = cmp.Or(err, s.journalsActive()); err != nil {
 		return nil, err
 	}
 	return shardwalk.All(ctx, shards, func(ctx context.Context, shard uint32) (*nodev1.ProjectionPart, error) {
-		res, err := c.ask(ctx, &nodev1.SearchRequest{
+		res, err := s.ask(ctx, &nodev1.SearchRequest{
 			Shard: shard, Tenant: m.Tenant, Leader: true, Call: &nodev1.SearchRequest_Projection{Projection: &writv1.GetProjectionRequest{Kind: m.Kind}},
 		})
 		return res.GetProjection(), err
@@ -56,7 +56,7 @@ func (c *Service) census(ctx context.Context, m journal.Model) ([]*nodev1.Projec
 }
 
 // ledger reads a tenant's ledger, after a switch if one is given.
-func (c *Service) ledger(ctx context.Context, tenant string, to *journalv1.Switch) (*journalv1.Ledger, error) {
+func (s *Service) ledger(ctx context.Context, tenant string, to *journalv1.Switch) (*journalv1.Ledger, error) {
 	ref := &writv1.EntityRef{Kind: journal.LedgerKind, Id: journal.LedgerID}
 	req := &nodev1.ForwardRequest{Tenant: tenant, Call: &nodev1.ForwardRequest_Read{Read: &writv1.ReadRequest{Entity: ref}}}
 	if to != nil {
@@ -67,38 +67,38 @@ func (c *Service) ledger(ctx context.Context, tenant string, to *journalv1.Switc
 		req.Call = &nodev1.ForwardRequest_Submit{Submit: &writv1.SubmitRequest{Entity: ref, Command: command}}
 	}
 	ledger := &journalv1.Ledger{}
-	res, err := c.cfg.Forward(ctx, req)
+	res, err := s.cfg.Forward(ctx, req)
 	if entity.ReasonOf(err) == entity.Invalid { // its leader's binary has no journals yet, which the census shows
 		return ledger, nil
 	}
 	if err == nil {
 		err = proto.Unmarshal(cmp.Or(res.GetRead().GetState(), res.GetSubmit().GetReply()).GetValue(), ledger)
 	}
-	c.cfg.Journals.Learn(tenant, ledger.GetServing())
+	s.cfg.Journals.Learn(tenant, ledger.GetServing())
 	return ledger, err
 }
 
-func (c *Service) searchProjection(shard uint32, store *persistence.Store, m journal.Model) (*nodev1.SearchResponse, error) {
+func (s *Service) searchProjection(shard uint32, store *persistence.Store, m journal.Model) (*nodev1.SearchResponse, error) {
 	var kinds []persistence.IndexStats
 	for n := range store.AllIndexStats {
 		if n.Tenant == m.Tenant {
 			kinds = append(kinds, n)
 		}
 	}
-	part, err := c.projectionPart(shard, store, m, kinds)
+	part, err := s.projectionPart(shard, store, m, kinds)
 	return &nodev1.SearchResponse{Projection: part}, err
 }
 
 // projectionPart counts a read model's work in one shard, given the statistics of its tenant's
 // kinds there. It scans no entities.
-func (c *Service) projectionPart(shard uint32, store *persistence.Store, m journal.Model, kinds []persistence.IndexStats) (*nodev1.ProjectionPart, error) {
-	newest := journal.Newest(c.cfg.Registry.Kind(m.Kind))
-	if newest == nil || c.journalsActive() != nil {
+func (s *Service) projectionPart(shard uint32, store *persistence.Store, m journal.Model, kinds []persistence.IndexStats) (*nodev1.ProjectionPart, error) {
+	newest := journal.Newest(s.cfg.Registry.Kind(m.Kind))
+	if newest == nil || s.journalsActive() != nil {
 		return &nodev1.ProjectionPart{}, nil
 	}
-	part := &nodev1.ProjectionPart{Revision: newest.Revision, Shown: map[uint32]uint64{}, Problem: c.rebuilder.problem(shard, m)}
+	part := &nodev1.ProjectionPart{Revision: newest.Revision, Shown: map[uint32]uint64{}, Problem: s.rebuilder.problem(shard, m)}
 	for _, n := range kinds {
-		plan := c.hidden(n.Kind)
+		plan := s.hidden(n.Kind)
 		if plan == nil {
 			continue
 		}
@@ -116,7 +116,7 @@ func (c *Service) projectionPart(shard uint32, store *persistence.Store, m journ
 			}
 		}
 	}
-	lanes, err := store.LanesOf(persistence.StandingLanes, persistence.LaneName{Source: entity.Ref{Tenant: m.Tenant}}, standingLanes)
+	lanes, err := store.LanesOf(persistence.StandingLanes, persistence.LaneName{Source: entity.Ref{Tenant: m.Tenant}}, maxStoppedLanes)
 	for _, l := range lanes {
 		if l.Destination.Tenant == m.Tenant && (l.Destination.Kind == m.Kind || l.Destination.Kind == journal.LedgerKind) {
 			state := "paused"
@@ -131,7 +131,7 @@ func (c *Service) projectionPart(shard uint32, store *persistence.Store, m journ
 }
 
 // judge makes a status of the parts of all shards, or of some.
-func judge(def *entity.Definition, ledger *journalv1.Ledger, parts []*nodev1.ProjectionPart) *writv1.Projection {
+func projectionStatus(def *entity.Definition, ledger *journalv1.Ledger, parts []*nodev1.ProjectionPart) *writv1.Projection {
 	newest, serving := journal.Newest(def), ledger.GetServing()[def.Name()]
 	p := &writv1.Projection{
 		Kind: def.Name(), ServingRevision: serving, Revision: newest.Revision,

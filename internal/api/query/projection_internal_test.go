@@ -36,7 +36,7 @@ func TestStatusOfAReadModel(t *testing.T) {
 		for _, revision := range c.leaders {
 			parts = append(parts, &nodev1.ProjectionPart{Revision: revision})
 		}
-		p := judge(registry.Kind("digest"), ledger, parts)
+		p := projectionStatus(registry.Kind("digest"), ledger, parts)
 		if p.GetState() != c.state || p.GetRevision() != c.newest || !strings.Contains(p.GetReason(), c.reason) {
 			t.Errorf("%+v: the status is {%v}", c, p)
 		}

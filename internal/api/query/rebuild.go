@@ -76,39 +76,39 @@ type ProjectionGauges struct {
 
 // Projections are the gauges of each read model, and of each kind whose retention is stuck.
 // They must not be changed.
-func (c *Service) Projections() map[string]*ProjectionGauges {
-	c.rebuilder.mu.Lock()
-	defer c.rebuilder.mu.Unlock()
-	return c.rebuilder.gauges
+func (s *Service) Projections() map[string]*ProjectionGauges {
+	s.rebuilder.mu.Lock()
+	defer s.rebuilder.mu.Unlock()
+	return s.rebuilder.gauges
 }
 
 // RunJournals rebuilds read models and applies the retention of journals, until the context
 // ends. It needs [Service.Run] beside it.
-func (c *Service) RunJournals(ctx context.Context) {
-	every := cmp.Or(c.cfg.JournalsEvery, lookEvery)
-	for pause := roundPause; c.cfg.Journals.Used(); {
-		switch c.round(ctx).activity {
+func (s *Service) RunJournals(ctx context.Context) {
+	every := cmp.Or(s.cfg.JournalsEvery, checkInterval)
+	for pause := roundPause; s.cfg.Journals.Used(); {
+		switch s.round(ctx).activity {
 		case working:
 			pause = roundPause
 		case waiting:
 			pause = 2 * pause
-			if pause > max(maxRoundPause, c.cfg.JournalsEvery) {
-				pause = max(maxRoundPause, c.cfg.JournalsEvery)
+			if pause > max(maxRoundPause, s.cfg.JournalsEvery) {
+				pause = max(maxRoundPause, s.cfg.JournalsEvery)
 			}
 		case idle:
 			pause = every
 		}
 		// An entity that is stuck wakes it with each of its commits.
-		least := min(pause, 4*roundPause)
+		shortest := min(pause, 4*roundPause)
 		select {
-		case <-time.After(least):
+		case <-time.After(shortest):
 		case <-ctx.Done():
 			return
 		}
 		select {
-		case <-c.cfg.Journals.Woken():
-			pause = least
-		case <-time.After(pause - least):
+		case <-s.cfg.Journals.Woken():
+			pause = shortest
+		case <-time.After(pause - shortest):
 		case <-ctx.Done():
 			return
 		}
@@ -117,13 +117,13 @@ func (c *Service) RunJournals(ctx context.Context) {
 
 // MaintainJournals does one round of [Service.RunJournals]. It reports whether another round would make
 // progress at once, and lists the read models that are not yet current, stuck or incomplete.
-func (c *Service) MaintainJournals(ctx context.Context) (more bool, unfinished []string) {
-	r := c.round(ctx)
+func (s *Service) MaintainJournals(ctx context.Context) (more bool, unfinished []string) {
+	r := s.round(ctx)
 	return r.activity == working, r.unfinished
 }
 
 // holding is a tenant's entities in one shard that is led here.
-type holding struct {
+type tenantShard struct {
 	shard      uint32
 	store      *persistence.Store
 	leadership Leadership
@@ -142,8 +142,8 @@ type round struct {
 	unfinished []string
 }
 
-func (c *Service) round(ctx context.Context) *round {
-	b := &c.rebuilder
+func (s *Service) round(ctx context.Context) *round {
+	b := &s.rebuilder
 	select {
 	case b.turn <- struct{}{}:
 		defer func() { <-b.turn }()
@@ -151,15 +151,15 @@ func (c *Service) round(ctx context.Context) *round {
 		return &round{}
 	}
 	r := &round{
-		Service: c, states: map[journal.Model]writv1.Projection_State{}, jobs: map[job]*progress{},
+		Service: s, states: map[journal.Model]writv1.Projection_State{}, jobs: map[job]*progress{},
 		problems: map[shardModel]string{}, gauges: map[string]*ProjectionGauges{},
 	}
-	for def := range c.cfg.Registry.All() {
+	for def := range s.cfg.Registry.All() {
 		if journal.Newest(def) != nil {
 			r.gauge(def.Name())
 		}
 	}
-	tenants := r.holdings()
+	tenants := r.tenantShards()
 	for _, tenant := range slices.Sorted(maps.Keys(tenants)) {
 		r.tenant(ctx, tenant, tenants[tenant])
 	}
@@ -184,8 +184,8 @@ func (r *round) gauge(kind string) *ProjectionGauges {
 }
 
 // holdings are by tenant.
-func (r *round) holdings() map[string][]holding {
-	tenants := map[string][]holding{}
+func (r *round) tenantShards() map[string][]tenantShard {
+	tenants := map[string][]tenantShard{}
 	var led []Leadership
 	for _, shard := range r.cfg.Map().Shards() {
 		replica := r.cfg.Replica(shard)
@@ -199,7 +199,7 @@ func (r *round) holdings() map[string][]holding {
 			}
 			held := tenants[n.Tenant]
 			if len(held) == 0 || held[len(held)-1].shard != shard {
-				held = append(held, holding{shard: shard, store: replica.Store, leadership: replica.Leadership})
+				held = append(held, tenantShard{shard: shard, store: replica.Store, leadership: replica.Leadership})
 			}
 			held[len(held)-1].kinds = append(held[len(held)-1].kinds, n)
 			tenants[n.Tenant] = held
@@ -211,7 +211,7 @@ func (r *round) holdings() map[string][]holding {
 	return tenants
 }
 
-func (r *round) tenant(ctx context.Context, tenant string, held []holding) {
+func (r *round) tenant(ctx context.Context, tenant string, held []tenantShard) {
 	agreed := map[string]bool{} // by read model: all leaders have its newest revision
 	for _, h := range held {
 		for _, n := range h.kinds {
@@ -236,7 +236,7 @@ func (r *round) tenant(ctx context.Context, tenant string, held []holding) {
 
 // model looks at a read model, switches to its newest revision if that is complete, and reports
 // whether all leaders have that revision.
-func (r *round) model(ctx context.Context, m journal.Model, held []holding) (agreed bool) {
+func (r *round) model(ctx context.Context, m journal.Model, held []tenantShard) (agreed bool) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	log := r.cfg.Logger.With(slog.String("tenant", m.Tenant), slog.String("kind", m.Kind))
@@ -268,7 +268,7 @@ func (r *round) model(ctx context.Context, m journal.Model, held []holding) (agr
 
 // advance returns a read model's status. Other nodes are asked only while the newest revision
 // does not serve, and not while there is enough to do here.
-func (r *round) advance(ctx context.Context, m journal.Model, held []holding) (_ *writv1.Projection, err error) {
+func (r *round) advance(ctx context.Context, m journal.Model, held []tenantShard) (_ *writv1.Projection, err error) {
 	b, def := &r.rebuilder, r.cfg.Registry.Kind(m.Kind)
 	newest, parts, behind := journal.Newest(def), make([]*nodev1.ProjectionPart, len(held)), uint64(0)
 	for i, h := range held {
@@ -277,7 +277,7 @@ func (r *round) advance(ctx context.Context, m journal.Model, held []holding) (_
 		}
 		behind += parts[i].GetBehind()
 	}
-	here := judge(def, b.ledgers[m.Tenant].Ledger, parts)
+	here := projectionStatus(def, b.ledgers[m.Tenant].Ledger, parts)
 	r.gauge(m.Kind).Behind += here.GetBehind()
 	serves := r.cfg.Journals.Serving(m) == newest.Revision
 	counted := !serves && (behind == 0 || b.states[m] != writv1.Projection_REBUILDING)
@@ -287,13 +287,13 @@ func (r *round) advance(ctx context.Context, m journal.Model, held []holding) (_
 		}
 	}
 	ledger := b.ledgers[m.Tenant]
-	if !serves || here.GetServingRevision() != newest.Revision || time.Since(ledger.at) >= lookEvery {
+	if !serves || here.GetServingRevision() != newest.Revision || time.Since(ledger.at) >= checkInterval {
 		if ledger.Ledger, err = r.ledger(ctx, m.Tenant, nil); err != nil {
 			return nil, err
 		}
 		b.ledgers[m.Tenant] = readLedger{ledger.Ledger, time.Now()}
 	}
-	p := judge(def, ledger.Ledger, parts)
+	p := projectionStatus(def, ledger.Ledger, parts)
 	if !counted || !canSwitch(p) {
 		return p, nil
 	}
@@ -302,7 +302,7 @@ func (r *round) advance(ctx context.Context, m journal.Model, held []holding) (_
 	if parts, err = r.census(ctx, m); err != nil {
 		return nil, err
 	}
-	p = judge(def, ledger.Ledger, parts)
+	p = projectionStatus(def, ledger.Ledger, parts)
 	if !canSwitch(p) {
 		return p, nil
 	}

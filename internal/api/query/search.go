@@ -19,56 +19,56 @@ import (
 const maxWait = 3 * time.Second
 
 // Search answers from this node's replica.
-func (c *Service) Search(ctx context.Context, req *nodev1.SearchRequest) (*nodev1.SearchResponse, error) {
-	res, err := c.search(ctx, req)
-	if c.sealed(req.GetShard()) { // afterwards, because the seal may be why the search has ended
+func (s *Service) Search(ctx context.Context, req *nodev1.SearchRequest) (*nodev1.SearchResponse, error) {
+	res, err := s.search(ctx, req)
+	if s.sealed(req.GetShard()) { // afterwards, because the seal may be why the search has ended
 		return nil, shardmap.ErrSealed(req.GetShard())
 	}
 	return res, err
 }
 
-func (c *Service) search(ctx context.Context, req *nodev1.SearchRequest) (res *nodev1.SearchResponse, err error) {
-	r, changes := c.cfg.Replica(req.GetShard()), req.GetChanges()
+func (s *Service) search(ctx context.Context, req *nodev1.SearchRequest) (res *nodev1.SearchResponse, err error) {
+	r, changes := s.cfg.Replica(req.GetShard()), req.GetChanges()
 	switch {
-	case c.serving.Err() != nil:
+	case s.serving.Err() != nil:
 		return nil, errStopping()
 	case r.Store == nil:
 		return nil, entity.Errorf(entity.NotExecuted, "the node has no replica of shard %d", req.GetShard())
 	case req.GetLeader() && r.Leadership == nil:
 		return nil, entity.Errorf(entity.NotExecuted, "the node does not lead shard %d", req.GetShard())
-	case changes != nil && r.Adrift: // its silence would look like a lack of changes
+	case changes != nil && r.Leaderless: // its silence would look like a lack of changes
 		return nil, entity.Errorf(entity.NotExecuted, `the replica of shard %d hears no leader: see "writ cluster status"`, req.GetShard())
 	case req.GetLeader() && (changes == nil || changes.GetOpening()):
-		if err := confirm(ctx, r.Leadership.Barrier); err != nil {
+		if err := awaitCommit(ctx, r.Leadership.Barrier); err != nil {
 			return nil, err
 		}
 	}
 	switch {
 	case req.GetList() != nil:
-		res, err = c.searchList(ctx, r.Store, req.GetTenant(), req.GetList())
+		res, err = s.searchList(ctx, r.Store, req.GetTenant(), req.GetList())
 	case req.GetShow() != nil:
-		res, err = c.searchShow(ctx, r.Store, req.GetTenant(), req.GetShow())
+		res, err = s.searchShow(ctx, r.Store, req.GetTenant(), req.GetShow())
 	case req.GetUsage() != nil:
-		res, err = c.searchUsage(ctx, r.Store, req.GetUsage())
+		res, err = s.searchUsage(ctx, r.Store, req.GetUsage())
 	case req.GetJournal() != nil:
-		res, err = c.searchJournal(ctx, r.Store, req.GetTenant(), req.GetJournal())
+		res, err = s.searchJournal(ctx, r.Store, req.GetTenant(), req.GetJournal())
 	case req.GetProjection() != nil:
-		res, err = c.searchProjection(req.GetShard(), r.Store, journal.Model{Tenant: req.GetTenant(), Kind: req.GetProjection().GetKind()})
+		res, err = s.searchProjection(req.GetShard(), r.Store, journal.Model{Tenant: req.GetTenant(), Kind: req.GetProjection().GetKind()})
 	case changes.GetPlace() != nil:
-		res, err = c.searchChanges(ctx, r.Store, req.GetTenant(), changes)
+		res, err = s.searchChanges(ctx, r.Store, req.GetTenant(), changes)
 	default:
-		err = r.numbered(ctx)
+		err = r.ensureChangeNumbers(ctx)
 		res = &nodev1.SearchResponse{Place: protoPlace(r.Store.ChangePlace())}
 	}
 	if err != nil {
-		return nil, c.refusal(ctx, req.GetShard(), err)
+		return nil, s.publicError(ctx, req.GetShard(), err)
 	}
 	res.AgeNanos = int64(r.Age)
 	return res, nil
 }
 
 // refusal is what a caller may know of an error.
-func (c *Service) refusal(ctx context.Context, shard uint32, err error) error {
+func (s *Service) publicError(ctx context.Context, shard uint32, err error) error {
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()
@@ -79,13 +79,13 @@ func (c *Service) refusal(ctx context.Context, shard uint32, err error) error {
 	case errors.Is(err, persistence.ErrBehind), errors.Is(err, persistence.ErrClosed):
 		return entity.Errorf(entity.NotExecuted, "shard %d: %v", shard, err)
 	}
-	c.cfg.Logger.Error("cannot search a shard", slog.Uint64("shard", uint64(shard)), slog.Any("error", err))
+	s.cfg.Logger.Error("cannot search a shard", slog.Uint64("shard", uint64(shard)), slog.Any("error", err))
 	return entity.Errorf(entity.NotExecuted, "shard %d cannot be read: see the nodes' logs", shard)
 }
 
 // confirm waits for the commit result of something that has no effect for the
 // caller.
-func confirm(ctx context.Context, start func(done func(error))) error {
+func awaitCommit(ctx context.Context, start func(done func(error))) error {
 	result := make(chan error, 1)
 	start(func(err error) { result <- err })
 	select {
@@ -99,23 +99,23 @@ func confirm(ctx context.Context, start func(done func(error))) error {
 	}
 }
 
-func (c *Service) searchList(ctx context.Context, store *persistence.Store, tenant string, req *nodev1.SearchList) (*nodev1.SearchResponse, error) {
+func (s *Service) searchList(ctx context.Context, store *persistence.Store, tenant string, req *nodev1.SearchList) (*nodev1.SearchResponse, error) {
 	asked := req.GetSelection()
 	sel := persistence.Selection{
 		Tenant: tenant, Kind: asked.GetKind(), Prefix: asked.GetPrefix(), Deleted: asked.GetDeleted(),
 		Index: persistence.Index{Name: asked.GetIndex(), Revision: req.GetRevision()}, From: asked.GetFrom(), To: asked.GetTo(),
 	}
 	if !asked.GetPartial() {
-		if err := c.checkSwitched(ctx, store, journal.Model{Tenant: tenant, Kind: sel.Kind}); err != nil {
+		if err := s.checkSwitched(ctx, store, journal.Model{Tenant: tenant, Kind: sel.Kind}); err != nil {
 			return nil, err
 		}
 	}
 	if value := asked.GetValue(); value != "" {
 		sel.From, sel.To = value, value+"\x00"
 	}
-	p := partialResult{maximum: int(min(req.GetLimit(), maxPage)), maxBytes: int(req.GetBytes()), states: req.GetStates(), further: req.GetAfter().GetId() != ""}
+	p := partialResult{limit: int(min(req.GetLimit(), maxPage)), maxBytes: int(req.GetBytes()), states: req.GetStates(), continued: req.GetAfter().GetId() != ""}
 	var visit persistence.Visitor
-	if p.maximum > 0 {
+	if p.limit > 0 {
 		visit = p.take
 	}
 	res, step := &nodev1.SearchResponse{}, persistence.Step{More: true, Last: placeOf(req.GetAfter())}
@@ -124,27 +124,27 @@ func (c *Service) searchList(ctx context.Context, store *persistence.Store, tena
 		if step, err = store.Select(sel, step.Last, visit); err != nil {
 			return nil, err
 		}
-		p.looked += step.Looked
+		p.scanned += step.Looked
 		res.Count += uint64(step.Count)
 		res.Unindexed, res.Failed = max(res.GetUnindexed(), uint64(step.Unindexed)), uint64(step.Failed)
 		if step.Unindexed > 0 && !asked.GetPartial() {
-			c.Poke()
+			s.Poke()
 			return res, nil // the answer is a refusal
 		}
 	}
 	if step.More {
 		res.Last = &nodev1.ListPlace{Value: step.Last.Value, Id: step.Last.ID}
 	}
-	res.Entities = c.upgraded(sel.Kind, p.entities)
-	return res, c.rest(ctx, &p)
+	res.Entities = s.upgraded(sel.Kind, p.entities)
+	return res, s.throttle(ctx, &p)
 }
 
 // numbered sees to it that all states from now on carry change numbers. They do from the
 // shard's first entry of the format on, even under a leader that has not heard of it yet.
-func (r Replica) numbered(ctx context.Context) error {
+func (r Replica) ensureChangeNumbers(ctx context.Context) error {
 	if r.Store.Format() < format.Catalog && r.Leadership != nil {
 		nothing := &recordv1.Record{Body: &recordv1.Record_Checkpoint{Checkpoint: &recordv1.Checkpoint{}}}
-		if err := confirm(ctx, func(done func(error)) { r.Leadership.Propose(nothing, done) }); err != nil {
+		if err := awaitCommit(ctx, func(done func(error)) { r.Leadership.Propose(nothing, done) }); err != nil {
 			return err
 		}
 	}
@@ -158,30 +158,30 @@ func protoPlace(at persistence.ChangePlace) *nodev1.ChangePlace {
 	return &nodev1.ChangePlace{Epoch: at.Epoch, Next: at.Next, Id: at.ID, Then: at.Then, Seen: at.Seen}
 }
 
-func (c *Service) searchChanges(ctx context.Context, store *persistence.Store, tenant string, req *nodev1.SearchChanges) (*nodev1.SearchResponse, error) {
+func (s *Service) searchChanges(ctx context.Context, store *persistence.Store, tenant string, req *nodev1.SearchChanges) (*nodev1.SearchResponse, error) {
 	of, from := entity.Ref{Tenant: tenant, Kind: req.GetKind(), ID: req.GetId()}, req.GetPlace()
 	at := persistence.ChangePlace{Epoch: from.GetEpoch(), Next: from.GetNext(), ID: from.GetId(), Then: from.GetThen(), Seen: from.GetSeen()}
-	p := partialResult{maximum: maxPage, maxBytes: c.bytes / 16, states: true}
+	p := partialResult{limit: maxPage, maxBytes: s.bytes / 16, states: true}
 	more := true
 	for wait := req.GetWait(); more && p.hasSpace(); {
 		step, err := store.Changes(of, &at, p.take)
 		if err != nil {
 			return nil, err
 		}
-		p.looked += step.Looked
+		p.scanned += step.Looked
 		more = step.More
 		if !more && wait && len(p.entities) == 0 {
 			waiting, cancel := context.WithTimeout(ctx, maxWait)
-			stay := context.AfterFunc(c.serving, cancel)
+			stay := context.AfterFunc(s.serving, cancel)
 			store.AwaitChange(waiting, of, &at)
 			stay()
 			cancel()
-			more, wait, p.looked = true, false, 0
+			more, wait, p.scanned = true, false, 0
 		}
 	}
-	res := &nodev1.SearchResponse{Entities: c.upgraded(of.Kind, p.entities), Place: protoPlace(at), CaughtUp: !more}
+	res := &nodev1.SearchResponse{Entities: s.upgraded(of.Kind, p.entities), Place: protoPlace(at), CaughtUp: !more}
 	if from.GetNext() > 0 || of.ID != "" { // who is held back from changes would never catch up
 		return res, nil
 	}
-	return res, c.rest(ctx, &p)
+	return res, s.throttle(ctx, &p)
 }

@@ -32,8 +32,8 @@ type Replica struct {
 	// Leadership is nil unless it leads.
 	Leadership Leadership
 	// Age is the time since it has heard its leader; Adrift, that it knows of none.
-	Age    time.Duration
-	Adrift bool
+	Age        time.Duration
+	Leaderless bool
 }
 
 // Search answers a question to one shard.
@@ -108,16 +108,16 @@ func New(cfg Config) *Service {
 }
 
 // Stop ends all streams and waits, for which a stopping node would wait in vain.
-func (c *Service) Stop() { c.stop() }
+func (s *Service) Stop() { s.stop() }
 
 func errStopping() error {
 	return entity.Errorf(entity.NotExecuted, "the node is stopping: continue on another node")
 }
 
 // applied counts the changes of all replicas here.
-func (c *Service) applied() (changes uint64) {
-	for _, shard := range c.cfg.Map().Shards() {
-		if r := c.cfg.Replica(shard); r.Store != nil {
+func (s *Service) applied() (changes uint64) {
+	for _, shard := range s.cfg.Map().Shards() {
+		if r := s.cfg.Replica(shard); r.Store != nil {
 			changes += r.Store.ChangeNumber()
 		}
 	}
@@ -125,13 +125,13 @@ func (c *Service) applied() (changes uint64) {
 }
 
 // shards is the shard map, if the cluster can be asked.
-func (c *Service) shards() (sharding.Map, error) {
-	m := c.cfg.Map()
+func (s *Service) shards() (sharding.Map, error) {
+	m := s.cfg.Map()
 	if m.Len() == 0 {
 		return m, entity.Errorf(entity.NotExecuted, `this node does not know the shards yet: "writ health" shows what it is waiting for`)
 	}
-	if active := c.cfg.Format(); active < format.Catalog {
-		if c.cfg.CaughtUp != nil && !c.cfg.CaughtUp() || c.cfg.Format() != active {
+	if active := s.cfg.Format(); active < format.Catalog {
+		if s.cfg.CaughtUp != nil && !s.cfg.CaughtUp() || s.cfg.Format() != active {
 			return m, entity.Errorf(entity.NotExecuted, "this node is still reading the cluster's state: retry")
 		}
 		return m, entity.Errorf(entity.Invalid, `lists and streams of changes need format %d, and the cluster writes format %d: run "writ cluster upgrade" once all nodes have this version`, format.Catalog, active)
@@ -139,20 +139,20 @@ func (c *Service) shards() (sharding.Map, error) {
 	return m, nil
 }
 
-func (c *Service) sealed(shard uint32) bool { return c.cfg.Sealed != nil && c.cfg.Sealed(shard) }
+func (s *Service) sealed(shard uint32) bool { return s.cfg.Sealed != nil && s.cfg.Sealed(shard) }
 
-func (c *Service) ask(ctx context.Context, req *nodev1.SearchRequest) (*nodev1.SearchResponse, error) {
-	req.ClusterId = c.cfg.ClusterID()
-	if c.cfg.Route == nil || c.sealed(req.GetShard()) { // no route may be left to it
-		return c.Search(ctx, req)
+func (s *Service) ask(ctx context.Context, req *nodev1.SearchRequest) (*nodev1.SearchResponse, error) {
+	req.ClusterId = s.cfg.ClusterID()
+	if s.cfg.Route == nil || s.sealed(req.GetShard()) { // no route may be left to it
+		return s.Search(ctx, req)
 	}
-	return c.cfg.Route(ctx, req, c.Search)
+	return s.cfg.Route(ctx, req, s.Search)
 }
 
 // askOwner asks the shard that owns an entity.
-func (c *Service) askOwner(ctx context.Context, shards sharding.Map, ref entity.Ref, req *nodev1.SearchRequest) (*nodev1.SearchResponse, error) {
+func (s *Service) askOwner(ctx context.Context, shards sharding.Map, ref entity.Ref, req *nodev1.SearchRequest) (*nodev1.SearchResponse, error) {
 	return shardwalk.Owner(ctx, shards, ref, func(shard uint32) (*nodev1.SearchResponse, error) {
 		req.Shard = shard
-		return c.ask(ctx, req)
+		return s.ask(ctx, req)
 	})
 }

@@ -25,22 +25,22 @@ import (
 )
 
 const (
-	showDefault = 20
+	defaultShow = 20
 	maxShow     = 1000
 	// maxKeys bounds the keys among which the latest are sought: they are not stored by time.
 	maxKeys = 200_000
 )
 
 // Show returns one entity and what is stored of its past.
-func (c *Service) Show(ctx context.Context, tenant string, req *writv1.ShowRequest) (*writv1.ShowResponse, error) {
-	shards, err := c.shards()
+func (s *Service) Show(ctx context.Context, tenant string, req *writv1.ShowRequest) (*writv1.ShowResponse, error) {
+	shards, err := s.shards()
 	if err != nil {
 		return nil, err
 	}
-	if req.GetTable() != "" && c.cfg.Format() < format.ShownTables { // an older node would answer with no entries
+	if req.GetTable() != "" && s.cfg.Format() < format.ShownTables { // an older node would answer with no entries
 		return nil, entity.Errorf(entity.Invalid, `showing a table needs format %d: run this version on all nodes, then "writ cluster upgrade"`, format.ShownTables)
 	}
-	res, err := c.askOwner(ctx, shards, refOf(tenant, req.GetEntity()), &nodev1.SearchRequest{
+	res, err := s.askOwner(ctx, shards, refOf(tenant, req.GetEntity()), &nodev1.SearchRequest{
 		Tenant: tenant, Leader: req.GetConsistency() != writv1.Consistency_STALE, Call: &nodev1.SearchRequest_Show{Show: req},
 	})
 	if err != nil {
@@ -63,20 +63,20 @@ type history struct {
 	// visible are the tables that the kind's queries see.
 	visible entity.Entries
 	limit   int
-	looked  int
+	scanned int
 }
 
-func (c *Service) searchShow(ctx context.Context, store *persistence.Store, tenant string, req *writv1.ShowRequest) (*nodev1.SearchResponse, error) {
-	h := history{ShowResponse: &writv1.ShowResponse{}, store: store, ref: refOf(tenant, req.GetEntity()), limit: int(min(cmp.Or(req.GetLimit(), showDefault), maxShow))}
+func (s *Service) searchShow(ctx context.Context, store *persistence.Store, tenant string, req *writv1.ShowRequest) (*nodev1.SearchResponse, error) {
+	h := history{ShowResponse: &writv1.ShowResponse{}, store: store, ref: refOf(tenant, req.GetEntity()), limit: int(min(cmp.Or(req.GetLimit(), defaultShow), maxShow))}
 	h.visible = journal.Reader(func(from, to string) (*entity.Entry, error) { return store.FirstEntry(h.ref, from, to) })
-	if journal.Newest(c.cfg.Registry.Kind(h.ref.Kind)) != nil {
+	if journal.Newest(s.cfg.Registry.Kind(h.ref.Kind)) != nil {
 		h.visible = journal.ShownTables(h.visible)
 	}
 	if err := errors.Join(h.record(), h.commands(), h.pending(), h.outgoing(), h.incoming(), h.timers(), h.tables(), h.entries(req.GetTable(), req.GetTableFrom())); err != nil {
 		return nil, err
 	}
-	c.upgraded(h.ref.Kind, []*writv1.Entity{h.GetEntity()})
-	return &nodev1.SearchResponse{Show: h.ShowResponse}, c.rest(ctx, &partialResult{looked: h.looked})
+	s.upgraded(h.ref.Kind, []*writv1.Entity{h.GetEntity()})
+	return &nodev1.SearchResponse{Show: h.ShowResponse}, s.throttle(ctx, &partialResult{scanned: h.scanned})
 }
 
 // limited cuts a list at the limit, and says so.
@@ -116,7 +116,7 @@ func (h *history) commands() error {
 	// Up to twice as many as are wanted are kept, so that they are sorted only now and then.
 	var latest []key
 	var floor uint64
-	thin := func() {
+	keepLatest := func() {
 		slices.SortFunc(latest, func(a, b key) int { return cmp.Compare(b.version, a.version) })
 		if len(latest) > h.limit {
 			latest, floor = latest[:h.limit+1], latest[h.limit].version
@@ -126,16 +126,16 @@ func (h *history) commands() error {
 		if version >= floor && version <= h.GetEntity().GetVersion() {
 			latest = append(latest, key{version, bytes.Clone(encoded)})
 			if len(latest) > 2*h.limit {
-				thin()
+				keepLatest()
 			}
 		}
-		h.looked++
-		h.CommandsSampled = h.looked > maxKeys
+		h.scanned++
+		h.CommandsSampled = h.scanned > maxKeys
 		return !h.GetCommandsSampled()
 	}, func() bool { return len(latest) > h.limit }); err != nil {
 		return err
 	}
-	thin()
+	keepLatest()
 	for _, k := range limited(h, "commands", latest) {
 		name := &recordv1.Key{}
 		if err := proto.Unmarshal(k.encoded, name); err != nil {
@@ -169,7 +169,7 @@ func (h *history) pending() error {
 			h.Commands = append(h.Commands, c)
 		}
 	}
-	h.looked += len(names)
+	h.scanned += len(names)
 	slices.SortStableFunc(h.Commands, func(a, b *writv1.ShowResponse_Command) int { return cmp.Compare(b.GetVersion(), a.GetVersion()) })
 	h.Commands = limited(h, "commands", h.GetCommands())
 	h.More = slices.Compact(h.GetMore())
@@ -207,12 +207,12 @@ func (h *history) outgoing() error {
 			Entity: &writv1.EntityRef{Kind: l.Destination.Kind, Id: l.Destination.ID},
 			Events: l.Lane.GetNumbered(), Waiting: l.Lane.GetNumbered() - l.Lane.GetConfirmed(), Status: l.Lane.GetStatus().String(),
 		}
-		rows, err := h.store.Rows(h.ref, l.Destination, 0, 1, 0)
+		events, err := h.store.Rows(h.ref, l.Destination, 0, 1, 0)
 		if err != nil {
 			return err
 		}
-		if len(rows) > 0 {
-			lane.NextType = rows[0].GetEvent().GetType()
+		if len(events) > 0 {
+			lane.NextType = events[0].GetEvent().GetType()
 		}
 		h.Outgoing = append(h.Outgoing, lane)
 	}

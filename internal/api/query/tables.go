@@ -36,7 +36,7 @@ func (h *history) entries(table string, from []byte) error {
 		return nil
 	}
 	prefix, size := table+"\x00", 0
-	for at := prefix + string(from); ; h.looked++ {
+	for at := prefix + string(from); ; h.scanned++ {
 		e, err := h.visible.First(at, table+"\x01")
 		if err != nil || e == nil {
 			return err

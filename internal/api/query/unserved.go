@@ -41,38 +41,38 @@ func (v *verdicts) put(m journal.Model, verdict error) {
 }
 
 // isModel reports whether a kind is a read model in this binary.
-func (c *Service) isModel(kind string) bool { return journal.Newest(c.cfg.Registry.Kind(kind)) != nil }
+func (s *Service) isModel(kind string) bool { return journal.Newest(s.cfg.Registry.Kind(kind)) != nil }
 
 // checkServing returns nil if a revision of the read model serves, or if the tenant has nothing to fold.
 // Otherwise its error says why no revision serves.
-func (c *Service) checkServing(ctx context.Context, m journal.Model) error {
-	if c.cfg.Journals.Serving(m) > 0 {
+func (s *Service) checkServing(ctx context.Context, m journal.Model) error {
+	if s.cfg.Journals.Serving(m) > 0 {
 		return nil
 	}
-	if known, verdict := c.verdicts.get(m); known {
+	if known, verdict := s.verdicts.get(m); known {
 		return verdict
 	}
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	ledger, err := c.ledger(ctx, m.Tenant, nil)
+	ledger, err := s.ledger(ctx, m.Tenant, nil)
 	if ledger.GetServing()[m.Kind] > 0 {
 		return nil
 	}
 	var parts []*nodev1.ProjectionPart
 	if err == nil {
-		parts, err = c.census(ctx, m)
+		parts, err = s.census(ctx, m)
 	}
 	if err != nil {
 		return entity.Errorf(entity.NotExecuted, "cannot tell whether read model %q serves: %v", m.Kind, err)
 	}
-	p := judge(c.cfg.Registry.Kind(m.Kind), ledger, parts)
+	p := projectionStatus(s.cfg.Registry.Kind(m.Kind), ledger, parts)
 	// A leader whose binary lacks the read model has counted nothing.
 	counted := !slices.ContainsFunc(parts, func(part *nodev1.ProjectionPart) bool { return part.GetRevision() == 0 })
 	var verdict error
 	if !counted || p.GetEntities() > 0 || p.GetState() == writv1.Projection_INCOMPLETE {
 		verdict = errUnserved(p)
 	}
-	c.verdicts.put(m, verdict)
+	s.verdicts.put(m, verdict)
 	return verdict
 }
 
@@ -91,8 +91,8 @@ func errUnserved(p *writv1.Projection) error {
 }
 
 // checkSwitched returns an error if a shard has entities of a read model that show no revision yet.
-func (c *Service) checkSwitched(ctx context.Context, store *persistence.Store, m journal.Model) error {
-	plan := c.hidden(m.Kind)
+func (s *Service) checkSwitched(ctx context.Context, store *persistence.Store, m journal.Model) error {
+	plan := s.hidden(m.Kind)
 	if plan == nil || !plan.IsModel() {
 		return nil
 	}
@@ -106,7 +106,7 @@ func (c *Service) checkSwitched(ctx context.Context, store *persistence.Store, m
 	}); err != nil || !found {
 		return err
 	}
-	if err := c.checkServing(ctx, m); err != nil {
+	if err := s.checkServing(ctx, m); err != nil {
 		return err
 	}
 	return journal.ErrSwitching(m.Kind)

@@ -11,17 +11,17 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// entryLooks is the cost of one step of the walk, a separate read of the store, relative to a list's.
-const entryLooks = 8
+// entryScanCost is the cost of one step of the walk, a separate read of the store, relative to a list's.
+const entryScanCost = 8
 
 // Usage tells what each tenant stores. It reads every entity on some replica,
 // in short steps that yield to commands, so the figures are not a snapshot.
-func (c *Service) Usage(ctx context.Context) (map[string]*nodev1.TenantStorage, error) {
-	shards, err := c.shards()
+func (s *Service) Usage(ctx context.Context) (map[string]*nodev1.TenantStorage, error) {
+	shards, err := s.shards()
 	if err != nil {
 		return nil, err
 	}
-	parts, err := shardwalk.All(ctx, shards, c.usageOf)
+	parts, err := shardwalk.All(ctx, shards, s.usageOf)
 	all := map[string]*nodev1.TenantStorage{}
 	for _, part := range parts {
 		addStorage(all, part)
@@ -29,10 +29,10 @@ func (c *Service) Usage(ctx context.Context) (map[string]*nodev1.TenantStorage, 
 	return all, err
 }
 
-func (c *Service) usageOf(ctx context.Context, shard uint32) (map[string]*nodev1.TenantStorage, error) {
+func (s *Service) usageOf(ctx context.Context, shard uint32) (map[string]*nodev1.TenantStorage, error) {
 	found := map[string]*nodev1.TenantStorage{}
 	for at := new(nodev1.UsagePlace); at != nil; {
-		res, err := c.ask(ctx, &nodev1.SearchRequest{Shard: shard, Call: &nodev1.SearchRequest_Usage{Usage: at}})
+		res, err := s.ask(ctx, &nodev1.SearchRequest{Shard: shard, Call: &nodev1.SearchRequest_Usage{Usage: at}})
 		if err != nil {
 			return nil, err
 		}
@@ -66,32 +66,32 @@ func storageOf(all map[string]*nodev1.TenantStorage, tenant string) *nodev1.Tena
 type usageScan struct {
 	store *persistence.Store
 	// at is the last entity counted. Unless entry is "", its tables are counted up to that key.
-	at     entity.Ref
-	entry  string
-	looked int
-	found  map[string]*nodev1.TenantStorage
+	at      entity.Ref
+	entry   string
+	scanned int
+	found   map[string]*nodev1.TenantStorage
 }
 
-func (c *Service) searchUsage(ctx context.Context, store *persistence.Store, from *nodev1.UsagePlace) (*nodev1.SearchResponse, error) {
-	s := usageScan{
+func (s *Service) searchUsage(ctx context.Context, store *persistence.Store, from *nodev1.UsagePlace) (*nodev1.SearchResponse, error) {
+	scan := usageScan{
 		store: store, at: entity.Ref{Tenant: from.GetTenant(), Kind: from.GetKind(), ID: from.GetId()}, entry: string(from.GetEntry()),
 		found: map[string]*nodev1.TenantStorage{},
 	}
-	res := &nodev1.SearchUsage{Tenants: s.found}
-	for _, kind := range s.kindsLeft() {
-		if kind.Tenant != s.at.Tenant || kind.Kind != s.at.Kind {
-			s.at, s.entry = kind, ""
+	res := &nodev1.SearchUsage{Tenants: scan.found}
+	for _, kind := range scan.kindsLeft() {
+		if kind.Tenant != scan.at.Tenant || kind.Kind != scan.at.Kind {
+			scan.at, scan.entry = kind, ""
 		}
-		done, err := s.kind()
+		done, err := scan.kind()
 		if err != nil {
 			return nil, err
 		}
 		if !done {
-			res.Next = &nodev1.UsagePlace{Tenant: s.at.Tenant, Kind: s.at.Kind, Id: s.at.ID, Entry: []byte(s.entry)}
+			res.Next = &nodev1.UsagePlace{Tenant: scan.at.Tenant, Kind: scan.at.Kind, Id: scan.at.ID, Entry: []byte(scan.entry)}
 			break
 		}
 	}
-	return &nodev1.SearchResponse{Usage: res}, c.rest(ctx, &partialResult{looked: s.looked * entryLooks})
+	return &nodev1.SearchResponse{Usage: res}, s.throttle(ctx, &partialResult{scanned: scan.scanned * entryScanCost})
 }
 
 // kindsLeft are the tenants' kinds from the current one on, in an order that all replicas share.
@@ -117,7 +117,7 @@ func (s *usageScan) kind() (done bool, err error) {
 	if done, err := s.tables(sum); !done {
 		return false, err
 	}
-	for s.looked < maxLook {
+	for s.scanned < maxScanned {
 		var batch []counted // the store is locked during the visit, so tables are read afterwards
 		step, err := s.store.Select(persistence.Selection{Tenant: s.at.Tenant, Kind: s.at.Kind, Deleted: true}, persistence.Place{ID: s.at.ID},
 			func(e persistence.Selected) bool {
@@ -143,15 +143,15 @@ func (s *usageScan) kind() (done bool, err error) {
 		if !step.More {
 			return true, nil
 		}
-		s.at.ID, s.looked = step.Last.ID, s.looked+step.Looked
+		s.at.ID, s.scanned = step.Last.ID, s.scanned+step.Looked
 	}
 	return false, nil
 }
 
 // tables counts the remaining entries of the current entity.
 func (s *usageScan) tables(sum *nodev1.TenantStorage) (done bool, err error) {
-	for ; s.entry != ""; s.looked++ {
-		if s.looked >= maxLook {
+	for ; s.entry != ""; s.scanned++ {
+		if s.scanned >= maxScanned {
 			return false, nil
 		}
 		e, err := s.store.FirstEntry(s.at, s.entry, entity.EntriesEnd)
@@ -161,7 +161,7 @@ func (s *usageScan) tables(sum *nodev1.TenantStorage) (done bool, err error) {
 		s.entry = ""
 		if e != nil {
 			sum.TableBytes += uint64(len(e.Key) + len(e.Data))
-			s.entry, s.looked = e.Key+"\x00", s.looked+len(e.Data)>>12
+			s.entry, s.scanned = e.Key+"\x00", s.scanned+len(e.Data)>>12
 		}
 	}
 	return true, nil

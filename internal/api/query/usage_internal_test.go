@@ -51,11 +51,11 @@ func TestUsageCountsEverythingOnce(t *testing.T) {
 		}
 		leadership.Propose(&recordv1.Record{Body: &recordv1.Record_Commit{Commit: commit}}, must)
 	}
-	for i := range maxLook {
+	for i := range maxScanned {
 		put("many", "a", fmt.Sprint(i), i%3, i%9 == 0)
 	}
 	put("many", "b", "x", 0, false)
-	put("a table", "a", "x", maxLook+10, false)
+	put("a table", "a", "x", maxScanned+10, false)
 	put("a table", "a", "y", 1, false)
 	pieces := 0
 	got, err := New(Config{

@@ -13,6 +13,7 @@ import (
 	"writ/internal/journal"
 	"writ/internal/shardmap"
 	"writ/internal/shardwalk"
+	"writ/internal/util/pause"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 	"writ/sharding"
@@ -59,9 +60,9 @@ func errRestored() error {
 
 // Watch sends batches of changes until something fails. A receiver that is slow holds up
 // nothing but its own stream.
-func (c *Service) Watch(ctx context.Context, tenant string, req *writv1.WatchRequest, send func(*writv1.WatchResponse) error) error {
+func (s *Service) Watch(ctx context.Context, tenant string, req *writv1.WatchRequest, send func(*writv1.WatchResponse) error) error {
 	w := &watch{
-		Service: c, of: entity.Ref{Tenant: tenant, Kind: req.GetKind(), ID: req.GetId()},
+		Service: s, of: entity.Ref{Tenant: tenant, Kind: req.GetKind(), ID: req.GetId()},
 		scope: scopeOf("watch", tenant, req.GetKind(), req.GetId()), cursor: &nodev1.ChangeCursor{}, changeBatch: make(chan changeBatch),
 	}
 	if err := w.begin(ctx, req); err != nil {
@@ -71,7 +72,7 @@ func (c *Service) Watch(ctx context.Context, tenant string, req *writv1.WatchReq
 	defer followers.Wait()
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)
-	defer context.AfterFunc(c.serving, func() { end(errStopping()) })()
+	defer context.AfterFunc(s.serving, func() { end(errStopping()) })()
 	w.start = func(nth int, opening bool) {
 		shard, place := w.placedIn[nth], proto.CloneOf(w.cursor.GetShards()[nth])
 		followers.Go(func() {
@@ -92,7 +93,7 @@ func (c *Service) Watch(ctx context.Context, tenant string, req *writv1.WatchReq
 			return err
 		}
 		if w.of.ID == "" && batch.GetCaughtUp() && len(batch.GetEntities()) > 0 {
-			pause(ctx, linger)
+			pause.For(ctx, linger)
 		}
 	}
 	return context.Cause(ctx)
@@ -206,7 +207,7 @@ func (w *watch) changes(ctx context.Context, shard uint32, question *nodev1.Sear
 
 // follow asks one shard again and again, until it has split. It is at most one answer ahead of the receiver.
 func (w *watch) follow(ctx context.Context, nth int, shard uint32, place *nodev1.ChangePlace, opening bool) error {
-	tell := func(res *nodev1.SearchResponse) {
+	deliver := func(res *nodev1.SearchResponse) {
 		select {
 		case w.changeBatch <- changeBatch{nth, opening, res}:
 		case <-ctx.Done():
@@ -219,7 +220,7 @@ func (w *watch) follow(ctx context.Context, nth int, shard uint32, place *nodev1
 		case err == nil:
 			failingSince, opening = time.Time{}, false
 		case shardmap.IsSealed(err):
-			tell(nil)
+			deliver(nil)
 			return nil
 		case entity.ReasonOf(err) != entity.NotExecuted:
 			return err
@@ -230,10 +231,10 @@ func (w *watch) follow(ctx context.Context, nth int, shard uint32, place *nodev1
 		}
 		if err != nil {
 			res = &nodev1.SearchResponse{Place: place} // not caught up
-			pause(ctx, retryInterval)
+			pause.For(ctx, retryInterval)
 		}
 		place, wait = proto.CloneOf(res.GetPlace()), res.GetCaughtUp() // the cursor gets the original
-		tell(res)
+		deliver(res)
 	}
 	return nil
 }
@@ -273,11 +274,4 @@ func (w *watch) next(ctx context.Context) *writv1.WatchResponse {
 		}
 	}
 	return batch
-}
-
-func pause(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
 }

@@ -29,9 +29,9 @@ const (
 	equalParts  = 9000
 	doubleEvery = 125
 	// A request that may succeed later is tried again, with pauses that double.
-	attempts   = 6
-	firstPause = 200 * time.Millisecond
-	requestFor = 5 * time.Minute
+	maxAttempts    = 6
+	firstPause     = 200 * time.Millisecond
+	requestTimeout = 5 * time.Minute
 )
 
 var bucketName = regexp.MustCompile(`^[a-z0-9][a-z0-9.-]+[a-z0-9]$`)
@@ -69,7 +69,7 @@ func openBucket(place string, env func(string) string) (Store, error) {
 		return nil, errors.New("AWS_ENDPOINT_URL must be like https://HOST:PORT, and AWS_REGION like eu-west-1")
 	}
 	b.url = strings.TrimRight(endpoint, "/") + "/" + name
-	b.client = http.Client{Timeout: requestFor, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
+	b.client = http.Client{Timeout: requestTimeout, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
 	return b, nil
 }
 
@@ -77,7 +77,7 @@ func openBucket(place string, env func(string) string) (Store, error) {
 type request struct {
 	method, name string
 	query        url.Values
-	span         string // the header Range
+	byteRange    string // the header Range
 	body         []byte
 	answer       any // what the XML of the reply is read into
 }
@@ -88,31 +88,31 @@ type reply struct {
 }
 
 // refusal is an error in S3's words.
-type refusal struct {
+type s3Error struct {
 	XMLName       xml.Name `xml:"Error"`
 	Code, Message string
 	status        int
 }
 
-func (r *refusal) Error() string {
+func (r *s3Error) Error() string {
 	return fmt.Sprintf("the bucket answers %d %.300q", r.status, r.Code+": "+r.Message)
 }
 
-func (r *refusal) Is(target error) bool { return target == fs.ErrNotExist && r.Code == "NoSuchKey" }
+func (r *s3Error) Is(target error) bool { return target == fs.ErrNotExist && r.Code == "NoSuchKey" }
 
 // errCredentials is not retried: the SDK has done that.
 var errCredentials = errors.New("cannot sign the request")
 
-func (r *refusal) final() bool {
+func (r *s3Error) final() bool {
 	return r.status >= 300 && r.status < 500 && r.status != http.StatusTooManyRequests && r.Code != "RequestTimeout"
 }
 
 func (b *bucket) call(ctx context.Context, r request) (reply, error) {
 	for attempt := 0; ; attempt++ {
 		got, err := b.try(ctx, r)
-		if refused, ok := errors.AsType[*refusal](err); ok && awsauth.Rejected(refused.Code) && attempt == 0 {
+		if refused, ok := errors.AsType[*s3Error](err); ok && awsauth.Rejected(refused.Code) && attempt == 0 {
 			b.chain.Reset() // its sources may have newer credentials
-		} else if err == nil || ok && refused.final() || errors.Is(err, errCredentials) || attempt == attempts-1 {
+		} else if err == nil || ok && refused.final() || errors.Is(err, errCredentials) || attempt == maxAttempts-1 {
 			return got, err
 		}
 		select {
@@ -133,8 +133,8 @@ func (b *bucket) try(ctx context.Context, r request) (reply, error) {
 		return reply{}, err
 	}
 	req.URL.RawQuery = strings.ReplaceAll(r.query.Encode(), "+", "%20")
-	if r.span != "" {
-		req.Header.Set("Range", r.span)
+	if r.byteRange != "" {
+		req.Header.Set("Range", r.byteRange)
 	}
 	credentials := b.static
 	if credentials.AccessKey == "" {
@@ -157,7 +157,7 @@ func (b *bucket) try(ctx context.Context, r request) (reply, error) {
 	}
 	// The end of an upload can fail behind a status of 200.
 	if failed := res.StatusCode >= 300; failed || r.method == http.MethodPost {
-		if refused := (&refusal{status: res.StatusCode}); xml.Unmarshal(body, refused) == nil || failed {
+		if refused := (&s3Error{status: res.StatusCode}); xml.Unmarshal(body, refused) == nil || failed {
 			return reply{}, refused
 		}
 	}
@@ -250,15 +250,15 @@ func (u *upload) finish() error {
 }
 
 func (b *bucket) Get(ctx context.Context, name string) (io.ReadCloser, error) {
-	d := &download{call: func(span string) (reply, error) {
-		return b.call(ctx, request{method: http.MethodGet, name: name, span: span})
+	d := &download{call: func(byteRange string) (reply, error) {
+		return b.call(ctx, request{method: http.MethodGet, name: name, byteRange: byteRange})
 	}}
 	return io.NopCloser(d), d.next()
 }
 
 // download reads a file part by part.
 type download struct {
-	call func(span string) (reply, error)
+	call func(byteRange string) (reply, error)
 	part bytes.Reader
 	at   int64
 	more bool
@@ -266,7 +266,7 @@ type download struct {
 
 func (d *download) next() error {
 	got, err := d.call(fmt.Sprintf("bytes=%d-%d", d.at, d.at+rangeBytes-1))
-	if refused, ok := errors.AsType[*refusal](err); err != nil && (!ok || refused.status != http.StatusRequestedRangeNotSatisfiable) {
+	if refused, ok := errors.AsType[*s3Error](err); err != nil && (!ok || refused.status != http.StatusRequestedRangeNotSatisfiable) {
 		return err
 	}
 	d.part.Reset(got.body)

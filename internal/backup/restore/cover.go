@@ -58,15 +58,15 @@ func (m *Material) cover(ctx context.Context, work string) (sharding.Map, error)
 
 // add takes in a file. Of two files of one shard it keeps the one that has more, or else the first.
 func (c *coverer) add(s Shard) (err error) {
-	if s.head, err = persistence.Peek(s.File); err != nil {
+	if s.meta, err = persistence.Peek(s.File); err != nil {
 		return err
 	}
 	tree := c.placed.Tree()
-	if s.head.GetClusterId() != c.meta.GetClusterId() || s.head.GetShard() != s.Shard || s.Shard > sharding.MaxNumber || persistence.RangeOf(s.head) != tree.Range(s.Shard) {
+	if s.meta.GetClusterId() != c.meta.GetClusterId() || s.meta.GetShard() != s.Shard || s.Shard > sharding.MaxNumber || persistence.RangeOf(s.meta) != tree.Range(s.Shard) {
 		return fmt.Errorf("the file for shard %d of cluster %s is that of shard %d of cluster %s, with the hashes %s",
-			s.Shard, c.meta.GetClusterId(), s.head.GetShard(), s.head.GetClusterId(), persistence.RangeOf(s.head))
+			s.Shard, c.meta.GetClusterId(), s.meta.GetShard(), s.meta.GetClusterId(), persistence.RangeOf(s.meta))
 	}
-	if other, ok := c.found[s.Shard]; !ok || s.head.GetIndex() > other.head.GetIndex() {
+	if other, ok := c.found[s.Shard]; !ok || s.meta.GetIndex() > other.meta.GetIndex() {
 		c.found[s.Shard] = s
 	}
 	for parent, ok := tree.Parent(s.Shard); ok; parent, ok = tree.Parent(parent) {
@@ -80,11 +80,11 @@ func (c *coverer) choose(ctx context.Context, shard uint32) error {
 	low, high := c.placed.Tree().Children(shard)
 	s, found := c.found[shard]
 	switch split := c.hasSplit[shard]; {
-	case found && !split && s.head.GetSeal() == nil:
+	case found && !split && s.meta.GetSeal() == nil:
 		c.chosen = append(c.chosen, s)
 		return nil
 	case found:
-		if err := c.halve(ctx, s, low, high); err != nil {
+		if err := c.split(ctx, s, low, high); err != nil {
 			return fmt.Errorf("split shard %d: %w", shard, err)
 		}
 	case !c.hasSplit[shard] && !shardmap.HasSplit(c.placed, shard):
@@ -97,31 +97,31 @@ func (c *coverer) choose(ctx context.Context, shard uint32) error {
 }
 
 // halve makes those children of a shard that were not found.
-func (c *coverer) halve(ctx context.Context, parent Shard, low, high uint32) error {
+func (c *coverer) split(ctx context.Context, parent Shard, low, high uint32) error {
 	defer func() { _ = os.Remove(parent.File) }() // only to make room
 	if c.found[low].File != "" && c.found[high].File != "" {
 		return nil
 	}
-	var halves [2]persistence.Child
+	var children [2]persistence.Child
 	for i, shard := range [...]uint32{low, high} {
-		halves[i] = persistence.Child{Path: filepath.Join(c.work, fmt.Sprintf("half-%d.db", shard)), Shard: shard, Range: c.placed.Tree().Range(shard), Generation: 1}
+		children[i] = persistence.Child{Path: filepath.Join(c.work, fmt.Sprintf("child-%d.db", shard)), Shard: shard, Range: c.placed.Tree().Range(shard), Generation: 1}
 	}
 	store, err := persistence.OpenOrphan(parent.File)
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(store.Halve(ctx, halves), store.Close()); err != nil {
+	if err := errors.Join(store.Halve(ctx, children), store.Close()); err != nil {
 		return err
 	}
-	for _, half := range halves {
-		if c.found[half.Shard].File != "" {
-			_ = os.Remove(half.Path)
+	for _, child := range children {
+		if c.found[child.Shard].File != "" {
+			_ = os.Remove(child.Path)
 			continue
 		}
 		uncommitted := slices.DeleteFunc(slices.Clone(parent.Uncommitted), func(u replica.Uncommitted) bool {
-			return !half.Range.Contains(sharding.Hash(protoref.Entity(u.Entity)))
+			return !child.Range.Contains(sharding.Hash(protoref.Entity(u.Entity)))
 		})
-		if err := c.add(Shard{Shard: half.Shard, File: half.Path, From: parent.From, Uncommitted: uncommitted}); err != nil {
+		if err := c.add(Shard{Shard: child.Shard, File: child.Path, From: parent.From, Uncommitted: uncommitted}); err != nil {
 			return err
 		}
 	}
@@ -139,7 +139,7 @@ func (c *coverer) chooseEmpty(shard uint32) error {
 	if err != nil {
 		return err
 	}
-	s.head = store.Meta()
+	s.meta = store.Meta()
 	c.chosen = append(c.chosen, s)
 	return store.Close()
 }

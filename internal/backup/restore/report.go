@@ -135,8 +135,8 @@ func (r *Report) addWaiting(kind string, events uint64) {
 	}
 }
 
-// timersAtOnce bounds one read.
-const timersAtOnce = 1000
+// timersPage bounds one read.
+const timersPage = 1000
 
 // addShard lists what a recount finds as damage, and goes on: the former cluster had the same
 // content, and there may be no other copy.
@@ -158,7 +158,7 @@ func (r *Report) addShard(ctx context.Context, store persistence.Orphan, shard S
 	r.Shards = append(r.Shards, s)
 	for at, more := "", true; more && err == nil; {
 		more = false
-		_, err = store.DueTimers(at, time.Now().UnixNano(), timersAtOnce, func(position string, _ entity.Ref, _ string, _ *recordv1.Timer) {
+		_, err = store.DueTimers(at, time.Now().UnixNano(), timersPage, func(position string, _ entity.Ref, _ string, _ *recordv1.Timer) {
 			at, more = position, true
 			r.TimersDue++
 		})

@@ -63,7 +63,7 @@ type Shard struct {
 	File, From  string
 	Uncommitted []replica.Uncommitted
 
-	head *recordv1.ShardMeta
+	meta *recordv1.ShardMeta
 }
 
 // Config names the first node of the new cluster.

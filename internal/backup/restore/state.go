@@ -20,7 +20,7 @@ import (
 func successor(m *Material, self cluster.Server, now time.Time) (s *nodev1.MetaState, err error) {
 	s = proto.CloneOf(m.Meta)
 	if lineage.Latest(s).GetPaused() { // else what that restore has paused would pass for an operator's wish
-		lift(s)
+		unpause(s)
 	}
 	// The epoch is the time: receivers drop events whose epoch and sequence do not rise, and a
 	// backup does not know which epochs were made of it before.
@@ -41,7 +41,7 @@ func successor(m *Material, self cluster.Server, now time.Time) (s *nodev1.MetaS
 	for _, shard := range m.Shards {
 		s.ReplicaGeneration++
 		s.Shards = append(s.Shards, &nodev1.ShardPlacement{
-			Shard: shard.Shard, RangeFirst: shard.head.GetRangeFirst(), RangeLast: shard.head.GetRangeLast(), Epoch: r.GetEpoch(), Preferred: self.Node, Formed: true,
+			Shard: shard.Shard, RangeFirst: shard.meta.GetRangeFirst(), RangeLast: shard.meta.GetRangeLast(), Epoch: r.GetEpoch(), Preferred: self.Node, Formed: true,
 			Replicas: []*nodev1.ReplicaPlacement{{Node: self.Node, Incarnation: self.Incarnation, Generation: s.GetReplicaGeneration()}},
 		})
 	}
@@ -86,7 +86,7 @@ func Resume(s *nodev1.MetaState, req *nodev1.ResumeRequest, now time.Time) (*nod
 	r.RepeatCalls = r.GetRepeatCalls() || req.GetRepeatCalls()
 	res := &nodev1.ResumeResponse{}
 	if r.GetPaused() {
-		res = lift(s)
+		res = unpause(s)
 		r.ResumedAt, r.TimersHeld, r.WaitingFor = now.UnixNano(), true, "lanes and sources"
 	}
 	if req.GetTimers() {
@@ -96,7 +96,7 @@ func Resume(s *nodev1.MetaState, req *nodev1.ResumeRequest, now time.Time) (*nod
 	return res, nil
 }
 
-func lift(s *nodev1.MetaState) *nodev1.ResumeResponse {
+func unpause(s *nodev1.MetaState) *nodev1.ResumeResponse {
 	resume := func(definitions map[string]*nodev1.Definition, names []string) (resumed []string) {
 		for _, name := range names {
 			if d := definitions[name]; d.GetPaused() {

@@ -21,51 +21,51 @@ import (
 const stepsShown = 60
 
 // journal is what has happened in a world.
-type journal struct {
+type runLog struct {
 	t        *testing.T
 	epilogue string
 
-	mu       sync.Mutex
-	steps    []string
-	rows     []*recordv1.Row
-	events   map[persistence.LaneName][]string // their types, in the lane's order
-	logged   []string
-	strict   bool
-	expected map[string]bool // true: it has come
-	reported map[string]bool
+	mu         sync.Mutex
+	steps      []string
+	events     []*recordv1.Row
+	eventTypes map[persistence.LaneName][]string // their types, in the lane's order
+	logged     []string
+	strict     bool
+	expected   map[string]bool // true: it has come
+	reported   map[string]bool
 }
 
-func newJournal(t *testing.T) *journal {
+func newRunLog(t *testing.T) *runLog {
 	t.Helper()
-	return &journal{t: t, events: map[persistence.LaneName][]string{}, expected: map[string]bool{}, reported: map[string]bool{}}
+	return &runLog{t: t, eventTypes: map[persistence.LaneName][]string{}, expected: map[string]bool{}, reported: map[string]bool{}}
 }
 
 // ExpectFault tolerates later faults whose message contains the given text. The
 // test fails if no such fault has occurred by its end.
 func (w *World) ExpectFault(text string) {
-	w.journal.mu.Lock()
-	defer w.journal.mu.Unlock()
-	w.journal.expected[text] = false
+	w.runLog.mu.Lock()
+	defer w.runLog.mu.Unlock()
+	w.runLog.expected[text] = false
 }
 
 // Strict turns on checks that older tests were not written for. From now on it is a fault if a
 // timer's command is rejected. Later releases may add checks.
 func (w *World) Strict() {
-	w.journal.mu.Lock()
-	defer w.journal.mu.Unlock()
-	w.journal.strict = true
+	w.runLog.mu.Lock()
+	defer w.runLog.mu.Unlock()
+	w.runLog.strict = true
 }
 
 // Logged are the lines that handlers have written by c.Log, as "LEVEL message name=value …".
 // A crash just after a commit loses its lines, so look at them under [Run].
 func (w *World) Logged() []string {
 	w.scheduler.between(func() {})
-	w.journal.mu.Lock()
-	defer w.journal.mu.Unlock()
-	return slices.Clone(w.journal.logged)
+	w.runLog.mu.Lock()
+	defer w.runLog.mu.Unlock()
+	return slices.Clone(w.runLog.logged)
 }
 
-func (j *journal) fault(text string) {
+func (j *runLog) fault(text string) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	known := j.reported[text]
@@ -80,7 +80,7 @@ func (j *journal) fault(text string) {
 	}
 }
 
-func (j *journal) conclude() {
+func (j *runLog) conclude() {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	for part, came := range j.expected {
@@ -90,25 +90,25 @@ func (j *journal) conclude() {
 	}
 }
 
-func (j *journal) note(step string) {
+func (j *runLog) note(step string) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.steps = append(j.steps, time.Now().UTC().Format(time.StampMilli)+"  "+step)
 }
 
-func (j *journal) committed(rec *recordv1.Record) {
+func (j *runLog) committed(rec *recordv1.Record) {
 	j.note(j.describe(rec))
 	j.checkTimer(rec.GetCommit())
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	for _, row := range rec.GetCommit().GetRows() {
-		j.rows = append(j.rows, row)
-		j.events[laneOf(row)] = append(j.events[laneOf(row)][:row.GetLaneSequence()-1], row.GetEvent().GetType())
+	for _, event := range rec.GetCommit().GetRows() {
+		j.events = append(j.events, event)
+		j.eventTypes[laneOf(event)] = append(j.eventTypes[laneOf(event)][:event.GetLaneSequence()-1], event.GetEvent().GetType())
 	}
 }
 
 // checkTimer looks at the commit rather than the log, whose line a crash can lose.
-func (j *journal) checkTimer(commit *recordv1.Commit) {
+func (j *runLog) checkTimer(commit *recordv1.Commit) {
 	j.mu.Lock()
 	strict := j.strict
 	j.mu.Unlock()
@@ -128,13 +128,13 @@ func keysOf(commit *recordv1.Commit) (keys []*recordv1.KeyRecord) {
 	return append(keys, commit.GetCompleted()...)
 }
 
-func (j *journal) emitted() []*recordv1.Row {
+func (j *runLog) emitted() []*recordv1.Row {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	return j.rows
+	return j.events
 }
 
-func (j *journal) describe(rec *recordv1.Record) string {
+func (j *runLog) describe(rec *recordv1.Record) string {
 	if lane := rec.GetLane(); lane != nil {
 		return fmt.Sprintf("%v notes the answer of %v", protoref.Entity(lane.GetSource()), protoref.Entity(lane.GetDestination()))
 	}
@@ -151,7 +151,7 @@ func (j *journal) describe(rec *recordv1.Record) string {
 	}
 	for _, mark := range commit.GetApplied() {
 		lane := persistence.LaneName{Source: protoref.Entity(mark.GetSource()), Destination: ref}
-		did = append(did, fmt.Sprintf("applied %s from %v", j.events[lane][mark.GetLaneSequence()-1], lane.Source))
+		did = append(did, fmt.Sprintf("applied %s from %v", j.eventTypes[lane][mark.GetLaneSequence()-1], lane.Source))
 	}
 	if slices.ContainsFunc(commit.GetMutations(), func(m *recordv1.Mutation) bool { return !m.GetDelete() && entity.IsReplyTimer(string(m.GetSubkey())) }) {
 		did = append(did, "deferred a reply")
@@ -163,7 +163,7 @@ func (j *journal) describe(rec *recordv1.Record) string {
 }
 
 // print tells how a test came to fail. Of the earlier steps it keeps the crashes.
-func (j *journal) print() {
+func (j *runLog) print() {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if !j.t.Failed() || len(j.steps) == 0 && j.epilogue == "" {
@@ -181,15 +181,15 @@ func (j *journal) print() {
 // logHandler takes the node's log. Every warning of Writ's own is a fault, so that a check
 // which the runtime gains is one of the kit too.
 type logHandler struct {
-	journal *journal
-	attrs   []slog.Attr
+	runLog *runLog
+	attrs  []slog.Attr
 }
 
 func (logHandler) Enabled(context.Context, slog.Level) bool { return true }
 func (h logHandler) WithGroup(string) slog.Handler          { return h }
 
 func (h logHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
-	return logHandler{h.journal, slices.Concat(h.attrs, attrs)}
+	return logHandler{h.runLog, slices.Concat(h.attrs, attrs)}
 }
 
 func (h logHandler) Handle(_ context.Context, r slog.Record) error {
@@ -200,11 +200,11 @@ func (h logHandler) Handle(_ context.Context, r slog.Record) error {
 	}
 	switch line := strings.Join(words, " "); {
 	case byHandler:
-		h.journal.mu.Lock()
-		defer h.journal.mu.Unlock()
-		h.journal.logged = append(h.journal.logged, r.Level.String()+" "+line)
+		h.runLog.mu.Lock()
+		defer h.runLog.mu.Unlock()
+		h.runLog.logged = append(h.runLog.logged, r.Level.String()+" "+line)
 	case r.Level >= slog.LevelWarn && r.Message != actors.LogTimerRejected: // see checkTimer
-		h.journal.fault(line)
+		h.runLog.fault(line)
 	}
 	return nil
 }
