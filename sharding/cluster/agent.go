@@ -8,19 +8,18 @@ import (
 	"time"
 )
 
-// AgentConfig is what NewAgent needs.
+// AgentConfig configures [NewAgent].
 type AgentConfig struct {
 	Registrar  *Registrar
 	Controller *Controller
 	Reconciler *Reconciler
-	// Interval between steps that nothing else has called for. Default 1 s.
+	// Interval is the time between steps when there is no poke. The default is one second.
 	Interval time.Duration
 	Logger   *slog.Logger
 }
 
-// Agent keeps a node's part in its cluster in order, from the moment that its
-// meta replica is open. It runs the registrar, the controller and the
-// reconciler, each in a goroutine of its own, so that none waits for another.
+// Agent runs a node's registrar, controller and reconciler, starting when the node's meta replica is open.
+// Each runs in its own goroutine, so that none waits for another.
 type Agent struct {
 	config AgentConfig
 	pokes  []chan struct{}
@@ -28,10 +27,10 @@ type Agent struct {
 
 const (
 	agentInterval = time.Second
-	// After calmSteps without work, trouble or a poke, steps are calmIntervals apart: each
-	// step of the controller asks all nodes about their replicas.
+	// After calmSteps steps without work, an error or a poke, the interval is multiplied by calmIntervals.
+	// That saves traffic, because each step of the controller asks all nodes about their replicas.
 	calmSteps, calmIntervals = 10, 3
-	// A step that may have more to do comes again this soon.
+	// agentBusyInterval is the pause after a step that may have more to do.
 	agentBusyInterval = 20 * time.Millisecond
 )
 
@@ -56,7 +55,7 @@ func (a *Agent) steps() []stepFunc {
 	return []stepFunc{a.config.Registrar.Step, a.config.Controller.Step, a.config.Reconciler.Step}
 }
 
-// Run works until the context ends, and returns when all steps have.
+// Run runs the steps until the context ends, and returns when all of them have returned.
 func (a *Agent) Run(ctx context.Context) {
 	var group sync.WaitGroup
 	for i, step := range a.steps() {
@@ -65,8 +64,8 @@ func (a *Agent) Run(ctx context.Context) {
 	group.Wait()
 }
 
-// Poke calls for a step now: the meta state, a leader or the members have
-// changed. It may be lost or be for nothing. It never blocks.
+// Poke requests a step now, because the meta state, a leader or the membership has changed. It never blocks,
+// and several pokes may be merged into one.
 func (a *Agent) Poke() {
 	for _, poke := range a.pokes {
 		select {
@@ -76,7 +75,7 @@ func (a *Agent) Poke() {
 	}
 }
 
-// State says what the node waits for, "" for nothing.
+// State says what the node is waiting for, or returns "".
 func (a *Agent) State() string {
 	var list []string
 	for _, s := range []string{a.config.Registrar.State(), a.config.Controller.State(), a.config.Reconciler.State()} {
@@ -87,7 +86,7 @@ func (a *Agent) State() string {
 	return strings.Join(list, "; ")
 }
 
-// Refused says why the node is not in the registry, "" if it is.
+// Refused says why the node is not in the registry, or returns "" if it is.
 func (a *Agent) Refused() string { return a.config.Registrar.State() }
 
 func (a *Agent) loop(ctx context.Context, poke <-chan struct{}, step stepFunc) {

@@ -9,7 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"writ/actors/entity"
 	"writ/internal/util/pause"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -31,7 +30,7 @@ type StopView struct {
 func CheckStop(ctx context.Context, node string, view StopView) (*nodev1.StopCheck, error) {
 	nodes := slices.Sorted(maps.Keys(view.State().GetNodes()))
 	if !slices.Contains(nodes, node) {
-		return nil, entity.Errorf(entity.Invalid, "the cluster has no node %q: its nodes are %s", node, strings.Join(nodes, ", "))
+		return nil, noSuchNode(view.State(), node)
 	}
 	c := stopCheck{node: node, earlier: collectReports(ctx, view.Reporter, nodes)}
 	if !pause.For(ctx, maxFollowerLag) {

@@ -17,25 +17,25 @@ import (
 	"writ/sharding"
 )
 
-// ControllerConfig is what NewController needs.
+// ControllerConfig configures [NewController].
 type ControllerConfig struct {
 	Node      string
 	ClusterID string
 	// InitialNodes must all be registered before shards are placed.
 	InitialNodes []string
-	// Shards, Replication and Contract hold for a cluster that begins; later its
-	// own numbers do. Defaults: 8 shards, 3 replicas.
+	// Shards, Replication and Contract apply only when the cluster is formed. Afterwards the values in the
+	// meta state apply. The defaults are 8 shards and 3 replicas.
 	Shards      uint32
 	Replication int
 	Contract    *nodev1.Contract
-	// GenerationWidth is the slice of log time whose idempotency keys are
-	// forgotten together, in all shards for good; 0: the replicas' default.
+	// GenerationWidth is the span of log time whose idempotency keys expire together. It is fixed for all
+	// shards when the cluster is formed. Zero selects the replicas' default.
 	GenerationWidth time.Duration
-	// Grace is how long a node may be out of reach before its replicas are placed
-	// elsewhere. Default 5 min.
+	// Grace is how long a node may be unreachable before its replicas are placed elsewhere. The default is
+	// five minutes.
 	Grace time.Duration
-	// MovingMax bounds the shards in motion that have a replica on one node. Default 2.
-	MovingMax int
+	// MaxMoving limits the number of moving shards that have a replica on the same node. The default is 2.
+	MaxMoving int
 	Meta      Meta
 	Members   MetaMembers
 	Directory Directory
@@ -53,8 +53,8 @@ func (c ControllerConfig) withDefaults() ControllerConfig {
 	if c.Grace == 0 {
 		c.Grace = 5 * time.Minute
 	}
-	if c.MovingMax == 0 {
-		c.MovingMax = 2
+	if c.MaxMoving == 0 {
+		c.MaxMoving = 2
 	}
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
@@ -62,27 +62,25 @@ func (c ControllerConfig) withDefaults() ControllerConfig {
 	return c
 }
 
-// Controller keeps the registry and the placement. Every node has one; it works
-// on the leader of the meta group, and on the others refers callers to that leader.
-// It holds nothing that a new leader would miss. It is safe for concurrent use, but Step
-// belongs to one goroutine.
+// Controller maintains the node registry and the shard placement. Every node has one, but only that of the
+// meta group's leader acts; the others refer callers to the leader. It keeps no state that a new leader would
+// need. It is safe for concurrent use, except that only one goroutine may call Step.
 type Controller struct {
-	config ControllerConfig
-	notice *notice
-	eyes   *observer
-	splits *splitter
-	rest   *situation // in which the last plan had nothing to do
+	config   ControllerConfig
+	notice   *notice
+	observer *observer
+	splits   *splitter
+	settled  *situation // the last situation that needed no steps
 }
 
 // NewController makes a controller.
 func NewController(c ControllerConfig) *Controller {
 	c = c.withDefaults()
-	return &Controller{config: c, notice: newNotice(c.Logger), eyes: newObserver(), splits: &splitter{notice: newNotice(c.Logger)}}
+	return &Controller{config: c, notice: newNotice(c.Logger), observer: newObserver(), splits: &splitter{notice: newNotice(c.Logger)}}
 }
 
-// Register takes a node into the registry, or says who can. A new incarnation of
-// a known name takes the old one's place: the old one's replicas and its vote in
-// the meta group go.
+// Register adds a node to the registry, or names the leader that can. A new incarnation of a known name
+// replaces the old one, which loses its replicas and its vote in the meta group.
 func (c *Controller) Register(ctx context.Context, req *nodev1.RegisterRequest) (*nodev1.RegisterResponse, error) {
 	state := c.config.Meta.State()
 	switch {
@@ -109,39 +107,37 @@ func (c *Controller) alive(name, incarnation string) bool {
 	})
 }
 
-// SetNodeState drains, removes or reactivates a node; on the leader of the meta
-// group only.
+// SetNodeState drains, removes or reactivates a node. It works only on the meta group's leader.
 func (c *Controller) SetNodeState(ctx context.Context, req *nodev1.SetNodeStateRequest) error {
 	return c.config.Meta.Update(ctx, func(s *nodev1.MetaState) error {
 		return setNodeState(s, req.GetNode(), req.GetState())
 	})
 }
 
-// MoveShard moves one replica or the leadership of a shard; on the leader of the
-// meta group only. The plan goes on from there: what makes nodes uneven is evened
-// out again.
+// MoveShard moves one replica or the leadership of a shard. It works only on the meta group's leader. The
+// planner may later undo a move that unbalances the nodes.
 func (c *Controller) MoveShard(ctx context.Context, req *nodev1.MoveShardRequest) error {
 	return c.config.Meta.Update(ctx, func(s *nodev1.MetaState) error { return moveShard(s, req) })
 }
 
-// State says what the controller waits for, "" for nothing.
+// State says what the controller is waiting for, or returns "".
 func (c *Controller) State() string { return c.notice.text() }
 
-// Step takes the next steps, and reports whether there may be more to do at
-// once. Errors are trouble on the way: the next Step tries again.
+// Step takes the next steps, and reports whether there may be more to do immediately. Errors are transient:
+// the next Step tries again.
 func (c *Controller) Step(ctx context.Context) (more bool, err error) {
 	if !c.config.Meta.IsLeader() {
-		c.eyes.forget()
+		c.observer.forget()
 		c.splits.forget()
 		c.notice.set("")
 		return false, nil
 	}
-	voters, learners := c.config.Members.Members() // first: the state knows all of them then
+	voters, learners := c.config.Members.Members() // read first, so that the state is at least as new as the members
 	state := c.config.Meta.State()
 	if state.GetClusterId() == "" {
 		return c.update(ctx, c.begin)
 	}
-	seen := c.eyes.observe(ctx, c.config, state)
+	seen := c.observer.observe(ctx, c.config, state)
 	memberErr := errors.Join(c.manageMembers(ctx, voters, learners, state, seen), c.leaveIfUnfit(ctx, seen))
 	if len(state.GetShards()) == 0 {
 		more, err = c.placeInitial(ctx, state)
@@ -155,7 +151,7 @@ func (c *Controller) Step(ctx context.Context) (more bool, err error) {
 	return more || soon, errors.Join(memberErr, splitErr, err)
 }
 
-// update changes the state, and reports whether there was anything to change.
+// update applies a change to the meta state, and reports whether there was anything to change.
 func (c *Controller) update(ctx context.Context, change func(*nodev1.MetaState) error) (bool, error) {
 	if err := change(proto.CloneOf(c.config.Meta.State())); err != nil {
 		if errors.Is(err, errNothing) {
@@ -170,7 +166,7 @@ func (c *Controller) update(ctx context.Context, change func(*nodev1.MetaState) 
 	return err == nil, err
 }
 
-// begin writes what the cluster starts with.
+// begin writes the initial settings of a new cluster.
 func (c *Controller) begin(s *nodev1.MetaState) error {
 	if s.GetClusterId() != "" {
 		return errNothing
@@ -182,8 +178,8 @@ func (c *Controller) begin(s *nodev1.MetaState) error {
 	return nil
 }
 
-// placeInitial places the shards once all initial nodes are there: earlier, the
-// first to come would get everything.
+// placeInitial places the shards once all initial nodes have registered. If it ran earlier, the first node
+// would get all replicas.
 func (c *Controller) placeInitial(ctx context.Context, state *nodev1.MetaState) (bool, error) {
 	expected := slices.Clone(c.config.InitialNodes)
 	voters, _ := c.config.Members.Members()
@@ -209,7 +205,7 @@ func (c *Controller) placeInitial(ctx context.Context, state *nodev1.MetaState) 
 		if len(places) == 0 {
 			return errNothing
 		}
-		// Nothing is written yet that an older program could miss.
+		// No data exists yet, so the cluster can start with the newest format that all nodes read.
 		s.ActiveFormat = max(activeFormat(s), readByAll(s))
 		if s.ActiveFormat >= format.Splits {
 			s.AutoSplit = AutoSplitOf(s)
@@ -237,7 +233,7 @@ func generations(s *nodev1.MetaState) func() uint64 {
 	}
 }
 
-// planNodes lists the nodes that may hold replicas, with what was seen of them.
+// planNodes returns the nodes that may hold replicas, with their observed health. seen may be nil.
 func planNodes(s *nodev1.MetaState, seen *observation) []sharding.Node {
 	if seen == nil {
 		seen = &observation{}

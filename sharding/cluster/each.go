@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 )
 
-// each runs do(0) … do(n-1) at the same time and waits for all.
+// each calls do(0) to do(n-1) concurrently, and waits for all calls.
 func each(n int, do func(int)) {
 	var group sync.WaitGroup
 	for i := range n {
@@ -14,7 +14,7 @@ func each(n int, do func(int)) {
 	group.Wait()
 }
 
-// eachOf is each with a limit on the calls at the same time.
+// eachOf is like each, but runs at most limit calls at a time.
 func eachOf(n, limit int, do func(int)) {
 	var next atomic.Int64
 	each(min(n, limit), func(int) {

@@ -16,24 +16,24 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// FormationConfig is what NewFormation needs.
+// FormationConfig configures [NewFormation].
 type FormationConfig struct {
 	Identity *Identity
 	Zone     string
 	// FormatMax is the newest format that this program reads.
 	FormatMax uint32
-	// InitialNodes form the cluster: the same names on each of them, in any order.
-	// Empty on a node that only joins.
+	// InitialNodes names the nodes that form the cluster. Each of them needs the same names, in any order. It
+	// is empty on a node that only joins.
 	InitialNodes []string
 	Directory    Directory
 	Peers        Founders
-	// Configured reports whether this node's meta replica is part of a
-	// configuration: it has been reached by a cluster that is formed. Nil: never.
+	// Configured reports whether this node's meta replica has received a Raft configuration, which proves
+	// that the cluster is formed. It may be nil.
 	Configured func() bool
 	// CannotFound, if not nil, says why this node must not take part in forming a new cluster.
 	// The node can still join an existing one.
 	CannotFound error
-	// Interval between attempts. Default 500 ms.
+	// Interval is the time between attempts. The default is 500 ms.
 	Interval time.Duration
 	Logger   *slog.Logger
 }
@@ -41,11 +41,11 @@ type FormationConfig struct {
 const (
 	formationInterval = 500 * time.Millisecond
 	callTimeout       = 3 * time.Second
-	// A node that gossip holds for dead is asked too, with a shorter timeout.
+	// callTimeoutDead is the shorter timeout for calls to a node that may be down.
 	callTimeoutDead = time.Second
 )
 
-// Formed says how a node takes up its meta replica.
+// Formed is the result of formation, from which the node opens its meta replica.
 type Formed struct {
 	ClusterID string
 	// Bootstrap is the first configuration of the meta group on the node that
@@ -53,8 +53,8 @@ type Formed struct {
 	Bootstrap []Server
 }
 
-// Formation brings a node into a cluster: the one that the initial nodes form,
-// or one that there is already. It is safe for concurrent use.
+// Formation brings a node into a cluster, either a new one that the initial nodes form or an existing one. It
+// is safe for concurrent use.
 type Formation struct {
 	config   FormationConfig
 	list     []string // sorted
@@ -62,7 +62,8 @@ type Formation struct {
 	notice   *notice
 }
 
-// NewFormation checks the list of initial nodes, also against an earlier promise.
+// NewFormation validates the list of initial nodes, and checks that it matches any promise that the node has
+// already made.
 func NewFormation(c FormationConfig) (*Formation, error) {
 	if c.Interval <= 0 {
 		c.Interval = formationInterval
@@ -98,12 +99,12 @@ func hashList(sorted []string) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// State says what the formation waits for, "" once it is over.
+// State says what the formation is waiting for. It returns "" once the formation has finished.
 func (f *Formation) State() string { return f.notice.text() }
 
-// Run brings the node into a cluster, trying for ever: its errors are the end of
-// the context, a disk that cannot be written, and a refusal that only a person
-// can lift. It may be run again after a restart at any point.
+// Run keeps trying until the node is in a cluster. It fails only if the context ends, the disk cannot be
+// written, or the node is refused for a reason that an operator must fix. It is safe to run again after a
+// crash at any point.
 func (f *Formation) Run(ctx context.Context) (Formed, error) {
 	ticker := time.NewTicker(f.config.Interval)
 	defer ticker.Stop()
@@ -124,7 +125,7 @@ func (f *Formation) Run(ctx context.Context) (Formed, error) {
 	}
 }
 
-// step does what can be done now.
+// step makes one attempt to advance the formation.
 func (f *Formation) step(ctx context.Context) (formed Formed, done bool, err error) {
 	r := f.config.Identity.snapshot()
 	switch {
@@ -154,12 +155,13 @@ func (f *Formation) obstacle() string {
 	return "; " + f.config.CannotFound.Error()
 }
 
-// first reports whether a node is the one that draws the cluster's id.
+// first reports whether a node is first in the sorted list, which makes it responsible for generating the
+// cluster id.
 func (f *Formation) first(name string) bool { return len(f.list) > 0 && f.list[0] == name }
 
-// begin is for the first node with nothing on its disk. Its disk may have been
-// wiped, so it draws an id only after every listed node has said that it belongs
-// to no cluster; a promise that one of them remembers is taken up again.
+// begin starts the formation on the first node, while that node's disk is empty. The disk may have been
+// wiped, so begin generates a cluster id only after every listed node has said that it belongs to no cluster.
+// If one of them remembers a promise, begin reuses that id.
 func (f *Formation) begin(ctx context.Context, r identityRecord) (bool, error) {
 	answers := f.ask(ctx, &nodev1.PromiseRequest{From: r.Name})
 	var waiting []string
@@ -200,9 +202,8 @@ func (f *Formation) begin(ctx context.Context, r identityRecord) (bool, error) {
 	return f.collect(ctx, f.config.Identity.snapshot())
 }
 
-// collect asks every listed node for its promise. When all have given it, the
-// set of servers to bootstrap is written down: only then may the meta group
-// begin.
+// collect asks every listed node for its promise. When all have promised, it stores the servers to bootstrap.
+// The meta group must not start before that.
 func (f *Formation) collect(ctx context.Context, r identityRecord) (bool, error) {
 	hash, err := hex.DecodeString(f.listHash)
 	if err != nil {
@@ -222,8 +223,8 @@ func (f *Formation) collect(ctx context.Context, r identityRecord) (bool, error)
 		f.notice.set(fmt.Sprintf("forming cluster %s: waiting for %s", r.ClusterID, strings.Join(waiting, "; ")))
 		return false, nil
 	}
-	// The others become learners when they register.
-	servers = servers[:min(len(servers), MetaVotersMax)]
+	// The remaining nodes become learners when they register.
+	servers = servers[:min(len(servers), MaxMetaVoters)]
 	if err := f.config.Identity.found(servers); err != nil {
 		return false, err
 	}
@@ -238,8 +239,8 @@ type answer struct {
 	err     error
 }
 
-// problem names the node and what is wrong with it, without details that change
-// from one attempt to the next.
+// problem names the node and says what is wrong with it. It omits details that change between attempts, so
+// that the text is logged only once.
 func (a answer) problem() string {
 	var e *entity.Error
 	if errors.As(a.err, &e) && e.Reason == entity.Denied {

@@ -19,8 +19,9 @@ func (p *pass) lead(place *nodev1.ShardPlacement, here *nodev1.ShardStatus) (boo
 		return false, nil
 	}
 	voters, learners := group.Members()
-	// Whom an old state does not know must not be taken out. A node that does not get a
-	// newer one hands over.
+	// If the group has a replica that is newer than this node's meta state, the state is stale and must not
+	// be used to remove members. A node that cannot catch up with the meta group transfers the leadership
+	// instead.
 	old := slices.ContainsFunc(slices.Concat(voters, learners), func(s Server) bool { return p.older(s.Generation) })
 	if len(voters) == 0 || old && fit && p.ready {
 		return false, nil
@@ -30,7 +31,8 @@ func (p *pass) lead(place *nodev1.ShardPlacement, here *nodev1.ShardStatus) (boo
 		voters: voters, learners: learners, placed: servers(place), preferred: place.GetPreferred(),
 		draining: func(node string) bool { return p.state.GetNodes()[node].GetState() != nodev1.NodeEntry_ACTIVE },
 		health:   func(s Server) health { return p.health(s, place.GetShard(), here) },
-		// A node that knows a newer placement may have just handed the shard over by it.
+		// Do not transfer to a node that knows a newer placement: it may have just transferred the shard here
+		// because of that placement.
 		steady: func(node string) bool {
 			return p.r.steady(node) && p.report(node).GetMetaVersion() <= p.state.GetVersion()
 		},
@@ -38,9 +40,9 @@ func (p *pass) lead(place *nodev1.ShardPlacement, here *nodev1.ShardStatus) (boo
 	p.meet(voters)
 	var step groupStep
 	if fit && !old {
-		step = nextGroupStep(v) // asks no other node if the group is as it should be
+		step = nextGroupStep(v) // calls no other node if the group matches its placement
 	} else {
-		step = v.handOver() // raft cannot be kept from electing a node on a low disk
+		step = v.transferLeadership() // Raft can elect a node that is unfit to lead, such as one with a full disk
 	}
 	ctx, cancel := context.WithTimeout(p.ctx, changeTimeout)
 	defer cancel()
@@ -76,29 +78,29 @@ func (p *pass) lead(place *nodev1.ShardPlacement, here *nodev1.ShardStatus) (boo
 	return true, nil
 }
 
-// mayTransfer keeps a pause between hand-overs, successful or not. An operator's next
-// order does not wait for it.
+// mayTransfer enforces a pause between two attempts to transfer a shard's leadership. The pause does not
+// apply after the meta state has changed, so an operator's request takes effect at once.
 func (r *Reconciler) mayTransfer(shard uint32, version uint64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if last, ok := r.transfer[shard]; ok && last.version == version && time.Since(last.at) < r.config.TransferPause {
 		return false
 	}
-	r.transfer[shard] = handedOver{time.Now(), version}
+	r.transfer[shard] = transferAttempt{time.Now(), version}
 	return true
 }
 
-// health is what a replica is fit for, each level including those below.
+// health ranks the state of a replica, from worst to best.
 type health int
 
 const (
-	unseen   health = iota // its node does not answer, or has another replica
-	open                   // there, but not hearing the leader
+	unseen   health = iota // its node does not answer, or does not have this replica serving
+	open                   // is open, but does not hear from the leader
 	serving                // follows the leader
-	caughtUp               // and is close behind
+	caughtUp               // follows the leader, and lags by at most maxLag entries
 )
 
-// health asks a replica's node.
+// health determines a replica's health from its node's report.
 func (p *pass) health(s Server, shard uint32, leader *nodev1.ShardStatus) health {
 	if s.Node == p.r.config.Node {
 		if s.Incarnation == p.r.config.Incarnation && s.Generation == leader.GetReplicaGeneration() {
@@ -112,7 +114,7 @@ func (p *pass) health(s Server, shard uint32, leader *nodev1.ShardStatus) health
 		return unseen
 	case own.GetLeader() != p.r.config.Node || own.GetTerm() < leader.GetTerm():
 		return open
-	case own.GetAppliedIndex()+lagMax < leader.GetCommitIndex():
+	case own.GetAppliedIndex()+maxLag < leader.GetCommitIndex():
 		return serving
 	}
 	return caughtUp
@@ -125,7 +127,7 @@ const (
 	groupAdd      groupKind = "add learner"
 	groupPromote  groupKind = "promote"
 	groupRemove   groupKind = "remove"
-	groupTransfer groupKind = "hand leadership to"
+	groupTransfer groupKind = "transfer leadership to"
 )
 
 type groupStep struct {
@@ -133,10 +135,10 @@ type groupStep struct {
 	server Server
 }
 
-// groupView is a group as its leader sees it, and as it should be.
+// groupView holds a group's actual members, as its leader sees them, and its desired ones.
 type groupView struct {
 	self             Server
-	voters, learners []Server // of the committed configuration
+	voters, learners []Server // from the committed configuration
 	placed           []Server
 	preferred        string
 	health           func(Server) health
@@ -144,12 +146,10 @@ type groupView struct {
 	draining         func(node string) bool
 }
 
-// nextGroupStep decides the next change of a group: out with learners that are
-// no longer wanted, in with those that are missing, votes for those that have
-// caught up, out with the voters that are no longer wanted, and at last the
-// leadership to where it should be. The group keeps a healthy majority at every
-// step, and a vote is taken away before its successor has one only if it is
-// worth nothing.
+// nextGroupStep decides the next change of a group. In this order, it removes unwanted learners, adds missing
+// replicas as learners, promotes learners that have caught up, removes unwanted voters, and transfers the
+// leadership to the preferred node. The group keeps a healthy majority at every step. A voter is removed
+// before its successor is promoted only if that voter is unreachable.
 func nextGroupStep(v groupView) groupStep {
 	for _, s := range v.learners {
 		if !v.wanted(s) {
@@ -161,7 +161,7 @@ func nextGroupStep(v groupView) groupStep {
 	}
 	unwanted := v.unwantedVoters()
 	if ready := slices.IndexFunc(v.learners, func(s Server) bool { return v.health(s) == caughtUp }); ready >= 0 {
-		// The vote of a dead replica first: with it, the group would need one more.
+		// Remove an unreachable voter first, because promoting beside it would raise the quorum.
 		for _, s := range unwanted {
 			if v.health(s) == unseen && v.mayRemove(s) {
 				return groupStep{groupRemove, s}
@@ -175,7 +175,7 @@ func nextGroupStep(v groupView) groupStep {
 	for _, s := range unwanted {
 		switch {
 		case s == v.self:
-			return v.handOver()
+			return v.transferLeadership()
 		case v.mayRemove(s):
 			return groupStep{groupRemove, s}
 		}
@@ -188,7 +188,7 @@ func (v groupView) member(s Server) bool {
 	return slices.Contains(v.voters, s) || slices.Contains(v.learners, s)
 }
 
-// unwantedVoters lists this node last.
+// unwantedVoters returns the voters that are not in the placement, with this node last.
 func (v groupView) unwantedVoters() []Server {
 	var list []Server
 	for _, s := range v.voters {
@@ -207,8 +207,8 @@ func (v groupView) pending() bool {
 	return slices.ContainsFunc(v.placed, func(s Server) bool { return !slices.Contains(v.voters, s) })
 }
 
-// addMissing adds a learner. A group has one replica per node, so an older one of
-// the same node has to go before: it is damaged, or of a disk that is no more.
+// addMissing adds a placed replica as a learner. A group can have only one replica per node, so it first
+// removes an older one on the same node, which is corrupt or belongs to a former incarnation.
 func (v groupView) addMissing() (groupStep, bool) {
 	for _, w := range v.placed {
 		if v.member(w) {
@@ -217,7 +217,7 @@ func (v groupView) addMissing() (groupStep, bool) {
 		old := slices.IndexFunc(v.voters, func(s Server) bool { return s.Node == w.Node })
 		switch {
 		case old >= 0 && v.voters[old] == v.self:
-			return v.handOver(), true
+			return v.transferLeadership(), true
 		case old >= 0 && v.mayRemove(v.voters[old]):
 			return groupStep{groupRemove, v.voters[old]}, true
 		case old < 0 && v.health(w) >= open:
@@ -227,7 +227,7 @@ func (v groupView) addMissing() (groupStep, bool) {
 	return groupStep{}, false
 }
 
-// mayRemove: the voters that stay must have a healthy majority.
+// mayRemove reports whether the remaining voters would have a healthy majority without s.
 func (v groupView) mayRemove(s Server) bool {
 	rest, healthy := 0, 0
 	for _, other := range v.voters {
@@ -242,8 +242,9 @@ func (v groupView) mayRemove(s Server) bool {
 	return rest > 0 && healthy > rest/2
 }
 
-// handOver gives leadership to a voter that stays, because this one goes.
-func (v groupView) handOver() groupStep {
+// transferLeadership transfers the leadership to a caught-up voter that stays in the group, preferably the preferred
+// one.
+func (v groupView) transferLeadership() groupStep {
 	var to Server
 	for _, s := range v.voters {
 		if s == v.self || !v.wanted(s) || v.health(s) != caughtUp {
@@ -259,9 +260,9 @@ func (v groupView) handOver() groupStep {
 	return groupStep{groupTransfer, to}
 }
 
-// preferredLeader gives leadership to the node that should lead, once that node
-// has proved steady. If that node is out of reach or behind, a draining leader hands over
-// to any other one that may lead.
+// preferredLeader transfers the leadership to the preferred node, once that node has been answering for long
+// enough. If the preferred node is unreachable or lagging, a draining leader transfers to any other node that
+// may lead.
 func (v groupView) preferredLeader() groupStep {
 	if v.preferred == v.self.Node {
 		return groupStep{}

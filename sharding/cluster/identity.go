@@ -17,25 +17,22 @@ import (
 	"writ/internal/platform/durable"
 )
 
-// Identity is who a node is, kept in its data directory: its name, the incarnation
-// drawn when the directory was first used, and the cluster that it has promised
-// itself to. A node with another disk is another incarnation.
+// Identity is a node's persistent identity, which is stored in its data directory. It consists of the node's
+// name, its incarnation and its cluster. The incarnation is generated when the directory is first used, so a
+// node with a new disk is a new incarnation.
 //
-// It begins free, is promised to one cluster or joins one, and is then a member
-// for ever; the first node of a cluster that is being formed is in between
-// founder, with the list of servers it bootstraps. A member whose memory is lost
-// becomes another incarnation, which waits for its cluster to take it in. Every
-// step is on disk before the method returns, and a crash leaves the step done or
-// not done.
+// A node starts without a cluster. It then promises to form one or joins one, and stays a member permanently.
+// While a cluster is being formed, its first node also stores the servers to bootstrap. A member that loses
+// its log becomes a new incarnation, and waits for its cluster to admit it.
 //
-// It is safe for concurrent use.
+// Every change is atomic, and is on disk before the method returns. Identity is safe for concurrent use.
 type Identity struct {
 	dir  string
 	lock *flock.Flock
 
-	mu     sync.Mutex // guards what follows
+	mu     sync.Mutex // guards record
 	record identityRecord
-	fault  func(step string) error // tests: fails a step of a write
+	fault  func(step string) error // lets tests fail a step of a write
 }
 
 // identityRecord is the content of the identity file.
@@ -45,14 +42,14 @@ type identityRecord struct {
 	Incarnation string   `json:"incarnation"`
 	ClusterName string   `json:"cluster_name,omitempty"`
 	ClusterID   string   `json:"cluster_id,omitempty"`
-	ListHash    string   `json:"list_hash,omitempty"` // hex; of the list promised to
+	ListHash    string   `json:"list_hash,omitempty"` // the hash of the promised list of initial nodes, in hex
 	Member      bool     `json:"member,omitempty"`
 	Bootstrap   []Server `json:"bootstrap,omitempty"`
-	// ActiveFormat is the newest active format that the node has known: there may
-	// be data of this format in the directory.
+	// ActiveFormat is the newest active format that the node has seen. The directory may hold data of this
+	// format.
 	ActiveFormat uint32 `json:"active_format,omitempty"`
 	HeldData     bool   `json:"held_data,omitempty"`
-	Loss         *loss  `json:"loss,omitempty"` // never changed, only replaced
+	Loss         *loss  `json:"loss,omitempty"` // replaced as a whole, never modified
 	// ReplacedBy is the id of the restored cluster that has replaced this node's.
 	ReplacedBy string `json:"replaced_by,omitempty"`
 }
@@ -63,11 +60,9 @@ const (
 	identityFormat = 1
 )
 
-// OpenIdentity takes the data directory for this process, creating it if there is
-// none, and reads the identity in it, drawing one if the directory is empty. It
-// refuses a directory that another process uses, that belongs to a node of another
-// name or that a newer program has written, that cannot be written, or that holds
-// data and no identity.
+// OpenIdentity locks the data directory and reads its identity. It creates the directory and the identity if
+// they do not exist. It refuses a directory that another process uses, that belongs to a node of another
+// name, that a newer binary has written, that cannot be written, or that holds data but no identity.
 func OpenIdentity(dir, name string) (*Identity, error) {
 	id, err := lockDir(dir)
 	if err != nil {
@@ -112,7 +107,7 @@ func (id *Identity) load(name string) error {
 		return err
 	}
 	id.record = record
-	// Writing is tried now, not when a promise depends on it.
+	// Test that the directory is writable now, before a promise depends on it.
 	if err := id.write(record); err != nil {
 		return err
 	}
@@ -120,9 +115,9 @@ func (id *Identity) load(name string) error {
 }
 
 func (id *Identity) create(name string) error {
-	for _, data := range memoryDirs() {
+	for _, data := range dataDirs() {
 		switch empty, err := isEmpty(filepath.Join(id.dir, data)); {
-		case errors.Is(err, fs.ErrNotExist), empty && err == nil: // or a disk of its own, ready for the node
+		case errors.Is(err, fs.ErrNotExist), empty && err == nil: // an empty directory may be a mount point for a separate disk
 		case err != nil:
 			return dirError(id.dir, err)
 		default:
@@ -147,12 +142,12 @@ func randomHex() (string, error) {
 // Name is the node's name.
 func (id *Identity) Name() string { return id.snapshot().Name }
 
-// Incarnation names this data directory: 16 hex digits.
+// Incarnation returns the 16 hex digits that identify this data directory.
 func (id *Identity) Incarnation() string { return id.snapshot().Incarnation }
 
-// UseClusterName notes the name of the cluster that the node was told to belong
-// to. Once the node is promised to a cluster another name is refused: the directory
-// holds that cluster's data, which would be served under the wrong name.
+// UseClusterName records the cluster name that the node is configured with. Once the node is bound to a
+// cluster, it refuses a different name, because it would otherwise serve that cluster's data under the wrong
+// name.
 func (id *Identity) UseClusterName(name string) error {
 	return id.change(func(r *identityRecord) error {
 		if r.ClusterID != "" && r.ClusterName != "" && r.ClusterName != name {
@@ -163,8 +158,8 @@ func (id *Identity) UseClusterName(name string) error {
 	})
 }
 
-// NoteFormat notes the active format of the node's cluster, so that a program that
-// does not read it refuses the directory before it touches anything.
+// NoteFormat records the cluster's active format, so that a binary that cannot read that format refuses the
+// directory before it changes anything.
 func (id *Identity) NoteFormat(active uint32) error {
 	return id.change(func(r *identityRecord) error {
 		r.ActiveFormat = max(r.ActiveFormat, active)
@@ -172,19 +167,18 @@ func (id *Identity) NoteFormat(active uint32) error {
 	})
 }
 
-// ClusterID is the cluster that the node is promised to or belongs to, "" for none.
+// ClusterID returns the cluster that the node belongs to or has promised to form, or "".
 func (id *Identity) ClusterID() string { return id.snapshot().ClusterID }
 
 // Member reports whether the node has taken part in its cluster.
 func (id *Identity) Member() bool { return id.snapshot().Member }
 
-// HeldData reports whether this incarnation has had a log: without it the node
-// cannot know any more what it has voted and acknowledged.
+// HeldData reports whether this incarnation has ever had a Raft log. If it has and the log is missing, the
+// node has lost its votes and acknowledgements.
 func (id *Identity) HeldData() bool { return id.snapshot().HeldData }
 
-// NoteData notes, for good, that this incarnation has a log now. It comes after
-// the log is on disk and before anything is written to it: a crash in between is
-// neither taken for a loss, nor hides one.
+// NoteData permanently records that this incarnation has a Raft log. Call it after the log has been created
+// and before anything is written to it. A crash in between then neither looks like a lost log nor hides one.
 func (id *Identity) NoteData() error {
 	return id.change(func(r *identityRecord) error {
 		r.HeldData = true
@@ -192,10 +186,9 @@ func (id *Identity) NoteData() error {
 	})
 }
 
-// InPlace says how the directory is no longer the one that was opened: deleted, moved
-// away or replaced. What is written then goes to files that no name leads to, and
-// the next start finds nothing, or something else. The lock file tells: nobody
-// writes it again.
+// InPlace returns an error if the data directory was deleted, moved or replaced after it was opened. Further
+// writes would go to files that the next start cannot find. It detects a replacement by the lock file, which
+// is never rewritten.
 func (id *Identity) InPlace() error {
 	opened, err := id.lock.Stat()
 	if err != nil {
@@ -207,7 +200,7 @@ func (id *Identity) InPlace() error {
 		case errors.Is(err, os.ErrNotExist):
 			return fmt.Errorf("data directory %s was deleted or moved while the node ran (%s is gone): move it back unchanged, or start the node on an empty directory to let it join again", id.dir, name)
 		case err != nil:
-			return nil // problem with the disk, which others notice
+			return nil // a disk error, which other checks report
 		case name == identityLock && !os.SameFile(opened, found):
 			return fmt.Errorf("data directory %s was replaced by another one while the node ran: move the original back, or start the node on an empty directory to let it join again", id.dir)
 		}
@@ -223,7 +216,7 @@ func (id *Identity) snapshot() identityRecord {
 	return r
 }
 
-// change applies a step and writes it, if it changes anything.
+// change applies step to a copy of the record, and writes the result if it differs.
 func (id *Identity) change(step func(*identityRecord) error) error {
 	id.mu.Lock()
 	defer id.mu.Unlock()
@@ -244,8 +237,8 @@ func (r identityRecord) equal(other identityRecord) bool {
 	return same && r.ClusterID == other.ClusterID && r.ListHash == other.ListHash && r.Member == other.Member
 }
 
-// promise binds the node to one cluster and one list. It fails if the node is
-// bound otherwise.
+// promise binds the node to one cluster and one list of initial nodes. It fails if the node is already bound
+// to another.
 func (id *Identity) promise(clusterID, listHash string) error {
 	return id.change(func(r *identityRecord) error {
 		if r.ClusterID != "" && (r.ClusterID != clusterID || r.ListHash != listHash) {
@@ -256,7 +249,7 @@ func (id *Identity) promise(clusterID, listHash string) error {
 	})
 }
 
-// found records that all have promised, and whom the meta group starts with.
+// found records that all initial nodes have promised, and stores the meta group's first servers.
 func (id *Identity) found(bootstrap []Server) error {
 	return id.change(func(r *identityRecord) error {
 		if r.Member || r.ClusterID == "" {
@@ -267,7 +260,7 @@ func (id *Identity) found(bootstrap []Server) error {
 	})
 }
 
-// join makes the node a member; there is nothing to bootstrap any more.
+// join makes the node a member of the cluster, and clears the servers to bootstrap.
 func (id *Identity) join(clusterID string) error {
 	return id.change(func(r *identityRecord) error {
 		if r.ClusterID != "" && r.ClusterID != clusterID {
@@ -278,7 +271,7 @@ func (id *Identity) join(clusterID string) error {
 	})
 }
 
-// Close lets another process have the directory.
+// Close unlocks the data directory.
 func (id *Identity) Close() error {
 	if err := id.lock.Close(); err != nil {
 		return fmt.Errorf("unlock %s: %w", id.dir, err)

@@ -30,7 +30,7 @@ func readIdentity(path string) (identityRecord, error) {
 	return r, nil
 }
 
-// write replaces the identity file atomically. The caller holds the lock, or is the only user.
+// write replaces the identity file atomically. The caller must hold id.mu, unless id is not shared yet.
 func (id *Identity) write(r identityRecord) error {
 	b, err := encodeIdentity(r)
 	if err != nil {
@@ -61,7 +61,7 @@ func encodeIdentity(r identityRecord) ([]byte, error) {
 	return append(b, '\n'), err
 }
 
-// dirError says on one line what is wrong with a data directory and what helps.
+// dirError describes a problem with a data directory, and how to fix it, in one line.
 func dirError(dir string, err error) error {
 	uid := os.Getuid()
 	switch {

@@ -13,8 +13,8 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// joinAny looks for a cluster to join: any that a living member belongs to. If
-// this node is a listed one, it goes on waiting for the request of the first.
+// joinAny joins the cluster that the live members belong to, if there is exactly one. Otherwise it keeps
+// waiting, which for an initial node means waiting for the first node's request.
 func (f *Formation) joinAny(ctx context.Context, r identityRecord) (bool, error) {
 	clusters := map[string]bool{}
 	for _, m := range f.config.Directory.Members() {
@@ -38,7 +38,7 @@ func (f *Formation) joinAny(ctx context.Context, r identityRecord) (bool, error)
 	return false, nil
 }
 
-// unseen lists the initial nodes that are missing in gossip.
+// unseen returns a suffix for a notice that lists the initial nodes that gossip does not see, or "".
 func (f *Formation) unseen() string {
 	var missing []string
 	members := f.config.Directory.Members()
@@ -53,8 +53,8 @@ func (f *Formation) unseen() string {
 	return "; not seen in gossip: " + strings.Join(missing, ", ")
 }
 
-// join registers this node, whose disk is empty, with a cluster that is there: as
-// a new incarnation, if its name is known.
+// join registers this node, whose disk is empty, with an existing cluster. If the cluster knows the node's
+// name, the node becomes a new incarnation of it.
 func (f *Formation) join(ctx context.Context, r identityRecord, clusterID string) (bool, error) {
 	req := &nodev1.RegisterRequest{Node: r.Name, Incarnation: r.Incarnation, Zone: f.config.Zone, FormatMax: f.config.FormatMax}
 	var members []string
@@ -81,11 +81,9 @@ func (f *Formation) join(ctx context.Context, r identityRecord, clusterID string
 	return true, nil
 }
 
-// rejoin has the cluster take in the incarnation that follows one whose memory is
-// lost, as it takes in a node with an empty disk. Only members of the very cluster
-// are asked, whatever the list of initial nodes says, and nothing is ever formed:
-// if most of the others have lost their memory as well, or there are none, the node
-// waits for a person.
+// rejoin registers a new incarnation after the previous one has lost its log. It asks only members of the
+// node's own cluster, ignores the list of initial nodes, and never forms a cluster. If there are no other
+// nodes, or most of them have lost their logs too, it waits until an operator steps in.
 func (f *Formation) rejoin(ctx context.Context, r identityRecord) (bool, error) {
 	req := &nodev1.RegisterRequest{
 		Node: r.Name, Incarnation: r.Incarnation, Zone: f.config.Zone, FormatMax: f.config.FormatMax, Replaces: r.Loss.Former,
@@ -117,8 +115,8 @@ func (f *Formation) rejoin(ctx context.Context, r identityRecord) (bool, error) 
 	return true, nil
 }
 
-// registerWithAny asks nodes in turn, following each one's word on who leads the
-// meta group, until one has registered the caller.
+// registerWithAny asks the nodes in turn until one has registered the caller. If a node names the meta
+// group's leader, that leader is asked next.
 func registerWithAny(ctx context.Context, peers Founders, nodes []string, req *nodev1.RegisterRequest) (*nodev1.RegisterResponse, error) {
 	err := error(entity.Errorf(entity.NotExecuted, "no member can be reached"))
 	asked := map[string]bool{}
@@ -148,7 +146,7 @@ func registerWithAny(ctx context.Context, peers Founders, nodes []string, req *n
 	return nil, err
 }
 
-// cause is the text of an error without its reason.
+// cause returns the text of an error without its reason code.
 func cause(err error) string {
 	if e, ok := errors.AsType[*entity.Error](err); ok {
 		return e.Message

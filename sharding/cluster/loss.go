@@ -15,73 +15,71 @@ import (
 	"writ/internal/platform/durable"
 )
 
-// loss is what an identity remembers of memory that was lost: votes and
-// acknowledgements that the node can no longer know of. It is noted, then the data
-// is set aside and the node goes on as a new incarnation of the same name, in the
-// same cluster, and last the cluster takes that one in. A crash leaves each of the
-// three steps done or not done; none is taken back.
+// loss records that an incarnation has lost its log, and with it the knowledge of its votes and
+// acknowledgements. Recovery has three steps: the loss is recorded, the data is moved to quarantine and a new
+// incarnation is generated, and the cluster admits that incarnation. Each step is atomic and is never undone.
 type loss struct {
 	Reason string `json:"reason"`
-	// Directory is where the data is, below the data directory.
+	// Directory is the path of the quarantined data, relative to the data directory.
 	Directory string `json:"folder"`
 	// Former is the incarnation that must never vote again.
 	Former string `json:"former"`
-	// Promised: the node was no member yet. The cluster may never have been formed.
-	Promised bool `json:"promised,omitempty"`
-	SetAside bool `json:"set_aside,omitempty"`
+	// Promised is true if the node was not a member yet, so its cluster may never have been formed.
+	Promised    bool `json:"promised,omitempty"`
+	Quarantined bool `json:"set_aside,omitempty"`
 }
 
-// quarantineDir holds, below the data directory, what was set aside, one directory each.
-// Their names are NUMBER-TIME-INCARNATION: the numbers rise, whatever the clock does.
+// quarantineDir is the subdirectory of the data directory that holds quarantined data, with one directory per
+// loss. Their names are NUMBER-TIME-INCARNATION, so that they sort correctly even if the clock is wrong.
 const quarantineDir = "quarantine"
 
-// quarantineName is the form of their names; what else is there a person has put there.
+// quarantineName matches the directories that Writ creates in the quarantine. Other entries are left alone.
 var quarantineName = regexp.MustCompile(`^(\d{6})-\d{8}T\d{6}Z-[0-9a-f]{16}$`)
 
-// asideName names the next directory after those that are there.
-func asideName(there []string, incarnation string) string {
+// nextQuarantineName returns the name for a new quarantine directory, given the existing ones.
+func nextQuarantineName(existing []string, incarnation string) string {
 	number := 1
-	if len(there) > 0 {
-		last, _ := strconv.Atoi(quarantineName.FindStringSubmatch(filepath.Base(there[len(there)-1]))[1]) // six digits
+	if len(existing) > 0 {
+		last, _ := strconv.Atoi(quarantineName.FindStringSubmatch(filepath.Base(existing[len(existing)-1]))[1]) // the pattern guarantees six digits
 		number = last + 1
 	}
 	return fmt.Sprintf("%06d-%s-%s", number, time.Now().UTC().Format("20060102T150405Z"), incarnation)
 }
 
-// memoryDirs are the data of an incarnation, the log first: without it, and with
-// anything else, any program refuses the directory.
-func memoryDirs() []string { return []string{"log", "shards", "meta"} }
+// dataDirs returns the subdirectories that hold an incarnation's data. The log comes first, because any
+// binary refuses a directory that has other data but no log.
+func dataDirs() []string { return []string{"log", "shards", "meta"} }
 
-// reasonFile says in a directory of the quarantine why it is there.
+// reasonFile is the file in a quarantine directory that explains why the data is there.
 const reasonFile = "REASON.txt"
 
-// NoteLoss notes, for good, that this incarnation's memory is lost. The next
-// OpenIdentity sets the data aside.
+// NoteLoss permanently records that this incarnation has lost its log. The next OpenIdentity moves the data
+// to quarantine.
 func (id *Identity) NoteLoss(reason string) error {
 	if err := id.InPlace(); err != nil {
 		return err
 	}
 	return id.change(func(r *identityRecord) error {
 		switch {
-		case r.Loss != nil && !r.Loss.SetAside:
+		case r.Loss != nil && !r.Loss.Quarantined:
 			return nil // noted already
 		case r.ClusterID == "":
 			return errors.New("the node belongs to no cluster that it could rejoin")
 		case r.rejoins():
 			return fmt.Errorf("the data directory %s was damaged again before the node had rejoined its cluster: check the disk for faults", id.dir)
 		}
-		there, err := id.Quarantine()
+		existing, err := id.Quarantine()
 		if err != nil {
 			return fmt.Errorf("the quarantine cannot be read: %w", err)
 		}
-		name := asideName(there, r.Incarnation)
+		name := nextQuarantineName(existing, r.Incarnation)
 		r.Loss = &loss{Reason: reason, Directory: filepath.Join(quarantineDir, name), Former: r.Incarnation, Promised: !r.Member}
 		return nil
 	})
 }
 
-// Loss says why the node waits to be taken in again, and where its former data is;
-// ok is false if it does not.
+// Loss returns why the node is waiting to rejoin its cluster, and where its former data is. ok is false if
+// the node is not waiting.
 func (id *Identity) Loss() (reason, directory string, ok bool) {
 	r := id.snapshot()
 	if !r.rejoins() {
@@ -90,16 +88,15 @@ func (id *Identity) Loss() (reason, directory string, ok bool) {
 	return r.Loss.Reason, filepath.Join(id.dir, r.Loss.Directory), true
 }
 
-// rejoins reports whether the node has lost its memory and the cluster has not
-// taken it in since.
-func (r identityRecord) rejoins() bool { return r.Loss != nil && r.Loss.SetAside }
+// rejoins reports whether the node has lost its log and has not been admitted by its cluster since.
+func (r identityRecord) rejoins() bool { return r.Loss != nil && r.Loss.Quarantined }
 
-// moveToQuarantine moves the data of an incarnation that has lost its memory out of the
-// way, if that was noted, and draws a new incarnation. Until the last step the
-// directory has the old one, whose log is known to be missing: no program serves it.
+// moveToQuarantine moves the data to quarantine and generates a new incarnation, if a loss was recorded. A
+// crash in between is safe: until the last step the directory keeps the old incarnation, which no binary
+// serves without its log.
 func (id *Identity) moveToQuarantine() error {
 	r := id.record
-	if r.Loss == nil || r.Loss.SetAside {
+	if r.Loss == nil || r.Loss.Quarantined {
 		return nil
 	}
 	to := filepath.Join(id.dir, r.Loss.Directory)
@@ -109,7 +106,7 @@ func (id *Identity) moveToQuarantine() error {
 	if err := id.explain(to, r); err != nil {
 		return dirError(id.dir, err)
 	}
-	for _, name := range memoryDirs() {
+	for _, name := range dataDirs() {
 		if err := id.move(name, to); err != nil {
 			return err
 		}
@@ -121,10 +118,10 @@ func (id *Identity) moveToQuarantine() error {
 	if err != nil {
 		return err
 	}
-	aside := *r.Loss
-	aside.SetAside = true
-	// A member for ever, it neither forms a cluster nor helps to form one.
-	r.Incarnation, r.HeldData, r.Member, r.Bootstrap, r.Loss = incarnation, false, true, nil, &aside
+	moved := *r.Loss
+	moved.Quarantined = true
+	// Member stays true, so the node never takes part in forming a new cluster.
+	r.Incarnation, r.HeldData, r.Member, r.Bootstrap, r.Loss = incarnation, false, true, nil, &moved
 	return id.write(r)
 }
 
@@ -135,16 +132,16 @@ func (id *Identity) move(name, to string) error {
 	from, to := filepath.Join(id.dir, name), filepath.Join(to, name)
 	info, err := os.Lstat(from)
 	switch {
-	case errors.Is(err, fs.ErrNotExist): // done before a crash
+	case errors.Is(err, fs.ErrNotExist): // already moved before a crash
 		return nil
 	case err != nil:
 		return dirError(id.dir, err)
 	case info.Mode()&fs.ModeSymlink != 0:
-		// To move the link would put a directory on another disk in its place.
+		// Moving the link would silently put the new data on a different disk.
 		return id.leave(from, to)
 	}
 	switch err := os.Rename(from, to); {
-	case errors.Is(err, syscall.EBUSY), errors.Is(err, syscall.EXDEV), errors.Is(err, fs.ErrExist): // the last: a person moves it
+	case errors.Is(err, syscall.EBUSY), errors.Is(err, syscall.EXDEV), errors.Is(err, fs.ErrExist): // ErrExist means that an operator is moving it by hand
 		return id.leave(from, to)
 	case err != nil:
 		return dirError(id.dir, fmt.Errorf("move the damaged data to quarantine: %w", err))
@@ -152,8 +149,8 @@ func (id *Identity) move(name, to string) error {
 	return nil
 }
 
-// leave leaves a directory that cannot be moved, for it is a disk of its own or a link,
-// where it is. A person has to empty it.
+// leave handles a directory that cannot be moved because it is a mount point or a link. It fails until an
+// operator has emptied the directory.
 func (id *Identity) leave(from, to string) error {
 	empty, err := isEmpty(from)
 	switch {
@@ -162,22 +159,22 @@ func (id *Identity) leave(from, to string) error {
 	case !empty:
 		return fmt.Errorf("data directory %s: the content of %s is damaged and cannot be moved to quarantine, because that is a mount point or a link: move all its content to %s or elsewhere, keep the directory or link itself, and restart the node", id.dir, from, to)
 	}
-	// It must not come back after a power failure, as the log of a new incarnation.
+	// Sync the removal, or the old log could reappear after a power failure and be taken for the new
+	// incarnation's.
 	if err := durable.SyncDir(from); err != nil {
 		return dirError(id.dir, err)
 	}
 	return nil
 }
 
-// isEmpty reports whether a directory holds nothing of a node's: lost+found is part of
-// many a disk.
+// isEmpty reports whether a directory is empty. It ignores lost+found, which many file systems have.
 func isEmpty(dir string) (bool, error) {
 	entries, err := os.ReadDir(dir)
 	return !slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() != "lost+found" }), err
 }
 
-// explain leaves what a person needs who finds the directory: why it is there, and the
-// identity that goes with the data.
+// explain writes the reason for the quarantine, and the identity that belongs to the data, into the
+// quarantine directory.
 func (id *Identity) explain(to string, r identityRecord) error {
 	text := fmt.Sprintf("Moved to quarantine by node %s of cluster %s, incarnation %s, for this reason:\n\n%s\n\nThe node rejoins its cluster and replicates from the other nodes. Keep this directory until that\nhas finished. See \"Damage to a file\" in docs/operate/disks.md.\n",
 		r.Name, r.ClusterID, r.Loss.Former, r.Loss.Reason)
@@ -189,7 +186,7 @@ func (id *Identity) explain(to string, r identityRecord) error {
 	return errors.Join(durable.WriteFile(filepath.Join(to, reasonFile), []byte(text), 0o640), durable.WriteFile(filepath.Join(to, identityFile), identity, 0o640))
 }
 
-// rejoined notes that the cluster has taken the new incarnation in.
+// rejoined records that the cluster has admitted the new incarnation.
 func (id *Identity) rejoined() error {
 	return id.change(func(r *identityRecord) error {
 		r.Loss = nil
@@ -197,7 +194,7 @@ func (id *Identity) rejoined() error {
 	})
 }
 
-// Quarantine lists the directories of data that was set aside, the oldest first.
+// Quarantine returns the directories of quarantined data, oldest first.
 func (id *Identity) Quarantine() ([]string, error) {
 	entries, err := os.ReadDir(filepath.Join(id.dir, quarantineDir))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -213,10 +210,9 @@ func (id *Identity) Quarantine() ([]string, error) {
 	return list, nil
 }
 
-// Prune keeps two directories of the quarantine: the oldest, which has the most in it
-// if a disk goes on damaging what it is given, and the newest. Else a bad disk
-// would fill up with what it spoils. What the present loss has set aside stays in
-// any case.
+// Prune deletes all quarantine directories except the oldest, the newest, and that of the current loss.
+// Otherwise a faulty disk would fill up with corrupt copies. The oldest is kept because it usually holds the
+// most data.
 func (id *Identity) Prune() error {
 	list, err := id.Quarantine()
 	if err != nil {

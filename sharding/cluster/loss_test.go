@@ -31,7 +31,7 @@ func member(t *testing.T) (dir, incarnation string) {
 
 func fill(t *testing.T, dir, text string) {
 	t.Helper()
-	for _, name := range memoryDirs() {
+	for _, name := range dataDirs() {
 		if err := errors.Join(os.MkdirAll(filepath.Join(dir, name), 0o750), os.WriteFile(filepath.Join(dir, name, "data"), []byte(text), 0o600)); err != nil {
 			t.Fatal(err)
 		}
@@ -59,7 +59,7 @@ func wantSetAside(t *testing.T, dir, former string, empty ...string) {
 	if r.Incarnation == former || r.Name != "n1" || r.ClusterID != "c" || !r.Member || r.HeldData || !r.rejoins() || r.Bootstrap != nil {
 		t.Errorf("the identity is %+v", r)
 	}
-	for _, name := range memoryDirs() {
+	for _, name := range dataDirs() {
 		entries, err := os.ReadDir(filepath.Join(dir, name))
 		switch {
 		case slices.Contains(empty, name) && (err != nil || len(entries) > 0):
@@ -153,7 +153,7 @@ func TestLossCrashAtEveryStep(t *testing.T) {
 func TestLossWhereADirectoryCannotBeMoved(t *testing.T) {
 	t.Parallel()
 	for kind, put := range map[string]func(t *testing.T, path string){"mount": mountTemp, "link": linkTemp} {
-		for _, name := range memoryDirs() {
+		for _, name := range dataDirs() {
 			t.Run(kind+" "+name, func(t *testing.T) {
 				dir, former := member(t)
 				path := filepath.Join(dir, name)

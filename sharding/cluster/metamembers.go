@@ -11,8 +11,8 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// manageMembers takes one step from the members of the meta group to the right ones. A
-// state from before a member's incarnation was registered would have it go.
+// manageMembers makes one change to the meta group's members, if one is needed. state must be at least as new
+// as the members, or a newly registered incarnation would be removed.
 func (c *Controller) manageMembers(ctx context.Context, voters, learners []Server, state *nodev1.MetaState, seen *observation) error {
 	if len(voters) == 0 {
 		return nil // no configuration is committed yet
@@ -55,8 +55,8 @@ func (c *Controller) manageMembers(ctx context.Context, voters, learners []Serve
 	return nil
 }
 
-// leaveIfUnfit hands the meta group over while this node's disk is low or no other node
-// reaches it, to a voter that reports enough disk space.
+// leaveIfUnfit transfers the meta group's leadership if this node's disk is nearly full or no other node can
+// reach it. The target is a voter that reports enough disk space.
 func (c *Controller) leaveIfUnfit(ctx context.Context, seen *observation) error {
 	why := "the disk is low"
 	if seen.unreachable[c.config.Node] {
@@ -72,15 +72,15 @@ func (c *Controller) leaveIfUnfit(ctx context.Context, seen *observation) error 
 		ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 		defer cancel()
 		if err := c.config.Members.TransferLeadership(ctx, s.Node); err != nil {
-			return fmt.Errorf("meta group: hand leadership to %s: %w", s.Node, err)
+			return fmt.Errorf("meta group: transfer leadership to %s: %w", s.Node, err)
 		}
-		c.config.Logger.Info("meta group: leadership handed over, "+why, slog.String("to", s.Node))
+		c.config.Logger.Info("meta group: leadership transferred, "+why, slog.String("to", s.Node))
 		return nil
 	}
 	return nil
 }
 
-// lowDisk reports whether a node says so of itself.
+// lowDisk reports whether a node says that its disk is nearly full.
 func (seen *observation) lowDisk(node string) bool {
 	return slices.ContainsFunc(seen.reports[node], func(r *nodev1.ShardStatus) bool { return r.GetState() == StateLowDisk })
 }
@@ -109,21 +109,24 @@ type memberView struct {
 	self             string
 	voters, learners []Server
 	nodes            map[string]*nodev1.NodeEntry
-	here             func(Server) bool      // alive now
-	answers          func(node string) bool // has just been asked, and has answered
-	dead             func(Server) bool      // out of reach for longer than the grace time
-	follows          func(Server) bool      // says that it has what this leader has
+	here             func(Server) bool      // is alive according to gossip
+	answers          func(node string) bool // has answered the latest request for a report
+	dead             func(Server) bool      // has been unreachable for longer than the grace period
+	follows          func(Server) bool      // follows this leader, and has applied the current state
 	holds            func(node string) bool // still has, or should have, replicas
 }
 
-// nextMemberStep decides the next change of the meta group's configuration. In
-// order: out with incarnations that are no more (their node's name is free for
-// the new one only then), in with nodes that are missing, votes up to the limit,
-// and the vote of a dead node for a living learner. A learner gets its vote when it
-// has followed: gossip may reach a node that Raft does not, and its vote would count
-// against everyone else's. Votes of dead nodes go also without a learner, if the
-// living ones can then lose one node more. At last, while all voters are healthy, votes
-// are spread over the zones, so that the loss of one zone leaves a majority.
+// nextMemberStep decides the next change of the meta group's configuration. It considers these steps in
+// order:
+//
+//  1. Remove former incarnations, which frees their names for the new ones.
+//  2. Add missing nodes as learners.
+//  3. Promote a learner while there are fewer than MaxMetaVoters voters.
+//  4. Remove a dead voter if a learner can replace it, or if the group then tolerates one more failure.
+//  5. While all voters are healthy, spread the votes over the zones.
+//
+// A learner is promoted only after it has followed the leader. Gossip may reach a node that Raft cannot, and
+// such a voter would only raise the quorum.
 func nextMemberStep(v memberView) memberStep {
 	for _, s := range slices.Concat(v.learners, v.voters) {
 		if v.gone(s) && v.mayRemove(s) {
@@ -137,10 +140,10 @@ func nextMemberStep(v memberView) memberStep {
 		}
 	}
 	learner := v.nextVoter()
-	if learner >= 0 && len(v.voters) < MetaVotersMax {
+	if learner >= 0 && len(v.voters) < MaxMetaVoters {
 		return memberStep{memberPromote, v.learners[learner]}
 	}
-	if learner < 0 && !v.deadWeigh() {
+	if learner < 0 && !v.deadVotersHurt() {
 		return memberStep{}
 	}
 	for _, s := range v.voters {
@@ -151,15 +154,15 @@ func nextMemberStep(v memberView) memberStep {
 	if learner >= 0 && !slices.ContainsFunc(v.voters, func(s Server) bool { return !v.here(s) || !v.follows(s) }) {
 		for _, s := range v.voters {
 			if s.Node != v.self && v.votesInZoneOf(s) >= v.votesInZoneOf(v.learners[learner])+2 {
-				return memberStep{memberRemove, s} // it returns as a learner
+				return memberStep{memberRemove, s} // it is added again as a learner
 			}
 		}
 	}
 	return memberStep{}
 }
 
-// nextVoter is the index of the learner that should get a vote, from the zone that has the
-// fewest; -1 if none is ready.
+// nextVoter returns the index of the learner to promote, preferring the zone with the fewest voters. It
+// returns -1 if no learner is ready.
 func (v memberView) nextVoter() int {
 	best := -1
 	for i, s := range v.learners {
@@ -179,10 +182,9 @@ func (v memberView) votesInZoneOf(s Server) (n int) {
 	return n
 }
 
-// deadWeigh reports whether the living voters alone could lose more of them than they
-// can together with the dead ones. Where they could not, as two of three, a dead node
-// may still come back with what it had, and keeps its vote.
-func (v memberView) deadWeigh() bool {
+// deadVotersHurt reports whether removing the dead voters would let the group tolerate more failures. If it would
+// not, as with one dead voter of three, the dead node keeps its vote, because it may return with its data.
+func (v memberView) deadVotersHurt() bool {
 	living := 0
 	for _, s := range v.voters {
 		if !v.dead(s) {
@@ -198,9 +200,8 @@ func (v memberView) named(node string) bool {
 	return slices.ContainsFunc(v.voters, is) || slices.ContainsFunc(v.learners, is)
 }
 
-// gone reports whether a server has to go: its node has another incarnation, or
-// was removed and is rid of its replicas. A node that has not registered yet is
-// on its way.
+// gone reports whether a server must leave the group, because its node has a new incarnation, or was removed
+// and has dropped its replicas. A node that has not registered yet stays.
 func (v memberView) gone(s Server) bool {
 	e := v.nodes[s.Node]
 	switch {
@@ -209,8 +210,8 @@ func (v memberView) gone(s Server) bool {
 	case e.GetIncarnation() != s.Incarnation:
 		return true
 	case e.GetState() == nodev1.NodeEntry_REMOVED:
-		// As long as it is there it needs to hear which replicas to drop. Only its own
-		// answer says that it has none.
+		// A removed node that is still running must stay in the group to learn which replicas to drop. It
+		// leaves when it reports that it has none.
 		if v.answers(s.Node) {
 			return !v.holds(s.Node)
 		}
@@ -219,8 +220,8 @@ func (v memberView) gone(s Server) bool {
 	return false
 }
 
-// mayRemove: the voters that stay must have a living majority, and the leader
-// goes last.
+// mayRemove reports whether s can be removed. The remaining voters must have a live majority, and the leader
+// removes itself last.
 func (v memberView) mayRemove(s Server) bool {
 	if !slices.Contains(v.voters, s) {
 		return true

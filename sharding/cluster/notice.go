@@ -5,8 +5,8 @@ import (
 	"sync"
 )
 
-// notice logs what a loop has to say once, until it has something else to say.
-// It is safe for concurrent use.
+// notice holds the status text of a control loop, and logs the text whenever it changes. It is safe for
+// concurrent use.
 type notice struct {
 	logger *slog.Logger
 
@@ -16,7 +16,7 @@ type notice struct {
 
 func newNotice(logger *slog.Logger) *notice { return &notice{logger: logger} }
 
-// set takes the present state, "" for nothing to tell.
+// set replaces the text. An empty text is not logged.
 func (n *notice) set(text string) {
 	n.mu.Lock()
 	changed := n.last != text

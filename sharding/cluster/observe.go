@@ -11,36 +11,36 @@ import (
 	"writ/sharding"
 )
 
-// observation is what the leader of the meta group sees at one moment.
+// observation is a snapshot of the cluster, as the meta group's leader sees it.
 type observation struct {
 	reports map[string][]*nodev1.ShardStatus // by node; nodes that did not answer are missing
-	meta    map[string]metaReport            // by node, in the same way
-	dead    map[string]bool                  // out of reach for longer than the grace time
+	meta    map[string]metaReport            // by node, like reports
+	dead    map[string]bool                  // nodes that have been unreachable for longer than the grace period
 	broken  map[uint64]bool                  // generations of replicas in quarantine
-	sick    map[string]bool                  // nodes whose replicas break again and again
-	// unreachable are the nodes whose gRPC port no other node reaches. They may win elections,
-	// but commands and events would not get to them.
+	sick    map[string]bool                  // nodes whose replicas are corrupted repeatedly
+	// unreachable holds the nodes whose gRPC port no other node can reach. They may win elections, but
+	// commands and events would not reach them.
 	unreachable map[string]bool
-	// replicas and leaders index the reports. A leader is one by its own word, the newest if
-	// there are several.
+	// replicas and leaders index the reports. If several replicas claim to lead a shard, leaders has the one
+	// with the highest term.
 	replicas map[site]*nodev1.ShardStatus
 	leaders  map[uint32]*nodev1.ShardStatus
-	usage    map[uint32]usage // of the shards that have a leader
+	usage    map[uint32]usage // for the shards that have a leader
 }
 
-// metaReport is what a node says of its replica of the meta group.
+// metaReport is a node's report about its replica of the meta group.
 type metaReport struct {
 	leader  string
-	version uint64 // of the state
-	cores   int    // of the node
+	version uint64 // the version of the meta state that it has applied
+	cores   int    // the node's CPU cores
 }
 
-// observer remembers what one look does not show. It starts again with every
-// leadership, so that a new leader gives everyone the full grace time.
+// observer keeps the history that a single observation lacks. It is reset with every change of leadership, so
+// a new leader gives every node the full grace period.
 type observer struct {
 	mu     sync.Mutex
 	seen   map[string]time.Time // by name#incarnation: when last seen
-	broken map[site]damage
+	broken map[site]corruption
 	meters map[uint32]*meter
 }
 
@@ -49,16 +49,16 @@ type site struct {
 	shard uint32
 }
 
-// damage: the generation that stands in quarantine at a site, since when, and
-// whether another one had broken there shortly before.
-type damage struct {
+// corruption describes a quarantined replica: its generation, when it was first seen, and whether its predecessor
+// on the same node was also quarantined shortly before.
+type corruption struct {
 	generation uint64
 	since      time.Time
 	again      bool
 }
 
 func newObserver() *observer {
-	return &observer{seen: map[string]time.Time{}, broken: map[site]damage{}, meters: map[uint32]*meter{}}
+	return &observer{seen: map[string]time.Time{}, broken: map[site]corruption{}, meters: map[uint32]*meter{}}
 }
 
 func (o *observer) forget() {
@@ -69,8 +69,8 @@ func (o *observer) forget() {
 	clear(o.meters)
 }
 
-// observe asks all nodes about their replicas. A node counts as seen if gossip
-// holds it for alive or if it answers: gossip alone condemns nobody.
+// observe asks all nodes about their replicas. A node counts as seen if gossip considers it alive or if it
+// answers, so gossip alone cannot declare a node dead.
 func (o *observer) observe(ctx context.Context, c ControllerConfig, state *nodev1.MetaState) *observation {
 	nodes := allNodes(state)
 	members := c.Directory.Members()
@@ -98,7 +98,7 @@ func (o *observer) observe(ctx context.Context, c ControllerConfig, state *nodev
 		}
 		gossip := slices.IndexFunc(members, func(m Member) bool { return m.Name == n.Name && m.Alive })
 		alive := gossip >= 0 && members[gossip].Incarnation == n.Incarnation
-		// Another incarnation may be the one that answers under this name.
+		// The answer may have come from a different incarnation with the same name.
 		other := gossip >= 0 && !alive
 		seen.dead[n.Name] = o.since(n.Name+"#"+n.Incarnation, alive || (answered[i] && !other)) > c.Grace
 	}
@@ -108,8 +108,8 @@ func (o *observer) observe(ctx context.Context, c ControllerConfig, state *nodev
 	return seen
 }
 
-// unreachableNodes finds the nodes whose gRPC port all the others that have answered report
-// as unreachable.
+// unreachableNodes returns the nodes whose gRPC port is reported as unreachable by all other nodes that have
+// answered.
 func unreachableNodes(nodes []sharding.Node, answers []*nodev1.ReportResponse) map[string]bool {
 	complaints, answered := map[string]int{}, 0
 	for _, a := range answers {
@@ -125,7 +125,7 @@ func unreachableNodes(nodes []sharding.Node, answers []*nodev1.ReportResponse) m
 	unreachable := map[string]bool{}
 	for i, n := range nodes {
 		others := answered
-		if answers[i] != nil { // the meta leader asks itself without the network
+		if answers[i] != nil { // do not count the node itself; the meta leader always reaches itself
 			others--
 		}
 		unreachable[n.Name] = others > 0 && complaints[n.Name] == others
@@ -133,7 +133,7 @@ func unreachableNodes(nodes []sharding.Node, answers []*nodev1.ReportResponse) m
 	return unreachable
 }
 
-// allNodes lists the removed nodes too: they have replicas to drop.
+// allNodes is like planNodes, but includes removed nodes, which may still have replicas to drop.
 func allNodes(state *nodev1.MetaState) []sharding.Node {
 	nodes := planNodes(state, nil)
 	for _, name := range slices.Sorted(maps.Keys(state.GetNodes())) {
@@ -144,8 +144,8 @@ func allNodes(state *nodev1.MetaState) []sharding.Node {
 	return nodes
 }
 
-// since tells for how long a node has not been seen; the first look at a node
-// counts as seen.
+// since returns how long a node has not been seen. now says whether it is seen at this moment. The first call
+// for a node counts as a sighting.
 func (o *observer) since(key string, now bool) time.Duration {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -157,9 +157,9 @@ func (o *observer) since(key string, now bool) time.Duration {
 	return time.Since(last)
 }
 
-// States of a replica. A quarantined one will never work again, a failed one may
-// when it is opened again. StateLowDisk is that of a healthy one on a node that takes
-// no commands, for its disk is nearly full: what it leads should be led elsewhere.
+// These are states of a replica. A quarantined replica will never work again, while a failed one may work
+// after it is reopened. StateLowDisk means that the replica is healthy, but its node refuses commands because
+// the disk is nearly full, so another node should lead.
 const (
 	stateServing     = "serving"
 	stateQuarantined = "quarantined"
@@ -167,9 +167,9 @@ const (
 	StateLowDisk     = "low disk"
 )
 
-// findBroken notes the replicas in quarantine. A node on which a replica breaks
-// and then its successor too gets nothing new for the grace time: its disk or its
-// log is damaged, and new generations would break without end.
+// findBroken records the replicas that are in quarantine. If a replica and then its replacement are
+// quarantined on the same node, that node gets no new replicas for the grace period. Its disk or log is
+// probably faulty, and every new replica would be corrupted too.
 func (o *observer) findBroken(seen *observation, grace time.Duration) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -195,11 +195,11 @@ func (o *observer) note(at site, generation uint64, grace time.Duration) {
 	d, known := o.broken[at]
 	if !known || d.generation != generation {
 		again := known && time.Since(d.since) <= grace
-		o.broken[at] = damage{generation: generation, since: time.Now(), again: again}
+		o.broken[at] = corruption{generation: generation, since: time.Now(), again: again}
 	}
 }
 
-// report is a node's report about a shard, nil if there is none.
+// report returns a node's report about a shard, or nil.
 func (seen *observation) report(node string, shard uint32) *nodev1.ShardStatus {
 	return seen.replicas[site{node, shard}]
 }
@@ -234,11 +234,10 @@ func reportOf(list []*nodev1.ShardStatus, shard uint32) *nodev1.ShardStatus {
 	return list[i]
 }
 
-// leader is the report of the node that leads a shard by its own word, the
-// newest if there are several, nil if there is none.
+// leader returns the report of the replica that claims to lead a shard in the highest term, or nil.
 func (seen *observation) leader(shard uint32) *nodev1.ShardStatus { return seen.leaders[shard] }
 
-// led reports whether a shard has had a leader.
+// led reports whether a shard has a leader in this observation.
 func (seen *observation) led(shard uint32) bool { return seen.leader(shard) != nil }
 
 // phase compares a shard's group with its placement.
@@ -257,10 +256,10 @@ func (seen *observation) phase(p *nodev1.ShardPlacement) sharding.Phase {
 		if !slices.Contains(leader.GetVoters(), r.GetNode()) {
 			return sharding.Moving
 		}
-		// A node has one vote at most, so a replica that knows the leader and has
-		// the right generation is the one that votes. One that does not answer
-		// voted when its node was last here. One that has failed hears no leader, and
-		// would keep all other shards from moving until somebody fixes its node.
+		// The leader lists voters by node name only. A node has at most one vote, so a replica that has the
+		// placed generation and knows the leader must be that voter. A node that does not answer is assumed
+		// to be unchanged. A failed replica cannot know the leader, but must not count as moving, because it
+		// would block all other moves until its node is repaired.
 		own := seen.report(r.GetNode(), p.GetShard())
 		deaf := own.GetLeader() == "" && own.GetState() != stateFailed
 		if own != nil && (own.GetReplicaGeneration() != r.GetGeneration() || deaf) {

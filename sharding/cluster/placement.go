@@ -11,10 +11,10 @@ import (
 	"writ/sharding"
 )
 
-// stepsAtOnce bounds the steps in one change of the meta state.
-const stepsAtOnce = 128
+// maxStepsPerChange is the maximum number of placement steps in one change of the meta state.
+const maxStepsPerChange = 128
 
-// situation is all that a plan depends on.
+// situation holds all inputs of the planner.
 type situation struct {
 	state  *nodev1.MetaState
 	nodes  []sharding.Node
@@ -46,18 +46,18 @@ func phases(s *nodev1.MetaState, seen *observation) map[uint32]sharding.Phase {
 	return all
 }
 
-// plan is the next steps from one version of the state.
+// plan holds the placement steps that were computed from one version of the meta state.
 type plan struct {
 	version    uint64
 	steps      []sharding.Change
-	generation uint64 // the last one given out
+	generation uint64 // the last replica generation that was assigned
 }
 
 func (c *Controller) plan(now *situation) plan {
 	shards := now.state.GetShards()
 	v := sharding.View{
 		Nodes: now.nodes, Phases: now.phases, Broken: now.broken, Replication: int(now.state.GetReplication()),
-		MaxMoving: len(shards), MaxMovingPerNode: c.config.MovingMax,
+		MaxMoving: len(shards), MaxMovingPerNode: c.config.MaxMoving,
 		Placements: make([]sharding.Placement, len(shards)), Weights: map[uint32]sharding.Weight{},
 	}
 	for i, p := range shards {
@@ -67,18 +67,18 @@ func (c *Controller) plan(now *situation) plan {
 		}
 	}
 	next := plan{version: now.state.GetVersion(), generation: now.state.GetReplicaGeneration()}
-	next.steps = sharding.Steps(v, stepsAtOnce, func() uint64 {
+	next.steps = sharding.Steps(v, maxStepsPerChange, func() uint64 {
 		next.generation++
 		return next.generation
 	})
 	return next
 }
 
-// place records what was seen of the shards, and takes the next steps towards the placement that
-// should be. It reports whether it changed the state.
+// place stores newly observed facts about the shards, or else applies the next placement steps. It reports
+// whether it changed the meta state.
 func (c *Controller) place(ctx context.Context, state *nodev1.MetaState, seen *observation) (more bool, err error) {
 	formed := func(p *nodev1.ShardPlacement) bool { return !p.GetFormed() && seen.led(p.GetShard()) }
-	weights := c.eyes.reweigh(state)
+	weights := c.observer.reweigh(state)
 	if len(weights) > 0 || slices.ContainsFunc(state.GetShards(), formed) {
 		return c.update(ctx, func(s *nodev1.MetaState) error {
 			for _, p := range s.GetShards() {
@@ -91,12 +91,12 @@ func (c *Controller) place(ctx context.Context, state *nodev1.MetaState, seen *o
 		})
 	}
 	now := situationOf(state, seen)
-	if now.equal(c.rest) {
+	if now.equal(c.settled) {
 		return false, nil
 	}
 	next := c.plan(now)
 	if len(next.steps) == 0 {
-		c.rest = now
+		c.settled = now
 		return false, nil
 	}
 	err = c.config.Meta.Update(ctx, func(s *nodev1.MetaState) error {

@@ -9,62 +9,61 @@ import (
 	"writ/sharding"
 )
 
-// Server is one replica for all time: a node, an incarnation of its disk, and a
-// generation that placement gave out once.
+// Server permanently identifies one replica by its node, the node's incarnation and a unique generation.
 type Server = sharding.Server
 
-// MetaGeneration is the generation of every node's replica of the meta group: an
-// incarnation has one such replica in its life.
+// MetaGeneration is the generation of every replica of the meta group. It can be constant because an
+// incarnation has only one such replica.
 const MetaGeneration = 1
 
-// MetaVotersMax bounds the voters of the meta group; all other nodes learn.
-const MetaVotersMax = 5
+// MaxMetaVoters is the maximum number of voters in the meta group. All other nodes are learners.
+const MaxMetaVoters = 5
 
 // Member is a node as gossip sees it.
 type Member struct {
 	Name, Incarnation string
-	ClusterID         string // empty: belongs to none yet
+	ClusterID         string // empty if the node belongs to no cluster yet
 	Alive             bool
 }
 
-// Directory is gossip's view. It decides nothing: a member may be alive and
-// believed dead, and the other way round.
+// Directory is gossip's view of the members. It is only a hint: a live member may be listed as dead, and a
+// dead one as alive.
 type Directory interface {
 	// Members lists all members, this node included.
 	Members() []Member
 }
 
-// Founders are the calls to other nodes by which a node forms or joins a cluster.
-// They go by the name of the node. Refusals are *entity.Error with their details.
+// Founders makes the calls with which a node forms or joins a cluster. It addresses nodes by name, and
+// returns refusals as *entity.Error with their details.
 type Founders interface {
 	Promise(ctx context.Context, node string, req *nodev1.PromiseRequest) (*nodev1.PromiseResponse, error)
 	Register(ctx context.Context, node string, req *nodev1.RegisterRequest) (*nodev1.RegisterResponse, error)
 }
 
-// Reporter asks another node about all its replicas. Voters and learners in the
-// answer are names of nodes, of the committed configuration.
+// Reporter asks another node about all its shard replicas. The answer lists voters and learners by node name,
+// from the committed configuration.
 type Reporter interface {
 	Shards(ctx context.Context, node string) ([]*nodev1.ShardStatus, error)
 }
 
-// NodeReporter asks another node about all its replicas, that of the meta group too.
+// NodeReporter is like [Reporter], but also reports on the node's replica of the meta group.
 type NodeReporter interface {
 	Report(ctx context.Context, node string) (*nodev1.ReportResponse, error)
 }
 
 // Meta is this node's replica of the meta group.
 type Meta interface {
-	// State is the content as applied here, never nil, never changed.
+	// State returns the locally applied state. It is never nil, and must not be modified.
 	State() *nodev1.MetaState
 	IsLeader() bool
-	// Leader is the name of the node believed to lead, "" for none.
+	// Leader returns the name of the node that is believed to lead, or "".
 	Leader() string
 	// Update changes the state by compare-and-set, on the leader only.
 	Update(ctx context.Context, change func(*nodev1.MetaState) error) error
 }
 
-// MetaMembers is the configuration of the meta group. Changes work on the leader
-// only and are nil if there is nothing to change.
+// MetaMembers reads and changes the meta group's Raft configuration. Changes work only on the leader, and
+// return nil if there is nothing to change.
 type MetaMembers interface {
 	Members() (voters, learners []Server)
 	AddLearner(ctx context.Context, s Server) error
@@ -73,8 +72,8 @@ type MetaMembers interface {
 	TransferLeadership(ctx context.Context, to string) error
 }
 
-// Placements is what the reconciler follows: the state of the meta group, and
-// whether it is as new as the group's was when this node started.
+// Placements gives the reconciler the meta state. Ready reports whether that state is at least as new as the
+// meta group's was when this node started.
 type Placements interface {
 	State() *nodev1.MetaState
 	Ready() (ok bool, reason string)
@@ -93,31 +92,30 @@ type ReplicaConfig struct {
 	Bootstrap []Server
 }
 
-// ErrOutOfDate says that a node has seen more of the placement than it knows now.
+// ErrOutOfDate means that the node's meta state is older than one that the node has already acted on.
 var ErrOutOfDate = errors.New("the placement known here is out of date")
 
-// Replicas are the shard replicas of this node. Calls for different shards come at
-// the same time.
+// Replicas manages this node's shard replicas. Calls for different shards can be concurrent.
 type Replicas interface {
-	// Open opens a replica or creates it. A damaged one is shown as quarantined. The
-	// error is ErrOutOfDate for one that was dropped here before.
+	// Open opens or creates a replica. A corrupt replica is reported as quarantined. Open returns
+	// ErrOutOfDate for a replica that this node has dropped before.
 	Open(c ReplicaConfig) error
 	// Reopen opens a failed replica again, if that can help, and reports whether it
 	// did.
 	Reopen(c ReplicaConfig) (opened bool, err error)
-	// Kept is the newest generation of a shard's replica under an epoch that was on
-	// the disk at the start and has not been dropped since, 0 for none.
+	// Kept returns the newest generation of a shard's replica in an epoch that was on disk when the node
+	// started and has not been dropped since, or 0.
 	Kept(shard uint32, epoch uint64) uint64
 	// Drop shuts a replica down and deletes what it holds.
 	Drop(shard uint32) error
 	// Statuses describes the replicas that are open.
 	Statuses() []*nodev1.ShardStatus
-	// Group is the shard's Raft group, nil if there is no replica here.
+	// Group returns the shard's Raft group, or nil if this node has no replica of it.
 	Group(shard uint32) Group
 }
 
-// Group is a shard's Raft group as its leader sees it. Changes work on the
-// leader only, one at a time, and are nil if there is nothing to change.
+// Group reads and changes a shard's Raft configuration. Changes work only on the leader and one at a time,
+// and return nil if there is nothing to change.
 type Group interface {
 	// Members are the servers of the committed configuration.
 	Members() (voters, learners []Server)

@@ -10,19 +10,19 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// Details of a refused promise.
+// These are the names and values of the details in a refusal to promise.
 const (
 	detailCluster  = "cluster"
 	detailBound    = "bound"
 	detailListHash = "list_hash"
 
-	boundMember   = "member"   // of a cluster that is formed
-	boundPromised = "promised" // to a cluster that may never be formed
+	boundMember   = "member"   // the node belongs to a formed cluster
+	boundPromised = "promised" // the node has promised to form a cluster, which may never happen
 )
 
-// Promise answers a node that forms a cluster: it binds this node to one cluster
-// and one list for ever, and refuses every other by name. A request without a
-// cluster id only asks whether this node is bound.
+// Promise handles a request from the node that is forming a cluster. It permanently binds this node to that
+// cluster and its list of initial nodes, and refuses later requests for any other. A request without a
+// cluster id only asks whether this node is already bound.
 func (f *Formation) Promise(_ context.Context, req *nodev1.PromiseRequest) (*nodev1.PromiseResponse, error) {
 	id := f.config.Identity
 	r := id.snapshot()
@@ -38,7 +38,7 @@ func (f *Formation) Promise(_ context.Context, req *nodev1.PromiseRequest) (*nod
 	return &nodev1.PromiseResponse{Node: r.Name, Incarnation: r.Incarnation, Zone: f.config.Zone}, nil
 }
 
-// checkPromise says why a promise is refused, nil if it is given.
+// checkPromise returns the reason to refuse a promise, or nil.
 func (f *Formation) checkPromise(r identityRecord, req *nodev1.PromiseRequest) error {
 	sameList := hex.EncodeToString(req.GetListHash()) == f.listHash
 	switch {
@@ -47,7 +47,7 @@ func (f *Formation) checkPromise(r identityRecord, req *nodev1.PromiseRequest) e
 	case r.ClusterID != "" && r.ClusterID != req.GetClusterId():
 		return f.refuse(r, "it belongs to cluster %s", r.ClusterID)
 	case req.GetClusterId() == "":
-		return nil // not bound: that was the question
+		return nil // the caller only asked whether this node is bound, and it is not
 	case !sameList || !f.first(req.GetFrom()) || !f.listed(r.Name):
 		return f.refuse(r, "it was started with another list of initial nodes")
 	case r.ClusterID == "":
@@ -74,19 +74,19 @@ func (f *Formation) refuse(r identityRecord, format string, args ...any) error {
 
 func (f *Formation) listed(name string) bool { return slices.Contains(f.list, name) }
 
-// elsewhere finds a cluster, other than the given one, that a living node of
-// which the list knows nothing belongs to. Listed nodes are asked, not believed:
-// what they are promised to may not exist yet.
-func (f *Formation) elsewhere(than string) string {
+// elsewhere returns the id of a cluster other than except, to which a live node outside the list of initial
+// nodes belongs, or "". It skips the initial nodes, because their id may name a cluster that was never
+// formed.
+func (f *Formation) elsewhere(except string) string {
 	for _, m := range f.config.Directory.Members() {
-		if m.Alive && m.ClusterID != "" && m.ClusterID != than && !f.listed(m.Name) {
+		if m.Alive && m.ClusterID != "" && m.ClusterID != except && !f.listed(m.Name) {
 			return m.ClusterID
 		}
 	}
 	return ""
 }
 
-// binding is what a refused node is bound to.
+// binding describes the cluster that a node is already bound to, according to its refusal.
 type binding struct{ state, clusterID, listHash string }
 
 func boundTo(err error) binding {

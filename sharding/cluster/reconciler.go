@@ -17,57 +17,55 @@ import (
 	"writ/sharding"
 )
 
-// ReconcilerConfig is what NewReconciler needs.
+// ReconcilerConfig configures [NewReconciler].
 type ReconcilerConfig struct {
 	Node, Incarnation string
 	Placements        Placements
 	Replicas          Replicas
 	Reporter          NodeReporter
-	// Splits may be nil: then this node takes no part in them.
+	// Splits may be nil, in which case this node takes no part in splits.
 	Splits LocalSplits
-	// Steady is how long a node must have answered without a break before it is
-	// given the leadership that is meant for it. Default 3 s.
+	// Steady is how long a preferred leader must have answered without interruption before it gets the
+	// leadership. The default is three seconds.
 	Steady time.Duration
-	// TransferPause is the least time between two hand-overs of one shard under one
-	// placement. Default 10 s.
+	// TransferPause is the minimum time between two leadership transfers of a shard under the same placement.
+	// The default is ten seconds.
 	TransferPause time.Duration
 	Logger        *slog.Logger
 }
 
 const (
-	changeTimeout     = 5 * time.Second
-	shardsAtOnce      = 8
-	lagMax            = 256 // log entries a replica may be behind and count as caught up
-	steadyDefault     = 3 * time.Second
-	transferPauseTime = 10 * time.Second
-	// A failed replica is opened again after a pause, which doubles each time.
+	changeTimeout        = 5 * time.Second
+	shardsAtOnce         = 8
+	maxLag               = 256 // the number of log entries by which a replica may lag and still count as caught up
+	defaultSteady        = 3 * time.Second
+	defaultTransferPause = 10 * time.Second
+	// reopenPause is the delay before a failed replica is reopened. It doubles with each attempt.
 	reopenPause    = 5 * time.Second
-	reopenPauseMax = 5 * time.Minute
+	maxReopenPause = 5 * time.Minute
 )
 
-// Reconciler brings the replicas of this node, and the groups that it leads, to
-// what the placement says: it opens and drops replicas, and, one membership
-// change per shard and step, it adds, promotes and removes them. It decides by
-// what it sees at that moment and keeps nothing that a restart would miss. Step
-// belongs to one goroutine.
+// Reconciler makes this node's replicas, and the groups that it leads, match the placement. It opens and
+// drops local replicas, and adds, promotes or removes one member per shard in each step. It acts on its
+// current observation, and keeps no state that must survive a restart. Only one goroutine may call Step.
 type Reconciler struct {
 	config ReconcilerConfig
 	notice *notice
-	shards sharding.Map // see retireParents
-	// own are the placements in the state ownOf that concern this node, while the shards in
-	// ownOpen are open here. All three belong to Step.
+	shards sharding.Map // the shard map that retireParents caches
+	// own caches the placements that concern this node. It is valid for the state ownOf and the set of open
+	// shards ownOpen. Only Step uses these fields.
 	own     []*nodev1.ShardPlacement
 	ownOf   *nodev1.MetaState
 	ownOpen map[uint32]bool
 
-	mu       sync.Mutex            // guards what follows
-	answers  map[string]time.Time  // by node: since when it has answered without a break
-	transfer map[uint32]handedOver // by shard: last hand-over
-	reopen   map[uint32]reopening  // by shard: of a failed replica
+	mu       sync.Mutex                 // guards the fields below
+	answers  map[string]time.Time       // by node: since when it has answered without interruption
+	transfer map[uint32]transferAttempt // by shard: the last attempt to transfer the leadership
+	reopen   map[uint32]reopening       // by shard: when a failed replica is reopened next
 }
 
-// handedOver is when a hand-over was tried, and under which version of the state.
-type handedOver struct {
+// transferAttempt records when a leadership transfer was attempted, and under which version of the meta state.
+type transferAttempt struct {
 	at      time.Time
 	version uint64
 }
@@ -81,24 +79,24 @@ type reopening struct {
 // NewReconciler makes a reconciler.
 func NewReconciler(c ReconcilerConfig) *Reconciler {
 	if c.Steady == 0 {
-		c.Steady = steadyDefault
+		c.Steady = defaultSteady
 	}
 	if c.TransferPause == 0 {
-		c.TransferPause = transferPauseTime
+		c.TransferPause = defaultTransferPause
 	}
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
-	return &Reconciler{config: c, notice: newNotice(c.Logger), answers: map[string]time.Time{}, transfer: map[uint32]handedOver{}, reopen: map[uint32]reopening{}}
+	return &Reconciler{config: c, notice: newNotice(c.Logger), answers: map[string]time.Time{}, transfer: map[uint32]transferAttempt{}, reopen: map[uint32]reopening{}}
 }
 
-// State says what is in the way, "" for nothing.
+// State returns the last step's error as text, or "".
 func (r *Reconciler) State() string { return r.notice.text() }
 
-// Step takes one step for every shard that concerns this node, and reports whether there may be more to
-// do at once. Errors are trouble on the way: the next Step tries again.
+// Step takes one step for every shard that concerns this node, and reports whether there may be more to do
+// immediately. Errors are transient: the next Step tries again.
 func (r *Reconciler) Step(ctx context.Context) (more bool, err error) {
-	ready, _ := r.config.Placements.Ready() // first: it says nothing of a state read before
+	ready, _ := r.config.Placements.Ready() // call first, because it does not vouch for a state that was read earlier
 	state := r.config.Placements.State()
 	if state.GetClusterId() == "" {
 		return false, nil
@@ -122,7 +120,7 @@ func (r *Reconciler) Step(ctx context.Context) (more bool, err error) {
 	return slices.Contains(moved, true), err
 }
 
-// pass is one Step: what is looked up during it is looked up once.
+// pass holds the data of one Step, so that each node is asked only once.
 type pass struct {
 	r     *Reconciler
 	ctx   context.Context //nolint:containedctx // of one call of Step
@@ -134,8 +132,8 @@ type pass struct {
 	asked map[string]func() *nodev1.ReportResponse
 }
 
-// own lists the shards that are placed here, open here, or kept on this node's disk. Only a
-// new state can add to them, or a split that this node completes late.
+// own returns the placements of the shards that are placed on this node, open here, or kept on its disk. The
+// result is cached until the meta state or the set of open shards changes.
 func (p *pass) own() []*nodev1.ShardPlacement {
 	r := p.r
 	open := make(map[uint32]bool, len(p.local))
@@ -155,8 +153,8 @@ func (p *pass) own() []*nodev1.ShardPlacement {
 	return r.own
 }
 
-// meet asks the nodes that have never answered, or not the last time, so that they count as
-// steady by the time that one is to lead.
+// meet asks the nodes that are not known to be answering for a report, so that they already count as steady
+// when one of them should lead.
 func (p *pass) meet(servers []Server) {
 	for _, s := range servers {
 		p.r.mu.Lock()
@@ -168,7 +166,7 @@ func (p *pass) meet(servers []Server) {
 	}
 }
 
-// report asks a node about its replicas; nil if it does not answer.
+// report asks a node about its replicas, once per pass. It returns nil if the node does not answer.
 func (p *pass) report(node string) *nodev1.ReportResponse {
 	p.mu.Lock()
 	ask := p.asked[node]
@@ -212,13 +210,13 @@ func (p *pass) shard(place *nodev1.ShardPlacement) (bool, error) {
 	case here == nil:
 		return p.open(place, localReplica)
 	case p.older(here.GetReplicaGeneration()):
-		return false, nil // this state does not know the replica yet
+		return false, nil // the meta state predates the replica
 	case localReplica == nil || here.GetReplicaGeneration() < localReplica.GetGeneration():
 		if dropped, err := p.drop(place, here); dropped || err != nil {
 			return dropped, err
 		}
 	case here.GetReplicaGeneration() > localReplica.GetGeneration():
-		return false, nil // this state is older than the replica
+		return false, nil // the meta state predates the replica
 	}
 	switch {
 	case here.GetState() == stateFailed:
@@ -235,15 +233,14 @@ func (p *pass) shard(place *nodev1.ShardPlacement) (bool, error) {
 	case here.GetState() == stateServing, here.GetState() == StateLowDisk:
 		return p.lead(place, here)
 	}
-	return false, nil // it is stopping, and hands over by itself
+	return false, nil // the node is stopping, and transfers its leaderships anyway
 }
 
-// older reports whether this state is from before a replica was placed: the number
-// given out last rises with each placement. After a restart the state is read again,
-// step by step, and one of these knows nothing of what came later.
+// older reports whether the meta state predates the placement of a replica generation. That happens after a
+// restart, while the node replays the meta group's log.
 func (p *pass) older(generation uint64) bool { return generation > p.state.GetReplicaGeneration() }
 
-// localReplica is this node's replica of a shard by the placement, nil if it has none.
+// localReplica returns the replica of a shard that the placement assigns to this node, or nil.
 func (p *pass) localReplica(place *nodev1.ShardPlacement) *nodev1.ReplicaPlacement {
 	for _, r := range place.GetReplicas() {
 		if r.GetNode() == p.r.config.Node && r.GetIncarnation() == p.r.config.Incarnation {
@@ -253,11 +250,10 @@ func (p *pass) localReplica(place *nodev1.ShardPlacement) *nodev1.ReplicaPlaceme
 	return nil
 }
 
-// open opens a replica: first of all one that the last run has left, whatever the
-// placement says, for the group may need its vote until its leader has taken that
-// away; only drop ends a replica. For a new one, only a state that is surely not
-// out of date may bootstrap a group: the group may have been formed, and moved
-// away, since.
+// open opens this node's replica of a shard. A replica from the previous run is opened even if it is no
+// longer placed here, because the group may need its vote until the leader removes it. A group is
+// bootstrapped only from an up-to-date meta state, because a stale one may not show that the group has since
+// been formed and moved.
 func (p *pass) open(place *nodev1.ShardPlacement, localReplica *nodev1.ReplicaPlacement) (bool, error) {
 	generation := p.r.config.Replicas.Kept(place.GetShard(), place.GetEpoch())
 	switch {
@@ -278,7 +274,7 @@ func (p *pass) open(place *nodev1.ShardPlacement, localReplica *nodev1.ReplicaPl
 		if p.ready {
 			return false, fmt.Errorf("replica %d of this node was dropped before and cannot be opened: move the shard to another node (writ cluster move), or clear its data directory", generation)
 		}
-		return false, nil // after a restart the placement is read again, step by step
+		return false, nil // the node is still replaying the meta group's log after a restart
 	}
 	if err != nil {
 		return false, err
@@ -301,10 +297,10 @@ func (r *Reconciler) mayReopen(shard uint32) bool {
 	defer r.mu.Unlock()
 	now := time.Now()
 	s, seen := r.reopen[shard]
-	first := !seen || now.Sub(s.next) > 2*reopenPauseMax // or it has been healthy for long
+	first := !seen || now.Sub(s.next) > 2*maxReopenPause // also start over after a long time without failures
 	switch {
 	case first:
-		s.delays = backoff.ExponentialBackOff{InitialInterval: reopenPause, Multiplier: 2, MaxInterval: reopenPauseMax}
+		s.delays = backoff.ExponentialBackOff{InitialInterval: reopenPause, Multiplier: 2, MaxInterval: maxReopenPause}
 	case now.Before(s.next):
 		return false
 	}
@@ -321,10 +317,9 @@ func servers(place *nodev1.ShardPlacement) []Server {
 	return list
 }
 
-// drop deletes a replica that the placement no longer has, but not before the
-// group can do without it: the leader's committed configuration must be rid of
-// this node. A replica in quarantine takes part in nothing and goes at once. What is
-// dropped can never be opened again.
+// drop deletes a replica that the placement no longer includes, once the leader's committed configuration
+// excludes this node. A quarantined replica takes no part in its group, and is dropped at once. A dropped
+// replica can never be reopened.
 func (p *pass) drop(place *nodev1.ShardPlacement, here *nodev1.ShardStatus) (bool, error) {
 	if here.GetState() != stateQuarantined && !p.excluded(place, here) {
 		return false, nil
@@ -337,9 +332,9 @@ func (p *pass) drop(place *nodev1.ShardPlacement, here *nodev1.ShardStatus) (boo
 	return true, nil
 }
 
-// excluded asks the nodes of the placement, and whom they name, for one that
-// leads, in a term that is no older than what the replica has heard, and without
-// this node. The leader may be a node that the placement has no more.
+// excluded reports whether the shard's current leader has a configuration without this node. It asks the
+// nodes of the placement and follows their leader hints, because the leader may itself be outside the
+// placement. A leader counts only if it is at least as current as the local replica.
 func (p *pass) excluded(place *nodev1.ShardPlacement, here *nodev1.ShardStatus) bool {
 	self := p.r.config.Node
 	nodes := []string{here.GetLeader()}
@@ -358,7 +353,7 @@ func (p *pass) excluded(place *nodev1.ShardPlacement, here *nodev1.ShardStatus) 
 			nodes = append(nodes, r.GetLeader())
 			continue
 		}
-		// One that has just started may not have applied all its configurations yet.
+		// A leader that has just started may not have applied all configuration changes yet.
 		current := r.GetTerm() >= here.GetTerm() && r.GetAppliedIndex() >= here.GetAppliedIndex()
 		if r.GetState() == stateServing && current && len(r.GetVoters()) > 0 {
 			return !slices.Contains(r.GetVoters(), self) && !slices.Contains(r.GetLearners(), self)

@@ -9,7 +9,7 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// RegistrarConfig is what NewRegistrar needs.
+// RegistrarConfig configures [NewRegistrar].
 type RegistrarConfig struct {
 	Identity   *Identity
 	Zone       string
@@ -22,9 +22,8 @@ type RegistrarConfig struct {
 	Logger     *slog.Logger
 }
 
-// Registrar sees to it that the registry holds this node's entry as it should
-// be, and that the node's identity knows when it has become a member. Step
-// belongs to one goroutine.
+// Registrar keeps this node's entry in the registry current, and records in the node's identity when it has
+// become a member. Only one goroutine may call Step.
 type Registrar struct {
 	config RegistrarConfig
 	notice *notice
@@ -38,7 +37,7 @@ func NewRegistrar(c RegistrarConfig) *Registrar {
 	return &Registrar{config: c, notice: newNotice(c.Logger)}
 }
 
-// State says why the node is not registered, "" if it is.
+// State says why the node is not registered, or returns "" if it is.
 func (r *Registrar) State() string { return r.notice.text() }
 
 // Step registers the node if need be.
@@ -65,8 +64,8 @@ func (r *Registrar) Step(ctx context.Context) (more bool, err error) {
 	case errors.As(err, &refusal) && refusal.Reason == entity.Denied:
 		r.notice.set("the registry refuses this node: " + refusal.Message)
 	case known:
-		// No leader of the meta group is heard here. Nobody tells a removed node of
-		// its removal either, once it is out: only asking tells the two apart.
+		// This node knows no meta leader. Either there is none, or this node was removed and gets no more
+		// updates. The call above checked for a removal, and was not refused.
 		r.notice.set("")
 		return false, nil
 	case err != nil:

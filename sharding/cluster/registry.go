@@ -12,8 +12,8 @@ import (
 	"writ/sharding"
 )
 
-// register changes the registry as a node asks. The decision needs nothing but
-// the state, the request and whether the name's present incarnation is alive.
+// register applies a node's registration to the registry, or refuses it. alive says whether the incarnation
+// that is currently registered under that name is running.
 func register(s *nodev1.MetaState, req *nodev1.RegisterRequest, alive bool) error {
 	name, incarnation := req.GetNode(), req.GetIncarnation()
 	if name == "" || incarnation == "" {
@@ -34,7 +34,7 @@ func register(s *nodev1.MetaState, req *nodev1.RegisterRequest, alive bool) erro
 	case old.GetIncarnation() == incarnation:
 		state = old.GetState()
 	case req.GetClusterId() != "":
-		// It was a member once, and another directory has taken its place since.
+		// The node was a member, but another incarnation has replaced it since.
 		return entity.Errorf(entity.Denied, "node %s now runs on another data directory (incarnation %s): clear this one, which is out of date", name, old.GetIncarnation())
 	case replaces != "" && old.GetState() == nodev1.NodeEntry_REMOVED:
 		return entity.Errorf(entity.Denied, "node %s has been removed: stop it and clear its data directory to let it join again", name)
@@ -43,7 +43,7 @@ func register(s *nodev1.MetaState, req *nodev1.RegisterRequest, alive bool) erro
 	case alive && old.GetState() != nodev1.NodeEntry_REMOVED:
 		return entity.Errorf(entity.NotExecuted, "node %s is alive as incarnation %s: two processes must not use the same name", name, old.GetIncarnation())
 	case replaces != "":
-		state = old.GetState() // a drain goes on
+		state = old.GetState() // keep a drain in effect
 	}
 	if s.Nodes == nil {
 		s.Nodes = map[string]*nodev1.NodeEntry{}
@@ -52,14 +52,14 @@ func register(s *nodev1.MetaState, req *nodev1.RegisterRequest, alive bool) erro
 	return nil
 }
 
-// registered reports whether a node's entry says what the node would say.
+// registered reports whether the registry already matches a node's request.
 func registered(s *nodev1.MetaState, req *nodev1.RegisterRequest) bool {
 	e := s.GetNodes()[req.GetNode()]
 	return e != nil && e.GetIncarnation() == req.GetIncarnation() && e.GetState() != nodev1.NodeEntry_REMOVED &&
 		e.GetZone() == req.GetZone() && e.GetFormatMax() == req.GetFormatMax()
 }
 
-// setNodeState is an operator's order.
+// setNodeState applies an operator's request to drain, remove or reactivate a node.
 func setNodeState(s *nodev1.MetaState, name string, state nodev1.NodeEntry_State) error {
 	e := s.GetNodes()[name]
 	switch {
@@ -89,10 +89,9 @@ func anyActiveBut(s *nodev1.MetaState, name string) bool {
 	return false
 }
 
-// moveShard is an operator's order: a replica moves from one node to another, or,
-// without from, the leadership goes to a node that has one. An order that names both
-// nodes is never taken for one about the leadership: who waits for the replica to
-// leave would wait for ever.
+// moveShard applies an operator's request to move a replica between two nodes or, if no source is given, to
+// move the leadership. A request that names both nodes is never treated as a leadership move, because the
+// caller would wait forever for the replica to leave.
 func moveShard(s *nodev1.MetaState, req *nodev1.MoveShardRequest) error {
 	place := placeOf(s, req.GetShard())
 	to := s.GetNodes()[req.GetTo()]
@@ -108,7 +107,7 @@ func moveShard(s *nodev1.MetaState, req *nodev1.MoveShardRequest) error {
 	case to.GetState() != nodev1.NodeEntry_ACTIVE:
 		return entity.Errorf(entity.Invalid, "node %q is not an active node", req.GetTo())
 	case req.GetFrom() != "" && s.GetNodes()[req.GetFrom()] == nil:
-		return noSuchNode(s, req.GetFrom()) // or a misspelt one would pass for one that has given its replica up
+		return noSuchNode(s, req.GetFrom()) // otherwise a misspelled name would look like a completed move
 	case !place.GetFormed():
 		return entity.Errorf(entity.NotExecuted, "shard %d has not had a leader yet", req.GetShard())
 	}
@@ -121,7 +120,7 @@ func moveShard(s *nodev1.MetaState, req *nodev1.MoveShardRequest) error {
 		place.Preferred = req.GetTo()
 		return nil
 	case holds && from < 0:
-		return nil // done before: its answer was lost
+		return nil // a retry of a move that was already applied
 	case holds:
 		return entity.Errorf(entity.Invalid, "node %s holds a replica of shard %d already: choose a node without one, or omit the source node to transfer only the leadership to %s", req.GetTo(), req.GetShard(), req.GetTo())
 	case req.GetFrom() == "":
@@ -146,7 +145,7 @@ func holders(p *nodev1.ShardPlacement) []string {
 	return names
 }
 
-// placementOf reads a shard's line.
+// placementOf converts a shard's placement from its protobuf form.
 func placementOf(p *nodev1.ShardPlacement) sharding.Placement {
 	place := sharding.Placement{Shard: p.GetShard(), Preferred: p.GetPreferred()}
 	for _, r := range p.GetReplicas() {

@@ -15,11 +15,11 @@ import (
 	"writ/internal/platform/durable"
 )
 
-// restoringDir is in a data directory from the first step of a restore to the last.
+// restoringDir is a subdirectory that exists in a data directory for the duration of a restore.
 const restoringDir = "restoring"
 
-// checkRestored refuses a directory whose restore has not ended. A node would take it for an
-// empty one, and begin a cluster without the data.
+// checkRestored refuses a directory whose restore did not finish. A node would otherwise treat it as empty,
+// and form a cluster without the data.
 func checkRestored(dir string) error {
 	if _, err := os.Stat(filepath.Join(dir, restoringDir)); err == nil {
 		return fmt.Errorf("data directory %s holds a restore that did not finish: run the restore again, or clear the directory", dir)
@@ -39,7 +39,8 @@ type Restoring struct {
 	again bool // an earlier restore did not finish
 }
 
-// BeginRestore takes a directory that holds no node, or a restore that did not finish.
+// BeginRestore locks a data directory for a restore. The directory must hold no node, except one from a
+// restore that did not finish.
 func BeginRestore(dir, name string) (*Restoring, error) {
 	id, err := lockDir(dir)
 	if err != nil {
@@ -62,7 +63,7 @@ func (r *Restoring) clear() error {
 	if _, err := os.Lstat(filepath.Join(dir, identityFile)); err == nil {
 		found = append(found, identityFile)
 	}
-	for _, name := range append(memoryDirs(), restoringDir) { // each may be a disk of its own, and stays
+	for _, name := range append(dataDirs(), restoringDir) { // keep the directories themselves, which may be mount points
 		entries, err := os.ReadDir(filepath.Join(dir, name))
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return dirError(dir, err)
@@ -82,7 +83,7 @@ func (r *Restoring) clear() error {
 	return durable.MkdirAll(r.Work, 0o750)
 }
 
-// Finish makes the directory that of a member of a cluster.
+// Finish completes the restore by writing the node's identity as a member of the new cluster.
 func (r *Restoring) Finish(clusterID string, activeFormat uint32) error {
 	if err := r.id.write(identityRecord{
 		Format: identityFormat, Name: r.Self.Node, Incarnation: r.Self.Incarnation,
@@ -93,7 +94,7 @@ func (r *Restoring) Finish(clusterID string, activeFormat uint32) error {
 	return r.unmark()
 }
 
-// Withdraw ends a preview, which has written to Work only.
+// Withdraw ends a preview of a restore, which has written only to Work.
 func (r *Restoring) Withdraw() error {
 	if r.again {
 		return nil
@@ -105,7 +106,7 @@ func (r *Restoring) unmark() error {
 	return errors.Join(os.RemoveAll(filepath.Dir(r.Work)), durable.SyncDir(r.id.dir))
 }
 
-// Close empties Work, and lets another process have the directory.
+// Close deletes Work and unlocks the data directory.
 func (r *Restoring) Close() error { return errors.Join(os.RemoveAll(r.Work), r.id.Close()) }
 
 // OpenStopped reads the identity in a directory without changing it, and keeps its node from
@@ -119,7 +120,7 @@ func OpenStopped(dir string) (*Identity, error) {
 	}
 	lock := flock.New(filepath.Join(dir, identityLock), flock.SetFlag(os.O_RDONLY))
 	switch locked, err := lock.TryRLock(); {
-	case errors.Is(err, fs.ErrNotExist): // as in a quarantine
+	case errors.Is(err, fs.ErrNotExist): // a quarantine directory has no lock file
 	case err != nil:
 		return nil, dirError(dir, err)
 	case !locked:
@@ -144,8 +145,9 @@ func errReplaced(dir string, r identityRecord) error {
 		dir, r.ClusterID, r.ReplacedBy)
 }
 
-// NewClusterID draws an id. With the id of a cluster that the new one replaces by force, it
-// ends in a hash of that: the id is all that nodes of two clusters hear of each other.
+// NewClusterID generates a cluster id. If the cluster replaces another one by forced recovery, the id ends in
+// a hash of the replaced id. Nodes of different clusters learn only each other's id, so this is how the old
+// nodes recognize their successor.
 func NewClusterID(replaces string) (string, error) {
 	id, err := randomHex()
 	if err != nil || replaces == "" {

@@ -32,7 +32,7 @@ func zoned(t *testing.T, nodes int, shards uint32) (*world, ControllerConfig) {
 	for i, name := range c.InitialNodes {
 		w.add(name, zoneOf(i, nodes), c)
 	}
-	w.found(c.InitialNodes[:min(nodes, MetaVotersMax)]...)
+	w.found(c.InitialNodes[:min(nodes, MaxMetaVoters)]...)
 	w.settle("begin")
 	w.rounds(20) // for the votes to spread
 	return w, c
@@ -118,7 +118,7 @@ func TestLossOfAZone(t *testing.T) {
 		if moved := w.state.GetReplicaGeneration() - generation; moved > uint64(shards)*5/4 {
 			t.Errorf("%d moves for %d lost replicas", moved, shards)
 		}
-		if largest := slices.Max(w.commands[commands:]); largest > stepsAtOnce*250 {
+		if largest := slices.Max(w.commands[commands:]); largest > maxStepsPerChange*250 {
 			t.Errorf("a meta command has %d bytes", largest)
 		}
 
@@ -207,7 +207,7 @@ func BenchmarkIdleStep(b *testing.B) {
 		name := nodeName(i)
 		w.state.Nodes[name] = &nodev1.NodeEntry{Name: name, Incarnation: name, Zone: zoneOf(i, nodes), State: nodev1.NodeEntry_ACTIVE, FormatMax: format.Max}
 		members, reports[name] = append(members, Member{Name: name, Incarnation: name, Alive: true}), &nodev1.ReportResponse{}
-		if s := (Server{Node: name, Incarnation: name, Generation: MetaGeneration}); i%(nodes/MetaVotersMax) == 0 {
+		if s := (Server{Node: name, Incarnation: name, Generation: MetaGeneration}); i%(nodes/MaxMetaVoters) == 0 {
 			w.meta.voters = append(w.meta.voters, s)
 		} else {
 			w.meta.learners = append(w.meta.learners, s)
@@ -241,7 +241,7 @@ func BenchmarkIdleStep(b *testing.B) {
 	})
 	b.Run("changed", func(b *testing.B) {
 		for b.Loop() {
-			c.rest = nil
+			c.settled = nil
 			step(false)
 		}
 	})

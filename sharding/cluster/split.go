@@ -13,17 +13,18 @@ import (
 )
 
 const (
-	// ShardsMax bounds the shards of a cluster.
-	ShardsMax = 4096
-	// narrowestRange bounds how often one range can split, as a fraction of all hashes. A client's
-	// routes have an entry for each such fraction of the deepest shard.
+	// MaxShards is the maximum number of shards in a cluster.
+	MaxShards = 4096
+	// narrowestRange limits how often a range can split: a shard owns at least 1/narrowestRange of all
+	// hashes. The size of a client's routing table grows with the depth of the deepest shard.
 	narrowestRange = 1 << 14
 )
 
-// Split carries out an operator's order; on the leader of the meta group only. Step does the rest.
+// Split records an operator's request about splits, which Step then carries out. It works only on the meta
+// group's leader.
 func (c *Controller) Split(ctx context.Context, req *nodev1.SplitRequest) (res *nodev1.SplitResponse, err error) {
 	err = c.config.Meta.Update(ctx, func(s *nodev1.MetaState) (err error) {
-		res, err = orderSplit(s, req, time.Now())
+		res, err = applySplitRequest(s, req, time.Now())
 		return err
 	})
 	if err != nil {
@@ -33,7 +34,7 @@ func (c *Controller) Split(ctx context.Context, req *nodev1.SplitRequest) (res *
 	return res, nil
 }
 
-func orderSplit(s *nodev1.MetaState, req *nodev1.SplitRequest, now time.Time) (res *nodev1.SplitResponse, err error) {
+func applySplitRequest(s *nodev1.MetaState, req *nodev1.SplitRequest, now time.Time) (res *nodev1.SplitResponse, err error) {
 	switch active := activeFormat(s); {
 	case len(s.GetShards()) == 0:
 		return nil, entity.Errorf(entity.NotExecuted, "the cluster has no shards yet: wait until it is ready")
@@ -64,7 +65,7 @@ func queueSplit(s *nodev1.MetaState, shard uint32, now time.Time) error {
 	case err != nil:
 		return err
 	case shardmap.HasSplit(shards, shard) || splitOf(s, shard) != nil:
-		return nil // ordered before: its answer may have been lost
+		return nil // a retry of a request that was already applied
 	case !shards.Has(shard):
 		return noSuchShard(s, shard)
 	}
@@ -86,8 +87,8 @@ func plannedShards(s *nodev1.MetaState) int { return len(s.GetShards()) + len(s.
 
 func checkSplitLimits(s *nodev1.MetaState, shard uint32) error {
 	switch tree := shardmap.Tree(s); {
-	case plannedShards(s) >= ShardsMax:
-		return entity.Errorf(entity.Invalid, "shard %d cannot split: a cluster can have at most %d shards", shard, ShardsMax)
+	case plannedShards(s) >= MaxShards:
+		return entity.Errorf(entity.Invalid, "shard %d cannot split: a cluster can have at most %d shards", shard, MaxShards)
 	case uint64(tree)<<(tree.Depth(shard)+1) > narrowestRange:
 		return entity.Errorf(entity.Invalid, "shard %d cannot split again: a shard must own at least 1/%d of all hashes", shard, narrowestRange)
 	}
@@ -96,8 +97,8 @@ func checkSplitLimits(s *nodev1.MetaState, shard uint32) error {
 
 func setSplitTarget(s *nodev1.MetaState, total uint32) error {
 	switch planned := plannedShards(s); {
-	case total > ShardsMax:
-		return entity.Errorf(entity.Invalid, "a cluster can have at most %d shards, not %d", ShardsMax, total)
+	case total > MaxShards:
+		return entity.Errorf(entity.Invalid, "a cluster can have at most %d shards, not %d", MaxShards, total)
 	case int(total) < len(s.GetShards()):
 		return entity.Errorf(entity.Invalid, "the cluster has %d shards, which is more than %d, and shards cannot be merged", len(s.GetShards()), total)
 	case int(total) < planned:
@@ -139,7 +140,8 @@ func splitOf(s *nodev1.MetaState, shard uint32) *nodev1.Split {
 	return nil
 }
 
-// running reports whether a split, which may be nil, has frozen its parent's placement.
+// running reports whether a split has started, and has therefore frozen its parent's placement. split may be
+// nil.
 func running(split *nodev1.Split) bool { return len(split.GetChildren()) > 0 }
 
 // placeOf is the placement of a shard, or nil.
@@ -157,7 +159,7 @@ func startSplit(s *nodev1.MetaState, split *nodev1.Split, parent *nodev1.ShardPl
 	tree, next := shardmap.Tree(s), generations(s)
 	low, high := tree.Children(parent.GetShard())
 	for _, shard := range []uint32{low, high} {
-		// The epoch stays: event ids contain it.
+		// The children keep the parent's epoch, because event ids contain it.
 		r := tree.Range(shard)
 		child := &nodev1.ShardPlacement{Shard: shard, RangeFirst: r.First, RangeLast: r.Last, Epoch: parent.GetEpoch(), Preferred: parent.GetPreferred()}
 		for _, replica := range parent.GetReplicas() {
@@ -168,13 +170,13 @@ func startSplit(s *nodev1.MetaState, split *nodev1.Split, parent *nodev1.ShardPl
 	split.Phase, split.Since = nodev1.Split_PREPARING, now.UnixNano()
 }
 
-// finishSplit puts the children in their parent's place.
+// finishSplit replaces the parent with its children in the placement.
 func finishSplit(s *nodev1.MetaState, split *nodev1.Split) {
-	s.InitialShards = uint32(shardmap.Tree(s)) // first: until now the number of shards told it
+	s.InitialShards = uint32(shardmap.Tree(s)) // set first: before the first split, the tree is derived from the number of shards
 	parent := placeOf(s, split.GetParent())
 	for _, child := range split.GetChildren() {
 		child.Formed = true
-		child.SizeWeight, child.LoadWeight = parent.GetSizeWeight()/2, parent.GetLoadWeight()/2 // until it is measured
+		child.SizeWeight, child.LoadWeight = parent.GetSizeWeight()/2, parent.GetLoadWeight()/2 // an estimate until the child is measured
 	}
 	i := slices.Index(s.GetShards(), parent)
 	s.Shards = slices.Replace(s.Shards, i, i+1, split.GetChildren()...)
@@ -184,7 +186,7 @@ func finishSplit(s *nodev1.MetaState, split *nodev1.Split) {
 	}
 }
 
-// widest lists the shards that should split next to keep the ranges even.
+// widest returns the shards with the widest ranges, which should split next to keep the ranges even.
 func widest(s *nodev1.MetaState) (list []*nodev1.ShardPlacement) {
 	tree, least := shardmap.Tree(s), sharding.MaxNumber
 	for _, p := range s.GetShards() {

@@ -114,7 +114,7 @@ func (r *splitRig) run(d time.Duration) {
 	r.t.Helper()
 	for range d / time.Second {
 		<-time.After(time.Second)
-		if _, _, err := r.c.stepSplits(r.t.Context(), r.state, r.c.eyes.observe(r.t.Context(), r.c.config, r.state)); err != nil {
+		if _, _, err := r.c.stepSplits(r.t.Context(), r.state, r.c.observer.observe(r.t.Context(), r.c.config, r.state)); err != nil {
 			r.t.Fatal(err)
 		}
 		m, err := shardmap.Of(r.state)
@@ -255,7 +255,7 @@ func TestSplitCanBeCancelledUntilItIsSealing(t *testing.T) {
 		r.order(splitTo(8))
 		r.run(10 * time.Minute)
 		r.wantPhase(0, nodev1.Split_PREPARING, "n3: no free space")
-		if err := r.c.MoveShard(t.Context(), &nodev1.MoveShardRequest{To: "n2"}); err == nil || phases(r.state, r.c.eyes.observe(t.Context(), r.c.config, r.state))[0] != sharding.Splitting {
+		if err := r.c.MoveShard(t.Context(), &nodev1.MoveShardRequest{To: "n2"}); err == nil || phases(r.state, r.c.observer.observe(t.Context(), r.c.config, r.state))[0] != sharding.Splitting {
 			t.Errorf("the placement of a splitting shard is not frozen: %v", err)
 		}
 		if res := r.order(cancel); !slices.Equal(res.GetCancelled(), []uint32{0}) {

@@ -15,18 +15,19 @@ import (
 )
 
 const (
-	// replicasPerCore bounds automatic splits: an idle replica uses CPU time too.
+	// replicasPerCore is the number of replicas per CPU core at which automatic splits stop, because even
+	// idle replicas use CPU time.
 	replicasPerCore = 64
-	// A busy shard has busyFactor times the load of the others, and at least quieterHalfMin
-	// percent of it in each half.
+	// A shard counts as busy if it has busyFactor times the average load of the others, and each half of its
+	// range has at least minQuieterHalf percent of that load.
 	busyFactor     = 3
-	quieterHalfMin = 25
-	// Hashes spread evenly, so what a shard holds beyond lopsidedFactor times the usual amount
-	// for its range belongs to a few entities, which no split can divide.
+	minQuieterHalf = 25
+	// lopsidedFactor identifies data that a split cannot divide. Hashes spread evenly, so whatever a shard
+	// holds beyond this multiple of the usual size for its range must belong to a few large entities.
 	lopsidedFactor = 2
 
-	maxBytesMin      = 1 << 20
-	shardsPerNodeMax = 256
+	minMaxBytes      = 1 << 20
+	maxShardsPerNode = 256
 )
 
 // AutoSplitOf is a copy of a cluster's settings for automatic splits.
@@ -46,12 +47,12 @@ func changeAutoSplit(s *nodev1.MetaState, change *nodev1.AutoSplitChange) error 
 		a.MaxRate, a.BusyFor = *cmp.Or(change.MaxRate, &a.MaxRate), *cmp.Or(change.BusyFor, &a.BusyFor)
 	}
 	switch {
-	case a.GetMaxBytes() < maxBytesMin:
+	case a.GetMaxBytes() < minMaxBytes:
 		return entity.Errorf(entity.Invalid, "the maximum size of a shard must be at least 1 MiB")
 	case a.GetMinBytes() < 0 || a.GetMinBytes() > a.GetMaxBytes():
 		return entity.Errorf(entity.Invalid, "the minimum size for a split is %d MiB: it must be between 0 and the maximum size, %d MiB", a.GetMinBytes()>>20, a.GetMaxBytes()>>20)
-	case a.GetShardsPerNode() > shardsPerNodeMax:
-		return entity.Errorf(entity.Invalid, "the number of shards per node must be at most %d", shardsPerNodeMax)
+	case a.GetShardsPerNode() > maxShardsPerNode:
+		return entity.Errorf(entity.Invalid, "the number of shards per node must be at most %d", maxShardsPerNode)
 	case a.GetMaxRate() == 0:
 		return entity.Errorf(entity.Invalid, "the maximum rate of a shard must be at least 1 change per second")
 	case a.GetBusyFor() < 0:
@@ -61,8 +62,8 @@ func changeAutoSplit(s *nodev1.MetaState, change *nodev1.AutoSplitChange) error 
 	return nil
 }
 
-// SplitsWithheld counts the shards that are over the size or the rate for an automatic split, and
-// that a limit keeps from splitting. It is 0 unless this node leads the meta group.
+// SplitsWithheld counts the shards that should split automatically because of their size or load, but that a
+// limit prevents from splitting. It is 0 unless this node leads the meta group.
 func (c *Controller) SplitsWithheld() int { return int(c.splits.withheld.Load()) }
 
 // wantedSplit is a shard that should split automatically.
@@ -71,7 +72,8 @@ type wantedSplit struct {
 	reason string
 }
 
-// wantedSplits lists the shards that should split by size, by load, or to give each node its share.
+// wantedSplits returns the shards that should split because of their size or load, or to reach the configured
+// number of shards per node.
 func (c *Controller) wantedSplits(s *nodev1.MetaState, seen *observation, now time.Time) (wanted []wantedSplit) {
 	auto := s.GetAutoSplit()
 	if !auto.GetEnabled() {
@@ -135,7 +137,8 @@ func activeNodes(s *nodev1.MetaState, seen *observation) (nodes, cores int) {
 	return nodes, cores
 }
 
-// calm reports whether every replica serves where it should. Repairs and moves need the disks more.
+// calm reports whether every replica is in place and serving. Automatic splits wait for that, because repairs
+// and moves have priority on the disks.
 func calm(s *nodev1.MetaState, seen *observation) bool {
 	for _, place := range s.GetShards() {
 		if running(splitOf(s, place.GetShard())) {
@@ -153,7 +156,7 @@ func calm(s *nodev1.MetaState, seen *observation) bool {
 	return true
 }
 
-// splitObstacle is the limit that keeps a shard from splitting automatically, "" for none.
+// splitObstacle names the limit that prevents a shard from splitting automatically, or returns "".
 func splitObstacle(s *nodev1.MetaState, seen *observation, place *nodev1.ShardPlacement) string {
 	if err := checkSplitLimits(s, place.GetShard()); err != nil {
 		return err.Error()
@@ -192,10 +195,11 @@ func newShardUsage(s *nodev1.MetaState, seen *observation) shardUsage {
 	return u
 }
 
-// divisibleBytes is the size of a shard without what a few large entities hold.
+// divisibleBytes returns the size of a shard, excluding the data that presumably belongs to a few large
+// entities.
 func (u shardUsage) divisibleBytes(shard uint32) int64 {
-	if u.shards == 1 && u.seen.leader(shard).GetQuieterHalfPercent() < quieterHalfMin {
-		return 0 // there is no other shard to compare with, so its writes must tell
+	if u.shards == 1 && u.seen.leader(shard).GetQuieterHalfPercent() < minQuieterHalf {
+		return 0 // with no other shard to compare with, uneven writes are the only sign of a large entity
 	}
 	return min(u.seen.usage[shard].Bytes, lopsidedFactor*u.usualBytes>>u.tree.Depth(shard))
 }
@@ -203,7 +207,7 @@ func (u shardUsage) divisibleBytes(shard uint32) int64 {
 func (u shardUsage) busy(shard uint32, auto *nodev1.AutoSplit) bool {
 	load := u.seen.usage[shard].Load
 	others := (u.totalLoad - load) / float64(max(1, u.shards-1))
-	// Up to one core's share of the load, moving the shard does as much as splitting it.
+	// If the shard has no more than one core's share of the load, moving it helps as much as splitting it.
 	needsCores := load*float64(u.cores) > u.totalLoad
-	return load >= float64(auto.GetMaxRate()) && load >= busyFactor*others && needsCores && u.seen.leader(shard).GetQuieterHalfPercent() >= quieterHalfMin
+	return load >= float64(auto.GetMaxRate()) && load >= busyFactor*others && needsCores && u.seen.leader(shard).GetQuieterHalfPercent() >= minQuieterHalf
 }

@@ -9,10 +9,11 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// LocalSplits is this node's part in splits. Its replicas prepare, seal and start the children by
-// themselves.
+// LocalSplits controls the splits of this node's replicas. The replicas then prepare, seal and start the
+// children by themselves.
 type LocalSplits interface {
-	// SetSplits names all running splits. One that is no longer named is cancelled, unless it is sealed.
+	// SetSplits sets the list of running splits. A split that is missing from the list is cancelled, unless
+	// its parent is already sealed.
 	SetSplits(splits []*nodev1.Split) error
 	// Held lists the shards that have a replica here, open or only on disk.
 	Held() []uint32
@@ -20,8 +21,8 @@ type LocalSplits interface {
 	Retire(shard uint32) (gone bool, err error)
 }
 
-// splits passes the running splits on, and deletes the parents of those that have finished. It
-// returns the children that are open here and not placed yet: one that fails must be reopened.
+// splits passes the running splits to the local replicas, and deletes the parents of finished splits. It
+// returns the children that are open here but not in the placement yet, so that a failed one gets reopened.
 func (p *pass) splits() (children []*nodev1.ShardPlacement, err error) {
 	local := p.r.config.Splits
 	if local == nil {
@@ -41,7 +42,8 @@ func (p *pass) splits() (children []*nodev1.ShardPlacement, err error) {
 	return children, errors.Join(local.SetSplits(list), p.retireParents())
 }
 
-// retireParents may act on any state, however old: a finished split is never undone.
+// retireParents deletes the local replicas of shards that have split. It is safe even with a stale meta
+// state, because a finished split is never undone.
 func (p *pass) retireParents() (err error) {
 	r := p.r
 	if p.state.GetInitialShards() == 0 {

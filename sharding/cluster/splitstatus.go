@@ -10,7 +10,8 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// DescribeSplits asks the nodes of a state's splits how far they are.
+// DescribeSplits asks the nodes that take part in splits for their progress, and returns a status for each
+// split.
 func DescribeSplits(ctx context.Context, s *nodev1.MetaState, reporter Reporter) []*nodev1.SplitStatus {
 	reports := map[string][]*nodev1.ShardStatus{}
 	for _, split := range s.GetSplits() {

@@ -14,17 +14,19 @@ import (
 )
 
 const (
-	// maxReplicaWait bounds how long a majority of the replicas waits for the others.
+	// maxReplicaWait is the longest time that a split waits for the remaining replicas once a majority is
+	// ready.
 	maxReplicaWait = time.Minute
-	// A phase is watched closely for this long. Most are over by then.
+	// splitWatch is how long the controller polls rapidly after a phase begins. Most phases end within that
+	// time.
 	splitWatch = 2 * time.Second
 )
 
-// splitter is what the controller remembers about splits. A new leader starts its timers again.
+// splitter holds the controller's timing state for splits. It is reset when the leadership changes.
 type splitter struct {
-	// majority is since when a split could have gone on without some of its replicas.
+	// majority records when a majority of the replicas became ready for a split's next phase.
 	majority map[splitPhase]time.Time
-	// busy is since when a shard has had the load for an automatic split.
+	// busy records when each shard's load reached the threshold for an automatic split.
 	busy     map[uint32]time.Time
 	withheld atomic.Int64
 	notice   *notice
@@ -42,8 +44,8 @@ func (x *splitter) forget() {
 	x.notice.set("")
 }
 
-// stepSplits takes every split as far as the replicas allow, and starts new ones. soon is set while
-// the next phase is about to be reached.
+// stepSplits advances every split as far as the replicas allow, and starts new ones. soon is true if a split
+// is likely to reach its next phase shortly.
 func (c *Controller) stepSplits(ctx context.Context, state *nodev1.MetaState, seen *observation) (changed, soon bool, err error) {
 	now := time.Now()
 	wanted := c.wantedSplits(state, seen, now)
@@ -54,7 +56,7 @@ func (c *Controller) stepSplits(ctx context.Context, state *nodev1.MetaState, se
 	changed, err = c.update(ctx, func(s *nodev1.MetaState) error {
 		p = nil
 		if s.GetVersion() != state.GetVersion() {
-			return errNothing // the reports may be older than the change that came in between
+			return errNothing // the reports may predate the change to the state
 		}
 		p = &splitPass{c: c, s: s, seen: seen, now: now, majority: map[splitPhase]time.Time{}}
 		if err := p.run(wanted); err != nil || len(p.events) > 0 {
@@ -76,14 +78,14 @@ func (c *Controller) stepSplits(ctx context.Context, state *nodev1.MetaState, se
 	}), err
 }
 
-// splitPass is one attempt to change the state.
+// splitPass holds the data of one attempt to advance the splits in the meta state.
 type splitPass struct {
 	c        *Controller
 	s        *nodev1.MetaState
 	seen     *observation
 	now      time.Time
 	majority map[splitPhase]time.Time
-	occupied map[string]bool // nodes with a running split: each takes part in one at a time
+	occupied map[string]bool // nodes with a running split; a node takes part in only one at a time
 	events   []splitEvent
 }
 
@@ -102,7 +104,7 @@ func (p *splitPass) run(wanted []wantedSplit) error {
 		if !running(split) {
 			continue
 		}
-		// Also if it finishes now: the reports that the next split needs are older than that.
+		// The nodes count as occupied even if this split finishes now, because their reports predate that.
 		parent := placeOf(p.s, split.GetParent())
 		p.occupy(parent)
 		if err := p.advance(split, parent); err != nil {
@@ -134,7 +136,7 @@ func (p *splitPass) approachTarget() {
 			p.start(addSplit(p.s, place.GetShard(), reason, p.now), place)
 		}
 	}
-	// If none can start, one is queued, so that the status and the alert show that the order is stuck.
+	// If no split can start, queue one, so that the status and the alert show that the request is stuck.
 	if len(p.s.GetSplits()) == 0 && len(p.events) == 0 {
 		p.note(addSplit(p.s, candidates[0].GetShard(), reason, p.now), "queued")
 	}
@@ -168,7 +170,7 @@ func needsRepair(s *nodev1.MetaState, seen *observation, place *nodev1.ShardPlac
 func (p *splitPass) advance(split *nodev1.Split, parent *nodev1.ShardPlacement) error {
 	switch {
 	case split.GetPhase() == nodev1.Split_SEALING:
-		if !p.born(split) {
+		if !p.childrenEstablished(split) {
 			return nil
 		}
 		if err := fault.Point(fault.BeforeFinish); err != nil {
@@ -176,7 +178,7 @@ func (p *splitPass) advance(split *nodev1.Split, parent *nodev1.ShardPlacement) 
 		}
 		finishSplit(p.s, split)
 		p.note(split, "finished")
-	case needsRepair(p.s, p.seen, parent): // which the frozen placement would prevent
+	case needsRepair(p.s, p.seen, parent): // a repair needs the placement unfrozen
 		split.Phase, split.Children, split.Since = nodev1.Split_QUEUED, nil, p.now.UnixNano()
 		p.note(split, "queued again until the shard is repaired")
 	case p.prepared(split, parent):
@@ -186,8 +188,8 @@ func (p *splitPass) advance(split *nodev1.Split, parent *nodev1.ShardPlacement) 
 	return nil
 }
 
-// prepared reports whether the parent may be sealed. A replica that has a problem, such as a full
-// disk, holds the split back: now it can still be cancelled.
+// prepared reports whether the parent may be sealed. A replica with a problem, such as a full disk, holds the
+// split back, because this is the last moment at which it can be cancelled.
 func (p *splitPass) prepared(split *nodev1.Split, parent *nodev1.ShardPlacement) bool {
 	ready := 0
 	for _, r := range parent.GetReplicas() {
@@ -205,9 +207,10 @@ func (p *splitPass) prepared(split *nodev1.Split, parent *nodev1.ShardPlacement)
 	return ready == len(parent.GetReplicas()) || p.waitedEnough(split)
 }
 
-// born reports whether the children can do without their parent. A leader proves that a majority
-// has the child on disk. The other nodes then start empty replicas, which get snapshots.
-func (p *splitPass) born(split *nodev1.Split) bool {
+// childrenEstablished reports whether the children are established, so that the parent can be dropped. A child's leader
+// proves that a majority has that child on disk. The remaining nodes then start empty replicas, which receive
+// snapshots.
+func (p *splitPass) childrenEstablished(split *nodev1.Split) bool {
 	all := true
 	for _, child := range split.GetChildren() {
 		if !p.seen.led(child.GetShard()) {
@@ -221,7 +224,8 @@ func (p *splitPass) born(split *nodev1.Split) bool {
 	return all || p.waitedEnough(split)
 }
 
-// waitedEnough reports whether it has been called for a split at every step for long enough.
+// waitedEnough reports whether a split has waited long enough for a minority of its replicas. The wait starts
+// over unless waitedEnough is called in every step.
 func (p *splitPass) waitedEnough(split *nodev1.Split) bool {
 	key := splitPhase{split.GetChildren()[0].GetReplicas()[0].GetGeneration(), split.GetPhase()}
 	since, ok := p.c.splits.majority[key]

@@ -15,11 +15,12 @@ import (
 // activeFormat is the active format of a state.
 func activeFormat(s *nodev1.MetaState) uint32 { return max(s.GetActiveFormat(), format.Base) }
 
-// formatMax is what a node reads that announces so much.
+// formatMax returns the newest format that a node reads, given the value that it announces. Zero means the
+// base format.
 func formatMax(announced uint32) uint32 { return max(announced, format.Base) }
 
-// readByAll is the newest format that all nodes read. A removed node counts as
-// long as a shard is placed on it.
+// readByAll returns the newest format that all nodes read. A removed node counts as long as a shard is placed
+// on it.
 func readByAll(s *nodev1.MetaState) uint32 {
 	lowest := uint32(0)
 	for name := range s.GetNodes() {
@@ -34,16 +35,15 @@ func counts(s *nodev1.MetaState, node string) bool {
 	return s.GetNodes()[node].GetState() != nodev1.NodeEntry_REMOVED || placed(s, node)
 }
 
-// upgrade raises the active format to the newest one that all nodes read. It is an
-// operator's order and never happens by itself: after it no node can go back to
-// the version before.
+// upgrade raises the active format to the newest one that all nodes read. It runs only at an operator's
+// request, because no node can be rolled back afterwards.
 func upgrade(s *nodev1.MetaState) error {
 	active, all := activeFormat(s), readByAll(s)
 	if all > active {
 		s.ActiveFormat = all
 		return nil
 	}
-	newest, behind := active, []string{}
+	newest, outdated := active, []string{}
 	for name, e := range s.GetNodes() {
 		if counts(s, name) {
 			newest = max(newest, e.GetFormatMax())
@@ -51,17 +51,17 @@ func upgrade(s *nodev1.MetaState) error {
 	}
 	for _, name := range slices.Sorted(maps.Keys(s.GetNodes())) {
 		if counts(s, name) && formatMax(s.GetNodes()[name].GetFormatMax()) == all {
-			behind = append(behind, name)
+			outdated = append(outdated, name)
 		}
 	}
 	if newest > active {
-		return entity.Errorf(entity.Invalid, "the active format stays %d: format %d is not supported by %s: start the newer version there, or remove the node", active, newest, strings.Join(behind, ", "))
+		return entity.Errorf(entity.Invalid, "the active format stays %d: format %d is not supported by %s: start the newer version there, or remove the node", active, newest, strings.Join(outdated, ", "))
 	}
 	return nil
 }
 
-// Upgrade raises the active format; on the leader of the meta group only. It is not
-// an error if there is nothing to raise.
+// Upgrade raises the active format, and succeeds if there is nothing to raise. It works only on the meta
+// group's leader.
 func (c *Controller) Upgrade(ctx context.Context) (from, to uint32, err error) {
 	err = c.config.Meta.Update(ctx, func(s *nodev1.MetaState) error {
 		from = activeFormat(s)

@@ -16,8 +16,8 @@ const (
 	baseLoad  = 500
 	// loadWindow is the time over which load is averaged.
 	loadWindow = time.Minute
-	// A stored weight is replaced when the measured one has differed from it by more than
-	// weightMargin for all of weightDelay. So neither noise nor a burst moves a shard.
+	// A stored weight is replaced only after the measured one has differed from it by more than weightMargin
+	// for all of weightDelay. That keeps noise and short bursts from moving shards.
 	weightMargin = 0.25
 	weightDelay  = 5 * time.Minute
 )
@@ -28,12 +28,12 @@ type usage struct {
 	Load  float64
 }
 
-// meter follows the reports of a shard's leaders.
+// meter derives a shard's usage from the successive reports of its leader.
 type meter struct {
 	usage
 	changes uint64
-	at      time.Time // of the last report
-	differs time.Time // since when the stored weight is off; zero: it is not
+	at      time.Time // the time of the last report
+	differs time.Time // since when the stored weight has been inaccurate, or zero
 }
 
 // measure updates the meters, and drops those of shards that are no longer reported.
@@ -45,7 +45,7 @@ func (o *observer) measure(seen *observation) {
 	for shard, r := range seen.leaders {
 		m := o.meters[shard]
 		switch {
-		case r.GetLiveBytes() == 0: // its term has not begun, or its version is older
+		case r.GetLiveBytes() == 0: // the leader has just been elected, or runs a version that reports no size
 			continue
 		case m == nil:
 			m = &meter{}
@@ -69,8 +69,8 @@ func weightOf(p *nodev1.ShardPlacement) sharding.Weight {
 	return sharding.Weight{Size: p.GetSizeWeight(), Load: p.GetLoadWeight()}
 }
 
-// reweigh returns the weights that should replace stored ones. They are stored so that a new
-// leader of the meta group, which has measured nothing yet, plans as the last one did.
+// reweigh returns the measured weights that should replace stored ones. Weights are stored so that a new meta
+// leader, which has no measurements yet, plans like its predecessor.
 func (o *observer) reweigh(s *nodev1.MetaState) map[uint32]sharding.Weight {
 	if activeFormat(s) < format.Weights {
 		return nil

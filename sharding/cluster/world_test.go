@@ -141,7 +141,7 @@ func (w *world) metaProblem(registered map[string]bool) string {
 	if len(members) < up {
 		return fmt.Sprintf("%d members of %d in the meta group", len(members), up)
 	}
-	if want := min(up, MetaVotersMax); len(w.meta.voters) < want || len(w.meta.voters) > MetaVotersMax {
+	if want := min(up, MaxMetaVoters); len(w.meta.voters) < want || len(w.meta.voters) > MaxMetaVoters {
 		return fmt.Sprintf("%d voters in the meta group", len(w.meta.voters))
 	}
 	return ""
@@ -225,7 +225,7 @@ func TestGrowFromOneToSeven(t *testing.T) {
 			w.add(fmt.Sprintf("n%d", i), "", config("n1"))
 			w.settle(fmt.Sprint(i))
 		}
-		if len(w.meta.voters) != MetaVotersMax || len(w.meta.learners) != 2 {
+		if len(w.meta.voters) != MaxMetaVoters || len(w.meta.learners) != 2 {
 			t.Errorf("meta group: %v, %v", w.meta.voters, w.meta.learners)
 		}
 	})

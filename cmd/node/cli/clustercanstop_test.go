@@ -21,7 +21,7 @@ func TestCanStop(t *testing.T) {
 		return call(t, append([]string{"cluster", "can-stop", "--addr", c.Addresses("n1").GRPC}, args...)...)
 	}
 	canStop("n2", "--wait", "1m").says(t, 0, "n2 can stop")
-	canStop("n9").says(t, 1, "its nodes are n1, n2, n3")
+	canStop("n9").says(t, 1, "registered: n1, n2, n3")
 	c.Kill("n3")
 	canStop("n3", "--wait", "1m", "--json").says(t, 0, `"can_stop": true`)
 	canStop("n2").says(t, 3, "n2 cannot stop now", "shard 0 would have 1 of the 2 voters that it needs: n3 does not answer")

@@ -164,7 +164,7 @@ func TestSilentNodesAreNotVouchedFor(t *testing.T) {
 		t.Error("it is held though two nodes do not answer")
 	}
 	for _, pre := range g.GetPreconditions() {
-		all, since := slices.Contains(known, pre.GetName()) || pre.GetAdvisory(), int64(now)
+		all, since := slices.Contains(known, pre.GetName()) || pre.GetName() == ZonesRedundant, int64(now)
 		if all || pre.GetName() == "disk_space" { // not met before, on n1
 			since = 10
 		}
