@@ -415,6 +415,7 @@ linters:
             - "**/test/deploy/*.go"
             - "**/test/faults/*.go"
             - "**/test/mutants/*.go"
+            - "**/test/style/*.go"
             - "**/test/pages/*.go"
             - "**/test/readmodel/*.go"
             - "**/test/sdk/*.go"
