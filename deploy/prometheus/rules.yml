@@ -393,6 +393,15 @@ groups:
         annotations:
           runbook: docs/operate/alerts.md#writsourcefailing
           summary: Source {{ $labels.source }} cannot be read
+      - alert: WritSourceLagging
+        expr: >-
+          max by (job, namespace, cluster, source) (writ_source_lag_seconds) > 300
+          unless on (job, namespace, cluster, source) writ_source_failing == 1
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          runbook: docs/operate/alerts.md#writsourcelagging
+          summary: Source {{ $labels.source }} has not caught up for more than five minutes
       - alert: WritSourceProblems
         # Before format 4, problems cannot be resolved, so only those of the last hour count.
         expr: >-

@@ -365,6 +365,21 @@ tests:
             exp_annotations:
               runbook: docs/operate/alerts.md#writsourceproblems
               summary: Records of source in were unreadable or rejected
+  - name: a source that falls behind
+    interval: 1m
+    input_series:
+      - {series: 'writ_source_lag_seconds{source="in"}', values: '0+60x10'}
+      - {series: 'writ_source_lag_seconds{source="down"}', values: '0+60x10'}
+      - {series: 'writ_source_failing{source="down"}', values: '1x10'}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: WritSourceLagging}
+      - eval_time: 8m
+        alertname: WritSourceLagging
+        exp_alerts:
+          - exp_labels: {severity: ticket, source: in}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writsourcelagging
+              summary: Source in has not caught up for more than five minutes
   - name: sources that need attention
     interval: 1m
     input_series:
