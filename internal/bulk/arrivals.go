@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	adminclient "writ/internal/admin/client"
+	"writ/internal/util/pause"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -48,8 +49,8 @@ func (a *arrivals) await(ctx context.Context, from, to [2]string) bool {
 	}
 	ref := func(e [2]string) *recordv1.Ref { return &recordv1.Ref{Tenant: tenant, Kind: e[0], Id: e[1]} }
 	lane := &nodev1.ShowLaneRequest{Lane: &nodev1.LaneName{Source: ref(from), Destination: ref(to)}, Limit: 1}
-	for pause := arrivalsPause; ; pause = min(2*pause, arrivalsPauseMax) {
-		if !sleep(ctx, pause) {
+	for delay := arrivalsPause; ; delay = min(2*delay, arrivalsPauseMax) {
+		if !pause.For(ctx, delay) {
 			return false
 		}
 		res, err := a.ask(ctx, lane)
@@ -61,7 +62,7 @@ func (a *arrivals) await(ctx context.Context, from, to [2]string) bool {
 		case code == codes.InvalidArgument: // there is no lane: nothing was sent
 			return true
 		case code == codes.PermissionDenied, code == codes.Unauthenticated, code == codes.Unimplemented:
-			return sleep(ctx, arrivalsGrace) // the token is no operator's
+			return pause.For(ctx, arrivalsGrace) // the token is no operator's
 		}
 	}
 }
@@ -95,16 +96,4 @@ func (a *arrivals) ask(ctx context.Context, lane *nodev1.ShowLaneRequest) (*node
 		a.denied.Store(&err)
 	}
 	return nil, err
-}
-
-// sleep waits, and is false if ctx ends before.
-func sleep(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }

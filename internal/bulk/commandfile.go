@@ -24,6 +24,8 @@ type commandFile struct {
 	// from and size are the part of a regular file that there was at the start.
 	from, size int64
 	pipe       bool
+	// csv converts the rows of a CSV file. It is nil for a file of JSON objects.
+	csv *csvLayout
 }
 
 // openCommandFile opens a file of commands, "-" for standard input.
@@ -55,19 +57,28 @@ func openCommandFile(path string) (*commandFile, error) {
 func (f *commandFile) Close() { _ = f.file.Close() }
 
 // read begins at the start again, if the file is regular.
-func (f *commandFile) read() (*objectReader, error) {
-	if f.pipe {
-		return newObjectReader(f.file)
+func (f *commandFile) read() (next func() (fileObject, error), err error) {
+	var raw io.Reader = f.file
+	if !f.pipe {
+		raw = io.NewSectionReader(f.file, f.from, f.size)
 	}
-	return newObjectReader(io.NewSectionReader(f.file, f.from, f.size))
+	text, err := decode(raw)
+	if err != nil {
+		return nil, err
+	}
+	if f.csv == nil {
+		return (&objectReader{in: text, line: 1}).next, nil
+	}
+	rows, err := f.csv.open(text)
+	return rows.next, err
 }
 
 // each visits every object from the start. It returns the first error of reading or of visit.
 func (f *commandFile) each(visit func(fileObject) error) error {
-	r, err := f.read()
+	next, err := f.read()
 	for err == nil {
 		var o fileObject
-		if o, err = r.next(); err == nil {
+		if o, err = next(); err == nil {
 			err = visit(o)
 		}
 	}
@@ -100,8 +111,8 @@ type objectReader struct {
 	returned bool
 }
 
-// newObjectReader detects the encoding: UTF-8 or UTF-16, optionally compressed with gzip.
-func newObjectReader(r io.Reader) (*objectReader, error) {
+// decode returns a file's text as UTF-8. The file may be UTF-8 or UTF-16, optionally compressed with gzip.
+func decode(r io.Reader) (*bufio.Reader, error) {
 	in := bufio.NewReaderSize(r, 64<<10)
 	head, err := in.Peek(4)
 	if err != nil && !errors.Is(err, io.EOF) {
@@ -116,23 +127,23 @@ func newObjectReader(r io.Reader) (*objectReader, error) {
 		if err != nil {
 			return nil, fmt.Errorf("the file looks like gzip, but cannot be decompressed: %w", err)
 		}
-		return newObjectReader(unpacked)
+		return decode(unpacked)
 	case begins("PK\x03\x04"):
-		return nil, errors.New("the file is a workbook or a zip archive: save its content as text, one JSON object per line")
+		return nil, errors.New("the file is a workbook or a zip archive: save its content as CSV (see --csv), or as one JSON object per line")
 	case begins("\xfd7zX"), begins("BZh"), begins("\x28\xb5\x2f\xfd"):
 		return nil, errors.New("the file uses an unsupported compression: decompress it, or use gzip")
 	case begins("\xff\xfe\x00\x00"), begins("\x00\x00\xfe\xff"):
 		return nil, errors.New("the file is UTF-32: save it as UTF-8")
 	case begins("\xef\xbb\xbf"): // some editors begin a file so
 		_, err = in.Discard(3)
-		return &objectReader{in: in, line: 1}, err
+		return in, err
 	case begins("\xfe\xff"), head[0] == 0 && head[1] != 0:
 		order = unicode.BigEndian
 	case begins("\xff\xfe"), head[0] != 0 && head[1] == 0:
 	default:
-		return &objectReader{in: in, line: 1}, nil
+		return in, nil
 	}
-	return &objectReader{in: bufio.NewReaderSize(unicode.UTF16(order, unicode.UseBOM).NewDecoder().Reader(in), 64<<10), line: 1}, nil
+	return bufio.NewReaderSize(unicode.UTF16(order, unicode.UseBOM).NewDecoder().Reader(in), 64<<10), nil
 }
 
 // next is the next object; io.EOF ends the file. Any other error is one of reading.
@@ -282,4 +293,5 @@ func (r *objectReader) skipLine(b byte) (err error) {
 }
 
 // lineForm is the example shown after a line that is not a command.
-const lineForm = `a line looks like this: {"kind":"account","id":"alice","key":"order-1","command":{"@type":"type.googleapis.com/writ.account.v1.Deposit","amount_minor":500,"currency":"EUR"}}`
+const lineForm = `a line looks like this: {"kind":"account","id":"alice","key":"order-1","command":{"@type":"type.googleapis.com/writ.account.v1.Deposit","amount_minor":500,"currency":"EUR"}}` +
+	" (for a CSV file, add --csv)"

@@ -25,6 +25,7 @@ type sender struct {
 	// answered is called when the cluster has answered.
 	answered func()
 	arrivals *arrivals
+	pacer    *pacer
 
 	capacity chan struct{}
 	// setState has all lines that are not reported yet, as they stand in the file, and
@@ -86,7 +87,7 @@ func newSender(cl *client.Client, cluster *adminclient.Cluster, c Config) *sende
 		client: cl, clients: c.Clients, timeout: c.Timeout, keepGoing: c.KeepGoing, answered: cluster.Answered,
 		capacity: make(chan struct{}, maxReserved), order: make(chan *sending, maxReserved), ready: make(chan *sending, maxReserved),
 		last: map[[2]string]*sending{}, failed: map[uint64]blocker{}, seed: maphash.MakeSeed(), named: map[string][]*sending{},
-		arrivals: newArrivals(cluster),
+		arrivals: newArrivals(cluster), pacer: newPacer(c.Rate),
 	}
 }
 
@@ -252,6 +253,7 @@ func (s *sender) send(ctx, calls context.Context, w *sending) {
 		w.result = heldBack("not sent, because " + by.describe())
 		return
 	}
+	s.pacer.wait(ctx)
 	if ctx.Err() != nil {
 		w.result, w.cutOff = heldBack("not sent, because the run was interrupted"), true
 		return

@@ -24,6 +24,10 @@ type Config struct {
 	From int
 	// Clients is the number of commands in flight.
 	Clients int
+	// Rate is the highest number of commands per second, or 0 for no limit. Retries do not count.
+	Rate float64
+	// CSV is set if the file is CSV.
+	CSV *CSV
 	// Check validates the file without sending it.
 	Check bool
 	// KeepGoing sends an entity's later commands even after one was refused or rejected.
@@ -88,6 +92,9 @@ func (r *fileRun) run(ctx context.Context) (err error) {
 		return err
 	}
 	defer r.file.Close()
+	if r.CSV != nil {
+		r.file.csv = &csvLayout{CSV: *r.CSV, log: r.Log}
+	}
 	if r.results, err = openResults(r.Results, r.file, r.From > 1); err != nil {
 		return err
 	}

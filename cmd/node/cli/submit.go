@@ -37,13 +37,13 @@ type submitCommand struct {
 // Run implements the subcommand.
 func (c *submitCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster, cl *client.Client, types *adminclient.Types) error {
 	if c.Data != nil {
-		if c.JSON.body != "" || c.File != "" || strings.TrimSpace(*c.Data) == "" {
-			return usage("--data takes the command's fields, or '{}' for none, and cannot be used with --file or a value for --json")
+		if c.JSON.body != "" || c.File != "" && !c.CSV || strings.TrimSpace(*c.Data) == "" {
+			return usage("--data takes the command's fields, or '{}' for none, and cannot be used with a value for --json, or with --file unless it is CSV")
 		}
 		c.JSON.body = *c.Data
 	}
 	if c.File != "" {
-		return c.runFile(ctx, std, cluster)
+		return c.runFile(ctx, std, cluster, cl, types)
 	}
 	return c.runOne(ctx, std, cl, types)
 }

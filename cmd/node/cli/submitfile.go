@@ -6,18 +6,22 @@ import (
 	"fmt"
 	"time"
 
+	"writ/actors/client"
 	adminclient "writ/internal/admin/client"
 	"writ/internal/bulk"
 )
 
 // fileFlags are the flags of submit that require --file.
 type fileFlags struct {
-	File      string `help:"Send the commands in this file, one per line: {\"kind\",\"id\",\"key\",\"command\":{\"@type\":…}}, optionally with \"issued_at\". Commands for the same entity keep their order. The whole file is checked before anything is sent. Use - for standard input; a pipe is checked and sent line by line."`
-	Check     bool   `help:"With --file: check the file, and send nothing."`
-	Results   string `placeholder:"FILE" help:"With --file: write the result of every line to this file, as JSON objects in input order."`
-	From      int    `placeholder:"LINE" help:"With --file: start at this line, to resume an interrupted run. The --results file is appended to."`
-	KeepGoing bool   `help:"With --file: keep sending an entity's commands after one of them was refused or rejected."`
-	Clients   int    `default:"64" help:"With --file: number of commands in flight. With 1, all lines are sent in file order."`
+	File      string  `help:"Send the commands in this file, one per line: {\"kind\",\"id\",\"key\",\"command\":{\"@type\":…}}, optionally with \"issued_at\". Commands for the same entity keep their order. The whole file is checked before anything is sent. Use - for standard input; a pipe is checked and sent line by line."`
+	Check     bool    `help:"With --file: check the file, and send nothing."`
+	Results   string  `placeholder:"FILE" help:"With --file: write the result of every line to this file, as JSON objects in input order."`
+	From      int     `placeholder:"LINE" help:"With --file: start at this line, to resume an interrupted run. The --results file is appended to."`
+	KeepGoing bool    `help:"With --file: keep sending an entity's commands after one of them was refused or rejected."`
+	Clients   int     `default:"64" help:"With --file: number of commands in flight. With 1, all lines are sent in file order."`
+	Rate      float64 `placeholder:"N" help:"With --file: send at most this many commands per second. Default: no limit."`
+
+	csvFlags `embed:""`
 }
 
 // needsFile returns the first flag that is set and requires --file, or "".
@@ -31,29 +35,31 @@ func (f *fileFlags) needsFile() string {
 		return "--from"
 	case f.KeepGoing:
 		return "--keep-going"
+	case f.Rate != 0:
+		return "--rate"
+	case f.CSV:
+		return "--csv"
 	}
-	return ""
+	return f.needsCSV()
 }
 
-func (c *submitCommand) runFile(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
+func (c *submitCommand) runFile(ctx context.Context, std streams, cluster *adminclient.Cluster, cl *client.Client, types *adminclient.Types) error {
 	if c.Clients < 1 {
 		return usage("--clients must be at least 1")
 	}
 	if c.From < 0 {
 		return usage("--from must be a line of the file, from 1 on")
 	}
-	for _, other := range []struct{ flag, value string }{
-		{"kind", c.Kind}, {"id", c.ID}, {"key", c.Key}, {"command", c.Command}, {"json '{...}'", c.JSON.body},
-	} {
-		if other.value != "" {
-			return usage("--%s cannot be used with --file: each line of the file has its own", other.flag)
-		}
+	if c.Rate != 0 && !(c.Rate >= 0.001) { // also refuses NaN
+		return usage("--rate must be at least 0.001 commands per second")
 	}
-	if !time.Time(c.Issued).IsZero() {
-		return usage("--issued-at cannot be used with --file: each line may have its own \"issued_at\"")
+	layout, err := c.csvLayout(ctx, cl, types)
+	if err != nil {
+		return err
 	}
 	sum, err := bulk.Run(ctx, cluster, bulk.Config{
 		File: c.File, Results: c.Results, From: c.From, Clients: c.Clients, Check: c.Check, KeepGoing: c.KeepGoing, Timeout: c.Timeout,
+		Rate: c.Rate, CSV: layout,
 		Log: std.err, NewMeter: func(total int, what string) bulk.Meter { return newMeter(std.err, total, what) },
 	})
 	var printErr error
@@ -67,4 +73,22 @@ func (c *submitCommand) runFile(ctx context.Context, std streams, cluster *admin
 		_, printErr = fmt.Fprintf(std.out, "%s checked, nothing is wrong; nothing was sent\n", count(sum.Checked, "command"))
 	}
 	return errors.Join(printErr, err)
+}
+
+// checkJSONFlags refuses the flags that do not apply to a file of JSON objects.
+func (c *submitCommand) checkJSONFlags() error {
+	if flag := c.needsCSV(); flag != "" {
+		return usage("%s requires --csv", flag)
+	}
+	for _, other := range []struct{ flag, value string }{
+		{"kind", c.Kind}, {"id", c.ID}, {"key", c.Key}, {"command", c.Command}, {"json '{...}'", c.JSON.body},
+	} {
+		if other.value != "" {
+			return usage("--%s cannot be used with --file: each line of the file has its own (for a CSV file, add --csv)", other.flag)
+		}
+	}
+	if !time.Time(c.Issued).IsZero() {
+		return usage("--issued-at cannot be used with --file: each line may have its own \"issued_at\"")
+	}
+	return nil
 }
