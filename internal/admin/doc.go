@@ -1,4 +1,5 @@
-// Package admin groups what operators use. server implements the admin services on a node, and client
-// calls them on behalf of the command line and of the web console, which is in console. auditlog records
-// admin operations, and guarantee reports whether the exactly-once guarantee currently holds.
+// Package admin groups the packages that serve operators. Package server implements the admin services on a
+// node, and package client calls them for the command line and for the web console in package console.
+// Package auditlog records admin operations, guarantee evaluates whether the exactly-once guarantee holds,
+// and background runs two control loops.
 package admin

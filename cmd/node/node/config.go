@@ -157,8 +157,8 @@ func (c Config) Validate() error {
 	if c.Shards > shardsMax {
 		errs = append(errs, fmt.Errorf("shards is %d: the limit is %d", c.Shards, shardsMax))
 	}
-	if c.Window != 0 && (c.Window < guarantee.WindowMin || c.Window > guarantee.WindowMax) {
-		errs = append(errs, fmt.Errorf("window is %v: it must be between %v and %v", c.Window, guarantee.WindowMin, guarantee.WindowMax))
+	if c.Window != 0 && (c.Window < guarantee.MinWindow || c.Window > guarantee.MaxWindow) {
+		errs = append(errs, fmt.Errorf("window is %v: it must be between %v and %v", c.Window, guarantee.MinWindow, guarantee.MaxWindow))
 	}
 	if c.AuditInterval < 0 {
 		errs = append(errs, fmt.Errorf("audit interval is %v: it must be positive", c.AuditInterval))
@@ -172,7 +172,7 @@ func (c Config) Validate() error {
 	if c.FreeMin > freeMinMax {
 		errs = append(errs, fmt.Errorf("free min is %d MiB: the maximum is %d MiB", c.FreeMin>>20, freeMinMax>>20))
 	}
-	if c.RetryHorizon < 0 || c.RetryHorizon > guarantee.WindowMax || (c.Window != 0 && c.RetryHorizon > c.Window) {
+	if c.RetryHorizon < 0 || c.RetryHorizon > guarantee.MaxWindow || (c.Window != 0 && c.RetryHorizon > c.Window) {
 		errs = append(errs, fmt.Errorf("retry horizon is %v and the window is %v: the horizon must be between 0 and the window, or a late retry would not find its key", c.RetryHorizon, c.Window))
 	}
 	if err := c.Limits.Validate(); err != nil && c.Limits != (Limits{}) {

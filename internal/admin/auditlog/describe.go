@@ -19,12 +19,12 @@ const (
 
 var (
 	secretField = regexp.MustCompile(`(^|_)(key|secret|token|password|json)s?($|_)`)
-	// The user and the query of a URL.
+	// secretInURL matches a URL, so that its user info and query can be removed.
 	secretInURL = regexp.MustCompile(`(://)(?:\S*@)?([^\s?]*)\S*`)
 )
 
-// describe gives the fields of a request on one line. It leaves out where a secret may stand,
-// if only by mistake: bytes, texts in maps (definitions), and fields that are called so.
+// describe formats the fields of a request on one line. It hides everything that could hold a secret, even by
+// mistake: bytes, string values in maps (such as definitions), and fields whose names suggest a secret.
 func describe(request proto.Message) string {
 	if request == nil {
 		return ""
@@ -39,7 +39,7 @@ func describe(request proto.Message) string {
 func fields(m protoreflect.Message) string {
 	var all []string
 	for i := range m.Descriptor().Fields().Len() {
-		if f := m.Descriptor().Fields().Get(i); m.Has(f) || f.Name() == "shard" { // 0 is a shard too
+		if f := m.Descriptor().Fields().Get(i); m.Has(f) || f.Name() == "shard" { // show shard 0, although it is the zero value
 			all = append(all, string(f.Name())+"="+field(f, m.Get(f)))
 		}
 	}
@@ -92,12 +92,13 @@ func value(f protoreflect.FieldDescriptor, v protoreflect.Value) string {
 	return v.String()
 }
 
-// quoted cuts a text, so that a long one does not hide the fields behind it.
+// quoted removes secrets from URLs in a text, and quotes it. It truncates a long text, so that the later
+// fields still fit.
 func quoted(text string) string {
-	const most = 120
+	const maxBytes = 120
 	text = secretInURL.ReplaceAllString(text[:min(len(text), 4<<10)], "$1$2")
-	if len(text) > most {
-		text = strings.ToValidUTF8(text[:most], "") + hidden
+	if len(text) > maxBytes {
+		text = strings.ToValidUTF8(text[:maxBytes], "") + hidden
 	}
 	return fmt.Sprintf("%q", text)
 }

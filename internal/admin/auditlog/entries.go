@@ -10,13 +10,14 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// Every change of the meta group carries its whole state, and so these bytes.
+// These limits keep the log small, because it is part of the meta state that every node holds.
 const (
 	logBytes     = 96 << 10
 	refusedBytes = 8 << 10
 )
 
-// Add puts entries into a log, and keeps it within its bounds. To repeat it changes nothing.
+// Add inserts entries into a log, and drops old ones if the log exceeds its limits. Adding the same entries
+// again has no effect.
 func Add(log *nodev1.AuditLog, entries ...*nodev1.Order) {
 	for _, o := range entries {
 		at, found := slices.BinarySearchFunc(log.GetOrders(), o, func(a, b *nodev1.Order) int {
@@ -33,10 +34,11 @@ func Add(log *nodev1.AuditLog, entries ...*nodev1.Order) {
 	}
 }
 
-// dropOne drops an entry if the refused operations, or else the others, exceed their byte budget.
+// dropOne drops one entry if the refused operations (or, if refused is false, the others) exceed their byte
+// budget, and reports whether it did. It drops the oldest entry of the caller that has the most.
 func dropOne(log *nodev1.AuditLog, refused bool, budget int) bool {
 	counts, oldest := map[call]int{}, map[call]int{}
-	var most call
+	var busiest call
 	for i, o := range log.GetOrders() {
 		if reason := entity.Reason(o.GetOutcome()); refused != (reason == entity.Denied || reason == entity.Unauthenticated) {
 			continue
@@ -50,17 +52,17 @@ func dropOne(log *nodev1.AuditLog, refused bool, budget int) bool {
 		if counts[like] == 1 {
 			oldest[like] = i
 		}
-		if counts[like] > counts[most] {
-			most = like
+		if counts[like] > counts[busiest] {
+			busiest = like
 		}
 	}
 	if budget < 0 {
-		log.Orders = slices.Delete(log.GetOrders(), oldest[most], oldest[most]+1)
+		log.Orders = slices.Delete(log.GetOrders(), oldest[busiest], oldest[busiest]+1)
 	}
 	return budget < 0
 }
 
-// List answers from a log and from entries that are not in it yet.
+// List answers a query from the stored log and from the entries that have not been written to it yet.
 func List(log *nodev1.AuditLog, unwritten []*nodev1.Order, req *nodev1.ListOrdersRequest) *nodev1.ListOrdersResponse {
 	log = &nodev1.AuditLog{Orders: slices.Clone(log.GetOrders()), Dropped: log.GetDropped()}
 	Add(log, unwritten...)

@@ -15,14 +15,15 @@ import (
 )
 
 const (
-	// shareFor is how long an entry takes further calls, requestsMax of how many it keeps the request.
+	// Similar calls within shareFor share one entry, which keeps the first maxRequests of their requests.
 	shareFor    = time.Minute
-	requestsMax = 8
-	// writeFor is how long an answer waits for its entry. What none waits for is written after a pause.
+	maxRequests = 8
+	// writeFor is how long a response waits for its entry to be written. All other entries are written in the
+	// background, writePause apart.
 	writeFor   = time.Second
 	writePause = 5 * time.Second
-	// linesMax is how many client calls of one caller and method are logged within shareFor.
-	linesMax = 600
+	// maxLines is how many client calls of one caller and method are logged within shareFor.
+	maxLines = 600
 	// allowed is the outcome of a client call, which is recorded before it is carried out.
 	allowed = "ALLOWED"
 )
@@ -33,27 +34,27 @@ type Log struct {
 	clock  func() time.Time
 	write  func(context.Context, []*nodev1.Order) error
 	logger *slog.Logger
-	wake   chan struct{} // one slot
+	wake   chan struct{} // wakes Run
 
 	mu        sync.Mutex
-	recent    map[call]*nodev1.Order // replaced, never changed: others may be reading them
+	recent    map[call]*nodev1.Order // the entries are replaced, never modified, because readers share them
 	unwritten nodev1.AuditLog
 	last      int64 // the newest entry's time
 	tallies   map[call]*tally
 }
 
-// tally counts client calls cheaply: an operator's token may send them at full speed.
+// tally counts client calls cheaply, because an operator's token may send them at a high rate.
 type tally struct {
-	since   time.Time
-	seen    int
-	unnoted uint64 // of these, not in an entry yet
-	from    string
+	since      time.Time
+	seen       int
+	unrecorded uint64 // the calls that no entry counts yet
+	from       string
 }
 
-// call is what the calls of one entry have in common.
+// call is the key under which similar calls share an entry.
 type call struct{ who, from, method, outcome string }
 
-// New makes the log of a node. Write must [Add] entries to the meta group's.
+// New returns the audit log of a node. write must [Add] the entries to the log in the meta state.
 func New(node string, clock func() time.Time, write func(context.Context, []*nodev1.Order) error, logger *slog.Logger) *Log {
 	return &Log{
 		node: node, clock: clock, write: write, logger: logger, wake: make(chan struct{}, 1),
@@ -61,27 +62,28 @@ func New(node string, clock func() time.Time, write func(context.Context, []*nod
 	}
 }
 
-// Begin records an order that is about to be carried out.
+// Begin records an admin operation that is about to run. Call the returned function with its outcome.
 func (l *Log) Begin(who, from, method string, request proto.Message) (end func(outcome string)) {
 	text := describe(request)
 	logger := l.about(who, from, method, text)
 	logger.Info("order given")
 	return func(outcome string) {
 		logger.Info("order ended", slog.String("outcome", outcome))
-		if l.note(call{who, from, method, outcome}, from, method, text) <= requestsMax {
+		if l.note(call{who, from, method, outcome}, from, method, text) <= maxRequests {
 			_ = l.Flush(context.Background()) // Run tries again
 		}
 	}
 }
 
-// Refused records an order that its caller may not give. However many come, they cost a few
-// lines a minute and one write in writePause. What an unauthenticated caller sent is not kept.
+// Refused records an admin operation that the caller was not allowed to run. Even a flood of them causes only
+// a few log lines per minute, and one write per writePause. The request of an unauthenticated caller is not
+// recorded.
 func (l *Log) Refused(who, from, method string, request proto.Message, reason string) {
 	like, text := call{outcome: reason}, ""
 	if who != "" {
 		like, text = call{who: who, method: method, outcome: reason}, describe(request)
 	}
-	if count := l.note(like, from, method, text); count <= requestsMax || bits.OnesCount64(count) == 1 {
+	if count := l.note(like, from, method, text); count <= maxRequests || bits.OnesCount64(count) == 1 {
 		l.about(who, from, method, text).Warn("order refused", slog.String("outcome", reason), slog.Uint64("count", count))
 	}
 }
@@ -99,17 +101,17 @@ func (l *Log) Allowed(who, method string, describe func() (from, request string)
 	}
 	t.seen++
 	seen := t.seen
-	if seen > requestsMax {
-		t.unnoted++
+	if seen > maxRequests {
+		t.unrecorded++
 	}
 	l.mu.Unlock()
 	l.wakeUp()
-	if seen > linesMax {
+	if seen > maxLines {
 		return
 	}
 	from, request := describe()
 	l.about(who, from, method, request).Info("operator call")
-	if seen <= requestsMax {
+	if seen <= maxRequests {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		t.from = from
@@ -120,9 +122,9 @@ func (l *Log) Allowed(who, method string, describe func() (from, request string)
 // noteTallies moves counted calls into entries.
 func (l *Log) noteTallies() {
 	for like, t := range l.tallies {
-		if t.unnoted > 0 {
-			l.add(like, t.from, like.method, "", t.unnoted)
-			t.unnoted = 0
+		if t.unrecorded > 0 {
+			l.add(like, t.from, like.method, "", t.unrecorded)
+			t.unrecorded = 0
 		}
 		if time.Since(t.since) >= shareFor {
 			delete(l.tallies, like)
@@ -134,27 +136,27 @@ func (l *Log) about(who, from, method, request string) *slog.Logger {
 	return l.logger.With(slog.String("who", who), slog.String("from", from), slog.String("method", method), slog.String("request", request))
 }
 
-// note returns how many calls the entry has now.
+// note adds one call to its entry, and returns the entry's new count.
 func (l *Log) note(like call, from, method, request string) uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.add(like, from, method, request, 1)
 }
 
-// add is note for any number of calls. It needs l.mu.
+// add is like note, but for any number of calls. The caller must hold l.mu.
 func (l *Log) add(like call, from, method, request string, calls uint64) uint64 {
 	now := l.clock().UnixNano()
 	maps.DeleteFunc(l.recent, func(_ call, o *nodev1.Order) bool { return time.Duration(now-o.GetFirst()).Abs() >= shareFor })
 	o := proto.CloneOf(l.recent[like])
 	if o == nil {
 		if time.Duration(l.last-now) > shareFor {
-			l.last = 0 // the clock was ahead, which must not date later entries
+			l.last = 0 // the clock was ahead; do not carry that time into later entries
 		}
 		l.last = max(now, l.last+1)
 		o = &nodev1.Order{First: l.last, Node: l.node, Who: like.who, From: from, Method: method, Outcome: like.outcome}
 	}
 	o.Last, o.Count = now, o.GetCount()+calls
-	if request != "" && len(o.GetRequests()) < requestsMax {
+	if request != "" && len(o.GetRequests()) < maxRequests {
 		o.Requests = append(o.Requests, request)
 	}
 	l.recent[like] = o
@@ -170,7 +172,7 @@ func (l *Log) wakeUp() {
 	}
 }
 
-// Unwritten are the entries that the meta group may lack. They must not be changed.
+// Unwritten returns the entries that may not be in the meta state yet. The caller must not modify them.
 func (l *Log) Unwritten() []*nodev1.Order {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -178,7 +180,7 @@ func (l *Log) Unwritten() []*nodev1.Order {
 	return slices.Clone(l.unwritten.GetOrders())
 }
 
-// Flush writes them, and waits no longer than a second.
+// Flush writes the unwritten entries to the meta group, and waits at most a second.
 func (l *Log) Flush(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, writeFor)
 	defer cancel()
@@ -195,7 +197,7 @@ func (l *Log) Flush(ctx context.Context) error {
 	return nil
 }
 
-// Run writes what is left over, until the context ends.
+// Run writes the remaining entries in the background until the context ends.
 func (l *Log) Run(ctx context.Context) {
 	wake := l.wake
 	var due <-chan time.Time

@@ -23,8 +23,8 @@ type WatcherConfig struct {
 	Window, RetryHorizon time.Duration
 }
 
-// Watcher looks at the preconditions of the guarantee once a second and keeps this
-// node's view of them.
+// Watcher evaluates the preconditions of the guarantee once per second, and keeps this node's latest view of
+// them.
 type Watcher struct {
 	node WatcherConfig
 
@@ -32,11 +32,11 @@ type Watcher struct {
 	ticked   atomic.Bool
 	checking sync.Mutex
 	judge    *guarantee.Judge
-	// oldest are the acceptance times of the oldest rows, by shards led here.
+	// oldest holds, for each shard that this node leads, when its oldest undelivered event was accepted.
 	oldest atomic.Pointer[map[uint32]time.Time]
 }
 
-// watchEvery is the pace; an alert sees a change one scrape later.
+// watchEvery is the time between two evaluations.
 const watchEvery = time.Second
 
 // NewWatcher returns a watcher. Call Run to keep its view current.
@@ -64,9 +64,9 @@ func (w *Watcher) Run(ctx context.Context, after func()) {
 	}
 }
 
-// View is this node's view. It must not be changed.
+// View returns this node's view of the guarantee. The caller must not modify it.
 func (w *Watcher) View() *writv1.Guarantee {
-	if !w.ticked.Load() { // a node may be ready before the second look
+	if !w.ticked.Load() { // the node may have become ready since the first evaluation
 		w.check(time.Now())
 	}
 	return w.last.Load()
@@ -82,7 +82,7 @@ func (w *Watcher) check(now time.Time) {
 	w.last.Store(w.judge.View(w.observe(), now))
 }
 
-// findOldestEvents finds the oldest row of every shard led here.
+// findOldestEvents finds the oldest undelivered event of every shard that this node leads.
 func (w *Watcher) findOldestEvents(ctx context.Context) {
 	p := w.node.Parts()
 	if p == nil {
@@ -100,7 +100,7 @@ func (w *Watcher) findOldestEvents(ctx context.Context) {
 		}
 		at, err := store.OldestRow(ctx)
 		switch {
-		case err != nil: // the store is being closed, or has told of its trouble
+		case err != nil: // the store is closing, or has already reported its error
 		case at == 0:
 			oldest[r.Shard()] = time.Time{}
 		default:
@@ -110,7 +110,7 @@ func (w *Watcher) findOldestEvents(ctx context.Context) {
 	w.oldest.Store(&oldest)
 }
 
-// observe collects what the preconditions are judged by.
+// observe collects the facts from which the preconditions are evaluated.
 func (w *Watcher) observe() guarantee.Observation {
 	n := w.node
 	o := guarantee.Observation{
@@ -122,7 +122,7 @@ func (w *Watcher) observe() guarantee.Observation {
 		o.Meta = "this node has not joined its cluster yet"
 		return o
 	}
-	ok, reason := p.Meta.Ready() // first: it says nothing of a state read before
+	ok, reason := p.Meta.Ready() // call first, because it does not vouch for a state that was read earlier
 	state := p.Meta.State()
 	if !ok {
 		o.Meta = reason
@@ -155,7 +155,7 @@ func observeShard(n *localnode.Node, p *localnode.Parts, shard uint32) guarantee
 	}
 	st := r.Status()
 	if st.State != replica.Serving && st.State != replica.Opening {
-		s.Trouble = string(st.State) + ": " + st.Reason
+		s.Problem = string(st.State) + ": " + st.Reason
 	}
 	s.Leads = r.Leadership() != nil
 	if !s.Leads {

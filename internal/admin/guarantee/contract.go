@@ -11,16 +11,16 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// The bounds of a window.
+// These are the limits of a window.
 const (
-	WindowMin = time.Second
-	// A key's end is a time in nanoseconds: one that overflows lies in the past, and
-	// the key would be forgotten at once.
-	WindowMax = 10 * 365 * 24 * time.Hour
+	MinWindow = time.Second
+	// MaxWindow prevents an overflow of a key's expiry time, which is in nanoseconds. An overflowed time
+	// would be in the past, and the key would expire at once.
+	MaxWindow = 10 * 365 * 24 * time.Hour
 )
 
-// WindowOf is how long keys of a kind are remembered: the contract's word for the
-// kind, else the kind's own, else the contract's for all.
+// WindowOf returns how long a kind's keys are remembered. The contract's window for that kind comes first,
+// then the window in the kind's definition, and then the contract's default.
 func WindowOf(c *nodev1.Contract, def *entity.Definition) time.Duration {
 	if d := c.GetWindowByKind()[def.Name()]; d > 0 {
 		return time.Duration(d)
@@ -40,12 +40,13 @@ func Windows(c *nodev1.Contract, registry *entity.Registry) map[string]time.Dura
 	return all
 }
 
-// CheckContract names every promise of a contract that contradicts another one.
+// CheckContract reports every inconsistency in a contract, such as a window that is shorter than the retry
+// horizon.
 func CheckContract(c *nodev1.Contract, registry *entity.Registry) error {
 	var errs []error
 	horizon := time.Duration(c.GetRetryHorizon())
-	if window := time.Duration(c.GetWindow()); window < WindowMin {
-		errs = append(errs, fmt.Errorf("window is %v: the minimum is %v", window, WindowMin))
+	if window := time.Duration(c.GetWindow()); window < MinWindow {
+		errs = append(errs, fmt.Errorf("window is %v: the minimum is %v", window, MinWindow))
 	} else if window < horizon {
 		errs = append(errs, fmt.Errorf("window is %v, but clients may retry a key for %v: a late retry would be executed again; raise --window or lower --retry-horizon", window, horizon))
 	}
@@ -57,17 +58,16 @@ func CheckContract(c *nodev1.Contract, registry *entity.Registry) error {
 	}
 	all := Windows(c, registry)
 	for _, kind := range slices.Sorted(maps.Keys(all)) {
-		if d := all[kind]; d != time.Duration(c.GetWindow()) && (d < WindowMin || d < horizon) {
+		if d := all[kind]; d != time.Duration(c.GetWindow()) && (d < MinWindow || d < horizon) {
 			errs = append(errs, fmt.Errorf("window of kind %s is %v, but clients may retry a key for %v, and the minimum is %v: raise the kind's window or lower --retry-horizon",
-				kind, d, horizon, WindowMin))
+				kind, d, horizon, MinWindow))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// CheckAmended checks a contract that is made or changed now. What is checked here
-// alone could stand in the contract of a running cluster, which must not stop its
-// nodes.
+// CheckAmended validates a new or changed contract. It is stricter than [CheckContract], whose rules also
+// apply to stored contracts and would stop the nodes of a running cluster.
 func CheckAmended(c *nodev1.Contract, registry *entity.Registry) error {
 	errs := []error{CheckContract(c, registry)}
 	if d := time.Duration(c.GetRetryHorizon()); d < 0 {
@@ -77,23 +77,23 @@ func CheckAmended(c *nodev1.Contract, registry *entity.Registry) error {
 	}
 	for _, kind := range slices.Sorted(maps.Keys(c.GetWindowByKind())) {
 		if d := time.Duration(c.GetWindowByKind()[kind]); d <= 0 {
-			errs = append(errs, fmt.Errorf("window of kind %s is %v: give at least %v, or 0 to remove the contract's window for that kind", kind, d, WindowMin))
+			errs = append(errs, fmt.Errorf("window of kind %s is %v: give at least %v, or 0 to remove the contract's window for that kind", kind, d, MinWindow))
 		}
 	}
-	if d := time.Duration(c.GetWindow()); d > WindowMax {
-		errs = append(errs, fmt.Errorf("window is %v: the maximum is %v", d, WindowMax))
+	if d := time.Duration(c.GetWindow()); d > MaxWindow {
+		errs = append(errs, fmt.Errorf("window is %v: the maximum is %v", d, MaxWindow))
 	}
 	all := Windows(c, registry)
 	for _, kind := range slices.Sorted(maps.Keys(all)) {
-		if d := all[kind]; d != time.Duration(c.GetWindow()) && d > WindowMax {
-			errs = append(errs, fmt.Errorf("window of kind %s is %v: the maximum is %v", kind, d, WindowMax))
+		if d := all[kind]; d != time.Duration(c.GetWindow()) && d > MaxWindow {
+			errs = append(errs, fmt.Errorf("window of kind %s is %v: the maximum is %v", kind, d, MaxWindow))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// Drift says how this node's settings differ from the contract; nil if they agree.
-// A setting that was not given follows the contract.
+// Drift reports how this node's settings differ from the contract, or returns nil. A setting of zero was not
+// given, and never differs.
 func Drift(contract *nodev1.Contract, window, horizon time.Duration) error {
 	var errs []error
 	if window != 0 && window != time.Duration(contract.GetWindow()) {
@@ -107,7 +107,7 @@ func Drift(contract *nodev1.Contract, window, horizon time.Duration) error {
 	return errors.Join(errs...)
 }
 
-// Amend changes what the request names.
+// Amend applies the fields that are set in a request to a contract.
 func Amend(c *nodev1.Contract, req *nodev1.SetContractRequest) {
 	if req.Window != nil {
 		c.Window = req.GetWindow()

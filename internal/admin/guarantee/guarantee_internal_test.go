@@ -52,7 +52,7 @@ func TestEveryPreconditionCanBreak(t *testing.T) {
 		"leaders_known":         {func(o *Observation) { o.Shards[1].Leader = "" }, func(o *Observation) { o.Shards = nil }},
 		"meta_group":            {func(o *Observation) { o.Meta = "no leader" }},
 		"replicas_complete":     {func(o *Observation) { o.Shards[0].Live = 2 }, func(o *Observation) { o.Shards[1].Dead = []string{"n3"} }},
-		"storage_sound":         {func(o *Observation) { o.Shards[1].Trouble = "quarantined: truncated" }},
+		"storage_sound":         {func(o *Observation) { o.Shards[1].Problem = "quarantined: truncated" }},
 		"nodes_connected":       {func(o *Observation) { o.BrokenLinks = []*nodev1.Link{{To: "n2", Via: "n3"}} }},
 		"disk_space":            {func(o *Observation) { o.Disk = "full" }},
 		"clocks_agree":          {func(o *Observation) { o.Clock = "ahead" }},
@@ -224,7 +224,7 @@ func TestContractIsChecked(t *testing.T) {
 		want   string // "": good
 	}{
 		"good":                    {func(*nodev1.Contract) {}, ""},
-		"the longest window":      {func(c *nodev1.Contract) { c.Window = int64(WindowMax) }, ""},
+		"the longest window":      {func(c *nodev1.Contract) { c.Window = int64(MaxWindow) }, ""},
 		"a longer window":         {func(c *nodev1.Contract) { c.Window = math.MaxInt64 }, "the maximum is 87600h"},
 		"negative window":         {func(c *nodev1.Contract) { c.Window = -1 }, "the minimum is 1s"},
 		"negative horizon":        {func(c *nodev1.Contract) { c.RetryHorizon = -5 }, "must not be negative"},

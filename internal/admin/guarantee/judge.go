@@ -15,16 +15,17 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// Judge makes one node's views of the guarantee. It is for one goroutine at a time.
+// Judge computes one node's view of the guarantee, and tracks since when each precondition has been met or
+// unmet. It is not safe for concurrent use.
 type Judge struct {
-	node  string
-	log   *slog.Logger
-	stand map[string]conditionState
+	node   string
+	log    *slog.Logger
+	states map[string]conditionState
 }
 
 // NewJudge makes a judge that logs when a precondition changes.
 func NewJudge(node string, log *slog.Logger) *Judge {
-	return &Judge{node: node, log: log, stand: map[string]conditionState{}}
+	return &Judge{node: node, log: log, states: map[string]conditionState{}}
 }
 
 // conditionState is the state of a precondition, and when it last changed.
@@ -33,18 +34,18 @@ type conditionState struct {
 	since  time.Time
 }
 
-// View judges all preconditions.
+// View evaluates all preconditions and clauses for an observation.
 func (j *Judge) View(o Observation, now time.Time) *writv1.Guarantee {
 	g := &writv1.Guarantee{Nodes: []string{j.node}, Contract: contractView(o)}
 	for _, pre := range preconditions() {
 		reason := pre.unmet(o)
-		st, known := j.stand[pre.name]
+		st, known := j.states[pre.name]
 		if !known || (st.reason == "") != (reason == "") {
 			st.since = now
 			j.logChange(pre.name, reason, known)
 		}
 		st.reason = reason
-		j.stand[pre.name] = st
+		j.states[pre.name] = st
 		view := &writv1.Precondition{Name: pre.name, About: pre.about, Met: reason == "", Since: timestamppb.New(st.since), Advisory: pre.clause == advisory}
 		if reason != "" {
 			view.Reasons = []string{j.node + ": " + reason}
@@ -67,8 +68,8 @@ func (j *Judge) logChange(name, reason string, known bool) {
 	}
 }
 
-// WantedReplicas is how many voters each shard should have: fewer than the
-// replication only where there are not enough nodes.
+// WantedReplicas returns how many voters each shard should have. That is the replication factor, or the
+// number of nodes if there are fewer.
 func WantedReplicas(state *nodev1.MetaState) int {
 	nodes := 0
 	for _, entry := range state.GetNodes() {
@@ -79,7 +80,7 @@ func WantedReplicas(state *nodev1.MetaState) int {
 	return min(nodes, int(state.GetReplication()))
 }
 
-// contractView is the contract for clients.
+// contractView converts the contract to the form that clients see.
 func contractView(o Observation) *writv1.Contract {
 	if o.Contract == nil {
 		return nil
@@ -134,7 +135,7 @@ func boundaryEvidence(node string, o Observation) []string {
 	return []string{fmt.Sprintf("%s: ends of lanes that were compared with the other end: %d", node, checked)}
 }
 
-// conclude makes the clauses from the preconditions.
+// conclude derives the clauses of g from its preconditions.
 func conclude(g *writv1.Guarantee, evidence map[clause][]string) {
 	by := map[string]*writv1.Precondition{}
 	for _, pre := range g.GetPreconditions() {
@@ -162,7 +163,7 @@ func conclude(g *writv1.Guarantee, evidence map[clause][]string) {
 					since = at
 				}
 				c.Evidence = append(c.Evidence, pre.about)
-			case c.Held || at.Before(since): // the first violation counts from the earliest
+			case c.Held || at.Before(since): // a clause is violated since its earliest unmet precondition
 				since = at
 				c.Held = false
 			}
@@ -173,7 +174,7 @@ func conclude(g *writv1.Guarantee, evidence map[clause][]string) {
 					c.Violated = append(c.Violated, pre.name)
 				}
 				for _, reason := range view.GetReasons() {
-					if !slices.Contains(c.Evidence, reason) { // a silent node is one for each of them
+					if !slices.Contains(c.Evidence, reason) { // a silent node gives the same reason for several preconditions
 						c.Evidence = append(c.Evidence, reason)
 					}
 				}
@@ -198,7 +199,7 @@ func windowEvidence(c *writv1.Contract) []string {
 	return out
 }
 
-// sinkEvidence says what each sink can promise.
+// sinkEvidence returns one line for each sink, which states the guarantee that it can give.
 func sinkEvidence(o Observation) (lines []string) {
 	for _, s := range o.Sinks {
 		lines = append(lines, fmt.Sprintf("%s%s (%s): %s", sinkLine, s.GetName(), s.GetType(), s.GetPromise()))
@@ -208,7 +209,7 @@ func sinkEvidence(o Observation) (lines []string) {
 
 const sinkLine = "sink "
 
-// sinkEvidenceIn finds those lines in a node's view. They are the same on all nodes.
+// sinkEvidenceIn extracts the lines of sinkEvidence from a node's view. They are the same on all nodes.
 func sinkEvidenceIn(view *writv1.Guarantee) (lines []string) {
 	for _, c := range view.GetClauses() {
 		for _, line := range c.GetEvidence() {

@@ -9,12 +9,13 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// Merge puts views together: a precondition is met if it is on every node, since
-// the last of them; if not, it is not met since the first. One of which a node has
-// the only evidence is unknown, since now, while that node is silent.
-// A node that is down leads nothing, and what it knew of the shards that it led their
-// new leaders find, if there are any: then it tells of its replicas and its disk only.
-// The first view is that of the node that asks.
+// Merge combines the views of several nodes. The first view must be that of the calling node. A precondition
+// is met if it is met on every node, since the latest of their times. Otherwise it is unmet since the
+// earliest.
+//
+// A precondition that each node evaluates for itself is unknown while a node is silent. If the silent node is
+// down, that applies only to the degradation clause, because new leaders have taken over the checks of its
+// shards.
 func Merge(views []*writv1.Guarantee, silent []string, down func(node string) bool, now time.Time) *writv1.Guarantee {
 	g := &writv1.Guarantee{Contract: views[0].GetContract(), Silent: silent}
 	evidence := map[clause][]string{}
@@ -32,7 +33,7 @@ func Merge(views []*writv1.Guarantee, silent []string, down func(node string) bo
 			}
 		}
 		for _, c := range v.GetClauses() {
-			// The first lines are the node's own; the others are made again.
+			// Keep only the line that describes the node. conclude generates the other lines again.
 			if own := ownEvidence(clause(c.GetName())); own && len(c.GetEvidence()) > 0 {
 				evidence[clause(c.GetName())] = append(evidence[clause(c.GetName())], c.GetEvidence()[0])
 			}
@@ -51,8 +52,8 @@ func Merge(views []*writv1.Guarantee, silent []string, down func(node string) bo
 	return g
 }
 
-// connected reports whether a node sees a leader of every group, so that a node that
-// is down for it has successors: it may itself be the one that is cut off.
+// connected reports whether a node sees a leader for every shard and for the meta group. Only then can it
+// assume that a node that seems down has been succeeded; otherwise it may itself be cut off.
 func connected(view *writv1.Guarantee) bool {
 	met := 0
 	for _, pre := range view.GetPreconditions() {
@@ -63,13 +64,12 @@ func connected(view *writv1.Guarantee) bool {
 	return met == 2
 }
 
-// ownEvidence reports whether the first line of a clause's evidence tells of one
-// node.
+// ownEvidence reports whether the first line of a clause's evidence describes a single node.
 func ownEvidence(c clause) bool {
 	return c == clauseScope || c == clauseReplay || c == clauseBoundary
 }
 
-// add adds one node's view of a precondition to what is known.
+// add merges one node's view of a precondition into to.
 func add(to, view *writv1.Precondition) {
 	later := view.GetSince().AsTime().After(to.GetSince().AsTime())
 	switch {

@@ -24,8 +24,7 @@ const (
 	advisory clause = ""
 )
 
-// promises are the clauses in their order, in short; docs/concepts/guarantee.md has them in
-// full.
+// promises returns the clauses in order, each with a summary. docs/concepts/guarantee.md has the full text.
 func promises() []struct {
 	clause clause
 	text   string
@@ -42,20 +41,19 @@ func promises() []struct {
 	}
 }
 
-// Observation is all that preconditions are judged by: what one node sees at one
-// moment.
+// Observation is a snapshot of everything that one node needs to evaluate the preconditions.
 type Observation struct {
-	Meta      string // why the meta group does not answer, "" if it does
+	Meta      string // why the meta group does not answer, or ""
 	Contract  *nodev1.Contract
 	Drift     error
 	Windows   map[string]time.Duration // by kind
 	Shards    []ObservedShard
-	Disk      string // why the disk is no good
+	Disk      string // why the disk has too little free space, or ""
 	Clock     string // why the node's clock is wrong, or ""
 	State     *nodev1.MetaState
 	Audits    []verify.View
 	Sinks     []sink.Status
-	Replicate int // replicas that each shard should have
+	Replicate int // the number of replicas that each shard should have
 	// BrokenLinks are this node's links to live nodes that are not direct, ordered by node.
 	BrokenLinks []*nodev1.Link
 }
@@ -64,26 +62,26 @@ type Observation struct {
 type ObservedShard struct {
 	Shard  uint32
 	Leader string
-	// Leads: the leadership is here. Then live and voters are known.
+	// Leads is true if this node leads the shard. Only then are Live and Voters set.
 	Leads        bool
 	Live, Voters int
-	// Dead are the nodes of the placement that gossip does not have alive.
+	// Dead lists the nodes of the shard's placement that gossip does not see alive.
 	Dead []string
 	// Missing says why this node lacks its replica of a child of a split, or is "".
 	Missing string
-	// Trouble of the local replica, "" if there is none or no replica.
-	Trouble string
+	// Problem describes the local replica's problem, or is "".
+	Problem string
 }
 
-// precondition is one thing that a clause rests on.
+// precondition is a condition that a clause depends on.
 type precondition struct {
 	name   string
 	clause clause
 	about  string
-	// own: what it is judged by is known to one node alone, of its replicas and disk,
-	// or of the shards that it leads. What is known to all need not be told by each.
+	// own is true if each node can evaluate the condition only for itself: for its replicas, its disk, or the
+	// shards that it leads. The other conditions look the same from every node.
 	own bool
-	// unmet says why it is not met, "" if it is.
+	// unmet says why the condition is not met, or returns "".
 	unmet func(Observation) string
 }
 
@@ -95,7 +93,8 @@ const (
 	ZonesRedundant = "zones_redundant"
 )
 
-// preconditions are all of them. Their names are labels and stand in alerts.
+// preconditions returns all preconditions. Their names are metric labels that alerts refer to, so they must
+// not change.
 func preconditions() []precondition {
 	return []precondition{
 		{"effects_match_keys", clauseScope, "the consistency check finds as many effects as keys, and no inconsistency in the stores", true, found(verify.Recount)},
@@ -111,11 +110,11 @@ func preconditions() []precondition {
 		{ClocksAgree, clauseDegradation, "the node's clock has not jumped, and is close to the clocks of most other nodes", true, func(o Observation) string { return o.Clock }},
 		{ZonesRedundant, advisory, "every shard keeps its majority if one zone is lost", false, zonesRedundant},
 		{"sinks_ready", clauseDegradation, "the node has the connector and the secrets of every sink", true, sinksReady},
-		{"lanes_agree", clauseBoundary, "both ends of every lane agree: nothing is applied that was not sent, nothing confirmed that was not applied", true, found(verify.Phantom, verify.Lost)},
+		{"lanes_agree", clauseBoundary, "both ends of every lane agree: nothing is applied that was not sent, nothing acknowledged that was not applied", true, found(verify.Phantom, verify.Lost)},
 	}
 }
 
-// reasonsShown bounds what a reason lists.
+// reasonsShown is the maximum number of items that one reason lists.
 const reasonsShown = 5
 
 func list(reasons []string) string { return strings.Join(shorten(reasons), "; ") }
@@ -128,7 +127,7 @@ func shorten(items []string) []string {
 	return items
 }
 
-// found is unmet while the auditor knows of such findings.
+// found returns a check that fails while the auditor has findings of the given classes.
 func found(kinds ...verify.Class) func(Observation) string {
 	return func(o Observation) string {
 		var reasons []string
@@ -191,7 +190,7 @@ func replicasComplete(o Observation) string {
 		case s.Leads && s.Live < o.Replicate:
 			reasons = append(reasons, fmt.Sprintf("shard %d: %d of %d voters are alive, %d are required", s.Shard, s.Live, s.Voters, o.Replicate))
 		case s.Leads:
-		case len(s.Dead) > 0: // the leader knows better, if there is one
+		case len(s.Dead) > 0: // a follower has only gossip to go by
 			reasons = append(reasons, fmt.Sprintf("shard %d: not alive: %s", s.Shard, strings.Join(s.Dead, ", ")))
 		}
 	}
@@ -229,8 +228,8 @@ func nodesConnected(o Observation) string {
 func storageHealthy(o Observation) string {
 	var reasons []string
 	for _, s := range o.Shards {
-		if s.Trouble != "" {
-			reasons = append(reasons, fmt.Sprintf("shard %d: %s", s.Shard, s.Trouble))
+		if s.Problem != "" {
+			reasons = append(reasons, fmt.Sprintf("shard %d: %s", s.Shard, s.Problem))
 		}
 	}
 	return list(reasons)
