@@ -70,6 +70,7 @@ const (
 	TimersFired      = ports.TimersFired
 	TimersSkipped    = ports.TimersSkipped
 	TimersFailed     = ports.TimersFailed
+	TimersRefused    = ports.TimersRefused
 	TimersParked     = ports.TimersParked
 	TimersRejected   = ports.TimersRejected
 	TimerLateness    = ports.TimerLateness
@@ -89,6 +90,7 @@ const LogTimerRejected = activation.LogTimerRejected
 const (
 	TimerParked   = timerqueue.Parked
 	TimerLate     = timerqueue.Late
+	TimerAhead    = timerqueue.Ahead
 	TimerRejected = timerqueue.Rejected
 )
 

@@ -1,11 +1,13 @@
 package actors_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -15,6 +17,7 @@ import (
 
 	"writ/actors"
 	"writ/actors/entity"
+	"writ/internal/format"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -87,6 +90,8 @@ type world struct {
 	leaderships []*leadership
 	transport   *transport
 	metrics     *metrics
+	cfg         actors.Config
+	format      atomic.Uint32 // the active one
 }
 
 type worldConfig struct {
@@ -97,6 +102,7 @@ type worldConfig struct {
 	// generation is the log time whose keys are forgotten together; 1 ms if 0. A
 	// long run needs more: each has a filter of its own in memory.
 	generation time.Duration
+	format     uint32 // the active one at the start; the newest if 0
 }
 
 func newWorld(tb testing.TB, c worldConfig) *world {
@@ -121,9 +127,12 @@ func newWorld(tb testing.TB, c worldConfig) *world {
 		Retry:  actors.Retry{First: time.Millisecond, Most: 4 * time.Millisecond},
 		Logger: slog.New(slog.DiscardHandler), ConfirmInterval: time.Millisecond,
 	}
+	w.format.Store(cmp.Or(c.format, format.Max))
+	cfg.Format = w.format.Load
 	if c.change != nil {
 		c.change(&cfg)
 	}
+	w.cfg = cfg
 	if w.rt, err = actors.New(cfg); err != nil {
 		tb.Fatal(err)
 	}
@@ -136,7 +145,7 @@ func newWorld(tb testing.TB, c worldConfig) *world {
 			tb.Fatal(err)
 		}
 		w.stores = append(w.stores, store)
-		w.logs = append(w.logs, &log{t: tb, store: store, poke: w.metrics.poke})
+		w.logs = append(w.logs, &log{t: tb, store: store, poke: w.metrics.poke, format: w.format.Load})
 		w.leaderships = append(w.leaderships, nil)
 		seen := actors.Store(store)
 		if c.wrap != nil {

@@ -9,7 +9,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/internal/format"
 	"writ/internal/util/fakeleader"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
@@ -17,9 +16,10 @@ import (
 
 // log stands for a shard's Raft group of one: what is proposed is applied.
 type log struct {
-	t     testing.TB
-	store *persistence.Store
-	poke  func() // wakes tests that wait
+	t      testing.TB
+	store  *persistence.Store
+	format func() uint32
+	poke   func() // wakes tests that wait
 
 	mu    sync.Mutex
 	index uint64
@@ -31,7 +31,7 @@ type log struct {
 func (l *log) apply(term uint64, logTime int64, records ...*recordv1.Record) []error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	data, err := proto.Marshal(&recordv1.Entry{Format: format.Max, LogTime: logTime, Records: records})
+	data, err := proto.Marshal(&recordv1.Entry{Format: l.format(), LogTime: logTime, Records: records})
 	if err != nil {
 		l.t.Error(err)
 		return make([]error, len(records))

@@ -1,7 +1,9 @@
 package actors
 
 import (
+	"cmp"
 	"context"
+	"iter"
 
 	"writ/actors/entity"
 	"writ/actors/internal/activation"
@@ -124,12 +126,45 @@ func (r *Runtime) ChangeTimer(ctx context.Context, number uint32, req *nodev1.Ch
 	return err
 }
 
-// LaneTrouble is what the rows of a lane wait for on their way, if this node leads the
-// shard of the source and has tried to send them; "" if nothing is known.
+// LaneTrouble returns why a lane does not get on: the transient error of its latest delivery, or the
+// reason why it cannot be purged. It returns "" if nothing is known, which is always the case unless
+// this node leads the shard of the lane's source.
 func (r *Runtime) LaneTrouble(number uint32, source, destination entity.Ref) string {
 	s := r.shard(number)
 	if s == nil {
 		return ""
 	}
-	return s.TransientErrors.Of(source, destination)
+	text, _ := s.TransientErrors.Of(source, destination)
+	return cmp.Or(text, s.purgeFailures.Of(source, destination))
+}
+
+// LanePostponed reports whether the handler at a lane's destination has answered the latest delivery
+// with NotYet.
+func (r *Runtime) LanePostponed(number uint32, source, destination entity.Ref) bool {
+	s := r.shard(number)
+	if s == nil {
+		return false
+	}
+	_, reason := s.TransientErrors.Of(source, destination)
+	return reason == entity.NotYet
+}
+
+// UnpurgedLanes yields the source and destination of each lane that this node has failed to purge
+// from a shard. LaneTrouble returns the reasons.
+func (r *Runtime) UnpurgedLanes(number uint32) iter.Seq2[entity.Ref, entity.Ref] {
+	return func(yield func(source, destination entity.Ref) bool) {
+		if s := r.shard(number); s != nil {
+			s.purgeFailures.Lanes(yield)
+		}
+	}
+}
+
+// TimerDelay returns why a due timer of a shard that this node leads does not fire, or "" if no reason
+// is known apart from the one that the timer itself stores.
+func (r *Runtime) TimerDelay(number uint32, ref entity.Ref, name string) string {
+	held, s := r.cfg.TimersHeld(), r.shard(number)
+	if held != "" || s == nil {
+		return held
+	}
+	return s.timerRefusals.Of(ref, name)
 }

@@ -14,7 +14,9 @@ import (
 	"writ/actors/internal/activation"
 	"writ/actors/internal/actorsystem"
 	"writ/actors/internal/admission"
+	"writ/actors/internal/purge"
 	"writ/actors/internal/relay"
+	"writ/actors/internal/timerqueue"
 )
 
 // Runtime hosts the activations of one node. All methods may be called from any
@@ -43,6 +45,9 @@ type shard struct {
 	activations atomic.Int64    // number of activations that have not terminated
 	// crowded is written by the shard actor and read by the entry point.
 	crowded crowded
+	// These tell operators why timers do not fire and why lanes cannot be purged.
+	timerRefusals timerqueue.Refusals
+	purgeFailures purge.Failures
 	// ended is closed when the shard actor has stopped.
 	ended chan struct{}
 	// left is closed when Drop has stopped waiting for a handler that does not return.

@@ -1,7 +1,6 @@
 package actors_test
 
 import (
-	"log/slog"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -10,23 +9,20 @@ import (
 	"writ/actors"
 	"writ/actors/entity"
 	writv1 "writ/proto/writ/v1"
-	"writ/sharding"
 )
 
-// deploy replaces the runtime by one with another kind, on the same stores, after a pause.
-func (w *world) deploy(down time.Duration, k entity.Definer) {
+// deploy replaces the runtime by one with other kinds, on the same stores, after a pause.
+func (w *world) deploy(down time.Duration, kinds ...entity.Definer) {
 	w.t.Helper()
-	registry, err := entity.NewRegistry(k)
-	if err != nil {
+	var err error
+	if w.cfg.Registry, err = entity.NewRegistry(kinds...); err != nil {
 		w.t.Fatal(err)
 	}
 	if err := w.rt.Close(w.t.Context()); err != nil {
 		w.t.Fatal(err)
 	}
 	<-time.After(down)
-	if w.rt, err = actors.New(actors.Config{
-		Node: "n1", Registry: registry, Map: func() sharding.Map { return sharding.Unsplit(w.shards) }, Courier: w.transport, Logger: slog.New(slog.DiscardHandler),
-	}); err != nil {
+	if w.rt, err = actors.New(w.cfg); err != nil {
 		w.t.Fatal(err)
 	}
 	for i, store := range w.stores {

@@ -186,8 +186,12 @@ func (s *shardActor) begin(leadership Leadership) {
 	context.AfterFunc(leadership.Context(), func() { s.rt.system.Send(s.shard.shardActor, &leadershipEnded{leadership}) })
 	s.takeover.begin(s)
 	cfg, system, number, store, self := &s.rt.cfg, s.rt.system, s.shard.Number, s.shard.Store, s.shard.shardActor
-	s.timers = timerqueue.Start(cfg, system, timerqueue.Shard{Number: number, Store: store, Leadership: leadership, Actor: self})
-	s.purger = purge.New(cfg, system, s.rt.sender, purge.Shard{Number: number, Store: store, Leadership: leadership, Actor: self})
+	s.timers = timerqueue.Start(cfg, system, timerqueue.Shard{
+		Number: number, Store: store, Leadership: leadership, Actor: self, Refusals: &s.shard.timerRefusals,
+	})
+	s.purger = purge.New(cfg, system, s.rt.sender, purge.Shard{
+		Number: number, Store: store, Leadership: leadership, Actor: self, Failures: &s.shard.purgeFailures,
+	})
 	s.rt.log.Info("shard is led", s.attr(), slog.Uint64("epoch", epoch), slog.Uint64("term", term))
 }
 

@@ -61,7 +61,7 @@ func (s *shardActor) turnPage(c actor.Context, p *page) {
 	}
 	t.reading = false
 	if p.err != nil {
-		s.rt.log.Error("cannot list the entities that have undelivered events", s.attr(), slog.Any("error", p.err))
+		s.rt.cfg.LogReadError("cannot list the entities that have undelivered events", p.err, s.attr())
 		return // the next tick reads again
 	}
 	if len(p.refs) == 0 {

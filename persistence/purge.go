@@ -2,10 +2,12 @@ package persistence
 
 import (
 	"errors"
+	"strings"
 
 	"writ/actors/entity"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/shardfile"
+	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"
 )
 
@@ -90,4 +92,74 @@ func (s *Store) Fence(source entity.Ref) (fence []byte, err error) {
 		return nil
 	})
 	return fence, err
+}
+
+// KeyHorizon tells which commands of a kind may have had their keys forgotten: those issued at or
+// before own, and those issued at or before shared plus an allowance for the client's clock. shared
+// covers the keys of all kinds that were stored before format 5. Both are Unix nanoseconds, or 0.
+func (s *Store) KeyHorizon(kind string) (own, shared int64) {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	shared = s.machine.Header.ExpiredThrough
+	for _, h := range s.machine.Header.KeyHorizons {
+		switch h.Kind {
+		case "":
+			shared = h.Forgotten
+		case kind:
+			own = h.Forgotten
+		}
+	}
+	return own, shared
+}
+
+// AppliedLogTime returns the log time from which a new leader would continue, and whether the shard
+// holds idempotency keys.
+func (s *Store) AppliedLogTime() (logTime int64, hasKeys bool) {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return s.machine.Header.LogTime, s.machine.Header.Counters.KeysLive > 0
+}
+
+// NextDue returns the earliest log time at which an entity is due for expiry or removal, or 0.
+func (s *Store) NextDue() (due int64, err error) {
+	err = s.readPurge(func(v *shardfile.View) error {
+		if c := v.Cursor(codec.PurgeBucket, codec.PurgeDue); c.First() {
+			due = int64(codec.ReadNumber(c.Key()[len(codec.PurgeDue):]))
+		}
+		return nil
+	})
+	return due, err
+}
+
+// ScanDue calls yield for the entities of the wanted kinds, starting at position from ("" for the
+// beginning). The records have only Version, Due, UsedAt, and an empty State if the entity has one. It
+// visits at most limit entities, and returns the position at which to continue, or "" at the end.
+func (s *Store) ScanDue(
+	from string, limit int, wanted func(kind string) bool, yield func(entity.Ref, *recordv1.EntityRecord),
+) (next string, err error) {
+	err = s.inSteps(codec.StateBucket, "", from, func(_ *shardfile.View, c *shardfile.Cursor) (string, error) {
+		limit--
+		if limit < 0 {
+			next = strings.Clone(c.Key())
+			return "", nil
+		}
+		ref, subkey, err := codec.CutRef(strings.Clone(c.Key()))
+		if err == nil && !wanted(ref.Kind) {
+			kind, _ := codec.CutKind(c.Key())
+			return kind + "\xff\xff", nil // after the length of any id
+		}
+		if err != nil || subkey != "\x00" {
+			return c.Key() + "\x00", err
+		}
+		v, err := codec.ParseEntity(c.Value())
+		rec := &recordv1.EntityRecord{Version: v.Version, Due: v.Due, UsedAt: v.UsedAt}
+		if v.State != nil {
+			rec.State = &recordv1.Payload{}
+		}
+		if err == nil {
+			yield(ref, rec)
+		}
+		return c.Key() + "\x00", err
+	})
+	return next, err
 }

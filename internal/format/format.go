@@ -56,6 +56,10 @@ const (
 	UnknownOutcomes uint32 = 5
 	// JournalLogTimes is the first format in which a journal entry stores its log time.
 	JournalLogTimes uint32 = 5
+	// KeyHorizons is the first format in which a shard tracks its forgotten keys per kind.
+	KeyHorizons uint32 = 5
+	// LastUse is the first format in which an entity that expires when idle records its last use.
+	LastUse uint32 = 5
 
 	// current is the format of this version.
 	current uint32 = 5

@@ -49,6 +49,7 @@ func counterHelp() map[actors.Counter]struct{ help, label string } {
 		actors.TimersSkipped:  {"Missed times of repeated timers that were skipped, by how late they were found.", "late"},
 		actors.TimersFailed:   {"Failures of timers' commands.", ""},
 		actors.TimersRejected: {"Firings of timers whose command was rejected, and that were not parked for it.", ""},
+		actors.TimersRefused:  {"Attempts to fire a due timer that were refused before or at its commit. They are repeated.", ""},
 		actors.TimersParked:   {"Timers parked after too many failures.", ""},
 	}
 }

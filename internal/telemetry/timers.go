@@ -36,7 +36,7 @@ func newTimerCollector(node Sources, meter *meter) *timerCollector {
 	return &timerCollector{
 		node: node, meter: meter,
 		desc: prometheus.NewDesc("writ_timer_problems",
-			"Timers of shards led here that are parked, over a minute late, or whose last firing was rejected.", []string{"shard", "problem"}, nil),
+			"Timers of shards led here that are parked, over a minute late, set by a clock that was ahead, or whose last firing was rejected.", []string{"shard", "problem"}, nil),
 		replies: prometheus.NewDesc("writ_replies_pending", "Deferred replies that are pending in shards led here.", nil, nil),
 		oldestPending: prometheus.NewDesc("writ_idempotency_oldest_pending_age_seconds",
 			"Age of the oldest command that has been executed, and is not yet committed or waits for its deferred reply; 0 if there is none.", nil, nil),
@@ -73,13 +73,13 @@ func (c *timerCollector) collectShards(out chan<- prometheus.Metric) (replies re
 		if scan == nil {
 			scan = &timerScan{}
 		}
-		if scan.advance(store, c.node.Clock().UnixNano(), timerScanBudget/time.Duration(len(replicas))) != nil {
+		if scan.advance(store, c.node.Clocks.ClusterTime().UnixNano(), timerScanBudget/time.Duration(len(replicas))) != nil {
 			continue // an unreadable store has alerts of its own
 		}
 		scans[r.Shard()] = scan
 		replies.count += max(scan.replies.count, scan.partialReplies.count)
 		replies.oldest = max(replies.oldest, scan.replies.oldest, scan.partialReplies.oldest)
-		for _, problem := range []string{actors.TimerParked, actors.TimerLate, actors.TimerRejected} {
+		for _, problem := range []string{actors.TimerParked, actors.TimerLate, actors.TimerRejected, actors.TimerAhead} {
 			n := max(scan.complete[problem], scan.partial[problem])
 			out <- prometheus.MustNewConstMetric(c.desc, prometheus.GaugeValue, float64(n), strconv.FormatUint(uint64(r.Shard()), 10), problem)
 		}

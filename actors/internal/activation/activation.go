@@ -16,6 +16,7 @@ import (
 	"writ/actors/internal/purge"
 	"writ/actors/internal/relay"
 	"writ/actors/internal/timerqueue"
+	"writ/internal/shardmap"
 	"writ/internal/util/protoref"
 	journalv1 "writ/proto/writ/journal/v1"
 	nodev1 "writ/proto/writ/node/v1"
@@ -163,8 +164,10 @@ func (a *activation) attr() slog.Attr { return slog.String("entity", a.ref.Strin
 func (a *activation) start(c actor.Context) {
 	a.self = c.Self()
 	if err := a.load(); err != nil {
-		a.cfg.Logger.Error("cannot read an entity", a.attr(), slog.Any("error", err))
-		a.cfg.Metrics.Add(ports.LoadFailures, "", 1)
+		a.cfg.LogReadError("cannot read an entity", err, a.attr())
+		if !shardmap.IsSealed(err) {
+			a.cfg.Metrics.Add(ports.LoadFailures, "", 1)
+		}
 		a.loadErr = err
 		a.stopAccepting()
 	}
@@ -188,6 +191,7 @@ func (a *activation) load() (err error) {
 	if a.current, err = decodeState(a.def, rec); err != nil {
 		return err
 	}
+	a.purging.stateless = rec.GetState() == nil
 	a.committed, a.sequence = a.current, rec.GetSourceSequence()
 	if rec == nil {
 		a.purging.floor, err = a.shard.Store.SequenceFloor(a.ref)
@@ -233,6 +237,9 @@ func decodeState(def *entity.Definition, rec *recordv1.EntityRecord) (snapshot, 
 // errUnread is the answer when an entity cannot be read. Other nodes may be able
 // to: on another disk, or with another version of the kind.
 func (n *Node) errUnread(err error) *entity.Error {
+	if sealed, ok := errors.AsType[*entity.Error](err); ok && shardmap.IsSealed(sealed) {
+		return sealed // the caller continues with a child of the shard
+	}
 	if other, ok := errors.AsType[*entity.OtherStateError](err); ok {
 		return entity.Errorf(entity.NotExecuted, "the entity could not be read on node %s: %v", n.cfg.Node, other)
 	}
@@ -249,6 +256,10 @@ func (a *activation) take(c *admission.Call) {
 		c.Refuse(a.node.errUnread(a.loadErr))
 		return
 	case a.phase != active:
+		a.supervisor.Bounce(c)
+		return
+	case a.purging.removed(): // the next activation starts from the store
+		a.stopAccepting()
 		a.supervisor.Bounce(c)
 		return
 	case c.Abandoned():

@@ -24,6 +24,7 @@ import (
 	"writ/actors/internal/small"
 	"writ/internal/format"
 	"writ/internal/lineage"
+	"writ/internal/shardmap"
 	"writ/internal/util/trace"
 	"writ/internal/util/truncate"
 	nodev1 "writ/proto/writ/node/v1"
@@ -149,7 +150,7 @@ func (cmds *commands) submit(c *admission.Call, s *submit) {
 		}
 		stored, err := a.shard.Store.Key(a.ref, s.id.commandType, []byte(s.id.key))
 		if err != nil {
-			a.unreadable(c, "idempotency key", err)
+			c.Refuse(a.errRead("idempotency key", err))
 			return
 		}
 		if stored != nil {
@@ -229,14 +230,15 @@ func errCancelled() *entity.Error {
 	return entity.Errorf(entity.Cancelled, "the key was cancelled: its command will not execute within the key's window")
 }
 
-// unreadable answers when the store fails.
-func (a *activation) unreadable(c *admission.Call, what string, err error) {
-	if e, ok := errors.AsType[*entity.Error](err); ok && e.Details["refused"] == "sealed" {
-		c.Refuse(e) // the store is healthy, and the caller goes on to a child
-		return
+// errRead returns the answer to a call that has failed to read something from the store, and logs
+// the cause.
+func (a *activation) errRead(what string, err error) error {
+	if shardmap.IsSealed(err) {
+		return err // the store is healthy, and the caller continues with a child of the shard
 	}
-	a.cfg.Logger.Error("cannot read "+what, a.attr(), slog.Any("error", err))
-	c.Refuse(entity.Errorf(entity.NotExecuted, "the %s could not be read: retry with the same key; the log of node %s says why", what, a.cfg.Node))
+	a.cfg.LogReadError("cannot read the "+what, err, a.attr())
+	return entity.Errorf(entity.NotExecuted,
+		"the %s could not be read: retry with the same key; the log of node %s says why", what, a.cfg.Node)
 }
 
 // mayBeForgotten reports that a command issued at the given time, zero for not
@@ -249,8 +251,8 @@ func (cmds *commands) mayBeForgotten(at time.Time) bool {
 	if at.IsZero() {
 		return false
 	}
-	through := cmds.a.shard.Store.ExpiredThrough()
-	return through != 0 && nanos.Of(at.Add(-cmds.a.cfg.ClientSkew())) <= through
+	own, shared := cmds.a.shard.Store.KeyHorizon(cmds.a.ref.Kind)
+	return own != 0 && nanos.Of(at) <= own || shared != 0 && nanos.Of(at.Add(-cmds.a.cfg.SharedAllowance())) <= shared
 }
 
 // checkIssued checks when a command was issued whose key is not stored. It may have
@@ -266,10 +268,7 @@ func (cmds *commands) checkIssued(at time.Time) error {
 		}
 	}
 	ahead := at.Sub(cmds.a.cfg.Clock())
-	if ahead <= 0 { // the usual case, without a look at the windows of all kinds
-		return nil
-	}
-	if limit := cmds.a.cfg.MaxAhead(); ahead > limit {
+	if limit := cmds.a.cfg.Slack(cmds.a.def); ahead > limit {
 		return entity.Errorf(entity.Invalid, "issued_at lies %v ahead of the clock of node %s, more than %v: set the clock that is wrong, the client's or the node's, and issue the command again",
 			ahead.Round(time.Millisecond), cmds.a.cfg.Node, limit)
 	}
@@ -309,7 +308,7 @@ func (o *outbox) errFull() error {
 // Nor is it later by more than the key outlives it: else, with this clock far ahead,
 // what clients issue once the key is forgotten would look old.
 func (cmds *commands) accepted(now, issued int64) int64 {
-	return min(max(now, issued), nanos.Add(issued, cmds.a.cfg.WindowOf(cmds.a.def)-cmds.a.cfg.ClientSkew()))
+	return min(max(now, issued), nanos.Add(issued, cmds.a.cfg.WindowOf(cmds.a.def)-cmds.a.cfg.Allowance(cmds.a.def)))
 }
 
 // decide runs the handler and proposes what it decided.

@@ -322,10 +322,12 @@ func (a *activation) applySpeculatively(p *proposal) {
 	a.tables.proposed(p)
 	if p.commit.GetTombstone() {
 		a.setStateSize(0)
+		a.purging.stateless = true
 	}
 	for _, m := range p.commit.GetMutations() {
 		if m.GetBucket() == recordv1.Bucket_STATE {
 			a.setStateSize(len(m.GetValue().GetData()))
+			a.purging.stateless = false
 		}
 	}
 }

@@ -409,7 +409,7 @@ func (in *inbox) laneOf(c *admission.Call, d *Delivery) *inboundLane {
 	}
 	switch {
 	case err != nil:
-		in.a.unreadable(c, "applied mark", err)
+		c.Refuse(in.a.errRead("applied mark", err))
 	case bytes.Compare(d.stamp, fence) < 0:
 		c.Refuse(entity.Errorf(entity.NotExecuted, "the delivery was sent before a purge, and must be sent again"))
 	default:

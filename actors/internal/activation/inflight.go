@@ -23,12 +23,9 @@ func ClientsCall(what string) bool {
 	return strings.HasPrefix(what, queryPrefix) || strings.HasPrefix(what, commandPrefix) && !strings.HasPrefix(what, commandPrefix+timerCommands)
 }
 
-// crashed starts the reason given for a message that has crashed the process.
-const crashed = "the process of node "
-
 // crashReason says why something is not run now.
 func (a *activation) crashReason() string {
-	return crashed + a.cfg.Node + " ended while the handler ran"
+	return "the process of node " + a.cfg.Node + " ended while the handler ran"
 }
 
 // commandEntry returns the journal entry of a command, identified by its key.

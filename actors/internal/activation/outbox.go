@@ -68,14 +68,14 @@ func (o *outbox) lastNumber(to entity.Ref) (uint64, error) {
 		stored, err = a.shard.Store.Lane(a.ref, to)
 	}
 	if err != nil {
-		a.cfg.Logger.Error("cannot read a lane", a.attr(), slog.Any("error", err))
-		return 0, entity.Errorf(entity.NotExecuted, "a lane could not be read: retry with the same key; the log of node %s says why", a.cfg.Node)
+		return 0, a.errRead("lane", err)
 	}
 	if !o.hadRelay && o.first == nil {
 		o.first = relay.NewLane(to, stored)
 	}
 	if stored.GetClosing() {
-		return 0, entity.Errorf(entity.NotExecuted, "the entity's former lane to %v is being purged: retry with the same key", to)
+		return 0, entity.Errorf(entity.NotExecuted,
+			`the entity's former lane to %v is being purged: retry with the same key; if this persists, "writ lanes list" says why`, to)
 	}
 	return stored.GetNumbered(), nil
 }

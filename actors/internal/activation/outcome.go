@@ -89,7 +89,7 @@ func (cmds *commands) answerStored(c *admission.Call, o *outcome) bool {
 	stored, err := cmds.a.shard.Store.Key(cmds.a.ref, o.id.commandType, []byte(o.id.key))
 	switch {
 	case err != nil:
-		cmds.a.unreadable(c, "idempotency key", err)
+		c.Refuse(cmds.a.errRead("idempotency key", err))
 	case stored != nil:
 		c.Answer(outcomeResponse(stored.GetKey(), stored.GetOutcome()), nil)
 	default:

@@ -14,6 +14,19 @@ type purging struct {
 	a *activation
 	// floor is the number after which the entity's events begin, if it had no stored record.
 	floor uint64
+	// stateless is set if the entity is deleted or has never had a state. Only then can it be purged.
+	stateless bool
+}
+
+// removed reports whether a purge has removed the entity from the store since the activation read it.
+// A purge bypasses activations, so the version in memory would otherwise outlive the stored one.
+func (p *purging) removed() bool {
+	a := p.a
+	if !p.stateless || a.committed.version == 0 || a.def == nil || !a.def.PurgesDeleted() {
+		return false
+	}
+	rec, err := a.shard.Store.Entity(a.ref)
+	return err == nil && rec == nil
 }
 
 func (p *purging) expireIdle(c *admission.Call, x *purge.IdleExpiry) {

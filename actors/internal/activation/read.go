@@ -176,7 +176,7 @@ func (n *Node) ReadStale(number uint32, tenant string, body *writv1.ReadRequest)
 		state, err = decodeState(n.cfg.Registry.Kind(q.ref.Kind), rec)
 	}
 	if err != nil {
-		n.cfg.Logger.Error("cannot read an entity", slog.Any("error", err))
+		n.cfg.LogReadError("cannot read an entity", err, slog.String("entity", q.ref.String()))
 		return nil, n.errUnread(err)
 	}
 	if state.version < body.GetMinVersion() {

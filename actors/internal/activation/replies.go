@@ -256,7 +256,7 @@ func (rs *replies) deferredKey(d *decision, command proto.Message, from origin) 
 	case from.command != nil:
 		id, key.Fingerprint = from.command.id, from.command.fingerprint
 	case d.fired != nil:
-		id, key.Fingerprint = timerKey(string(proto.MessageName(command)), d.fired.name, d.fired.timer.GetSet()), entity.Fingerprint(command)
+		id, key.Fingerprint = d.fired.key, entity.Fingerprint(command)
 	default: // its lane deduplicates a carried command
 		return nil, entity.ReplyTimer("", fmt.Sprint(rs.a.current.version))
 	}

@@ -70,6 +70,10 @@ func (t *timers) declared(name string, stored *recordv1.Timer) (*recordv1.Timer,
 	timer, err := t.build(&set, from, origin{})
 	if err == nil {
 		timer.Set, timer.Term = a.current.version+1, a.leadership.Term()
+		timer.SetAt = a.cfg.Clock().UnixNano()
+		if timer.GetDue() == stored.GetDue() {
+			timer.SetAt = stored.GetSetAt()
+		}
 	}
 	return timer, err
 }

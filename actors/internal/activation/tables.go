@@ -73,7 +73,7 @@ func (n *Node) unreadTable(ref entity.Ref, err error) error {
 	if err == nil || entity.ReasonOf(err) != "" {
 		return err
 	}
-	n.cfg.Logger.Error("cannot read a table", slog.String("entity", ref.String()), slog.Any("error", err))
+	n.cfg.LogReadError("cannot read a table", err, slog.String("entity", ref.String()))
 	return n.errUnread(err)
 }
 

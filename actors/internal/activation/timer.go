@@ -39,10 +39,28 @@ const (
 // LogTimerRejected is the message of the warning that a node logs when a timer's command is rejected.
 const LogTimerRejected = "a timer's command was rejected"
 
-// timerKey names one setting of a timer: however often it is tried, its command is
-// decided once.
-func timerKey(command, name string, set uint64) keyID {
+// timerKey returns the key under which the outcome of one setting of a timer is stored. reuse is 0
+// unless an earlier entity with the same id has left that key behind.
+func timerKey(command, name string, set uint64, reuse int) keyID {
+	if reuse > 0 {
+		return keyID{timerCommands + command, fmt.Sprintf("%d.%d/%s", set, reuse, name)}
+	}
 	return keyID{timerCommands + command, fmt.Sprintf("%d/%s", set, name)}
+}
+
+// unusedKey returns a key for the firing of a timer that is not stored yet. Versions begin again after
+// a purge, and keys outlive their entity if the window was shortened, so the first choice may be taken.
+func (t *timers) unusedKey(command string, fired *firedTimer) (keyID, error) {
+	for reuse := 0; ; reuse++ {
+		id := timerKey(command, fired.name, fired.timer.GetSet(), reuse)
+		stored, err := t.a.shard.Store.Key(t.a.ref, id.commandType, []byte(id.key))
+		if err != nil {
+			return id, t.a.errRead("idempotency key", err)
+		}
+		if stored == nil {
+			return id, nil
+		}
+	}
 }
 
 // timers is the part of an activation that sets and fires the entity's durable timers.
@@ -100,7 +118,7 @@ func (t *timers) compose(commit *recordv1.Commit, d *decision, from origin) erro
 	a := t.a
 	changes := &timerChanges{}
 	if d.fired != nil {
-		changes.put(d.fired.name, t.rearmed(d.fired, commit))
+		changes.put(d.fired.name, t.rearmed(d.fired, commit, d.now))
 	}
 	for _, change := range d.timers {
 		if !config.ValidName(change.Name, MaxTimerName) || isSchedule(change.Name) {
@@ -176,16 +194,16 @@ func (t *timers) changed(changes *timerChanges, change entity.TimerChange, now t
 	moveTimerCause(timer, nanos.Due(change.MoveTo))
 	timer.Due, timer.Attempts, timer.Reason = nanos.Due(change.MoveTo), 0, ""
 	timer.Next = timer.GetDue()
+	if repeats(timer) {
+		timer.SetAt = now.UnixNano()
+	}
 	if timer.GetCalendar().GetMonths() > 0 { // the series moves along, as with Every
 		timer.Calendar.Start = timer.GetDue()
 	}
 	return timer, nil
 }
 
-func (t *timers) errUnread(err error) error {
-	t.a.cfg.Logger.Error("cannot read a timer", t.a.attr(), slog.Any("error", err))
-	return entity.Errorf(entity.NotExecuted, "a timer could not be read: retry with the same key; the log of node %s says why", t.a.cfg.Node)
-}
+func (t *timers) errUnread(err error) error { return t.a.errRead("timer", err) }
 
 // build makes a timer of what a handler has set.
 func (t *timers) build(set *entity.Timer, now time.Time, from origin) (*recordv1.Timer, error) {
@@ -218,7 +236,9 @@ func (t *timers) build(set *entity.Timer, now time.Time, from origin) (*recordv1
 	}
 	timer := &recordv1.Timer{Due: due, Next: due, Message: payload, Every: int64(set.Every), Calendar: calendar, Trace: from.trace}
 	t.setCause(timer, set.Cron != "" || !set.Anchor.IsZero() || repeats(timer) && !set.At.IsZero(), now, from)
-	if !repeats(timer) && due <= from.awaited.GetDeadline() {
+	if repeats(timer) {
+		timer.SetAt = now.UnixNano()
+	} else if due <= from.awaited.GetDeadline() {
 		timer.Awaited = from.awaited
 	}
 	if set.Event != nil {
@@ -235,12 +255,13 @@ func (t *timers) build(set *entity.Timer, now time.Time, from origin) (*recordv1
 }
 
 // rearmed is a timer after it has fired: nil, or its next time.
-func (t *timers) rearmed(fired *firedTimer, commit *recordv1.Commit) *recordv1.Timer {
+func (t *timers) rearmed(fired *firedTimer, commit *recordv1.Commit, now time.Time) *recordv1.Timer {
 	if fired.following == 0 {
 		return nil
 	}
 	timer := proto.CloneOf(fired.timer)
 	timer.Due, timer.Next, timer.Attempts, timer.Reason = fired.following, fired.following, 0, fired.rejection
+	timer.SetAt = max(timer.GetSetAt(), now.UnixNano()) // firing it early does not undo what a wrong clock did
 	timer.Set, timer.Term = commit.GetBaseVersion()+1, t.a.leadership.Term()
 	return timer
 }
@@ -304,20 +325,33 @@ type firedTimer struct {
 	span  trace.Span // nil: not traced
 	// following is the occurrence to set it to afterwards; 0 if it does not repeat.
 	following int64
+	key       keyID  // under which the outcome of its command is stored
+	skipped   int64  // age of the oldest occurrence that it skips, or 0
+	crashed   bool   // set if its handler has crashed the process
 	rejection string // the reason, if its command was rejected
 }
 
-// plan finds the following occurrence, and reports whether this one is to be skipped.
-func (f *firedTimer) plan(now int64) (skip bool, err error) {
+// plan sets f.following. For a timer that skips missed occurrences, it also replaces the pending
+// occurrence with the latest one, which is the only one that is less than a period old.
+func (f *firedTimer) plan(now int64) error {
 	if !repeats(f.timer) {
-		return false, nil
+		return nil
 	}
-	f.following, err = occurrenceAfter(f.timer, f.timer.GetDue())
-	if err != nil || f.following > now || f.timer.GetCatchUp() == recordv1.Timer_ALL {
-		return false, err
+	after, err := occurrences(f.timer)
+	if err != nil {
+		return err
 	}
-	f.following, err = occurrenceAfter(f.timer, now)
-	return f.timer.GetCatchUp() == recordv1.Timer_SKIP, err
+	f.following = after(f.timer.GetDue())
+	if f.following > now || f.timer.GetCatchUp() == recordv1.Timer_ALL {
+		return nil
+	}
+	if f.timer.GetCatchUp() == recordv1.Timer_SKIP {
+		latest := proto.CloneOf(f.timer)
+		latest.Due = latestOccurrence(after, f.following, now)
+		f.timer, f.skipped = latest, now-f.timer.GetDue()
+	}
+	f.following = after(now)
+	return nil
 }
 
 // fire does what a timer says, unless it was moved, cancelled or done meanwhile.
@@ -332,7 +366,10 @@ func (t *timers) fire(c *admission.Call, f *timerqueue.Firing) {
 		return
 	}
 	now := a.cfg.Clock()
-	switch {
+	switch held := a.cfg.TimersHeld(); {
+	case held != "": // the clock may have stepped since the timer queue looked
+		c.Refuse(entity.Errorf(entity.NotExecuted, "%s", held))
+		return
 	case timer.GetSet() != f.Set || timer.GetNext() == 0:
 		a.settled(func(err error) { c.Answer(nil, asNotExecuted(err)) })
 		return
@@ -345,8 +382,9 @@ func (t *timers) fire(c *admission.Call, f *timerqueue.Firing) {
 		return
 	}
 	fired := &firedTimer{name: f.Name, timer: timer}
-	late := max(0, now.UnixNano()-timer.GetDue()) // an operator can fire it early
-	switch skip, err := fired.plan(now.UnixNano()); {
+	err = fired.plan(now.UnixNano())
+	late := max(0, now.UnixNano()-fired.timer.GetDue()) // an operator can fire it early
+	switch {
 	case timer.GetReply() != nil && a.def != nil:
 		a.replies.expire(c, namedReply{f.Name, timer}, now)
 	case a.out.full() && late > int64(timerqueue.LateAfter):
@@ -355,9 +393,6 @@ func (t *timers) fire(c *admission.Call, f *timerqueue.Firing) {
 		c.Refuse(a.out.errFull())
 	case err != nil:
 		t.awaitUpgrade(c, fired, now, late, err.Error())
-	case skip:
-		d := &decision{state: a.current.state, now: now, fired: fired}
-		t.conclude(c, d, a.emptyCommit(), late, ports.TimersSkipped)
 	case timer.GetDestination() != nil:
 		t.fireEvent(c, fired, now, late)
 	default:
@@ -407,7 +442,7 @@ func (t *timers) fireEvent(c *admission.Call, fired *firedTimer, now time.Time, 
 		c.Refuse(err)
 		return
 	}
-	t.conclude(c, d, commit, late, ports.TimersFired)
+	t.conclude(c, d, commit, late)
 }
 
 // fireCommand runs a timer's command and stores its outcome under the timer's key.
@@ -432,9 +467,15 @@ func (t *timers) fireCommand(c *admission.Call, fired *firedTimer, now time.Time
 		t.awaitUpgrade(c, fired, now, late, "command "+name+" has a field that the node does not know: "+truncate.UTF8(path, 256)+reserveHint)
 		return
 	}
-	id := timerKey(name, fired.name, timer.GetSet())
+	id, err := t.unusedKey(name, fired)
+	if err != nil {
+		c.Refuse(err)
+		return
+	}
+	fired.key = id
 	inFlightID := commandEntry(a.ref, id.commandType, id.key)
 	if a.cfg.Hands.Count(inFlightID) {
+		fired.crashed = true
 		t.fail(c, fired, now, a.crashReason(), false)
 		return
 	}
@@ -472,7 +513,7 @@ func (t *timers) fireCommand(c *admission.Call, fired *firedTimer, now time.Time
 		t.fail(c, fired, now, err.Error(), false)
 		return
 	}
-	t.conclude(c, d, commit, late, ports.TimersFired)
+	t.conclude(c, d, commit, late)
 }
 
 // unfired deals with a timer whose command has no outcome.
@@ -512,7 +553,7 @@ func (t *timers) awaitUpgrade(c *admission.Call, fired *firedTimer, now time.Tim
 // conclude proposes the commit of a timer that was done. A decision that a
 // handler made brings its changes of timers along; any other has its timer set
 // again, or removed.
-func (t *timers) conclude(c *admission.Call, d *decision, commit *recordv1.Commit, late int64, as ports.Counter) {
+func (t *timers) conclude(c *admission.Call, d *decision, commit *recordv1.Commit, late int64) {
 	a := t.a
 	fired := d.fired
 	if d.changes == nil {
@@ -529,8 +570,11 @@ func (t *timers) conclude(c *admission.Call, d *decision, commit *recordv1.Commi
 	}
 	p.then = append(p.then, func(err error) {
 		if err == nil {
-			a.cfg.Metrics.Add(as, lateness(late), 1)
+			a.cfg.Metrics.Add(ports.TimersFired, lateness(late), 1)
 			a.cfg.Metrics.Add(ports.TimerLateness, "", int(late/int64(time.Millisecond)))
+		}
+		if err == nil && fired.skipped > 0 {
+			a.cfg.Metrics.Add(ports.TimersSkipped, lateness(fired.skipped), 1)
 		}
 		if err == nil && fired.rejection != "" {
 			a.cfg.Metrics.Add(ports.TimersRejected, "", 1)
@@ -565,7 +609,7 @@ func (t *timers) fail(c *admission.Call, fired *firedTimer, now time.Time, reaso
 	timer.Attempts++
 	timer.Reason = truncate.UTF8(reason, a.cfg.Limits.Text)
 	limit := a.cfg.MaxAttempts
-	if strings.HasPrefix(reason, crashed) {
+	if fired.crashed {
 		limit = a.cfg.MaxCrashes
 	}
 	retry := a.cfg.Retry

@@ -1,6 +1,8 @@
 package activation
 
 import (
+	"cmp"
+	"errors"
 	"time"
 
 	"writ/actors/entity"
@@ -50,17 +52,37 @@ func usesExtendedCron(set *entity.Timer) bool {
 	return err == nil && expression.Extended()
 }
 
-// occurrenceAfter is a repeating timer's first occurrence that is later than a time, which must
-// not be before the timer is due. It fails only if this node does not know the timer's zone.
-func occurrenceAfter(timer *recordv1.Timer, after int64) (int64, error) {
+// occurrences returns a function that finds the first occurrence of a repeating timer after a given
+// time. It fails only if this node does not know the timer's zone or cron syntax.
+func occurrences(timer *recordv1.Timer) (after func(int64) int64, err error) {
 	if every := timer.GetEvery(); every > 0 {
-		return nanos.Add(after-(after-timer.GetDue())%every, time.Duration(every)), nil
+		return func(at int64) int64 {
+			since := (at - timer.GetDue()) % every
+			if since < 0 {
+				return at - since
+			}
+			return nanos.Add(at-since, time.Duration(every))
+		}, nil
 	}
 	stored := timer.GetCalendar()
 	set := entity.Timer{Cron: stored.GetCron(), Months: int(stored.GetMonths()), Zone: stored.GetZone()}
 	calendar, err := set.Calendar(time.Unix(0, stored.GetStart()))
 	if calendar == nil {
-		return 0, err
+		return nil, cmp.Or(err, errors.New("the timer has a calendar that this node does not know"))
 	}
-	return nanos.Due(calendar.After(time.Unix(0, after))), nil
+	return func(at int64) int64 { return nanos.Due(calendar.After(time.Unix(0, at))) }, nil
+}
+
+// latestOccurrence returns the last occurrence that is not after now. known must be an occurrence that
+// is not after now. A calendar can only be searched forwards, so the function bisects.
+func latestOccurrence(after func(int64) int64, known, now int64) int64 {
+	for limit := now; known < limit && after(known) <= now; { // no occurrence lies in (limit, now]
+		middle := known + (limit-known)/2
+		if next := after(middle); next > middle && next <= now {
+			known = next
+		} else {
+			limit = middle
+		}
+	}
+	return known
 }

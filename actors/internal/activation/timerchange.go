@@ -24,18 +24,40 @@ func (t *timers) change(c *admission.Call, req *nodev1.ChangeTimerRequest) {
 		t.replace(c, req.GetName(), nil, nil)
 		return
 	}
+	if req.GetAction() == nodev1.ChangeTimerRequest_RESET {
+		t.reset(c, req.GetName(), timer)
+		return
+	}
 	// Due stays, so the handler sees the time that the occurrence stands for, and a series keeps its times.
 	timer = proto.CloneOf(timer)
 	timer.Next, timer.Term, timer.Attempts, timer.Reason = nanos.Due(t.a.cfg.Clock()), t.a.leadership.Term(), 0, ""
 	t.replace(c, req.GetName(), timer, nil)
 }
 
+// reset moves a repeating timer back to the first occurrence of its series after now.
+func (t *timers) reset(c *admission.Call, name string, timer *recordv1.Timer) {
+	now := t.a.cfg.Clock().UnixNano()
+	timer = proto.CloneOf(timer)
+	if calendar := timer.GetCalendar(); calendar.GetStart() > now { // a series of months has no earlier occurrences
+		calendar.Start = now
+	}
+	after, err := occurrences(timer)
+	if err != nil {
+		c.Refuse(entity.Errorf(entity.NotExecuted, "timer %q cannot be reset on node %s: %v", name, t.a.cfg.Node, err))
+		return
+	}
+	due := after(now)
+	timer.Due, timer.Next, timer.SetAt, timer.Attempts, timer.Reason = due, due, now, 0, ""
+	timer.Set, timer.Term = t.a.current.version+1, t.a.leadership.Term()
+	t.replace(c, name, timer, nil)
+}
+
 func (t *timers) checkChange(req *nodev1.ChangeTimerRequest, timer *recordv1.Timer) error {
 	a := t.a
 	name, action := req.GetName(), req.GetAction()
 	switch {
-	case action < nodev1.ChangeTimerRequest_RETRY || action > nodev1.ChangeTimerRequest_CANCEL:
-		return entity.Errorf(entity.Invalid, "the action must be RETRY, FIRE or CANCEL")
+	case action < nodev1.ChangeTimerRequest_RETRY || action > nodev1.ChangeTimerRequest_RESET:
+		return entity.Errorf(entity.Invalid, "the action must be RETRY, FIRE, CANCEL or RESET")
 	case timer == nil:
 		return entity.Errorf(entity.Invalid, "%v has no timer %q: it may have fired or been cancelled", a.ref, name)
 	case timer.GetSet() != req.GetSet():
@@ -44,8 +66,15 @@ func (t *timers) checkChange(req *nodev1.ChangeTimerRequest, timer *recordv1.Tim
 		return entity.Errorf(entity.Invalid, "timer %q is a schedule: to stop it, remove its declaration and deploy", name)
 	case action == nodev1.ChangeTimerRequest_CANCEL && timer.GetReply() != nil:
 		return entity.Errorf(entity.Invalid, `timer %q holds a pending reply, whose command a retry would execute again: "writ timers fire" ends the reply now`, name)
+	case action == nodev1.ChangeTimerRequest_RESET && !repeats(timer):
+		return entity.Errorf(entity.Invalid, `timer %q does not repeat, so it cannot be reset: "writ timers fire" runs it now`, name)
+	case action == nodev1.ChangeTimerRequest_RESET && timer.GetDue() <= a.cfg.Clock().UnixNano():
+		return entity.Errorf(entity.Invalid, "timer %q is already due, and a reset would drop that occurrence", name)
 	case action == nodev1.ChangeTimerRequest_RETRY && timer.GetNext() >= timer.GetDue() && timer.GetAttempts() == 0 && timer.GetDue() > a.cfg.Clock().UnixNano():
 		return entity.Errorf(entity.Invalid, `timer %q is not due yet, so there is nothing to retry: "writ timers fire" runs it early`, name)
+	}
+	if action != nodev1.ChangeTimerRequest_CANCEL && a.cfg.ClockIsSuspect() {
+		return entity.Errorf(entity.NotExecuted, "%s", a.cfg.TimersHeld())
 	}
 	return a.checkCapacity()
 }

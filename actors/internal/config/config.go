@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"math"
 	"time"
 
 	"github.com/cenkalti/backoff/v5"
@@ -40,11 +39,6 @@ type Config struct {
 	// Window says how long a kind's idempotency keys are remembered, in log time.
 	// Where it is nil or 0 the kind's own window counts, and then 24 h.
 	Window func(kind string) time.Duration
-	// Skew is how far a client's clock may be ahead when its command first
-	// arrives after a cancellation of its key was forgotten. A command issued
-	// up to this long after the latest forgotten acceptance is refused as
-	// EXPIRED. It is capped at a quarter of the shortest window. Default 1 min.
-	Skew time.Duration
 	// Clock is the wall clock by which commands are accepted and timers fire. Nil:
 	// time.Now. Clocks of nodes and of clients may differ, and be set.
 	Clock func() time.Time
@@ -146,7 +140,6 @@ func (c Config) WithDefaults() Config {
 	if c.Journals == nil {
 		c.Journals = journal.New(c.Registry)
 	}
-	set(&c.Skew, time.Minute)
 	if c.Clock == nil {
 		c.Clock = time.Now
 	}
@@ -194,8 +187,8 @@ func (c Config) Validate() error {
 	if c.Courier == nil {
 		errs = append(errs, errors.New("the transport (Config.Courier) is missing"))
 	}
-	if c.Skew < 0 || c.SendTimeout < 0 || c.Passivation < 0 || c.Patience < 0 {
-		errs = append(errs, errors.New("the clock skew, send timeout, upgrade timeout and passivation time must not be negative"))
+	if c.SendTimeout < 0 || c.Passivation < 0 || c.Patience < 0 {
+		errs = append(errs, errors.New("the send timeout, upgrade timeout and passivation time must not be negative"))
 	}
 	if c.MaxAttempts < 1 || c.MaxCrashes < 1 {
 		errs = append(errs, errors.New("max attempts and max crashes must be at least 1"))
@@ -219,21 +212,25 @@ func (c *Config) WindowOf(def *entity.Definition) time.Duration {
 	return DefaultWindow
 }
 
-// ClientSkew is the tolerance for clients' clocks in what is compared with what was
-// forgotten.
-func (c *Config) ClientSkew() time.Duration { return c.bounded(c.Skew) }
+// Slack returns how far the issued_at of a kind's command may be ahead of the leader's clock. The
+// leader's clock may be the wrong one, so the slack is generous. It stays well below the window, or
+// else a forgotten key could make new commands look old.
+func (c *Config) Slack(def *entity.Definition) time.Duration { return c.WindowOf(def) / 4 }
 
-// MaxAhead is how far issued_at may be ahead of the leader's clock. The leader's
-// clock may be the wrong one, so this is the largest safe value.
-func (c *Config) MaxAhead() time.Duration { return c.bounded(math.MaxInt64) }
+// Allowance returns how far a client's clock may be ahead when its command first arrives after the
+// cancellation of its key has been forgotten.
+func (c *Config) Allowance(def *entity.Definition) time.Duration {
+	return min(time.Minute, c.Slack(def))
+}
 
-// bounded keeps a tolerance well below the shortest window: else a command issued
-// just now could look older than what is forgotten.
-func (c *Config) bounded(d time.Duration) time.Duration {
+// SharedAllowance returns the smallest allowance of any kind. It applies to keys that were stored
+// before format 5, whose kinds are not known.
+func (c *Config) SharedAllowance() time.Duration {
+	allowance := time.Minute
 	for def := range c.Registry.All() {
-		d = min(d, c.WindowOf(def)/4)
+		allowance = min(allowance, c.Allowance(def))
 	}
-	return d
+	return allowance
 }
 
 func (c *Config) Shedding() bool { return c.Shed != nil && c.Shed() }
@@ -249,11 +246,21 @@ func (c *Config) TickInterval() time.Duration {
 // DefaultMaxCrashes is Config.MaxCrashes unless it is set.
 const DefaultMaxCrashes = 3
 
-// TimersHeld reports whether a restore keeps timers from firing. A timeout must not overtake the
-// waiting event or the unread record that would have cancelled it.
-func (c *Config) TimersHeld() bool {
-	return lineage.TimersHeld(c.Restore())
+// TimersHeld returns the reason why this node must not fire timers, time out replies or expire
+// entities now, or "" if it may. Call it after reading the clock, so that no step of the clock can
+// fall between the two.
+func (c *Config) TimersHeld() string {
+	switch {
+	case c.ClockIsSuspect():
+		return "node " + c.Node + ` does not trust its clock: see "writ cluster status"`
+	case lineage.TimersHeld(c.Restore()): // a timeout must not overtake the event that cancels it
+		return `timers are held after a restore: see "writ cluster status"`
+	}
+	return ""
 }
+
+// ClockIsSuspect returns the result of ClockSuspect, or false if that is nil.
+func (c *Config) ClockIsSuspect() bool { return c.ClockSuspect != nil && c.ClockSuspect() }
 
 // ShardOf returns the shard of an entity, or 0 while the shard map is not known.
 func (c *Config) ShardOf(ref entity.Ref) uint32 { return c.Map().Locate(ref) }
@@ -262,4 +269,12 @@ func (c *Config) ShardOf(ref entity.Ref) uint32 { return c.Map().Locate(ref) }
 func (c *Config) Owns(shard uint32, ref entity.Ref) (owns, known bool) {
 	tree := c.Map().Tree()
 	return tree != 0 && shardmap.Owns(tree, shard, ref), tree != 0
+}
+
+// LogReadError logs a failed read of the store, unless the read failed because the shard has split.
+// That is no fault: the work continues in the shard's children.
+func (c *Config) LogReadError(message string, err error, where slog.Attr) {
+	if !shardmap.IsSealed(err) {
+		c.Logger.Error(message, where, slog.Any("error", err))
+	}
 }

@@ -58,7 +58,12 @@ type Store interface {
 	// one, 0 for none.
 	DueTimers(after string, until int64, limit int, yield func(position string, ref entity.Ref, name string, t *recordv1.Timer)) (next int64, err error)
 	Expirable(logTime int64) (throughGeneration uint64, ok bool)
-	ExpiredThrough() int64
+	// KeyHorizon returns the times up to which commands of a kind may have had their keys forgotten. own
+	// includes the allowance for clients' clocks. shared does not, and covers keys of unknown kinds.
+	KeyHorizon(kind string) (own, shared int64)
+	// AppliedLogTime returns the log time from which a new leader would continue, and whether any
+	// idempotency keys are stored.
+	AppliedLogTime() (logTime int64, hasKeys bool)
 	// Range holds the hashes of the shard's entities.
 	Range() sharding.Range
 
@@ -67,6 +72,11 @@ type Store interface {
 	Fence(source entity.Ref) ([]byte, error)
 	SequenceFloor(ref entity.Ref) (uint64, error)
 	DueEntities(logTime int64, limit int) ([]entity.Ref, error)
+	// NextDue returns the earliest log time at which an entity is due, or 0.
+	NextDue() (int64, error)
+	// ScanDue yields the due times of up to limit entities of the wanted kinds, and returns the position
+	// at which to continue, or "" at the end.
+	ScanDue(from string, limit int, wanted func(kind string) bool, yield func(entity.Ref, *recordv1.EntityRecord)) (string, error)
 	QueuedLanes(afterSource, afterDestination entity.Ref, limit int, yield func(source, destination entity.Ref)) error
 	Peers(ref entity.Ref, limit int) (destinations, sources []entity.Ref, err error)
 }
@@ -135,6 +145,7 @@ const (
 	TimersFired    Counter = "timers_fired"
 	TimersSkipped  Counter = "timers_skipped"
 	TimersFailed   Counter = "timers_failed"
+	TimersRefused  Counter = "timers_refused"
 	TimersParked   Counter = "timers_parked"
 	TimersRejected Counter = "timers_rejected"
 	TimerLateness  Counter = "timer_lateness_milliseconds"

@@ -33,8 +33,11 @@ type pass struct {
 	system *actorsystem.System
 	sender *relay.Sender
 
-	after laneName
-	more  bool // a page was full
+	after   laneName
+	more    bool  // a page was full
+	err     error // the result of run
+	review  review
+	nextDue int64 // see Purger.nextDue
 
 	lanes    map[laneName]uint64 // to be closed, with what they have confirmed
 	requests []*nodev1.DeliverRequest
@@ -51,7 +54,10 @@ func (p *pass) run(ctx context.Context) error {
 	p.expire(ctx)
 	_, asked := p.send(ctx, p.requests)
 	closed := p.closeLanes(ctx, fence)
-	return errors.Join(asked, closed, p.propose(ctx, p.entities))
+	err := errors.Join(asked, closed, p.propose(ctx, p.entities), p.reviewPage(ctx))
+	next, unread := p.Store.NextDue()
+	p.nextDue = next
+	return errors.Join(err, unread)
 }
 
 // plan reads what is due.
@@ -69,7 +75,7 @@ func (p *pass) plan() error {
 	var due []entity.Ref
 	// After a restore nothing expires before the waiting events have arrived. Queued lanes go on:
 	// a closed one would keep its source from taking those events.
-	if err == nil && !p.cfg.TimersHeld() {
+	if err == nil && p.cfg.TimersHeld() == "" {
 		due, err = store.DueEntities(p.Leadership.LogTime(), maxPage)
 	}
 	if err != nil {
@@ -120,6 +126,10 @@ func (p *pass) planEntity(ref entity.Ref) error {
 		}
 	case def == nil: // a node with a newer version may know the kind
 	case rec.GetState() != nil && def.IdleExpiry() > 0:
+		if due, known := p.idleDue(def, rec); known && due > p.Leadership.LogTime() { // ExpireIdle was raised
+			step.Due = due
+			break
+		}
 		// If the entity is deleted its version rises, and the step is refused.
 		p.idle = append(p.idle, &admission.Call{Ref: ref, Work: &IdleExpiry{Version: rec.GetVersion()}})
 	default:
@@ -150,9 +160,7 @@ func (p *pass) closeLanes(ctx context.Context, fence []byte) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	names := slices.SortedFunc(maps.Keys(p.lanes), func(a, b laneName) int {
-		return cmp.Or(relay.CompareRefs(&a.source, &b.source), relay.CompareRefs(&a.destination, &b.destination))
-	})
+	names := slices.SortedFunc(maps.Keys(p.lanes), compareLanes)
 	var steps []*recordv1.Purge
 	for _, name := range names {
 		steps = append(steps, &recordv1.Purge{
@@ -216,7 +224,13 @@ func (p *pass) send(ctx context.Context, requests []*nodev1.DeliverRequest) (don
 				for _, i := range places {
 					batch.Lanes = append(batch.Lanes, requests[i])
 				}
-				if p.cfg.Courier.DeliverBatch(ctx, batch, func(lane int, _ *nodev1.DeliverResponse, err error) { results[places[lane]] = err }) != nil {
+				err := p.cfg.Courier.DeliverBatch(ctx, batch, func(lane int, _ *nodev1.DeliverResponse, err error) { results[places[lane]] = err })
+				if err != nil {
+					for _, i := range all {
+						if errors.Is(results[i], relay.ErrNoAnswer) {
+							results[i] = err
+						}
+					}
 					return
 				}
 			}
@@ -224,6 +238,10 @@ func (p *pass) send(ctx context.Context, requests []*nodev1.DeliverRequest) (don
 	}
 	shards.Wait()
 	for i, err := range results {
+		if req := requests[i]; req.GetPurge().GetStep() == recordv1.Purge_REMOVE_MARK {
+			lane := req.GetRows()[0]
+			p.Failures.note(laneName{protoref.Entity(lane.GetSource()), protoref.Entity(lane.GetDestination())}, err, p.cfg.Limits.Text)
+		}
 		failed = cmp.Or(failed, err)
 		if err == nil {
 			done = append(done, requests[i])

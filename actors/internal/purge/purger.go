@@ -14,6 +14,7 @@ import (
 	"writ/actors/internal/ports"
 	"writ/actors/internal/relay"
 	"writ/internal/format"
+	"writ/internal/shardmap"
 	"writ/internal/util/protoref"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -34,6 +35,11 @@ const (
 	maxPage = 2048
 	// maxPeers bounds the lanes and the marks that a pass takes of one entity.
 	maxPeers = 256
+	// minLogTimeLag and maxLogTimeLag bound how far an idle shard lets its committed log time fall behind.
+	minLogTimeLag = 2 * time.Second
+	maxLogTimeLag = 10 * time.Minute
+	// warnEvery is the interval between two log lines about a purge that keeps failing.
+	warnEvery = time.Minute
 	// maxExpiring limits the number of idle entities that are being deleted at once.
 	maxExpiring = 128
 	// fenceAge is how old a fence is when it takes effect, so that it stops few live deliveries.
@@ -51,6 +57,8 @@ type Shard struct {
 	// Actor is the shard actor. It must route the calls that it receives from the purger, and pass every
 	// Message to Purger.Receive.
 	Actor *actor.PID
+	// Failures receives the reasons why lanes could not be removed.
+	Failures *Failures
 }
 
 // Purger removes expired keys, deleted entities and their lanes during one term of a shard. Its
@@ -67,6 +75,14 @@ type Purger struct {
 	// resume is where the next pass continues among the queued lanes, so that lanes whose destination
 	// is down do not starve the others.
 	resume laneName
+	review review
+	// nextDue is the log time at which the next entity is due, as the last pass found it, or 0.
+	nextDue int64
+	// agesJournals is set if some kind removes journal entries by their age in log time.
+	agesJournals bool
+	// failingSince is when the current series of failed passes began, or when it was last logged. It is
+	// zero after a pass that succeeded.
+	failingSince time.Time
 }
 
 // Message is a message that a shard actor receives on behalf of its purger.
@@ -78,7 +94,15 @@ type Message struct {
 
 // New returns the purger of a new term.
 func New(cfg *config.Config, system *actorsystem.System, sender *relay.Sender, shard Shard) *Purger {
-	return &Purger{Shard: shard, cfg: cfg, system: system, sender: sender}
+	shard.Failures.clear()
+	p := &Purger{Shard: shard, cfg: cfg, system: system, sender: sender}
+	for def := range cfg.Registry.All() {
+		p.review.needed = p.review.needed || removes(def)
+		for _, kept := range def.Journals() {
+			p.agesJournals = p.agesJournals || kept.MaxAge > 0
+		}
+	}
+	return p
 }
 
 // Tick starts whatever removal is due. The shard actor calls it at each of its own ticks.
@@ -95,9 +119,27 @@ func (p *Purger) Receive(m *Message) {
 		p.expiring = false
 	default:
 		p.cancel, p.resume = nil, m.pass.after
-		if m.pass.more {
+		p.review, p.nextDue = m.pass.review, m.pass.nextDue
+		p.report(m.pass.err)
+		if m.pass.more && m.pass.err == nil {
 			p.startPass()
 		}
+	}
+}
+
+// report counts a failed pass. While passes keep failing, it logs the reason every warnEvery.
+func (p *Purger) report(err error) {
+	if err == nil || shardmap.IsSealed(err) {
+		p.failingSince = time.Time{}
+		return
+	}
+	p.cfg.Metrics.Add(ports.PurgeFailures, "", 1)
+	switch {
+	case p.failingSince.IsZero():
+		p.failingSince = time.Now()
+	case time.Since(p.failingSince) >= warnEvery:
+		p.failingSince = time.Now()
+		p.cfg.Logger.Warn("deleted entities cannot be purged", slog.Uint64("shard", uint64(p.Number)), slog.Any("error", err))
 	}
 }
 
@@ -108,14 +150,19 @@ func (p *Purger) Stop() {
 	}
 }
 
-// expireKeys proposes a record that removes the idempotency keys whose window has passed.
+// expireKeys proposes a record that removes the idempotency keys whose window has passed. If there are
+// none, it may still propose an empty one to commit the log time.
 func (p *Purger) expireKeys() {
 	if p.expiring {
 		return
 	}
-	through, ok := p.Store.Expirable(p.Leadership.LogTime())
-	if !ok {
-		return
+	now := p.Leadership.LogTime()
+	through, ok := p.Store.Expirable(now)
+	if !ok || p.cfg.ClockIsSuspect() {
+		if !p.mustCommitLogTime(now) {
+			return
+		}
+		through = 0
 	}
 	p.expiring = true
 	rec := &recordv1.Record{Body: &recordv1.Record_Expire{Expire: &recordv1.Expire{ThroughGeneration: through}}}
@@ -123,22 +170,38 @@ func (p *Purger) expireKeys() {
 	p.Leadership.Propose(rec, func(error) { p.system.Send(p.Actor, &Message{from: p}) })
 }
 
+// mustCommitLogTime reports whether an idle shard has gone too long without committing its log time
+// while something waits for that time to pass. A new leader continues from the last committed value,
+// so nothing would ever expire on an idle shard whose leader changes more often than the wait is long.
+func (p *Purger) mustCommitLogTime(now int64) bool {
+	applied, hasKeys := p.Store.AppliedLogTime()
+	tick := p.cfg.TickInterval()
+	interval := max(maxLogTimeLag, 600*tick)
+	switch {
+	case p.nextDue != 0:
+		interval = min(interval, max(time.Duration(p.nextDue-applied)/16, minLogTimeLag, 2*tick))
+	case !hasKeys && !p.agesJournals:
+		return false
+	}
+	return now-applied >= int64(interval)
+}
+
 // startPass starts a pass in its own goroutine, unless one is running.
 func (p *Purger) startPass() {
-	if p.cancel != nil || !p.Store.UsesPurge() || p.cfg.Format() < format.Purge {
+	active := p.cfg.Format()
+	if p.cancel != nil || active < format.Purge {
+		return
+	}
+	if !p.Store.UsesPurge() && !p.review.pending(active) {
+		p.nextDue = 0
 		return
 	}
 	ctx, cancel := context.WithCancel(p.Leadership.Context())
 	p.cancel = cancel
-	pass := &pass{Shard: p.Shard, cfg: p.cfg, system: p.system, sender: p.sender, after: p.resume}
+	pass := &pass{Shard: p.Shard, cfg: p.cfg, system: p.system, sender: p.sender, after: p.resume, review: p.review}
 	p.system.Go(func() {
 		defer cancel()
-		err := pass.run(ctx)
-		if err != nil && ctx.Err() == nil {
-			p.cfg.Metrics.Add(ports.PurgeFailures, "", 1)
-			p.cfg.Logger.Debug("a purge pass failed", slog.Uint64("shard", uint64(p.Number)), slog.Any("error", err))
-		}
-		pass.more = pass.more && err == nil
+		pass.err = pass.run(ctx)
 		p.system.Send(p.Actor, &Message{p, pass})
 	})
 }

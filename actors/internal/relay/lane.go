@@ -205,7 +205,7 @@ func (r *relay) failedTransiently(l *Lane, err error) {
 	if e, ok := errors.AsType[*entity.Error](err); ok {
 		asked = min(e.RetryAfter, maxRetryAfter)
 	}
-	r.Errors.note(r, l, truncate.UTF8(err.Error(), r.cfg.Limits.Text))
+	r.Errors.note(r, l, err)
 	r.backOff(l, asked).transient = true
 }
 

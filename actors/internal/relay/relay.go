@@ -216,7 +216,7 @@ func (r *relay) lane(to entity.Ref) *Lane {
 func (r *relay) read(to entity.Ref) (laneState, bool) {
 	stored, err := r.Store.Lane(r.Ref, to)
 	if err != nil && !r.stopped() {
-		r.cfg.Logger.Error("cannot read a lane", r.attr(), slog.Any("error", err))
+		r.cfg.LogReadError("cannot read a lane", err, r.attr())
 		r.end(false)
 	}
 	return stateOf(stored), err == nil

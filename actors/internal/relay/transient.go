@@ -4,6 +4,7 @@ import (
 	"sync"
 
 	"writ/actors/entity"
+	"writ/internal/util/truncate"
 )
 
 // TransientErrors say what lanes of a shard wait for, for operators: a transient error costs
@@ -18,17 +19,18 @@ type laneKey struct{ source, destination entity.Ref }
 
 // transientError has the relay that said so: one that ends late takes back only its own.
 type transientError struct {
-	relay *relay
-	text  string
+	relay  *relay
+	text   string
+	reason entity.Reason
 }
 
-func (t *TransientErrors) note(r *relay, l *Lane, text string) {
+func (t *TransientErrors) note(r *relay, l *Lane, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.by == nil {
 		t.by = map[laneKey]transientError{}
 	}
-	t.by[laneKey{r.Ref, l.to}] = transientError{r, text}
+	t.by[laneKey{r.Ref, l.to}] = transientError{r, truncate.UTF8(err.Error(), r.cfg.Limits.Text), entity.ReasonOf(err)}
 }
 
 func (t *TransientErrors) forget(r *relay, l *Lane) {
@@ -39,9 +41,10 @@ func (t *TransientErrors) forget(r *relay, l *Lane) {
 	}
 }
 
-// Of returns the text of a lane's latest transient error, or "" if it has none.
-func (t *TransientErrors) Of(source, destination entity.Ref) string {
+// Of returns the text and the reason of a lane's latest transient error. Both are empty if it has none.
+func (t *TransientErrors) Of(source, destination entity.Ref) (string, entity.Reason) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.by[laneKey{source, destination}].text
+	latest := t.by[laneKey{source, destination}]
+	return latest.text, latest.reason
 }

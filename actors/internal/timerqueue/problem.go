@@ -12,12 +12,16 @@ const (
 	Parked   = "parked"
 	Late     = "late"
 	Rejected = "rejected"
+	Ahead    = "ahead"
 )
 
 const (
 	// LateAfter is how long a timer is overdue before that is a problem.
 	LateAfter = time.Minute
-	// RejectedPrefix begins the reason of a timer whose command was rejected.
+	// aheadAfter is how far in the future a timer must have been set before that is a problem.
+	aheadAfter = time.Minute
+	// RejectedPrefix begins the stored reason of a timer whose command was rejected. It is part of the
+	// storage format and must never change.
 	RejectedPrefix = "rejected: "
 )
 
@@ -29,6 +33,8 @@ func Problem(timer *recordv1.Timer, now int64) string {
 		return Parked
 	case now-timer.GetDue() > int64(LateAfter):
 		return Late
+	case timer.GetSetAt()-now > int64(aheadAfter) && timer.GetDue() > now:
+		return Ahead
 	case strings.HasPrefix(timer.GetReason(), RejectedPrefix):
 		return Rejected
 	}

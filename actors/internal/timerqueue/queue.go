@@ -90,6 +90,8 @@ type Shard struct {
 	Leadership ports.Leadership
 	// Actor is the shard actor. It must pass every Message that it receives to Queue.Receive.
 	Actor *actor.PID
+	// Refusals receives the reasons why due timers could not be fired.
+	Refusals *Refusals
 }
 
 // Message is a message that a shard actor receives on behalf of its timer queue.
@@ -165,6 +167,7 @@ func (t *Queue) Receive(message Message, route func(*admission.Call)) {
 
 // Tick does the queue's periodic work. The shard actor calls it at each of its own ticks.
 func (t *Queue) Tick(now time.Time) {
+	t.Refusals.forgetStale(now)
 	t.relieve(now)
 	t.checkDue()
 }
@@ -205,7 +208,7 @@ func (t *Queue) pass() {
 		t.again = true
 		return
 	}
-	if t.cfg.TimersHeld() {
+	if t.cfg.TimersHeld() != "" {
 		t.arm(t.cfg.Clock().Add(retryTimer).UnixNano())
 		return
 	}
@@ -231,7 +234,7 @@ func (t *Queue) read() {
 func (t *Queue) timersRead(p *timerRead, route func(*admission.Call)) {
 	t.reading = false
 	if p.err != nil {
-		t.cfg.Logger.Error("cannot read timers", t.attr(), slog.Any("error", p.err))
+		t.cfg.LogReadError("cannot read timers", p.err, t.attr())
 		t.remember(t.cfg.Clock().Add(retryTimer).UnixNano())
 		t.conclude()
 		return
@@ -331,6 +334,9 @@ func (t *Queue) timerDone(m *timerDone) {
 	delete(t.firing, m.id)
 	if m.err == nil {
 		delete(t.uncompared, m.id)
+		t.Refusals.forget(m.id)
+	} else {
+		t.refused(m.id, m.err)
 	}
 	t.fires[m.id.ref]--
 	if t.fires[m.id.ref] == 0 {

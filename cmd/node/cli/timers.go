@@ -17,6 +17,7 @@ type timersCommand struct {
 	List   timersListCommand   `cmd:"" default:"withargs" help:"List timers with their due time, action and delay."`
 	Retry  timersRetryCommand  `cmd:"" help:"Try parked timers again, after their cause is fixed."`
 	Fire   timersFireCommand   `cmd:"" help:"Fire a timer now instead of at its due time. A repeating timer then continues with its following occurrence."`
+	Reset  timersResetCommand  `cmd:"" help:"Move repeating timers that a wrong clock has put far ahead back to their next occurrence. Occurrences that fired early will fire again at their true time."`
 	Cancel timersCancelCommand `cmd:"" help:"Remove a timer without firing it. Its entity is not told."`
 }
 
@@ -29,7 +30,7 @@ type timersListCommand struct {
 	Shard    *uint32 `help:"Only timers of this shard, or of the shards that it has split into."`
 	Late     bool    `help:"Only overdue timers."`
 	Parked   bool    `help:"Only parked timers: those that have failed too often."`
-	Problems bool    `help:"Only timers that are parked, over a minute late, or whose last firing was rejected."`
+	Problems bool    `help:"Only timers that are parked, over a minute late, too far ahead, or whose last firing was rejected."`
 	Limit    uint32  `default:"1000" help:"Print at most this many timers per shard."`
 	JSON     bool    `name:"json" help:"Print one JSON object per line."`
 }

@@ -95,6 +95,43 @@ func (c *timersRetryCommand) Run(ctx context.Context, std streams, admin nodev1.
 	return err
 }
 
+// timersResetCommand resets one repeating timer, or many that are too far ahead.
+type timersResetCommand struct {
+	target `embed:""`
+	Tenant string `help:"Only timers of this tenant. Default: all tenants, but with --entity the token's own."`
+	Entity string `placeholder:"KIND/ID" help:"Reset the timers of this entity that are listed as AHEAD."`
+	Name   string `help:"Only timers with this name. With --entity, the timer can be any repeating timer that is not due."`
+	Kind   string `help:"Reset the timers of this kind that are listed as AHEAD."`
+	All    bool   `help:"Reset all timers that are listed as AHEAD."`
+}
+
+// Run implements the subcommand.
+func (c *timersResetCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
+	if c.All == (c.Entity != "" || c.Kind != "") {
+		return usage("say which timers to reset: --entity KIND/ID, --kind KIND or --all")
+	}
+	if c.Entity != "" && c.Name != "" {
+		one := oneTimer{target: c.target, Tenant: c.Tenant, Entity: c.Entity, Name: c.Name}
+		return one.change(ctx, std, admin, nodev1.ChangeTimerRequest_RESET, "is reset to its next occurrence")
+	}
+	list := timersListCommand{Tenant: c.Tenant, Entity: c.Entity, Kind: c.Kind, Problems: true}
+	req, err := list.request()
+	if err == nil && c.Entity != "" {
+		req.Tenant, err = c.cluster.TenantOr(ctx, req.GetTenant())
+	}
+	if err != nil {
+		return err
+	}
+	n, err := changeTimers(ctx, admin, req, c.Name, nodev1.ChangeTimerRequest_RESET)
+	if err == nil && n == 0 {
+		err = adminclient.CheckKinds(ctx, admin, req.GetKind())
+	}
+	if err == nil || n > 0 {
+		fmt.Fprintf(std.out, "Reset %s.\n", plural.Count(n, "timer"))
+	}
+	return err
+}
+
 // changeTimers changes the timers that a listing finds, or those of them with a name, and counts them.
 func changeTimers(ctx context.Context, admin nodev1.AdminServiceClient, req *nodev1.ListTimersRequest, name string, action nodev1.ChangeTimerRequest_Action) (n int, err error) {
 	err = adminclient.EachShard(ctx, admin, func(shard uint32) error {
@@ -104,7 +141,7 @@ func changeTimers(ctx context.Context, admin nodev1.AdminServiceClient, req *nod
 			return err
 		}
 		for _, t := range list {
-			if name != "" && t.GetName() != name {
+			if name != "" && t.GetName() != name || req.GetAllProblems() && t.GetProblem() != "ahead" { // only a reset lists all problems
 				continue
 			}
 			if _, err := admin.ChangeTimer(ctx, &nodev1.ChangeTimerRequest{Entity: t.GetEntity(), Name: t.GetName(), Action: action, Set: t.GetTimer().GetSet()}); err != nil {
@@ -113,7 +150,7 @@ func changeTimers(ctx context.Context, admin nodev1.AdminServiceClient, req *nod
 			n++
 		}
 		if len(list) == adminclient.MaxListed && req.GetParkedOnly() {
-			return fmt.Errorf("only its first %d parked timers were listed: run the command again", adminclient.MaxListed)
+			return fmt.Errorf("only its first %d timers with problems were listed: run the command again", adminclient.MaxListed)
 		}
 		return nil
 	})

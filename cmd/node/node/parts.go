@@ -98,7 +98,7 @@ func (n *Node) openParts(formed cluster.Formed) (p *localnode.Parts, err error) 
 	if p.Runtime, err = actors.New(actors.Config{
 		HoldBack: p.HoldBack, Restore: p.Restore, Capped: p.Capped, DiskCapped: p.DiskCapped, Format: n.local.ActiveFormat,
 		Shed: n.local.Memory.Exhausted, IdleBytes: n.local.Memory.IdleBytes, Journals: n.journals, ClockSuspect: n.local.Clocks.Untrusted,
-		Node: n.cfg.ID, Registry: n.local.Registry, Map: n.local.Table.Map, Window: p.Window, Clock: n.cfg.Clock, Courier: n.router, Admit: p.Admit,
+		Node: n.cfg.ID, Registry: n.local.Registry, Map: n.local.Table.Map, Window: p.Window, Clock: n.local.Clocks.ClusterTime, Courier: n.router, Admit: p.Admit,
 		Limits: n.cfg.Limits.Entities, Freshness: p.Freshness, Hands: n.journal, Sinks: n.sinks, Metrics: n.metrics.Runtime(), Tracer: n.tracing.Tracer(), Logger: n.log,
 	}); err != nil {
 		return nil, err

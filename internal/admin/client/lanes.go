@@ -62,7 +62,7 @@ func stateOf(lane *recordv1.Lane, delay string) State {
 		return Parked
 	case lane.GetStatus() == recordv1.Lane_PAUSED:
 		return Paused
-	case lane.GetNumbered() == lane.GetConfirmed():
+	case lane.GetNumbered() == lane.GetConfirmed() && delay == "":
 		return Confirmed
 	case delay != "" || lane.GetAttempts() > 0:
 		return Delayed
@@ -144,7 +144,9 @@ func EachLane(ctx context.Context, admin nodev1.AdminServiceClient, which *nodev
 		}
 		stream, err := admin.ListLanes(ctx, req)
 		return Drain(stream, err, func(l *nodev1.LaneInfo) error {
-			last[shard] = l
+			if !l.GetLane().GetClosing() { // closed lanes come last, out of order
+				last[shard] = l
+			}
 			return visit(Lane{shard, l})
 		})
 	})

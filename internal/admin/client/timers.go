@@ -18,7 +18,7 @@ func Timers(ctx context.Context, admin nodev1.AdminServiceClient, req *nodev1.Li
 	return list, err
 }
 
-// TimerProblem is "parked", "late", "rejected" or empty. Older nodes do not classify timers.
+// TimerProblem is "parked", "late", "rejected", "ahead" or empty. Older nodes do not classify timers.
 func TimerProblem(t *nodev1.TimerInfo) string {
 	if t.GetTimer().GetNext() == 0 {
 		return "parked"
@@ -28,6 +28,9 @@ func TimerProblem(t *nodev1.TimerInfo) string {
 
 // TimerReason says why a timer has not fired, or what came of its last firing.
 func TimerReason(t *nodev1.TimerInfo) string {
+	if t.GetProblem() == "ahead" {
+		return `it was set by a clock that was ahead, and does not fire before the date shown: see "writ timers reset --help"`
+	}
 	if reason := t.GetTimer().GetReason(); reason != "" || t.GetProblem() == "" {
 		return reason
 	}
@@ -58,7 +61,7 @@ func (o *Overview) timers(ctx context.Context, admin nodev1.AdminServiceClient, 
 	if len(missed) > 0 {
 		o.add(Warning{Title: "Not all timers could be checked", Text: missed[0]})
 	}
-	for _, problem := range []string{"parked", "late", "rejected"} {
+	for _, problem := range []string{"parked", "late", "ahead", "rejected"} {
 		if i := slices.IndexFunc(found, func(t *nodev1.TimerInfo) bool { return TimerProblem(t) == problem }); i >= 0 {
 			t := found[i]
 			o.add(Warning{
@@ -88,6 +91,8 @@ func (x *explainer) timers(ctx context.Context, ref *recordv1.Ref, shard uint32)
 			x.say(1, `It is parked: %s. Fix the cause, then run "writ timers retry".`, reason)
 		case problem == "rejected":
 			x.say(1, "Its last firing was %s. The series continues.", reason)
+		case problem == "ahead":
+			x.say(1, "It is too far ahead: %s.", reason)
 		case reason != "":
 			x.say(1, "It is %v late: %s.", time.Duration(t.GetLate()).Round(time.Second), reason)
 		}

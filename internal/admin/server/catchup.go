@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"strings"
 
 	"writ/actors/entity"
 	"writ/internal/localnode"
@@ -39,9 +38,9 @@ func (s *Server) shardWaitsFor(ctx context.Context, shard uint32, through int64)
 	if through == 0 {
 		return "", nil
 	}
-	err = a.lanes(shard, store).each(persistence.OpenLanes, persistence.LaneName{}, nil, func(l persistence.LaneState, info *nodev1.LaneInfo) (bool, error) {
+	err = a.lanes(shard, store).each(persistence.OpenLanes, persistence.LaneName{}, nil, func(l persistence.LaneState, _ *nodev1.LaneInfo) (bool, error) {
 		// A handler that says "not yet" may be waiting for a timer.
-		if l.Lane.GetStatus() != recordv1.Lane_ACTIVE || strings.Contains(info.GetTrouble(), string(entity.NotYet)) {
+		if l.Lane.GetStatus() != recordv1.Lane_ACTIVE || p.Runtime.LanePostponed(shard, l.Source, l.Destination) {
 			return true, ctx.Err()
 		}
 		rows, err := store.Rows(l.Source, l.Destination, l.Lane.GetConfirmed()+1, 1, 0)

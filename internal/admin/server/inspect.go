@@ -37,9 +37,10 @@ func (a *admin) inspect(ctx context.Context, shard uint32, ref entity.Ref, req *
 	if err != nil {
 		return nil, grpcerr.ToStatus(err)
 	}
+	own, shared := store.KeyHorizon(ref.Kind)
 	res := &nodev1.InspectResponse{
 		Shard: shard, Leader: a.node.ID, Term: leadership.Term(),
-		LogTime: leadership.LogTime(), ExpiredThrough: store.ExpiredThrough(), RestoredAt: lineage.FenceTime(p.Restore()),
+		LogTime: leadership.LogTime(), ExpiredThrough: max(own, shared), RestoredAt: lineage.FenceTime(p.Restore()),
 	}
 	if err := Inspect(store, a.node.Registry.Kind(ref.Kind), ref, req, res); err != nil {
 		return nil, grpcerr.ToStatus(err)
@@ -73,7 +74,13 @@ func (a *admin) ListTimers(req *nodev1.ListTimersRequest, stream grpc.ServerStre
 	if store == nil {
 		return forwardStream(a, stream, req.GetShard(), req, nodev1.AdminServiceClient.ListTimers)
 	}
-	return grpcerr.ToStatus(ListTimers(store, req, a.node.Clock().UnixNano(), stream.Send))
+	runtime := a.node.Parts().Runtime
+	return grpcerr.ToStatus(ListTimers(store, req, a.node.Clocks.ClusterTime().UnixNano(), func(t *nodev1.TimerInfo) error {
+		if t.GetLate() > 0 && t.GetTimer().GetNext() != 0 && t.GetTimer().GetReason() == "" {
+			t.Timer.Reason = runtime.TimerDelay(req.GetShard(), protoref.Entity(t.GetEntity()), t.GetName())
+		}
+		return stream.Send(t)
+	}))
 }
 
 // ListLanes implements AdminService.
@@ -101,7 +108,8 @@ func (a *admin) ListOutbox(req *nodev1.ListOutboxRequest, stream grpc.ServerStre
 }
 
 func (a *admin) lanes(shard uint32, store *persistence.Store) Lanes {
-	return Lanes{Store: store, Trouble: func(at persistence.LaneName) string {
-		return a.node.Parts().Runtime.LaneTrouble(shard, at.Source, at.Destination)
+	runtime := a.node.Parts().Runtime
+	return Lanes{Store: store, Unpurged: runtime.UnpurgedLanes(shard), Trouble: func(at persistence.LaneName) string {
+		return runtime.LaneTrouble(shard, at.Source, at.Destination)
 	}}
 }

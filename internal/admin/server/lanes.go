@@ -1,9 +1,11 @@
 package server
 
 import (
+	"iter"
 	"slices"
 	"strings"
 
+	"writ/actors/entity"
 	"writ/internal/util/protoref"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
@@ -26,6 +28,8 @@ type Lanes struct {
 	Store *persistence.Store
 	// Trouble is what the rows of an active lane wait for.
 	Trouble func(persistence.LaneName) string
+	// Unpurged yields the source and destination of each closed lane that cannot be removed.
+	Unpurged iter.Seq2[entity.Ref, entity.Ref]
 }
 
 // List sends the lanes that are asked for.
@@ -37,7 +41,27 @@ func (s Lanes) List(req *nodev1.ListLanesRequest, send func(*nodev1.LaneInfo) er
 	case req.GetDrained():
 		which = persistence.EveryLane
 	}
-	return s.each(which, laneName(req.GetAfter()), req.GetFilter(), func(_ persistence.LaneState, info *nodev1.LaneInfo) (bool, error) { return true, send(info) })
+	err := s.each(which, laneName(req.GetAfter()), req.GetFilter(), func(_ persistence.LaneState, info *nodev1.LaneInfo) (bool, error) { return true, send(info) })
+	if err != nil || which != persistence.OpenLanes {
+		return err
+	}
+	return s.listUnpurged(req.GetFilter(), send)
+}
+
+// listUnpurged sends the closed lanes that cannot be removed. They hold no events, but their sources
+// cannot emit to the same destinations.
+func (s Lanes) listUnpurged(filter *nodev1.LaneFilter, send func(*nodev1.LaneInfo) error) error {
+	for source, destination := range s.Unpurged {
+		at := persistence.LaneName{Source: source, Destination: destination}
+		lane, err := s.Store.Lane(source, destination)
+		if info := s.Info(at, lane); lane.GetClosing() && laneMatches(filter, at, info.GetTrouble()) {
+			err = send(info)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // Outbox sends rows that are not confirmed, without their events' bytes.
@@ -66,7 +90,7 @@ func (s Lanes) Show(req *nodev1.ShowLaneRequest, at persistence.LaneName, lane *
 // Info describes a lane.
 func (s Lanes) Info(at persistence.LaneName, lane *recordv1.Lane) *nodev1.LaneInfo {
 	info := &nodev1.LaneInfo{Source: protoref.Of(at.Source), Destination: protoref.Of(at.Destination), Lane: lane}
-	if lane.GetStatus() == recordv1.Lane_ACTIVE && waiting(lane) > 0 {
+	if lane.GetStatus() == recordv1.Lane_ACTIVE && waiting(lane) > 0 || lane.GetClosing() {
 		info.Trouble = s.Trouble(at)
 	}
 	return info

@@ -48,6 +48,15 @@ func ContentHash(m *recordv1.ShardMeta) uint64 {
 	if m.ChangeOffset != 0 || m.Seal != nil { // others hash as they do in older versions
 		b = binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(b, m.ChangeOffset), m.Seal.GetIndex())
 	}
+	for _, h := range m.KeyHorizons {
+		b = binary.AppendVarint(AppendPart(b, h.Kind), h.Forgotten)
+		for _, generation := range h.Generations {
+			b = binary.AppendUvarint(b, generation)
+		}
+		for _, latest := range h.Latest {
+			b = binary.AppendVarint(b, latest)
+		}
+	}
 	return xxhash.Sum64(b)
 }
 

@@ -20,6 +20,7 @@ type Entity struct {
 	Changed                    uint64
 	Indexed                    []byte // encoded Indexed
 	Due                        int64
+	UsedAt                     int64
 	Retired, Closed            uint64
 	Replies                    uint64
 }
@@ -48,6 +49,8 @@ func ParseEntity(b []byte) (v Entity, err error) {
 			v.Retired = s.Uint()
 		case 10:
 			v.Closed = s.Uint()
+		case 11:
+			v.UsedAt = int64(s.Uint())
 		case 40:
 			v.Replies = s.Uint()
 		default:
@@ -71,7 +74,7 @@ func (v Entity) Encode() []byte {
 		b = wire.AppendBytes(b, 7, v.Indexed)
 	}
 	b = wire.AppendUint(wire.AppendUint(wire.AppendUint(b, 8, uint64(v.Due)), 9, v.Retired), 10, v.Closed)
-	return wire.AppendUint(b, 40, v.Replies)
+	return wire.AppendUint(wire.AppendUint(b, 11, uint64(v.UsedAt)), 40, v.Replies)
 }
 
 // Lane is a Lane.

@@ -41,7 +41,8 @@ func (sm *Machine) commit(c *logentry.Commit) {
 		v.Changed = codec.ChangeNumber(sm.Header) + 1 + c.FurtherVersions
 		sm.hooks.EntityChanged(v.Changed, p.key)
 	}
-	v.Due = sm.dueAfter(c, v)
+	v.Due, v.UsedAt = sm.dueAfter(c, v), 0
+	sm.recordUse(&v)
 	sm.putEntity(v)
 	for i := range c.Events {
 		event := &c.Events[i]
@@ -83,6 +84,7 @@ func (sm *Machine) mutate(m *logentry.Mutation) {
 // putKey remembers an idempotency key and its outcome in its generation.
 func (sm *Machine) putKey(c *logentry.Commit) {
 	p := &sm.plan
+	sm.raiseHorizon(&c.Key)
 	g := sm.Generations.At(p.generation)
 	sm.key = append(codec.AppendNumber(sm.key[:0], p.generation), p.tuple...)
 	g.Hash += sm.put(codec.IdemBucket, string(sm.key), codec.EncodeKeyRecord(c.Key.Raw, c.Outcome), shardfile.Found{})

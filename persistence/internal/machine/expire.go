@@ -26,6 +26,7 @@ func (sm *Machine) expire(through uint64) error {
 		m.ExpiredThrough = max(m.ExpiredThrough, g.AcceptedLast)
 	}
 	sm.Generations = slices.Delete(sm.Generations, 0, count)
+	sm.advanceHorizons(through)
 	m.ExpiredGeneration = through
 	return nil
 }

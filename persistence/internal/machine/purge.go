@@ -48,6 +48,14 @@ func (sm *Machine) dueAfter(c *logentry.Commit, v codec.Entity) int64 {
 	return codec.GenerationEnd(codec.GenerationOf(c.PurgeAt, sm.Header.GenerationWidth), sm.Header.GenerationWidth)
 }
 
+// recordUse starts the idle period of an entity that is due to expire, unless it has started already.
+// The leader needs that time to apply a changed ExpireIdle.
+func (sm *Machine) recordUse(v *codec.Entity) {
+	if v.UsedAt == 0 && v.Due != 0 && v.State != nil && !v.IsLedger() && sm.Header.Format >= format.LastUse {
+		v.UsedAt = max(1, sm.Header.LogTime)
+	}
+}
+
 func (sm *Machine) purge(r *logentry.Purge) error {
 	if sm.Header.Format < format.Purge {
 		return refuse("record", "format %d has no purges", sm.Header.Format)
@@ -86,6 +94,7 @@ func (sm *Machine) purge(r *logentry.Purge) error {
 			return nil // its last mark has gone since the leader looked, so nothing would queue it again
 		}
 		v.Due = r.Due
+		sm.recordUse(&v)
 		sm.putEntity(v)
 		return nil
 	case recordv1.Purge_STEP_UNSPECIFIED:

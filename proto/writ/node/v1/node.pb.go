@@ -279,6 +279,8 @@ const (
 	// Fire the pending occurrence now, even if it is not due.
 	ChangeTimerRequest_FIRE   ChangeTimerRequest_Action = 2
 	ChangeTimerRequest_CANCEL ChangeTimerRequest_Action = 3
+	// Move a repeating timer back to the first occurrence of its series after now.
+	ChangeTimerRequest_RESET ChangeTimerRequest_Action = 4
 )
 
 // Enum value maps for ChangeTimerRequest_Action.
@@ -288,12 +290,14 @@ var (
 		1: "RETRY",
 		2: "FIRE",
 		3: "CANCEL",
+		4: "RESET",
 	}
 	ChangeTimerRequest_Action_value = map[string]int32{
 		"ACTION_UNSPECIFIED": 0,
 		"RETRY":              1,
 		"FIRE":               2,
 		"CANCEL":             3,
+		"RESET":              4,
 	}
 )
 
@@ -5118,7 +5122,7 @@ type TimerInfo struct {
 	Bytes uint64     `protobuf:"varint,4,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	// For how long it has been due, by the leader's clock, nanoseconds; 0: it is not.
 	Late int64 `protobuf:"varint,5,opt,name=late,proto3" json:"late,omitempty"`
-	// "parked", "late" or "rejected"; empty if the timer has no problem.
+	// "parked", "late", "rejected" or "ahead"; empty if the timer has no problem.
 	Problem       string `protobuf:"bytes,6,opt,name=problem,proto3" json:"problem,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -7335,18 +7339,19 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"parkedOnly\x12\x1b\n" +
 	"\tlate_only\x18\x06 \x01(\bR\blateOnly\x12\x14\n" +
 	"\x05limit\x18\a \x01(\rR\x05limit\x12!\n" +
-	"\fall_problems\x18\b \x01(\bR\vallProblems\"\xeb\x01\n" +
+	"\fall_problems\x18\b \x01(\bR\vallProblems\"\xf6\x01\n" +
 	"\x12ChangeTimerRequest\x12+\n" +
 	"\x06entity\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06entity\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12?\n" +
 	"\x06action\x18\x03 \x01(\x0e2'.writ.node.v1.ChangeTimerRequest.ActionR\x06action\x12\x10\n" +
-	"\x03set\x18\x04 \x01(\x04R\x03set\"A\n" +
+	"\x03set\x18\x04 \x01(\x04R\x03set\"L\n" +
 	"\x06Action\x12\x16\n" +
 	"\x12ACTION_UNSPECIFIED\x10\x00\x12\t\n" +
 	"\x05RETRY\x10\x01\x12\b\n" +
 	"\x04FIRE\x10\x02\x12\n" +
 	"\n" +
-	"\x06CANCEL\x10\x03\"\x15\n" +
+	"\x06CANCEL\x10\x03\x12\t\n" +
+	"\x05RESET\x10\x04\"\x15\n" +
 	"\x13ChangeTimerResponse\"U\n" +
 	"\x15DeleteEntitiesRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x12\n" +

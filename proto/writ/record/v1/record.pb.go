@@ -2520,6 +2520,9 @@ type EntityRecord struct {
 	Retired uint64 `protobuf:"varint,9,opt,name=retired,proto3" json:"retired,omitempty"`
 	// Of a sink's entity: the events whose applied marks were removed.
 	Closed uint64 `protobuf:"varint,10,opt,name=closed,proto3" json:"closed,omitempty"`
+	// From format 5 on, of an entity that expires when idle: the log time of its last commit, or a
+	// later one if that is not known. 0: unknown.
+	UsedAt int64 `protobuf:"varint,11,opt,name=used_at,json=usedAt,proto3" json:"used_at,omitempty"`
 	// The number of its timers that hold a pending reply.
 	Replies       uint64 `protobuf:"varint,40,opt,name=replies,proto3" json:"replies,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2622,6 +2625,13 @@ func (x *EntityRecord) GetRetired() uint64 {
 func (x *EntityRecord) GetClosed() uint64 {
 	if x != nil {
 		return x.Closed
+	}
+	return 0
+}
+
+func (x *EntityRecord) GetUsedAt() int64 {
+	if x != nil {
+		return x.UsedAt
 	}
 	return 0
 }
@@ -2891,7 +2901,10 @@ type Timer struct {
 	// the reply's deadline.
 	Reply *DeferredReply `protobuf:"bytes,40,opt,name=reply,proto3" json:"reply,omitempty"`
 	// As in Row.
-	Awaited       *Awaited `protobuf:"bytes,41,opt,name=awaited,proto3" json:"awaited,omitempty"`
+	Awaited *Awaited `protobuf:"bytes,41,opt,name=awaited,proto3" json:"awaited,omitempty"`
+	// Of a repeating timer: the latest reading of the wall clock by which due was computed, Unix
+	// nanoseconds. A time in the future reveals that this clock was ahead. Version 0.3.0 ignores it.
+	SetAt         int64 `protobuf:"varint,42,opt,name=set_at,json=setAt,proto3" json:"set_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3043,6 +3056,13 @@ func (x *Timer) GetAwaited() *Awaited {
 		return x.Awaited
 	}
 	return nil
+}
+
+func (x *Timer) GetSetAt() int64 {
+	if x != nil {
+		return x.SetAt
+	}
+	return 0
 }
 
 // DeferredReply is what is kept of a command until its reply is completed.
@@ -3230,7 +3250,10 @@ type ShardMeta struct {
 	Seal *Seal `protobuf:"bytes,50,opt,name=seal,proto3" json:"seal,omitempty"`
 	// The shard's change number less counters.changes. A split divides the counters, but both
 	// children continue the parent's change numbers.
-	ChangeOffset  uint64 `protobuf:"varint,51,opt,name=change_offset,json=changeOffset,proto3" json:"change_offset,omitempty"`
+	ChangeOffset uint64 `protobuf:"varint,51,opt,name=change_offset,json=changeOffset,proto3" json:"change_offset,omitempty"`
+	// From format 5 on: expired_through for each kind. The first element has no kind, and covers the
+	// keys that were stored in earlier formats.
+	KeyHorizons   []*KeyHorizon `protobuf:"bytes,60,rep,name=key_horizons,json=keyHorizons,proto3" json:"key_horizons,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3405,6 +3428,85 @@ func (x *ShardMeta) GetChangeOffset() uint64 {
 	return 0
 }
 
+func (x *ShardMeta) GetKeyHorizons() []*KeyHorizon {
+	if x != nil {
+		return x.KeyHorizons
+	}
+	return nil
+}
+
+// KeyHorizon tells which commands of one kind may have had their keys forgotten. Its times are Unix
+// nanoseconds: the acceptance time of a key, plus the allowance for a client's clock if kind is set.
+type KeyHorizon struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Kind  string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	// The latest time among the forgotten keys; 0: none was forgotten.
+	Forgotten int64 `protobuf:"varint,2,opt,name=forgotten,proto3" json:"forgotten,omitempty"`
+	// The live generations that hold keys of the kind, ascending, and the latest time in each.
+	Generations   []uint64 `protobuf:"varint,3,rep,packed,name=generations,proto3" json:"generations,omitempty"`
+	Latest        []int64  `protobuf:"varint,4,rep,packed,name=latest,proto3" json:"latest,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeyHorizon) Reset() {
+	*x = KeyHorizon{}
+	mi := &file_writ_record_v1_record_proto_msgTypes[33]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeyHorizon) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeyHorizon) ProtoMessage() {}
+
+func (x *KeyHorizon) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_record_v1_record_proto_msgTypes[33]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeyHorizon.ProtoReflect.Descriptor instead.
+func (*KeyHorizon) Descriptor() ([]byte, []int) {
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{33}
+}
+
+func (x *KeyHorizon) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *KeyHorizon) GetForgotten() int64 {
+	if x != nil {
+		return x.Forgotten
+	}
+	return 0
+}
+
+func (x *KeyHorizon) GetGenerations() []uint64 {
+	if x != nil {
+		return x.Generations
+	}
+	return nil
+}
+
+func (x *KeyHorizon) GetLatest() []int64 {
+	if x != nil {
+		return x.Latest
+	}
+	return nil
+}
+
 // Counters are a shard's running totals; all are part of its content.
 type Counters struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3428,7 +3530,7 @@ type Counters struct {
 
 func (x *Counters) Reset() {
 	*x = Counters{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[33]
+	mi := &file_writ_record_v1_record_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3440,7 +3542,7 @@ func (x *Counters) String() string {
 func (*Counters) ProtoMessage() {}
 
 func (x *Counters) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[33]
+	mi := &file_writ_record_v1_record_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3453,7 +3555,7 @@ func (x *Counters) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Counters.ProtoReflect.Descriptor instead.
 func (*Counters) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{33}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Counters) GetChanges() uint64 {
@@ -3547,7 +3649,7 @@ type Generation struct {
 
 func (x *Generation) Reset() {
 	*x = Generation{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[34]
+	mi := &file_writ_record_v1_record_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3559,7 +3661,7 @@ func (x *Generation) String() string {
 func (*Generation) ProtoMessage() {}
 
 func (x *Generation) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[34]
+	mi := &file_writ_record_v1_record_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3572,7 +3674,7 @@ func (x *Generation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Generation.ProtoReflect.Descriptor instead.
 func (*Generation) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{34}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Generation) GetKeys() uint64 {
@@ -3636,7 +3738,7 @@ type KindStats struct {
 
 func (x *KindStats) Reset() {
 	*x = KindStats{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[35]
+	mi := &file_writ_record_v1_record_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3648,7 +3750,7 @@ func (x *KindStats) String() string {
 func (*KindStats) ProtoMessage() {}
 
 func (x *KindStats) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[35]
+	mi := &file_writ_record_v1_record_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3661,7 +3763,7 @@ func (x *KindStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KindStats.ProtoReflect.Descriptor instead.
 func (*KindStats) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{35}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *KindStats) GetLive() int64 {
@@ -3699,7 +3801,7 @@ type Seal_Child struct {
 
 func (x *Seal_Child) Reset() {
 	*x = Seal_Child{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[36]
+	mi := &file_writ_record_v1_record_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3711,7 +3813,7 @@ func (x *Seal_Child) String() string {
 func (*Seal_Child) ProtoMessage() {}
 
 func (x *Seal_Child) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[36]
+	mi := &file_writ_record_v1_record_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3770,7 +3872,7 @@ type Timer_Calendar struct {
 
 func (x *Timer_Calendar) Reset() {
 	*x = Timer_Calendar{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[37]
+	mi := &file_writ_record_v1_record_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3782,7 +3884,7 @@ func (x *Timer_Calendar) String() string {
 func (*Timer_Calendar) ProtoMessage() {}
 
 func (x *Timer_Calendar) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[37]
+	mi := &file_writ_record_v1_record_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3839,7 +3941,7 @@ type KindStats_Index struct {
 
 func (x *KindStats_Index) Reset() {
 	*x = KindStats_Index{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[38]
+	mi := &file_writ_record_v1_record_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3851,7 +3953,7 @@ func (x *KindStats_Index) String() string {
 func (*KindStats_Index) ProtoMessage() {}
 
 func (x *KindStats_Index) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[38]
+	mi := &file_writ_record_v1_record_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3864,7 +3966,7 @@ func (x *KindStats_Index) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KindStats_Index.ProtoReflect.Descriptor instead.
 func (*KindStats_Index) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{35, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{36, 0}
 }
 
 func (x *KindStats_Index) GetName() string {
@@ -4091,7 +4193,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x05Pause\x12\x16\n" +
 	"\x06reason\x18\x01 \x01(\tR\x06reason\"7\n" +
 	"\x06Expire\x12-\n" +
-	"\x12through_generation\x18\x01 \x01(\x04R\x11throughGeneration\"\xc6\x02\n" +
+	"\x12through_generation\x18\x01 \x01(\x04R\x11throughGeneration\"\xdf\x02\n" +
 	"\fEntityRecord\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12'\n" +
 	"\x0fsource_sequence\x18\x02 \x01(\x04R\x0esourceSequence\x12\x18\n" +
@@ -4103,7 +4205,8 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x03due\x18\b \x01(\x03R\x03due\x12\x18\n" +
 	"\aretired\x18\t \x01(\x04R\aretired\x12\x16\n" +
 	"\x06closed\x18\n" +
-	" \x01(\x04R\x06closed\x12\x18\n" +
+	" \x01(\x04R\x06closed\x12\x17\n" +
+	"\aused_at\x18\v \x01(\x03R\x06usedAt\x12\x18\n" +
 	"\areplies\x18( \x01(\x04R\areplies\"e\n" +
 	"\tKeyRecord\x12%\n" +
 	"\x03key\x18\x01 \x01(\v2\x13.writ.record.v1.KeyR\x03key\x121\n" +
@@ -4127,7 +4230,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\n" +
 	"\x06PARKED\x10\x01\x12\n" +
 	"\n" +
-	"\x06PAUSED\x10\x02\"\xce\x05\n" +
+	"\x06PAUSED\x10\x02\"\xe5\x05\n" +
 	"\x05Timer\x12\x10\n" +
 	"\x03set\x18\x01 \x01(\x04R\x03set\x12\x10\n" +
 	"\x03due\x18\x02 \x01(\x03R\x03due\x12\x12\n" +
@@ -4146,7 +4249,8 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\bset_late\x18\x16 \x01(\x03R\asetLate\x12:\n" +
 	"\bcalendar\x18\f \x01(\v2\x1e.writ.record.v1.Timer.CalendarR\bcalendar\x123\n" +
 	"\x05reply\x18( \x01(\v2\x1d.writ.record.v1.DeferredReplyR\x05reply\x121\n" +
-	"\aawaited\x18) \x01(\v2\x17.writ.record.v1.AwaitedR\aawaited\x1a`\n" +
+	"\aawaited\x18) \x01(\v2\x17.writ.record.v1.AwaitedR\aawaited\x12\x15\n" +
+	"\x06set_at\x18* \x01(\x03R\x05setAt\x1a`\n" +
 	"\bCalendar\x12\x12\n" +
 	"\x04cron\x18\x01 \x01(\tR\x04cron\x12\x16\n" +
 	"\x06months\x18\x02 \x01(\rR\x06months\x12\x12\n" +
@@ -4166,7 +4270,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x14\n" +
 	"\x05timer\x18\x03 \x01(\tR\x05timer\x12\x1a\n" +
-	"\bdeadline\x18\x04 \x01(\x03R\bdeadline\"\xab\x05\n" +
+	"\bdeadline\x18\x04 \x01(\x03R\bdeadline\"\xea\x05\n" +
 	"\tShardMeta\x12\x16\n" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x1d\n" +
 	"\n" +
@@ -4191,7 +4295,14 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x10generation_width\x18\x11 \x01(\x03R\x0fgenerationWidth\x12\x10\n" +
 	"\x03sum\x18\x12 \x01(\x06R\x03sum\x12(\n" +
 	"\x04seal\x182 \x01(\v2\x14.writ.record.v1.SealR\x04seal\x12#\n" +
-	"\rchange_offset\x183 \x01(\x04R\fchangeOffset\"\xb2\x02\n" +
+	"\rchange_offset\x183 \x01(\x04R\fchangeOffset\x12=\n" +
+	"\fkey_horizons\x18< \x03(\v2\x1a.writ.record.v1.KeyHorizonR\vkeyHorizons\"x\n" +
+	"\n" +
+	"KeyHorizon\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x1c\n" +
+	"\tforgotten\x18\x02 \x01(\x03R\tforgotten\x12 \n" +
+	"\vgenerations\x18\x03 \x03(\x04R\vgenerations\x12\x16\n" +
+	"\x06latest\x18\x04 \x03(\x03R\x06latest\"\xb2\x02\n" +
 	"\bCounters\x12\x18\n" +
 	"\achanges\x18\x01 \x01(\x04R\achanges\x12\x18\n" +
 	"\adecided\x18\x02 \x01(\x04R\adecided\x12\x1b\n" +
@@ -4253,7 +4364,7 @@ func file_writ_record_v1_record_proto_rawDescGZIP() []byte {
 }
 
 var file_writ_record_v1_record_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_writ_record_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
+var file_writ_record_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 40)
 var file_writ_record_v1_record_proto_goTypes = []any{
 	(Bucket)(0),             // 0: writ.record.v1.Bucket
 	(Row_Salvaged)(0),       // 1: writ.record.v1.Row.Salvaged
@@ -4294,12 +4405,13 @@ var file_writ_record_v1_record_proto_goTypes = []any{
 	(*DeferredReply)(nil),   // 36: writ.record.v1.DeferredReply
 	(*Awaited)(nil),         // 37: writ.record.v1.Awaited
 	(*ShardMeta)(nil),       // 38: writ.record.v1.ShardMeta
-	(*Counters)(nil),        // 39: writ.record.v1.Counters
-	(*Generation)(nil),      // 40: writ.record.v1.Generation
-	(*KindStats)(nil),       // 41: writ.record.v1.KindStats
-	(*Seal_Child)(nil),      // 42: writ.record.v1.Seal.Child
-	(*Timer_Calendar)(nil),  // 43: writ.record.v1.Timer.Calendar
-	(*KindStats_Index)(nil), // 44: writ.record.v1.KindStats.Index
+	(*KeyHorizon)(nil),      // 39: writ.record.v1.KeyHorizon
+	(*Counters)(nil),        // 40: writ.record.v1.Counters
+	(*Generation)(nil),      // 41: writ.record.v1.Generation
+	(*KindStats)(nil),       // 42: writ.record.v1.KindStats
+	(*Seal_Child)(nil),      // 43: writ.record.v1.Seal.Child
+	(*Timer_Calendar)(nil),  // 44: writ.record.v1.Timer.Calendar
+	(*KindStats_Index)(nil), // 45: writ.record.v1.KindStats.Index
 }
 var file_writ_record_v1_record_proto_depIdxs = []int32{
 	6,  // 0: writ.record.v1.EventId.source:type_name -> writ.record.v1.Ref
@@ -4319,7 +4431,7 @@ var file_writ_record_v1_record_proto_depIdxs = []int32{
 	20, // 14: writ.record.v1.Record.purge:type_name -> writ.record.v1.Purge
 	14, // 15: writ.record.v1.Record.seal:type_name -> writ.record.v1.Seal
 	15, // 16: writ.record.v1.Record.note:type_name -> writ.record.v1.Note
-	42, // 17: writ.record.v1.Seal.children:type_name -> writ.record.v1.Seal.Child
+	43, // 17: writ.record.v1.Seal.children:type_name -> writ.record.v1.Seal.Child
 	0,  // 18: writ.record.v1.Mutation.bucket:type_name -> writ.record.v1.Bucket
 	6,  // 19: writ.record.v1.Mutation.entity:type_name -> writ.record.v1.Ref
 	7,  // 20: writ.record.v1.Mutation.value:type_name -> writ.record.v1.Payload
@@ -4351,21 +4463,22 @@ var file_writ_record_v1_record_proto_depIdxs = []int32{
 	7,  // 46: writ.record.v1.Timer.message:type_name -> writ.record.v1.Payload
 	6,  // 47: writ.record.v1.Timer.destination:type_name -> writ.record.v1.Ref
 	5,  // 48: writ.record.v1.Timer.catch_up:type_name -> writ.record.v1.Timer.CatchUp
-	43, // 49: writ.record.v1.Timer.calendar:type_name -> writ.record.v1.Timer.Calendar
+	44, // 49: writ.record.v1.Timer.calendar:type_name -> writ.record.v1.Timer.Calendar
 	36, // 50: writ.record.v1.Timer.reply:type_name -> writ.record.v1.DeferredReply
 	37, // 51: writ.record.v1.Timer.awaited:type_name -> writ.record.v1.Awaited
 	22, // 52: writ.record.v1.DeferredReply.key:type_name -> writ.record.v1.Key
 	23, // 53: writ.record.v1.DeferredReply.outcome:type_name -> writ.record.v1.Outcome
 	7,  // 54: writ.record.v1.DeferredReply.carrier:type_name -> writ.record.v1.Payload
 	6,  // 55: writ.record.v1.DeferredReply.carried_from:type_name -> writ.record.v1.Ref
-	39, // 56: writ.record.v1.ShardMeta.counters:type_name -> writ.record.v1.Counters
+	40, // 56: writ.record.v1.ShardMeta.counters:type_name -> writ.record.v1.Counters
 	14, // 57: writ.record.v1.ShardMeta.seal:type_name -> writ.record.v1.Seal
-	44, // 58: writ.record.v1.KindStats.indexes:type_name -> writ.record.v1.KindStats.Index
-	59, // [59:59] is the sub-list for method output_type
-	59, // [59:59] is the sub-list for method input_type
-	59, // [59:59] is the sub-list for extension type_name
-	59, // [59:59] is the sub-list for extension extendee
-	0,  // [0:59] is the sub-list for field type_name
+	39, // 58: writ.record.v1.ShardMeta.key_horizons:type_name -> writ.record.v1.KeyHorizon
+	45, // 59: writ.record.v1.KindStats.indexes:type_name -> writ.record.v1.KindStats.Index
+	60, // [60:60] is the sub-list for method output_type
+	60, // [60:60] is the sub-list for method input_type
+	60, // [60:60] is the sub-list for extension type_name
+	60, // [60:60] is the sub-list for extension extendee
+	0,  // [0:60] is the sub-list for field type_name
 }
 
 func init() { file_writ_record_v1_record_proto_init() }
@@ -4398,7 +4511,7 @@ func file_writ_record_v1_record_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_record_v1_record_proto_rawDesc), len(file_writ_record_v1_record_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   39,
+			NumMessages:   40,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1,0 +1,86 @@
+package purge
+
+import (
+	"cmp"
+	"context"
+
+	"writ/actors/entity"
+	"writ/actors/internal/nanos"
+	"writ/internal/format"
+	"writ/internal/util/protoref"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// An entity's due time is set by its last commit, with the options that its kind had then. A deploy
+// may have changed them, so each new leader reviews the entities of the kinds that have such options,
+// one page per pass. An entity that is due too early is corrected when its time comes (planEntity).
+
+// maxReviewed is the number of entities that one pass reviews.
+const maxReviewed = 1024
+
+// review is the progress of a leader's review.
+type review struct {
+	needed   bool   // set if any kind has ExpireIdle or PurgeDeleted
+	position string // where the next page begins
+	// format is the active format at the start of the review. A later one needs a new review, because
+	// it records more about each entity.
+	format uint32
+	done   bool
+}
+
+func (r review) pending(active uint32) bool { return r.needed && (!r.done || r.format != active) }
+
+// removes reports whether entities of a kind are ever deleted or purged automatically.
+func removes(def *entity.Definition) bool {
+	return def != nil && (def.PurgesDeleted() || def.IdleExpiry() > 0)
+}
+
+// reviewPage corrects the due times of the next page of entities.
+func (p *pass) reviewPage(ctx context.Context) error {
+	active := p.cfg.Format()
+	if !p.review.pending(active) {
+		return nil
+	}
+	if p.review.format != active {
+		p.review = review{needed: true, format: active}
+	}
+	var steps []*recordv1.Purge
+	wanted := func(kind string) bool { return removes(p.cfg.Registry.Kind(kind)) }
+	next, err := p.Store.ScanDue(p.review.position, maxReviewed, wanted, func(ref entity.Ref, rec *recordv1.EntityRecord) {
+		if due := p.correctedDue(p.cfg.Registry.Kind(ref.Kind), rec, active); due != 0 {
+			steps = append(steps, &recordv1.Purge{
+				Step: recordv1.Purge_RESCHEDULE, Entity: protoref.Of(ref), Number: rec.GetVersion(), Due: due,
+			})
+		}
+	})
+	if err == nil {
+		err = p.propose(ctx, steps)
+	}
+	if err == nil {
+		p.review.position, p.review.done = next, next == ""
+	}
+	return err
+}
+
+// correctedDue returns the log time at which an entity should be due, or 0 if it needs no correction.
+func (p *pass) correctedDue(def *entity.Definition, rec *recordv1.EntityRecord, active uint32) int64 {
+	switch {
+	case rec.GetState() == nil && def.PurgesDeleted() && rec.GetDue() == 0: // PurgeDeleted was added
+		return nanos.Expiry(p.Leadership.LogTime(), p.cfg.WindowOf(def))
+	case rec.GetState() == nil || def.IdleExpiry() == 0:
+		return 0
+	}
+	due, _ := p.idleDue(def, rec)
+	added, lowered := rec.GetDue() == 0, rec.GetDue() > max(due, retryTime(p.cfg, p.Leadership, def))
+	if added || lowered || rec.GetUsedAt() == 0 && active >= format.LastUse {
+		return due
+	}
+	return 0
+}
+
+// idleDue returns the log time at which an entity expires under its kind's current ExpireIdle. If its
+// last use is not recorded, the idle period starts now. known is false if the active format cannot
+// record that, so that the stored due time has to stand.
+func (p *pass) idleDue(def *entity.Definition, rec *recordv1.EntityRecord) (due int64, known bool) {
+	return nanos.Expiry(cmp.Or(rec.GetUsedAt(), p.Leadership.LogTime()), def.IdleExpiry()), p.cfg.Format() >= format.LastUse
+}

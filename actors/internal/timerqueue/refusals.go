@@ -1,0 +1,85 @@
+package timerqueue
+
+import (
+	"log/slog"
+	"maps"
+	"sync"
+	"time"
+
+	"writ/actors/entity"
+	"writ/actors/internal/ports"
+	"writ/internal/util/truncate"
+)
+
+const (
+	// maxRefusals limits the number of timers per shard whose refusal is remembered.
+	maxRefusals = 1024
+	// warnAfter is how long the firing of a timer must have been refused before that is logged. Short
+	// refusals are normal under load and during a change of leader.
+	warnAfter = 10 * time.Second
+	// staleAfter is how long a refusal is remembered if the timer is not tried again, for example
+	// because it was cancelled.
+	staleAfter = time.Minute
+)
+
+// Refusals remembers why the due timers of a shard could not be fired. These reasons cannot be stored
+// in the timers, because the commit that would store them may be refused too. The zero value is
+// empty. It is safe for concurrent use.
+type Refusals struct {
+	mu      sync.Mutex
+	byTimer map[timerID]refusal
+}
+
+type refusal struct {
+	reason      string
+	first, last time.Time
+	logged      bool
+}
+
+// Of returns the reason why the latest attempt to fire a timer was refused, or "".
+func (r *Refusals) Of(ref entity.Ref, name string) string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.byTimer[timerID{ref, name}].reason
+}
+
+// note records a refusal. It returns true once per timer, when the refusals have lasted for warnAfter.
+func (r *Refusals) note(id timerID, reason string, now time.Time) (warn bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	known, ok := r.byTimer[id]
+	if !ok {
+		if len(r.byTimer) >= maxRefusals {
+			return false
+		}
+		known.first = now
+	}
+	if r.byTimer == nil {
+		r.byTimer = map[timerID]refusal{}
+	}
+	warn = !known.logged && now.Sub(known.first) >= warnAfter
+	r.byTimer[id] = refusal{reason: reason, first: known.first, last: now, logged: known.logged || warn}
+	return warn
+}
+
+func (r *Refusals) forget(id timerID) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.byTimer, id)
+}
+
+func (r *Refusals) forgetStale(now time.Time) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	maps.DeleteFunc(r.byTimer, func(_ timerID, known refusal) bool { return now.Sub(known.last) > staleAfter })
+}
+
+// refused counts a firing that was refused, and makes its reason visible to operators.
+func (t *Queue) refused(id timerID, err error) {
+	t.cfg.Metrics.Add(ports.TimersRefused, "", 1)
+	reason := truncate.UTF8(err.Error(), t.cfg.Limits.Text)
+	if t.Refusals.note(id, reason, time.Now()) {
+		t.cfg.Logger.Warn("a due timer cannot be fired", t.attr(),
+			slog.String("entity", id.ref.String()), slog.String("timer", id.name), slog.String("reason", reason))
+	}
+}

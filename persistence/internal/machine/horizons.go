@@ -1,0 +1,80 @@
+package machine
+
+import (
+	"bytes"
+	"math"
+	"slices"
+	"strings"
+
+	"writ/internal/format"
+	"writ/persistence/internal/codec"
+	"writ/persistence/internal/logentry"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// A kind's key horizon is the time up to which its commands may have had their keys forgotten. Each
+// kind has its own, so that a short window does not make the commands of other kinds look expired.
+
+const (
+	// maxAllowance is how far the clock of a client whose key was cancelled may be ahead, in
+	// nanoseconds. A key that is kept for less than four times as long gets a quarter of its lifetime.
+	maxAllowance = 60e9
+	// timerCommands starts the command type of a timer's key. No client can retry such a command.
+	timerCommands = "timer "
+)
+
+// raiseHorizon notes the key in the plan, before it is added to its generation.
+func (sm *Machine) raiseHorizon(key *logentry.Key) {
+	if sm.Header.Format < format.KeyHorizons {
+		return
+	}
+	if len(sm.Header.KeyHorizons) == 0 {
+		sm.Header.KeyHorizons = append(sm.Header.KeyHorizons, sm.sharedHorizon())
+	}
+	if bytes.HasPrefix(key.CommandType, []byte(timerCommands)) {
+		return
+	}
+	allowance := min(maxAllowance, max(0, key.ExpiresAt-sm.Header.LogTime)/4)
+	at := min(key.AcceptedAt, math.MaxInt64-allowance) + allowance
+	h := sm.horizonOfPlan()
+	if i, found := slices.BinarySearch(h.Generations, sm.plan.generation); found {
+		h.Latest[i] = max(h.Latest[i], at)
+	} else {
+		h.Generations, h.Latest = slices.Insert(h.Generations, i, sm.plan.generation), slices.Insert(h.Latest, i, at)
+	}
+}
+
+// sharedHorizon returns a horizon that covers all keys stored so far, whose kinds are not known.
+func (sm *Machine) sharedHorizon() *recordv1.KeyHorizon {
+	h := &recordv1.KeyHorizon{Forgotten: sm.Header.ExpiredThrough}
+	for _, g := range sm.Generations {
+		h.Generations, h.Latest = append(h.Generations, g.Number), append(h.Latest, g.AcceptedLast)
+	}
+	return h
+}
+
+// horizonOfPlan finds or adds the horizon of the kind of the entity in the plan.
+func (sm *Machine) horizonOfPlan() *recordv1.KeyHorizon {
+	_, rest, _ := codec.CutPart(sm.plan.key) // the plan has encoded the key itself
+	kind, _, _ := codec.CutPart(rest)
+	kind = strings.ToValidUTF8(kind, "?") // otherwise the header could not be encoded
+	for _, h := range sm.Header.KeyHorizons {
+		if h.Kind == kind {
+			return h
+		}
+	}
+	h := &recordv1.KeyHorizon{Kind: strings.Clone(kind)}
+	sm.Header.KeyHorizons = append(sm.Header.KeyHorizons, h)
+	return h
+}
+
+// advanceHorizons notes that the keys of all generations up to and including through are forgotten.
+func (sm *Machine) advanceHorizons(through uint64) {
+	for _, h := range sm.Header.KeyHorizons {
+		n := 0
+		for ; n < len(h.Generations) && h.Generations[n] <= through; n++ {
+			h.Forgotten = max(h.Forgotten, h.Latest[n])
+		}
+		h.Generations, h.Latest = slices.Delete(h.Generations, 0, n), slices.Delete(h.Latest, 0, n)
+	}
+}
