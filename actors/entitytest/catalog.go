@@ -12,7 +12,7 @@ import (
 	"writ/sharding"
 )
 
-// newCatalog answers lists and streams of changes.
+// newCatalog returns the service that answers lists and change streams for a node.
 func (w *World) newCatalog(n *node) *query.Service {
 	return query.New(query.Config{
 		Journals: n.journal, Forward: w.network.Route, Maintain: n.runtime.Maintain, JournalsEvery: time.Hour,
@@ -21,7 +21,7 @@ func (w *World) newCatalog(n *node) *query.Service {
 		Replica: func(uint32) query.Replica { return query.Replica{Store: w.store, Leadership: w.node.Load().leadership} },
 		Route: func(ctx context.Context, req *nodev1.SearchRequest, local query.Search) (*nodev1.SearchResponse, error) {
 			return reach(ctx, w, fmt.Sprint("search ", req), func(at *node) (*nodev1.SearchResponse, error) {
-				if req.GetProjection() != nil { // the term's own catalog knows what is stuck
+				if req.GetProjection() != nil { // only the current term's service knows which entities are stuck
 					return at.catalog.Search(ctx, req)
 				}
 				return local(ctx, req)
@@ -30,8 +30,8 @@ func (w *World) newCatalog(n *node) *query.Service {
 	})
 }
 
-// buildIndexes fills new indexes and read models during a term. A program without any is spared the builder's
-// look in every virtual minute.
+// buildIndexes starts the background work on indexes and read models for one term. It starts nothing if the
+// kinds have neither, because the work would wake up in every virtual minute.
 func (w *World) buildIndexes(n *node) {
 	for def := range n.registry.All() {
 		if len(def.Indexes()) > 0 || n.journal.Used() {

@@ -24,9 +24,10 @@ import (
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
-// Serve is [World.Sink] for a declared sink. answer returns the receiver's reply, which may be nil,
-// and its HTTP status: 2xx takes the request, and 4xx declines it. If the sink lists its "declined"
-// statuses, any other fails the test, because a node would not pass it to the handler.
+// Serve is [World.Sink] for a declared sink. answer returns the receiver's reply, which may be nil, and its
+// HTTP status. A 2xx status accepts the request, and a 4xx status declines it. If the sink lists its
+// "declined" statuses, any other error status fails the test, because a node would not pass it to the
+// handler.
 func Serve[S, Q, A proto.Message](w *World, sink entity.Sink[S, Q, A], answer func(Q) (reply A, status int)) *Receiver {
 	w.t.Helper()
 	return w.Sink(sink.Name(), func(e connectors.Event) *sinkv1.Answer {
@@ -44,7 +45,7 @@ func Serve[S, Q, A proto.Message](w *World, sink entity.Sink[S, Q, A], answer fu
 		}
 		a := &sinkv1.Answer{Taken: status/100 == 2, Status: uint32(status)}
 		if reply.ProtoReflect().IsValid() {
-			a.Body, _ = protojson.MarshalOptions{UseProtoNames: true}.Marshal(reply) // without a body, the test's own checks fail
+			a.Body, _ = protojson.MarshalOptions{UseProtoNames: true}.Marshal(reply) // on failure the body is empty, which the test will notice
 		}
 		return a
 	})
@@ -85,10 +86,10 @@ func (o *external) publish(registry *entity.Registry) {
 			simulated
 			HTTP struct{ Declined []int }
 		}
-		_ = json.Unmarshal(complete, &all) // DefineSinks reports what matters
+		_ = json.Unmarshal(complete, &all) // DefineSinks reports invalid definitions
 		o.declined.Store(name, all.HTTP.Declined)
 		all.Receiver = name
-		kept, _ := json.Marshal(all.simulated) // it was decoded from JSON
+		kept, _ := json.Marshal(all.simulated) // cannot fail, because the value was decoded from JSON
 		state.Sinks[name] = o.state.Load().GetSinks()[name]
 		if state.GetSinks()[name].GetJson() != string(kept) {
 			state.Sinks[name] = &nodev1.Definition{Json: string(kept), Revision: state.GetSinks()[name].GetRevision() + 1}
@@ -121,11 +122,11 @@ func (w *World) defineSources(texts map[string]string) {
 	w.must(err)
 }
 
-// Webhook signs a webhook and passes it through a source's routes, as a node does. headers are
-// further ones, as "Name: value". A source that is declared in code needs no definition.
+// Webhook signs a webhook and passes it through a source's routes, as a node does. headers are additional
+// HTTP headers, each as "Name: value". A source that is declared in code needs no definition.
 //
-// The error is nil if the webhook is executed, was executed before, or is ignored. It is an
-// *entity.Rejection if the handler rejects the command, and otherwise what the sender would be told.
+// The error is nil if the webhook is executed, was executed before, or is ignored. It is an *entity.Rejection
+// if the handler rejects the command. Any other error is the one that the sender would get.
 func (w *World) Webhook(name, id, body string, headers ...string) error {
 	w.t.Helper()
 	sources, state := w.sources(), w.external.sources
@@ -161,7 +162,7 @@ func (w *World) sources() *source.Sources {
 
 const defaultWindow = 24 * time.Hour
 
-// anySecret has the same key for every name, and none that is being rotated.
+// anySecret returns the same key for every secret name, and reports that no previous key exists.
 func anySecret(name string) (string, error) {
 	if strings.HasSuffix(name, ".old") {
 		return "", fs.ErrNotExist

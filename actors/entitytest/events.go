@@ -67,7 +67,7 @@ func (w *World) Put(at entity.Address, state proto.Message) {
 	})
 }
 
-// plant commits behind the runtime's back, and so between two terms.
+// inject commits a record without the runtime. It starts a new term, so that the runtime reloads the entity.
 func (w *World) inject(at entity.Address, fill func(*recordv1.Commit, *recordv1.EntityRecord) error) {
 	w.t.Helper()
 	w.do(func() error {

@@ -24,7 +24,7 @@ type proposal struct {
 	commitResult error
 }
 
-// Load is always zero: how long records wait is the scheduler's choice, not overload.
+// Load always returns zero, because records wait for the scheduler and not because of overload.
 func (l *leadership) Load() (records, bytes int) { return 0, 0 }
 
 func (l *leadership) take() (round []*proposal) {
@@ -34,8 +34,8 @@ func (l *leadership) take() (round []*proposal) {
 	return round
 }
 
-// end leaves the outcome of a round unknown, and of whatever is proposed
-// because of that.
+// end cancels the leadership. It fails the given proposals with an unknown outcome, and also all proposals
+// that those failures cause.
 func (l *leadership) end(round []*proposal) {
 	l.Cancel()
 	for {
@@ -51,7 +51,7 @@ func (l *leadership) end(round []*proposal) {
 	}
 }
 
-// owner orders the records of actors that have run at the same time.
+// owner names the actor that made the proposal. Sorting by it gives concurrent proposals a repeatable order.
 func (p *proposal) owner() string {
 	if lane := p.Record.GetLane(); lane != nil {
 		return "lane " + protoref.Entity(lane.GetSource()).String() + protoref.Entity(lane.GetDestination()).String()
@@ -62,8 +62,7 @@ func (p *proposal) owner() string {
 	return protoref.Entity(p.Record.GetCommit().GetEntity()).String()
 }
 
-// commit applies what has been proposed, unless the node crashes, and reports whether there
-// was anything.
+// commit applies the pending proposals, unless the node crashes first. It reports whether there were any.
 func (w *World) commit() bool {
 	n := w.node.Load()
 	if n == nil {
@@ -78,13 +77,13 @@ func (w *World) commit() bool {
 			return true
 		}
 		p.commitResult = w.apply(n.leadership, p.Record)
-		synctest.Wait() // for those who watch the store
+		synctest.Wait() // let the watchers of the store run
 		if w.crashes(round, "after that commit, before it was acknowledged") {
 			return true
 		}
 	}
-	// Each actor gets its commit results in order. Relays get theirs first, so
-	// that theirs do not race with what their entities tell them.
+	// Each actor gets its commit results in order. Relays get their results first, so that those do not race
+	// with messages from their entities.
 	for _, relays := range []bool{true, false} {
 		for _, p := range round {
 			if (p.Record.GetLane() != nil) == relays {
@@ -96,7 +95,8 @@ func (w *World) commit() bool {
 	return len(round) > 0
 }
 
-// crashes passes a boundary. Random crashes become rarer, so that a long test gets on.
+// crashes counts a commit boundary, crashes and restarts the node if the seed says so, and reports whether it
+// did. Random crashes become rarer over time, so that a long test makes progress.
 func (w *World) crashes(round []*proposal, where string) bool {
 	w.boundaries++
 	crash := w.boundaries == w.seed
@@ -113,7 +113,7 @@ func (w *World) crashes(round []*proposal, where string) bool {
 	return crash
 }
 
-// apply gives a record a log entry of its own.
+// apply applies a record to the store as a separate log entry.
 func (w *World) apply(l *leadership, rec *recordv1.Record) error {
 	rec.Epoch = epoch
 	if rec.GetTermStart() == nil {

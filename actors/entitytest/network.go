@@ -24,7 +24,7 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// network carries calls and events to the node, each when the scheduler says.
+// network delivers calls and events to the node, at the times that the scheduler chooses.
 type network struct {
 	world    *World
 	server   *grpc.Server
@@ -32,18 +32,18 @@ type network struct {
 	listener atomic.Pointer[bufconn.Listener]
 
 	mu sync.Mutex
-	// decided are the commands that have an outcome under a key.
+	// decided holds the commands whose outcomes are stored under an idempotency key.
 	decided []*nodev1.ForwardRequest
 	// postponed are the lanes whose last delivery was answered "not yet".
 	postponed map[persistence.LaneName]notYet
 }
 
 type notYet struct {
-	changes uint64 // of the store at that time
+	changes uint64 // the store's change count at the time of the answer
 	why     error
 }
 
-// serve opens a gateway for the node's kinds. It outlives crashes, as that of another node does.
+// serve starts a gateway for the node's kinds. The gateway survives crashes, as if it ran on another node.
 func (n *network) serve() error {
 	registry, limits := n.world.node.Load().registry, apilimits.DefaultLimits()
 	entities, err := gateway.NewEntityService(gateway.EntityConfig{
@@ -53,7 +53,7 @@ func (n *network) serve() error {
 	if err != nil {
 		return err
 	}
-	// Not gateway.Server: its pings would make virtual days slow.
+	// Use a plain gRPC server, because the keepalive pings of gateway.Server would make virtual days slow.
 	server := grpc.NewServer(grpc.MaxRecvMsgSize(limits.Message), grpc.MaxSendMsgSize(limits.Message))
 	writv1.RegisterEntityServiceServer(server, entities)
 	writv1.RegisterCatalogServiceServer(server, gateway.NewCatalogService(entities, n.world.newCatalog(n.world.node.Load())))
@@ -61,7 +61,7 @@ func (n *network) serve() error {
 	n.listener.Store(listener)
 	n.close()
 	n.server, n.entities = server, entities
-	go func() { _ = server.Serve(listener) }() // ends at close
+	go func() { _ = server.Serve(listener) }() // Serve returns when close stops the server
 	return nil
 }
 
@@ -73,7 +73,7 @@ func (n *network) close() {
 
 func (n *network) connect() (*client.Client, error) {
 	return client.New(client.Config{
-		Addresses: []string{"127.0.0.1:1"}, // only a name
+		Addresses: []string{"127.0.0.1:1"}, // never dialed, because Dial ignores it
 		Dial:      func(ctx context.Context, _ string) (net.Conn, error) { return n.listener.Load().DialContext(ctx) },
 		// Unary avoids the pings of a shared stream. The random backoff stays
 		// below any retry hint of a handler.
@@ -81,8 +81,8 @@ func (n *network) connect() (*client.Client, error) {
 	})
 }
 
-// reach takes a call to the node. After a crash it sends the call again, as the client would
-// after a pause that no seed repeats.
+// reach delivers a call to the node, and repeats it if the node crashes. The client would also retry, but its
+// random pause would make the run unrepeatable.
 func reach[R any](ctx context.Context, w *World, name string, call func(*node) (*R, error)) (*R, error) {
 	for {
 		if _, err := w.scheduler.travel(ctx, name, ""); err != nil {
@@ -126,9 +126,9 @@ func (n *node) deduplicates(req *writv1.SubmitRequest) bool {
 	return h != nil && !h.AtLeastOnce
 }
 
-// DeliverBatch implements actors.Transport: each lane travels by itself.
+// DeliverBatch implements actors.Transport. It schedules each lane separately.
 func (n *network) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequest, answered func(int, *nodev1.DeliverResponse, error)) error {
-	// What an ended term has sent is lost: the next one sends it under the same name.
+	// Drop the deliveries when their term ends, because the next term sends them again under the same names.
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(n.world.node.Load().leadership.Context(), cancel)()
@@ -147,7 +147,7 @@ func (n *network) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequ
 }
 
 func (n *network) carry(ctx context.Context, req *nodev1.DeliverRequest) (*nodev1.DeliverResponse, error) {
-	if req.GetPurge() != nil { // no handler sees it, so its order tests nothing
+	if req.GetPurge() != nil { // no handler sees a purge step, so it is not worth reordering
 		return n.deliver(ctx, req)
 	}
 	events := req.GetRows()
@@ -156,7 +156,7 @@ func (n *network) carry(ctx context.Context, req *nodev1.DeliverRequest) (*nodev
 	if err != nil {
 		return nil, err
 	}
-	// Rows that stay behind come again, so other lanes get in between.
+	// Deliver only some of the events. The source sends the others again, so other lanes can get in between.
 	answer, err := n.deliver(ctx, &nodev1.DeliverRequest{Rows: events[:len(events)-int(draw%uint64(len(events)))], Stamp: req.GetStamp()})
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -23,7 +23,7 @@ const (
 	never    = 50 * 365 * 24 * time.Hour
 )
 
-// node is all that a crash ends. The store stays, as that of the next leader would.
+// node holds everything that a crash destroys. The store survives, as the next leader's replica would.
 type node struct {
 	registry   *entity.Registry
 	runtime    *actors.Runtime
@@ -50,7 +50,7 @@ func (w *World) start() error {
 		Freshness: func(uint32) (uint64, time.Duration) { return w.index.Load(), 0 },
 		// Fail at once where a node would retry or wait for an upgrade.
 		MaxAttempts: 1, UpgradePatience: time.Nanosecond,
-		// Only the scheduler delays, and an idle day costs next to nothing.
+		// These settings leave all delays to the scheduler, and make an idle virtual day cheap.
 		Retry:       actors.Retry{First: 20 * time.Millisecond, Most: time.Minute, Steady: true},
 		SendTimeout: never, ConfirmInterval: time.Nanosecond, TimerSkew: -1, Tick: 10 * time.Minute,
 	})
@@ -63,7 +63,7 @@ func (w *World) start() error {
 	return w.lead(n)
 }
 
-// lead begins a term, in which the runtime reads everything again.
+// lead starts a new term, in which the runtime reloads everything from the store.
 func (w *World) lead(n node) error {
 	n.leadership = &leadership{fakeleader.New(w.index.Load()+1, int64(time.Since(w.began)), w.scheduler.poke)}
 	err := w.apply(n.leadership, &recordv1.Record{Body: &recordv1.Record_TermStart{TermStart: &recordv1.TermStart{Node: nodeName}}})
@@ -74,7 +74,7 @@ func (w *World) lead(n node) error {
 	return err
 }
 
-// stop ends the node in the middle of a round.
+// stop shuts the node down. The outcome of the given proposals stays unknown to the runtime.
 func (w *World) stop(round []*proposal) {
 	n := w.node.Load()
 	if n == nil {

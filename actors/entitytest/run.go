@@ -12,14 +12,14 @@ import (
 	"writ/actors/entity"
 )
 
-// Seed 0 is the plain run. A seed below firstShuffled is the number of the one boundary at
-// which the node crashes. From there on, seeds feed the generator of delays and crashes.
+// firstShuffled is the first seed that produces random delays and crashes. Seed 0 is the run without crashes.
+// Each seed in between crashes the node once, at the commit boundary with that number.
 const firstShuffled = 1_000_000
 
 const defaultShuffles = 20
 
-// Run runs a test once in a new world, without crashes or delays. kinds is called at each
-// start of the world's node, so what its closures hold is lost in a crash.
+// Run runs a test once in a new world, without crashes or delays. kinds is called at each start of the
+// world's node, so variables that it creates do not survive a crash.
 func Run(t *testing.T, kinds func() []entity.Definer, test func(*testing.T, *World)) {
 	t.Helper()
 	run(t, 0, kinds, test)
@@ -73,8 +73,9 @@ func setting(t *testing.T, name string) (value uint64, set bool) {
 	return value, text != ""
 }
 
-// runSeed makes no subtest: -run could choose one without the plain run that counts the
-// boundaries, and would pass without having run anything.
+// runSeed runs a test with one seed, and returns the number of commit boundaries. It creates no subtest,
+// because -run could then skip the first run, which counts the boundaries, and the test would pass without
+// running anything.
 func runSeed(t *testing.T, seed uint64, kinds func() []entity.Definer, test func(*testing.T, *World)) (boundaries uint64) {
 	t.Helper()
 	pattern := "^" + strings.ReplaceAll(regexp.QuoteMeta(t.Name()), "/", "$/^") + "$"

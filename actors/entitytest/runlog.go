@@ -17,10 +17,10 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// stepsShown bounds what a failed test prints of its run.
+// stepsShown is the number of latest steps that a failed test prints.
 const stepsShown = 60
 
-// journal is what has happened in a world.
+// runLog records the steps, events and faults of a world.
 type runLog struct {
 	t        *testing.T
 	epilogue string
@@ -28,10 +28,10 @@ type runLog struct {
 	mu         sync.Mutex
 	steps      []string
 	events     []*recordv1.Row
-	eventTypes map[persistence.LaneName][]string // their types, in the lane's order
+	eventTypes map[persistence.LaneName][]string // the types of each lane's events, in order
 	logged     []string
 	strict     bool
-	expected   map[string]bool // true: it has come
+	expected   map[string]bool // the texts passed to ExpectFault; true once such a fault has occurred
 	reported   map[string]bool
 }
 
@@ -56,8 +56,8 @@ func (w *World) Strict() {
 	w.runLog.strict = true
 }
 
-// Logged are the lines that handlers have written by c.Log, as "LEVEL message name=value …".
-// A crash just after a commit loses its lines, so look at them under [Run].
+// Logged returns the lines that handlers have written with c.Log, as "LEVEL message name=value …". A crash
+// just after a commit loses that commit's lines, so check them under [Run].
 func (w *World) Logged() []string {
 	w.scheduler.between(func() {})
 	w.runLog.mu.Lock()
@@ -107,7 +107,8 @@ func (j *runLog) committed(rec *recordv1.Record) {
 	}
 }
 
-// checkTimer looks at the commit rather than the log, whose line a crash can lose.
+// checkTimer reports a fault if a strict world commits the rejection of a timer's command. It examines the
+// commit, because a crash can lose the log line.
 func (j *runLog) checkTimer(commit *recordv1.Commit) {
 	j.mu.Lock()
 	strict := j.strict
@@ -120,7 +121,8 @@ func (j *runLog) checkTimer(commit *recordv1.Commit) {
 	}
 }
 
-// keysOf are the keys that a commit stores: its command's, and those whose replies it completes.
+// keysOf returns the keys that a commit stores: its command's key, and the keys of the deferred replies that
+// it completes.
 func keysOf(commit *recordv1.Commit) (keys []*recordv1.KeyRecord) {
 	if commit.GetKey() != nil {
 		keys = append(keys, &recordv1.KeyRecord{Key: commit.GetKey(), Outcome: commit.GetOutcome()})
@@ -162,7 +164,7 @@ func (j *runLog) describe(rec *recordv1.Record) string {
 	return fmt.Sprint(ref, " ", strings.Join(did, ", "))
 }
 
-// print tells how a test came to fail. Of the earlier steps it keeps the crashes.
+// print logs the latest steps of a failed test, and all earlier crashes.
 func (j *runLog) print() {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -178,8 +180,8 @@ func (j *runLog) print() {
 	j.t.Logf("what happened, %d of %d steps:\n%s\n%s", len(shown), len(j.steps), strings.Join(shown, "\n"), j.epilogue)
 }
 
-// logHandler takes the node's log. Every warning of Writ's own is a fault, so that a check
-// which the runtime gains is one of the kit too.
+// logHandler receives the node's log. It treats every warning of the runtime as a fault, so the test kit
+// automatically gains each check that is added to the runtime.
 type logHandler struct {
 	runLog *runLog
 	attrs  []slog.Attr

@@ -10,24 +10,24 @@ import (
 	"time"
 )
 
-// scheduler makes a run repeat. It acts only when all other goroutines wait, does one thing,
-// and chooses by names and by the seed, never by who came first.
+// scheduler makes runs repeatable. It acts only while all other goroutines are blocked, and does one thing at
+// a time. Its choices depend on names and on the seed, never on which goroutine came first.
 type scheduler struct {
-	random *rand.Rand // nil: not shuffled; only the scheduler's goroutine draws
+	random *rand.Rand // nil unless the run is shuffled; used only by the scheduler's goroutine
 	wake   chan struct{}
 	tasks  chan func()
 
 	mu    sync.Mutex
 	trips []*trip
-	held  map[string]int // by kind
+	held  map[string]int // the number of holds on each kind
 }
 
 // trip is a call or a delivery on its way to the node.
 type trip struct {
 	name    string
-	kind    string // of a delivery's destination
+	kind    string // the kind of a delivery's destination
 	lost    func() error
-	due     time.Time // zero: not drawn yet
+	due     time.Time // the time of arrival, or zero until it is chosen
 	arrived chan uint64
 }
 
@@ -39,7 +39,7 @@ func newScheduler(seed uint64) *scheduler {
 	return s
 }
 
-// run works until ctx ends. commit reports whether it has had anything to do.
+// run schedules commits, trips and tasks until ctx ends. commit reports whether it has committed anything.
 func (s *scheduler) run(ctx context.Context, commit func() bool) {
 	var task func()
 	for ctx.Err() == nil {
@@ -71,7 +71,7 @@ func (s *scheduler) poke() {
 	}
 }
 
-// between runs a chore when all is done that can be done at this instant.
+// between runs a task on the scheduler's goroutine, once no other work is ready at the current virtual time.
 func (s *scheduler) between(task func()) {
 	done := make(chan struct{})
 	s.tasks <- func() {
@@ -81,7 +81,8 @@ func (s *scheduler) between(task func()) {
 	<-done
 }
 
-// travel waits for a trip's turn. The lot is random in a shuffled run, else 0.
+// travel blocks until the scheduler lets a call or a delivery arrive. It returns a random number in a
+// shuffled run, and 0 otherwise.
 func (s *scheduler) travel(ctx context.Context, name, kind string) (draw uint64, err error) {
 	t := &trip{name: name, kind: kind, lost: ctx.Err, arrived: make(chan uint64, 1)}
 	s.mu.Lock()
@@ -95,7 +96,8 @@ func (s *scheduler) travel(ctx context.Context, name, kind string) (draw uint64,
 	return draw, ctx.Err()
 }
 
-// arrive ends the first trip that is due, or tells when one will be.
+// arrive releases the first trip that is due. If none is due, it returns a channel that fires when the next
+// one is.
 func (s *scheduler) arrive() (arrived bool, next <-chan time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -128,7 +130,8 @@ func (s *scheduler) arrive() (arrived bool, next <-chan time.Time) {
 	return true, nil
 }
 
-// delay is mostly short, and now and then so long that a chain of events overtakes a single one.
+// delay returns a random delay for a trip. Most delays are short, but some are long enough for a chain of
+// events to overtake a single event.
 func (s *scheduler) delay() time.Duration {
 	if s.random == nil {
 		return 0

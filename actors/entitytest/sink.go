@@ -47,8 +47,8 @@ func (w *World) Sink(name string, answer func(connectors.Event) *sinkv1.Answer) 
 	return r
 }
 
-// Received are the events that have arrived, each once, as a connector gets them. [Emitted]
-// has them as messages.
+// Received returns the events that have arrived, each once, in the form that a connector gets. [Emitted]
+// returns them as protobuf messages.
 func (r *Receiver) Received() []connectors.Event {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -81,13 +81,13 @@ func (r *Receiver) receive(e *connectors.Event) connectors.Result {
 	return result
 }
 
-// outside is the sinks and sources of a world, which outlive its nodes.
+// external holds the sinks and sources of a world, which survive crashes and deploys.
 type external struct {
 	state     atomic.Pointer[nodev1.MetaState]
-	receivers sync.Map // by sink
-	declined  sync.Map // by sink: the statuses that it lists as such
+	receivers sync.Map // the *Receiver of each sink
+	declined  sync.Map // the statuses that each sink lists as "declined"
 
-	// These belong to the test's goroutine.
+	// Only the test's goroutine uses these fields.
 	sinks   map[string]string // as the test has defined them
 	sources *nodev1.MetaState
 }
@@ -114,7 +114,7 @@ func (connector) Check(context.Context) error { return nil }
 func (connector) Close()                      {}
 
 func (c connector) Send(ctx context.Context, events []connectors.Event) (results []connectors.Result) {
-	defer func() { // a sink would try again for ever
+	defer func() { // make a panic permanent, or the sink would retry for ever
 		if p := recover(); p != nil {
 			results = []connectors.Result{connectors.Unfit(fmt.Errorf("the test's answer panicked: %v", p))}
 		}

@@ -22,9 +22,10 @@ import (
 )
 
 const (
-	// maxQuiesce ends a Quiesce where timers keep events flowing.
+	// maxQuiesce limits the virtual time of a Quiesce, because timers can keep events flowing for ever.
 	maxQuiesce = 10 * time.Minute
-	// maxWait ends a wait for something that never comes: virtual time would run for ever.
+	// maxWait limits the virtual time for which a test can block, because virtual time would otherwise run
+	// for ever.
 	maxWait = time.Hour
 )
 
@@ -42,11 +43,11 @@ type World struct {
 	client    *client.Client
 	watchdog  *time.Timer
 	releases  []func()
-	sent      int // by SendFrom
+	sent      int // the number of calls of SendFrom
 	node      atomic.Pointer[node]
-	index     atomic.Uint64 // of the last log entry
+	index     atomic.Uint64 // the index of the last log entry
 
-	// These belong to the scheduler's goroutine.
+	// Only the scheduler's goroutine uses these fields.
 	kinds      func() []entity.Definer
 	boundaries uint64
 }
@@ -94,7 +95,7 @@ func (w *World) must(err error) {
 	}
 }
 
-// do runs a chore while the world stands still.
+// do runs a task while nothing else runs in the world, and fails the test if the task fails.
 func (w *World) do(task func() error) {
 	w.t.Helper()
 	var err error
@@ -107,7 +108,7 @@ func (w *World) changes() uint64 { return w.store.Meta().GetCounters().GetChange
 // Client returns the production client, connected to this world.
 func (w *World) Client() *client.Client { return w.client }
 
-// Seed names this run. Seed the test's own random choices with it.
+// Seed returns the seed of this run. Use it for the test's own random choices.
 func (w *World) Seed() uint64 { return w.seed }
 
 // Quiesce delivers events until all are applied, except those that are held,
@@ -138,13 +139,13 @@ func (w *World) openLanes() ([]persistence.LaneState, error) {
 	return w.store.LanesOf(persistence.OpenLanes, persistence.LaneName{}, math.MaxInt)
 }
 
-// moving finds a lane that will get on by itself, nil if there is none.
+// moving returns a lane that will make progress without the test's help, or nil if there is none.
 func (w *World) moving() (*persistence.LaneName, error) {
 	lanes, err := w.openLanes()
 	for _, l := range lanes {
 		switch waits := w.network.waits(l.LaneName); {
 		case sink.AwaitsDefinition(l.Destination.Kind, l.Lane) && w.node.Load().sinks.MayBe(l.Destination.Kind):
-			go w.resume(l.LaneName) // the scheduler, which runs this, must commit it
+			go w.resume(l.LaneName) // in a goroutine, because the scheduler runs this function and must commit the change
 			return &l.LaneName, nil
 		case l.Lane.GetStatus() != recordv1.Lane_ACTIVE || w.scheduler.holds(l.Destination.Kind):
 		case waits.why == nil:
@@ -157,7 +158,8 @@ func (w *World) moving() (*persistence.LaneName, error) {
 	return nil, err
 }
 
-// resume does for a parked lane what a node does when its sink is defined. After a failure, Quiesce tries again.
+// resume resumes a parked lane, as a node does when the lane's sink is defined. If it fails, Quiesce tries
+// again.
 func (w *World) resume(l persistence.LaneName) {
 	_ = w.node.Load().runtime.UpdateLane(w.t.Context(), 0, &recordv1.LaneUpdate{
 		Source: protoref.Of(l.Source), Destination: protoref.Of(l.Destination), Change: &recordv1.LaneUpdate_Resume{Resume: true},
@@ -242,13 +244,13 @@ func (w *World) Redeliver() {
 			_, err = w.network.deliver(w.t.Context(), &nodev1.DeliverRequest{Rows: []*recordv1.Row{event}})
 		}
 		if entity.ReasonOf(err) == entity.NotExecuted && w.store.UsesPurge() {
-			err = nil // the fence of a purge has stopped it
+			err = nil // a purge has removed the lane, and its fence refuses the event
 		}
 		w.must(err)
 	}
 	for _, req := range w.network.commands() {
 		if n.deduplicates(req.GetSubmit()) {
-			_, _ = n.runtime.Forward(w.t.Context(), req) // it may be EXPIRED by now: only an effect counts
+			_, _ = n.runtime.Forward(w.t.Context(), req) // an error such as EXPIRED is fine; only an effect is a fault
 		}
 	}
 	if after := w.changes(); after != before {
@@ -256,7 +258,8 @@ func (w *World) Redeliver() {
 	}
 }
 
-// conclude finds what the test has not waited for.
+// conclude runs the final checks of a test. It releases all holds, redelivers everything, reports events that
+// still wait, and audits the store.
 func (w *World) conclude() {
 	w.t.Helper()
 	for _, release := range w.releases {

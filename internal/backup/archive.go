@@ -20,20 +20,22 @@ import (
 
 // Place says where the backups of one cluster are.
 type Place struct {
-	// URL is a directory, or s3://BUCKET/PATH with AWS's usual variables.
+	// URL is a directory, or s3://BUCKET/PATH. S3 is configured by the standard AWS environment variables.
 	URL string
-	// KeyFile has keys as [NewKey] writes them; "": no encryption.
+	// KeyFile names a file with keys in the format of [NewKey]. If it is empty, backups are not encrypted.
 	KeyFile string
 }
 
-// Archive is the backups at a place. Several goroutines and processes may use one.
+// Archive gives access to the backups in one location. Several goroutines and processes may use it at the
+// same time.
 type Archive struct {
 	url   string
 	store objectstore.Store
 	keys  keys
 }
 
-// Open reads the keys. It does not touch the place, which need not exist yet.
+// Open returns the archive at a location, and reads its keys. It does not access the location, which need not
+// exist yet.
 func Open(_ context.Context, p Place) (*Archive, error) {
 	store, err := objectstore.Open(p.URL, os.Getenv)
 	if err != nil {
@@ -43,7 +45,7 @@ func Open(_ context.Context, p Place) (*Archive, error) {
 	return &Archive{p.URL, store, k}, err
 }
 
-// summer measures a file as it is stored.
+// checksummer computes the size and the checksum of a file's stored bytes.
 type checksummer struct {
 	hash  hash.Hash
 	bytes int64
@@ -76,7 +78,8 @@ func (a *Archive) put(ctx context.Context, backup, what string, fill func(io.Wri
 	return sum.file(name), err
 }
 
-// get gives read the plain content of a file. What it has read counts only without an error.
+// get passes a file's decrypted and decompressed content to read. The checksum is verified last, so the
+// caller must discard that content if get fails.
 func (a *Archive) get(ctx context.Context, f File, read func(io.Reader) error) error {
 	stored, err := a.store.Get(ctx, f.Name)
 	if err != nil {
@@ -91,7 +94,7 @@ func (a *Archive) get(ctx context.Context, f File, read func(io.Reader) error) e
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	// Damage explains whatever else went wrong.
+	// Verify the checksum even after an error, because corruption is then the real cause.
 	if _, unread := io.Copy(sum, stored); unread != nil {
 		err = unread
 	} else if sum.file(f.Name) != f {
@@ -112,10 +115,10 @@ func decompress(frames io.Reader, read func(io.Reader) error) error {
 	return read(plain)
 }
 
-// maxEntry is above any entry, and keeps a damaged length from taking all memory.
+// maxEntry is larger than any valid log entry. It keeps a corrupt length from exhausting memory.
 const maxEntry = 1 << 30
 
-// entries makes a reader of a log's plain content.
+// entries returns a function that decodes the content of a log file, and visits each entry.
 func entries(visit func(*nodev1.LogEntry) error) func(io.Reader) error {
 	return func(plain io.Reader) error {
 		for r := bufio.NewReader(plain); ; {

@@ -27,19 +27,21 @@ import (
 )
 
 const (
-	// callTimeout bounds one call, and patience the attempts at one step: it outlasts elections,
-	// and the time until a node has room for its next copy.
+	// callTimeout limits one call, and retryTimeout all attempts at one step. retryTimeout is long enough for
+	// an election, or for a node to become free for another copy.
 	callTimeout  = 10 * time.Second
 	retryTimeout = 2 * time.Minute
-	// maxTimeoutResets ends a step that fails late each time.
+	// maxTimeoutResets limits how often retryTimeout restarts for a step that makes progress and then fails
+	// again.
 	maxTimeoutResets = 5
-	// keepInterval is far below keepTimeout, and short enough for the nodes to know their load.
+	// keepInterval is how often the nodes are asked to keep their logs. It is far below keepTimeout, and the
+	// requests also let the nodes sample their load.
 	keepInterval = 2 * time.Second
-	// maxParallelShards is how many shards are called together.
+	// maxParallelShards is the number of shards that are called at the same time.
 	maxParallelShards = 32
 )
 
-// gapError says that a shard's log does not go on where the archive ends.
+// gapError reports that a shard's log does not continue where the archive ends.
 type gapError struct {
 	shard uint32
 	index uint64
@@ -49,8 +51,8 @@ func (e *gapError) Error() string {
 	return fmt.Sprintf("the cluster no longer has entry %d of shard %d", e.index, e.shard)
 }
 
-// client moves a cut forward along the cluster's logs. Between two cuts the index of a shard
-// is how far the archive has it. It belongs to one goroutine.
+// client advances a cut by archiving the cluster's logs. While it works on the next cut, each shard's Index
+// is the last entry that the archive has. Only one goroutine may advance it.
 type client struct {
 	Options
 	archive *Archive
@@ -61,7 +63,7 @@ type client struct {
 	leaderOnly bool
 }
 
-// wanted is what the nodes are to keep.
+// wanted lists the nodes, and the first log index that they must keep for each shard.
 type wanted struct {
 	nodes           map[string]*nodev1.NodeEntry
 	first           []uint64
@@ -86,27 +88,31 @@ func (c *client) want() {
 	}
 	tree := c.cut.tree()
 	for _, s := range c.cut.Shards {
-		// Not only those in Sealed: a node keeps the log of a shard that is not named.
+		// Release all ancestors explicitly, because a node keeps the log of any shard that the request does
+		// not name.
 		for above, ok := tree.Parent(s.Shard); ok; above, ok = tree.Parent(above) {
 			keep(above, 0)
 		}
-		if s.Parent != nil && s.LogBytes == 0 { // a child's log begins after the index that it is born with
+		if s.Parent != nil && s.LogBytes == 0 { // a child's log begins after the index at which it was created
 			s.Index++
 		}
-		keep(s.Shard, max(s.Index, 1)) // also before its copy, which a split may follow at once
+		keep(s.Shard, max(s.Index, 1)) // also before the shard is copied, because it may split right after the copy
 	}
 	c.wanted.Store(w)
 }
 
-// keep asks all nodes to keep their logs. One that does not hear it costs a copy at worst.
+// keep asks all nodes to keep their logs. If a node misses the request, at worst a shard has to be copied
+// again.
 func (c *client) keep(ctx context.Context) { c.sendKeepLog(ctx, c.wanted.Load()) }
 
-// release follows the last keep. A node that does not hear it keeps its logs for keepTimeout.
+// release tells all nodes that they may trim their logs. A node that misses the request keeps them for
+// keepTimeout.
 func (c *client) release(ctx context.Context) {
 	c.sendKeepLog(ctx, &wanted{nodes: c.wanted.Load().nodes})
 }
 
-// tell cannot be cancelled, because a request that was abandoned could arrive after the release.
+// sendKeepLog sends a KeepLog request to all nodes. It ignores cancellation, because an abandoned request
+// could arrive after the release.
 func (c *client) sendKeepLog(ctx context.Context, w *wanted) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), keepInterval)
 	defer cancel()
@@ -121,7 +127,8 @@ func (c *client) sendKeepLog(ctx context.Context, w *wanted) {
 	wg.Wait()
 }
 
-// repeat calls do at once and then after each pause, until stop, which waits for it.
+// repeat calls do in a goroutine, immediately and then after each interval. stop ends the goroutine and waits
+// for it.
 func repeat(ctx context.Context, interval time.Duration, do func(context.Context)) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
@@ -136,10 +143,9 @@ func repeat(ctx context.Context, interval time.Duration, do func(context.Context
 	}
 }
 
-// insist retries a step after a transient failure of the cluster. Its retry
-// timeout starts at the first failure, which may come hours into a copy. It
-// restarts after an attempt that outlasted all timeouts, because that attempt
-// made progress and then met a new failure.
+// retry repeats a step after transient failures of the cluster. Its timeout starts at the first failure,
+// which may come hours into a copy. The timeout restarts after an attempt that ran longer than the call
+// timeouts, because that attempt made progress before it failed.
 func (o Options) retry(ctx context.Context, step func() error) error {
 	pauses := backoff.ExponentialBackOff{InitialInterval: 50 * time.Millisecond, Multiplier: 2, MaxInterval: time.Second}
 	var since time.Time
@@ -176,7 +182,7 @@ func transient(err error) bool {
 	return code == codes.Unavailable || code == codes.DeadlineExceeded || code == codes.Canceled || errors.Is(err, errUnproven)
 }
 
-// readMeta gives the meta state in a version or a later one.
+// readMeta returns the meta state, and waits until that has at least the given version.
 func (o Options) readMeta(ctx context.Context, version uint64) (meta *nodev1.MetaState, err error) {
 	var clockErr error
 	err = o.retry(ctx, func() error {
@@ -212,7 +218,7 @@ func (c *client) history(shard uint32) *nodev1.ShardHistory {
 	return &nodev1.ShardHistory{ClusterId: c.cut.Cluster, Shard: shard, Epoch: c.cut.shard(shard).Epoch}
 }
 
-// together calls do for 0 to n-1, maxParallelShards at a time, until the first error.
+// parallel calls do for 0 to n-1, at most maxParallelShards at a time, and stops at the first error.
 func parallel(ctx context.Context, n int, do func(ctx context.Context, i int) error) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(maxParallelShards)
@@ -227,8 +233,8 @@ func parallel(ctx context.Context, n int, do func(ctx context.Context, i int) er
 	return group.Wait()
 }
 
-// note has all shards note their index, and lists those that have split instead. They are asked
-// at once, because the cut grows with the time that a round takes.
+// note asks all shards for their current log index, and lists the shards that have split instead of
+// answering. It asks all at once, because a slower round makes the cut larger.
 func (c *client) note(ctx context.Context) (noted []*nodev1.NoteIndexResponse, sealed []uint32, err error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
@@ -248,7 +254,8 @@ func (c *client) note(ctx context.Context) (noted []*nodev1.NoteIndexResponse, s
 	return noted, sealed, cmp.Or(errs...)
 }
 
-// readLog writes the frames of a shard's entries, each with one call of Write.
+// readLog copies a range of a shard's log entries to w. It writes each compressed frame with a single call of
+// Write.
 func (c *client) readLog(ctx context.Context, shard uint32, first, last uint64, w io.Writer) (written int64, err error) {
 	for first <= last && err == nil {
 		err = c.retry(ctx, func() error {
@@ -264,7 +271,7 @@ func (c *client) readLog(ctx context.Context, shard uint32, first, last uint64, 
 	return written, err
 }
 
-// sharedWriter lets the frames of several shards alternate in one file.
+// sharedWriter lets several shards write their frames to one file concurrently.
 type sharedWriter struct {
 	mu sync.Mutex
 	to io.Writer
@@ -276,7 +283,7 @@ func (w *sharedWriter) Write(frame []byte) (int, error) {
 	return w.to.Write(frame)
 }
 
-// visit shows a few entries.
+// visit reads a short range of a shard's log into memory, and visits each entry.
 func (c *client) visit(ctx context.Context, shard uint32, first, last uint64, visit func(*nodev1.LogEntry) error) error {
 	var frames bytes.Buffer
 	if _, err := c.readLog(ctx, shard, first, last, &frames); err != nil {
@@ -290,7 +297,7 @@ func sumOf(e *nodev1.LogEntry) []byte {
 	return sum[:12]
 }
 
-// continues fails with a gap unless the shard's log has the entry at which an earlier cut ends.
+// continues returns a gapError unless the shard's log has the entry at which an earlier cut ends.
 func (c *client) continues(ctx context.Context, s ShardCut) error {
 	return c.visit(ctx, s.Shard, s.Index, s.Index, func(e *nodev1.LogEntry) error {
 		if !bytes.Equal(sumOf(e), s.Entry) {
@@ -300,15 +307,15 @@ func (c *client) continues(ctx context.Context, s ShardCut) error {
 	})
 }
 
-// fetch archives the entries up to the given indexes, in one file, for those of the given shards
-// whose copy has begun. After an error the cut is as before.
+// fetch archives the log entries of the given shards up to the given indexes, in one file. It skips shards
+// whose copy has not begun. After an error, the cut is unchanged.
 func (c *client) fetch(ctx context.Context, to map[uint32]uint64) (err error) {
 	var l Log
 	var lagging []*ShardCut
 	shards := slices.Clone(c.cut.Shards)
 	for i, s := range shards {
 		switch last, wanted := to[s.Shard]; {
-		case wanted && s.Index > last: // the log has gone back
+		case wanted && s.Index > last: // the shard's log is shorter than the archive's
 			return &gapError{s.Shard, s.Index}
 		case s.Index > 0 && s.Index < last:
 			l.Shards, lagging = append(l.Shards, s.Shard), append(lagging, &shards[i])
@@ -333,7 +340,7 @@ func (c *client) fetch(ctx context.Context, to map[uint32]uint64) (err error) {
 	return nil
 }
 
-// advance takes a cut of now, and archives all that it needs but its manifest.
+// advance takes a new cut, and archives its logs and its meta state. The caller writes the manifest.
 func (c *client) advance(ctx context.Context) error {
 	var to map[uint32]uint64
 	var version uint64
@@ -343,7 +350,8 @@ func (c *client) advance(ctx context.Context) error {
 	}); err != nil {
 		return err
 	}
-	// No entry of the cut may rest on a sink or a format that its meta state does not have.
+	// Read a meta state that is at least as new as the cut, because entries can depend on a sink or a format
+	// in it.
 	meta, err := c.readMeta(ctx, version)
 	if err != nil {
 		return err
@@ -361,7 +369,8 @@ func (c *client) advance(ctx context.Context) error {
 	return c.fetch(ctx, to)
 }
 
-// takeNotes makes the four rounds of notes. It begins again whenever a shard has split.
+// takeNotes asks all shards for their indexes in four rounds, as described in cut.go. It starts over whenever
+// a shard has split.
 func (c *client) takeNotes(ctx context.Context) (noted [][notes]uint64, metaVersion uint64, err error) {
 	for n := 0; n < notes; n++ {
 		if n == 0 {
@@ -385,7 +394,8 @@ func (c *client) takeNotes(ctx context.Context) (noted [][notes]uint64, metaVers
 	return noted, metaVersion, nil
 }
 
-// find is one attempt at a cut, as cut.go describes it. It fills in times and checksums.
+// find makes one attempt to find a cut, as described in cut.go, and returns the index of each shard. It also
+// stores the cut's times and checksums.
 func (c *client) find(ctx context.Context) (to map[uint32]uint64, metaVersion uint64, err error) {
 	noted, metaVersion, err := c.takeNotes(ctx)
 	if err != nil {
@@ -412,7 +422,8 @@ func (c *client) find(ctx context.Context) (to map[uint32]uint64, metaVersion ui
 	return to, metaVersion, err
 }
 
-// announce tells the cluster what the archive has. The cut is good without that.
+// announce reports the time of a backup or a recovery point to the cluster, for its metrics. A failure does
+// not affect the archive.
 func (c *client) announce(ctx context.Context, times *nodev1.BackupTimes) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()

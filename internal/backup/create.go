@@ -18,36 +18,36 @@ import (
 )
 
 const (
-	// defaultShare keeps the copy, the log and the receiver of the copies
-	// together within a tenth of two CPUs.
+	// defaultShare is the default of Options.Share. With it, the copy, the log and the backup process
+	// together use at most a tenth of two CPUs.
 	defaultShare = 10
-	// fetchInterval is how much log gathers on the nodes while files are copied.
+	// fetchInterval is how often the logs are archived while shard files are being copied.
 	fetchInterval = 15 * time.Second
-	// A shard is copied again when its log is larger than its file and than minLogBytes, or
-	// spread over more than maxLogs files: a restore would take longer and longer.
+	// A shard is copied again if its archived log is larger than both its file and minLogBytes, or is spread
+	// over more than maxLogs files. Otherwise restores would take longer and longer.
 	minLogBytes = 1 << 20
 	maxLogs     = 1000
-	// maxGaps is how often one backup copies a shard again.
+	// maxGaps is how often one backup copies a shard again after a gap in its log.
 	maxGaps = 3
 )
 
 // Options say how backups are made. Only Cluster must be set.
 type Options struct {
 	Cluster nodev1.BackupServiceClient
-	// Full takes nothing over from earlier backups.
+	// Full copies all shards, instead of reusing the files of earlier backups.
 	Full bool
-	// Retention is how backups will be pruned. A shard is copied again once its file has
-	// outlived these rules, or deleted data would stay in the archive for good.
+	// Retention is the policy by which backups will be pruned. A shard is copied again once its file is older
+	// than the policy allows, because deleted data would otherwise stay in the archive for ever.
 	Retention Retention
-	// Share is the percentage of one CPU that copying takes on a busy node; 10
-	// if 0.
+	// Share is the percentage of one CPU that copying may use on a busy node. The default is 10.
 	Share uint32
-	// Progress is called often; Remark with what an operator should know, from any goroutine.
+	// Progress receives frequent progress updates, and Remark receives messages for the operator. Any
+	// goroutine may call them.
 	Progress func(Progress)
 	Remark   func(string)
 }
 
-// Progress is how far a step has come.
+// Progress reports how much of a step is done.
 type Progress struct {
 	Step  string
 	Done  float64
@@ -75,7 +75,8 @@ func (a *Archive) Create(ctx context.Context, o Options) (*Cut, error) {
 	return t.cut, nil
 }
 
-// create returns a client at the backup's cut, for which the nodes still keep their logs.
+// create makes a backup, and returns a client that is positioned at its cut. The nodes keep their logs from
+// that cut on.
 func (a *Archive) create(ctx context.Context, o Options) (_ *client, err error) {
 	meta, err := o.readMeta(ctx, 0)
 	if err != nil {
@@ -122,7 +123,7 @@ func (a *Archive) create(ctx context.Context, o Options) (_ *client, err error) 
 			return nil, err
 		}
 	}
-	// Nothing is discarded from here on: the manifest may arrive in spite of an error.
+	// Discard nothing from here on, because the manifest may be stored even if the write returns an error.
 	if err := a.writeManifest(ctx, c.cut); err != nil {
 		return nil, err
 	}
@@ -130,7 +131,8 @@ func (a *Archive) create(ctx context.Context, o Options) (_ *client, err error) 
 	return c.client, nil
 }
 
-// begin says in the archive that a backup runs, until end. See Prune.
+// begin writes a marker file that shows [Archive.Prune] that a backup is running, and renews it until end is
+// called.
 func (a *Archive) begin(ctx context.Context, id string) (end func(), err error) {
 	name := id + "/running"
 	renew := func(ctx context.Context) error { return a.store.Put(ctx, name, writing([]byte(id+"\n"))) }
@@ -139,19 +141,19 @@ func (a *Archive) begin(ctx context.Context, id string) (end func(), err error) 
 	}
 	stop := repeat(ctx, 0, func(ctx context.Context) {
 		if pause.For(ctx, deadAfter/10) {
-			_ = renew(ctx) // check finds out if it has done harm
+			_ = renew(ctx) // if a prune removes files as a result, creation.check notices
 		}
 	})
 	return func() {
 		stop()
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), callTimeout)
 		defer cancel()
-		_ = a.store.Remove(ctx, name) // else it grows old
+		_ = a.store.Remove(ctx, name) // if this fails, the marker expires after deadAfter
 	}, nil
 }
 
-// discard removes what a failed backup has written, or attempt after attempt would fill the
-// archive. What it cannot remove is left to Prune.
+// discard removes the files of a failed backup, so that repeated attempts do not fill the archive. Prune
+// removes any files that remain.
 func (a *Archive) discard(ctx context.Context, id string) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), callTimeout)
 	defer cancel()
@@ -163,8 +165,8 @@ func (a *Archive) discard(ctx context.Context, id string) {
 	}
 }
 
-// newest gives the archive's last cut if the cluster can build on it, else nil. It refuses an
-// archive that is not meant for what would be written.
+// newest lists the archive, and returns its last cut, or nil if the next backup cannot build on that cut. It
+// fails if the archive belongs to another cluster, or is encrypted while this process has no key.
 func (a *Archive) newest(ctx context.Context, o Options, meta *nodev1.MetaState) (*Listing, *Cut, error) {
 	l, err := a.List(ctx)
 	if err != nil || len(l.Backups) == 0 {
@@ -176,7 +178,8 @@ func (a *Archive) newest(ctx context.Context, o Options, meta *nodev1.MetaState)
 	case last.Key != "" && a.keys.public == "":
 		return nil, nil, fmt.Errorf("the backups in %q are encrypted: give --key-file, or another directory for plain ones", a.url)
 	}
-	// Not a later point of an older backup: the newer one may have been made to replace its files.
+	// Use a cut of the newest backup, even if an older backup has a later point. The newest backup may have
+	// been made to replace the older one's files.
 	var m moment
 	for _, at := range l.cuts {
 		if at.backup == l.Backups[len(l.Backups)-1].ID {
@@ -202,7 +205,8 @@ func (a *Archive) errOtherCluster(archived, found string) error {
 		a.url, archived, found)
 }
 
-// leadsTo reports whether the shards of a meta state are the cut's or their relatives, in the same epoch.
+// leadsTo reports whether the shards of a meta state are the cut's shards, or their ancestors or descendants,
+// in the same epoch.
 func (c *Cut) leadsTo(meta *nodev1.MetaState) bool {
 	shards, err := c.shardMap()
 	return err == nil && shards.Tree() == shardmap.Tree(meta) && !slices.ContainsFunc(meta.GetShards(), func(p *nodev1.ShardPlacement) bool {
@@ -217,8 +221,9 @@ type creation struct {
 	gaps    map[uint32]int
 }
 
-// reuseShards keeps of the cut before those shards that their logs continue at little cost.
-// The children of a split get files of their own, so that the parent's can be pruned.
+// reuseShards decides which shard files of the previous cut the backup reuses. It reuses a file if the
+// shard's log continues it and is still short. The children of a split get their own files, so that the
+// parent's file can be pruned.
 func (c *creation) reuseShards(ctx context.Context) error {
 	placed, err := shardmap.Of(c.cut.Meta)
 	if err != nil {
@@ -306,13 +311,14 @@ func (c *creation) copy(ctx context.Context, shard uint32) error {
 	return nil
 }
 
-// fetchLogs fetches the logs now and then, so that the copies may take any time.
+// fetchLogs archives the new log entries once per fetchInterval, so that the nodes need not keep them during
+// a long copy.
 func (c *creation) fetchLogs(ctx context.Context, copying uint32) error {
 	if time.Since(c.fetched) < fetchInterval {
 		return nil
 	}
 	defer func() { c.fetched = time.Now() }()
-	noted, sealed, _ := c.note(ctx) // a shard without a leader has its turn next time
+	noted, sealed, _ := c.note(ctx) // a shard without a leader is fetched next time
 	to := map[uint32]uint64{}
 	for i, s := range c.cut.Shards {
 		to[s.Shard] = max(noted[i].GetIndex(), s.Index)
@@ -320,11 +326,12 @@ func (c *creation) fetchLogs(ctx context.Context, copying uint32) error {
 	if err := c.fetch(ctx, to); err != nil {
 		return err
 	}
-	// The copy of a shard may still fail, so no child can be made from it yet.
+	// Skip the shard that is being copied. Its copy may still fail, so its children cannot be based on it
+	// yet.
 	return c.followSplits(ctx, slices.DeleteFunc(sealed, func(shard uint32) bool { return shard == copying }))
 }
 
-// check looks whether the archive has all of the backup.
+// check verifies that the archive has all files of the backup.
 func (c *creation) check(ctx context.Context) error {
 	l, err := c.archive.List(ctx)
 	if err != nil {

@@ -17,22 +17,25 @@ import (
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
-// A cut is found in the logs; nothing pauses for it. Shards depend on each other only through
-// lanes, and a cause is always committed before its effect is proposed:
+// A consistent cut is computed from the logs, without pausing the cluster. Shards depend on each other
+// through lanes, and through the switches of read models (see addSwitches). A cause is always committed
+// before its effect is proposed:
 //
-//	a row is numbered → a sink's ledger names it, or it is applied → it is confirmed or skipped
+//	the source numbers an event → a sink records it, or an entity applies it → the source acknowledges or skips it
 //
-// All shards note their index four times, each behind a read barrier, and no shard before all
-// have made the note before. So what stands up to one note has its causes up to the next.
-// The cut begins at the second notes and takes in causes until none is missing.
+// The backup asks all shards for their log index in four rounds. Each answer is called a note, and is
+// given after a read barrier. A round starts only when the previous one is complete, so the entries up
+// to one note have all their causes at or before the next note. The cut starts at the second notes, and
+// grows until it contains the causes of all its entries.
 //
-//	up to note 1  needs no look: its causes are in the cut from the start
-//	up to note 3  the cut ends here at the latest, since the state of all shards at one
-//	              instant between notes 2 and 3 lacks no cause
-//	up to note 4  all causes of that are found here
+//	note 1  Entries up to here need no check, because their causes are in the cut from the start.
+//	note 2  The cut starts here.
+//	note 3  The cut ends here at the latest, because the state of all shards at one instant between
+//	        notes 2 and 3 contains all its causes.
+//	note 4  The causes of all entries up to note 3 are at or before this note.
 //
-// The log also has records that Apply refused. They count like the others, which can only
-// make the cut larger. If it passes a third note, it is not proven, and is taken again.
+// The log also has records that Apply refused. They are treated like the others, which can only make the
+// cut larger. If the cut grows past a third note, its consistency is not proven, and the backup tries again.
 const (
 	noteSettled = iota
 	noteStart
@@ -43,26 +46,26 @@ const (
 
 var errUnproven = errors.New("no consistent cut was found among the available log entries")
 
-// step is something that happens to one row.
+// step identifies one stage in the life of an event: its source numbers it, or its destination applies it.
 type step struct {
 	source, destination entity.Ref
 	sequence            uint64
-	applied             bool // false: numbered
+	applied             bool // false for the stage in which the source numbers the event
 }
 
-// purgeSequence stands for the purge of a lane, as if it were its last row: the lane is closed, then
-// its mark is removed, and then the lane.
+// purgeSequence represents the purge of a lane as if it were the lane's last event. The source closes the
+// lane, the destination removes its mark, and then the source removes the lane.
 const purgeSequence = math.MaxUint64
 
-// position names an entry. Here a shard is known by its place among those of the cut.
+// position identifies a log entry. shard is an index into the cut's list of shards, and not a shard number.
 type position struct {
 	shard int
 	index uint64
 }
 
-// causes is what the entries behind the first notes do and need.
+// causes records which steps the log entries after the first notes perform, and which steps they depend on.
 type causes struct {
-	done  map[step]position // the last entry that may have done it
+	done  map[step]position // the last entry that may have performed each step
 	needs map[position][]step
 	// builds lists the entries that have added to a revision of a read model before its switch.
 	builds map[step][]position
@@ -72,7 +75,7 @@ func newCauses() *causes {
 	return &causes{map[step]position{}, map[position][]step{}, map[step][]position{}}
 }
 
-// add takes in an entry; those of a shard must come in order.
+// add records the steps of a log entry. The entries of each shard must be added in order.
 func (c *causes) add(shard int, e *nodev1.LogEntry) error {
 	at, entry := position{shard, e.GetIndex()}, &recordv1.Entry{}
 	if err := errors.Join(proto.Unmarshal(e.GetData(), entry), format.Check("the log", entry.GetFormat())); err != nil {
@@ -161,7 +164,8 @@ func (c *causes) addSwitches(at position, commit *recordv1.Commit) error {
 	return nil
 }
 
-// cut gives the least indexes from the second notes on that lack no cause.
+// cut returns the lowest index for each shard, starting at its second note, such that the cut contains the
+// causes of all its entries.
 func (c *causes) cut(noted [][notes]uint64) ([]uint64, error) {
 	cut := make([]uint64, len(noted))
 	var unread []position

@@ -11,9 +11,9 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// Failover returns a client that calls the first of several nodes, and moves on to the next
-// when a call finds the cluster unavailable there. A node that is cut off from the others
-// keeps its connections, so only the failed calls show it. The caller repeats them.
+// Failover returns a client that calls the first of several nodes, and moves to the next node when a call
+// fails as unavailable or times out. A node that is cut off from the cluster keeps its connections, so only
+// failed calls reveal the problem. The caller has to repeat the failed call.
 func Failover(conns ...grpc.ClientConnInterface) nodev1.BackupServiceClient {
 	return nodev1.NewBackupServiceClient(&failover{conns: conns, current: map[string]int{}})
 }
@@ -22,13 +22,13 @@ type failover struct {
 	conns []grpc.ClientConnInterface
 
 	mu sync.Mutex
-	// current is the connection in use. A call that names a node has one for that node:
-	// a node that is down must not move the other calls, and one that is cut off must be
-	// told directly. All other calls share the key "".
+	// current holds the index of the connection in use. Calls that name a node have a separate entry for that
+	// node, and all other calls share the key "". A node that is down thus does not move the other calls, and
+	// a node that is cut off can be reached directly.
 	current map[string]int
 }
 
-// pick returns the connection for a key, and a function that takes the call's result.
+// pick returns the connection for a key, and a function that the caller must pass the call's error to.
 func (f *failover) pick(key string) (grpc.ClientConnInterface, func(error) error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -37,7 +37,7 @@ func (f *failover) pick(key string) (grpc.ClientConnInterface, func(error) error
 		if code := status.Code(err); code == codes.Unavailable || code == codes.DeadlineExceeded {
 			f.mu.Lock()
 			defer f.mu.Unlock()
-			if f.current[key] == used { // calls that fail together move once
+			if f.current[key] == used { // calls that fail at the same time advance it only once
 				f.current[key] = (used + 1) % len(f.conns)
 			}
 		}

@@ -15,15 +15,15 @@ import (
 
 const encrypted = ".age"
 
-// keys are those of a key file. The first encrypts, and may be a public one; all secret ones
-// decrypt, so that backups from before a change of the key stay readable.
+// keys holds the keys of a key file. The first key encrypts, and may be a public key. All secret keys
+// decrypt, so that backups stay readable after a key rotation.
 type keys struct {
 	public    string
 	recipient age.Recipient
-	secret    map[string]age.Identity // by their public halves
+	secret    map[string]age.Identity // by public key
 }
 
-// NewKey writes a secret key into a new file, as age-keygen does, and returns its public half.
+// NewKey writes a new secret key to a new file, as age-keygen does, and returns the public key.
 func NewKey(path string) (public string, err error) {
 	key, err := age.GenerateX25519Identity()
 	if err != nil {
@@ -44,7 +44,7 @@ func readKeys(path string) (k keys, err error) {
 	if path == "" {
 		return k, nil
 	}
-	if strings.Contains(path, "AGE-SECRET-KEY-") { // an error must not repeat it
+	if strings.Contains(path, "AGE-SECRET-KEY-") { // the path is a secret key, which the error must not reveal
 		return k, errors.New("key file: name the file that has the key, not the key itself")
 	}
 	text, err := os.ReadFile(path)

@@ -14,20 +14,21 @@ import (
 )
 
 const (
-	// MaxLogEvery is the longest time between two points. Twice as much without one is a gap.
+	// MaxLogEvery is the longest allowed interval between recovery points. An interval of more than twice
+	// that counts as a gap.
 	MaxLogEvery = time.Minute
 	minGap      = 2 * MaxLogEvery
-	// deadAfter is the age of a file "running" from which on nobody is taken to renew it.
+	// deadAfter is the age at which a backup's "running" file is considered abandoned.
 	deadAfter = 15 * time.Minute
-	// TimeLayout shows a time exactly enough to name a cut.
+	// TimeLayout formats a time precisely enough to identify a cut.
 	TimeLayout = "2006-01-02T15:04:05.000Z07:00"
 )
 
-// Listing is what an archive holds.
+// Listing describes the content of an archive.
 type Listing struct {
-	// Backups are the finished ones, oldest first.
+	// Backups are the finished backups, oldest first.
 	Backups []*Listed `json:"backups"`
-	// Running backups have shown life lately.
+	// Running has the ids of the backups whose "running" file was renewed recently.
 	Running []string `json:"running"`
 	// Damaged has a line for each backup whose manifest cannot be read.
 	Damaged []string `json:"damaged"`
@@ -36,25 +37,25 @@ type Listing struct {
 	cuts  []moment // oldest first
 }
 
-// Listed is a backup and the log that was archived behind it.
+// Listed describes a backup and the log that was archived after it.
 type Listed struct {
 	Summary
-	// Missing files are needed and not there, or of another size.
+	// Missing names the files that the backup needs, but that are absent or have the wrong size.
 	Missing []string `json:"missing,omitempty"`
-	// Log has the times that can be restored; between two spans lies a gap.
+	// Log lists the time spans that can be restored. There is a gap between any two spans.
 	Log []Span `json:"log,omitempty"`
 
 	cut *Cut
 }
 
-// Span is a row of points without a gap.
+// Span is a series of recovery points without a gap.
 type Span struct {
 	From   time.Time `json:"from"`
 	To     time.Time `json:"to"`
 	Points int       `json:"points"`
 }
 
-// Summary is what people want to know of a cut.
+// Summary describes a cut for operators.
 type Summary struct {
 	ID      string    `json:"id"`
 	Cluster string    `json:"cluster"`
@@ -62,13 +63,13 @@ type Summary struct {
 	Until   time.Time `json:"until"`
 	Key     string    `json:"key,omitempty"`
 	Shards  int       `json:"shards"`
-	// Copied shards and NewBytes were not taken over from an earlier backup.
+	// Copied and NewBytes count the shards and the bytes that were not reused from an earlier backup.
 	Copied   int   `json:"copied"`
 	Bytes    int64 `json:"bytes"`
 	NewBytes int64 `json:"new_bytes"`
 }
 
-// Summary sums the cut up.
+// Summary returns the cut's summary.
 func (c *Cut) Summary() Summary {
 	s := Summary{ID: c.ID, Cluster: c.Cluster, Time: c.Time, Until: c.Until, Key: c.Key, Shards: len(c.Shards)}
 	for _, f := range c.Files() {
@@ -83,7 +84,7 @@ func (c *Cut) Summary() Summary {
 	return s
 }
 
-// moment is a cut that has not been read.
+// moment identifies a cut whose manifest may not have been read.
 type moment struct {
 	backup, id string
 	until      time.Time
@@ -112,7 +113,7 @@ func (a *Archive) List(ctx context.Context) (*Listing, error) {
 				l.Backups, l.cuts = append(l.Backups, last), append(l.cuts, moment{c.ID, c.ID, c.Until})
 			case errors.Is(err, errCorrupt):
 				l.Damaged = append(l.Damaged, err.Error())
-			case !errors.Is(err, fs.ErrNotExist): // else it was pruned just now
+			case !errors.Is(err, fs.ErrNotExist): // a missing manifest was pruned after the listing
 				return nil, err
 			}
 		case m[1] == last.ID:
@@ -130,7 +131,7 @@ func (a *Archive) List(ctx context.Context) (*Listing, error) {
 	return l, nil
 }
 
-// Empty reports that no backup was even begun here.
+// Empty reports whether the archive has no files at all, not even those of an unfinished backup.
 func (l *Listing) Empty() bool { return len(l.files) == 0 }
 
 func (b *Listed) addPoint(at time.Time) {
@@ -151,14 +152,15 @@ func (l *Listing) missing(c *Cut) (names []string) {
 	return names
 }
 
-// Point chooses a cut: by its ID, else the last one that holds nothing from after Time, else
-// the newest.
+// Point selects a cut. If ID is set, it selects the cut with that id. If Time is set, it selects the last cut
+// that has nothing from after that time. Otherwise it selects the newest cut.
 type Point struct {
 	ID   string
 	Time time.Time
 }
 
-// find refuses to pass off an older state for the one that was asked for.
+// find returns the cut that p selects. If that cut is corrupt or lies in a gap, find fails instead of
+// returning an older one.
 func (l *Listing) find(p Point) (moment, error) {
 	id := strings.ToUpper(strings.Trim(p.ID, " /"))
 	if i := slices.IndexFunc(l.cuts, func(m moment) bool { return m.id == id }); i >= 0 {

@@ -20,25 +20,25 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// Cut is a state of a cluster that can be restored. As JSON it is a manifest, which is a disk
-// format.
+// Cut is a restorable state of a cluster. Its JSON form is the manifest, which is a stored format.
 type Cut struct {
 	Format uint32 `json:"format"`
-	// ID names it, and Backup the backup that it is or follows. After is the cut before a point.
+	// ID identifies the cut. Backup is the id of the backup that the cut belongs to, and equals ID for the
+	// backup's own cut. For a recovery point, After is the id of the previous cut.
 	ID      string `json:"id"`
 	Backup  string `json:"backup"`
 	After   string `json:"after,omitempty"`
 	Cluster string `json:"cluster"`
-	// It holds every command that was answered before Time, and none that was
-	// sent after Until, by the clock of the backup process.
+	// The cut contains every command that was answered before Time, and none that was sent after Until. Both
+	// times are from the clock of the backup process.
 	Time  time.Time `json:"time"`
 	Until time.Time `json:"until"`
-	// Key is the public half of the key that it is encrypted with.
+	// Key is the public key with which the cut's files are encrypted.
 	Key string `json:"key,omitempty"`
-	// InitialShards is the number that the cluster began with; 0 if none has split.
+	// InitialShards is the number of shards that the cluster started with, or 0 if no shard has split.
 	InitialShards uint32 `json:"initial_shards,omitempty"`
-	// Shards cover every hash once. Sealed are the shards that have split and from which some of
-	// those are made. Both are in the order of their numbers.
+	// Shards cover every hash exactly once. Sealed are the shards that have split, and from which a restore
+	// derives some of Shards. Both lists are sorted by shard number.
 	Shards   []ShardCut `json:"shards"`
 	Sealed   []ShardCut `json:"sealed,omitempty"`
 	Logs     []Log      `json:"logs,omitempty"`
@@ -52,16 +52,16 @@ type ShardCut struct {
 	Shard uint32 `json:"shard"`
 	Epoch uint64 `json:"epoch"`
 	Index uint64 `json:"index"`
-	// Entry is the checksum of the entry at Index. A log with another one there has another
-	// history, as after an old data directory was put back, and does not continue this cut.
+	// Entry is the checksum of the log entry at Index. A log with a different entry at that index does not
+	// continue this cut. That happens if an old data directory is put back.
 	Entry []byte `json:"entry"`
 	// Hash is the leader's state hash at HashIndex, which is Index or shortly before it.
 	HashIndex uint64 `json:"hash_index"`
 	Hash      []byte `json:"hash"`
 	File      File   `json:"file,omitzero"`
-	// Parent is set in place of File if the shard begins as a half of that sealed shard.
+	// Parent is set instead of File if a restore derives the shard by splitting that sealed shard.
 	Parent *uint32 `json:"parent,omitempty"`
-	// LogBytes is what its entries behind the file take in the archive.
+	// LogBytes is the archived size of the shard's log entries after its file.
 	LogBytes int64 `json:"log_bytes"`
 }
 
@@ -72,13 +72,13 @@ type File struct {
 	SHA256 string `json:"sha256"`
 }
 
-// Log is a file of entries, and the shards for which they count.
+// Log is a file of log entries. Only the entries of the listed shards belong to the cut.
 type Log struct {
 	File
 	Shards []uint32 `json:"shards"`
 }
 
-// Files are all that the cut names.
+// Files returns all files that the cut refers to.
 func (c *Cut) Files() []File {
 	files := []File{c.MetaFile}
 	for _, s := range slices.Concat(c.Sealed, c.Shards) {
@@ -92,8 +92,8 @@ func (c *Cut) Files() []File {
 	return files
 }
 
-// forget takes a shard's file and entries out of the cut, with those of its ancestors that no
-// other shard is made from.
+// forget removes a shard's file and log entries from the cut. It also removes the shard's ancestors, unless
+// another shard derives from them.
 func (c *Cut) forget(shard uint32) {
 	s := c.shard(shard)
 	*s = ShardCut{Shard: shard, Epoch: s.Epoch}
@@ -117,17 +117,18 @@ func (c *Cut) forget(shard uint32) {
 const (
 	idTime    = "20060102T150405.000Z"
 	idPattern = `\d{8}T\d{6}\.\d{3}Z-[A-Z2-7]{4}`
-	// maxManifest bounds what is read into memory.
+	// maxManifest limits the size of a manifest that is read into memory.
 	maxManifest = 64 << 20
 )
 
-// The names of an archive's files. Any other is somebody else's.
+// These patterns match the names of an archive's files. Files with other names are never touched.
 var (
 	manifestName = regexp.MustCompile(`^(` + idPattern + `)/(?:backup|point-(` + idPattern + `))\.json$`)
 	ownName      = regexp.MustCompile(`^` + idPattern + `/(running|(backup|point-` + idPattern + `)\.json|(shard-\d+|log|meta)-[A-Z2-7]{12}\.zst(\.age)?)(` + regexp.QuoteMeta(objectstore.Unfinished) + `)?$`)
 )
 
-// newID names a backup by its beginning, and a point by its Until.
+// newID returns a new id that begins with the given time. A backup uses its start time, and a recovery point
+// its Until.
 func newID(at time.Time) string { return at.UTC().Format(idTime) + "-" + rand.Text()[:4] }
 
 func manifestOf(backup, id string) string {
@@ -137,7 +138,7 @@ func manifestOf(backup, id string) string {
 	return backup + "/point-" + id + ".json"
 }
 
-// sealed is a manifest with its checksum.
+// checksummedCut is the stored form of a manifest: the cut and its checksum.
 type checksummedCut struct {
 	SHA256 string          `json:"sha256"`
 	Cut    json.RawMessage `json:"cut"`
@@ -151,7 +152,7 @@ func encodeManifest(c *Cut) ([]byte, error) {
 	return json.Marshal(checksummedCut{fmt.Sprintf("%x", sha256.Sum256(text)), text})
 }
 
-// errCorrupt is wrapped by errors that reading again does not fix.
+// errCorrupt is wrapped by errors about corrupt content, which a retry cannot fix.
 var errCorrupt = errors.New("it is damaged")
 
 func decodeManifest(text []byte) (*Cut, error) {
@@ -176,7 +177,8 @@ func decodeManifest(text []byte) (*Cut, error) {
 	return c, nil
 }
 
-// shardsFit reports whether the shards cover every hash once, and each has something to begin from.
+// shardsFit reports whether the cut's shards cover every hash exactly once, and each has a file or a parent
+// to start from.
 func (c *Cut) shardsFit() bool {
 	shards, err := c.shardMap()
 	if err != nil {
@@ -227,10 +229,12 @@ func (a *Archive) readManifest(ctx context.Context, backup, id string) (c *Cut, 
 	return c, nil
 }
 
-// maxParallelReads manifests are asked for together: a day has thousands, and a bucket is far away.
+// maxParallelReads is the number of manifests that are fetched at once. A day of recovery points has
+// thousands, and each request to a bucket is slow.
 const maxParallelReads = 32
 
-// backwards makes a reader of a backup's manifests that fetches those before one along with it.
+// backwards returns a function that reads a backup's manifests. Each read also prefetches the preceding
+// manifests, because resolve follows them backwards.
 func (a *Archive) backwards(ctx context.Context, l *Listing, backup string) func(id string) (*Cut, error) {
 	cuts := slices.DeleteFunc(slices.Clone(l.cuts), func(m moment) bool { return m.backup != backup })
 	var prefetched sync.Map
@@ -243,7 +247,7 @@ func (a *Archive) backwards(ctx context.Context, l *Listing, backup string) func
 		end := max(0, slices.IndexFunc(cuts, func(m moment) bool { return m.id == id }))
 		for _, m := range cuts[max(0, end+1-maxParallelReads):end] {
 			wg.Go(func() {
-				if c, err := a.readManifest(ctx, backup, m.id); err == nil { // else again, if it is needed
+				if c, err := a.readManifest(ctx, backup, m.id); err == nil { // after an error, the manifest is read again when it is needed
 					prefetched.Store(m.id, c)
 				}
 			})
@@ -252,7 +256,7 @@ func (a *Archive) backwards(ctx context.Context, l *Listing, backup string) func
 	}
 }
 
-// resolve reads a cut with all that it needs of those before it.
+// resolve reads a cut, and adds the shard files and logs that it inherits from earlier cuts.
 func (a *Archive) resolve(ctx context.Context, l *Listing, backup, id string) (*Cut, error) {
 	read := a.backwards(ctx, l, backup)
 	c, err := read(id)

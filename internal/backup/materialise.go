@@ -24,30 +24,29 @@ import (
 // maxUnflushed bounds the memory of all stores while the log is applied.
 const maxUnflushed = 128 << 20
 
-// ShardPath is where Materialise puts a shard's file.
+// ShardPath returns the path at which Materialise writes a shard's file.
 func ShardPath(dir string, shard uint32) string {
 	return filepath.Join(dir, fmt.Sprintf("shard-%04d.db", shard))
 }
 
-// Materialise writes the shard files of a cut into a directory, and checks that they are what the
-// cluster had: by checksums and the leaders' state hashes. It does not recount them, or no
-// backup of a cluster that failed its audit could be restored. After an error the directory is
-// the caller's to clear.
+// Materialise writes the shard files of a cut into a directory, and verifies them against the checksums and
+// the leaders' state hashes. It does not audit their content, so that a backup of a cluster that fails its
+// audit can still be restored. After an error, the caller must clear the directory.
 func (a *Archive) Materialise(ctx context.Context, p Point, dir string, progress func(Progress)) (*Cut, error) {
 	c, _, err := a.unpack(ctx, p, dir, progress, false)
 	return c, err
 }
 
-// Content is what a recount of a cut has found.
+// Content holds the totals that an audit of a cut has counted.
 type Content struct {
 	Entities uint64 `json:"entities"`
 	Keys     uint64 `json:"keys"`
 	Lanes    uint64 `json:"lanes"`
-	// Pending events are not confirmed yet.
+	// Pending counts the events that are not acknowledged yet.
 	Pending uint64 `json:"pending"`
 }
 
-// Verify is Materialise with a recount, and a look at both ends of every lane.
+// Verify does what Materialise does, and also audits each shard and compares both ends of every lane.
 func (a *Archive) Verify(ctx context.Context, p Point, dir string, progress func(Progress)) (*Cut, Content, error) {
 	return a.unpack(ctx, p, dir, progress, true)
 }
@@ -111,14 +110,15 @@ func (a *Archive) readMeta(ctx context.Context, c *Cut) (*nodev1.MetaState, erro
 	})
 }
 
-// rebuild brings some shards of a cut to its indexes.
+// rebuild creates the files of some shards of a cut, by downloading their copies and applying their logs.
 type rebuild struct {
 	archive  *Archive
 	cut      *Cut
-	shards   []ShardCut // with their ancestors
+	shards   []ShardCut // the wanted shards and their ancestors
 	progress func(Progress)
 	dir      string
-	// By shard. A sealed shard has a store only until it is halved, and its children from then on.
+	// stores and reached hold each shard's open store and last applied index. When a sealed shard is split,
+	// the stores of its children replace its own.
 	stores  map[uint32]*persistence.Store
 	reached map[uint32]uint64
 	owners  sharding.Map // set by check
@@ -188,7 +188,7 @@ func (r *rebuild) download(ctx context.Context, s ShardCut) error {
 	if err != nil {
 		return err
 	}
-	defer context.AfterFunc(ctx, func() { _ = f.Close() })() // ends a long copy
+	defer context.AfterFunc(ctx, func() { _ = f.Close() })() // cancellation interrupts a long download
 	err = r.archive.get(ctx, s.File, func(plain io.Reader) error {
 		_, err := io.Copy(f, plain)
 		return errors.Join(err, f.Sync())
@@ -233,7 +233,8 @@ func (r *rebuild) apply(ctx context.Context, e *nodev1.LogEntry) error {
 	return r.checkReached(ctx, shard)
 }
 
-// arrive checks a shard at the index that it has reached, and replaces it by its children if it is sealed.
+// checkReached verifies a shard at the index that it has reached. If the shard is sealed, checkReached splits
+// it into its children.
 func (r *rebuild) checkReached(ctx context.Context, shard uint32) error {
 	parent := r.stores[shard]
 	if parent.Seal() == nil {
@@ -241,7 +242,7 @@ func (r *rebuild) checkReached(ctx context.Context, shard uint32) error {
 	}
 	children := persistence.ChildrenOf(parent.Seal())
 	for i, child := range children {
-		// A child that is not made from this parent must not overwrite its own copy.
+		// Write to a temporary name, because a child may have its own copy, which must not be overwritten.
 		children[i].Path, children[i].Generation = ShardPath(r.dir, child.Shard)+".child", 1
 	}
 	delete(r.stores, shard)
@@ -262,7 +263,8 @@ func (r *rebuild) checkReached(ctx context.Context, shard uint32) error {
 	return nil
 }
 
-// compare looks whether a shard has what its leader had, if it stands where that was noted.
+// compare checks a shard's state hash against its leader's, if the shard is at the index for which the cut
+// has that hash.
 func (r *rebuild) compare(shard uint32) error {
 	if s := r.cut.shard(shard); r.reached[shard] == s.HashIndex {
 		if _, hash := r.stores[shard].StateHash(); !bytes.Equal(hash, s.Hash) {

@@ -8,11 +8,12 @@ import (
 	"time"
 )
 
-// Retention keeps a backup if one of its rules does. The zero value keeps all.
+// Retention says which backups to keep. A backup is kept if either rule keeps it. The zero value keeps all
+// backups.
 type Retention struct {
-	// Count is a number of newest backups. Those that lack files do not count.
+	// Count is the number of newest backups to keep. Backups with missing files do not count.
 	Count int
-	// Age keeps what it takes to go back so far: all younger backups, and one more.
+	// Age is how far back a restore must be possible. It keeps all younger backups, and the newest older one.
 	Age time.Duration
 }
 
@@ -20,11 +21,12 @@ type Retention struct {
 type Pruned struct {
 	Removed []string `json:"removed"`
 	Bytes   int64    `json:"freed_bytes"`
-	// Deferred is why files were left for the next time.
+	// Deferred says why some files were left for the next run.
 	Deferred string `json:"deferred,omitempty"`
 }
 
-// Expired names the backups that the rules do not keep. The newest whole one is never among them.
+// Expired returns the ids of the backups that the rules do not keep. The newest complete backup is always
+// kept.
 func (r Retention) Expired(l *Listing) []string {
 	expired, complete, reached := []string{}, 0, false
 	// Ages count from the newest backup, whose time was checked against the cluster's. A clock that
@@ -43,8 +45,8 @@ func (r Retention) Expired(l *Listing) []string {
 	return expired
 }
 
-// mayReuse reports whether the next backup may build on the files that a backup has written:
-// only while the rules themselves ask for that one.
+// mayReuse reports whether the next backup may reuse the files that the given backup has written. It may do
+// so only while the rules keep that backup.
 func (r Retention) mayReuse(l *Listing, id string) bool {
 	at := slices.IndexFunc(l.Backups, func(b *Listed) bool { return b.ID == id })
 	if r == (Retention{}) || at < 0 {
@@ -53,11 +55,11 @@ func (r Retention) mayReuse(l *Listing, id string) bool {
 	return len(l.Backups)-at < r.Count || time.Since(l.Backups[at].Until) < r.Age
 }
 
-// Prune removes expired backups with their points, and what dead ones have left.
+// Prune removes expired backups with their recovery points, and the files of abandoned backups.
 //
-// A backup says that it runs before it looks for files to take over, and Prune removes
-// manifests before it looks who runs. So either the backup does not find the files, or
-// Prune leaves them.
+// Prune can run at the same time as a backup. A backup writes its "running" file before it looks for files to
+// reuse, and Prune removes manifests before it looks for "running" files. So either the backup does not find
+// the expired files, or Prune leaves them.
 func (a *Archive) Prune(ctx context.Context, r Retention) (*Pruned, error) {
 	before, err := a.List(ctx)
 	if err != nil {
@@ -73,8 +75,8 @@ func (a *Archive) Prune(ctx context.Context, r Retention) (*Pruned, error) {
 		}
 	}
 	needed := map[string]bool{} // files, and whole directories
-	// A list is not taken in one instant: of a backup that ends meanwhile it may show neither
-	// that it runs nor its manifest. The next list has the manifest.
+	// List twice, because a listing is not atomic. If a backup finishes during the first listing, that
+	// listing can miss both its "running" file and its manifest. The second listing has the manifest.
 	for range 2 {
 		l, err := a.List(ctx)
 		switch {

@@ -20,9 +20,10 @@ import (
 )
 
 const (
-	// announceInterval keeps points from filling the log of the meta group.
+	// announceInterval limits how often recovery points are reported to the cluster, so that they do not fill
+	// the meta group's log.
 	announceInterval = time.Minute
-	// The pauses after backups that failed.
+	// The pause after a failed backup doubles from minRetryPause up to maxRetryPause.
 	minRetryPause, maxRetryPause = 5 * time.Second, 10 * time.Minute
 	// checkInterval is how often Run checks that it still talks to the same cluster.
 	checkInterval = 30 * time.Second
@@ -31,10 +32,10 @@ const (
 	refusalGrace = 5 * time.Second
 )
 
-// Schedule gives the time of the backup that follows one.
+// Schedule returns the time of the next backup, given the time of the last one.
 type Schedule func(last time.Time) time.Time
 
-// ParseSchedule reads a duration, or a line of cron, which is in UTC.
+// ParseSchedule parses a duration, or a cron expression in UTC.
 func ParseSchedule(text string) (Schedule, error) {
 	text = strings.ToLower(strings.TrimSpace(text))
 	if d, err := time.ParseDuration(text); err == nil && d >= time.Second {
@@ -47,12 +48,12 @@ func ParseSchedule(text string) (Schedule, error) {
 	return s.Next, nil
 }
 
-// Plan says what Run does.
+// Plan holds the settings of [Archive.Run].
 type Plan struct {
 	Schedule Schedule
-	// LogEvery is the time between two points; 0: the log is not archived.
+	// LogEvery is the interval between recovery points. If it is 0, the log is not archived.
 	LogEvery time.Duration
-	// Made is called after each backup: the time to prune.
+	// Made is called after each backup, which is the time to prune old ones.
 	Made func(*Cut)
 }
 
@@ -167,8 +168,10 @@ func refused(err error) bool {
 	return code == codes.Unauthenticated || code == codes.PermissionDenied || code == codes.InvalidArgument
 }
 
-// follow adds points behind the cut until stop, or until it tells why no more can follow. Stop
-// releases the logs unless the context has ended: a process that restarts needs them.
+// follow archives recovery points after the client's cut, until stop is called. If the log has a gap, follow
+// sends the reason on the returned channel and ends. It calls check when the cluster refuses a call.
+//
+// stop releases the nodes' logs, unless the context has ended, because a restarting process still needs them.
 func (c *client) follow(running context.Context, every time.Duration, check func(context.Context)) (_ <-chan error, stop func()) {
 	if every == 0 {
 		c.release(running)
@@ -205,9 +208,11 @@ func (c *client) follow(running context.Context, every time.Duration, check func
 	}
 }
 
-// point archives a cut of now as what it adds to the one before, which stays after an error.
+// point archives a new recovery point, as the log entries since the previous cut. After an error, the client
+// stays at the previous cut.
 func (c *client) point(ctx context.Context) error {
-	// Another program may have pruned the backup, without which points are worth nothing.
+	// Check that the backup still exists. Another process may have pruned it, and its recovery points would
+	// then be useless.
 	if _, err := c.archive.readManifest(ctx, c.cut.Backup, c.cut.Backup); err != nil {
 		return err
 	}
@@ -216,7 +221,8 @@ func (c *client) point(ctx context.Context) error {
 	if err := next.advance(ctx); err != nil {
 		return err
 	}
-	// Only now: advance may have waited for a cluster that came back with an older directory.
+	// Check continuity after advance, which may have waited for a cluster that restarted from an older data
+	// directory.
 	if err := parallel(ctx, len(c.cut.Shards), func(ctx context.Context, i int) error {
 		before := c.cut.Shards[i]
 		if now := next.cut.shard(before.Shard); now.Index == before.Index && bytes.Equal(now.Entry, before.Entry) {

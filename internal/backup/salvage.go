@@ -15,26 +15,26 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// damage is an error in an archive's content that says so in its own words.
+// corruption marks an error as [errCorrupt] without changing its message.
 type corruption struct{ error }
 
 func (d corruption) Is(target error) bool { return target == errCorrupt }
 
-// IsDamage reports whether an error is due to an archive's content, so that trying again cannot help.
+// IsDamage reports whether an error is caused by corrupt content in an archive, so that a retry cannot help.
 func IsDamage(err error) bool {
 	_, inShard := errors.AsType[*persistence.Damage](err)
 	return inShard || errors.Is(err, errCorrupt)
 }
 
-// Salvaged is what could be read of a cut, completed from older backups.
+// Salvaged holds the readable parts of a cut, completed with parts of older backups.
 type Salvaged struct {
 	Meta *nodev1.MetaState
-	// Shards lacks those of which no cut has an intact copy. One from an older backup can be an
-	// ancestor of others.
+	// Shards omits the shards of which no cut has an intact copy. A shard from an older backup can be an
+	// ancestor of other listed shards.
 	Shards []SalvagedShard
-	// Time is that of the oldest cut that was used.
+	// Time is the time of the oldest cut that was used.
 	Time time.Time
-	// Damage says what could not be used, and why.
+	// Damage describes the parts that could not be used, and why.
 	Damage []string
 }
 
@@ -44,9 +44,9 @@ type SalvagedShard struct {
 	File, From string
 }
 
-// Salvage is [Archive.Materialise] for a cut that may be damaged. It takes a shard, or the meta
-// state, that cannot be read from the newest older backup that has it intact. Any other error
-// ends it: a bad connection is no reason to lose data.
+// Salvage is [Archive.Materialise] for a cut that may be corrupt. If a shard or the meta state is corrupt or
+// missing, Salvage takes it from the newest older backup in which it is intact. It fails on any other error,
+// because a bad connection is no reason to lose data.
 func (a *Archive) Salvage(ctx context.Context, p Point, dir string, progress func(Progress)) (*Salvaged, error) {
 	l, m, err := a.choose(ctx, p)
 	if err != nil {
@@ -54,7 +54,7 @@ func (a *Archive) Salvage(ctx context.Context, p Point, dir string, progress fun
 	}
 	s := &Salvaged{}
 	chosen, err := a.resolve(ctx, l, m.backup, m.id)
-	if IsDamage(err) || errors.Is(err, fs.ErrNotExist) { // a manifest of the archived log
+	if IsDamage(err) || errors.Is(err, fs.ErrNotExist) { // a recovery point's manifest is unusable, so fall back to its backup
 		s.Damage = append(s.Damage, err.Error())
 		chosen, err = a.resolve(ctx, l, m.backup, m.backup)
 	}
@@ -91,7 +91,8 @@ func (a *Archive) Salvage(ctx context.Context, p Point, dir string, progress fun
 	return s, nil
 }
 
-// rebuild adds a cut's part of a shard: the shard itself, or the ancestor that had not split yet.
+// rebuild restores a shard from the given cut. If the cut is older than the shard, it restores the shard's
+// ancestor.
 func (s *Salvaged) rebuild(ctx context.Context, a *Archive, c *Cut, shard uint32, dir string, progress func(Progress)) error {
 	i := slices.IndexFunc(c.Shards, func(s ShardCut) bool { return c.tree().Covers(s.Shard, shard) })
 	if i < 0 {
@@ -106,14 +107,15 @@ func (s *Salvaged) rebuild(ctx context.Context, a *Archive, c *Cut, shard uint32
 	r := a.newRebuild(c, c.Shards[i:i+1], dir, progress)
 	err := r.fill(ctx)
 	if err = errors.Join(err, r.close()); err != nil {
-		_ = os.RemoveAll(dir) // if it stays, the next attempt fails
+		_ = os.RemoveAll(dir) // leftover files would make the next attempt fail
 		return err
 	}
 	s.Shards = append(s.Shards, found)
 	return nil
 }
 
-// firstIntact reads one part from cut after cut, and names the first in which it is intact.
+// firstIntact tries to read one part from each cut in turn, and returns the id of the first cut in which it
+// is intact.
 func (s *Salvaged) firstIntact(a *Archive, cuts []*Cut, part string, read func(*Cut) error) (string, error) {
 	for _, c := range cuts {
 		err := a.checkKey(c)

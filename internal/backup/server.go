@@ -18,16 +18,17 @@ import (
 )
 
 const (
-	// frameBytes is how much is compressed and sent at once.
+	// frameBytes is the number of bytes that are compressed into one frame.
 	frameBytes = 512 << 10
-	// keepTimeout is how long a node keeps its log for a backup that says nothing.
+	// keepTimeout is how long a node keeps its logs after a backup's last KeepLog request.
 	keepTimeout = time.Minute
-	// maxCopyPause is the longest silence of a copy: its receiver has logs to fetch meanwhile.
+	// maxCopyPause is the longest pause between the messages of a copy. The receiver archives logs only when
+	// a message arrives.
 	maxCopyPause = 500 * time.Millisecond
 )
 
-// compress makes one frame. Frames in a row are a valid file, so what a node has compressed
-// reaches the archive as it is, under the node's checksum.
+// compress returns one Zstandard frame. Concatenated frames form a valid file, so the archive stores a node's
+// frames unchanged, with the checksums that the node computed.
 func compress(plain []byte) []byte { return encoder().EncodeAll(plain, nil) }
 
 var encoder = sync.OnceValue(func() *zstd.Encoder { //nolint:gochecknoglobals // its tables are large
@@ -35,13 +36,13 @@ var encoder = sync.OnceValue(func() *zstd.Encoder { //nolint:gochecknoglobals //
 	return e
 })
 
-// Server is a node's part in backups. It is safe for concurrent use.
+// Server answers the requests of backups on one node. It is safe for concurrent use.
 type Server struct {
 	replicas func() []*replica.Replica
 	pacer    *pace.Pacer
 }
 
-// NewServer makes the giver of a node's replicas.
+// NewServer returns a server for the replicas that the given function lists.
 func NewServer(replicas func() []*replica.Replica) *Server {
 	return &Server{replicas, pace.New(1, func() (changes uint64) {
 		for _, r := range replicas() {
@@ -53,7 +54,8 @@ func NewServer(replicas func() []*replica.Replica) *Server {
 	})}
 }
 
-// KeepLog keeps the logs of followers too: any of them may lead when the entries are read.
+// KeepLog makes this node's replicas keep the log entries that a backup still needs. That includes followers,
+// because the backup may read from any replica.
 func (s *Server) KeepLog(ctx context.Context, req *nodev1.KeepLogRequest) {
 	for _, r := range s.replicas() {
 		if first, named := req.GetFirstOfChildren()[r.Shard()]; named {
@@ -66,10 +68,11 @@ func (s *Server) KeepLog(ctx context.Context, req *nodev1.KeepLogRequest) {
 			r.RenewLog(req.GetHolder(), keepTimeout)
 		}
 	}
-	_ = s.pacer.Throttle(ctx, 0) // so that it knows the load when this node's turn comes
+	_ = s.pacer.Throttle(ctx, 0) // samples the load, so that the pacer knows it when a copy starts
 }
 
-// CopyShard sends a shard's file, and rests for the work that this takes.
+// CopyShard streams a shard's file. On a busy node, it pauses between frames to use at most share percent of
+// one CPU.
 func (s *Server) CopyShard(ctx context.Context, r *replica.Replica, share uint32, send func(*nodev1.CopyShardResponse) error) error {
 	began := time.Now()
 	file, index, size, err := r.Copy()
@@ -77,7 +80,7 @@ func (s *Server) CopyShard(ctx context.Context, r *replica.Replica, share uint32
 		return err
 	}
 	defer file.Close()
-	if index == 0 { // to the receiver that is a copy which has not begun
+	if index == 0 { // the receiver uses index 0 for a copy that has not begun
 		return errors.New("nothing has reached the shard file yet")
 	}
 	percent := time.Duration(min(max(share, 1), 100))
@@ -101,7 +104,8 @@ func (s *Server) CopyShard(ctx context.Context, r *replica.Replica, share uint32
 	return nil
 }
 
-// ReadLog does not rest: the log must be read as fast as it is written.
+// ReadLog returns a frame of log entries. It is not throttled, because the log must be read as fast as it is
+// written.
 func (s *Server) ReadLog(r *replica.Replica, req *nodev1.ReadLogRequest) (*nodev1.ReadLogResponse, error) {
 	entries, err := r.Entries(req.GetFirst(), req.GetLast(), frameBytes)
 	if errors.Is(err, replica.ErrNotInLog) {

@@ -16,17 +16,17 @@ import (
 	"writ/sharding"
 )
 
-// A split does not interrupt the archived log. When a shard refuses a note as sealed, its log is
-// archived up to the seal, and the cut begins again with its children. They have no file: a
-// restore halves the parent, as the nodes did, and applies the children's logs to the halves. All
-// of the parent then precedes the first notes, so the proof in cut.go holds as it is.
+// A split does not interrupt the archived log. When a shard answers that it is sealed, the backup archives
+// its log up to the seal, and starts the cut again with its children. The children have no files in the
+// archive. A restore splits the parent, as the nodes did, and applies each child's log to the result. The
+// parent's whole log precedes the first notes of the new cut, so the proof in cut.go still holds.
 
-// tree is the numbering of the cut's shards.
+// tree returns the numbering scheme of the cut's shards.
 func (c *Cut) tree() sharding.Tree {
 	return sharding.Tree(cmp.Or(c.InitialShards, uint32(len(c.Shards))))
 }
 
-// shardMap fails unless the cut's shards cover every hash once.
+// shardMap returns the map of the cut's shards. It fails unless they cover every hash exactly once.
 func (c *Cut) shardMap() (sharding.Map, error) {
 	numbers := make([]uint32, len(c.Shards))
 	for i, s := range c.Shards {
@@ -41,7 +41,7 @@ func sortByNumber(shards []ShardCut) {
 	slices.SortFunc(shards, func(a, b ShardCut) int { return byNumber(a, b.Shard) })
 }
 
-// shard is the part of a shard, sealed or not, or nil.
+// shard returns the cut's record of a shard, which may be sealed, or nil if it has none.
 func (c *Cut) shard(shard uint32) *ShardCut {
 	for _, shards := range [...][]ShardCut{c.Shards, c.Sealed} {
 		if i, ok := slices.BinarySearchFunc(shards, shard, byNumber); ok {
@@ -51,7 +51,8 @@ func (c *Cut) shard(shard uint32) *ShardCut {
 	return nil
 }
 
-// withAncestors is the given shards and the sealed ones from which they are made, parents first.
+// withAncestors returns the given shards and the sealed shards from which they derive, with parents before
+// children.
 func (c *Cut) withAncestors(shards []ShardCut) []ShardCut {
 	all := map[uint32]ShardCut{}
 	for _, s := range shards {
@@ -64,8 +65,8 @@ func (c *Cut) withAncestors(shards []ShardCut) []ShardCut {
 	return shards
 }
 
-// replace puts a shard's children in its place. If the archive has the shard up to its seal, they
-// are made from it. If it has nothing of it, they must be copied.
+// replace replaces a shard in the cut with its children. If the archive has the shard up to its seal, the
+// children derive from it. If the archive does not have the shard, the children must be copied.
 func (c *Cut) replace(shard uint32, seal uint64) {
 	c.InitialShards = uint32(c.tree())
 	parent := *c.shard(shard)
@@ -101,7 +102,7 @@ func (c *client) followSplits(ctx context.Context, sealed []uint32) error {
 	}
 	to := map[uint32]uint64{}
 	for i, shard := range sealed {
-		to[shard] = max(seals[i], c.cut.shard(shard).Index) // a copy can be from after the seal
+		to[shard] = max(seals[i], c.cut.shard(shard).Index) // the copied file can be newer than the seal
 	}
 	if err := c.fetch(ctx, to); err != nil {
 		return err
@@ -165,7 +166,8 @@ func (c *client) readAnyReplica(ctx context.Context, req *nodev1.ReadLogRequest,
 	}
 }
 
-// nodesFor lists all nodes, beginning with those on which the shard or a relative was placed.
+// nodesFor lists all nodes, starting with those that have a placement for the shard, an ancestor or a
+// descendant.
 func (c *client) nodesFor(shard uint32) []string {
 	likely, tree := map[string]bool{}, c.cut.tree()
 	for _, p := range c.cut.Meta.GetShards() {

@@ -12,10 +12,10 @@ import (
 	journalv1 "writ/proto/writ/journal/v1"
 )
 
-// A hidden index uses the revision of its values as a class. The store counts entities by index
-// and revision, so the size of each class is known without a scan.
+// Hidden indexes use the revision number of an index value to sort entities into classes. The store counts
+// entities by index and revision, so the size of each class is known without a scan.
 
-// Behind is the class, in a target's index, of the entities that have work left.
+// Behind is the class of a target's index that holds the entities with work left.
 const Behind = 1
 
 // These are the values in class 0 of a read model's upkeep index.
@@ -29,7 +29,8 @@ func behindIndex(kind string, revision uint32) string {
 	return fmt.Sprintf("%sbehind/%s/%d", Hidden, kind, revision)
 }
 
-// upkeepIndex changes with the retention, so that due times are computed again.
+// upkeepIndex returns the name of a kind's upkeep index. The name depends on the retention options, so
+// changing them makes the index builder compute all due times again.
 func upkeepIndex(def *entity.Definition) string {
 	if len(def.Projections()) > 0 {
 		return Hidden + "shown"
@@ -41,7 +42,7 @@ func upkeepIndex(def *entity.Definition) string {
 	return fmt.Sprintf("%sretain/%08x", Hidden, crc32.ChecksumIEEE(retention))
 }
 
-// Indexes are the names of the kind's hidden indexes. p may be nil.
+// Indexes returns the names of the kind's hidden indexes. p may be nil.
 func (p *Plan) Indexes() (names []string) {
 	if p == nil {
 		return nil
@@ -52,14 +53,14 @@ func (p *Plan) Indexes() (names []string) {
 	return append(names, p.Upkeep)
 }
 
-// DueValue is a time as a value of the upkeep index.
+// DueValue formats a log time as a value of the upkeep index, so that values sort by time.
 func DueValue(at int64) string { return fmt.Sprintf("%019d", max(at, 0)) }
 
-// Indexed appends an entity's values in the hidden indexes to an encoded writ.record.v1.Indexed.
+// Indexed appends an entity's hidden index values to an encoded writ.record.v1.Indexed.
 //
-// In the upkeep index, an entity with journals has the time at which entries must be removed.
-// An entity of a read model is in the class of the revision that it shows, or in class 0 while
-// it has garbage.
+// In the upkeep index, the value of an entity with journals is the log time at which entries must be removed.
+// An entity of a read model is in the class of the revision that it shows. It is in class 0 if it shows none,
+// or has garbage to remove.
 func (p *Plan) Indexed(indexed []byte, h *journalv1.Header) []byte {
 	for _, t := range p.Targets {
 		if p.behind(h, t) {
@@ -105,7 +106,7 @@ func (p *Plan) behind(h *journalv1.Header, t Target) bool {
 
 const never = math.MaxInt64
 
-// due is when entries must be removed from one of the entity's journals.
+// due returns the earliest log time at which one of the entity's journals needs trimming.
 func (p *Plan) due(h *journalv1.Header) int64 {
 	due := int64(never)
 	for _, j := range h.GetJournals() {
@@ -114,7 +115,7 @@ func (p *Plan) due(h *journalv1.Header) int64 {
 	return due
 }
 
-// ageSlices: removal by age is this share of the age late, so that it takes many entries at once.
+// ageSlices delays removal by age by 1/ageSlices of the retention, so that one commit removes many entries.
 const ageSlices = 24
 
 func dueOf(kept *entity.KeptJournal, j *journalv1.Journal) int64 {
@@ -129,7 +130,7 @@ func dueOf(kept *entity.KeptJournal, j *journalv1.Journal) int64 {
 	return never
 }
 
-// surplus is the last entry that must be removed whatever its age.
+// surplus returns the sequence of the last entry that Clear or RetainLast removes, regardless of its age.
 func surplus(kept *entity.KeptJournal, j *journalv1.Journal) uint64 {
 	if kept.MaxEntries > 0 && j.GetLast() > kept.MaxEntries {
 		return max(j.GetCleared(), j.GetLast()-kept.MaxEntries)
@@ -137,7 +138,7 @@ func surplus(kept *entity.KeptJournal, j *journalv1.Journal) uint64 {
 	return j.GetCleared()
 }
 
-// hasWork reports whether the entity should be tended now.
+// hasWork reports whether the entity needs maintenance at the given log time.
 func (p *Plan) hasWork(h *journalv1.Header, logTime int64) bool {
 	return p.due(h) <= logTime || p.IsModel() && (h.GetShown() == 0 || len(h.GetGarbage()) > 0) ||
 		slices.ContainsFunc(p.Targets, func(t Target) bool { return p.behind(h, t) })

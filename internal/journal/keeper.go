@@ -10,7 +10,8 @@ import (
 	journalv1 "writ/proto/writ/journal/v1"
 )
 
-// Keeper is what one node knows about journals and read models. It is safe for concurrent use.
+// Keeper holds a node's plans for its kinds, and the serving revisions that the node has learned. It is safe
+// for concurrent use.
 type Keeper struct {
 	plans map[string]*Plan
 	woken chan struct{}
@@ -23,13 +24,14 @@ type Keeper struct {
 // Model names the read model of one tenant.
 type Model struct{ Tenant, Kind string }
 
-// Plan is what a kind has to do with journals: it keeps some, or is a read model.
+// Plan describes a kind that keeps journals or is a read model.
 type Plan struct {
 	Def *entity.Definition
-	// Targets are the revisions that the kind's journals feed, or the read model's own, in the
-	// order of their indexes.
+	// Targets are the revisions that fold the kind's journals or, for a read model, its own revisions. They
+	// are sorted by the names of their indexes.
 	Targets []Target
-	// Upkeep is the index that finds entities with other work: see [Plan.Indexed].
+	// Upkeep names the hidden index that finds entities with journals to trim, garbage to remove or a
+	// revision to switch to. See [Plan.Indexed].
 	Upkeep string
 }
 
@@ -37,11 +39,11 @@ type Plan struct {
 type Target struct {
 	Kind string
 	*entity.Projection
-	// Index has the entities that hold entries which the revision has not folded.
+	// Index names the hidden index of the entities that hold entries which this revision has not folded.
 	Index string
 }
 
-// New makes the keeper of a node's kinds. registry may be nil.
+// New returns a keeper for a node's kinds. registry may be nil.
 func New(registry *entity.Registry) *Keeper {
 	k := &Keeper{plans: map[string]*Plan{}, woken: make(chan struct{}, 1), serving: map[Model]uint32{}}
 	if registry == nil {
@@ -68,13 +70,13 @@ func New(registry *entity.Registry) *Keeper {
 // Used reports whether any kind has a journal.
 func (k *Keeper) Used() bool { return len(k.plans) > 0 }
 
-// Plan is nil for a kind that has nothing to do with journals.
+// Plan returns a kind's plan, or nil if the kind has no journals and is not a read model.
 func (k *Keeper) Plan(kind string) *Plan { return k.plans[kind] }
 
 // IsModel reports whether the kind is a read model.
 func (p *Plan) IsModel() bool { return len(p.Def.Projections()) > 0 }
 
-// Newest is the highest revision of a read model in this binary, nil for any other kind.
+// Newest returns the highest revision of a read model in this binary, or nil if the kind is not a read model.
 func Newest(def *entity.Definition) *entity.Projection {
 	if def == nil || len(def.Projections()) == 0 {
 		return nil
@@ -82,15 +84,15 @@ func Newest(def *entity.Definition) *entity.Projection {
 	return def.Projections()[len(def.Projections())-1]
 }
 
-// Serving is the revision that serves as far as this node has heard; 0: none. It only rises, so
-// an old answer delays a switch and does no other harm.
+// Serving returns the highest serving revision that this node has learned, or 0 if it knows none. The serving
+// revision only increases, so an outdated answer can only delay a switch.
 func (k *Keeper) Serving(m Model) uint32 {
 	k.mu.RLock()
 	defer k.mu.RUnlock()
 	return k.serving[m]
 }
 
-// Learn takes note of what a tenant's ledger has committed.
+// Learn records the serving revisions that were read from a tenant's ledger.
 func (k *Keeper) Learn(tenant string, serving map[string]uint32) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -136,7 +138,7 @@ func ErrSwitching(kind string) error {
 		Retry(RetryUnserved)
 }
 
-// Wake says that there may be background work.
+// Wake signals that there may be background work.
 func (k *Keeper) Wake() {
 	select {
 	case k.woken <- struct{}{}:
@@ -144,5 +146,5 @@ func (k *Keeper) Wake() {
 	}
 }
 
-// Woken receives after a call of Wake.
+// Woken returns a channel that receives a value after a call of Wake.
 func (k *Keeper) Woken() <-chan struct{} { return k.woken }

@@ -12,7 +12,7 @@ import (
 	journalv1 "writ/proto/writ/journal/v1"
 )
 
-// The kind and the id of each tenant's ledger.
+// LedgerKind and LedgerID name each tenant's ledger entity.
 const (
 	LedgerKind = "writ.journals"
 	LedgerID   = "ledger"
@@ -25,7 +25,8 @@ func WithLedger(kinds []entity.Definer) []entity.Definer {
 	}) {
 		return kinds
 	}
-	// It stores no keys, and its window must not be the shortest, which bounds clock skew.
+	// The ledger stores no idempotency keys. Its window is long because the cluster's shortest window limits
+	// the tolerated clock skew.
 	k := entity.NewKind[*journalv1.Ledger](LedgerKind, entity.Internal(), entity.Window(365*24*time.Hour))
 	entity.On(k, addLosses)
 	entity.Handle(k, switchRevision, entity.AtLeastOnce())
@@ -35,7 +36,7 @@ func WithLedger(kinds []entity.Definer) []entity.Definer {
 func journalKey(kind, journal string) string          { return kind + "/" + journal }
 func revisionKey(kind string, revision uint32) string { return fmt.Sprintf("%s/%d", kind, revision) }
 
-// Journals are the ledger's keys of the journals that a revision folds.
+// Journals returns the keys under which the ledger counts the journals that a revision folds.
 func Journals(p *entity.Projection) (keys []string) {
 	for _, f := range p.Folds {
 		keys = append(keys, journalKey(f.Kind, f.Journal))
@@ -43,7 +44,7 @@ func Journals(p *entity.Projection) (keys []string) {
 	return keys
 }
 
-// Missing counts the entries of some journals that were removed before a revision got them.
+// Missing returns the number of entries in the given journals that were removed before a revision got them.
 func Missing(l *journalv1.Ledger, kind string, revision uint32, journals []string) uint64 {
 	var n int64
 	for _, key := range journals {

@@ -103,7 +103,7 @@ func (t *Turn) hiddenState(slot *journalv1.Slot) (proto.Message, error) {
 	return t.Plan.Def.DecodeState(e.Type, e.Data)
 }
 
-// show makes the serving revision the entity's state, and discards those before it.
+// show makes the serving revision the entity's state, and discards all older revisions.
 func (t *Turn) show(state proto.Message) error {
 	serving := t.serving(t.Plan.Def.Name())
 	if serving <= t.header.GetShown() {
@@ -135,7 +135,8 @@ func (t *Turn) discard(prefix string) {
 	t.header.Garbage, t.changed = append(t.header.Garbage, []byte(prefix)), true
 }
 
-// conclude removes some garbage, and deletes the entity if no revision has anything in it.
+// cleanUp removes as much garbage as fits into the commit, and saves the header. It deletes the entity if no
+// revision has data in it.
 func (t *Turn) cleanUp() error {
 	h := t.header
 	limit, free := 0, 0

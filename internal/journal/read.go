@@ -9,10 +9,11 @@ import (
 	journalv1 "writ/proto/writ/journal/v1"
 )
 
-// stampOf differs between two entries that have had the same sequence in one journal.
+// stampOf returns a value that distinguishes entries with the same sequence, which occur after a deletion or
+// a restore.
 func stampOf(e *journalv1.Entry) uint64 { return uint64(e.GetTime()) ^ e.GetVersion()<<40 }
 
-// CursorOf is the position after an entry.
+// CursorOf returns the cursor that continues after an entry.
 func CursorOf(e *journalv1.Entry) *journalv1.Cursor {
 	return &journalv1.Cursor{Sequence: e.GetSequence(), Stamp: stampOf(e)}
 }
@@ -23,21 +24,22 @@ type Selection struct {
 	Journal string
 	After   *journalv1.Cursor
 	From    uint64
-	// Entries and Bytes bound the page. It has at least one entry if there is one.
+	// Entries and Bytes limit the size of the page. A page includes its first entry even if that exceeds
+	// Bytes.
 	Entries, Bytes int
 }
 
-// Page is consecutive entries of a journal.
+// Page holds consecutive entries of a journal.
 type Page struct {
 	Entries []*journalv1.Entry
 	// Next is where the next page begins.
 	Next *journalv1.Cursor
-	// The journal holds the entries First to Last.
+	// First and Last are the sequences of the oldest and the newest entry in the journal.
 	First, Last uint64
 }
 
-// Page reads entries. The tables must be those of one version. The error is EXPIRED if the
-// result would have a gap.
+// Page reads one page of a journal. The reader must show a single version of the entity. Page fails with
+// EXPIRED if the result would have a gap.
 func (r Reader) Page(sel Selection) (*Page, error) {
 	h, err := r.Header()
 	if err != nil {

@@ -32,8 +32,9 @@ func findPosition(j *journalv1.Journal, t Target) *journalv1.Position {
 	return nil
 }
 
-// record carries out what a handler did to journals. No failure of a projection fails the
-// handler: the position stays behind, and tending reports why.
+// record applies a handler's journal changes, sends new entries to the read models, and trims the journals. A
+// failing projection does not fail the handler. Its position does not advance, and maintenance reports the
+// reason.
 func (t *Turn) record() error {
 	appended, err := t.append()
 	if err != nil {
@@ -48,8 +49,8 @@ func (t *Turn) record() error {
 		t.retire(j)
 		before := j.GetLast() - uint64(n)
 		for _, to := range t.targets(j) {
-			// Twice as many as it appends: a busy entity must catch up too. But a rebuild is
-			// begun only by tending, which waits until all leaders have the revision.
+			// Send twice as many entries as were appended, so that a busy entity catches up too. Only
+			// maintenance starts a rebuild, because it waits until all leaders have the revision.
 			limit := 2 * n
 			if deleted {
 				limit = max(limit, batchEntries)
@@ -61,7 +62,8 @@ func (t *Turn) record() error {
 			if err := t.send(j, to, at, limit); err != nil && !isStuck(err) {
 				return err
 			}
-			// Not at every step, or tending would wait for a sequence that keeps moving.
+			// Wait for the delivery only after a gap or at the end of a replay. If every commit moved the
+			// awaited sequence, maintenance would never see it acknowledged.
 			if gap || replays && at.GetSent() == j.GetLast() {
 				t.awaitDelivery(at)
 			}
@@ -117,7 +119,7 @@ func (t *Turn) append() (map[string]int, error) {
 	return appended, nil
 }
 
-// targets are this binary's revisions that fold a journal and have not been replaced.
+// targets returns this binary's revisions that fold a journal and have not been replaced.
 func (t *Turn) targets(j *journalv1.Journal) (targets []Target) {
 	for _, to := range t.Plan.Targets {
 		if to.Fold(t.Plan.Def.Name(), j.GetName()) != nil && to.Revision >= t.serving(to.Kind) {
@@ -151,13 +153,13 @@ func (t *Turn) position(j *journalv1.Journal, to Target) *journalv1.Position {
 	return at
 }
 
-// awaitDelivery keeps the entity in the target's index until its events so far have arrived, so
-// that the revision does not serve before it has them.
+// awaitDelivery keeps the entity in the target's index until all events that it has emitted so far are
+// applied. The revision therefore does not serve before it has received them.
 func (t *Turn) awaitDelivery(at *journalv1.Position) {
 	at.Unconfirmed = t.Sequence + uint64(len(t.Context.Emitted()))
 }
 
-// send emits the next entries, as many as the commit has room for, and moves the position.
+// send emits up to limit entries to a revision, or fewer if the commit is full, and advances the position.
 func (t *Turn) send(j *journalv1.Journal, to Target, at *journalv1.Position, limit int) error {
 	c := t.Context
 	if at.GetSent() < j.GetRemoved() {
@@ -173,7 +175,7 @@ func (t *Turn) send(j *journalv1.Journal, to Target, at *journalv1.Position, lim
 		if err != nil {
 			return err
 		}
-		e.LogTime = 0 // it has no meaning in another shard
+		e.LogTime = 0 // a log time has no meaning in another shard
 		id, err := t.route(fold, e)
 		if err != nil {
 			return &StuckError{entity.To(fold.Kind, c.ID()), j.GetName(), e.GetSequence(), err}
@@ -181,14 +183,14 @@ func (t *Turn) send(j *journalv1.Journal, to Target, at *journalv1.Position, lim
 		if id != "" {
 			feed, size := feeds[id], proto.Size(e)
 			opens := feed == nil || len(feed.GetEntries()) == feedEntries
-			// One event is left for the report of a deletion.
+			// Reserve one event for reporting a deletion to the ledger.
 			if t.bytes > 0 && t.bytes+size > t.Limits.Bytes || opens && len(c.Emitted())+1 >= max(t.Limits.Events, 2) {
 				return nil
 			}
 			if opens {
 				feed = &journalv1.Feed{Journal: j.GetName(), Revision: to.Revision}
 				feeds[id] = feed
-				c.Emit(entity.To(to.Kind, id), feed) // it is encoded after the turn
+				c.Emit(entity.To(to.Kind, id), feed) // the feed is encoded after the turn, so entries can still be added
 			}
 			feed.Entries, t.bytes = append(feed.Entries, e), t.bytes+size
 		}
@@ -258,8 +260,8 @@ func (t *Turn) setOldest(j *journalv1.Journal, e *journalv1.Entry, ages bool) {
 	j.Oldest, j.OldestLogTime = e.GetTime(), since
 }
 
-// maintainSource sends one batch to a revision, once the batch before it has arrived. Without a
-// revision, it applies the retention.
+// maintainSource sends the next batch of entries to a revision, once the previous batch has arrived. If the
+// work names no revision, it applies the retention instead.
 func (t *Turn) maintainSource(work *journalv1.Maintenance) error {
 	var stuck error
 	for _, j := range t.header.GetJournals() {

@@ -11,8 +11,8 @@ import (
 	journalv1 "writ/proto/writ/journal/v1"
 )
 
-// Hidden begins the table keys and index names that belong to this package. No name that a kind
-// can declare has this character, and it sorts after all that they can have.
+// Hidden is the prefix of this package's table keys and index names. Names that a kind declares cannot
+// contain this character, and always sort before it.
 const Hidden = "~"
 
 const headerKey = Hidden + "h"
@@ -25,7 +25,8 @@ func entryKey(journal string, sequence uint64) string {
 	return numbered(Hidden+"j"+journal+"\x00", sequence)
 }
 
-// All keys of a revision begin with its prefix, so that it can be deleted as a range.
+// revisionPrefix returns the prefix of all table keys of a revision, which lets the revision be deleted as
+// one range.
 func revisionPrefix(revision uint32) string { return numbered(Hidden+"r", uint64(revision)) }
 func stateKey(s *journalv1.Slot) string     { return revisionPrefix(s.GetRevision()) + "s" }
 func feedKey(s *journalv1.Slot, n uint64) string {
@@ -46,7 +47,7 @@ func BuiltRevision(key []byte) (revision uint32, ok bool) {
 	return uint32(binary.BigEndian.Uint64(rest)), true
 }
 
-// Reader is [entity.Entries.First].
+// Reader reads an entity's tables. It is a function like [entity.Entries.First].
 type Reader func(from, to string) (*entity.Entry, error)
 
 // First implements [entity.Entries].
@@ -66,7 +67,7 @@ func (r Reader) read(key string, into proto.Message) error {
 	return proto.Unmarshal(e.Data, into)
 }
 
-// Header reads an entity's header. It is empty if the entity has none.
+// Header returns an entity's header, or an empty one if the entity has none.
 func (r Reader) Header() (*journalv1.Header, error) {
 	h := &journalv1.Header{}
 	e, err := r.get(headerKey)
@@ -81,7 +82,7 @@ func (r Reader) entry(journal string, sequence uint64) (*journalv1.Entry, error)
 	return e, r.read(entryKey(journal, sequence), e)
 }
 
-// under shows the entries with a prefix as if there were no others.
+// under returns a reader that sees only the entries with a prefix, and strips that prefix from their keys.
 func (r Reader) under(prefix string) Reader {
 	return func(from, to string) (*entity.Entry, error) {
 		e, err := r(prefix+from, prefix+to)
@@ -92,8 +93,8 @@ func (r Reader) under(prefix string) Reader {
 	}
 }
 
-// ShownTables are the tables that a query of a read model sees: those of the revision that is
-// the entity's state.
+// ShownTables returns the tables that queries of a read model's entity see, which are those of the shown
+// revision.
 func ShownTables(all entity.Entries) entity.Entries {
 	var shown Reader
 	return Reader(func(from, to string) (*entity.Entry, error) {
@@ -117,7 +118,8 @@ func put(c *entity.Context, key string, m proto.Message) error {
 
 func remove(c *entity.Context, key string) { c.SetEntry(&entity.Entry{Key: key}) }
 
-// decode refuses an event that this binary would misread.
+// decode decodes an entry's event. It fails if the event has another type, or has fields that this binary
+// does not know.
 func decode(f *entity.JournalFold, e *journalv1.Entry) (proto.Message, error) {
 	if want := string(f.Type.Descriptor().FullName()); e.GetType() != want {
 		return nil, fmt.Errorf("it is a %s, not a %s: a journal's message type cannot change", e.GetType(), want)

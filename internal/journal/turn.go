@@ -29,8 +29,8 @@ type Turn struct {
 	Keeper  *Keeper
 	Plan    *Plan
 	Context *entity.Context
-	// Version is the one that the commit will lead to, and Sequence that of the entity's last
-	// event before it.
+	// Version is the entity's version after this commit. Sequence is the sequence of its last event before
+	// this commit.
 	Version, Sequence uint64
 	Limits            Limits
 	// LogTime is the shard's log time, by which entries age. Unlike the wall clock, it never runs ahead.
@@ -45,16 +45,16 @@ type Turn struct {
 	Congested bool
 
 	header  *journalv1.Header
-	changed bool // the header
-	bytes   int  // of the entries sent
+	changed bool // the header has changed and must be saved
+	bytes   int  // the size of the entries that were sent, or read from stored feeds
 	folded  int  // the number of entries folded
 }
 
-// Limits are those of the runtime that a turn must stay within.
+// Limits holds the runtime's limits for one commit.
 type Limits struct {
 	// Events and Entries bound the emitted events and the changed table entries.
 	Events, Entries int
-	// Bytes bounds the entries that are sent, and Name an id.
+	// Bytes limits the size of the entries that one commit sends, and Name the length of an id.
 	Bytes, Name int
 	// State bounds the size of a state or a table entry, and Record that of a commit.
 	State, Record int
@@ -75,7 +75,8 @@ func (t *Turn) save() error {
 	return put(t.Context, headerKey, t.header)
 }
 
-// removals is how many table entries may still be removed, beside the header's change.
+// removals returns how many more table entries this commit may remove, up to limit. It reserves one change
+// for the header.
 func (t *Turn) removals(limit int) int {
 	return min(limit, t.Limits.Entries-len(t.Context.Entries())-1)
 }
@@ -84,9 +85,9 @@ func (t *Turn) serving(kind string) uint32 {
 	return max(t.Keeper.Serving(Model{t.Context.Tenant(), kind}), t.header.GetServing()[kind])
 }
 
-// Finish follows every handler that has succeeded. It stores what the handler has appended, and
-// sends it to the read models. It returns indexed with the hidden index values added, and
-// whether the entity has background work once this is committed.
+// Finish runs after every successful handler. It stores the entries that the handler has appended, and sends
+// them to the read models. It returns indexed with the hidden index values appended, and whether the entity
+// has background work after this commit.
 func (t *Turn) Finish(indexed []byte) (_ []byte, work bool, err error) {
 	if err := t.load(); err != nil {
 		return nil, false, err
@@ -111,7 +112,7 @@ func (t *Turn) Maintain(state proto.Message, work *journalv1.Maintenance) error 
 	return t.maintainSource(work)
 }
 
-// StuckError is an entry that this binary cannot route or fold. The entries after it wait.
+// StuckError reports an entry that this binary cannot route or fold. Later entries wait for it.
 type StuckError struct {
 	Source   entity.Address
 	Journal  string

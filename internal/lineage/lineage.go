@@ -7,7 +7,7 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// Latest is the restore that a cluster began with, nil if it began empty.
+// Latest returns the restore that created a cluster, or nil if the cluster started empty.
 func Latest(s *nodev1.MetaState) *nodev1.Restore {
 	if all := s.GetRestores(); len(all) > 0 {
 		return all[len(all)-1]
@@ -15,8 +15,8 @@ func Latest(s *nodev1.MetaState) *nodev1.Restore {
 	return nil
 }
 
-// FenceTime is the time until which the former cluster may have been running, in Unix
-// nanoseconds; 0 if r is nil. Until the cluster is resumed, that is the time of the restore.
+// FenceTime returns the time until which the former cluster may have been running, in Unix nanoseconds, or 0
+// if r is nil. It is the time of the resume, or of the restore if the cluster has not been resumed.
 func FenceTime(r *nodev1.Restore) int64 {
 	return max(r.GetRestoredAt(), r.GetResumedAt())
 }
@@ -28,11 +28,11 @@ func TimersHeld(r *nodev1.Restore) bool { return r.GetPaused() || r.GetTimersHel
 type Position struct {
 	// ID is the id of the lineage's first cluster.
 	ID string
-	// Epoch is 0 for that cluster.
+	// Epoch is 0 for the first cluster, and increases with each restore.
 	Epoch uint64
 }
 
-// Of is the position of the cluster with this state.
+// Of returns the position of the cluster that has the given meta state.
 func Of(s *nodev1.MetaState) Position {
 	if all := s.GetRestores(); len(all) > 0 {
 		return Position{all[0].GetFormerClusterId(), Latest(s).GetEpoch()}
@@ -45,14 +45,14 @@ func (p Position) Replaces(other Position) bool {
 	return p.ID != "" && p.ID == other.ID && p.Epoch > other.Epoch
 }
 
-// Header carries a position in gRPC metadata. A restored cluster sends its own, and a client the
-// latest that it has seen.
+// Header is the gRPC metadata key for a position. A restored cluster sends its own position, and a client
+// sends the latest one that it has seen.
 const Header = "writ-epoch"
 
-// String is the form in which positions are sent.
+// String formats the position as the value of [Header].
 func (p Position) String() string { return p.ID + "/" + strconv.FormatUint(p.Epoch, 10) }
 
-// Parse reads what String wrote. Anything else is the unknown position.
+// Parse reverses [Position.String]. It returns the zero position for any other text.
 func Parse(text string) Position {
 	id, number, _ := strings.Cut(text, "/")
 	epoch, err := strconv.ParseUint(number, 10, 64)

@@ -17,41 +17,42 @@ import (
 	"writ/sharding"
 )
 
-// Cluster is what an auditor sees from its node. The node that is asked may be this one.
+// Cluster gives an auditor access to the cluster. Methods that take a node's name also accept the auditor's
+// own node.
 type Cluster interface {
-	// Replicas are those on this node.
+	// Replicas returns the replicas on this node.
 	Replicas() []*replica.Replica
 	Alive(node string) bool
 	Map() sharding.Map
 	Shards(ctx context.Context, node string) ([]*nodev1.ShardStatus, error)
 	ReplicaStatus(ctx context.Context, node string, req *nodev1.ReplicaStatusRequest) (*nodev1.ReplicaStatusResponse, error)
-	// LookupLanes has the shard's leader call Ends after a read barrier.
+	// LookupLanes asks a shard's leader to call [Ends] after a read barrier.
 	LookupLanes(ctx context.Context, req *nodev1.LookupLanesRequest) (*nodev1.LookupLanesResponse, error)
 }
 
-// Auditor is a node's auditor. It is safe for concurrent use.
+// Auditor checks the consistency of the shards that its node leads. It is safe for concurrent use.
 type Auditor struct {
 	node    string
 	cluster Cluster
 	log     *slog.Logger
 	metrics *auditMetrics
-	leads   chan struct{} // a leadership has begun
+	leads   chan struct{} // signals that the node has gained a leadership
 
 	mu     sync.Mutex
 	shards map[uint32]*shardAudit
 }
 
 const (
-	// reportWait bounds a node's report, hashWait the wait for a replica to reach a checkpoint.
+	// reportWait limits the wait for another node's shard status, and hashWait the wait for a replica to
+	// reach a checkpoint.
 	reportWait = time.Second
 	hashWait   = 10 * time.Second
-	// auditThrottle is how many times as long the auditor rests as it has read stores.
+	// auditThrottle is the ratio of the auditor's pause to the time that it has spent reading stores.
 	auditThrottle = 50
 	// firstAuditDelay is the delay between gaining a leadership and the next round.
 	firstAuditDelay = time.Second
-	// maxAuditAge is when an unchanged shard is recounted and walked all the same. Both
-	// write into logs, for they need a checkpoint and barriers: an idle cluster should
-	// hardly do so.
+	// maxAuditAge is the time after which a shard is audited again even if it has not changed. It is long
+	// because an audit writes a checkpoint and barriers to the logs, which an idle cluster should rarely do.
 	maxAuditAge = 30 * time.Minute
 	// lanesPerStep is the number of lanes compared in one round, on each side.
 	lanesPerStep = 5000
@@ -59,48 +60,48 @@ const (
 	auditTimeout = time.Minute
 )
 
-// Class sorts what the auditor finds: the label of its metrics.
+// Class is the category of a finding, and a label of the auditor's metrics.
 type Class string
 
-// The classes of findings.
+// These are the classes of findings.
 const (
 	Recount  Class = "recount"  // counters, hashes or effects contradict the content
 	Replicas Class = "replicas" // two replicas differ at one index
-	Phantom  Class = "phantom"  // applied without a source row
-	Lost     Class = "lost"     // confirmed but not applied
+	Phantom  Class = "phantom"  // an event was applied that its source never emitted
+	Lost     Class = "lost"     // an event was acknowledged but not applied
 )
 
-// Classes are all of them.
+// Classes returns all classes of findings.
 func Classes() []Class {
 	return []Class{Recount, Replicas, Phantom, Lost}
 }
 
-// shardAudit is what is known of one shard in one term. Only the pass that has its turn
-// changes it; what Views reads, under the auditor's lock as well.
+// shardAudit holds the audit results of one shard in one term. Only the pass that holds turn may change it.
+// To change the fields that Views reads, that pass must also hold the auditor's lock.
 type shardAudit struct {
-	turn          chan struct{} // full while a pass is at work
+	turn          chan struct{} // a lock, held by the running pass
 	term          uint64
 	index         uint64
-	finished      time.Time // of the last recount
+	finished      time.Time // the time of the last recount
 	effects, keys uint64
 	recount       []string
-	replicas      map[string]string // what differs, by the node that holds the other replica
+	replicas      map[string]string // describes each replica that differs, by its node
 	lanes         map[laneEnd]laneFinding
 	lanesChecked  uint64
 
-	hash        string // content at the last recount
+	hash        string // the state hash at the last recount
 	walk        laneWalk
-	healthyHash string // content that was walked to its end
+	healthyHash string // the state hash at the last complete walk without findings
 	healthyAt   time.Time
 }
 
-// laneWalk is a walk over all lanes of a shard. Each side is walked once; the one that
-// is at its end first waits for the other. Its zero value is a walk that is over.
+// laneWalk is the position of a walk over all lanes of a shard. It walks the outgoing lanes and the incoming
+// marks once each, and is over when both are done. The zero value is a walk that is over.
 type laneWalk struct {
-	// hash is the content at the beginning, "" once a look-up has failed: only a walk that
-	// ends with the same has seen all of that content.
+	// hash is the shard's state hash at the start of the walk, or "" once a lookup has failed. A walk has
+	// covered the whole shard only if the hash is unchanged at its end.
 	hash           string
-	sources, marks *persistence.LaneName // how far they have come, nil at their end
+	sources, marks *persistence.LaneName // the last lane and the last mark visited, or nil when done
 }
 
 func (w *laneWalk) over() bool { return w.sources == nil && w.marks == nil }
@@ -111,7 +112,7 @@ type laneEnd struct {
 	class Class
 }
 
-// laneFinding is by how many events a lane's ends disagree.
+// laneFinding records by how many events the ends of a lane disagree.
 type laneFinding struct {
 	events uint64
 	text   string
@@ -141,7 +142,7 @@ func New(node string, cluster Cluster, log *slog.Logger, registry *prometheus.Re
 		}),
 	}
 	for _, class := range Classes() {
-		m.findings.WithLabelValues(string(class)) // 0 from the start
+		m.findings.WithLabelValues(string(class)) // export each class with the value 0
 	}
 	registry.MustRegister(m.rounds, m.lanes, m.findings, m.phantoms)
 	return &Auditor{node: node, cluster: cluster, log: log, metrics: m, leads: make(chan struct{}, 1), shards: map[uint32]*shardAudit{}}
@@ -170,8 +171,8 @@ func (a *Auditor) Run(ctx context.Context, interval time.Duration) {
 	}
 }
 
-// Lead tells that this node leads a shard now. What the leader before had found is
-// to be known here soon: else an alarm would end although nothing has been fixed.
+// Lead tells the auditor that this node has gained a leadership, which brings the next round forward. The new
+// leader must soon rediscover the previous leader's findings, or their alert would end without a fix.
 func (a *Auditor) Lead() {
 	select {
 	case a.leads <- struct{}{}:
@@ -179,9 +180,9 @@ func (a *Auditor) Lead() {
 	}
 }
 
-// Round looks at every shard led here, and tells how long it has read stores. To
-// wait for the log or for other nodes is no work: if it counted, a busy hour of
-// leaders that come and go would put off what is to be found.
+// Round audits every shard that this node leads, and returns the time that it spent reading stores. Waiting
+// for the log or for other nodes does not count. Otherwise frequent leader changes would make the throttle
+// delay the next round for a long time.
 func (a *Auditor) Round(ctx context.Context) (worked time.Duration) {
 	reports := map[string][]*nodev1.ShardStatus{}
 	replicas := a.cluster.Replicas()
@@ -204,8 +205,8 @@ func (a *Auditor) Round(ctx context.Context) (worked time.Duration) {
 	return worked
 }
 
-// Order audits a shard now, whatever was found before; with lanes, all its ends of lanes too.
-// If one of those cannot be compared it fails: its result never leaves anything out.
+// AuditNow audits a shard immediately, regardless of earlier results. With lanes, it also compares both ends
+// of all the shard's lanes. It fails if a lane cannot be compared, so its result is never partial.
 func (a *Auditor) AuditNow(ctx context.Context, r *replica.Replica, leadership *replica.Leadership, lanes bool) (res *nodev1.AuditShardResponse, err error) {
 	p := &pass{Auditor: a, replica: r, leadership: leadership, requested: &nodev1.LaneComparison{Marked: map[string]uint64{}, Skipped: map[string]uint64{}}}
 	err = p.exclusively(ctx, func() (err error) {
@@ -222,8 +223,8 @@ func (a *Auditor) AuditNow(ctx context.Context, r *replica.Replica, leadership *
 	return res, err
 }
 
-// keepLed forgets the shards that are not led here any more, those among them whose
-// replica has left the node: it is their leaders that know what there is to find.
+// keepLed drops the results of shards that this node does not lead any more, including those whose replica
+// has left the node. Their current leaders report the findings.
 func (a *Auditor) keepLed(replicas []*replica.Replica) {
 	led := map[uint32]bool{}
 	for _, r := range replicas {
@@ -234,7 +235,7 @@ func (a *Auditor) keepLed(replicas []*replica.Replica) {
 	maps.DeleteFunc(a.shards, func(shard uint32, _ *shardAudit) bool { return !led[shard] })
 }
 
-// state is the audit of a shard in a term; what an earlier term found starts again.
+// state returns the audit results of a shard in a term. A new term starts with empty results.
 func (a *Auditor) state(shard uint32, term uint64) *shardAudit {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -252,19 +253,19 @@ func (a *Auditor) count(shard uint32, class Class, finding string) {
 	a.log.Error("audit finding", slog.Uint64("shard", uint64(shard)), slog.String("class", string(class)), slog.String("finding", finding))
 }
 
-// View is what the auditor knows of one shard, for people and metrics.
+// View holds the audit results of one shard, for status output and metrics.
 type View struct {
 	Shard         uint32
 	Index         uint64
-	Finished      time.Time // of the last recount; zero before the first
+	Finished      time.Time // the time of the last recount, or zero before the first
 	Effects, Keys uint64
 	LanesChecked  uint64
 	Findings      map[Class][]string
 }
 
-// Views are the shards that the auditor knows, in no order. One whose replica has
-// left the node is none, though the next round may be minutes away. One that another
-// node leads by now is, until then: its new leader may not have recounted it yet.
+// Views returns the audit results of this node's shards, in no particular order. It omits a shard as soon as
+// its replica has left the node. A shard that has another leader stays until the next round, because that
+// leader may not have audited it yet.
 func (a *Auditor) Views() []View {
 	held := map[uint32]bool{}
 	for _, r := range a.cluster.Replicas() {

@@ -4,6 +4,6 @@
 // would hide the cause.
 //
 // In the background it checks some of the lanes in each round, uses about 2% of one CPU at most, and
-// skips shards that have not changed since they were last found consistent. [Auditor.Order] runs a full
+// skips shards that have not changed since they were last found consistent. [Auditor.AuditNow] runs a full
 // check at once.
 package verify

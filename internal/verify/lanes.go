@@ -16,24 +16,25 @@ import (
 	"writ/sharding"
 )
 
-// The auditor's walk over lanes. A lane has its two ends in two shards that no
-// single index joins. The order of the looks makes the comparison sound while
-// events travel: what this end says is read first, and the other end is asked
-// after a barrier. So
+// The two ends of a lane can be in different shards, which cannot be read at one instant. The comparison
+// is correct even while events are in flight, because the auditor reads the local end first, and then asks
+// the other end after a read barrier. These conditions must hold:
 //
-//	confirmed (here, first) ≤ applied (there, later): else events were lost
-//	applied (here, first) ≤ numbered (there, later): else events are phantoms
+//	acknowledged (local) ≤ applied (remote), or events were lost
+//	applied (local) ≤ numbered (remote), or events were applied that were never emitted
 
-// maxFindings bounds what is kept about the lanes of one shard.
+// maxFindings limits the lane findings that are kept per shard.
 const maxFindings = 1000
 
-// maxLookup bounds the lanes of one look-up.
+// maxLookup limits the number of lanes in one lookup.
 const maxLookup = 1000
 
-// lookupTimeout is how long an ordered pass asks again: for an election, or a new connection.
+// lookupTimeout is how long a requested audit retries a failed lookup. It allows for an election or a new
+// connection.
 const lookupTimeout = 3 * time.Second
 
-// step compares the next slice of lanes on both sides; a walk that is over begins again.
+// step compares the next batch of outgoing lanes and incoming marks. If the walk is over, step starts a new
+// one.
 func (p *pass) step(ctx context.Context, w *laneWalk) (err error) {
 	s := p.known
 	if w.over() {
@@ -62,7 +63,7 @@ func (p *pass) step(ctx context.Context, w *laneWalk) (err error) {
 	for _, m := range marks {
 		here[laneEnd{m.LaneName, Phantom}] = describe(m.LaneName, nil, m.Mark)
 	}
-	if p.requested == nil { // ends that disagreed are not left until the walk comes by again
+	if p.requested == nil { // recheck the ends that disagreed, without waiting for the walk to reach them
 		for end := range s.lanes {
 			side, err := endOf(p.store, end.LaneName, end.class == Phantom)
 			if err != nil {
@@ -75,7 +76,7 @@ func (p *pass) step(ctx context.Context, w *laneWalk) (err error) {
 		if p.requested != nil {
 			return err
 		}
-		w.hash = "" // the next walk will tell
+		w.hash = "" // this walk is incomplete, and cannot mark the shard as healthy
 	}
 	w.sources, w.marks = nil, nil
 	if len(lanes) == lanesPerStep {
@@ -90,8 +91,8 @@ func (p *pass) step(ctx context.Context, w *laneWalk) (err error) {
 	return nil
 }
 
-// compare asks the other ends of lanes for the number that must not be below the one here. A
-// shard that does not answer keeps no other from being asked.
+// compare looks up the other end of each lane, and records a finding if that end has fewer events than this
+// end expects. If one shard does not answer, compare still asks the others.
 func (p *pass) compare(ctx context.Context, here map[laneEnd]*nodev1.AuditLane) (failed error) {
 	type question struct {
 		shard uint32
@@ -131,7 +132,7 @@ func (p *pass) compare(ctx context.Context, here map[laneEnd]*nodev1.AuditLane) 
 	return failed
 }
 
-// other is the entity at the other end.
+// other returns the entity at the other end of the lane.
 func (e laneEnd) other() entity.Ref {
 	if e.class == Phantom {
 		return e.Source
@@ -164,10 +165,10 @@ func Claimed(end *nodev1.AuditLane, applied uint64) uint64 {
 	if end.GetClosing() && applied == 0 {
 		return 0
 	}
-	return max(end.GetApplied(), end.GetConfirmed()) // an end has one of the two
+	return max(end.GetApplied(), end.GetConfirmed()) // only one of the two is set
 }
 
-// judge keeps, or takes back, what is found about one end of a lane.
+// recordEnd adds, updates or clears the finding for one end of a lane.
 func (p *pass) recordEnd(end laneEnd, here uint64, other *nodev1.AuditLane) {
 	there, text := other.GetApplied(), "lost: lane %s confirmed up to %d, but applied only up to %d"
 	if end.class == Phantom {
@@ -221,7 +222,7 @@ func (a *Auditor) Lookup(ctx context.Context, shard uint32, asDestination bool, 
 	return res.GetLanes(), err
 }
 
-// Ends answers a look-up.
+// Ends answers a lookup with the store's ends of the requested lanes.
 func Ends(store *persistence.Store, req *nodev1.LookupLanesRequest) (*nodev1.LookupLanesResponse, error) {
 	if len(req.GetLanes()) > maxLookup {
 		return nil, entity.Errorf(entity.Invalid, "%d lanes were requested, but the limit is %d", len(req.GetLanes()), maxLookup)
@@ -237,7 +238,8 @@ func Ends(store *persistence.Store, req *nodev1.LookupLanesRequest) (*nodev1.Loo
 	return res, nil
 }
 
-// EachEnd visits all of a store's ends of lanes on one side.
+// EachEnd visits all incoming marks of a store if asDestination is true, and all its outgoing lanes
+// otherwise.
 func EachEnd(store *persistence.Store, asDestination bool, visit func(*nodev1.AuditLane) error) (err error) {
 	for at := (persistence.LaneName{}); ; {
 		var page []*nodev1.AuditLane

@@ -14,18 +14,18 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// pass is one look at one shard.
+// pass is one audit of one shard.
 type pass struct {
 	*Auditor
 	replica    *replica.Replica
 	leadership *replica.Leadership
 	store      *persistence.Store
 	known      *shardAudit
-	requested  *nodev1.LaneComparison // nil in the background
-	worked     time.Duration          // reading the store
+	requested  *nodev1.LaneComparison // collects the result of a requested audit; nil in a background audit
+	worked     time.Duration          // the time spent reading the store
 }
 
-// exclusively does the pass's work when no other one is at its shard.
+// exclusively runs work once no other pass is auditing the same shard.
 func (p *pass) exclusively(ctx context.Context, work func() error) error {
 	p.store = p.replica.Store()
 	if p.store == nil {
@@ -41,12 +41,13 @@ func (p *pass) exclusively(ctx context.Context, work func() error) error {
 	}
 }
 
-// background does what is due.
+// background recounts the shard if necessary, and compares the next batch of its lanes. It skips a shard that
+// has not changed since it was last found healthy.
 func (p *pass) background(ctx context.Context, reports map[string][]*nodev1.ShardStatus) error {
 	s := p.known
 	_, hash := p.store.StateHash()
 	switch now := string(hash); {
-	// A replica that differed may have been fixed, which changes nothing here.
+	// Recount while a replica differs, because repairing that replica does not change the local hash.
 	case now != s.hash || len(s.replicas) > 0 || time.Since(s.finished) >= maxAuditAge || p.otherContent(ctx, reports):
 		if _, err := p.recount(ctx); err != nil {
 			return err
@@ -57,16 +58,16 @@ func (p *pass) background(ctx context.Context, reports map[string][]*nodev1.Shar
 	return p.step(ctx, &s.walk)
 }
 
-// otherContent looks, without an entry in the log, whether a replica has other
-// content than this one: a node may have come back with a file that was changed
-// while it was away. It is a reason to recount, not a finding. Each node is asked once a round.
+// otherContent reports whether another replica has a different state hash at the same index, which happens if
+// a node's file was changed while the node was down. It writes nothing to the log, and asks each node at most
+// once per round. A difference only triggers a recount, and is not yet a finding.
 func (p *pass) otherContent(ctx context.Context, reports map[string][]*nodev1.ShardStatus) bool {
 	st := p.replica.Status()
 	index, hash := p.store.StateHash()
 	for _, other := range slices.Concat(st.Voters, st.Learners) {
 		if _, asked := reports[other.Node]; !asked && other.Node != p.node && p.cluster.Alive(other.Node) {
 			ctx, cancel := context.WithTimeout(ctx, reportWait)
-			reports[other.Node], _ = p.cluster.Shards(ctx, other.Node) // no answer proves nothing
+			reports[other.Node], _ = p.cluster.Shards(ctx, other.Node) // a node that does not answer is ignored
 			cancel()
 		}
 		for _, s := range reports[other.Node] {
@@ -78,11 +79,11 @@ func (p *pass) otherContent(ctx context.Context, reports map[string][]*nodev1.Sh
 	return false
 }
 
-// recount recounts the shard and compares its replicas, at one index. After it the store has
-// all that was acknowledged before.
+// recount recounts the shard, and compares the hashes of its replicas at one checkpoint. Afterwards the store
+// has everything that was acknowledged before the call.
 func (p *pass) recount(ctx context.Context) (*nodev1.AuditShardResponse, error) {
-	// A name of its own each time: else replicas that are behind would answer with an
-	// earlier checkpoint, and equal ones would seem to differ.
+	// Use a new checkpoint id each time. Otherwise a lagging replica would answer with an earlier checkpoint,
+	// and would seem to differ.
 	id := rand.Text()
 	if err := p.leadership.Checkpoint(ctx, id); err != nil {
 		return nil, err
@@ -102,7 +103,7 @@ func (p *pass) recount(ctx context.Context) (*nodev1.AuditShardResponse, error) 
 		KeysLive: found.KeysLive, KeysExpired: found.KeysExpired, Effects: found.Effects,
 		RowsNumbered: found.Numbered, RowsPending: found.Pending, RowsSkipped: found.Skipped,
 		LanesParked: found.Parked, Applied: found.Applied,
-		Findings: slices.Concat(found.Differences, found.Findings), // the first tell of the past, and are not kept here
+		Findings: slices.Concat(found.Differences, found.Findings), // Differences describe past faults, so only the response has them
 	}
 	s, differ := p.known, p.compareReplicas(ctx, id, res)
 	keys := found.KeysLive + found.KeysExpired
@@ -117,7 +118,7 @@ func (p *pass) recount(ctx context.Context) (*nodev1.AuditShardResponse, error) 
 		}
 	}
 	for node, finding := range differ {
-		if s.replicas[node] == "" { // its text names the index, which is another one each time
+		if s.replicas[node] == "" { // count by node, because the text has an index that changes each time
 			p.count(res.GetShard(), Replicas, finding)
 		}
 	}
@@ -133,8 +134,8 @@ func (p *pass) recount(ctx context.Context) (*nodev1.AuditShardResponse, error) 
 
 func excess(a, b uint64) uint64 { return max(a, b) - b }
 
-// compareReplicas lists each replica's hash at a checkpoint, and names those that differ from
-// this one, by their node. One that does not answer proves nothing: what was found of it stands.
+// compareReplicas adds each replica's hash at a checkpoint to res, and returns a finding for each node whose
+// replica differs from this one. A replica that does not answer keeps its previous finding.
 func (p *pass) compareReplicas(ctx context.Context, checkpoint string, res *nodev1.AuditShardResponse) map[string]string {
 	st, own, differ := p.replica.Status(), p.hashOf(ctx, p.node, checkpoint), map[string]string{}
 	res.ReplicasEqual = own.GetError() == ""

@@ -21,17 +21,18 @@ import (
 const (
 	checkInterval   = time.Minute
 	buildRetryPause = time.Second
-	// keepRemoved is how long a leader keeps an index that its binary lacks:
-	// during a deployment it is the binary that is out of date.
+	// keepRemoved is how long a leader keeps an index that its binary does not define. During a deploy, the
+	// leader may still run the old binary.
 	keepRemoved = 10 * time.Minute
-	// sampleSize is how many entities of a kind a new leader tries its functions on.
+	// sampleSize is the number of entities per kind on which a new leader tests its index functions.
 	sampleSize = 32
-	// What it costs to run the functions on an entity, and to store their values.
+	// indexCost estimates the CPU time to run the index functions on one entity, and reindexCost the time to
+	// store their values.
 	indexCost   = 2 * time.Microsecond
 	reindexCost = 20 * time.Microsecond
 )
 
-// Poke tells Run and RunJournals that there may be work: a new leadership, or a new format.
+// Poke wakes Run and RunJournals. Call it when the node gains a leadership or the format changes.
 func (s *Service) Poke() {
 	s.cfg.Journals.Wake()
 	s.pokeBuilder()
@@ -44,9 +45,8 @@ func (s *Service) pokeBuilder() {
 	}
 }
 
-// Run brings the indexes of the shards led here in line with the binary, until
-// the context ends. It keeps no progress: the index statistics tell every
-// leader what is left to do.
+// Run updates the indexes of the shards that this node leads to match the binary's definitions, until the
+// context ends. It stores no progress, because the index statistics tell every leader which work is left.
 func (s *Service) Run(ctx context.Context) {
 	builders := map[uint32]*builder{}
 	for ctx.Err() == nil {
@@ -75,19 +75,21 @@ func (s *Service) Run(ctx context.Context) {
 	}
 }
 
-// builder tends the indexes of one shard under one leadership.
+// builder builds the indexes of one shard during one leadership.
 type builder struct {
 	*Service
 	Replica
 	shard uint32
 	began time.Time
-	// changed are the kinds whose functions give other values than are stored.
+	// changed holds the kinds whose index functions return values that differ from the stored ones.
 	changed map[string]bool
-	// tried: this program has had its go at those, and at what has failed before.
+	// tried is true once this builder has reindexed the changed kinds, and retried the entities that had
+	// failed.
 	tried bool
 }
 
-// arrears compares a census with the indexes that a kind has now.
+// indexWork compares a kind's index statistics with its definition. It reports whether entities are missing
+// from an index, whether an index function has failed, and whether an index is stored that is not defined.
 func (s *Service) indexWork(def *entity.Definition, n persistence.IndexStats) (missing, failed, removed bool) {
 	others := len(n.Indexed) + len(n.Failed)
 	for _, name := range def.Indexes() {
@@ -126,7 +128,8 @@ func (b *builder) build(ctx context.Context) (err error) {
 	return nil
 }
 
-// sample finds most functions that were changed without a new revision.
+// sample returns the kinds whose index functions were changed without a new revision. It tests only a few
+// entities, so it can miss a change.
 func (b *builder) sample() (map[string]bool, error) {
 	changed, sampled := map[string]bool{}, map[string]int64{}
 	for n := range b.Store.AllIndexStats {
@@ -152,7 +155,7 @@ func (b *builder) sample() (map[string]bool, error) {
 	return changed, nil
 }
 
-// pass goes through the entities of one kind and tenant.
+// pass reindexes all entities of one kind and tenant.
 func (b *builder) pass(ctx context.Context, def *entity.Definition, tenant string) error {
 	if err := b.ensureChangeNumbers(ctx); err != nil {
 		return err
@@ -179,8 +182,8 @@ func (b *builder) pass(ctx context.Context, def *entity.Definition, tenant strin
 	return nil
 }
 
-// propose writes records. One that a command has overtaken is refused, and not needed: the
-// command brings values of its own.
+// propose commits reindex records. Apply refuses a record if a command has changed its entity in the
+// meantime. That is not an error, because the command stores its own index values.
 func (b *builder) propose(ctx context.Context, records []*recordv1.Record) error {
 	if b.cfg.Admit != nil {
 		if err := b.cfg.Admit(b.shard); err != nil {
@@ -204,20 +207,21 @@ func (b *builder) propose(ctx context.Context, records []*recordv1.Record) error
 	return nil
 }
 
-// walk runs a kind's index functions on one entity after the other.
+// walk runs a kind's index functions on its entities, one page at a time.
 type walk struct {
 	def    *entity.Definition
 	hidden *journal.Plan
 	tenant string
 	step   persistence.Step
-	// sample: hidden indexes are not compared.
+	// sample excludes the hidden indexes from the comparison.
 	sample bool
-	// failures are the first few of those that have failed, by id.
+	// failures describes the first few entities for which an index function has failed.
 	failures []string
 	failed   int
 }
 
-// next makes records for those of the next entities whose stored values are not the right ones.
+// next reads the next page of entities, and returns a reindex record for each one whose stored values are
+// outdated.
 func (w *walk) next(store *persistence.Store, limit int) (records []*recordv1.Record, err error) {
 	p := partialResult{limit: limit, maxBytes: 1 << 20, states: true}
 	var stored []persistence.Selected
@@ -253,12 +257,12 @@ func (w *walk) next(store *persistence.Store, limit int) (records []*recordv1.Re
 	return records, err
 }
 
-// keepStored gives the index values of a state that this program cannot read. A newer one may
-// have written it, with values that are right: to call these failed would end all queries in
-// the middle of a deployment. The failure is unread if an index has no value.
+// keepStored returns the stored index values of a state that this binary cannot decode. A newer binary may
+// have written the state with correct values, and marking them as failed would break all index queries during
+// a deploy. If an index has no stored value, keepStored returns the decoding error, unread.
 func keepStored(def *entity.Definition, stored []byte, unread error) (indexed []byte, failure error) {
 	var had, kept recordv1.Indexed
-	_ = proto.Unmarshal(stored, &had) // the store has checked it
+	_ = proto.Unmarshal(stored, &had) // the store has validated these bytes
 	for _, name := range def.Indexes() {
 		revision, _ := def.IndexRevision(name)
 		v := &recordv1.IndexValue{Name: name, Revision: revision, Failed: true}

@@ -47,7 +47,8 @@ func (s *Service) journalsActive() error {
 	return nil
 }
 
-// journalName refuses a journal that does not exist, which would look like an empty one.
+// journalName returns the name of the journal to read, which may be omitted if the kind has only one. It
+// refuses an unknown name, because that journal would look empty.
 func (s *Service) journalName(kind, name string) (string, error) {
 	def, err := s.cfg.Registry.Find(kind)
 	if err != nil {
@@ -110,7 +111,7 @@ func readPage(ctx context.Context, store *persistence.Store, ref entity.Ref, sel
 	return journal.Reader(tables.First).Page(sel)
 }
 
-// hidden is what gives a kind its hidden indexes, nil if it has none.
+// hidden returns the plan that defines a kind's hidden indexes, or nil if the kind has none.
 func (s *Service) hidden(kind string) *journal.Plan {
 	if s.cfg.Format() < format.Journals {
 		return nil
@@ -118,7 +119,8 @@ func (s *Service) hidden(kind string) *journal.Plan {
 	return s.cfg.Journals.Plan(kind)
 }
 
-// classes counts the entities in a hidden index by class, and those that are not in it yet.
+// classes counts the entities in a hidden index by class. It also counts the entities that are not indexed
+// yet.
 func classes(n persistence.IndexStats, index string) (byClass map[uint32]int64, unindexed int64) {
 	byClass, unindexed = map[uint32]int64{}, n.Live
 	for i, count := range n.Indexed {
@@ -130,8 +132,8 @@ func classes(n persistence.IndexStats, index string) (byClass map[uint32]int64, 
 	return byClass, unindexed
 }
 
-// withHidden adds an entity's hidden index values. If the entity has changed since its state
-// was read, Apply refuses the values anyway.
+// withHidden appends an entity's hidden index values to indexed. The header may be newer than the state that
+// the caller has read, but Apply then refuses the reindex record.
 func withHidden(indexed []byte, plan *journal.Plan, store *persistence.Store, ref entity.Ref) ([]byte, error) {
 	if plan == nil {
 		return indexed, nil

@@ -23,11 +23,11 @@ import (
 const (
 	defaultPage = 100
 	maxPage     = 10_000
-	// maxID is what a store could hold, whatever the limits say.
+	// maxID is the length of the longest id that a store can hold, regardless of the configured limits.
 	maxID = 32 << 10
 )
 
-// List returns one page.
+// List returns one page of the entities that match a selection.
 func (s *Service) List(ctx context.Context, tenant string, req *writv1.ListRequest) (*writv1.ListResponse, error) {
 	shards, err := s.shards()
 	if err != nil {
@@ -51,7 +51,7 @@ func (s *Service) List(ctx context.Context, tenant string, req *writv1.ListReque
 	return res, err
 }
 
-// Count tells how many entities a selection has.
+// Count returns the number of entities that match a selection.
 func (s *Service) Count(ctx context.Context, tenant string, req *writv1.CountRequest) (*writv1.CountResponse, error) {
 	shards, err := s.shards()
 	if err != nil {
@@ -61,7 +61,7 @@ func (s *Service) Count(ctx context.Context, tenant string, req *writv1.CountReq
 	return all, err
 }
 
-// gather asks all shards, and adds up what they say.
+// gather sends a list request to all shards. It returns their responses, and the sum of their counts.
 func (s *Service) gather(ctx context.Context, tenant string, shards sharding.Map, consistency writv1.Consistency, list *nodev1.SearchList) (
 	parts []*nodev1.SearchResponse, all *writv1.CountResponse, err error,
 ) {
@@ -100,8 +100,8 @@ func (s *Service) gather(ctx context.Context, tenant string, shards sharding.Map
 	return parts, all, nil
 }
 
-// shareOf scales the limits of a page to the share of all hashes that a shard owns. Hashes spread
-// entities evenly: with three deviations to spare, few pages come out short.
+// shareOf scales a page's limits to the fraction of the hash space that a shard owns. Hashes spread entities
+// evenly, and a margin of three standard deviations makes short pages rare.
 func shareOf(page *nodev1.SearchList, tree sharding.Tree, shard uint32) *nodev1.SearchList {
 	share, parts := proto.CloneOf(page), uint32(tree)<<tree.Depth(shard)
 	mean := float64(page.GetLimit()) / float64(parts)
@@ -109,7 +109,7 @@ func shareOf(page *nodev1.SearchList, tree sharding.Tree, shard uint32) *nodev1.
 	return share
 }
 
-// part is one shard's answer. For a count it fetches all partial results.
+// part returns one shard's response. For a count, it repeats the request until the whole shard is counted.
 func (s *Service) part(ctx context.Context, req *nodev1.SearchRequest) (*nodev1.SearchResponse, error) {
 	var before *nodev1.SearchResponse
 	for {
@@ -136,7 +136,8 @@ func incomplete(sel *writv1.Selection, unindexed, failed uint64) error {
 	return e.With("unindexed", strconv.FormatUint(unindexed, 10))
 }
 
-// checkSelection refuses what would look like an answer and be none. It gives the index's revision.
+// checkSelection validates a selection, and returns the revision of its index. It refuses selections whose
+// result would be misleading, such as an inverted range.
 func (s *Service) checkSelection(sel *writv1.Selection) (uint32, error) {
 	def, err := s.cfg.Registry.Find(sel.GetKind())
 	if err != nil {
@@ -166,8 +167,8 @@ func (s *Service) checkSelection(sel *writv1.Selection) (uint32, error) {
 	return 0, entity.Errorf(entity.Invalid, "%s", problem)
 }
 
-// merge makes a page of the shards' parts. It ends where the first shard that has more has
-// stopped: behind that place, entities of this shard would be missing.
+// merge combines the shards' responses into one sorted page. The page ends at the earliest position at which
+// a shard has more entities, because that shard's entities would be missing after it.
 func merge(parts []*nodev1.SearchResponse, size, bytes int) (page []*writv1.Entity, last *nodev1.ListPlace) {
 	for _, p := range parts {
 		page = append(page, p.GetEntities()...)

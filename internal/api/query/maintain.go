@@ -18,31 +18,33 @@ import (
 )
 
 const (
-	// maintenancePage bounds the entities of one job whose events are on their way, so that a rebuild
-	// goes no faster than its read model.
+	// maintenancePage limits the entities of one job that have events in flight, so that a rebuild sends no
+	// faster than the read model can fold.
 	maintenancePage = 256
-	// pageTimeout is how long a page that does not get on keeps the later ones waiting.
+	// pageTimeout is how long a job waits for a page that makes no progress before it moves to the next page.
 	pageTimeout     = 2 * time.Second
 	maintenanceCost = 50 * time.Microsecond
 )
 
-// job is the entities of one shard, tenant and kind in one class of a hidden index.
+// job identifies a set of entities that need maintenance: those of one shard, tenant and kind that are in one
+// class of a hidden index.
 type job struct {
 	shard        uint32
 	tenant, kind string
 	index        persistence.Index
-	// model is "" for the retention of journals; revision is 0 for that and for a switch.
+	// model and revision name the revision to catch up. A job that switches entities has no revision, and a
+	// job that applies retention has neither.
 	model    string
 	revision uint32
 }
 
-// progress is where a job stands. An entity leaves the class when it is done, so the position
-// moves only past those that do not get on.
+// progress is a job's position in its index. An entity leaves the index class when it is done, so the
+// position only has to move past entities that make no progress.
 type progress struct {
 	after   persistence.Place
 	moved   time.Time
 	problem string
-	failed  bool // since the first page
+	failed  bool // an entity has failed since the job last started at its first page
 }
 
 func (r *round) jobsOf(shard uint32, plan *journal.Plan, n persistence.IndexStats, agreed map[string]bool) (jobs []job) {
@@ -70,7 +72,7 @@ func (r *round) jobsOf(shard uint32, plan *journal.Plan, n persistence.IndexStat
 	return jobs
 }
 
-// run tends one page of a job.
+// run does the maintenance of one page of a job's entities.
 func (r *round) run(ctx context.Context, j job, h tenantShard) {
 	p := r.rebuilder.jobs[j]
 	if p == nil {
@@ -101,8 +103,8 @@ func (r *round) run(ctx context.Context, j job, h tenantShard) {
 	}
 }
 
-// blocks reports whether a job's problem is that of its read model's newest revision. The former
-// revision must not hold up the one that fixes it.
+// blocks reports whether a problem of this job makes its read model stuck. A problem of an older revision
+// does not, because the newest revision may be its fix.
 func (r *round) blocks(j job) bool {
 	return j.model != "" && (j.revision == 0 || j.revision == journal.Newest(r.cfg.Registry.Kind(j.model)).Revision)
 }
@@ -161,7 +163,7 @@ func (r *round) maintain(ctx context.Context, j job, p *progress, page []persist
 	case commits > 0:
 		p.moved = time.Now()
 		r.note(working)
-		_ = r.building.Throttle(ctx, time.Duration(commits)*maintenanceCost) // the caller sees the context end
+		_ = r.building.Throttle(ctx, time.Duration(commits)*maintenanceCost) // the caller checks the context
 	case time.Since(p.moved) >= pageTimeout:
 		p.after, p.moved = page[len(page)-1], time.Now()
 	}

@@ -15,28 +15,27 @@ import (
 
 const (
 	typePrefix = "type.googleapis.com/"
-	// maxScanned bounds the entities that one partial result scans, however few it
-	// finds.
+	// maxScanned limits the entities that are scanned for one partial result, even if few of them match.
 	maxScanned = 8192
 )
 
-// partialResult is what a replica collects for one answer.
+// partialResult collects the entities of one response from a replica.
 type partialResult struct {
 	limit, maxBytes int
 	states          bool
-	// further: it is not the first of its list.
+	// continued is true if this is not the first page of its list.
 	continued bool
 
 	entities       []*writv1.Entity
 	bytes, scanned int
-	typeURL        string // of the last state
+	typeURL        string // the type URL of the last state, cached
 }
 
 func (p *partialResult) hasSpace() bool {
 	return p.scanned < maxScanned && (len(p.entities) == 0 || len(p.entities) < p.limit && p.bytes < p.maxBytes)
 }
 
-// take is a persistence.Visitor. States pass without being decoded.
+// take adds an entity to the result without decoding its state. It is a persistence.Visitor.
 func (p *partialResult) take(s persistence.Selected) bool {
 	e := &writv1.Entity{Id: s.ID, Version: s.Version, Deleted: s.Deleted, IndexValue: s.Value}
 	if p.states && !s.Deleted {
@@ -51,21 +50,23 @@ func (p *partialResult) take(s persistence.Selected) bool {
 	return p.hasSpace()
 }
 
-// sizeOf is about the encoded size.
+// sizeOf estimates an entity's encoded size.
 func sizeOf(e *writv1.Entity) int {
 	return 20 + len(e.GetId()) + len(e.GetIndexValue()) + len(e.GetState().GetTypeUrl()) + len(e.GetState().GetValue())
 }
 
-// The cost of reading is estimated, not measured. Most of it arises later, in
-// encoding, merging and garbage collection, and on a busy node a clock would
-// measure the wait for a CPU.
+// These constants estimate the CPU time of reading. It is not measured, because most of it is spent later, in
+// encoding, merging and garbage collection, and because on a busy node a clock would include the wait for a
+// CPU.
 const (
 	scanCost   = 150 * time.Nanosecond
 	entityCost = 1500 * time.Nanosecond
 	byteCost   = 3 * time.Nanosecond
-	// partialCost is that of the call between nodes, and of confirming the leader.
+	// partialCost is the fixed cost of a partial result: the call between nodes and the leader's read
+	// barrier.
 	partialCost = time.Millisecond
-	// freeCost is about that of a read. A first page so small does not queue behind long lists.
+	// freeCost is about the cost of reading one entity. A first page that costs no more is not throttled, so
+	// it does not wait for long lists.
 	freeCost = 50 * time.Microsecond
 )
 
@@ -77,8 +78,8 @@ func (s *Service) throttle(ctx context.Context, p *partialResult) error {
 	return s.reading.Throttle(ctx, cost+partialCost)
 }
 
-// upgraded replaces states of an earlier message. What cannot be upgraded goes out as it is
-// stored, under its own type: one such entity must not end a list.
+// upgraded converts states of a former message type to the kind's current type. A state that cannot be
+// converted keeps its stored type, so that one entity cannot fail a whole list.
 func (s *Service) upgraded(kind string, entities []*writv1.Entity) []*writv1.Entity {
 	def := s.cfg.Registry.Kind(kind)
 	if def == nil || len(entities) == 0 {
@@ -90,7 +91,7 @@ func (s *Service) upgraded(kind string, entities []*writv1.Entity) []*writv1.Ent
 			continue
 		}
 		if state, err := stateOf(def, e); err == nil {
-			_ = e.GetState().MarshalFrom(state) // changes nothing if it fails
+			_ = e.GetState().MarshalFrom(state) // on failure the state stays unchanged
 		}
 	}
 	return entities

@@ -19,10 +19,10 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// maxStoppedLanes bounds the parked and paused lanes of a shard that one status looks at.
+// maxStoppedLanes limits the parked and paused lanes that a status request examines per shard.
 const maxStoppedLanes = 1024
 
-// GetProjection asks all shards how far a tenant's read model is.
+// GetProjection returns the status of a tenant's read model. It asks the leaders of all shards.
 func (s *Service) GetProjection(ctx context.Context, tenant string, req *writv1.GetProjectionRequest) (*writv1.Projection, error) {
 	def, err := s.cfg.Registry.Find(req.GetKind())
 	if err != nil {
@@ -35,7 +35,7 @@ func (s *Service) GetProjection(ctx context.Context, tenant string, req *writv1.
 	if err != nil {
 		return nil, err
 	}
-	ledger, err := s.ledger(ctx, tenant, nil) // afterwards: it has heard of the gaps of all that is counted as done
+	ledger, err := s.ledger(ctx, tenant, nil) // after the census, so it has the gaps of all entities counted as done
 	if err != nil {
 		return nil, err
 	}
@@ -55,7 +55,7 @@ func (s *Service) census(ctx context.Context, m journal.Model) ([]*nodev1.Projec
 	})
 }
 
-// ledger reads a tenant's ledger, after a switch if one is given.
+// ledger returns a tenant's ledger. If to is not nil, it first asks the ledger to switch to that revision.
 func (s *Service) ledger(ctx context.Context, tenant string, to *journalv1.Switch) (*journalv1.Ledger, error) {
 	ref := &writv1.EntityRef{Kind: journal.LedgerKind, Id: journal.LedgerID}
 	req := &nodev1.ForwardRequest{Tenant: tenant, Call: &nodev1.ForwardRequest_Read{Read: &writv1.ReadRequest{Entity: ref}}}
@@ -68,7 +68,7 @@ func (s *Service) ledger(ctx context.Context, tenant string, to *journalv1.Switc
 	}
 	ledger := &journalv1.Ledger{}
 	res, err := s.cfg.Forward(ctx, req)
-	if entity.ReasonOf(err) == entity.Invalid { // its leader's binary has no journals yet, which the census shows
+	if entity.ReasonOf(err) == entity.Invalid { // the leader's binary has no ledger kind yet; the census reports that
 		return ledger, nil
 	}
 	if err == nil {
@@ -130,7 +130,7 @@ func (s *Service) projectionPart(shard uint32, store *persistence.Store, m journ
 	return part, err
 }
 
-// judge makes a status of the parts of all shards, or of some.
+// projectionStatus computes a read model's status from its ledger and the counts of some or all shards.
 func projectionStatus(def *entity.Definition, ledger *journalv1.Ledger, parts []*nodev1.ProjectionPart) *writv1.Projection {
 	newest, serving := journal.Newest(def), ledger.GetServing()[def.Name()]
 	p := &writv1.Projection{

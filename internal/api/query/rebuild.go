@@ -18,14 +18,14 @@ import (
 )
 
 const (
-	// The pause between rounds doubles from the first to the second while work only waits.
+	// While all work is waiting, the pause between rounds doubles from roundPause up to maxRoundPause.
 	roundPause    = 50 * time.Millisecond
 	maxRoundPause = 5 * time.Second
-	// askTimeout bounds what one round asks of other nodes for one read model.
+	// askTimeout limits the time that one round spends on calls to other nodes for one read model.
 	askTimeout = 10 * time.Second
 )
 
-// activity is what a round has found.
+// activity says whether a round found no work, found only work that has to wait, or made progress.
 type activity int
 
 const (
@@ -34,12 +34,13 @@ const (
 	working
 )
 
-// rebuilder does the background work of journals and read models in the shards led here. All
-// that it remembers can be lost: hidden indexes and the ledgers tell every leader what is left.
+// rebuilder holds the state of the background work on journals and read models in the shards that this node
+// leads. None of it has to be durable, because the hidden indexes and the ledgers tell every leader which
+// work is left.
 type rebuilder struct {
 	turn chan struct{} // held during a round
 
-	// These belong to the round.
+	// Only the running round uses these fields.
 	led     []Leadership
 	ledgers map[string]readLedger
 	states  map[journal.Model]writv1.Projection_State
@@ -66,24 +67,24 @@ func (b *rebuilder) problem(shard uint32, m journal.Model) string {
 	return b.problems[shardModel{shard, m}]
 }
 
-// ProjectionGauges are what a node has last seen of one kind, in all tenants.
+// ProjectionGauges holds a node's latest measurements for one kind, summed over all tenants.
 type ProjectionGauges struct {
-	// Behind counts the entities of shards led here that have work left.
+	// Behind counts the entities that have work left, in the shards that this node leads.
 	Behind uint64
-	// Tenants counts by state the tenants that have entities in those shards.
+	// Tenants counts the tenants that have entities in those shards, by the state of their read model.
 	Tenants map[writv1.Projection_State]int
 }
 
-// Projections are the gauges of each read model, and of each kind whose retention is stuck.
-// They must not be changed.
+// Projections returns the gauges of each read model, and of each kind whose retention is stuck. The caller
+// must not change them.
 func (s *Service) Projections() map[string]*ProjectionGauges {
 	s.rebuilder.mu.Lock()
 	defer s.rebuilder.mu.Unlock()
 	return s.rebuilder.gauges
 }
 
-// RunJournals rebuilds read models and applies the retention of journals, until the context
-// ends. It needs [Service.Run] beside it.
+// RunJournals rebuilds read models and applies the retention of journals, until the context ends.
+// [Service.Run] must run at the same time, because it builds the hidden indexes.
 func (s *Service) RunJournals(ctx context.Context) {
 	every := cmp.Or(s.cfg.JournalsEvery, checkInterval)
 	for pause := roundPause; s.cfg.Journals.Used(); {
@@ -98,7 +99,7 @@ func (s *Service) RunJournals(ctx context.Context) {
 		case idle:
 			pause = every
 		}
-		// An entity that is stuck wakes it with each of its commits.
+		// Always pause briefly, because a stuck entity wakes this loop with each of its commits.
 		shortest := min(pause, 4*roundPause)
 		select {
 		case <-time.After(shortest):
@@ -122,7 +123,7 @@ func (s *Service) MaintainJournals(ctx context.Context) (more bool, unfinished [
 	return r.activity == working, r.unfinished
 }
 
-// holding is a tenant's entities in one shard that is led here.
+// tenantShard describes one tenant's entities in one shard that this node leads.
 type tenantShard struct {
 	shard      uint32
 	store      *persistence.Store
@@ -130,7 +131,7 @@ type tenantShard struct {
 	kinds      []persistence.IndexStats
 }
 
-// round is one step of all work.
+// round is one pass over all tenants, in which each job handles one page of entities.
 type round struct {
 	*Service
 	activity activity
@@ -167,7 +168,7 @@ func (s *Service) round(ctx context.Context) *round {
 	b.states, b.jobs = r.states, r.jobs
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if !maps.Equal(b.problems, r.problems) { // the next round reports it
+	if !maps.Equal(b.problems, r.problems) { // the next round puts the new problems into the status
 		r.note(working)
 	}
 	b.problems, b.gauges = r.problems, r.gauges
@@ -183,7 +184,7 @@ func (r *round) gauge(kind string) *ProjectionGauges {
 	return r.gauges[kind]
 }
 
-// holdings are by tenant.
+// tenantShards returns, for each tenant, the shards led by this node that hold its journals or read models.
 func (r *round) tenantShards() map[string][]tenantShard {
 	tenants := map[string][]tenantShard{}
 	var led []Leadership
@@ -205,14 +206,14 @@ func (r *round) tenantShards() map[string][]tenantShard {
 			tenants[n.Tenant] = held
 		}
 	}
-	if b := &r.rebuilder; !slices.Equal(led, b.led) { // another binary may have switched meanwhile
+	if b := &r.rebuilder; !slices.Equal(led, b.led) { // another leader may have switched revisions, so drop the cached ledgers
 		b.led, b.ledgers = led, map[string]readLedger{}
 	}
 	return tenants
 }
 
 func (r *round) tenant(ctx context.Context, tenant string, held []tenantShard) {
-	agreed := map[string]bool{} // by read model: all leaders have its newest revision
+	agreed := map[string]bool{} // by read model: true if all leaders have its newest revision
 	for _, h := range held {
 		for _, n := range h.kinds {
 			plan := r.hidden(n.Kind)
@@ -234,7 +235,7 @@ func (r *round) tenant(ctx context.Context, tenant string, held []tenantShard) {
 	}
 }
 
-// model looks at a read model, switches to its newest revision if that is complete, and reports
+// model updates a read model's gauges, and switches to its newest revision if that is complete. It reports
 // whether all leaders have that revision.
 func (r *round) model(ctx context.Context, m journal.Model, held []tenantShard) (agreed bool) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
@@ -266,8 +267,9 @@ func (r *round) model(ctx context.Context, m journal.Model, held []tenantShard) 
 	return err == nil && state != writv1.Projection_DEPLOYING
 }
 
-// advance returns a read model's status. Other nodes are asked only while the newest revision
-// does not serve, and not while there is enough to do here.
+// advance returns a read model's status, and switches to the newest revision if that is complete. To save
+// calls, it asks the other shards only while that revision does not serve, and not while the local shards are
+// still rebuilding.
 func (r *round) advance(ctx context.Context, m journal.Model, held []tenantShard) (_ *writv1.Projection, err error) {
 	b, def := &r.rebuilder, r.cfg.Registry.Kind(m.Kind)
 	newest, parts, behind := journal.Newest(def), make([]*nodev1.ProjectionPart, len(held)), uint64(0)

@@ -15,13 +15,13 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// maxWait is how long a replica holds a question for changes while there are none.
+// maxWait is how long a replica holds a request for changes while there are none.
 const maxWait = 3 * time.Second
 
-// Search answers from this node's replica.
+// Search answers a request for one shard from this node's replica.
 func (s *Service) Search(ctx context.Context, req *nodev1.SearchRequest) (*nodev1.SearchResponse, error) {
 	res, err := s.search(ctx, req)
-	if s.sealed(req.GetShard()) { // afterwards, because the seal may be why the search has ended
+	if s.sealed(req.GetShard()) { // checked afterwards, because the seal may have cut the search short
 		return nil, shardmap.ErrSealed(req.GetShard())
 	}
 	return res, err
@@ -36,7 +36,7 @@ func (s *Service) search(ctx context.Context, req *nodev1.SearchRequest) (res *n
 		return nil, entity.Errorf(entity.NotExecuted, "the node has no replica of shard %d", req.GetShard())
 	case req.GetLeader() && r.Leadership == nil:
 		return nil, entity.Errorf(entity.NotExecuted, "the node does not lead shard %d", req.GetShard())
-	case changes != nil && r.Leaderless: // its silence would look like a lack of changes
+	case changes != nil && r.Leaderless: // a replica without a leader would wrongly report no changes
 		return nil, entity.Errorf(entity.NotExecuted, `the replica of shard %d hears no leader: see "writ cluster status"`, req.GetShard())
 	case req.GetLeader() && (changes == nil || changes.GetOpening()):
 		if err := awaitCommit(ctx, r.Leadership.Barrier); err != nil {
@@ -67,7 +67,8 @@ func (s *Service) search(ctx context.Context, req *nodev1.SearchRequest) (res *n
 	return res, nil
 }
 
-// refusal is what a caller may know of an error.
+// publicError converts an error into one that a client may see. It logs unexpected errors, and hides their
+// details.
 func (s *Service) publicError(ctx context.Context, shard uint32, err error) error {
 	switch {
 	case ctx.Err() != nil:
@@ -83,8 +84,8 @@ func (s *Service) publicError(ctx context.Context, shard uint32, err error) erro
 	return entity.Errorf(entity.NotExecuted, "shard %d cannot be read: see the nodes' logs", shard)
 }
 
-// confirm waits for the commit result of something that has no effect for the
-// caller.
+// awaitCommit starts a barrier or a no-op record, and waits for its result. A failure is reported as
+// NotExecuted, because neither has an effect.
 func awaitCommit(ctx context.Context, start func(done func(error))) error {
 	result := make(chan error, 1)
 	start(func(err error) { result <- err })
@@ -129,7 +130,7 @@ func (s *Service) searchList(ctx context.Context, store *persistence.Store, tena
 		res.Unindexed, res.Failed = max(res.GetUnindexed(), uint64(step.Unindexed)), uint64(step.Failed)
 		if step.Unindexed > 0 && !asked.GetPartial() {
 			s.Poke()
-			return res, nil // the answer is a refusal
+			return res, nil // the caller refuses the request, because the index is incomplete
 		}
 	}
 	if step.More {
@@ -139,8 +140,9 @@ func (s *Service) searchList(ctx context.Context, store *persistence.Store, tena
 	return res, s.throttle(ctx, &p)
 }
 
-// numbered sees to it that all states from now on carry change numbers. They do from the
-// shard's first entry of the format on, even under a leader that has not heard of it yet.
+// ensureChangeNumbers makes sure that all future states of the shard get change numbers, by committing a
+// no-op record if necessary. A shard numbers its changes from its first entry in format 3 on, even if a later
+// leader has not yet learned of that format.
 func (r Replica) ensureChangeNumbers(ctx context.Context) error {
 	if r.Store.Format() < format.Catalog && r.Leadership != nil {
 		nothing := &recordv1.Record{Body: &recordv1.Record_Checkpoint{Checkpoint: &recordv1.Checkpoint{}}}
@@ -180,7 +182,7 @@ func (s *Service) searchChanges(ctx context.Context, store *persistence.Store, t
 		}
 	}
 	res := &nodev1.SearchResponse{Entities: s.upgraded(of.Kind, p.entities), Place: protoPlace(at), CaughtUp: !more}
-	if from.GetNext() > 0 || of.ID != "" { // who is held back from changes would never catch up
+	if from.GetNext() > 0 || of.ID != "" { // a live stream is not throttled, or it would never catch up
 		return res, nil
 	}
 	return res, s.throttle(ctx, &p)

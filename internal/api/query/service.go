@@ -18,7 +18,7 @@ import (
 	"writ/sharding"
 )
 
-// Leadership is the right to lead a shard.
+// Leadership is this node's leadership of a shard for one term.
 type Leadership interface {
 	Propose(rec *recordv1.Record, done func(error))
 	Barrier(done func(error))
@@ -27,54 +27,55 @@ type Leadership interface {
 
 // Replica is a node's replica of a shard at one moment.
 type Replica struct {
-	// Store is nil if the node has none that serves.
+	// Store is nil if the node has no serving replica of the shard.
 	Store *persistence.Store
-	// Leadership is nil unless it leads.
+	// Leadership is nil unless the replica is the leader.
 	Leadership Leadership
-	// Age is the time since it has heard its leader; Adrift, that it knows of none.
+	// Age is the time since the replica last heard from its leader. Leaderless is true if it knows no leader.
 	Age        time.Duration
 	Leaderless bool
 }
 
-// Search answers a question to one shard.
+// Search is a function that answers a request for one shard.
 type Search = func(context.Context, *nodev1.SearchRequest) (*nodev1.SearchResponse, error)
 
-// Config holds what a [Service] needs.
+// Config holds the dependencies and settings of a [Service].
 type Config struct {
 	Registry  *entity.Registry
 	ClusterID func() string
-	// Map has no shards until the cluster has formed.
+	// Map returns the shard map, which is empty until the cluster has formed.
 	Map func() sharding.Map
-	// Sealed reports whether a shard is known to have split. Nil: shards never split.
+	// Sealed reports whether a shard is known to have split. If it is nil, shards never split.
 	Sealed func(shard uint32) bool
-	// Format is the active one.
+	// Format returns the cluster's active format.
 	Format func() uint32
-	// CaughtUp is false while a starting node may still see an old format. Nil: true.
+	// CaughtUp returns false while a starting node may still see an old format. If it is nil, the node counts
+	// as caught up.
 	CaughtUp func() bool
 	Replica  func(shard uint32) Replica
-	// Route carries a question to a node that can answer it. Nil: all shards are here.
+	// Route sends a request to a node that can answer it. If it is nil, all shards are on this node.
 	Route func(ctx context.Context, req *nodev1.SearchRequest, local Search) (*nodev1.SearchResponse, error)
-	// Admit refuses while a shard should not be written to. It may be nil.
+	// Admit returns an error while a shard should not be written to. It may be nil.
 	Admit func(shard uint32) error
-	// Journals is that of the node's runtime. Nil: a new one.
+	// Journals is the keeper that the node's runtime uses. If it is nil, New creates one.
 	Journals *journal.Keeper
-	// Forward carries a call to its entity's leader, and Maintain is the runtime's. They are needed
-	// only if a kind has a journal.
+	// Forward sends a call to its entity's leader, and Maintain has a local entity do background work. Both
+	// are needed only if a kind has a journal.
 	Forward  func(context.Context, *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error)
 	Maintain func(ctx context.Context, shard uint32, ref entity.Ref, work *journalv1.Maintenance) (bool, error)
-	// JournalsEvery is the longest pause of RunJournals, for virtual time. 0: a minute, and
-	// less while work waits.
+	// JournalsEvery sets the longest pause of RunJournals, for tests in virtual time. The default is a
+	// minute, and five seconds while work is waiting.
 	JournalsEvery time.Duration
-	// Message is the largest message that the node sends, bytes; 0: any.
+	// Message is the size in bytes of the largest message that the node sends, or 0 for no limit.
 	Message int
 	Logger  *slog.Logger
 }
 
-// Service is one node's part. It is safe for concurrent use. Its callers have checked the
-// names in their requests; errors are an *[entity.Error] or the context's.
+// Service answers lists, counts and change streams on one node. It is safe for concurrent use. Callers must
+// validate the names in their requests. Each error is an *[entity.Error] or the context's error.
 type Service struct {
 	cfg Config
-	// bytes bound a page or a batch, unless one entity is larger.
+	// bytes limits the size of a page or a batch, unless a single entity is larger.
 	bytes             int
 	reading, building *pace.Pacer
 	poked             chan struct{}
@@ -84,14 +85,14 @@ type Service struct {
 	stop              context.CancelFunc
 }
 
-// The shares of a busy node's CPU time that long reads get, and the building of
-// indexes.
+// readingShare and buildingShare are the fractions of a busy node's CPU time that long reads and index
+// building may use.
 const (
 	readingShare  = 0.01
 	buildingShare = 0.03
 )
 
-// New makes a catalog.
+// New returns a service with the given configuration.
 func New(cfg Config) *Service {
 	if cfg.Journals == nil {
 		cfg.Journals = journal.New(cfg.Registry)
@@ -107,14 +108,14 @@ func New(cfg Config) *Service {
 	return c
 }
 
-// Stop ends all streams and waits, for which a stopping node would wait in vain.
+// Stop ends all streams and waiting requests, so that they do not delay the node's shutdown.
 func (s *Service) Stop() { s.stop() }
 
 func errStopping() error {
 	return entity.Errorf(entity.NotExecuted, "the node is stopping: continue on another node")
 }
 
-// applied counts the changes of all replicas here.
+// applied returns the total number of changes that this node's replicas have applied.
 func (s *Service) applied() (changes uint64) {
 	for _, shard := range s.cfg.Map().Shards() {
 		if r := s.cfg.Replica(shard); r.Store != nil {
@@ -124,7 +125,7 @@ func (s *Service) applied() (changes uint64) {
 	return changes
 }
 
-// shards is the shard map, if the cluster can be asked.
+// shards returns the shard map, or an error if the cluster cannot answer queries yet.
 func (s *Service) shards() (sharding.Map, error) {
 	m := s.cfg.Map()
 	if m.Len() == 0 {
@@ -143,13 +144,13 @@ func (s *Service) sealed(shard uint32) bool { return s.cfg.Sealed != nil && s.cf
 
 func (s *Service) ask(ctx context.Context, req *nodev1.SearchRequest) (*nodev1.SearchResponse, error) {
 	req.ClusterId = s.cfg.ClusterID()
-	if s.cfg.Route == nil || s.sealed(req.GetShard()) { // no route may be left to it
+	if s.cfg.Route == nil || s.sealed(req.GetShard()) { // a sealed shard may have no replica left to route to
 		return s.Search(ctx, req)
 	}
 	return s.cfg.Route(ctx, req, s.Search)
 }
 
-// askOwner asks the shard that owns an entity.
+// askOwner sends a request to the shard that owns an entity.
 func (s *Service) askOwner(ctx context.Context, shards sharding.Map, ref entity.Ref, req *nodev1.SearchRequest) (*nodev1.SearchResponse, error) {
 	return shardwalk.Owner(ctx, shards, ref, func(shard uint32) (*nodev1.SearchResponse, error) {
 		req.Shard = shard

@@ -27,11 +27,12 @@ import (
 const (
 	defaultShow = 20
 	maxShow     = 1000
-	// maxKeys bounds the keys among which the latest are sought: they are not stored by time.
+	// maxKeys limits the idempotency keys that are scanned to find an entity's latest commands. A scan is
+	// needed because keys are not stored in time order.
 	maxKeys = 200_000
 )
 
-// Show returns one entity and what is stored of its past.
+// Show returns one entity with its latest commands, its lanes, its timers and its tables.
 func (s *Service) Show(ctx context.Context, tenant string, req *writv1.ShowRequest) (*writv1.ShowResponse, error) {
 	shards, err := s.shards()
 	if err != nil {
@@ -54,8 +55,8 @@ func refOf(tenant string, e *writv1.EntityRef) entity.Ref {
 	return entity.Ref{Tenant: tenant, Kind: e.GetKind(), ID: e.GetId()}
 }
 
-// history collects the answer to a Show. Why a lane or a timer has failed is left out: those
-// texts are for operators.
+// history collects the response to a Show request. It omits the failure reasons of lanes and timers, which
+// only operators may see.
 type history struct {
 	*writv1.ShowResponse
 	store *persistence.Store
@@ -79,7 +80,7 @@ func (s *Service) searchShow(ctx context.Context, store *persistence.Store, tena
 	return &nodev1.SearchResponse{Show: h.ShowResponse}, s.throttle(ctx, &partialResult{scanned: h.scanned})
 }
 
-// limited cuts a list at the limit, and says so.
+// limited truncates a list to the request's limit, and records its name in the response if it was longer.
 func limited[T any](h *history, name string, list []T) []T {
 	if len(list) <= h.limit {
 		return list
@@ -113,7 +114,7 @@ func (h *history) commands() error {
 		version uint64
 		encoded []byte
 	}
-	// Up to twice as many as are wanted are kept, so that they are sorted only now and then.
+	// Collect up to twice the limit before sorting and truncating, so that sorting is rare.
 	var latest []key
 	var floor uint64
 	keepLatest := func() {
@@ -145,14 +146,14 @@ func (h *history) commands() error {
 		if err != nil {
 			return err
 		}
-		if rec != nil { // else it was forgotten just now
+		if rec != nil { // nil if the key has expired since the scan
 			h.Commands = append(h.Commands, commandOf(rec.GetKey(), rec.GetOutcome()))
 		}
 	}
 	return nil
 }
 
-// pending adds the commands whose replies are pending, at the version that each has produced.
+// pending adds the commands whose deferred replies are pending, each with the version that it produced.
 func (h *history) pending() error {
 	names, err := h.store.ReplyTimers(h.ref)
 	if len(names) == 0 {
@@ -190,7 +191,7 @@ func commandOf(key *recordv1.Key, outcome *recordv1.Outcome) *writv1.ShowRespons
 	return c
 }
 
-// outgoing has the lanes in which events wait first.
+// outgoing adds the entity's outgoing lanes, starting with those that have waiting events.
 func (h *history) outgoing() error {
 	var lanes []persistence.LaneState
 	for _, waiting := range []bool{true, false} {

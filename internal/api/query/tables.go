@@ -10,13 +10,14 @@ import (
 )
 
 const (
-	// ownTables is where the names of Writ's own tables begin. Those of kinds sort before it.
+	// ownTables is the prefix of Writ's internal table keys. All table names that a kind can declare sort
+	// before it.
 	ownTables = journal.Hidden
-	// entriesBytes ends a page of entries, which has at least one.
+	// entriesBytes limits the size of a page of table entries, unless a single entry is larger.
 	entriesBytes = 512 << 10
 )
 
-// tables names the tables that have entries.
+// tables adds the names of the tables that have entries.
 func (h *history) tables() error {
 	for from := ""; len(h.Tables) <= h.limit; {
 		e, err := h.visible.First(from, ownTables)
@@ -30,7 +31,7 @@ func (h *history) tables() error {
 	return nil
 }
 
-// entries reads one page of a table. Each entry is read by itself, so commits may come between them.
+// entries adds one page of a table. The entries are read separately, so they can be from different versions.
 func (h *history) entries(table string, from []byte) error {
 	if table == "" || strings.Contains(table, "\x00") || table >= ownTables { // no kind has such a table
 		return nil

@@ -25,7 +25,7 @@ func (s scope) token(m proto.Message) (string, error) {
 	return base64.RawURLEncoding.EncodeToString(binary.BigEndian.AppendUint32(b, s.sum(b))), err
 }
 
-// read reports whether the token is one of this scope.
+// read decodes a token, and reports whether it is valid for this scope.
 func (s scope) read(token string, to proto.Message) bool {
 	b, err := base64.RawURLEncoding.DecodeString(strings.Trim(token, "\ufeff \t\r\n"))
 	end := len(b) - crc32.Size

@@ -11,11 +11,12 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// entryScanCost is the cost of one step of the walk, a separate read of the store, relative to a list's.
+// entryScanCost is the cost of reading one table entry, as a multiple of the cost of scanning one entity in a
+// list.
 const entryScanCost = 8
 
-// Usage tells what each tenant stores. It reads every entity on some replica,
-// in short steps that yield to commands, so the figures are not a snapshot.
+// Usage returns the amount of data that each tenant stores. It reads every entity on some replica, in short
+// steps that yield to commands, so the figures are not a snapshot.
 func (s *Service) Usage(ctx context.Context) (map[string]*nodev1.TenantStorage, error) {
 	shards, err := s.shards()
 	if err != nil {
@@ -65,7 +66,8 @@ func storageOf(all map[string]*nodev1.TenantStorage, tenant string) *nodev1.Tena
 // usageScan is one step of the scan of a shard.
 type usageScan struct {
 	store *persistence.Store
-	// at is the last entity counted. Unless entry is "", its tables are counted up to that key.
+	// at is the last entity that was counted. If entry is not empty, that entity's tables are counted only up
+	// to this key.
 	at      entity.Ref
 	entry   string
 	scanned int
@@ -94,7 +96,8 @@ func (s *Service) searchUsage(ctx context.Context, store *persistence.Store, fro
 	return &nodev1.SearchResponse{Usage: res}, s.throttle(ctx, &partialResult{scanned: scan.scanned * entryScanCost})
 }
 
-// kindsLeft are the tenants' kinds from the current one on, in an order that all replicas share.
+// kindsLeft returns the remaining pairs of tenant and kind, including the current one, in the same order on
+// every replica.
 func (s *usageScan) kindsLeft() (kinds []entity.Ref) {
 	order := func(a, b entity.Ref) int { return cmp.Or(cmp.Compare(a.Tenant, b.Tenant), cmp.Compare(a.Kind, b.Kind)) }
 	for stats := range s.store.AllIndexStats {

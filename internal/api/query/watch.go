@@ -20,10 +20,11 @@ import (
 )
 
 const (
-	// linger lies between two batches of a kind, so that a stream costs by the batch and not
-	// by the command.
+	// linger is the pause between two batches of a stream that watches a whole kind. It lets changes
+	// accumulate, so that the stream does not send a message per command.
 	linger = 100 * time.Millisecond
-	// maxQuiet is the longest silence on a stream: proxies and clients take more for a fault.
+	// maxQuiet is the longest time for which a stream sends nothing. Proxies and clients treat a longer
+	// silence as a failure.
 	maxQuiet = 5 * time.Second
 	// A shard that does not answer is asked every retryInterval. After maxOutage the stream
 	// ends, since this node may be the one that is cut off.
@@ -31,23 +32,25 @@ const (
 	maxOutage     = 3 * time.Second
 )
 
-// watch is one stream. It has a place in every shard, or for one entity in the shard that owns it.
-// A place also holds for a shard's descendants, because they continue its change numbers.
+// watch is one change stream. Its cursor has a position (a place) in every shard, or only in the owning shard
+// if it watches one entity. A position stays valid in a shard's descendants, because they continue the
+// shard's change numbers.
 type watch struct {
 	*Service
 	of     entity.Ref
 	tree   sharding.Tree
 	scope  scope
 	cursor *nodev1.ChangeCursor
-	// placedIn and caughtUp are in the order of the cursor's places.
+	// placedIn holds the shard of each cursor position, and caughtUp whether that shard has no further
+	// changes.
 	placedIn    []uint32
 	caughtUp    []bool
 	changeBatch chan changeBatch
-	// start begins to follow the nth place.
+	// start starts a goroutine that follows the nth cursor position.
 	start func(nth int, opening bool)
 }
 
-// changeBatch is an answer of one of a watch's shards. Without a response, the shard has split.
+// changeBatch is a response from one of a stream's shards. A nil response means that the shard has split.
 type changeBatch struct {
 	nth     int
 	opening bool
@@ -58,8 +61,8 @@ func errRestored() error {
 	return entity.Errorf(entity.Expired, "the cursor is from another cluster or from before a restore, so changes already delivered may have been undone: start again with the existing entities")
 }
 
-// Watch sends batches of changes until something fails. A receiver that is slow holds up
-// nothing but its own stream.
+// Watch sends batches of changes until an error occurs or the context ends. A slow receiver delays only its
+// own stream.
 func (s *Service) Watch(ctx context.Context, tenant string, req *writv1.WatchRequest, send func(*writv1.WatchResponse) error) error {
 	w := &watch{
 		Service: s, of: entity.Ref{Tenant: tenant, Kind: req.GetKind(), ID: req.GetId()},
@@ -99,7 +102,7 @@ func (s *Service) Watch(ctx context.Context, tenant string, req *writv1.WatchReq
 	return context.Cause(ctx)
 }
 
-// begin finds the place in each shard.
+// begin sets the stream's starting position in each shard.
 func (w *watch) begin(ctx context.Context, req *writv1.WatchRequest) error {
 	shards, err := w.shards()
 	if err != nil {
@@ -167,8 +170,8 @@ func (w *watch) beginNow(ctx context.Context, shards sharding.Map, existing bool
 	return nil
 }
 
-// move sets the nth place. It names its shard only if its position does not tell it, so the
-// cursors of a cluster that has never split are those that earlier versions read and write.
+// move stores the nth cursor position. The shard number is written only if it differs from nth, which keeps
+// the cursors of unsplit clusters compatible with earlier versions.
 func (w *watch) move(nth int, to *nodev1.ChangePlace) {
 	to.Shard = 0
 	if w.of.ID == "" && w.placedIn[nth] != uint32(nth) {
@@ -177,7 +180,7 @@ func (w *watch) move(nth int, to *nodev1.ChangePlace) {
 	w.cursor.Shards[nth] = to
 }
 
-// split hands the nth place to the children of its shard.
+// split transfers the nth cursor position to the children of its shard.
 func (w *watch) split(nth int, opening bool) {
 	low, high := w.tree.Children(w.placedIn[nth])
 	successors := []int{nth}
@@ -195,8 +198,9 @@ func (w *watch) split(nth int, opening bool) {
 	}
 }
 
-// changes asks a shard. Only its leader knows what "now" is, and it knows first what somebody
-// who waits for one entity wants to hear; a kind is read where it is cheapest.
+// changes asks a shard for changes. A stream's first request goes to the leader, which alone knows the
+// current position. So do all requests for a single entity, to reduce latency. Other requests go to any
+// replica.
 func (w *watch) changes(ctx context.Context, shard uint32, question *nodev1.SearchChanges) (*nodev1.SearchResponse, error) {
 	question.Kind, question.Id = w.of.Kind, w.of.ID
 	return w.ask(ctx, &nodev1.SearchRequest{
@@ -205,7 +209,8 @@ func (w *watch) changes(ctx context.Context, shard uint32, question *nodev1.Sear
 	})
 }
 
-// follow asks one shard again and again, until it has split. It is at most one answer ahead of the receiver.
+// follow polls one shard for changes until the shard splits. It reads at most one response ahead of the
+// receiver.
 func (w *watch) follow(ctx context.Context, nth int, shard uint32, place *nodev1.ChangePlace, opening bool) error {
 	deliver := func(res *nodev1.SearchResponse) {
 		select {
@@ -230,7 +235,7 @@ func (w *watch) follow(ctx context.Context, nth int, shard uint32, place *nodev1
 			return err
 		}
 		if err != nil {
-			res = &nodev1.SearchResponse{Place: place} // not caught up
+			res = &nodev1.SearchResponse{Place: place} // reports that the stream is not caught up
 			pause.For(ctx, retryInterval)
 		}
 		place, wait = proto.CloneOf(res.GetPlace()), res.GetCaughtUp() // the cursor gets the original
@@ -239,7 +244,8 @@ func (w *watch) follow(ctx context.Context, nth int, shard uint32, place *nodev1
 	return nil
 }
 
-// next waits until there is something to say, takes what else is ready, and moves the cursor.
+// next waits until there are changes, the caught-up flag changes, or maxQuiet has passed. It returns a batch
+// with all responses that are ready, and advances the cursor.
 func (w *watch) next(ctx context.Context) *writv1.WatchResponse {
 	before, size := !slices.Contains(w.caughtUp, false), 0
 	batch := &writv1.WatchResponse{CaughtUp: before}

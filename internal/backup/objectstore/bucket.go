@@ -20,7 +20,7 @@ import (
 )
 
 const (
-	// rangeBytes is what one request downloads.
+	// rangeBytes is the number of bytes that one request downloads.
 	rangeBytes = 8 << 20
 	// A file's size is not known when its upload begins, and S3 takes at most 10,000 parts.
 	// Cloudflare R2 requires parts of one size, so the first equalParts (140 GiB) have partBytes.
@@ -39,7 +39,7 @@ var bucketName = regexp.MustCompile(`^[a-z0-9][a-z0-9.-]+[a-z0-9]$`)
 // bucket is a Store in S3. Every request is short, so that it can be repeated.
 type bucket struct {
 	url, prefix, region string
-	static              awsauth.Credentials // from the environment, if it has any
+	static              awsauth.Credentials // the credentials from the environment, if any
 	chain               awsauth.Chain
 	client              http.Client
 }
@@ -73,13 +73,13 @@ func openBucket(place string, env func(string) string) (Store, error) {
 	return b, nil
 }
 
-// request is about a file, or without a name about the bucket.
+// request is an S3 request for a file, or for the bucket itself if name is empty.
 type request struct {
 	method, name string
 	query        url.Values
-	byteRange    string // the header Range
+	byteRange    string // the value of the Range header
 	body         []byte
-	answer       any // what the XML of the reply is read into
+	answer       any // if set, the XML of the response is decoded into it
 }
 
 type reply struct {
@@ -87,7 +87,7 @@ type reply struct {
 	body   []byte
 }
 
-// refusal is an error in S3's words.
+// s3Error is an error response from S3.
 type s3Error struct {
 	XMLName       xml.Name `xml:"Error"`
 	Code, Message string
@@ -100,7 +100,8 @@ func (r *s3Error) Error() string {
 
 func (r *s3Error) Is(target error) bool { return target == fs.ErrNotExist && r.Code == "NoSuchKey" }
 
-// errCredentials is not retried: the SDK has done that.
+// errCredentials marks a failure to get credentials. It is not retried, because the AWS SDK has already done
+// that.
 var errCredentials = errors.New("cannot sign the request")
 
 func (r *s3Error) final() bool {
@@ -111,7 +112,7 @@ func (b *bucket) call(ctx context.Context, r request) (reply, error) {
 	for attempt := 0; ; attempt++ {
 		got, err := b.try(ctx, r)
 		if refused, ok := errors.AsType[*s3Error](err); ok && awsauth.Rejected(refused.Code) && attempt == 0 {
-			b.chain.Reset() // its sources may have newer credentials
+			b.chain.Reset() // the credential sources may have newer credentials
 		} else if err == nil || ok && refused.final() || errors.Is(err, errCredentials) || attempt == maxAttempts-1 {
 			return got, err
 		}
@@ -155,7 +156,7 @@ func (b *bucket) try(ctx context.Context, r request) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
-	// The end of an upload can fail behind a status of 200.
+	// S3 can report the failure of a multipart upload in a response with status 200.
 	if failed := res.StatusCode >= 300; failed || r.method == http.MethodPost {
 		if refused := (&s3Error{status: res.StatusCode}); xml.Unmarshal(body, refused) == nil || failed {
 			return reply{}, refused
@@ -176,7 +177,7 @@ func (b *bucket) Put(ctx context.Context, name string, fill func(io.Writer) erro
 	if err == nil {
 		err = u.finish()
 	}
-	if err != nil && u.id != "" { // parts cost money, and no list of files shows them
+	if err != nil && u.id != "" { // abort the upload, because its parts cost money and no listing shows them
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
 		defer cancel()
 		_, _ = b.call(ctx, request{method: http.MethodDelete, name: name, query: url.Values{"uploadId": {u.id}}})

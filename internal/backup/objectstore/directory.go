@@ -11,7 +11,7 @@ import (
 	"writ/internal/platform/durable"
 )
 
-// directory is a Store that only its owner may read.
+// directory is a Store in a local directory. Only their owner may read its files.
 type directory string
 
 func (d directory) path(name string) string {
@@ -36,7 +36,7 @@ func (d directory) List(context.Context) (all []Info, err error) {
 		return nil, unlessGone(err)
 	}
 	for _, sub := range directories {
-		if !sub.IsDir() || sub.Name() == "lost+found" { // at the top of a volume, and root's alone
+		if !sub.IsDir() || sub.Name() == "lost+found" { // only root may read lost+found, which is at the top of a volume
 			continue
 		}
 		files, err := os.ReadDir(d.path(sub.Name()))
@@ -56,7 +56,7 @@ func (d directory) List(context.Context) (all []Info, err error) {
 
 func (d directory) Remove(_ context.Context, name string) error {
 	err := os.Remove(d.path(name))
-	_ = os.Remove(filepath.Dir(d.path(name))) // it goes with its last file
+	_ = os.Remove(filepath.Dir(d.path(name))) // succeeds only if the directory is now empty
 	return unlessGone(err)
 }
 

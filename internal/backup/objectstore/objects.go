@@ -13,13 +13,13 @@ import (
 
 // Store is a directory or a bucket. It is safe for concurrent use.
 type Store interface {
-	// Put stores what fill writes, unless that fails.
+	// Put stores the bytes that fill writes. If fill fails, nothing is stored.
 	Put(ctx context.Context, name string, fill func(io.Writer) error) error
 	// Get fails with fs.ErrNotExist for a file that is not there.
 	Get(ctx context.Context, name string) (io.ReadCloser, error)
-	// List gives all files, in no order.
+	// List returns all files, in no particular order.
 	List(ctx context.Context) ([]Info, error)
-	// Remove takes a missing file for removed.
+	// Remove deletes a file. A missing file is not an error.
 	Remove(ctx context.Context, name string) error
 }
 
@@ -30,11 +30,11 @@ type Info struct {
 	Modified time.Time `xml:"LastModified"`
 }
 
-// Unfinished ends the name of what a process leaves in a directory when it dies in Put.
+// Unfinished is the suffix of the temporary file that remains in a directory if a process dies during Put.
 const Unfinished = durable.TempSuffix
 
-// Open understands a path and s3://BUCKET/PREFIX, for which it asks env for AWS's usual
-// variables. Without keys there it uses AWS's credential chain. It does not access the place.
+// Open returns the store for a directory path or for s3://BUCKET/PREFIX, without accessing it. For S3, it
+// reads the standard AWS variables through env, and uses AWS's credential chain if they have no keys.
 func Open(place string, env func(string) string) (Store, error) {
 	switch scheme, rest, isURL := strings.Cut(strings.TrimSpace(place), "://"); {
 	case isURL && strings.EqualFold(scheme, "s3"):

@@ -17,21 +17,21 @@ import (
 	"writ/sharding"
 )
 
-// coverer chooses the shards of the new cluster. It goes by the files, because the meta state may
-// be from before or after a split that they have seen.
+// coverer chooses the shards of the new cluster. It relies on the shard files, because the meta state may be
+// older or newer than a split that the files reflect.
 type coverer struct {
 	meta   *nodev1.MetaState
 	placed sharding.Map
 	work   string
 	found  map[uint32]Shard
-	// hasSplit are the ancestors of the shards that were found.
+	// hasSplit holds the ancestors of the shards that were found.
 	hasSplit map[uint32]bool
 	chosen   []Shard
 }
 
-// cover replaces the material's shards by some that cover every hash once, in the order of their
-// ranges. A child exists only after its parent's last change, so it beats the parent. A missing
-// sibling is halved from the parent, and what is left of neither gets an empty file.
+// cover replaces the material's shards with a set that covers every hash exactly once, in the order of their
+// ranges. It prefers a child to its parent, because a child is created after the parent's last change. A
+// missing sibling is split from the parent. A range for which no file exists gets an empty one.
 func (m *Material) cover(ctx context.Context, work string) (sharding.Map, error) {
 	placed, err := shardmap.Of(m.Meta)
 	if err != nil || placed.Len() == 0 {
@@ -56,7 +56,8 @@ func (m *Material) cover(ctx context.Context, work string) (sharding.Map, error)
 	return sharding.NewMap(uint32(placed.Tree()), numbers)
 }
 
-// add takes in a file. Of two files of one shard it keeps the one that has more, or else the first.
+// add records a shard file. If a shard has two files, add keeps the one with the higher index, or the first
+// if the indexes are equal.
 func (c *coverer) add(s Shard) (err error) {
 	if s.meta, err = persistence.Peek(s.File); err != nil {
 		return err
@@ -75,7 +76,7 @@ func (c *coverer) add(s Shard) (err error) {
 	return nil
 }
 
-// choose covers the range of one shard.
+// choose selects the files that cover the hash range of one shard.
 func (c *coverer) choose(ctx context.Context, shard uint32) error {
 	low, high := c.placed.Tree().Children(shard)
 	s, found := c.found[shard]
@@ -96,9 +97,9 @@ func (c *coverer) choose(ctx context.Context, shard uint32) error {
 	return c.choose(ctx, high)
 }
 
-// halve makes those children of a shard that were not found.
+// split creates those children of a shard for which no file was found.
 func (c *coverer) split(ctx context.Context, parent Shard, low, high uint32) error {
-	defer func() { _ = os.Remove(parent.File) }() // only to make room
+	defer func() { _ = os.Remove(parent.File) }() // only frees disk space
 	if c.found[low].File != "" && c.found[high].File != "" {
 		return nil
 	}

@@ -13,7 +13,7 @@ import (
 	"writ/sharding"
 )
 
-// stores are all shards, in the order of their ranges.
+// stores holds the open stores of all shards, in the order of their ranges.
 type stores struct {
 	shards sharding.Map
 	open   []persistence.Orphan
@@ -24,9 +24,9 @@ func (all stores) of(ref entity.Ref) persistence.Orphan {
 	return all.open[i]
 }
 
-// reconcile brings about confirmed ≤ applied ≤ numbered for the ends of lanes in one store.
-// The end that is behind moves on, never the other one back: so no number of a lane names two
-// events, and no new event is taken for one that was applied.
+// reconcile repairs the lanes that have an end in one store, so that acknowledged ≤ applied ≤ numbered holds
+// for each. It always advances the end that lags, and never rewinds the other end. A sequence number is
+// therefore never used for two events, and a new event is never mistaken for a duplicate.
 func (all stores) reconcile(ctx context.Context, store persistence.Orphan, r *Report) error {
 	err := verify.EachEnd(store.Store, true, func(end *nodev1.AuditLane) error {
 		name := nameOf(end)

@@ -15,7 +15,7 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// Report says what the new cluster has, what it may lack, and what may happen again.
+// Report describes the new cluster's data, the data that it may lack, and possible duplicates.
 type Report struct {
 	// Done is false in a preview, which has no node, id, epoch or time either.
 	Done            bool      `json:"done"`
@@ -25,20 +25,20 @@ type Report struct {
 	Node            string    `json:"node,omitempty"`
 	ClusterID       string    `json:"cluster_id,omitempty"`
 	Epoch           uint64    `json:"epoch,omitempty"`
-	// RestoredAt: a key that was issued until then, or until the cluster is resumed, and is not
-	// stored, has an unknown outcome.
+	// RestoredAt is the time of the restore. A command has an unknown outcome if its key is not stored, and
+	// was issued before this time or before the cluster is resumed.
 	RestoredAt time.Time     `json:"restored_at,omitzero"`
 	Shards     []ShardReport `json:"shards"`
-	// Events wait for entities; Sinks counts those that wait for each sink.
+	// Events counts the events that wait for delivery to entities, and Sinks those that wait for each sink.
 	Events    uint64            `json:"events"`
 	Sinks     map[string]uint64 `json:"sinks"`
 	Sources   []string          `json:"sources"`
 	TimersDue uint64            `json:"timers_due"`
 	Lanes     []Lane            `json:"lanes"`
-	// ReadModels are those that differ from their journals, because they are destinations of Lanes.
+	// ReadModels lists the read models that differ from their journals, because one of Lanes leads to them.
 	ReadModels []ReadModel `json:"read_models"`
 	Damage     []string    `json:"damage"`
-	// StableKeys: calls that are made again have the idempotency keys that the old cluster gave them.
+	// StableKeys is true if repeated calls to sinks have the same idempotency keys as in the old cluster.
 	StableKeys  bool          `json:"stable_keys"`
 	Uncommitted []Uncommitted `json:"uncommitted"`
 }
@@ -51,7 +51,7 @@ type Uncommitted struct {
 	Command  string `json:"command,omitempty"`
 	Key      string `json:"key,omitempty"`
 	KeyBytes []byte `json:"key_bytes,omitempty"`
-	// Events is the number that it emitted.
+	// Events is the number of events that the change emitted.
 	Events int `json:"events"`
 }
 
@@ -77,7 +77,7 @@ func (r *Report) addUncommitted(found replica.Uncommitted) {
 // ShardReport describes one shard.
 type ShardReport struct {
 	Shard uint32 `json:"shard"`
-	// From is empty if nothing was left of the shard.
+	// From names the directory or backup that the shard was taken from. It is empty if the shard was lost.
 	From     string `json:"from"`
 	Index    uint64 `json:"index"`
 	Entities uint64 `json:"entities"`
@@ -86,15 +86,17 @@ type ShardReport struct {
 	LastCommand time.Time `json:"last_command,omitzero"`
 }
 
-// Which end of a lane lacks events.
+// These are the values of Lane.MissingAt.
 const (
-	// AtSource: the destination has applied them, and the source has lost their cause.
+	// AtSource means that the destination has applied the events, but the source has lost the change that
+	// emitted them.
 	AtSource = "source"
-	// AtDestination: it has lost their effect, and the source cannot send them again.
+	// AtDestination means that the destination has lost the events' effect, and the source cannot send them
+	// again.
 	AtDestination = "destination"
 )
 
-// Lane names events, by lane sequence, that only one end of their lane knows of.
+// Lane describes a range of events, by lane sequence, that only one end of their lane has recorded.
 type Lane struct {
 	Tenant      string `json:"tenant"`
 	Source      string `json:"source"`
@@ -135,11 +137,11 @@ func (r *Report) addWaiting(kind string, events uint64) {
 	}
 }
 
-// timersPage bounds one read.
+// timersPage is the number of timers that are read at a time.
 const timersPage = 1000
 
-// addShard lists what a recount finds as damage, and goes on: the former cluster had the same
-// content, and there may be no other copy.
+// addShard audits a shard and adds it to the report. Audit findings are reported, but do not stop the
+// restore, because the former cluster had the same content and there may be no other copy.
 func (r *Report) addShard(ctx context.Context, store persistence.Orphan, shard Shard) error {
 	for _, u := range shard.Uncommitted {
 		r.addUncommitted(u)

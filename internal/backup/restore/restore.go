@@ -19,10 +19,11 @@ import (
 	"writ/sharding/cluster"
 )
 
-// Source puts what is left of a cluster into an empty directory.
+// Source writes the surviving shard files of a cluster into an empty work directory, and describes them.
 type Source func(ctx context.Context, work string) (*Material, error)
 
-// Or takes from another source the shards, and the meta state, of which that has more.
+// Or returns a source that combines two sources. It uses the newer meta state, and the newer file of each
+// shard.
 func (s Source) Or(other Source) Source {
 	return func(ctx context.Context, work string) (*Material, error) {
 		m, err := s(ctx, work)
@@ -44,22 +45,23 @@ func (s Source) Or(other Source) Source {
 	}
 }
 
-// Material is what a new cluster is made of.
+// Material holds the meta state and the shard files from which a new cluster is created.
 type Material struct {
 	Meta *nodev1.MetaState
 	// Shards are all files that were found. They may overlap, and leave gaps.
 	Shards []Shard
-	// Cut is the time of the backup's cut, or of the oldest if shards come from several. Zero: there
-	// is none, and the recovery is forced.
+	// Cut is the time of the backup's cut, or of the oldest cut if the shards come from several. It is zero
+	// in a forced recovery.
 	Cut time.Time
-	// Damage says what could not be used.
+	// Damage describes the data that could not be used.
 	Damage []string
 }
 
 // Shard is a closed shard file.
 type Shard struct {
 	Shard uint32
-	// From says where it has come from, "" if nothing was left of it.
+	// File is the file's path. From names its origin, and is empty if the shard was lost and the file is
+	// empty.
 	File, From  string
 	Uncommitted []replica.Uncommitted
 
@@ -69,19 +71,19 @@ type Shard struct {
 // Config names the first node of the new cluster.
 type Config struct {
 	Node, Dir string
-	// Preview only reports. It needs the free space in Dir all the same.
+	// Preview only produces the report. It needs as much free space in Dir as a real run.
 	Preview bool
 	// Force allows a backup whose lanes disagree.
 	Force bool
-	// EmptyShards allows shards of which nothing is left.
+	// EmptyShards allows lost shards to be replaced with empty ones.
 	EmptyShards bool
 }
 
-// ReportFile keeps the report in the data directory.
+// ReportFile is the name of the file in the data directory that stores the report.
 const ReportFile = "RESTORE.json"
 
-// Run fills a data directory. After an error or a crash no node starts on it, and Run may be
-// called again.
+// Run writes the data directory of the new cluster's first node. After an error or a crash, a node refuses to
+// start on that directory, and Run may be called again.
 func Run(ctx context.Context, c Config, source Source) (_ *Report, err error) {
 	directory, err := cluster.BeginRestore(c.Dir, c.Node)
 	if err != nil {
@@ -128,11 +130,11 @@ func Run(ctx context.Context, c Config, source Source) (_ *Report, err error) {
 	if err := cmp.Or(r.save(filepath.Join(c.Dir, ReportFile)), ctx.Err()); err != nil {
 		return nil, err
 	}
-	<-time.After(time.Until(r.RestoredAt.Truncate(time.Second).Add(time.Second))) // the next restore gets a higher epoch
+	<-time.After(time.Until(r.RestoredAt.Truncate(time.Second).Add(time.Second))) // epochs are seconds, and the next restore needs a higher one
 	return r, directory.Finish(r.ClusterID, state.GetActiveFormat())
 }
 
-// examine makes the ends of all lanes agree, recounts the files and describes them.
+// examine repairs the lanes whose ends disagree, audits the shard files, and returns the report.
 func examine(ctx context.Context, m *Material, shards sharding.Map, force bool) (r *Report, err error) {
 	all := stores{shards: shards}
 	defer func() {

@@ -16,18 +16,18 @@ import (
 	"writ/sharding/cluster"
 )
 
-// successor is the first state of the new cluster's meta group.
+// successor returns the first meta state of the new cluster.
 func successor(m *Material, self cluster.Server, now time.Time) (s *nodev1.MetaState, err error) {
 	s = proto.CloneOf(m.Meta)
-	if lineage.Latest(s).GetPaused() { // else what that restore has paused would pass for an operator's wish
+	if lineage.Latest(s).GetPaused() { // or the previous restore's pauses would look like an operator's, and outlast Resume
 		unpause(s)
 	}
-	// The epoch is the time: receivers drop events whose epoch and sequence do not rise, and a
-	// backup does not know which epochs were made of it before.
+	// Use the current time as the epoch. It must increase, because receivers drop events whose epoch and
+	// sequence do not, and a backup does not record the epochs of earlier restores from it.
 	r := &nodev1.Restore{FormerClusterId: s.GetClusterId(), Epoch: uint64(max(now.Unix(), 0)), RestoredAt: now.UnixNano(), Paused: true}
 	r.StableKeys = stableKeys(s)
 	replaces := s.GetClusterId()
-	if !m.Cut.IsZero() { // a backup may be tried out while its cluster lives
+	if !m.Cut.IsZero() { // a backup may be test-restored while its cluster is still running
 		replaces, r.CutAt = "", m.Cut.UnixNano()
 	}
 	for _, place := range s.GetShards() {
@@ -59,12 +59,12 @@ func successor(m *Material, self cluster.Server, now time.Time) (s *nodev1.MetaS
 	return s, err
 }
 
-// stableKeys reports whether a cluster derived the keys of its calls from their causes.
+// stableKeys reports whether a cluster derived the idempotency keys of its sink calls from their causes.
 func stableKeys(s *nodev1.MetaState) bool {
 	return s.GetActiveFormat() >= format.Causes && len(s.GetSinks()) > 0
 }
 
-// everyKind is the paused destination that stands for all.
+// everyKind is the kind name that pauses delivery to all destinations.
 const everyKind = "*"
 
 func pause(definitions map[string]*nodev1.Definition) (paused []string) {
@@ -76,8 +76,8 @@ func pause(definitions map[string]*nodev1.Definition) (paused []string) {
 	return paused
 }
 
-// Resume ends the pause of a restored cluster in a state of the meta group, and so declares the
-// former cluster stopped. Timers stay held until lanes and sources have caught up.
+// Resume changes the meta state of a restored cluster to end its pause. It thereby declares that the former
+// cluster has stopped. Timers stay held until lanes and sources have caught up.
 func Resume(s *nodev1.MetaState, req *nodev1.ResumeRequest, now time.Time) (*nodev1.ResumeResponse, error) {
 	r := lineage.Latest(s)
 	if r == nil {

@@ -15,13 +15,13 @@ import (
 	"writ/sharding/cluster"
 )
 
-// Survivors are data directories of one cluster whose nodes do not run. They are only read.
+// Survivors holds the data directories of stopped nodes of one cluster. It never changes them.
 type Survivors struct {
 	dirs []string
 	ids  []*cluster.Identity
 }
 
-// OpenSurvivors keeps the directories' nodes from starting until Close.
+// OpenSurvivors opens and locks data directories, so that their nodes cannot start until Close.
 func OpenSurvivors(dirs ...string) (*Survivors, error) {
 	s := &Survivors{dirs: dirs}
 	for _, dir := range dirs {
@@ -41,7 +41,7 @@ func OpenSurvivors(dirs ...string) (*Survivors, error) {
 	return s, nil
 }
 
-// Close gives the directories back.
+// Close unlocks the directories.
 func (s *Survivors) Close() (err error) {
 	for _, id := range s.ids {
 		err = errors.Join(err, id.Close())
@@ -49,7 +49,8 @@ func (s *Survivors) Close() (err error) {
 	return err
 }
 
-// Source takes each shard, and the meta group, from the directory that has most of it.
+// Source is a [Source] that takes each shard, and the meta state, from the directory that has its newest
+// version.
 func (s *Survivors) Source(ctx context.Context, work string) (*Material, error) {
 	m, metaEnd := &Material{}, replica.End{}
 	best, ends := map[uint32]Shard{}, map[uint32]replica.End{}
@@ -71,7 +72,7 @@ func (s *Survivors) Source(ctx context.Context, work string) (*Material, error) 
 			if found.End.After(ends[found.Shard]) {
 				spare, best[found.Shard], ends[found.Shard] = best[found.Shard].File, Shard{Shard: found.Shard, File: found.File, From: dir, Uncommitted: found.Uncommitted}, found.End
 			}
-			_ = os.Remove(spare) // only to make room
+			_ = os.Remove(spare) // only frees disk space
 		}
 	}
 	if m.Meta == nil {
