@@ -355,7 +355,7 @@ linters:
             writ/actors/client$, writ/actors/entity$, writ/actors/sink$, writ/internal/admin/client$,
             writ/internal/api/dial$, writ/internal/api/gateway$, writ/internal/catalogjson$, writ/internal/commandjson$, writ/internal/fault$,
             writ/internal/api/apilimits$, writ/internal/api/auth$, writ/internal/api/grpcerr$, writ/internal/api/header$,
-            writ/internal/api/route$,
+            writ/internal/api/route$, writ/internal/journal$,
             writ/internal/format$, writ/internal/lineage$, writ/internal/platform/,
             writ/proto/,
             writ/internal/shardmap$, writ/internal/shardwalk$, writ/sharding$,
