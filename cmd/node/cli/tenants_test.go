@@ -100,3 +100,26 @@ func TestRemoveTenant(t *testing.T) {
 	call(t, "tenants", "remove", "acme", "--yes").says(t, 0, "no entities to delete")
 	call(t, "entities", "list", "--tenant", "beta", "--kind", "account").says(t, 0, "ann")
 }
+
+func TestOperatorWithoutAccessToData(t *testing.T) {
+	t.Parallel()
+	n := startNode(t, withTokens(t, `{"client": "gamma", "operator": {"tenant": "gamma", "may": ["operate"]}, "drainer": {"tenant": "beta", "may": ["cluster"]}}`))
+	as := func(token, line string) result {
+		return towards("--addr", n.Addresses().GRPC, "--token", token)(t, strings.Fields(line)...)
+	}
+	as("client", `submit --kind account --id a --key 1 --command Deposit --data {"amount_minor":7,"currency":"EUR"}`).says(t, 0)
+	for _, line := range []string{"cluster status", "cluster shards", "cluster compact", "cluster upgrade", "audit", "audit --deep", "contract show", "security status", "tenants"} {
+		as("operator", line).says(t, 0)
+	}
+	for token, lines := range map[string][]string{
+		"operator": {"read --kind account --id a", "entities list --kind account", "lanes list", "timers list", "tenants remove gamma --yes"},
+		"drainer":  {"tenants remove gamma --yes"},
+	} {
+		for _, line := range lines {
+			if res := as(token, line); res.status == 0 || !strings.Contains(res.err, "token") {
+				t.Errorf("%s as %s: %+v", line, token, res)
+			}
+		}
+	}
+	as("client", "read --kind account --id a").says(t, 0, "7")
+}

@@ -3,6 +3,7 @@ package node_test
 import (
 	"context"
 	"fmt"
+	"io"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -20,6 +21,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/dynamicpb"
+	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/client"
 	"writ/cmd/node/node"
@@ -34,6 +36,7 @@ const guardedTokens = `{
 	"shop": "shop", "admin": {"name": "root", "tenant": "shop", "admin": true},
 	"reader": {"tenant": "shop", "may": ["read"]}, "statements": {"tenant": "shop", "kinds": ["statement"]},
 	"portal": {"tenant": "shop", "tenants": ["acme", "100% café"]},
+	"operator": {"tenant": "shop", "may": ["operate"]}, "drainer": {"tenant": "shop", "may": ["cluster"]},
 	"viewer": {"tenant": "shop", "may": ["view"]}, "lanes": {"name": "on-call", "tenant": "shop", "may": ["lanes"]}}`
 
 // guarded is a cluster with these tokens.
@@ -51,6 +54,7 @@ func TestSecurity(t *testing.T) {
 	t.Run("every method", g.everyMethod)
 	t.Run("tenants", g.tenants)
 	t.Run("HTTP", g.http)
+	t.Run("operate", g.operate)
 	t.Run("open stream", g.openStream)
 }
 
@@ -103,7 +107,7 @@ func (g guarded) method(t *testing.T, conn *grpc.ClientConn, m protoreflect.Meth
 	right, listed := auth.PermissionOf(name)
 	switch {
 	case !listed:
-		t.Errorf("%s is not in internal/api/gateway/permissions.go", name)
+		t.Errorf("%s is not in internal/api/auth/permissions.go", name)
 	case strings.HasPrefix(name, "/grpc."):
 		return
 	case m.Name() == "WhoAmI", m.Parent().Name() == "GuaranteeService": // of no entity
@@ -120,6 +124,12 @@ func (g guarded) method(t *testing.T, conn *grpc.ClientConn, m protoreflect.Meth
 		refused = append(refused, "shop", "viewer")
 	default:
 		refused = append(refused, "shop", "viewer", "lanes")
+	}
+	if !auth.Redacts(name) && m.Name() != "ListProjections" {
+		refused = append(refused, "operator")
+	}
+	if m.Name() == "DeleteEntities" {
+		refused = append(refused, "drainer", "admin")
 	}
 	req := dynamicpb.NewMessage(m.Input())
 	_ = protojson.UnmarshalOptions{DiscardUnknown: true}.Unmarshal([]byte(`{"kind": "account", "entity": {"kind": "account", "id": "a"}, "selection": {"kind": "account"}}`), req)
@@ -169,7 +179,7 @@ func (g guarded) tenants(t *testing.T) {
 func (g guarded) http(t *testing.T) {
 	for _, call := range []string{"GET /a", "GET /a/Deposit/outcome", "GET ", "GET :count", "GET :show?id=true", "GET :watch", "POST /a/Deposit", "POST /a/Deposit/cancel"} {
 		method, path, _ := strings.Cut(call, " ")
-		for caller, allowed := range map[string]bool{"portal@acme": true, "reader": method == "GET", "viewer@acme": method == "GET", "statements": false, "shop@acme": false} {
+		for caller, allowed := range map[string]bool{"portal@acme": true, "reader": method == "GET", "viewer@acme": method == "GET", "statements": false, "operator": false, "shop@acme": false} {
 			req, err := http.NewRequestWithContext(t.Context(), method, "http://"+g.nodes["n1"].Addresses().HTTP+"/v1/account"+path, strings.NewReader(`{"amount_minor": 1, "currency": "EUR"}`))
 			g.must(t, err)
 			token, tenant, named := strings.Cut(caller, "@")
@@ -230,5 +240,56 @@ func (g guarded) openStream(t *testing.T) {
 	}
 	if status.Code(err) != codes.Unauthenticated {
 		t.Errorf("the stream of a removed token: %v", err)
+	}
+}
+
+// operate checks that the permission operate shows the cluster, and no entity's id, over gRPC and in the console.
+func (g guarded) operate(t *testing.T) {
+	const id = "a-private-id"
+	conn := g.conn(t, "n2")
+	admin := nodev1.NewAdminServiceClient(conn)
+	command, err := anypb.New(&accountv1.Deposit{AmountMinor: 1, Currency: "EUR"})
+	g.must(t, err)
+	eventually(t, func(ctx context.Context) (*writv1.SubmitResponse, error) {
+		return writv1.NewEntityServiceClient(conn).Submit(g.as(ctx, "shop"),
+			&writv1.SubmitRequest{Entity: &writv1.EntityRef{Kind: "account", Id: id}, IdempotencyKey: "k", Command: command})
+	})
+	eventually(t, func(ctx context.Context) (any, error) {
+		paused := &nodev1.PausedDestination{Tenant: "shop", Kind: "account", Id: id, Reason: "complaint by " + id}
+		if _, err := admin.PauseDestination(g.as(ctx, "lanes"), &nodev1.PauseDestinationRequest{Destination: paused}); err != nil {
+			return nil, err
+		}
+		if st, err := admin.Status(g.as(ctx, "viewer"), &nodev1.StatusRequest{}); !strings.Contains(st.String(), id) {
+			return nil, fmt.Errorf("a viewer does not see the paused entity: %w", err)
+		}
+		return nil, nil
+	})
+	st, err := admin.Status(g.as(t.Context(), "operator"), &nodev1.StatusRequest{Links: true})
+	if err != nil || len(st.GetMeta().GetPaused()) != 1 || strings.Contains(st.String(), id) {
+		t.Errorf("the status: %v, %v", st.GetMeta().GetPaused(), err)
+	}
+	for _, name := range g.names { // two of them forward the call
+		eventually(t, func(ctx context.Context) (*nodev1.AuditShardResponse, error) {
+			return nodev1.NewAdminServiceClient(g.conn(t, name)).AuditShard(g.as(ctx, "operator"), &nodev1.AuditShardRequest{Audit: name})
+		})
+	}
+	entity := "?tenant=shop&kind=account&entity=account/" + id + "&from=account/" + id + "&to=account/b&query=writ.account.v1.Total"
+	for path, want := range map[string]int{
+		"/debug/pprof/": 200, "/v1/account:journal?id=a": 403,
+		"/console/api/caller": 200, "/console/api/overview": 200, "/console/api/shards": 200, "/console/api/activity": 200,
+		"/console/api/orders": 403, "/console/api/entities" + entity: 403, "/console/api/entity" + entity: 403,
+		"/console/api/explain" + entity: 403, "/console/api/query" + entity: 403, "/console/api/projections" + entity: 403,
+		"/console/api/lanes": 200, "/console/api/lane" + entity: 403, "/console/api/preview" + entity + "&action=replay": 403,
+	} {
+		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+g.nodes["n2"].Addresses().HTTP+path, nil)
+		g.must(t, err)
+		req.Header = http.Header{"Authorization": {"Bearer operator"}, "Writ-Console": {"1"}}
+		res, err := http.DefaultClient.Do(req)
+		g.must(t, err)
+		body, _ := io.ReadAll(res.Body)
+		res.Body.Close()
+		if res.StatusCode != want || res.StatusCode == http.StatusOK && strings.Contains(string(body), id) {
+			t.Errorf("%s: %s: %.300s", path, res.Status, body)
+		}
 	}
 }

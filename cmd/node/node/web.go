@@ -15,7 +15,6 @@ import (
 
 	adminclient "writ/internal/admin/client"
 	"writ/internal/admin/console"
-	"writ/internal/api/auth"
 	"writ/internal/api/httpapi"
 )
 
@@ -29,7 +28,7 @@ type WebConfig struct {
 	// Hooks is an address for webhooks alone. Without it they come to the HTTP port.
 	Hooks string
 	// Profiles says who may fetch /debug/pprof/ on the HTTP port: "on" (the default) asks for a
-	// token with the permission "view" if the node has tokens, "public" never does, "off" is nobody.
+	// token with the permission "view" or "operate" if the node has tokens, "public" never does, "off" is nobody.
 	Profiles string
 }
 
@@ -41,7 +40,7 @@ func (c WebConfig) serveProfiles(mux *http.ServeMux, api *httpapi.API) {
 		case "public":
 			mux.Handle(pattern, handler)
 		default:
-			mux.Handle(pattern, api.Restrict(auth.View, handler))
+			mux.Handle(pattern, api.ForOperators(handler))
 		}
 	}
 }

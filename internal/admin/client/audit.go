@@ -75,7 +75,8 @@ func untilComplete(ctx context.Context, wait time.Duration, count func() (*Audit
 
 // Recount has each shard's leader audit its shard once, and adds up the results.
 func Recount(ctx context.Context, admin nodev1.AdminServiceClient, wait time.Duration) (*AuditReport, error) {
-	if err := AwaitDelivery(ctx, admin, wait); err != nil {
+	// The audit is also correct while events are in flight, so a token that may not list lanes does not wait.
+	if err := AwaitDelivery(ctx, admin, wait); err != nil && ReasonOf(status.Convert(err)) != client.ReasonDenied {
 		return nil, err
 	}
 	callsBefore, err := countCalls(ctx, admin)

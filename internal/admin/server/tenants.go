@@ -55,7 +55,7 @@ func lacks(text, field string) bool {
 // visibleTo removes from the guarantee what only operators may see: evidence and reasons name
 // nodes, secrets and other tenants' sinks.
 func visibleTo(id auth.Identity, g *writv1.Guarantee) *writv1.Guarantee {
-	if id.May(auth.View) {
+	if id.IsOperator() { // the gateway redacts the response for one without View
 		return g
 	}
 	g = proto.CloneOf(g)

@@ -219,7 +219,7 @@ type Owner struct {
 
 // OwnerOf returns the owner of a connection on which a client has authenticated.
 func OwnerOf(c *auth.Credentials, id auth.Identity) Owner {
-	return Owner{Tenant: id.OwnTenant(), Operator: c.Required() && id.May(auth.View)}
+	return Owner{Tenant: id.OwnTenant(), Operator: c.Required() && id.IsOperator()}
 }
 
 // Conn is one of [Connections]. Its exported methods do nothing on a nil Conn, which stands for

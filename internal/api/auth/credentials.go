@@ -267,7 +267,7 @@ func (c *Credentials) AwaitLoss(ctx context.Context, permission Permission) erro
 	for {
 		table := c.table.Load()
 		id, err := c.Authenticate(ctx)
-		if err = cmp.Or(err, id.Require(permission)); err != nil {
+		if err = cmp.Or(err, id.require(permission)); err != nil {
 			return err
 		}
 		var expiry <-chan time.Time

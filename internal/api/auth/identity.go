@@ -61,12 +61,14 @@ func (id Identity) Allow(permission Permission, kind string) error {
 	if !id.MayKind(kind) {
 		return entity.Errorf(entity.Denied, "the token may not call the kind %q: its \"kinds\" in the token table are %s", grpcerr.Short(kind, 64), strings.Join(id.Kinds, ", "))
 	}
-	return id.Require(permission)
+	return id.require(permission)
 }
 
-// Require returns DENIED unless the caller has a permission in its Tenant.
-func (id Identity) Require(permission Permission) error {
+// require returns DENIED unless the caller has a permission in its Tenant.
+func (id Identity) require(permission Permission) error {
 	switch {
+	case !id.May(permission) && id.May(Operate) && permission != Write:
+		return entity.Errorf(entity.Denied, "the permission %q does not allow this call: use a token that has %q under \"may\" in the token table", Operate, permission)
 	case !id.May(permission) && permission.operators():
 		return entity.Errorf(entity.Denied, "this call is for operators: use a token whose entry in the token table says \"admin\": true, or has %q under \"may\"", permission)
 	case !id.May(permission):
@@ -78,8 +80,16 @@ func (id Identity) Require(permission Permission) error {
 }
 
 func (id Identity) actsForTenant() bool {
-	return id.Tenant == id.own || slices.Contains(id.Tenants, allTenants) || slices.Contains(id.Tenants, id.Tenant)
+	return id.Tenant == id.own || id.lists(id.Tenant)
 }
+
+// lists reports whether the token's "tenants" include a tenant.
+func (id Identity) lists(tenant string) bool {
+	return slices.Contains(id.Tenants, allTenants) || slices.Contains(id.Tenants, tenant)
+}
+
+// IsOperator reports whether the caller has one of the operators' permissions.
+func (id Identity) IsOperator() bool { return id.May(View) || id.May(Operate) }
 
 func (id Identity) errTenant() error {
 	return entity.Errorf(entity.Denied, "the token may not act for the tenant %q: add that to its \"tenants\" in the token table", id.Tenant)
@@ -175,11 +185,21 @@ func withIncluded(given []Permission) ([]Permission, error) {
 			return nil, fmt.Errorf("there is no permission %.32q: there are %q", permission, tokenPermissions())
 		}
 	}
-	if slices.ContainsFunc(given, Permission.operators) {
-		given = append(given, View)
+	switch operate := slices.Contains(given, Operate); {
+	case operate && !slices.Contains(given, View):
+		if i := slices.IndexFunc(given, Permission.exposesData); i >= 0 {
+			return nil, fmt.Errorf(`the permission %q gives access to customers' data, which %q is meant to prevent: remove it, or add %q`, given[i], Operate, View)
+		}
+		if slices.Contains(given, Write) {
+			given = append(given, Read)
+		}
+	case slices.ContainsFunc(given, Permission.operators):
+		given = append(given, Read, View)
+	default:
+		given = append(given, Read)
 	}
 	return slices.DeleteFunc(tokenPermissions(), func(p Permission) bool {
-		return p != Read && !slices.Contains(given, p) || p == Pause && slices.Contains(given, OrderDefinitions)
+		return !slices.Contains(given, p) || p == Pause && slices.Contains(given, OrderDefinitions)
 	}), nil
 }
 

@@ -6,6 +6,8 @@ import (
 	"google.golang.org/grpc/reflection/grpc_reflection_v1alpha"
 	"google.golang.org/protobuf/proto"
 
+	"writ/actors/entity"
+	"writ/internal/api/grpcerr"
 	nodev1 "writ/proto/writ/node/v1"
 	sourcev1 "writ/proto/writ/source/v1"
 	writv1 "writ/proto/writ/v1"
@@ -14,8 +16,8 @@ import (
 // Permission is what a method asks of its caller, by its name in a token table.
 type Permission string
 
-// Every token may Read. All permissions from View on are operators': they include View, and hold
-// for all tenants and kinds.
+// The permissions from View on are for operators. They hold for all tenants and kinds, and each includes View
+// and Read, unless the token also has Operate. All other tokens may Read.
 const (
 	Anybody Permission = "anybody" // no token is needed
 	Nodes   Permission = "nodes"   // no token will do
@@ -33,10 +35,12 @@ const (
 	OrderBackup      Permission = "backup"
 	// Pause allows the part of OrderDefinitions that only pauses and resumes.
 	Pause Permission = "pause"
+	// Operate allows running the cluster without seeing customers' data. operate.go lists its methods.
+	Operate Permission = "operate"
 )
 
 // tokenPermissions are those that a token can have.
-func tokenPermissions() []Permission { return append(adminPermissions(), Pause) }
+func tokenPermissions() []Permission { return append(adminPermissions(), Pause, Operate) }
 
 // adminPermissions allow everything.
 func adminPermissions() []Permission {
@@ -54,8 +58,33 @@ func PermissionOf(method string) (permission Permission, listed bool) {
 	return permission, listed
 }
 
-// OnlyPauses reports whether a request does nothing but pause or resume sinks or sources.
-func OnlyPauses(request proto.Message) bool {
+// AllowMethod returns DENIED unless the caller may call a gRPC method. The request is nil for a stream. The
+// services for clients check the tenant and the kind of a request themselves.
+func (id Identity) AllowMethod(method string, request proto.Message) error {
+	if id.May(Operate) && operateMethods[method] || id.May(Pause) && onlyPauses(request) {
+		return nil
+	}
+	if err := id.require(permissions[method]); err != nil {
+		return err
+	}
+	if r, ok := request.(*nodev1.DeleteEntitiesRequest); ok {
+		return id.allowDeletion(r.GetTenant())
+	}
+	return nil
+}
+
+// allowDeletion returns DENIED unless the token gives access to a tenant. The token's own tenant counts only
+// if it may write there, because every token names a tenant, even one that is meant only to drain nodes.
+func (id Identity) allowDeletion(tenant string) error {
+	if id.lists(tenant) || tenant == id.own && id.May(Write) {
+		return nil
+	}
+	return entity.Errorf(entity.Denied, `the token may not delete entities of the tenant %q: use one with the permission %q and "tenants": ["*"], `+
+		`or one of that tenant with the permissions %[2]q and %q`, grpcerr.Short(tenant, tenantBytes), OrderCluster, Write)
+}
+
+// onlyPauses reports whether a request does nothing but pause or resume sinks or sources.
+func onlyPauses(request proto.Message) bool {
 	r, ok := request.(*nodev1.ChangeDefinitionsRequest)
 	return ok && proto.Equal(r, &nodev1.ChangeDefinitionsRequest{Class: r.GetClass(), Pause: r.GetPause(), Resume: r.GetResume(), Confirmed: r.GetConfirmed()})
 }

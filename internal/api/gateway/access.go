@@ -40,7 +40,7 @@ func (s *EntityService) Authorize(ctx context.Context, id auth.Identity, call Ca
 	if err := s.permit(id, call.Permission, call.Entity.GetKind()); err != nil {
 		return err
 	}
-	if s.audit != nil && s.credentials.Required() && id.May(auth.View) && (call.Permission == auth.Write || id.Tenant != id.OwnTenant()) {
+	if s.audit != nil && s.credentials.Required() && id.IsOperator() && (call.Permission == auth.Write || id.Tenant != id.OwnTenant()) {
 		s.record(ctx, id.Name, id.Tenant, call)
 	}
 	return nil

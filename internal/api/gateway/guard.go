@@ -100,7 +100,25 @@ func (g guard) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, h
 		return nil, grpcerr.ToStatus(err)
 	}
 	defer g.finish(info.FullMethod, end, &err)
-	return handler(conn.Context(ctx), req)
+	redact := g.redactor(ctx, info.FullMethod) // now, because the token may be removed during the call
+	resp, err = handler(conn.Context(ctx), req)
+	if response, ok := resp.(proto.Message); ok && err == nil && redact != nil {
+		return redact(response), nil
+	}
+	return resp, err
+}
+
+// redactor returns the function that removes what the caller may not see from a method's response, or nil if
+// the method checks that itself.
+func (g guard) redactor(ctx context.Context, method string) func(proto.Message) proto.Message {
+	if !auth.Redacts(method) {
+		return nil
+	}
+	id, err := g.credentials.Bearer(ctx)
+	if err != nil { // the token was removed just now
+		id = auth.Identity{Permissions: []auth.Permission{auth.Operate}}
+	}
+	return id.Redact
 }
 
 func (g guard) stream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) (err error) {
@@ -144,8 +162,8 @@ func (g guard) admit(ctx context.Context, method string, request proto.Message) 
 		return nil, nil
 	}
 	id, err := g.credentials.Bearer(ctx)
-	if err == nil && (!id.May(auth.Pause) || !auth.OnlyPauses(request)) {
-		err = id.Require(permission)
+	if err == nil {
+		err = id.AllowMethod(method, request)
 	}
 	if !permission.Orders() || g.orders == nil || len(metadata.ValueFromIncomingContext(ctx, header.Hop)) > 0 && g.node(ctx) == nil {
 		return nil, err

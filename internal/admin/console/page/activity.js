@@ -67,6 +67,7 @@ const rangeOf = (params) => Object.hasOwn(ranges, params.minutes) ? params.minut
 
 export const activity = {
   title: "Activity",
+  forOperate: true,
   live: true,
   top: (params) => [
     heading("Activity", `Each node takes a sample every ${sampleSeconds} seconds and keeps the last hour in memory. A restart clears its samples.`),
@@ -104,6 +105,7 @@ const since = (nanos) => nanos < 120e9 ? Math.round(nanos / 1e9) + " s" : Math.r
 
 export const network = {
   title: "Network",
+  forOperate: true,
   live: true,
   top: () => heading("Network", "Each node probes the gRPC and Raft ports of the others. If a link is broken, its traffic goes through a third node."),
   async body() {

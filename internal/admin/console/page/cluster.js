@@ -42,6 +42,7 @@ export const overview = {
 
 export const shards = {
   title: "Shards",
+  forOperate: true,
   live: true,
   top: () => heading("Shards", "A shard accepts commands while a majority of its replicas is reachable. Unhealthy shards come first."),
   async body() {

@@ -47,7 +47,7 @@ function find(text, tenant) {
 
 function frame(current, params) {
   const {who} = caller;
-  const tabs = [...views].filter(([, view]) => !view.under && (view.forClients || may("view")));
+  const tabs = [...views].filter(([, view]) => !view.under && (may("view") || view.forClients && may("read") || view.forOperate && may("operate")));
   fill(header, h("div.bar", brand(),
     h("nav", tabs.map(([name, view]) => h("a", {href: href(name), ariaCurrent: name === current ? "page" : null}, view.title))),
     form("find", ({text}) => find(text, params.tenant ?? who.tenant),
@@ -72,7 +72,7 @@ async function show() {
   }
   if (mine !== turn) return;
   const [, path, search] = location.hash.match(/^#?\/?([^?]*)(.*)/);
-  const name = path || (may("view") ? "overview" : "entities");
+  const name = path || (may("view") ? "overview" : may("operate") ? "shards" : "entities");
   const view = views.get(name) ?? {title: "Not found", top: () => heading("There is no such page"), body: () => null};
   const params = Object.fromEntries(new URLSearchParams(search));
   if (view.ofTenant) params.tenant ||= caller.who.tenant;

@@ -1,0 +1,118 @@
+package auth
+
+import (
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	nodev1 "writ/proto/writ/node/v1"
+	writv1 "writ/proto/writ/v1"
+)
+
+// This file defines the permission Operate. Customers' data are the ids, states, keys, events and journals of
+// entities, and any text that may quote them. The names of tenants, kinds, sinks and sources are not: the
+// metrics show them to everybody.
+
+// operateMethods are the methods that Operate allows. They must be unary, so that [Identity.Redact] sees
+// their responses.
+var operateMethods = map[string]bool{ //nolint:gochecknoglobals // a constant table
+	writv1.GuaranteeService_Get_FullMethodName: true,
+
+	nodev1.AdminService_Status_FullMethodName:           true,
+	nodev1.AdminService_AuditShard_FullMethodName:       true,
+	nodev1.AdminService_AuditFindings_FullMethodName:    true,
+	nodev1.AdminService_CountCalls_FullMethodName:       true,
+	nodev1.AdminService_DiskProbe_FullMethodName:        true,
+	nodev1.AdminService_SetNodeState_FullMethodName:     true,
+	nodev1.AdminService_MoveShard_FullMethodName:        true,
+	nodev1.AdminService_Split_FullMethodName:            true,
+	nodev1.AdminService_CompactReplica_FullMethodName:   true,
+	nodev1.AdminService_EraseCallReasons_FullMethodName: true,
+	nodev1.AdminService_PurgeLog_FullMethodName:         true,
+	nodev1.AdminService_Upgrade_FullMethodName:          true,
+	nodev1.AdminService_Resume_FullMethodName:           true,
+
+	nodev1.MonitorService_Activity_FullMethodName:   true,
+	nodev1.SecurityService_Keys_FullMethodName:      true,
+	nodev1.SecurityService_WhoAmI_FullMethodName:    true,
+	nodev1.TenantService_ListTenants_FullMethodName: true,
+}
+
+// exposesData reports whether an operator's permission is useless without access to customers' data, or
+// gives that access in another way. A definition, for example, can send events to any address.
+func (r Permission) exposesData() bool {
+	return r.operators() && !slices.Contains([]Permission{Operate, Audit, OrderCluster, OrderContract}, r)
+}
+
+// Redacts reports whether the responses of a method must pass through [Identity.Redact].
+func Redacts(method string) bool { return operateMethods[method] }
+
+// hidden replaces a text that the caller may not see.
+const hidden = `(hidden: it needs the permission "view")`
+
+// Redact returns a response without customers' data if the caller has Operate and not View. Otherwise it
+// returns the response itself. It never changes the response, whose parts may be shared.
+func (id Identity) Redact(response proto.Message) proto.Message {
+	if !id.May(Operate) || id.May(View) {
+		return response
+	}
+	response = proto.Clone(response)
+	switch r := response.(type) {
+	case *nodev1.StatusResponse:
+		redactMeta(r.GetMeta())
+		redactPreconditions(r.GetWarnings())
+	case *nodev1.AuditShardResponse:
+		hideAll(r.GetFindings())
+		hideAll(r.GetLanes().GetFindings())
+	case *nodev1.AuditFindingsResponse:
+		hideAll(r.GetFindings())
+	case *nodev1.ResumeResponse:
+		hide(&r.WaitingFor)
+	case *writv1.Guarantee:
+		for _, clause := range r.GetClauses() {
+			clause.Evidence = nil
+		}
+		redactPreconditions(r.GetPreconditions())
+	}
+	return response
+}
+
+func redactMeta(meta *nodev1.MetaState) {
+	for _, paused := range meta.GetPaused() {
+		hide(&paused.Id)
+		hide(&paused.Reason)
+	}
+	for _, crash := range meta.GetCrashes() {
+		hide(&crash.What)
+	}
+	for _, restore := range meta.GetRestores() {
+		hide(&restore.WaitingFor)
+	}
+	if meta != nil {
+		meta.AuditLog = nil
+	}
+}
+
+// redactPreconditions keeps only the reasons that are known to be about nodes and shards.
+func redactPreconditions(preconditions []*writv1.Precondition) {
+	for _, p := range preconditions {
+		switch p.GetName() {
+		case "window_agreed", "window_covers_retries", "leaders_known", "meta_group", "replicas_complete", "nodes_connected",
+			"storage_sound", "disk_space", "clocks_agree", "zones_redundant":
+		default:
+			hideAll(p.GetReasons())
+		}
+	}
+}
+
+func hide(text *string) {
+	if *text != "" {
+		*text = hidden
+	}
+}
+
+func hideAll(texts []string) {
+	for i := range texts {
+		hide(&texts[i])
+	}
+}
