@@ -94,17 +94,20 @@ func TestSuspectClockRemovesNothing(t *testing.T) {
 	})
 }
 
-func TestTimerKeysFromTheFutureExpireNoCommand(t *testing.T) {
+// While the clock is a year ahead, a timer fires and a command without issued_at is accepted.
+func TestKeysFromTheFutureExpireNoCommand(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		t.Helper()
 		var clock wrongClock
 		w, session := newWorld(t, worldConfig{change: clock.install, kinds: sessionKinds(purgeWindow)}), ref("session", "a")
-		w.must(session, "k", &num{})
 		clock.offset.Store(int64(year))
+		sent := time.Now()
+		w.must(session, "k", &num{})
 		pause(2 * time.Second)
 		clock.offset.Store(0)
 		pause(10 * purgeWindow)
 		wantReason(t, w.addIssued(session, "new", time.Now()), "")
+		wantReason(t, w.addIssued(session, "k", sent), entity.Expired)
 	})
 }
 

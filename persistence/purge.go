@@ -94,22 +94,25 @@ func (s *Store) Fence(source entity.Ref) (fence []byte, err error) {
 	return fence, err
 }
 
-// KeyHorizon tells which commands of a kind may have had their keys forgotten: those issued at or
-// before own, and those issued at or before shared plus an allowance for the client's clock. shared
-// covers the keys of all kinds that were stored before format 5. Both are Unix nanoseconds, or 0.
-func (s *Store) KeyHorizon(kind string) (own, shared int64) {
+// KeyHorizon tells which commands of a kind may have had their keys forgotten. Each result is the latest
+// acceptance time among some of the forgotten keys, in Unix nanoseconds, or 0. dated and undated cover the
+// kind's commands with and without issued_at, and include the allowance for a client's clock. shared
+// does not include it, and covers the keys of all kinds that were stored before format 5.
+func (s *Store) KeyHorizon(kind string) (dated, undated, shared int64) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	shared = s.machine.Header.ExpiredThrough
 	for _, h := range s.machine.Header.KeyHorizons {
-		switch h.Kind {
-		case "":
+		switch {
+		case h.Kind == "":
 			shared = h.Forgotten
-		case kind:
-			own = h.Forgotten
+		case h.Kind == kind && h.Undated:
+			undated = h.Forgotten
+		case h.Kind == kind:
+			dated = h.Forgotten
 		}
 	}
-	return own, shared
+	return dated, undated, shared
 }
 
 // AppliedLogTime returns the log time from which a new leader would continue, and whether the shard

@@ -92,6 +92,14 @@ groups:
           runbook: docs/operate/alerts.md#writtimerslate
           summary: "Late timers of shard {{ $labels.shard }}: {{ $value }}"
           description: Run "writ timers list --problems" for the reasons.
+      - alert: WritTimersAhead
+        expr: max by (job, namespace, cluster, shard) (writ_timer_problems{problem="ahead"}) > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          runbook: docs/operate/alerts.md#writtimersahead
+          summary: "Timers of shard {{ $labels.shard }} that a wrong clock has moved into the future: {{ $value }}"
+          description: Run "writ timers list --problems".
       - alert: WritTimersRejected
         expr: sum by (job, namespace, cluster, instance) (increase(writ_timers_rejected_total[1h])) > 0
         labels: {severity: ticket}

@@ -642,10 +642,19 @@ tests:
       - {series: 'writ_timer_problems{shard="1", problem="parked"}', values: 2x20}
       - {series: 'writ_timer_problems{shard="1", problem="late"}', values: 3x20}
       - {series: 'writ_timer_problems{shard="2", problem="late"}', values: 1 1 0x18}
+      - {series: 'writ_timer_problems{shard="2", problem="ahead"}', values: 4x20}
       - {series: 'writ_timers_rejected_total{instance="n1"}', values: 0 1x19}
       - {series: 'writ_timers_rejected_total{instance="n2"}', values: 0x20}
     alert_rule_test:
       - {eval_time: 3m, alertname: WritTimersLate}
+      - eval_time: 10m
+        alertname: WritTimersAhead
+        exp_alerts:
+          - exp_labels: {severity: ticket, shard: "2"}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writtimersahead
+              summary: "Timers of shard 2 that a wrong clock has moved into the future: 4"
+              description: Run "writ timers list --problems".
       - eval_time: 10m
         alertname: WritTimersParked
         exp_alerts:

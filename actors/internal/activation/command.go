@@ -241,18 +241,27 @@ func (a *activation) errRead(what string, err error) error {
 		"the %s could not be read: retry with the same key; the log of node %s says why", what, a.cfg.Node)
 }
 
-// mayBeForgotten reports that a command issued at the given time, zero for not
-// said, whose key is not stored, may have executed so long ago that its key was
-// forgotten. No command is accepted before it was issued (see decide), so what is
-// forgotten through a time holds every key that was issued by then, whatever clocks
-// said: the comparison needs no clock. A client's clock may run ahead when it has
-// its key cancelled, so times shortly after count as well.
+// mayBeForgotten reports whether a command whose key is not stored may have executed so long ago that
+// the key was removed. at is the command's issued_at, or zero if it has none.
+//
+// A command is never accepted before it was issued (see accepted). So if its key was forgotten, its
+// issued_at is at most the kind's key horizon, whatever any clock says.
 func (cmds *commands) mayBeForgotten(at time.Time) bool {
 	if at.IsZero() {
 		return false
 	}
-	own, shared := cmds.a.shard.Store.KeyHorizon(cmds.a.ref.Kind)
-	return own != 0 && nanos.Of(at) <= own || shared != 0 && nanos.Of(at.Add(-cmds.a.cfg.SharedAllowance())) <= shared
+	cfg, def := cmds.a.cfg, cmds.a.def
+	dated, undated, shared := cmds.a.shard.Store.KeyHorizon(def.Name())
+	if undated != 0 {
+		// A forgotten key cannot have been accepted in the future, so a clock is or was wrong. The
+		// guarantee does not cover commands without issued_at, and an estimate is better than refusing
+		// every command until that date.
+		if now := cfg.Clock(); undated > now.UnixNano() {
+			undated = nanos.Of(now.Add(cfg.Allowance(def) - cfg.WindowOf(def)))
+		}
+	}
+	own := max(dated, undated)
+	return own != 0 && nanos.Of(at) <= own || shared != 0 && nanos.Of(at.Add(-cfg.SharedAllowance())) <= shared
 }
 
 // checkIssued checks when a command was issued whose key is not stored. It may have
@@ -350,6 +359,7 @@ func (cmds *commands) decide(c *admission.Call, s *submit) {
 	if !s.handler.AtLeastOnce {
 		cmds.fillKey(key, s)
 		commit.Key, commit.Outcome = key, result
+		commit.Undated = s.issuedAt.IsZero() && a.cfg.Format() >= format.KeyHorizons
 	} else if result.GetDecision() == recordv1.Outcome_REJECTED { // nothing to store: an answer without a record
 		result.Version--
 		endSpan(span, nil)

@@ -58,9 +58,10 @@ type Store interface {
 	// one, 0 for none.
 	DueTimers(after string, until int64, limit int, yield func(position string, ref entity.Ref, name string, t *recordv1.Timer)) (next int64, err error)
 	Expirable(logTime int64) (throughGeneration uint64, ok bool)
-	// KeyHorizon returns the times up to which commands of a kind may have had their keys forgotten. own
-	// includes the allowance for clients' clocks. shared does not, and covers keys of unknown kinds.
-	KeyHorizon(kind string) (own, shared int64)
+	// KeyHorizon returns the times up to which a kind's commands may have had their keys forgotten, for
+	// commands with and without issued_at. Both include the allowance for clients' clocks. shared does
+	// not, and covers the keys of all kinds that were stored before format 5.
+	KeyHorizon(kind string) (dated, undated, shared int64)
 	// AppliedLogTime returns the log time from which a new leader would continue, and whether any
 	// idempotency keys are stored.
 	AppliedLogTime() (logTime int64, hasKeys bool)

@@ -111,6 +111,9 @@ func TestOperateTimers(t *testing.T) {
 		t.Errorf("without the handler: %v, %s", err, &out)
 	}
 
+	writ("timers reset --all").says(t, 0, "Reset 0 timers.") // a first occurrence in 2100 is no problem
+	writ("timers reset --entity plan/a --name newer").says(t, 1, "does not repeat")
+
 	declined.Store(false)
 	writ("timers cancel --entity plan/a --name newer").says(t, 0, "is cancelled")
 	writ("timers retry --all").says(t, 0, "Retrying 1 timer.")
@@ -119,5 +122,9 @@ func TestOperateTimers(t *testing.T) {
 	eventually(t, func() bool { return renewals.Load() == 2 })
 	if left := problems(); strings.Contains(left, "plan/a") {
 		t.Error(left)
+	}
+	writ("timers reset --entity plan/a --name monthly").says(t, 0, "is reset")
+	if list := writ("timers list").out; strings.Contains(list, "2100-") {
+		t.Error(list)
 	}
 }

@@ -37,10 +37,10 @@ func (a *admin) inspect(ctx context.Context, shard uint32, ref entity.Ref, req *
 	if err != nil {
 		return nil, grpcerr.ToStatus(err)
 	}
-	own, shared := store.KeyHorizon(ref.Kind)
+	dated, undated, shared := store.KeyHorizon(ref.Kind)
 	res := &nodev1.InspectResponse{
 		Shard: shard, Leader: a.node.ID, Term: leadership.Term(),
-		LogTime: leadership.LogTime(), ExpiredThrough: max(own, shared), RestoredAt: lineage.FenceTime(p.Restore()),
+		LogTime: leadership.LogTime(), ExpiredThrough: max(dated, undated, shared), RestoredAt: lineage.FenceTime(p.Restore()),
 	}
 	if err := Inspect(store, a.node.Registry.Kind(ref.Kind), ref, req, res); err != nil {
 		return nil, grpcerr.ToStatus(err)

@@ -50,6 +50,9 @@ func ContentHash(m *recordv1.ShardMeta) uint64 {
 	}
 	for _, h := range m.KeyHorizons {
 		b = binary.AppendVarint(AppendPart(b, h.Kind), h.Forgotten)
+		if h.Undated {
+			b = append(b, 1)
+		}
 		for _, generation := range h.Generations {
 			b = binary.AppendUvarint(b, generation)
 		}

@@ -72,6 +72,7 @@ type Commit struct {
 
 	PurgeAt, ExpireAt int64
 	SequenceFloor     uint64
+	Undated           bool
 }
 
 type Mutation struct {
@@ -283,6 +284,8 @@ func (c *Commit) decode(b []byte) error {
 			c.ExpireAt = int64(s.Uint())
 		case 14:
 			c.SequenceFloor = s.Uint()
+		case 15:
+			c.Undated = s.Flag()
 		case 40:
 			c.Completed = append(c.Completed, Completion{})
 			err = c.Completed[len(c.Completed)-1].decode(s.Item())

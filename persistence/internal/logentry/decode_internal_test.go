@@ -33,7 +33,7 @@ func everyRecord() []*recordv1.Record {
 				Parent: &recordv1.EventId{Source: ref("c"), Epoch: 1, Sequence: 2}, Hops: 3, Trace: "trace",
 			}},
 			Applied:   []*recordv1.AppliedMark{{Source: ref("c"), Epoch: 1, LaneSequence: 11, Skipped: true}},
-			Tombstone: true, FurtherVersions: 1, PurgeAt: 13, ExpireAt: 14, SequenceFloor: 15,
+			Tombstone: true, FurtherVersions: 1, PurgeAt: 13, ExpireAt: 14, SequenceFloor: 15, Undated: true,
 			Completed: []*recordv1.KeyRecord{{Key: &recordv1.Key{CommandType: "D", Key: []byte("late")}, Outcome: &recordv1.Outcome{Decision: 1}}},
 		}}},
 		lane(&recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Confirm{Confirm: 1}}),
@@ -82,6 +82,7 @@ func fromProto(t *testing.T, r *recordv1.Record) Record {
 		d.Commit = Commit{
 			Entity: n(c.Entity), BaseVersion: c.BaseVersion, Tombstone: c.Tombstone, FurtherVersions: c.FurtherVersions,
 			Key: key(c.Key), HasKey: c.Key != nil, Outcome: raw(c.Outcome), PurgeAt: c.PurgeAt, ExpireAt: c.ExpireAt, SequenceFloor: c.SequenceFloor,
+			Undated: c.Undated,
 		}
 		for _, m := range c.Mutations {
 			u := Mutation{Bucket: m.Bucket, Subkey: m.Subkey, Delete: m.Delete, Present: m.Value != nil, Indexed: m.Indexed}

@@ -84,7 +84,7 @@ func (sm *Machine) mutate(m *logentry.Mutation) {
 // putKey remembers an idempotency key and its outcome in its generation.
 func (sm *Machine) putKey(c *logentry.Commit) {
 	p := &sm.plan
-	sm.raiseHorizon(&c.Key)
+	sm.raiseHorizon(&c.Key, c.Undated)
 	g := sm.Generations.At(p.generation)
 	sm.key = append(codec.AppendNumber(sm.key[:0], p.generation), p.tuple...)
 	g.Hash += sm.put(codec.IdemBucket, string(sm.key), codec.EncodeKeyRecord(c.Key.Raw, c.Outcome), shardfile.Found{})

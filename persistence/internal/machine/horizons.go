@@ -24,7 +24,7 @@ const (
 )
 
 // raiseHorizon notes the key in the plan, before it is added to its generation.
-func (sm *Machine) raiseHorizon(key *logentry.Key) {
+func (sm *Machine) raiseHorizon(key *logentry.Key, undated bool) {
 	if sm.Header.Format < format.KeyHorizons {
 		return
 	}
@@ -36,7 +36,7 @@ func (sm *Machine) raiseHorizon(key *logentry.Key) {
 	}
 	allowance := min(maxAllowance, max(0, key.ExpiresAt-sm.Header.LogTime)/4)
 	at := min(key.AcceptedAt, math.MaxInt64-allowance) + allowance
-	h := sm.horizonOfPlan()
+	h := sm.horizonOfPlan(undated)
 	if i, found := slices.BinarySearch(h.Generations, sm.plan.generation); found {
 		h.Latest[i] = max(h.Latest[i], at)
 	} else {
@@ -54,16 +54,16 @@ func (sm *Machine) sharedHorizon() *recordv1.KeyHorizon {
 }
 
 // horizonOfPlan finds or adds the horizon of the kind of the entity in the plan.
-func (sm *Machine) horizonOfPlan() *recordv1.KeyHorizon {
+func (sm *Machine) horizonOfPlan(undated bool) *recordv1.KeyHorizon {
 	_, rest, _ := codec.CutPart(sm.plan.key) // the plan has encoded the key itself
 	kind, _, _ := codec.CutPart(rest)
 	kind = strings.ToValidUTF8(kind, "?") // otherwise the header could not be encoded
 	for _, h := range sm.Header.KeyHorizons {
-		if h.Kind == kind {
+		if h.Kind == kind && h.Undated == undated {
 			return h
 		}
 	}
-	h := &recordv1.KeyHorizon{Kind: strings.Clone(kind)}
+	h := &recordv1.KeyHorizon{Kind: strings.Clone(kind), Undated: undated}
 	sm.Header.KeyHorizons = append(sm.Header.KeyHorizons, h)
 	return h
 }

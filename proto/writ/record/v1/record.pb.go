@@ -1629,6 +1629,8 @@ type Commit struct {
 	ExpireAt int64 `protobuf:"varint,13,opt,name=expire_at,json=expireAt,proto3" json:"expire_at,omitempty"`
 	// In an entity's first commit: the source sequence from which it continues.
 	SequenceFloor uint64 `protobuf:"varint,14,opt,name=sequence_floor,json=sequenceFloor,proto3" json:"sequence_floor,omitempty"`
+	// From format 5 on: the command under key had no issued_at.
+	Undated bool `protobuf:"varint,15,opt,name=undated,proto3" json:"undated,omitempty"`
 	// From format 4 on: the keys of earlier commands whose deferred replies the commit completes. It
 	// also removes their timers.
 	Completed     []*KeyRecord `protobuf:"bytes,40,rep,name=completed,proto3" json:"completed,omitempty"`
@@ -1748,6 +1750,13 @@ func (x *Commit) GetSequenceFloor() uint64 {
 		return x.SequenceFloor
 	}
 	return 0
+}
+
+func (x *Commit) GetUndated() bool {
+	if x != nil {
+		return x.Undated
+	}
+	return false
 }
 
 func (x *Commit) GetCompleted() []*KeyRecord {
@@ -3443,8 +3452,11 @@ type KeyHorizon struct {
 	// The latest time among the forgotten keys; 0: none was forgotten.
 	Forgotten int64 `protobuf:"varint,2,opt,name=forgotten,proto3" json:"forgotten,omitempty"`
 	// The live generations that hold keys of the kind, ascending, and the latest time in each.
-	Generations   []uint64 `protobuf:"varint,3,rep,packed,name=generations,proto3" json:"generations,omitempty"`
-	Latest        []int64  `protobuf:"varint,4,rep,packed,name=latest,proto3" json:"latest,omitempty"`
+	Generations []uint64 `protobuf:"varint,3,rep,packed,name=generations,proto3" json:"generations,omitempty"`
+	Latest      []int64  `protobuf:"varint,4,rep,packed,name=latest,proto3" json:"latest,omitempty"`
+	// This horizon covers the commands without issued_at, and another one covers the rest. Their
+	// acceptance times depend on the leader's clock alone, so they can be far in the future.
+	Undated       bool `protobuf:"varint,5,opt,name=undated,proto3" json:"undated,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3505,6 +3517,13 @@ func (x *KeyHorizon) GetLatest() []int64 {
 		return x.Latest
 	}
 	return nil
+}
+
+func (x *KeyHorizon) GetUndated() bool {
+	if x != nil {
+		return x.Undated
+	}
+	return false
 }
 
 // Counters are a shard's running totals; all are part of its content.
@@ -4119,7 +4138,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\vREMOVE_LANE\x10\x04\x12\x11\n" +
 	"\rREMOVE_ENTITY\x10\x05\x12\x0e\n" +
 	"\n" +
-	"RESCHEDULE\x10\x06J\x04\b\a\x10\b\"\xab\x04\n" +
+	"RESCHEDULE\x10\x06J\x04\b\a\x10\b\"\xc5\x04\n" +
 	"\x06Commit\x12+\n" +
 	"\x06entity\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06entity\x12!\n" +
 	"\fbase_version\x18\x02 \x01(\x04R\vbaseVersion\x126\n" +
@@ -4132,7 +4151,8 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x10further_versions\x18\t \x01(\x04R\x0ffurtherVersions\x12\x19\n" +
 	"\bpurge_at\x18\f \x01(\x03R\apurgeAt\x12\x1b\n" +
 	"\texpire_at\x18\r \x01(\x03R\bexpireAt\x12%\n" +
-	"\x0esequence_floor\x18\x0e \x01(\x04R\rsequenceFloor\x127\n" +
+	"\x0esequence_floor\x18\x0e \x01(\x04R\rsequenceFloor\x12\x18\n" +
+	"\aundated\x18\x0f \x01(\bR\aundated\x127\n" +
 	"\tcompleted\x18( \x03(\v2\x19.writ.record.v1.KeyRecordR\tcompleted\"\xd1\x01\n" +
 	"\x03Key\x12!\n" +
 	"\fcommand_type\x18\x01 \x01(\tR\vcommandType\x12\x10\n" +
@@ -4296,13 +4316,14 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x03sum\x18\x12 \x01(\x06R\x03sum\x12(\n" +
 	"\x04seal\x182 \x01(\v2\x14.writ.record.v1.SealR\x04seal\x12#\n" +
 	"\rchange_offset\x183 \x01(\x04R\fchangeOffset\x12=\n" +
-	"\fkey_horizons\x18< \x03(\v2\x1a.writ.record.v1.KeyHorizonR\vkeyHorizons\"x\n" +
+	"\fkey_horizons\x18< \x03(\v2\x1a.writ.record.v1.KeyHorizonR\vkeyHorizons\"\x92\x01\n" +
 	"\n" +
 	"KeyHorizon\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x1c\n" +
 	"\tforgotten\x18\x02 \x01(\x03R\tforgotten\x12 \n" +
 	"\vgenerations\x18\x03 \x03(\x04R\vgenerations\x12\x16\n" +
-	"\x06latest\x18\x04 \x03(\x03R\x06latest\"\xb2\x02\n" +
+	"\x06latest\x18\x04 \x03(\x03R\x06latest\x12\x18\n" +
+	"\aundated\x18\x05 \x01(\bR\aundated\"\xb2\x02\n" +
 	"\bCounters\x12\x18\n" +
 	"\achanges\x18\x01 \x01(\x04R\achanges\x12\x18\n" +
 	"\adecided\x18\x02 \x01(\x04R\adecided\x12\x1b\n" +
