@@ -32,8 +32,8 @@ func (p *Parts) Admit(shard uint32) error {
 			return entity.Errorf(entity.NotExecuted, "%s", reason)
 		}
 	}
-	if size, most := r.Store().UnflushedBytes(), p.node.MaxUnflushed; size > most {
-		return entity.Overload("store.Unflushed", most, "shard %d has %d bytes that are not flushed to disk yet", shard, size).Retry(time.Second)
+	if size, limit := r.Store().UnflushedBytes(), p.node.MaxUnflushed; size > limit {
+		return entity.Overload("store.Unflushed", limit, "shard %d has %d bytes that are not flushed to disk yet", shard, size).Retry(time.Second)
 	}
 	return nil
 }
@@ -42,7 +42,7 @@ func (p *Parts) Admit(shard uint32) error {
 // paused, and all while the disk is nearly full. Their sources keep them and try again.
 // What has lost its event, because an operator skipped it, passes: it only moves a mark.
 func (p *Parts) HoldBack(req *nodev1.DeliverRequest) error {
-	if !slices.ContainsFunc(req.GetRows(), func(row *recordv1.Row) bool { return row.GetEvent() != nil }) {
+	if !slices.ContainsFunc(req.GetRows(), func(event *recordv1.Row) bool { return event.GetEvent() != nil }) {
 		return nil
 	}
 	if err := p.node.Disk.Admit(); err != nil {

@@ -19,12 +19,12 @@ func (r *Replicas) SetSplits(splits []*nodev1.Split) error {
 	list := make([]replica.Split, len(splits))
 	for i, split := range splits {
 		list[i] = replica.Split{Parent: split.GetParent(), Epoch: split.GetChildren()[0].GetEpoch(), Seal: split.GetPhase() == nodev1.Split_SEALING}
-		for half, place := range split.GetChildren() {
+		for side, place := range split.GetChildren() {
 			child := replica.Child{Shard: place.GetShard(), Range: sharding.Range{First: place.GetRangeFirst(), Last: place.GetRangeLast()}}
 			for _, m := range place.GetReplicas() {
 				child.Members = append(child.Members, replica.Server{Node: m.GetNode(), Incarnation: m.GetIncarnation(), Generation: m.GetGeneration()})
 			}
-			list[i].Children[half] = child
+			list[i].Children[side] = child
 		}
 	}
 	return r.parts.Host.SetSplits(list)
@@ -83,7 +83,7 @@ func splitProgress(st replica.SplitStatus) *nodev1.SplitProgress {
 		progress.Stage = nodev1.SplitProgress_COPYING
 	case replica.SplitReady:
 		progress.Stage = nodev1.SplitProgress_READY
-	case replica.SplitSealed, replica.SplitBorn:
+	case replica.SplitSealed, replica.SplitCreated:
 		progress.Stage = nodev1.SplitProgress_SEALED
 	}
 	return progress

@@ -151,7 +151,7 @@ func New(config Config) *Core {
 		self: config.Self, eager: config.Eager, servers: []sharding.Server{{}}, vote: stored.Vote, acked: map[uint64]int{},
 		log:      &storage{outline: stored.log, read: config.Read},
 		status:   Status{Role: Role{Term: stored.Vote.Term}, Commit: stored.Snapshot.Index, Applied: stored.Snapshot.Index},
-		election: election{dice: rand.New(rand.NewPCG(config.Seed, 0)), heard: map[uint64]int{}},
+		election: election{dice: rand.New(rand.NewPCG(config.Seed, 0)), lastContact: map[uint64]int{}},
 	}
 	c.log.initial = &pb.HardState{Term: new(c.vote.Term), Vote: new(c.id(c.vote.For)), Commit: new(c.status.Commit)}
 	var err error
@@ -165,7 +165,7 @@ func New(config Config) *Core {
 	})
 	must(err)
 	c.track(c.log.configuration().Members)
-	c.standIn(retryTicks)
+	c.campaignIn(retryTicks)
 	if len(c.tracked.Voters) == 1 {
 		c.Campaign()
 	}
@@ -208,7 +208,7 @@ func (c *Core) Receive(m Message) {
 		c.acked[m.raft.GetFrom()] = c.now
 		c.dropCommitNotices(sent)
 	}
-	c.hear(m)
+	c.observeMessage(m)
 }
 
 // Written says that the oldest write or installation is synced.

@@ -36,13 +36,13 @@ const (
 // election is the timer of a replica that does not lead. The library's own draws from a
 // source that cannot be seeded, so the library gets ticks only while it leads.
 type election struct {
-	dice    *rand.Rand
-	state   raft.StateType
-	now     int            // ticks since the start
-	contact int            // when a leader was last heard
-	standAt int            // when this replica stands, unless it hears one
-	heard   map[uint64]int // when each server was last heard
-	beat    int            // when this replica, as leader, last sent heartbeats
+	dice        *rand.Rand
+	state       raft.StateType
+	now         int            // ticks since the start
+	contact     int            // when a leader was last heard
+	campaignAt  int            // when this replica stands, unless it hears one
+	lastContact map[uint64]int // when each server was last heard
+	beat        int            // when this replica, as leader, last sent heartbeats
 	// seen is the commit index at the last tick, and still the ticks since it has moved.
 	seen  uint64
 	still int
@@ -55,7 +55,7 @@ type election struct {
 	stood int
 }
 
-func (e *election) standIn(ticks int) { e.standAt = e.now + ticks + e.dice.IntN(spreadTicks+1) }
+func (e *election) campaignIn(ticks int) { e.campaignAt = e.now + ticks + e.dice.IntN(spreadTicks+1) }
 
 // Tick says that time has passed. The driver numbers the ticks, alike for all its groups:
 // so the heartbeats of those that rest leave together.
@@ -81,9 +81,9 @@ func (c *Core) Tick(number uint64) {
 		c.forgetLeader()
 	}
 	if len(c.disk) > 0 && c.status.Leader.Node == "" {
-		c.standAt++ // a vote is not late while it waits for the own disk
+		c.campaignAt++ // a vote is not late while it waits for the own disk
 	}
-	if c.now >= c.standAt {
+	if c.now >= c.campaignAt {
 		c.Campaign()
 	}
 }
@@ -95,7 +95,7 @@ func (c *Core) Quiescent() bool {
 		return c.seen == c.status.Commit && c.rests()
 	}
 	until := c.now + QuiescentTicks
-	return c.status.Leader.Node != "" && until-c.contact <= SilenceTicks && until <= c.standAt
+	return c.status.Leader.Node != "" && until-c.contact <= SilenceTicks && until <= c.campaignAt
 }
 
 // rests reports whether a leader has had nothing to tell for a while, and every member has
@@ -105,7 +105,7 @@ func (c *Core) rests() bool {
 	rests := c.still > SilenceTicks && c.status.Commit == c.log.last && len(c.reads) == 0 && !c.status.HandsOver
 	if rests {
 		c.raft.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
-			rests = rests && p.Match == c.log.last && (c.heard[id] >= c.beat || c.servers[id] == c.self)
+			rests = rests && p.Match == c.log.last && (c.lastContact[id] >= c.beat || c.servers[id] == c.self)
 		})
 	}
 	return rests
@@ -115,7 +115,7 @@ func (c *Core) rests() bool {
 // Those who hear a leader say nothing.
 func (c *Core) Campaign() {
 	c.orphan = false
-	c.standIn(retryTicks)
+	c.campaignIn(retryTicks)
 	if c.tracked.Votes(c.self) {
 		must(c.raft.Campaign())
 		c.advance()
@@ -138,7 +138,7 @@ func (c *Core) Lost(node string) {
 		return
 	}
 	rank := slices.Index(c.tracked.Without(c.status.Leader).Voters, c.self)
-	c.standAt = c.now + 1 + rank*retryTicks
+	c.campaignAt = c.now + 1 + rank*retryTicks
 	c.forgetLeader()
 	if rank == 0 && c.orphan {
 		c.Campaign()
@@ -149,20 +149,20 @@ func (c *Core) forgetLeader() {
 	must(c.raft.ForgetLeader())
 	c.advance()
 	c.orphan = true
-	if m := c.ignored; m != nil && c.now-c.heard[c.id(m.From)] <= retryTicks {
+	if m := c.ignored; m != nil && c.now-c.lastContact[c.id(m.From)] <= retryTicks {
 		c.ignored = nil
 		c.Receive(*m)
 	}
 }
 
-// hear sets the timer by a message that the library has taken.
-func (c *Core) hear(m Message) {
-	c.heard[m.raft.GetFrom()] = c.now
+// observeMessage sets the timer by a message that the library has taken.
+func (c *Core) observeMessage(m Message) {
+	c.lastContact[m.raft.GetFrom()] = c.now
 	kind, current := m.raft.GetType(), m.raft.GetTerm() == c.status.Term
 	switch {
 	case current && (kind == pb.MsgApp || kind == pb.MsgHeartbeat || kind == pb.MsgSnap):
 		c.contact, c.orphan = c.now, false
-		c.standIn(SilenceTicks + 1)
+		c.campaignIn(SilenceTicks + 1)
 		c.status.Contacts++
 		c.status.Goal = cmp.Or(c.status.Goal, m.committed)
 	case kind == pb.MsgPreVote && c.status.Leader.Node != "":
@@ -172,10 +172,10 @@ func (c *Core) hear(m Message) {
 			c.Campaign() // the one with the head start is behind, and cannot win
 		} else {
 			c.orphan = false
-			c.standIn(retryTicks) // only once: it may never hear the answer
+			c.campaignIn(retryTicks) // only once: it may never hear the answer
 		}
 	case current && kind == pb.MsgVoteResp && m.raft.GetReject() && c.state == raft.StateCandidate:
-		c.standIn(retryTicks) // the votes may be split
+		c.campaignIn(retryTicks) // the votes may be split
 	}
 }
 
@@ -191,11 +191,11 @@ func (c *Core) observe(ready *raft.Ready) {
 	}
 	if c.status.Term != before.Term || c.status.Leads != before.Leads {
 		c.orphan, c.ignored = false, nil
-		c.standIn(SilenceTicks + 1)
+		c.campaignIn(SilenceTicks + 1)
 		// A vote leaves only when it is synced. Without a backoff, a voter with a slow disk
 		// would always answer an election that its candidate has already given up.
 		if c.state == raft.StateCandidate {
-			c.standIn((SilenceTicks + 1) << min(c.stood, maxBackoff))
+			c.campaignIn((SilenceTicks + 1) << min(c.stood, maxBackoff))
 			c.stood++
 		}
 	}
@@ -216,7 +216,7 @@ func (c *Core) HandOver(node string) error {
 	}
 	var best, furthest uint64
 	c.raft.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
-		if c.beat-c.heard[id] > retryTicks {
+		if c.beat-c.lastContact[id] > retryTicks {
 			p.Match = 0
 		}
 		if s := c.servers[id]; s != c.self && !p.IsLearner && (node == "" || node == s.Node) && (best == raft.None || p.Match > furthest) {

@@ -172,7 +172,7 @@ func (o *outline) trim(index uint64) {
 const (
 	cacheEntries = 64
 	cacheBytes   = 4 << 20
-	cacheLeast   = 2 // however large they are: so many are in flight
+	minCache     = 2 // however large they are: so many are in flight
 )
 
 // storage implements raft.Storage. It is ahead of the disk, which does no harm: the
@@ -196,7 +196,7 @@ func (s *storage) append(entries []*pb.Entry) []Entry {
 		must(s.add(unpacked[i]))
 		s.cache, s.cached = append(s.cache, e), s.cached+len(e.GetData())
 	}
-	for len(s.cache) > cacheEntries || s.cached > cacheBytes && len(s.cache) > cacheLeast {
+	for len(s.cache) > cacheEntries || s.cached > cacheBytes && len(s.cache) > minCache {
 		s.cached -= len(s.cache[0].GetData())
 		s.cache[0], s.cache = nil, s.cache[1:]
 	}

@@ -47,7 +47,7 @@ func TestConfigurationThatCannotBeReadIsDamage(t *testing.T) {
 
 	want := func(what string, err error) {
 		t.Helper()
-		if reason, odd := raftlog.QuarantineReason(err); !odd || !strings.Contains(reason, "the group's configuration in the shard file") {
+		if reason, corrupt := raftlog.QuarantineReason(err); !corrupt || !strings.Contains(reason, "the group's configuration in the shard file") {
 			t.Errorf("%s: %v", what, err)
 		}
 	}

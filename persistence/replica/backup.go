@@ -15,8 +15,8 @@ var ErrNotInLog = errors.New("the log does not have this entry")
 // Copy gives a checked copy of the shard file, with the index that it stands for. The
 // replica must have a store.
 func (r *Replica) Copy() (file io.ReadCloser, index uint64, size int64, err error) {
-	head, file, err := r.copies.open()
-	return file, head.Index, head.Size, err
+	header, file, err := r.copies.open()
+	return file, header.Index, header.Size, err
 }
 
 // Entries gives applied entries from first on: up to last, or about so many bytes. The

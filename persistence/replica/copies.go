@@ -39,7 +39,7 @@ type copies struct {
 	replica *Replica
 	dir     string
 
-	short shortage
+	lowSpace spaceWarning
 
 	making sync.Mutex // one copy at a time; taken before mu
 	mu     sync.Mutex
@@ -52,7 +52,7 @@ type copies struct {
 // and is either superseded or old.
 type fileCopy struct {
 	path    string
-	head    transport.SnapshotHeader
+	header  transport.SnapshotHeader
 	made    time.Time
 	readers int
 	until   time.Time // when the log behind it is no longer kept, unless more is read
@@ -75,7 +75,7 @@ func (c *copies) open() (transport.SnapshotHeader, io.ReadCloser, error) {
 		c.release(copied)
 		return transport.SnapshotHeader{}, nil, fmt.Errorf("open the copy: %w", err)
 	}
-	return copied.head, &sentFile{file: file, copies: c, copied: copied}, nil
+	return copied.header, &sentFile{file: file, copies: c, copied: copied}, nil
 }
 
 // recent is the latest copy with one more reader, nil if it is too old, or if the log
@@ -84,7 +84,7 @@ func (c *copies) recent() *fileCopy {
 	first, _ := c.replica.log.Bounds()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.latest == nil || time.Since(c.latest.made) > copyLife || c.latest.head.Index < first {
+	if c.latest == nil || time.Since(c.latest.made) > copyLife || c.latest.header.Index < first {
 		return nil
 	}
 	c.latest.readers++
@@ -101,7 +101,7 @@ func (c *copies) make() (*fileCopy, error) {
 	// flushes.
 	reserved, err := c.reserve()
 	if err != nil {
-		c.short.note(c.replica.logger, err)
+		c.lowSpace.note(c.replica.logger, err)
 		return nil, err
 	}
 	reserved.end()
@@ -111,19 +111,19 @@ func (c *copies) make() (*fileCopy, error) {
 	if err := store.WaitFlushed(ctx, store.Meta().GetIndex()); err != nil && c.replica.ctx.Err() != nil {
 		return nil, err
 	}
-	path, head, err := c.copyFile()
+	path, header, err := c.copyFile()
 	if err != nil {
 		return nil, err
 	}
 	info, err := os.Stat(path)
 	var at consensus.Snapshot
 	if err == nil {
-		at, err = snapshotOf(head)
+		at, err = snapshotOf(header)
 	}
 	if err != nil {
 		return nil, errors.Join(err, os.Remove(path))
 	}
-	copied := &fileCopy{path: path, made: time.Now(), readers: 1, head: transport.SnapshotHeader{Snapshot: at, Size: info.Size()}}
+	copied := &fileCopy{path: path, made: time.Now(), readers: 1, header: transport.SnapshotHeader{Snapshot: at, Size: info.Size()}}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.closed {
@@ -157,7 +157,7 @@ func (c *copies) reserve() (*reservation, error) {
 
 // copyFile copies the file, one shard at a time: copying uses all available
 // disk bandwidth, which commands need too.
-func (c *copies) copyFile() (path string, head *recordv1.ShardMeta, err error) {
+func (c *copies) copyFile() (path string, header *recordv1.ShardMeta, err error) {
 	slot := c.replica.host.copySlot
 	select {
 	case slot <- struct{}{}:
@@ -168,7 +168,7 @@ func (c *copies) copyFile() (path string, head *recordv1.ShardMeta, err error) {
 	// Reserve only now, so that waiting copies do not take space from the one
 	// being written.
 	reserved, err := c.reserve()
-	c.short.note(c.replica.logger, err)
+	c.lowSpace.note(c.replica.logger, err)
 	if err != nil {
 		return "", nil, err
 	}
@@ -183,7 +183,7 @@ func (c *copies) copyFile() (path string, head *recordv1.ShardMeta, err error) {
 // keep keeps the log after a copy that is being read. The caller holds mu.
 func (c *copies) keep(copied *fileCopy) {
 	copied.until = time.Now().Add(pinWhile)
-	c.pin(copied.head.Index)
+	c.pin(copied.header.Index)
 }
 
 // pin retains the log from an index on, and what the readers of older copies
@@ -191,11 +191,11 @@ func (c *copies) keep(copied *fileCopy) {
 func (c *copies) pin(index uint64) {
 	now := time.Now()
 	if c.latest != nil && c.latest.readers > 0 && now.Before(c.latest.until) {
-		index = min(index, c.latest.head.Index)
+		index = min(index, c.latest.header.Index)
 	}
 	for copied := range c.older {
 		if now.Before(copied.until) {
-			index = min(index, copied.head.Index)
+			index = min(index, copied.header.Index)
 		}
 	}
 	c.replica.log.Pin(index, now.Add(pinWhile))
@@ -212,7 +212,7 @@ func (c *copies) renew(copied *fileCopy) {
 	case !copied.slow:
 		copied.slow = true
 		c.replica.logger.Warn("sending a shard file is taking too long: the log is no longer retained for it, so the receiver may need another copy; increase the network bandwidth or reduce the load",
-			slog.Uint64("index", copied.head.Index), slog.Int64("bytes", copied.head.Size), slog.Duration("took", took))
+			slog.Uint64("index", copied.header.Index), slog.Int64("bytes", copied.header.Size), slog.Duration("took", took))
 	}
 }
 
@@ -229,7 +229,7 @@ func (c *copies) release(copied *fileCopy) {
 		c.remove(copied)
 	}
 	if len(c.older) == 0 && (c.latest == nil || c.latest.readers == 0) {
-		c.replica.log.Pin(copied.head.Index, time.Now().Add(pinAfter))
+		c.replica.log.Pin(copied.header.Index, time.Now().Add(pinAfter))
 	}
 }
 

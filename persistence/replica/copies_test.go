@@ -106,8 +106,8 @@ func sendTo(t *testing.T, g *group, o transport.Offer, content io.Reader) error 
 	return g.host.transport.SendSnapshot(t.Context(), g.self, o, content)
 }
 
-func offerFor(g *group, head transport.SnapshotHeader) transport.Offer {
-	return transport.Offer{Shard: g.key.Shard, Epoch: g.key.Epoch, LeaderTerm: g.view().Term, From: g.view().Leader, To: g.self, Head: head}
+func offerFor(g *group, header transport.SnapshotHeader) transport.Offer {
+	return transport.Offer{Shard: g.key.Shard, Epoch: g.key.Epoch, LeaderTerm: g.view().Term, From: g.view().Leader, To: g.self, Head: header}
 }
 
 func patientDials(config *Config) { config.Timing.Dial, config.Timing.RPC = timeout, timeout }
@@ -245,11 +245,11 @@ func TestSnapshotsReachOnlyTheirReplica(t *testing.T) {
 		"is at epoch 1":                func(o *transport.Offer) { o.Epoch++ },
 		"the sender announced":         func(o *transport.Offer) { o.Head.Index++ },
 	} {
-		head, content, err := r.snapshot()
+		header, content, err := r.snapshot()
 		if err != nil {
 			t.Fatal(err)
 		}
-		o := offerFor(r.group, head)
+		o := offerFor(r.group, header)
 		change(&o)
 		if err := errors.Join(sendTo(t, r.group, o, content), content.Close()); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want a refusal with %q", err, want)

@@ -93,19 +93,19 @@ func (h *Host) checkEnd(log *raftlog.Store) error {
 			continue
 		}
 		path := filepath.Join(dir, name)
-		head, err := persistence.Peek(path)
-		if err != nil || head.GetShard() != key.Shard || head.GetEpoch() != key.Epoch || head.GetReplicaGeneration() != key.Generation {
+		header, err := persistence.Peek(path)
+		if err != nil || header.GetShard() != key.Shard || header.GetEpoch() != key.Epoch || header.GetReplicaGeneration() != key.Generation {
 			continue
 		}
-		behind := log.Log(key, 0).Lags(head.GetIndex(), head.GetTerm())
-		if behind == "" {
+		lag := log.Log(key, 0).Lags(header.GetIndex(), header.GetTerm())
+		if lag == "" {
 			continue
 		}
 		if _, err := persistence.Verify(path, persistence.Config{
 			ClusterID: h.config.ClusterID, Shard: key.Shard, Epoch: key.Epoch, Generation: key.Generation,
-			Range: sharding.Range{First: head.GetRangeFirst(), Last: head.GetRangeLast()},
+			Range: sharding.Range{First: header.GetRangeFirst(), Last: header.GetRangeLast()},
 		}); err == nil {
-			return raftlog.Quarantinef("shard file %s is ahead of the log: %s", path, behind)
+			return raftlog.Quarantinef("shard file %s is ahead of the log: %s", path, lag)
 		}
 	}
 	return nil

@@ -24,7 +24,7 @@
 //
 // [Host.SetSplits] has each replica of a shard prepare two halves of its file, and the leader
 // seal the shard (split.go). Every replica that applies the seal starts the children from its
-// halves, and [Host.Retire] deletes the parent (birth.go).
+// halves, and [Host.Retire] deletes the parent (children.go).
 //
 // # Invariants
 //

@@ -46,7 +46,7 @@ type group struct {
 	members atomic.Pointer[consensus.Configuration]
 
 	receiving atomic.Pointer[reception] // nil: no snapshot is coming in
-	short     shortage                  // of room for one
+	lowSpace  spaceWarning              // of room for one
 
 	suspended  atomic.Bool            // it neither sends nor receives
 	hanging    atomic.Pointer[string] // what hangs, as the watchdog saw it last
@@ -77,7 +77,7 @@ func (h *Host) newGroup(key raftlog.Key, m machine, logger *slog.Logger) *group 
 	g := &group{
 		host: h, self: h.server(key.Generation), key: key, timing: h.config.Timing, logger: logger, machine: m,
 		committed: syncutil.NewQueue[applyTask](), sending: map[Server]bool{}, refused: map[Server]int64{},
-		flushes: flushWatch{born: time.Now()}, latest: view{stale: make(chan struct{})},
+		flushes: flushWatch{started: time.Now()}, latest: view{stale: make(chan struct{})},
 	}
 	g.members.Store(&consensus.Configuration{})
 	g.ctx, g.cancel = context.WithCancelCause(context.Background())
@@ -101,7 +101,7 @@ func (g *group) start(at consensus.Snapshot, bootstrap []Server) error {
 	g.do(func(*consensus.Core) { g.host.loop.groups[g.key.Shard] = g })
 	g.spawn(g.runApplier)
 	g.spawn(g.runTrimmer)
-	context.AfterFunc(g.ctx, g.sayGoodbye)
+	context.AfterFunc(g.ctx, g.announceExit)
 	return nil
 }
 
@@ -246,8 +246,8 @@ func (g *group) caughtUp() (ok bool, reason string) {
 	return true, ""
 }
 
-// sayGoodbye spares the followers the wait for a leader whose node stays connected.
-func (g *group) sayGoodbye() {
+// announceExit spares the followers the wait for a leader whose node stays connected.
+func (g *group) announceExit() {
 	var messages []transport.Envelope
 	for _, to := range g.members.Load().Without(g.self).All() {
 		messages = append(messages, transport.Envelope{Shard: g.key.Shard, Epoch: g.key.Epoch, Message: consensus.Message{From: g.self, To: to}})

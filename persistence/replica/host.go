@@ -45,7 +45,7 @@ type Host struct {
 	purges           chan func()     // see expireLogs
 	compactSlot      chan struct{}   // one is compacted
 	openedBefore     sync.Map        // of raftlog.Key; see quickOpen
-	halving          *pace.Pacer     // of all splits
+	splitPacer       *pace.Pacer     // of all splits
 	diskSpace        *diskSpace      // for files on their way
 	ctx              context.Context //nolint:containedctx // the host's life
 	cancel           context.CancelFunc
@@ -79,7 +79,7 @@ func NewHost(c Config) (*Host, error) {
 		diskSpace:   &diskSpace{ask: c.CheckSpace},
 		replicas:    map[uint32]*Replica{},
 	}
-	h.halving = pace.New(halvingShare, h.changes)
+	h.splitPacer = pace.New(splitCopyShare, h.changes)
 	if err := h.checkHeld(); err != nil {
 		return nil, fmt.Errorf("replica host: %w", err)
 	}
@@ -92,7 +92,7 @@ func NewHost(c Config) (*Host, error) {
 			return nil, fmt.Errorf("replica host: %w", err)
 		}
 		h.lost = loss
-		h.logger.Error("the shared log is damaged: all replicas of this node are quarantined", slog.Any("error", err))
+		h.logger.Error("the shared log is corrupt: all replicas of this node are quarantined", slog.Any("error", err))
 	}
 	h.ctx, h.cancel = context.WithCancel(context.Background())
 	h.loop = &loop{host: h, inbox: make(chan func(), inboxEvents), writes: syncutil.NewQueue[groupWrite](), groups: map[uint32]*group{}}
@@ -108,9 +108,9 @@ func NewHost(c Config) (*Host, error) {
 	return h, nil
 }
 
-// orClear is the advice for when the missing part of a data directory cannot be
+// clearAdvice is the advice for when the missing part of a data directory cannot be
 // brought back.
-const orClear = "or clear the whole data directory (never in a cluster of one node) so that the node rejoins and replicates from the others"
+const clearAdvice = "or clear the whole data directory (never in a cluster of one node) so that the node rejoins and replicates from the others"
 
 // checkHeld refuses a directory that has lost its log. It runs before anything
 // is recreated there, so that an operator can put the log back.
@@ -119,7 +119,7 @@ func (h *Host) checkHeld() error {
 	if !h.config.HeldLog || raftlog.Exists(dir, h.config.fs) || raftlog.HasFiles(dir) {
 		return nil
 	}
-	return fmt.Errorf("data directory %s has held data, but its log (%s) is gone, and with it this node's votes and acknowledged entries: the disk may not be mounted; bring the directory %s back in its latest state, %s", h.config.Dir, dir, logDir, orClear)
+	return fmt.Errorf("data directory %s has held data, but its log (%s) is gone, and with it this node's votes and acknowledged entries: the disk may not be mounted; bring the directory %s back in its latest state, %s", h.config.Dir, dir, logDir, clearAdvice)
 }
 
 // prepareDir makes the directories and removes what was left half-received.
@@ -145,13 +145,13 @@ func (h *Host) tempDir() string { return filepath.Join(h.config.Dir, tmpDir) }
 func (h *Host) Open(c ShardConfig) error { return h.open(c, nil) }
 
 // open is Open. With a half, a replica that has never existed begins with that file.
-func (h *Host) open(c ShardConfig, from *half) error {
+func (h *Host) open(c ShardConfig, from *childFile) error {
 	if err := c.validate(h.server(c.Generation)); err != nil {
 		return fmt.Errorf("open shard %d: %w", c.Shard, err)
 	}
 	logger := h.logger.With(slog.Any("shard", c.Shard), slog.Uint64("generation", c.Generation))
 	key := raftlog.Key{Shard: c.Shard, Epoch: c.Epoch, Generation: c.Generation}
-	r := &Replica{config: c, state: Opening, half: from}
+	r := &Replica{config: c, state: Opening, childFile: from}
 	r.group = h.newGroup(key, r, logger)
 	r.splitter = newSplitter(r)
 	r.copies = &copies{replica: r, dir: h.tempDir(), older: map[*fileCopy]struct{}{}}
@@ -161,7 +161,7 @@ func (h *Host) open(c ShardConfig, from *half) error {
 	}
 	err := r.begin()
 	if err == nil {
-		r.stand(Serving, "")
+		r.setState(Serving, "")
 		return nil
 	}
 	if failure := r.failure.Load(); failure != nil {
@@ -172,12 +172,12 @@ func (h *Host) open(c ShardConfig, from *half) error {
 		// Nothing is damaged: the replica waits for the binary that can read
 		// it.
 		r.failure.Store(&err)
-		r.stand(Failed, newer.Error())
+		r.setState(Failed, newer.Error())
 		logger.Error("replica not opened", slog.Any("error", newer))
 		return nil
 	}
-	if reason, odd := raftlog.QuarantineReason(err); odd {
-		r.stand(Quarantined, reason)
+	if reason, corrupt := raftlog.QuarantineReason(err); corrupt {
+		r.setState(Quarantined, reason)
 		logger.Error("replica quarantined", slog.String("reason", reason))
 		return nil
 	}

@@ -114,7 +114,7 @@ func damageMiddle(path string) error {
 	if err != nil {
 		return err
 	}
-	written := bytes.TrimRight(content, "\x00") // see aheadFS
+	written := bytes.TrimRight(content, "\x00") // see prefillFS
 	for i := range 16 {
 		content[len(written)/3+i] ^= 0xff
 	}
@@ -124,14 +124,14 @@ func damageMiddle(path string) error {
 func TestSlowDiskUnderTheLogIsWarnedOf(t *testing.T) {
 	t.Parallel()
 	var slow atomic.Bool
-	answers, said := make(chan struct{}), &told{}
+	answers, logs := make(chan struct{}), &told{}
 	fs := errorfs.Wrap(vfs.Default, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if slow.Load() && op.Kind == errorfs.OpFileSyncData {
 			<-answers
 		}
 		return nil
 	}))
-	log, err := raftlog.Open(t.TempDir(), fs, slog.New(slog.NewTextHandler(said, nil)))
+	log, err := raftlog.Open(t.TempDir(), fs, slog.New(slog.NewTextHandler(logs, nil)))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -144,7 +144,7 @@ func TestSlowDiskUnderTheLogIsWarnedOf(t *testing.T) {
 			t.Error(err)
 		}
 	}()
-	eventually(t, "a warning", func() bool { return said.count("slow disk") > 0 })
+	eventually(t, "a warning", func() bool { return logs.count("slow disk") > 0 })
 }
 
 func openTestLog(t *testing.T, dir string) *raftlog.Store {

@@ -32,9 +32,9 @@ type loop struct {
 	groups  map[uint32]*group
 	touched []*group // in this turn: those with group.touched set
 	ticks   uint64
-	// restless are the groups that need every tick. The others get several at once, so that an idle
+	// active are the groups that need every tick. The others get several at once, so that an idle
 	// node does not pull hundreds of cores through the CPU's caches at each tick.
-	restless map[*group]struct{}
+	active map[*group]struct{}
 }
 
 // groupWrite is a write on its way to the shared log.
@@ -56,7 +56,7 @@ func (l *loop) post(ctx context.Context, f func()) {
 func (l *loop) run() {
 	ticker := time.NewTicker(l.host.config.Timing.ElectionTimeout / consensus.SilenceTicks)
 	defer ticker.Stop()
-	l.ticks, l.restless = 1, map[*group]struct{}{}
+	l.ticks, l.active = 1, map[*group]struct{}{}
 	for {
 		select {
 		case f := <-l.inbox:
@@ -82,10 +82,10 @@ func (l *loop) tick() {
 	if l.ticks%consensus.QuiescentTicks == 0 {
 		l.stepAll(onlyTicks)
 	}
-	for g := range l.restless {
+	for g := range l.active {
 		l.step(g, onlyTicks)
 		if g.ctx.Err() != nil {
-			delete(l.restless, g)
+			delete(l.active, g)
 		}
 	}
 }
@@ -143,9 +143,9 @@ func (l *loop) finishTurn() {
 			continue
 		}
 		if g.core.Quiescent() {
-			delete(l.restless, g)
+			delete(l.active, g)
 		} else {
-			l.restless[g] = struct{}{}
+			l.active[g] = struct{}{}
 		}
 		out := g.core.Output()
 		g.show(g.core.Status(), now)

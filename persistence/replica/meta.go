@@ -139,7 +139,7 @@ func missing(dir string) error {
 	case len(beside) > 0:
 		return raftlog.Quarantinef("the directory %s is missing, though its log is there", dir)
 	}
-	return fmt.Errorf("the log remembers this node's replica of the meta group, but its directory %s is missing or empty: the disk may not be mounted; bring the directory back in its latest state, %s", above, orClear)
+	return fmt.Errorf("the log remembers this node's replica of the meta group, but its directory %s is missing or empty: the disk may not be mounted; bring the directory back in its latest state, %s", above, clearAdvice)
 }
 
 // ActiveFormat is the active format of a state.

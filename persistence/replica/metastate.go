@@ -101,12 +101,12 @@ func (m *Meta) install(path string, at consensus.Snapshot) error {
 const (
 	metaSnapshots = 2 // that are kept
 	stateFile     = "state.bin"
-	headFile      = "meta.json"
+	headerFile    = "meta.json"
 	unfinished    = ".tmp"
 )
 
-// metaHead is the content of headFile.
-type metaHead struct {
+// metaHeader is the content of headerFile.
+type metaHeader struct {
 	Index, Term        uint64
 	Configuration      consensus.StoredMembers
 	ConfigurationIndex uint64
@@ -128,14 +128,14 @@ func (m *Meta) save(s *metaState) error {
 	if err != nil {
 		return err
 	}
-	head, err := json.Marshal(metaHead{s.Index, s.Term, s.Configuration.Stored(), s.Configuration.Index, checksum(encoded)})
+	header, err := json.Marshal(metaHeader{s.Index, s.Term, s.Configuration.Stored(), s.Configuration.Index, checksum(encoded)})
 	if err != nil {
 		return err
 	}
 	dir := filepath.Join(m.dir, fmt.Sprintf("%d-%d-%d", s.Term, s.Index, time.Now().UnixMilli()))
 	temp := dir + unfinished
 	if err := cmp.Or(
-		durable.MkdirAll(temp, 0o750), writeSynced(filepath.Join(temp, stateFile), encoded), writeSynced(filepath.Join(temp, headFile), head), durable.SyncDir(temp),
+		durable.MkdirAll(temp, 0o750), writeSynced(filepath.Join(temp, stateFile), encoded), writeSynced(filepath.Join(temp, headerFile), header), durable.SyncDir(temp),
 	); err != nil {
 		return errors.Join(err, os.RemoveAll(temp))
 	}
@@ -183,7 +183,7 @@ func (m *Meta) newestSnapshot() (*metaState, error) {
 		if !raftlog.IsCorruptAtOpen(err) {
 			return s, wrap("snapshot "+dir, err)
 		}
-		m.logger.Warn("a snapshot of the meta group is damaged", slog.String("folder", dir), slog.Any("error", err))
+		m.logger.Warn("a snapshot of the meta group is corrupt", slog.String("dir", dir), slog.Any("error", err))
 	}
 	if len(dirs) > 0 && !m.logIsComplete() {
 		return nil, raftlog.Quarantinef("no snapshot of the meta group can be read")
@@ -192,19 +192,19 @@ func (m *Meta) newestSnapshot() (*metaState, error) {
 }
 
 func (m *Meta) readSnapshot(dir string) (*metaState, error) {
-	encoded, err := os.ReadFile(filepath.Join(dir, headFile))
+	encoded, err := os.ReadFile(filepath.Join(dir, headerFile))
 	if err != nil {
 		return nil, err
 	}
-	var head metaHead
-	unreadable := json.Unmarshal(encoded, &head)
-	members, err := head.Configuration.Members()
-	if unreadable != nil || err != nil || head.CRC == nil || !strings.HasPrefix(filepath.Base(dir), fmt.Sprintf("%d-%d-", head.Term, head.Index)) {
-		return nil, raftlog.Quarantinef("%s is invalid", headFile)
+	var header metaHeader
+	unreadable := json.Unmarshal(encoded, &header)
+	members, err := header.Configuration.Members()
+	if unreadable != nil || err != nil || header.CRC == nil || !strings.HasPrefix(filepath.Base(dir), fmt.Sprintf("%d-%d-", header.Term, header.Index)) {
+		return nil, raftlog.Quarantinef("%s is invalid", headerFile)
 	}
-	content, err := m.readState(filepath.Join(dir, stateFile), head.CRC)
-	configuration := consensus.Configuration{Index: head.ConfigurationIndex, Members: members}
-	return &metaState{consensus.Snapshot{Index: head.Index, Term: head.Term, Configuration: configuration}, content}, err
+	content, err := m.readState(filepath.Join(dir, stateFile), header.CRC)
+	configuration := consensus.Configuration{Index: header.ConfigurationIndex, Members: members}
+	return &metaState{consensus.Snapshot{Index: header.Index, Term: header.Term, Configuration: configuration}, content}, err
 }
 
 // readState reads a file with a state, and checks its sum unless that is nil.

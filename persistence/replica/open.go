@@ -65,7 +65,7 @@ func (r *Replica) open() error {
 
 // openStore opens the shard file, or creates it for a replica that has no history.
 func (r *Replica) openStore() error {
-	newborn, err := r.moveIn()
+	created, err := r.adoptChildFile()
 	if err != nil {
 		return err
 	}
@@ -81,7 +81,7 @@ func (r *Replica) openStore() error {
 		return raftlog.Quarantinef("the log of shard file %s is missing, so this replica's votes are lost", config.Path)
 	case exists:
 		config.QuickOpen = r.host.quickOpen(r.key)
-		if newborn {
+		if created {
 			config.QuickOpen = 1 // commands are waiting, and the halving has verified it
 		}
 		r.store, err = persistence.Open(config)

@@ -37,7 +37,7 @@ func (h *Host) checkOwner(log *raftlog.Store, dir string) (claim func(), err err
 		return write, nil
 	case self:
 		if err := h.config.CheckSpace(takeOverBytes); err != nil {
-			return nil, fmt.Errorf("data directory %s is of an older version of the program, and there is not enough free space to convert it: %s; free some space, or start the older version again", h.config.Dir, err.Error())
+			return nil, fmt.Errorf("data directory %s is of an older version of Writ, and there is not enough free space to convert it: %s; free some space, or start the older version again", h.config.Dir, err.Error())
 		}
 		return func() {
 			write()

@@ -21,7 +21,7 @@ func newTransport(h *Host) *transport.Transport {
 type peerHandler struct{ host *Host }
 
 // Inspect implements transport.Handler.
-func (p peerHandler) Inspect(e transport.Envelope) error { return p.host.rollbackDetector.hear(e) }
+func (p peerHandler) Inspect(e transport.Envelope) error { return p.host.rollbackDetector.observe(e) }
 
 // Receive implements transport.Handler.
 func (p peerHandler) Receive(ctx context.Context, messages []transport.Envelope) {
@@ -38,6 +38,6 @@ func (p peerHandler) Lost(node string) {
 
 // Preamble implements transport.Handler.
 func (p peerHandler) Preamble(to Server) func() (transport.Envelope, bool) {
-	var sent stampsSaid
-	return func() (transport.Envelope, bool) { return p.host.rollbackDetector.tell(to, &sent) }
+	var sent stampsSent
+	return func() (transport.Envelope, bool) { return p.host.rollbackDetector.announce(to, &sent) }
 }

@@ -85,7 +85,7 @@ type Replica struct {
 	opened     atomic.Pointer[persistence.Store]
 	copies     *copies
 	splitter   *splitter
-	half       *half        // what it is born from, if it is a child; else nil
+	childFile  *childFile   // what it is born from, if it is a child; else nil
 	checked    atomic.Int64 // see Checked
 	packFailed time.Time    // of the host's maintenance
 	closing    func() error // once
@@ -176,8 +176,8 @@ func (r *Replica) Ready() (ok bool, reason string) {
 	}
 	ok, reason = r.caughtUp()
 	if ok {
-		r.short.over()
-	} else if why := r.short.why(); why != "" {
+		r.lowSpace.over()
+	} else if why := r.lowSpace.why(); why != "" {
 		reason += "; " + why
 	}
 	switch {
@@ -222,13 +222,13 @@ func (r *Replica) storeConfig() persistence.Config {
 
 // fail takes the replica out of its group. It does not block.
 func (r *Replica) fail(err error) {
-	r.stand(Failed, err.Error())
+	r.setState(Failed, err.Error())
 	r.group.fail(err)
 }
 
-// stand changes the state, unless it is final. A failed replica can still turn
+// setState changes the state, unless it is final. A failed replica can still turn
 // out to be damaged.
-func (r *Replica) stand(s State, reason string) {
+func (r *Replica) setState(s State, reason string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.state != Quarantined && (r.state != Failed || s == Quarantined) {

@@ -54,9 +54,9 @@ const (
 	// stampShard marks an envelope that has the sender's and the receiver's stamp in the
 	// place of their generations.
 	stampShard = metaShard - 1
-	// stampEvery is the interval between two stamps, unless the node votes.
-	stampEvery = 100 * time.Millisecond
-	breaksKept = 16
+	// stampInterval is the interval between two stamps, unless the node votes.
+	stampInterval = 100 * time.Millisecond
+	maxBreaks     = 16
 )
 
 // load reads the stamps of an opened log.
@@ -85,11 +85,11 @@ func (w *rollbackDetector) stage(b raftlog.Batch, votes bool) (last uint64) {
 	defer w.mu.Unlock()
 	s := &w.stamps
 	// A stamp tells that the format is active sooner than the meta group does after a start.
-	if (votes || time.Since(w.stamped) >= stampEvery) && (s.Last > 0 || w.host.ActiveFormat() >= format.Backups) {
+	if (votes || time.Since(w.stamped) >= stampInterval) && (s.Last > 0 || w.host.ActiveFormat() >= format.Backups) {
 		now := time.Now()
 		next := max(s.Last+1, uint64(max(now.UnixMilli(), 0)))
 		if w.stamped.IsZero() {
-			s.Breaks = append(s.Breaks[max(0, len(s.Breaks)+1-breaksKept):], [2]uint64{s.Last, next})
+			s.Breaks = append(s.Breaks[max(0, len(s.Breaks)+1-maxBreaks):], [2]uint64{s.Last, next})
 		}
 		s.Last, w.stamped, w.unsaved = next, now, true
 	}
@@ -101,17 +101,17 @@ func (w *rollbackDetector) stage(b raftlog.Batch, votes bool) (last uint64) {
 	return s.Last
 }
 
-// stampsSaid is what a connection has said so far.
-type stampsSaid struct {
+// stampsSent is what a connection has said so far.
+type stampsSent struct {
 	opened bool
 	stamp  uint64
 }
 
-// tell returns an envelope with the stamps, if a connection has not said them yet.
-func (w *rollbackDetector) tell(to Server, before *stampsSaid) (e transport.Envelope, ok bool) {
+// announce returns an envelope with the stamps, if a connection has not said them yet.
+func (w *rollbackDetector) announce(to Server, before *stampsSent) (e transport.Envelope, ok bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	now := stampsSaid{opened: true}
+	now := stampsSent{opened: true}
 	if w.cleared[to.Node] { // else a copy would overwrite the memory that convicts it
 		now.stamp = w.synced
 	}
@@ -128,8 +128,8 @@ func (w *rollbackDetector) tell(to Server, before *stampsSaid) (e transport.Enve
 	}}, true
 }
 
-// hear takes in an envelope if it has stamps. After an error the log has failed.
-func (w *rollbackDetector) hear(e transport.Envelope) error {
+// observe takes in an envelope if it has stamps. After an error the log has failed.
+func (w *rollbackDetector) observe(e transport.Envelope) error {
 	if e.Shard != stampShard || w.host == nil || w.host.log == nil {
 		return nil
 	}

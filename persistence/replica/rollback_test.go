@@ -36,7 +36,7 @@ func TestRollbackDetectorKnowsItsOwnStamps(t *testing.T) {
 			if first {
 				h.rollbackDetector.stamps.Last = c.last
 				h.rollbackDetector.commit(h.log.NewBatch(), nil)
-			} else if err := h.rollbackDetector.hear(transport.Envelope{Shard: stampShard, Message: consensus.Message{To: Server{Generation: c.remembered}}}); raftlog.IsCorrupt(err) != c.copied {
+			} else if err := h.rollbackDetector.observe(transport.Envelope{Shard: stampShard, Message: consensus.Message{To: Server{Generation: c.remembered}}}); raftlog.IsCorrupt(err) != c.copied {
 				t.Errorf("%s: %v", name, err)
 			}
 			_ = h.log.Close() // it repeats the finding

@@ -10,8 +10,8 @@ const (
 	// roundRecords is how many records in flight make a node busy. Below that nothing
 	// waits: a lone command would only lose time behind the event of the one before.
 	roundRecords = 4
-	// roundWaitMax bounds what a slow shard, or one without a majority, costs the others.
-	roundWaitMax = 10 * time.Millisecond
+	// maxRoundWait bounds what a slow shard, or one without a majority, costs the others.
+	maxRoundWait = 10 * time.Millisecond
 )
 
 // rounds is group commit across the shards that a node leads. On a busy node they propose
@@ -41,7 +41,7 @@ func (r *rounds) join(take func() *batch) *batch {
 	}
 	if r.next == nil && r.current.records >= roundRecords {
 		next := &round{begun: make(chan struct{})}
-		next.overdue = time.AfterFunc(roundWaitMax, func() {
+		next.overdue = time.AfterFunc(maxRoundWait, func() {
 			r.mu.Lock()
 			defer r.mu.Unlock()
 			if r.next == next {

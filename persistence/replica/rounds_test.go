@@ -41,8 +41,8 @@ func TestRounds(t *testing.T) {
 			join(roundRecords)
 			r.answered(<-proposed)
 		}
-		if waited := time.Since(began); waited != roundWaitMax {
-			t.Errorf("waited %v behind entries that are never answered, want %v", waited, roundWaitMax)
+		if waited := time.Since(began); waited != maxRoundWait {
+			t.Errorf("waited %v behind entries that are never answered, want %v", waited, maxRoundWait)
 		}
 	})
 }

@@ -120,13 +120,13 @@ func (h *Host) salvageShard(r *Remains, path, to string) error {
 	if err != nil {
 		return err
 	}
-	head := store.Meta()
-	if head.GetClusterId() != h.config.ClusterID {
-		return errors.Join(raftlog.Quarantinef("it belongs to cluster %s", head.GetClusterId()), store.Close())
+	header := store.Meta()
+	if header.GetClusterId() != h.config.ClusterID {
+		return errors.Join(raftlog.Quarantinef("it belongs to cluster %s", header.GetClusterId()), store.Close())
 	}
-	key := raftlog.Key{Shard: head.GetShard(), Epoch: head.GetEpoch(), Generation: head.GetReplicaGeneration()}
+	key := raftlog.Key{Shard: header.GetShard(), Epoch: header.GetEpoch(), Generation: header.GetReplicaGeneration()}
 	found := ShardRemains{Shard: key.Shard, File: to}
-	found.End, err = h.replay(key, consensus.Snapshot{Index: head.GetIndex(), Term: head.GetTerm()}, func(e consensus.Entry, committed bool) (err error) {
+	found.End, err = h.replay(key, consensus.Snapshot{Index: header.GetIndex(), Term: header.GetTerm()}, func(e consensus.Entry, committed bool) (err error) {
 		switch {
 		case e.Kind != consensus.KindCommand:
 		case committed:
@@ -153,8 +153,8 @@ func (s *ShardRemains) applyUncommitted(store persistence.Orphan, e consensus.En
 		return err
 	}
 	for _, record := range entry.GetRecords() {
-		for _, row := range record.GetCommit().GetRows() {
-			row.Salvaged = recordv1.Row_ITSELF
+		for _, event := range record.GetCommit().GetRows() {
+			event.Salvaged = recordv1.Row_ITSELF
 		}
 	}
 	marked, err := proto.MarshalOptions{Deterministic: true}.Marshal(entry)

@@ -55,11 +55,11 @@ func (h *Host) seedShard(key raftlog.Key, file string) error {
 	if err != nil {
 		return err
 	}
-	head, err := store.Rehome(h.config.ClusterID, key.Epoch, key.Generation, consensus.Members{Voters: []Server{h.server(key.Generation)}}.Encode())
+	header, err := store.Rehome(h.config.ClusterID, key.Epoch, key.Generation, consensus.Members{Voters: []Server{h.server(key.Generation)}}.Encode())
 	if err = errors.Join(err, store.Close()); err != nil {
 		return err
 	}
-	h.seedLog(key, head.GetIndex(), head.GetTerm())
+	h.seedLog(key, header.GetIndex(), header.GetTerm())
 	return os.Rename(file, h.shardPath(key))
 }
 

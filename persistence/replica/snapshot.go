@@ -62,14 +62,14 @@ func (g *group) sendSnapshot(to Server, term uint64, refused int64) (int64, erro
 			return refused, err
 		}
 	}
-	head, content, err := g.machine.snapshot()
+	header, content, err := g.machine.snapshot()
 	if err != nil {
 		return 0, err
 	}
 	defer content.Close()
-	o.Head = head
+	o.Head = header
 	if err := g.host.transport.SendSnapshot(ctx, to, o, content); err != nil {
-		return head.Size, err
+		return header.Size, err
 	}
 	return 0, nil
 }
@@ -101,7 +101,7 @@ func (g *group) receive(o *transport.Incoming) (err error) {
 	on := &reception{size: o.Head.Size}
 	if g.key.Shard != metaShard { // that one is small, and a node with a full disk needs it too
 		on.reserved, err = g.host.diskSpace.reserve(on.size)
-		g.short.note(g.logger, err)
+		g.lowSpace.note(g.logger, err)
 		if err != nil {
 			return err
 		}

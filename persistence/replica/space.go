@@ -56,12 +56,12 @@ func (p *reservation) end() {
 	p.left = 0
 }
 
-// shortage records why there is no space for a replica's file, so that it is
+// spaceWarning records why there is no space for a replica's file, so that it is
 // logged once although the leader keeps retrying.
-type shortage struct{ reason atomic.Pointer[string] }
+type spaceWarning struct{ reason atomic.Pointer[string] }
 
 // note records the result of an attempt.
-func (s *shortage) note(logger *slog.Logger, err error) {
+func (s *spaceWarning) note(logger *slog.Logger, err error) {
 	if err == nil {
 		if s.reason.Swap(nil) != nil {
 			logger.Info("there is enough disk space for the shard file again")
@@ -75,7 +75,7 @@ func (s *shortage) note(logger *slog.Logger, err error) {
 }
 
 // why is the reason, "" for none.
-func (s *shortage) why() string {
+func (s *spaceWarning) why() string {
 	if reason := s.reason.Load(); reason != nil {
 		return *reason
 	}
@@ -83,4 +83,4 @@ func (s *shortage) why() string {
 }
 
 // over is called when the file is not needed any more.
-func (s *shortage) over() { s.reason.Store(nil) }
+func (s *spaceWarning) over() { s.reason.Store(nil) }

@@ -91,8 +91,8 @@ func TestFilesAreSentWhenThereIsSpace(t *testing.T) {
 		if names := filesIn(t, filepath.Join(c.dirs[c.nodes[node]], tmpDir)); len(names) != 0 {
 			t.Errorf("%s: left are %v", c.nodes[node], names)
 		}
-		const said = "not enough disk space to transfer a shard file; retrying"
-		if got := log.count(said); got != node+1 {
+		const peer = "not enough disk space to transfer a shard file; retrying"
+		if got := log.count(peer); got != node+1 {
 			t.Errorf("it is said %d times that there is no room, want %d", got, node+1)
 		}
 		if log.count(c.nodes[node]+" is full") == 0 {

@@ -18,8 +18,8 @@ import (
 )
 
 const (
-	// halvingShare is the part of one CPU that halving may use while the node is busy.
-	halvingShare = 0.125
+	// splitCopyShare is the part of one CPU that halving may use while the node is busy.
+	splitCopyShare = 0.125
 	// What is not flushed at the seal is written while commands wait. So a replica flushes often
 	// once its halves are ready, and more often when the seal is near.
 	readyFlush   = 250 * time.Millisecond
@@ -68,8 +68,8 @@ const (
 	SplitCopying SplitPhase = "copying"
 	SplitReady   SplitPhase = "ready"
 	SplitSealed  SplitPhase = "sealed"
-	// SplitBorn: this node's replicas of the children exist.
-	SplitBorn SplitPhase = "born"
+	// SplitCreated: this node's replicas of the children exist.
+	SplitCreated SplitPhase = "born"
 )
 
 // SplitStatus describes a replica's part in the split of its shard.
@@ -151,7 +151,7 @@ type splitter struct {
 	// retiring is since when only a backup keeps the replica.
 	retiring time.Time
 
-	halves *persistence.Halving // of the goroutine; nil unless they are ready
+	childFiles *persistence.Halving // of the goroutine; nil unless they are ready
 }
 
 func newSplitter(r *Replica) *splitter {
@@ -190,7 +190,7 @@ func (s *splitter) noticeSeal() {
 // start has the goroutine look at what is to do. The caller holds mu.
 func (s *splitter) start() {
 	syncutil.Signal(s.wake)
-	if !s.running && s.status.Phase != SplitBorn {
+	if !s.running && s.status.Phase != SplitCreated {
 		s.running = true
 		s.replica.spawn(s.run)
 	}
@@ -243,7 +243,7 @@ func (s *splitter) run() {
 func (s *splitter) ends() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.running = s.status.Phase != SplitBorn && (s.status.Phase != NotSplitting || s.wanted != nil || s.unsealed.Err() != nil)
+	s.running = s.status.Phase != SplitCreated && (s.status.Phase != NotSplitting || s.wanted != nil || s.unsealed.Err() != nil)
 	return !s.running
 }
 
@@ -257,7 +257,7 @@ func (s *splitter) step() (rest time.Duration, err error) {
 		s.discard()
 		s.report(func(st *SplitStatus) { *st = SplitStatus{} })
 		return 0, nil
-	case s.halves == nil:
+	case s.childFiles == nil:
 		s.report(func(st *SplitStatus) { st.Phase, st.Percent = SplitCopying, 0 })
 		if err := s.prepare(wanted.children()); err != nil {
 			return 0, err
@@ -274,23 +274,23 @@ func (s *splitter) step() (rest time.Duration, err error) {
 }
 
 func (s *splitter) discard() {
-	if s.halves != nil {
-		s.halves.Abort()
-		s.halves = nil
+	if s.childFiles != nil {
+		s.childFiles.Abort()
+		s.childFiles = nil
 	}
 }
 
 // flush brings the halves up to date. They are lost if that fails.
 func (s *splitter) flush() error {
-	err := s.halves.Sync()
+	err := s.childFiles.Sync()
 	if err != nil {
-		s.halves = nil
+		s.childFiles = nil
 		s.report(func(st *SplitStatus) { st.Phase, st.Percent = SplitCopying, 0 })
 	}
 	return err
 }
 
-func (s *splitter) halfPath(child uint32) string {
+func (s *splitter) childPath(child uint32) string {
 	return filepath.Join(s.replica.host.tempDir(), fmt.Sprintf("half-%d-%d.db", child, s.replica.key.Generation))
 }
 
@@ -304,19 +304,19 @@ func (s *splitter) prepare(children [2]persistence.Child) error {
 	}
 	defer reserved.end()
 	for i := range children {
-		children[i].Path = s.halfPath(children[i].Shard)
+		children[i].Path = s.childPath(children[i].Shard)
 	}
-	halves, err := r.store.BeginHalving(children)
+	childFiles, err := r.store.BeginHalving(children)
 	if err != nil {
 		return err
 	}
 	resumed := time.Now()
-	if err := halves.Copy(r.ctx, func() error {
-		written := halves.Bytes()
+	if err := childFiles.Copy(r.ctx, func() error {
+		written := childFiles.Bytes()
 		reserved.use(min(written, live) - (live - reserved.left))
 		_, grown := r.store.FileBytes()
 		s.report(func(st *SplitStatus) { st.Percent = max(st.Percent, uint32(99*min(written, grown)/max(grown, 1))) })
-		_ = r.host.halving.Throttle(s.unsealed, time.Since(resumed)) // it fails at the seal
+		_ = r.host.splitPacer.Throttle(s.unsealed, time.Since(resumed)) // it fails at the seal
 		resumed = time.Now()
 		if wanted, _ := s.order(); wanted == nil && r.store.Seal() == nil {
 			return errSplitCancelled
@@ -325,7 +325,7 @@ func (s *splitter) prepare(children [2]persistence.Child) error {
 	}); err != nil {
 		return err
 	}
-	s.halves = halves
+	s.childFiles = childFiles
 	return nil
 }
 

@@ -78,7 +78,7 @@ func (s *splitting) split(nodes ...string) {
 	s.tell(false, nodes...)
 	s.await(SplitReady, nodes...)
 	s.tell(true, nodes...)
-	s.await(SplitBorn, nodes...)
+	s.await(SplitCreated, nodes...)
 }
 
 // kill ends a node without a flush, and frees its directory.
@@ -279,7 +279,7 @@ func TestBarrierBehindTheSeal(t *testing.T) {
 			t.Errorf("call %d behind the seal: %v", i, err)
 		}
 	}
-	s.await(SplitBorn, s.nodes...) // although nobody has prepared halves
+	s.await(SplitCreated, s.nodes...) // although nobody has prepared halves
 	s.wantChildren(0)
 }
 
@@ -364,7 +364,7 @@ func crashAt(t *testing.T, point fault.Name, who string) {
 	}
 	s.restart(victims...)
 	s.tell(true, victims...)
-	s.await(SplitBorn, s.nodes...)
+	s.await(SplitCreated, s.nodes...)
 	w.await(t)
 	w.stop()
 	s.wantChildren(w.done.Load())
@@ -388,7 +388,7 @@ func TestSealArrivesInASnapshot(t *testing.T) {
 		}
 	}
 	s.restart("c")
-	s.await(SplitBorn, "c")
+	s.await(SplitCreated, "c")
 	s.wantChildren(w.done.Load())
 }
 
@@ -401,7 +401,7 @@ func TestNodeMissesASplit(t *testing.T) {
 	w.await(t)
 	s.stops.Store("c", fault.ChildSeeded)
 	s.tell(true, s.nodes...)
-	s.await(SplitBorn, "a", "b")
+	s.await(SplitCreated, "a", "b")
 	eventually(t, "a seeded log", func() bool { _, ok := s.stopped.Load("c"); return ok })
 	s.kill("c")
 	w.await(t)
@@ -427,7 +427,7 @@ func TestChildIsBornOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.restart("c")
-	s.await(SplitBorn, "c")
+	s.await(SplitCreated, "c")
 	h = s.host("c")
 	if h.Replica(1).Status().State != Quarantined || h.Replica(2) != nil {
 		t.Errorf("the child without a file: %+v; the dropped one: %v", h.Replica(1).Status(), h.Replica(2))

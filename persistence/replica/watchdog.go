@@ -106,7 +106,7 @@ func (g *group) watch(log time.Duration, stuck bool) {
 	case leave && !suspended:
 		g.suspended.Store(true)
 		g.logger.Error("the replica is suspended until its disk responds")
-		g.sayGoodbye()
+		g.announceExit()
 		if l := g.leadership.Load(); l != nil {
 			l.end(errSuspended)
 		}
@@ -136,11 +136,11 @@ func (g *group) hangs() string {
 // for its slot, and when it started writing. Times are nanoseconds since born,
 // or 0 if not applicable.
 type flushWatch struct {
-	born             time.Time
+	started          time.Time
 	waiting, writing atomic.Int64
 }
 
-func (f *flushWatch) now() int64 { return int64(time.Since(f.born)) }
+func (f *flushWatch) now() int64 { return int64(time.Since(f.started)) }
 func (f *flushWatch) due()       { f.waiting.Store(f.now()) }
 func (f *flushWatch) end()       { f.writing.Store(0) }
 

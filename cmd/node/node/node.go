@@ -276,7 +276,7 @@ func (n *Node) openGateway() (err error) {
 	}
 	if n.server, err = gateway.NewServer(gateway.ServerConfig{
 		Position: n.local.Position,
-		Entity:   n.entities, Node: nodes, Mesh: n.local.Mesh, Observe: n.metrics.ObserveGRPC, Credentials: n.keys.Credentials, Secret: n.keys.Secret, Orders: n.auditLog, Limits: limits, Logger: n.log,
+		Entity:   n.entities, Node: nodes, Mesh: n.local.Mesh, Observe: n.metrics.ObserveGRPC, Credentials: n.keys.Credentials, Secret: n.keys.Secret, AuditLog: n.auditLog, Limits: limits, Logger: n.log,
 	}); err != nil {
 		return err
 	}

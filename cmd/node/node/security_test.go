@@ -120,7 +120,7 @@ func (g guarded) method(t *testing.T, conn *grpc.ClientConn, m protoreflect.Meth
 		refused = append(refused, "statements", "shop@acme", "portal@other", "reader", "viewer", "admin@acme")
 	case right == auth.View:
 		refused = append(refused, "shop", "portal")
-	case right == auth.OrderLanes:
+	case right == auth.ManageLanes:
 		refused = append(refused, "shop", "viewer")
 	default:
 		refused = append(refused, "shop", "viewer", "lanes")

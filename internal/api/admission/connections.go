@@ -30,9 +30,9 @@ const (
 	// Anonymous connections get one in spareShare of the process's open files beyond the limit.
 	// A fixed minimum would let them take the last ones of a process that has few.
 	spareShare, maxSpare = 16, 1024
-	// greeting is the least that a client says in gRPC's handshake, in bytes: HTTP/2's
+	// handshakeBytes is the least that a client says in gRPC's handshake, in bytes: HTTP/2's
 	// preface and the head of one frame.
-	greeting = 24 + 9
+	handshakeBytes = 24 + 9
 )
 
 // Connections bounds the open connections of one protocol so that no caller can
@@ -194,14 +194,14 @@ func (cs *Connections) idlest(atLeast int) (idlest *Conn) {
 	return idlest
 }
 
-// HangUp closes the connections whose handshake is not over, and all that still come:
+// StopAccepting closes the connections whose handshake is not over, and all that still come:
 // gRPC's stop waits for them first, and answers old connections meanwhile.
-func (cs *Connections) HangUp() {
+func (cs *Connections) StopAccepting() {
 	var silent []*Conn
 	cs.mu.Lock()
 	cs.stopping = true
 	for e := cs.anonymous.Front(); e != nil; e = e.Next() {
-		if c, _ := e.Value.(*Conn); c.heard.Load() < greeting {
+		if c, _ := e.Value.(*Conn); c.bytesRead.Load() < handshakeBytes {
 			silent = append(silent, c)
 		}
 	}
@@ -229,7 +229,7 @@ type Conn struct {
 	set    *Connections
 	opened time.Time
 
-	heard      atomic.Int64 // bytes, counted until the handshake is over
+	bytesRead  atomic.Int64 // bytes, counted until the handshake is over
 	identified atomic.Bool
 	calls      atomic.Int64
 	lastUsed   atomic.Int64 // a duration since opened
@@ -372,8 +372,8 @@ func (c *Conn) expire() {
 // Read reads from the connection.
 func (c *Conn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
-	if c.heard.Load() < greeting {
-		c.heard.Add(int64(n))
+	if c.bytesRead.Load() < handshakeBytes {
+		c.bytesRead.Add(int64(n))
 	}
 	return n, err
 }

@@ -35,9 +35,9 @@ func isClosed(c *Conn) bool {
 	}
 }
 
-func newConnections(t *testing.T, most int) (set *Connections, accept func() *Conn) {
+func newConnections(t *testing.T, limit int) (set *Connections, accept func() *Conn) {
 	t.Helper()
-	set = NewConnections(apilimits.Limits{Connections: most, ConnectionStreams: 16}, mustParse(t, `{"a": "acme", "b": "beta"}`))
+	set = NewConnections(apilimits.Limits{Connections: limit, ConnectionStreams: 16}, mustParse(t, `{"a": "acme", "b": "beta"}`))
 	return set, func() *Conn {
 		c, err := set.Listen(dialer{}).Accept()
 		if err != nil {

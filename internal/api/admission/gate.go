@@ -20,9 +20,9 @@ import (
 // It never makes a caller wait: a queue here would only hide the overload.
 type Gate struct {
 	what     string
-	callsMax int
-	bytesMax int64
-	// callsMax follows from the limit with this name and value.
+	maxCalls int
+	maxBytes int64
+	// maxCalls follows from the limit with this name and value.
 	limit      string
 	limitValue int
 	// byteShare is the factor of the fair share of bytes.
@@ -62,11 +62,11 @@ const (
 	// version may take up. They may wait long, and for something that may never come:
 	// without a bound of their own they would keep commands out.
 	waitShare = 4
-	// tenantBytesMax keeps one tenant's requests, local and forwarded together, below
+	// maxTenantBytes keeps one tenant's requests, local and forwarded together, below
 	// what a single shard accepts with the default limits (entities.ShardBytes).
-	tenantBytesMax = 24 << 20
-	// tenantsKept is the number of idle tenants whose counters are kept.
-	tenantsKept = 1024
+	maxTenantBytes = 24 << 20
+	// maxIdleTenants is the number of idle tenants whose counters are kept.
+	maxIdleTenants = 1024
 	// rateBurst is how much of its rate a tenant may use at once.
 	rateBurst = time.Second
 )
@@ -84,16 +84,16 @@ func waitsForVersion(request proto.Message) bool {
 
 func newGate(what string, limits apilimits.Limits, credentials *auth.Credentials) *Gate {
 	return &Gate{
-		what: what, callsMax: limits.InFlight, bytesMax: limits.InFlightBytes, limit: "gateway.InFlight", limitValue: limits.InFlight,
-		byteShare: fairShare, credentials: credentials, tenants: map[string]*tenantLoad{}, forgetAt: tenantsKept,
+		what: what, maxCalls: limits.InFlight, maxBytes: limits.InFlightBytes, limit: "gateway.InFlight", limitValue: limits.InFlight,
+		byteShare: fairShare, credentials: credentials, tenants: map[string]*tenantLoad{}, forgetAt: maxIdleTenants,
 	}
 }
 
 // ForClients returns a gate for the commands and reads of clients.
 func ForClients(limits apilimits.Limits, credentials *auth.Credentials) *Gate {
 	a := newGate("client calls", limits, credentials)
-	// With this factor a single tenant gets tenantBytesMax, unless its fair share is less.
-	a.byteShare = min(fairShare, tenantBytesMax/float64(max(1, limits.InFlightBytes-tenantBytesMax)))
+	// With this factor a single tenant gets maxTenantBytes, unless its fair share is less.
+	a.byteShare = min(fairShare, maxTenantBytes/float64(max(1, limits.InFlightBytes-maxTenantBytes)))
 	return a
 }
 
@@ -114,8 +114,8 @@ func ForLists(limits apilimits.Limits, credentials *auth.Credentials) *Gate {
 func ForStreams(limits apilimits.Limits, credentials *auth.Credentials) *Gate {
 	a := newGate("streams of changes", limits, credentials)
 	a.streams = true
-	if maximum := max(1, limits.ConnectionStreams/4*3); maximum < a.callsMax {
-		a.callsMax, a.limit, a.limitValue = maximum, "gateway.ConnectionStreams", limits.ConnectionStreams
+	if maximum := max(1, limits.ConnectionStreams/4*3); maximum < a.maxCalls {
+		a.maxCalls, a.limit, a.limitValue = maximum, "gateway.ConnectionStreams", limits.ConnectionStreams
 	}
 	return a
 }
@@ -147,13 +147,13 @@ func (a *Gate) Enter(ctx context.Context, tenant string, request proto.Message) 
 
 // EnterSized is like [Gate.Enter] for a call that is charged for the size of its answer.
 func (a *Gate) EnterSized(tenant string, bytes int64) (leave func(), err error) {
-	return a.take(charge{tenant: tenant, bytes: min(bytes, a.bytesMax)})
+	return a.take(charge{tenant: tenant, bytes: min(bytes, a.maxBytes)})
 }
 
 // Reserve admits the memory that is needed to decode a request. The decoded call must still enter the gate.
 func (a *Gate) Reserve(tenant string, bytes int) (leave func(), err error) {
-	if int64(bytes) > a.bytesMax { // no retry would help
-		return nil, entity.OverLimit("decoded request", "gateway.InFlightBytes", bytes, int(a.bytesMax))
+	if int64(bytes) > a.maxBytes { // no retry would help
+		return nil, entity.OverLimit("decoded request", "gateway.InFlightBytes", bytes, int(a.maxBytes))
 	}
 	return a.take(charge{tenant: tenant, bytes: int64(bytes), decoding: true})
 }
@@ -207,7 +207,7 @@ func (a *Gate) tenant(name string) *tenantLoad {
 		if len(a.tenants) >= a.forgetAt {
 			now := time.Now()
 			maps.DeleteFunc(a.tenants, func(_ string, t *tenantLoad) bool { return t.calls == 0 && !t.paidUntil.After(now) })
-			a.forgetAt = len(a.tenants) + tenantsKept
+			a.forgetAt = len(a.tenants) + maxIdleTenants
 		}
 		t = new(tenantLoad)
 		a.tenants[name] = t
@@ -218,16 +218,16 @@ func (a *Gate) tenant(name string) *tenantLoad {
 	return t
 }
 
-func (a *Gate) waitsMax() int { return max(1, a.callsMax/waitShare) }
+func (a *Gate) maxWaits() int { return max(1, a.maxCalls/waitShare) }
 
 func (a *Gate) checkTotal(c charge) error {
 	switch {
-	case a.total.calls >= a.callsMax:
+	case a.total.calls >= a.maxCalls:
 		return entity.Overload(a.limit, int64(a.limitValue), "%d %s are in progress on this node", a.total.calls, a.what)
-	case a.total.bytes+c.bytes > a.bytesMax:
-		return entity.Overload("gateway.InFlightBytes", a.bytesMax, "%d bytes of %s are in progress on this node", a.total.bytes, a.what)
-	case c.waits > 0 && a.total.waits >= a.waitsMax():
-		return entity.Overload("gateway.InFlight", int64(a.callsMax),
+	case a.total.bytes+c.bytes > a.maxBytes:
+		return entity.Overload("gateway.InFlightBytes", a.maxBytes, "%d bytes of %s are in progress on this node", a.total.bytes, a.what)
+	case c.waits > 0 && a.total.waits >= a.maxWaits():
+		return entity.Overload("gateway.InFlight", int64(a.maxCalls),
 			"%d reads that wait for a version are in progress among the %s of this node; they are limited to 1/%d of the capacity", a.total.waits, a.what, waitShare)
 	}
 	return nil
@@ -245,12 +245,12 @@ func (a *Gate) checkTenant(t *tenantLoad, c charge) error {
 	}
 	if a.credentials.Shared(c.tenant) {
 		switch {
-		case overShare(t.calls, a.callsMax-a.total.calls, fairShare):
+		case overShare(t.calls, a.maxCalls-a.total.calls, fairShare):
 			return errShare(a.limit, int64(a.limitValue), c.tenant, a.what)
-		case overShare(t.bytes, a.bytesMax-a.total.bytes, a.byteShare):
-			return errShare("gateway.InFlightBytes", a.bytesMax, c.tenant, "bytes of "+a.what)
-		case c.waits > 0 && overShare(t.waits, a.waitsMax()-a.total.waits, fairShare):
-			return errShare("gateway.InFlight", int64(a.callsMax), c.tenant, "reads that wait for a version")
+		case overShare(t.bytes, a.maxBytes-a.total.bytes, a.byteShare):
+			return errShare("gateway.InFlightBytes", a.maxBytes, c.tenant, "bytes of "+a.what)
+		case c.waits > 0 && overShare(t.waits, a.maxWaits()-a.total.waits, fairShare):
+			return errShare("gateway.InFlight", int64(a.maxCalls), c.tenant, "reads that wait for a version")
 		}
 	}
 	if t.limits.Rate == 0 || a.streams || c.decoding {

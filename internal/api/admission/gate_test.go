@@ -85,14 +85,14 @@ func TestIdleTenantsAreForgotten(t *testing.T) {
 	t.Parallel()
 	a := ForClients(apilimits.DefaultLimits(), auth.OpenCredentials())
 	_, _ = a.take(charge{tenant: "busy"})
-	for i := range 5 * tenantsKept {
+	for i := range 5 * maxIdleTenants {
 		leave, err := a.take(charge{tenant: fmt.Sprint(i)})
 		if err != nil {
 			t.Fatal(err)
 		}
 		leave()
 	}
-	if len(a.tenants) > tenantsKept+1 || a.tenants["busy"].calls != 1 {
+	if len(a.tenants) > maxIdleTenants+1 || a.tenants["busy"].calls != 1 {
 		t.Errorf("%d tenants are kept, and of the busy one %+v", len(a.tenants), a.tenants["busy"])
 	}
 }

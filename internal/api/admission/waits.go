@@ -55,11 +55,11 @@ func (a *Gate) nearlyFull(t *tenantLoad, c charge) string {
 	switch {
 	case t.limits.InFlight > 0 && NearlyFull(t.calls+1, t.limits.InFlight):
 		return "tenant.in_flight"
-	case NearlyFull(calls, a.callsMax), shared && overShare(t.calls, a.callsMax-calls, fairShare/waitFactor):
+	case NearlyFull(calls, a.maxCalls), shared && overShare(t.calls, a.maxCalls-calls, fairShare/waitFactor):
 		return a.limit
-	case c.bytes*int64(a.callsMax) <= a.bytesMax/32:
+	case c.bytes*int64(a.maxCalls) <= a.maxBytes/32:
 		return "" // the limit on calls keeps requests this small from using much memory
-	case 2*bytes > a.bytesMax, shared && overShare(t.bytes, a.bytesMax-bytes, a.byteShare/waitFactor):
+	case 2*bytes > a.maxBytes, shared && overShare(t.bytes, a.maxBytes-bytes, a.byteShare/waitFactor):
 		return "gateway.InFlightBytes"
 	}
 	return ""

@@ -199,7 +199,7 @@ func withIncluded(given []Permission) ([]Permission, error) {
 		given = append(given, Read)
 	}
 	return slices.DeleteFunc(tokenPermissions(), func(p Permission) bool {
-		return !slices.Contains(given, p) || p == Pause && slices.Contains(given, OrderDefinitions)
+		return !slices.Contains(given, p) || p == Pause && slices.Contains(given, ManageDefinitions)
 	}), nil
 }
 

@@ -41,7 +41,7 @@ var operateMethods = map[string]bool{ //nolint:gochecknoglobals // a constant ta
 // exposesData reports whether an operator's permission is useless without access to customers' data, or
 // gives that access in another way. A definition, for example, can send events to any address.
 func (r Permission) exposesData() bool {
-	return r.operators() && !slices.Contains([]Permission{Operate, Audit, OrderCluster, OrderContract}, r)
+	return r.operators() && !slices.Contains([]Permission{Operate, Audit, ManageCluster, ManageContract}, r)
 }
 
 // Redacts reports whether the responses of a method must pass through [Identity.Redact].

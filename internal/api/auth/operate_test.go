@@ -29,17 +29,17 @@ func TestOperateIncludesNoReading(t *testing.T) {
 	t.Parallel()
 	for may, want := range map[string][]Permission{
 		`"operate"`:                  {Operate},
-		`"operate", "contract"`:      {OrderContract, Operate},
+		`"operate", "contract"`:      {ManageContract, Operate},
 		`"operate", "write"`:         {Read, Write, Operate},
-		`"operate", "view", "lanes"`: {Read, View, OrderLanes, Operate},
-		`"cluster"`:                  {Read, View, OrderCluster},
+		`"operate", "view", "lanes"`: {Read, View, ManageLanes, Operate},
+		`"cluster"`:                  {Read, View, ManageCluster},
 		`"write"`:                    {Read, Write},
 	} {
 		if got := identityOf(t, `{"tenant": "a", "may": [`+may+`]}`).Permissions; !slices.Equal(got, want) {
 			t.Errorf("%s gives %v, want %v", may, got, want)
 		}
 	}
-	for _, p := range []Permission{OrderBackup, OrderLanes, OrderCrashes, OrderDefinitions, Pause} {
+	for _, p := range []Permission{ManageBackups, ManageLanes, ManageCrashes, ManageDefinitions, Pause} {
 		_, err := ParseCredentials(fmt.Appendf(nil, `{"t": {"tenant": "a", "may": ["operate", %q]}}`, p))
 		if err == nil || !strings.Contains(err.Error(), "customers' data") {
 			t.Errorf("operate with %s: %v", p, err)

@@ -25,15 +25,15 @@ const (
 	Read  Permission = "read"
 	Write Permission = "write"
 
-	View             Permission = "view"
-	Audit            Permission = "audit" // changes nothing, but keeps disks busy
-	OrderCluster     Permission = "cluster"
-	OrderContract    Permission = "contract"
-	OrderLanes       Permission = "lanes"
-	OrderDefinitions Permission = "definitions"
-	OrderCrashes     Permission = "crashes"
-	OrderBackup      Permission = "backup"
-	// Pause allows the part of OrderDefinitions that only pauses and resumes.
+	View              Permission = "view"
+	Audit             Permission = "audit" // changes nothing, but keeps disks busy
+	ManageCluster     Permission = "cluster"
+	ManageContract    Permission = "contract"
+	ManageLanes       Permission = "lanes"
+	ManageDefinitions Permission = "definitions"
+	ManageCrashes     Permission = "crashes"
+	ManageBackups     Permission = "backup"
+	// Pause allows the part of ManageDefinitions that only pauses and resumes.
 	Pause Permission = "pause"
 	// Operate allows running the cluster without seeing customers' data. operate.go lists its methods.
 	Operate Permission = "operate"
@@ -44,13 +44,13 @@ func tokenPermissions() []Permission { return append(adminPermissions(), Pause, 
 
 // adminPermissions allow everything.
 func adminPermissions() []Permission {
-	return []Permission{Read, Write, View, Audit, OrderCluster, OrderContract, OrderLanes, OrderDefinitions, OrderCrashes, OrderBackup}
+	return []Permission{Read, Write, View, Audit, ManageCluster, ManageContract, ManageLanes, ManageDefinitions, ManageCrashes, ManageBackups}
 }
 
 func (r Permission) operators() bool { return r != Anybody && r != Nodes && r != Read && r != Write }
 
-// Orders reports whether calls that need this permission go into the audit log.
-func (r Permission) Orders() bool { return r.operators() && r != View && r != Audit }
+// Audited reports whether calls that need this permission go into the audit log.
+func (r Permission) Audited() bool { return r.operators() && r != View && r != Audit }
 
 // PermissionOf tells what a method needs, "/package.Service/Method". Nobody may call one that is not listed.
 func PermissionOf(method string) (permission Permission, listed bool) {
@@ -80,7 +80,7 @@ func (id Identity) allowDeletion(tenant string) error {
 		return nil
 	}
 	return entity.Errorf(entity.Denied, `the token may not delete entities of the tenant %q: use one with the permission %q and "tenants": ["*"], `+
-		`or one of that tenant with the permissions %[2]q and %q`, grpcerr.Short(tenant, tenantBytes), OrderCluster, Write)
+		`or one of that tenant with the permissions %[2]q and %q`, grpcerr.Short(tenant, tenantBytes), ManageCluster, Write)
 }
 
 // onlyPauses reports whether a request does nothing but pause or resume sinks or sources.
@@ -127,34 +127,34 @@ var permissions = map[string]Permission{ //nolint:gochecknoglobals // a constant
 	nodev1.AdminService_CountCalls_FullMethodName:        View,
 	nodev1.AdminService_AuditShard_FullMethodName:        Audit,
 	nodev1.AdminService_DiskProbe_FullMethodName:         Audit,
-	nodev1.AdminService_SetNodeState_FullMethodName:      OrderCluster,
-	nodev1.AdminService_MoveShard_FullMethodName:         OrderCluster,
-	nodev1.AdminService_Split_FullMethodName:             OrderCluster,
-	nodev1.AdminService_CompactReplica_FullMethodName:    OrderCluster,
-	nodev1.AdminService_EraseCallReasons_FullMethodName:  OrderCluster,
-	nodev1.AdminService_PurgeLog_FullMethodName:          OrderCluster,
-	nodev1.AdminService_DeleteEntities_FullMethodName:    OrderCluster,
-	nodev1.AdminService_Upgrade_FullMethodName:           OrderCluster,
-	nodev1.AdminService_Resume_FullMethodName:            OrderCluster,
-	nodev1.AdminService_SetContract_FullMethodName:       OrderContract,
-	nodev1.AdminService_ForgetCrashes_FullMethodName:     OrderCrashes,
-	nodev1.AdminService_ChangeDefinitions_FullMethodName: OrderDefinitions,
-	nodev1.AdminService_ChangeLane_FullMethodName:        OrderLanes,
-	nodev1.AdminService_ChangeTimer_FullMethodName:       OrderLanes,
-	nodev1.AdminService_PauseDestination_FullMethodName:  OrderLanes,
-	nodev1.AdminService_SettleCall_FullMethodName:        OrderLanes,
+	nodev1.AdminService_SetNodeState_FullMethodName:      ManageCluster,
+	nodev1.AdminService_MoveShard_FullMethodName:         ManageCluster,
+	nodev1.AdminService_Split_FullMethodName:             ManageCluster,
+	nodev1.AdminService_CompactReplica_FullMethodName:    ManageCluster,
+	nodev1.AdminService_EraseCallReasons_FullMethodName:  ManageCluster,
+	nodev1.AdminService_PurgeLog_FullMethodName:          ManageCluster,
+	nodev1.AdminService_DeleteEntities_FullMethodName:    ManageCluster,
+	nodev1.AdminService_Upgrade_FullMethodName:           ManageCluster,
+	nodev1.AdminService_Resume_FullMethodName:            ManageCluster,
+	nodev1.AdminService_SetContract_FullMethodName:       ManageContract,
+	nodev1.AdminService_ForgetCrashes_FullMethodName:     ManageCrashes,
+	nodev1.AdminService_ChangeDefinitions_FullMethodName: ManageDefinitions,
+	nodev1.AdminService_ChangeLane_FullMethodName:        ManageLanes,
+	nodev1.AdminService_ChangeTimer_FullMethodName:       ManageLanes,
+	nodev1.AdminService_PauseDestination_FullMethodName:  ManageLanes,
+	nodev1.AdminService_SettleCall_FullMethodName:        ManageLanes,
 
-	nodev1.BackupService_ReadMeta_FullMethodName:   OrderBackup,
-	nodev1.BackupService_NoteIndex_FullMethodName:  OrderBackup,
-	nodev1.BackupService_CopyShard_FullMethodName:  OrderBackup,
-	nodev1.BackupService_ReadLog_FullMethodName:    OrderBackup,
-	nodev1.BackupService_KeepLog_FullMethodName:    OrderBackup,
-	nodev1.BackupService_NoteBackup_FullMethodName: OrderBackup,
+	nodev1.BackupService_ReadMeta_FullMethodName:   ManageBackups,
+	nodev1.BackupService_NoteIndex_FullMethodName:  ManageBackups,
+	nodev1.BackupService_CopyShard_FullMethodName:  ManageBackups,
+	nodev1.BackupService_ReadLog_FullMethodName:    ManageBackups,
+	nodev1.BackupService_KeepLog_FullMethodName:    ManageBackups,
+	nodev1.BackupService_NoteBackup_FullMethodName: ManageBackups,
 
 	sourcev1.SourceService_Status_FullMethodName: View,
-	sourcev1.SourceService_Retry_FullMethodName:  OrderDefinitions,
-	sourcev1.SourceService_Forget_FullMethodName: OrderDefinitions,
-	sourcev1.SourceService_Seek_FullMethodName:   OrderDefinitions,
+	sourcev1.SourceService_Retry_FullMethodName:  ManageDefinitions,
+	sourcev1.SourceService_Forget_FullMethodName: ManageDefinitions,
+	sourcev1.SourceService_Seek_FullMethodName:   ManageDefinitions,
 
 	nodev1.SecurityService_ListOrders_FullMethodName: View,
 	nodev1.SecurityService_Keys_FullMethodName:       View,

@@ -11,9 +11,9 @@ import (
 	"writ/internal/platform/socket"
 )
 
-// eachMax bounds the attempt on one address of a name, so that a lost machine leaves
+// perAddressTimeout bounds the attempt on one address of a name, so that a lost machine leaves
 // time for the next one.
-const eachMax = 500 * time.Millisecond
+const perAddressTimeout = 500 * time.Millisecond
 
 // lookup finds the addresses of a host name; tests replace it.
 type lookup func(ctx context.Context, host string) ([]netip.Addr, error)
@@ -54,7 +54,7 @@ func (l lookup) nth(i int) func(ctx context.Context, address string) (net.Conn, 
 		var own error // the others are only asked for it
 		for n := range nodes {
 			at := net.JoinHostPort(nodes[(i+n)%len(nodes)].String(), port)
-			conn, err := socket.DialTimeout(ctx, at, eachMax)
+			conn, err := socket.DialTimeout(ctx, at, perAddressTimeout)
 			if err == nil {
 				return conn, nil
 			}
@@ -84,10 +84,10 @@ func (l lookup) nodes(ctx context.Context, host string) []netip.Addr {
 			v6 = append(v6, ip)
 		}
 	}
-	most := v4
+	longer := v4
 	if len(v6) > len(v4) {
-		most = v6
+		longer = v6
 	}
-	slices.SortFunc(most, netip.Addr.Compare)
-	return slices.Compact(most)
+	slices.SortFunc(longer, netip.Addr.Compare)
+	return slices.Compact(longer)
 }

@@ -83,8 +83,8 @@ func (s *EntityService) Refusals() (unauthenticated, denied uint64) {
 
 // At most so many refusals are logged per minute: in total, and for one address.
 const (
-	refusalLines        = 60
-	refusalLinesPerHost = 5
+	maxRefusalLines        = 60
+	maxRefusalLinesPerHost = 5
 )
 
 // refusalLog tells operators who is being refused, at a rate that no caller can raise.
@@ -121,7 +121,7 @@ func (l *refusalLog) count(from string, reason entity.Reason) (unlogged int, due
 	if now := time.Now(); now.Sub(l.minute) >= time.Minute {
 		l.minute, l.lines, l.linesByHost = now, 0, map[string]int{}
 	}
-	if l.lines == refusalLines || l.linesByHost[from] == refusalLinesPerHost {
+	if l.lines == maxRefusalLines || l.linesByHost[from] == maxRefusalLinesPerHost {
 		l.unlogged++
 		return 0, false
 	}

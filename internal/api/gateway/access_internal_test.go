@@ -24,7 +24,7 @@ func TestRefusalsAreLoggedWithinARate(t *testing.T) {
 			refuse("noisy")
 			refuse(fmt.Sprint("host", i/10))
 		}
-		if lines := strings.Count(out.String(), "\n"); lines != refusalLines || strings.Count(out.String(), "from=noisy") != refusalLinesPerHost || l.unauthenticated != 2000 {
+		if lines := strings.Count(out.String(), "\n"); lines != maxRefusalLines || strings.Count(out.String(), "from=noisy") != maxRefusalLinesPerHost || l.unauthenticated != 2000 {
 			t.Errorf("%d lines for %d refusals:\n%s", lines, l.unauthenticated, &out)
 		}
 		<-time.After(time.Minute)

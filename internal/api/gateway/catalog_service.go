@@ -118,7 +118,7 @@ func (s *CatalogService) check(ctx context.Context, method string, req proto.Mes
 	if err != nil {
 		return "", err
 	}
-	return id.Tenant, noUnknownAround(req, of)
+	return id.Tenant, rejectUnknownFields(req, of)
 }
 
 // Watch sends changes until the caller leaves.

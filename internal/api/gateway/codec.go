@@ -39,8 +39,8 @@ func findVarint(message []byte, field protowire.Number) (value uint64) {
 			return value
 		}
 		if number == field && kind == protowire.VarintType {
-			_, _, head := protowire.ConsumeTag(message)
-			value, _ = protowire.ConsumeVarint(message[head:])
+			_, _, tagSize := protowire.ConsumeTag(message)
+			value, _ = protowire.ConsumeVarint(message[tagSize:])
 		}
 		message = message[size:]
 	}

@@ -78,15 +78,15 @@ func TestEachLaneHasItsAnswer(t *testing.T) {
 }
 
 // deliver is DeliverBatch for one lane.
-func deliver(ctx context.Context, r *route.Router, lane *nodev1.DeliverRequest) (answer *nodev1.DeliverResponse, trouble error) {
+func deliver(ctx context.Context, r *route.Router, lane *nodev1.DeliverRequest) (answer *nodev1.DeliverResponse, laneStatus error) {
 	req := &nodev1.DeliverBatchRequest{Lanes: []*nodev1.DeliverRequest{lane}}
-	err := r.DeliverBatch(ctx, req, func(_ int, a *nodev1.DeliverResponse, err error) { answer, trouble = a, err })
-	return answer, cmp.Or(trouble, err)
+	err := r.DeliverBatch(ctx, req, func(_ int, a *nodev1.DeliverResponse, err error) { answer, laneStatus = a, err })
+	return answer, cmp.Or(laneStatus, err)
 }
 
 // deliverTo sends rows of one lane to a node, as a batch of one.
-func deliverTo(ctx context.Context, p *route.Peers, node string, lane *nodev1.DeliverRequest) (answer *nodev1.DeliverResponse, trouble error) {
+func deliverTo(ctx context.Context, p *route.Peers, node string, lane *nodev1.DeliverRequest) (answer *nodev1.DeliverResponse, laneStatus error) {
 	batch := &nodev1.DeliverBatchRequest{ClusterId: lane.GetClusterId(), Shard: lane.GetShard(), Lanes: []*nodev1.DeliverRequest{lane}}
-	err := p.DeliverBatch(ctx, node, batch, func(_ int, a *nodev1.DeliverResponse, err error) { answer, trouble = a, err })
-	return answer, cmp.Or(trouble, err)
+	err := p.DeliverBatch(ctx, node, batch, func(_ int, a *nodev1.DeliverResponse, err error) { answer, laneStatus = a, err })
+	return answer, cmp.Or(laneStatus, err)
 }

@@ -36,7 +36,7 @@ type EntityConfig struct {
 	// Tracer may be nil: then a client's traceparent is passed on and nothing else.
 	Tracer trace.Tracer
 	// Audit records operators' commands; it may be nil.
-	Audit  Orders
+	Audit  AuditLog
 	Logger *slog.Logger
 }
 
@@ -47,7 +47,7 @@ type EntityService struct {
 	credentials *auth.Credentials
 	validator   *validator
 	gate        *admission.Gate
-	audit       Orders
+	audit       AuditLog
 	refusals    *refusalLog
 	limits      apilimits.Limits
 	tracer      trace.Tracer
@@ -165,7 +165,7 @@ func (s *EntityService) forward(ctx context.Context, tenant, traceparent string,
 	}
 	answer := resp.GetSubmit()
 	if answer == nil {
-		return nil, strangeAnswer()
+		return nil, errMismatchedAnswer()
 	}
 	return copyAnswer(answer, req.GetTag()), nil
 }
@@ -191,7 +191,7 @@ func (s *EntityService) Read(ctx context.Context, req *writv1.ReadRequest) (*wri
 		return nil, s.status(err)
 	}
 	if resp.GetRead() == nil {
-		return nil, s.status(strangeAnswer())
+		return nil, s.status(errMismatchedAnswer())
 	}
 	return resp.GetRead(), nil
 }
@@ -235,7 +235,7 @@ func (s *EntityService) outcome(ctx context.Context, method string, permission a
 	}
 	answer := resp.GetOutcome()
 	if answer == nil {
-		return nil, s.status(strangeAnswer())
+		return nil, s.status(errMismatchedAnswer())
 	}
 	own := &writv1.OutcomeResponse{State: answer.GetState()}
 	if answer.GetOutcome() != nil {
@@ -258,15 +258,15 @@ func logUntyped(log *slog.Logger, err error) {
 	}
 }
 
-func strangeAnswer() error {
+func errMismatchedAnswer() error {
 	return entity.Errorf(entity.OutcomeUnknown, "the leader's answer is of another kind than the call: retry with the same key")
 }
 
 // traceOf is the W3C traceparent of the call, "" if there is none that is sane.
 func traceOf(ctx context.Context) string {
-	const lengthMax = 128
+	const maxLength = 128
 	values := metadata.ValueFromIncomingContext(ctx, header.Trace)
-	if len(values) != 1 || len(values[0]) > lengthMax {
+	if len(values) != 1 || len(values[0]) > maxLength {
 		return ""
 	}
 	for i := range len(values[0]) {

@@ -28,8 +28,8 @@ import (
 // inProcess is the network name of calls that come from within this process.
 const inProcess = "pipe"
 
-// Orders is the audit log. Who is "" for a caller without a known token; a request may be nil.
-type Orders interface {
+// AuditLog is the audit log. Who is "" for a caller without a known token; a request may be nil.
+type AuditLog interface {
 	// Allowed records a call of the client API. It calls describe for only some of them.
 	Allowed(who, method string, describe func() (from, request string))
 	Begin(who, from, method string, request proto.Message) (end func(outcome string))
@@ -41,7 +41,7 @@ type Orders interface {
 type guard struct {
 	credentials *auth.Credentials
 	secret      *auth.NodeSecret
-	orders      Orders
+	audit       AuditLog
 	refusals    *refusalLog
 	log         *slog.Logger
 }
@@ -165,20 +165,20 @@ func (g guard) admit(ctx context.Context, method string, request proto.Message) 
 	if err == nil {
 		err = id.AllowMethod(method, request)
 	}
-	if !permission.Orders() || g.orders == nil || len(metadata.ValueFromIncomingContext(ctx, header.Hop)) > 0 && g.node(ctx) == nil {
+	if !permission.Audited() || g.audit == nil || len(metadata.ValueFromIncomingContext(ctx, header.Hop)) > 0 && g.node(ctx) == nil {
 		return nil, err
 	}
 	method = method[strings.LastIndexByte(method, '/')+1:]
 	if err != nil {
-		g.orders.Refused(id.Name, origin(ctx), method, request, string(entity.ReasonOf(err)))
+		g.audit.Refused(id.Name, origin(ctx), method, request, string(entity.ReasonOf(err)))
 		return nil, err
 	}
 	noted, _ := request.(*nodev1.NoteBackupRequest) // an increment may copy no shard
 
-	if permission == auth.OrderBackup && method != "CopyShard" && noted.GetTimes().GetBackup() == 0 { // the steps around a copy come every second, and must be quick
+	if permission == auth.ManageBackups && method != "CopyShard" && noted.GetTimes().GetBackup() == 0 { // the steps around a copy come every second, and must be quick
 		return nil, nil
 	}
-	return g.orders.Begin(id.Name, origin(ctx), method, request), nil
+	return g.audit.Begin(id.Name, origin(ctx), method, request), nil
 }
 
 // noteRefusal must be deferred.

@@ -36,11 +36,11 @@ func (s *NodeService) DeliverBatch(req *nodev1.DeliverBatchRequest, stream grpc.
 		return nil
 	}
 	return s.status(s.deliver(stream.Context(), req, func(lane int, answer *nodev1.DeliverResponse, err error) {
-		answers <- &nodev1.LaneAnswer{Lane: uint32(lane), Answer: answer, Trouble: s.trouble(err)}
+		answers <- &nodev1.LaneAnswer{Lane: uint32(lane), Answer: answer, Trouble: s.laneStatus(err)}
 	}))
 }
 
-func (s *NodeService) trouble(err error) *spb.Status { return status.Convert(s.status(err)).Proto() }
+func (s *NodeService) laneStatus(err error) *spb.Status { return status.Convert(s.status(err)).Proto() }
 
 func (s *NodeService) deliver(ctx context.Context, req *nodev1.DeliverBatchRequest, answered route.Answered) error {
 	ref, err := route.BatchRef(req)
@@ -73,12 +73,12 @@ func (s *NodeService) deliverBundle(ctx context.Context, batches []*nodev1.Deliv
 			end := &nodev1.LaneAnswer{Batch: uint32(i), End: true}
 			defer func() {
 				if p := recover(); p != nil { // the server's guard covers only the handler's goroutine
-					end.Trouble = s.trouble(recovered(s.cfg.Logger, nodev1.NodeService_DeliverBatch_FullMethodName, p))
+					end.Trouble = s.laneStatus(recovered(s.cfg.Logger, nodev1.NodeService_DeliverBatch_FullMethodName, p))
 				}
 				answers <- end
 			}()
-			end.Trouble = s.trouble(s.deliver(ctx, batch, func(lane int, answer *nodev1.DeliverResponse, err error) {
-				answers <- &nodev1.LaneAnswer{Batch: uint32(i), Lane: uint32(lane), Answer: answer, Trouble: s.trouble(err)}
+			end.Trouble = s.laneStatus(s.deliver(ctx, batch, func(lane int, answer *nodev1.DeliverResponse, err error) {
+				answers <- &nodev1.LaneAnswer{Batch: uint32(i), Lane: uint32(lane), Answer: answer, Trouble: s.laneStatus(err)}
 			}))
 		})
 	}

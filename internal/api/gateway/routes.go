@@ -10,10 +10,10 @@ import (
 )
 
 const (
-	// routesEvery is the least time between two notices of routes on a stream.
-	routesEvery = 250 * time.Millisecond
-	// routesRepeatMax is the longest pause before a busy stream is told the same routes again.
-	routesRepeatMax = 32 * time.Second
+	// routesInterval is the least time between two notices of routes on a stream.
+	routesInterval = 250 * time.Millisecond
+	// maxRoutesRepeat is the longest pause before a busy stream is told the same routes again.
+	maxRoutesRepeat = 32 * time.Second
 )
 
 // routeSource says who leads the shards.
@@ -24,30 +24,30 @@ type routeSource interface {
 	routesStale() <-chan struct{}
 }
 
-// routeTeller decides when a stream is told the routes: when they have changed. The Go client
+// routeNotifier decides when a stream is told the routes: when they have changed. The Go client
 // forgets them after a failed attempt on any of its streams, so they are also repeated after a
 // failure here, and after pauses that double. Only failed may be called concurrently.
-type routeTeller struct {
-	leaders      []string // as last told
-	stale        <-chan struct{}
-	looked, told time.Time
-	pause        time.Duration
-	forgotten    atomic.Bool
+type routeNotifier struct {
+	leaders       []string // as last told
+	stale         <-chan struct{}
+	checked, sent time.Time
+	pause         time.Duration
+	repeat        atomic.Bool
 }
 
-func (t *routeTeller) failed(err error) {
+func (t *routeNotifier) failed(err error) {
 	if reason := entity.ReasonOf(err); reason == entity.NotExecuted || reason == entity.Overloaded || reason == entity.OutcomeUnknown {
-		t.forgotten.Store(true)
+		t.repeat.Store(true)
 	}
 }
 
 // due returns the routes to send now, or nil.
-func (t *routeTeller) due(source routeSource) *writv1.Routes {
-	if time.Since(t.looked) < routesEvery {
+func (t *routeNotifier) due(source routeSource) *writv1.Routes {
+	if time.Since(t.checked) < routesInterval {
 		return nil
 	}
-	t.looked = time.Now()
-	repeat := t.forgotten.Swap(false) || t.looked.Sub(t.told) >= t.pause
+	t.checked = time.Now()
+	repeat := t.repeat.Swap(false) || t.checked.Sub(t.sent) >= t.pause
 	select {
 	case <-t.stale:
 	default:
@@ -59,12 +59,12 @@ func (t *routeTeller) due(source routeSource) *writv1.Routes {
 	routes := source.routes()
 	switch {
 	case !slices.Equal(routes.GetLeaders(), t.leaders):
-		t.pause = 2 * routesEvery
+		t.pause = 2 * routesInterval
 	case repeat:
-		t.pause = min(2*max(t.pause, routesEvery), routesRepeatMax)
+		t.pause = min(2*max(t.pause, routesInterval), maxRoutesRepeat)
 	default:
 		return nil
 	}
-	t.leaders, t.told = routes.GetLeaders(), t.looked
+	t.leaders, t.sent = routes.GetLeaders(), t.checked
 	return routes
 }

@@ -25,10 +25,10 @@ func (l *oneLeader) set(name string) {
 func TestRoutesAreToldWhenTheyChange(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		source, teller := &oneLeader{"n1", make(chan struct{})}, &routeTeller{}
+		source, notifier := &oneLeader{"n1", make(chan struct{})}, &routeNotifier{}
 		notices := func(over time.Duration) (n int) {
-			for end := time.Now().Add(over); time.Now().Before(end); <-time.After(routesEvery / 5) {
-				if teller.due(source) != nil {
+			for end := time.Now().Add(over); time.Now().Before(end); <-time.After(routesInterval / 5) {
+				if notifier.due(source) != nil {
 					n++
 				}
 			}
@@ -43,12 +43,12 @@ func TestRoutesAreToldWhenTheyChange(t *testing.T) {
 			want int
 		}{
 			{"a wake-up without a change", func() { source.set("n1") }, 0},
-			{"an invalid command", func() { teller.failed(entity.Errorf(entity.Invalid, "no")) }, 0},
-			{"a failed attempt", func() { teller.failed(entity.Errorf(entity.NotExecuted, "no")) }, 1},
+			{"an invalid command", func() { notifier.failed(entity.Errorf(entity.Invalid, "no")) }, 0},
+			{"a failed attempt", func() { notifier.failed(entity.Errorf(entity.NotExecuted, "no")) }, 1},
 			{"a new leader", func() { source.set("n2") }, 1},
 		} {
 			step.do()
-			if n := notices(routesEvery); n != step.want {
+			if n := notices(routesInterval); n != step.want {
 				t.Errorf("%d notices after %s, want %d", n, step.what, step.want)
 			}
 		}

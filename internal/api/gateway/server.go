@@ -45,10 +45,10 @@ type ServerConfig struct {
 	Credentials *auth.Credentials
 	// Secret guards the service between nodes; nil: every caller counts as a node.
 	Secret *auth.NodeSecret
-	// Orders is the audit log.
-	Orders Orders
-	Limits apilimits.Limits
-	Logger *slog.Logger
+	// AuditLog is the audit log.
+	AuditLog AuditLog
+	Limits   apilimits.Limits
+	Logger   *slog.Logger
 	// Observe may be nil.
 	Observe Observer
 	// Position is the cluster's place among restored clusters. It may be nil.
@@ -97,7 +97,7 @@ func NewServer(cfg ServerConfig) (*Server, error) {
 }
 
 func options(cfg ServerConfig) []grpc.ServerOption {
-	guard := guard{credentials: cfg.Credentials, secret: cfg.Secret, orders: cfg.Orders, refusals: cfg.Entity.refusals, log: cfg.Logger}
+	guard := guard{credentials: cfg.Credentials, secret: cfg.Secret, audit: cfg.AuditLog, refusals: cfg.Entity.refusals, log: cfg.Logger}
 	return []grpc.ServerOption{
 		grpc.ForceServerCodecV2(lenientCodec{encoding.GetCodecV2(proto.Name)}),
 		grpc.MaxRecvMsgSize(cfg.Limits.Message),
@@ -147,7 +147,7 @@ func (s *Server) Serve(l net.Listener) error {
 func (s *Server) Shutdown(ctx context.Context) {
 	s.health.Shutdown()
 	s.closeStreams()
-	s.connections.HangUp()
+	s.connections.StopAccepting()
 	done := make(chan struct{})
 	go func() {
 		defer close(done)

@@ -19,9 +19,9 @@ import (
 )
 
 const (
-	// sharedFrom is the least limit of calls on a connection at which streams are shared.
+	// minStreamsToShare is the least limit of calls on a connection at which streams are shared.
 	// They last, and would leave no room for other calls.
-	sharedFrom = 8
+	minStreamsToShare = 8
 )
 
 // streamRequest is a message that comes in on a stream of commands.
@@ -52,7 +52,7 @@ type streamServer[Req streamRequest] struct {
 	window, workers int
 	shared          bool
 
-	teller routeTeller
+	notifier routeNotifier
 
 	jobs    chan streamJob[Req]
 	running sync.WaitGroup
@@ -94,21 +94,21 @@ func serveStream[Req streamRequest](wire grpc.ServerStream, calls streamCalls[Re
 			refusal := calls.refusal(entity.Errorf(entity.Invalid, "the request does not decode: %s", plain(in.err)), in.tag)
 			calls.answered(refusal, time.Now())
 			s.send(refusal)
-		case req.GetControl().GetHello() && first && limits.ConnectionStreams >= sharedFrom:
+		case req.GetControl().GetHello() && first && limits.ConnectionStreams >= minStreamsToShare:
 			// It stands for the unary calls of its connection, and has their bound.
 			s.share(limits.ConnectionStreams, stopping, ended)
 		case req.GetControl().GetAbandon():
 			s.abandon(req.GetTag())
 		default:
 			s.start(req)
-			s.tellRoutes()
+			s.sendRoutes()
 		}
 	}
 }
 
 func (s *streamServer[Req]) share(window int, stopping, ended <-chan struct{}) {
 	s.shared, s.window = true, window
-	s.send(s.calls.notice(&writv1.StreamNotice{Window: uint32(window), Routes: s.teller.due(s.calls)}))
+	s.send(s.calls.notice(&writv1.StreamNotice{Window: uint32(window), Routes: s.notifier.due(s.calls)}))
 	s.running.Go(func() {
 		select {
 		case <-stopping:
@@ -118,11 +118,11 @@ func (s *streamServer[Req]) share(window int, stopping, ended <-chan struct{}) {
 	})
 }
 
-func (s *streamServer[Req]) tellRoutes() {
+func (s *streamServer[Req]) sendRoutes() {
 	if !s.shared {
 		return
 	}
-	if routes := s.teller.due(s.calls); routes != nil {
+	if routes := s.notifier.due(s.calls); routes != nil {
 		s.send(s.calls.notice(&writv1.StreamNotice{Routes: routes}))
 	}
 }
@@ -191,7 +191,7 @@ func (s *streamServer[Req]) answer(ctx context.Context, req Req) (answer proto.M
 	answer, err := s.calls.answer(ctx, req)
 	if err != nil {
 		logUntyped(s.log, err)
-		s.teller.failed(err)
+		s.notifier.failed(err)
 		return s.calls.refusal(err, req.GetTag())
 	}
 	return answer

@@ -51,7 +51,7 @@ func (c submitCalls) answer(ctx context.Context, req *writv1.SubmitRequest) (pro
 		c.service.NoteRefusal(ctx, writv1.EntityService_SubmitStream_FullMethodName, err)
 		return nil, err
 	}
-	if err := noUnknownAround(req.GetControl()); err != nil {
+	if err := rejectUnknownFields(req.GetControl()); err != nil {
 		return nil, err
 	}
 	req.Control = nil // it is in ctx now

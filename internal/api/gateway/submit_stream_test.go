@@ -82,13 +82,13 @@ func TestStreamAnswersAll(t *testing.T) {
 func TestStreamIsBounded(t *testing.T) {
 	t.Parallel()
 	const bound, commands = 4, 64
-	var running, most atomic.Int64
+	var running, limit atomic.Int64
 	entered := make(chan struct{}, commands)
 	open := make(chan struct{})
 	host := &fakeHost{forward: func(c context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
 		now := running.Add(1)
 		defer running.Add(-1)
-		for m := most.Load(); now > m && !most.CompareAndSwap(m, now); m = most.Load() {
+		for m := limit.Load(); now > m && !limit.CompareAndSwap(m, now); m = limit.Load() {
 		}
 		entered <- struct{}{}
 		select {
@@ -112,8 +112,8 @@ func TestStreamIsBounded(t *testing.T) {
 		_, err := stream.Recv()
 		must(t, err)
 	}
-	if most.Load() != bound {
-		t.Errorf("%d commands at once, the bound is %d", most.Load(), bound)
+	if limit.Load() != bound {
+		t.Errorf("%d commands at once, the bound is %d", limit.Load(), bound)
 	}
 }
 

@@ -16,8 +16,8 @@ import (
 const (
 	// loadWait is how long another node may take to report its load.
 	loadWait = 3 * time.Second
-	// tenantsListed bounds a list of tenants unless the caller sets a limit.
-	tenantsListed = 1000
+	// defaultTenantLimit bounds a list of tenants unless the caller sets a limit.
+	defaultTenantLimit = 1000
 )
 
 // TenantConfig holds what a [TenantService] needs.
@@ -88,7 +88,7 @@ func (s *TenantService) ListTenants(ctx context.Context, req *nodev1.ListTenants
 		return cmp.Or(cmp.Compare(size(b), size(a)), cmp.Compare(load[b].GetCalls(), load[a].GetCalls()), cmp.Compare(a, b))
 	})
 	names = slices.Compact(names)
-	shown := min(len(names), int(cmp.Or(req.GetLimit(), tenantsListed)))
+	shown := min(len(names), int(cmp.Or(req.GetLimit(), defaultTenantLimit)))
 	res := &nodev1.ListTenantsResponse{Silent: silent, More: uint64(len(names) - shown)}
 	credentials := s.cfg.Catalog.api.credentials
 	for _, name := range names[:shown] {

@@ -77,7 +77,7 @@ func joinNames(names []string) string {
 // submit checks a command. The result is a request with the key in its place;
 // the one given is not changed.
 func (f *validator) submit(ctx context.Context, from entity.Caller, req *writv1.SubmitRequest) (*writv1.SubmitRequest, error) {
-	if err := noUnknownAround(req, req.GetEntity(), req.GetCommand(), req.GetIssuedAt()); err != nil {
+	if err := rejectUnknownFields(req, req.GetEntity(), req.GetCommand(), req.GetIssuedAt()); err != nil {
 		return nil, err
 	}
 	if req.GetControl() != nil {
@@ -122,7 +122,7 @@ func (f *validator) submit(ctx context.Context, from entity.Caller, req *writv1.
 
 // read checks a read.
 func (f *validator) read(req *writv1.ReadRequest) error {
-	if err := noUnknownAround(req, req.GetEntity(), req.GetQuery()); err != nil {
+	if err := rejectUnknownFields(req, req.GetEntity(), req.GetQuery()); err != nil {
 		return err
 	}
 	def, err := f.entity(req.GetEntity())
@@ -151,7 +151,7 @@ func knownConsistency(c writv1.Consistency) error {
 
 // outcome checks a call of Outcome or Cancel, and puts the key in its place.
 func (f *validator) outcome(ctx context.Context, req *writv1.OutcomeRequest) (*writv1.OutcomeRequest, error) {
-	if err := noUnknownAround(req, req.GetEntity(), req.GetIssuedAt()); err != nil {
+	if err := rejectUnknownFields(req, req.GetEntity(), req.GetIssuedAt()); err != nil {
 		return nil, err
 	}
 	def, err := f.entity(req.GetEntity())
@@ -194,11 +194,11 @@ func (f *validator) entity(ref *writv1.EntityRef) (*entity.Definition, error) {
 	if err != nil {
 		return nil, err
 	}
-	switch n, most := len(ref.GetId()), f.names.Name; {
+	switch n, limit := len(ref.GetId()), f.names.Name; {
 	case n == 0:
-		return nil, entity.Errorf(entity.Invalid, "entity.id must be 1 to %d bytes, has %d", most, n)
-	case n > most:
-		return nil, entity.OverLimit("entity's id", "entities.Name", n, most)
+		return nil, entity.Errorf(entity.Invalid, "entity.id must be 1 to %d bytes, has %d", limit, n)
+	case n > limit:
+		return nil, entity.OverLimit("entity's id", "entities.Name", n, limit)
 	}
 	if !utf8.ValidString(ref.GetId()) {
 		return nil, entity.Errorf(entity.Invalid, "entity.id must be UTF-8")
@@ -310,9 +310,9 @@ func unknownType(what, name, registered string) *entity.Error {
 	return entity.Errorf(entity.Invalid, "%s %q is not registered for this kind; registered: %s", what, grpcerr.Short(name, 128), registered)
 }
 
-// noUnknownAround refuses fields that this node does not know in the messages around a
+// rejectUnknownFields refuses fields that this node does not know in the messages around a
 // payload: a field of a newer version could have limited what it does.
-func noUnknownAround(messages ...proto.Message) error {
+func rejectUnknownFields(messages ...proto.Message) error {
 	for _, m := range messages {
 		fields := m.ProtoReflect().GetUnknown() // empty for a nil message
 		if len(fields) == 0 {

@@ -38,7 +38,7 @@ func Rejection(answer *writv1.SubmitResponse) *spb.Status {
 	if at := answer.GetAcceptedAt(); at != nil {
 		details[acceptedAtDetail] = at.AsTime().Format(time.RFC3339Nano)
 	}
-	st := &spb.Status{Code: int32(code), Message: cutText(stored.GetMessage())}
+	st := &spb.Status{Code: int32(code), Message: truncateText(stored.GetMessage())}
 	addDetail(st, &errdetails.ErrorInfo{
 		Reason:   Short(Info(stored).GetReason(), reasonBytes),
 		Domain:   Domain,

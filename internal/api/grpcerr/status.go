@@ -95,8 +95,8 @@ func Proto(err error) *spb.Status {
 }
 
 func (o outcome) status(e *entity.Error) *spb.Status {
-	st := &spb.Status{Code: int32(o.code), Message: cutText(e.Message)}
-	addDetail(st, &errdetails.ErrorInfo{Reason: string(o.reason), Domain: Domain, Metadata: boundDetails(e.Details)})
+	st := &spb.Status{Code: int32(o.code), Message: truncateText(e.Message)}
+	addDetail(st, &errdetails.ErrorInfo{Reason: string(o.reason), Domain: Domain, Metadata: limitDetails(e.Details)})
 	retry := e.RetryAfter
 	if retry <= 0 {
 		retry = o.retry
@@ -123,7 +123,7 @@ func FromStatus(ctx context.Context, err error, sent bool) error {
 	if _, bounded := ctx.Deadline(); bounded && sent && st.Code() == codes.DeadlineExceeded {
 		return context.DeadlineExceeded
 	}
-	text := cutText(st.Code().String() + ": " + st.Message())
+	text := truncateText(st.Code().String() + ": " + st.Message())
 	if ctx.Err() != nil {
 		if !errors.Is(context.Cause(ctx), ErrSuperseded) {
 			return ctx.Err()
@@ -156,9 +156,9 @@ func decode(st *status.Status) *entity.Error {
 	}
 	e := &entity.Error{
 		Reason:     entity.Reason(info.GetReason()),
-		Message:    cutText(st.Message()),
+		Message:    truncateText(st.Message()),
 		RetryAfter: retry,
-		Details:    boundDetails(info.GetMetadata()),
+		Details:    limitDetails(info.GetMetadata()),
 	}
 	if _, known := byReason(e.Reason); !known || info.GetMetadata()[outcomeDetail] == outcomeRejected {
 		return entity.Errorf(entity.OutcomeUnknown, "the node gave an answer that this version does not know: %s: %s",

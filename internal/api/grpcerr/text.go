@@ -12,10 +12,10 @@ import (
 // 8 KiB, the limit of the strictest clients; a longer one would reach them as a
 // broken stream, UNAVAILABLE, and be retried for ever.
 const (
-	textBytes        = 2 << 10
-	textEncodedBytes = 4 << 10
+	maxTextBytes        = 2 << 10
+	maxEncodedTextBytes = 4 << 10
 
-	detailsMax       = 16
+	maxDetails       = 16
 	detailNameBytes  = 64
 	detailValueBytes = 256
 	detailsBytes     = 768
@@ -25,9 +25,9 @@ const (
 
 const ellipsis = "…"
 
-// cutText makes s fit for a status message: valid UTF-8, at most 2 KiB, at most
+// truncateText makes s fit for a status message: valid UTF-8, at most 2 KiB, at most
 // 4 KiB once percent-encoded. It cuts between runes.
-func cutText(s string) string { return fitHeader(s, textBytes, textEncodedBytes) }
+func truncateText(s string) string { return fitHeader(s, maxTextBytes, maxEncodedTextBytes) }
 
 // Short makes s fit to be quoted within a text or used as a name.
 func Short(s string, limit int) string { return fitHeader(s, limit, 3*limit) }
@@ -71,9 +71,9 @@ func encodedLen(s string) int {
 	return n
 }
 
-// boundDetails returns a copy of details within the bounds. Which ones stay does
+// limitDetails returns a copy of details within the bounds. Which ones stay does
 // not depend on the order of the map.
-func boundDetails(details map[string]string) map[string]string {
+func limitDetails(details map[string]string) map[string]string {
 	if len(details) == 0 {
 		return nil
 	}
@@ -89,7 +89,7 @@ func boundDetails(details map[string]string) map[string]string {
 	for _, name := range names {
 		value := Short(details[name], detailValueBytes)
 		total += len(name) + len(value)
-		if total > detailsBytes || len(bounded) == detailsMax {
+		if total > detailsBytes || len(bounded) == maxDetails {
 			break
 		}
 		bounded[name] = value

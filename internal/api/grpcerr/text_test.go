@@ -19,7 +19,7 @@ func TestCutText(t *testing.T) {
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			if got := cutText(tt.in); got != tt.want {
+			if got := truncateText(tt.in); got != tt.want {
 				t.Errorf("got %d bytes %.40q … %q", len(got), got, got[max(0, len(got)-12):])
 			}
 		})
@@ -49,14 +49,14 @@ func TestBoundDetails(t *testing.T) {
 	for _, c := range "abcdefghijklmnopqrstuvwxyz" {
 		many[string(c)] = "v"
 	}
-	if got := boundDetails(many); len(got) != 16 || got["a"] != "v" || got["p"] != "v" {
+	if got := limitDetails(many); len(got) != 16 || got["a"] != "v" || got["p"] != "v" {
 		t.Errorf("kept %v", got)
 	}
 	long := map[string]string{"a": strings.Repeat("v", 1000), "b": strings.Repeat("v", 1000), "c": strings.Repeat("v", 1000)}
-	if got := boundDetails(long); len(got) != 2 || len(got["a"]) > 256 {
+	if got := limitDetails(long); len(got) != 2 || len(got["a"]) > 256 {
 		t.Errorf("kept %v", got)
 	}
-	if boundDetails(nil) != nil {
+	if limitDetails(nil) != nil {
 		t.Error("made something out of nothing")
 	}
 }

@@ -14,10 +14,10 @@ import (
 )
 
 const (
-	// RequestMax is the largest request that a stream takes, bytes. A larger
+	// MaxRequestBytes is the largest request that a stream takes, bytes. A larger
 	// one would delay those after it, and one over the node's limit, which is
 	// never below 64 KiB, would make gRPC end the stream for all.
-	RequestMax = 60 << 10
+	MaxRequestBytes = 60 << 10
 	// lifetime is for how long a stream takes commands. Proxies cut calls that last long
 	// (Envoy after 15 s), which would leave the outcomes of all commands on them unknown.
 	lifetime = 10 * time.Second
@@ -28,8 +28,8 @@ const (
 	// linger is how long the other side may take to end a stream that nobody waits on.
 	linger = time.Second
 	// The pause after a stream that was refused or broke doubles between these.
-	pauseMin = time.Second
-	pauseMax = time.Minute
+	minPause = time.Second
+	maxPause = time.Minute
 )
 
 // Response is a message that comes back on a stream.
@@ -64,7 +64,7 @@ type Client[Req proto.Message, Resp Response] struct {
 
 // New makes a client without a stream.
 func New[Req proto.Message, Resp Response](cfg Config[Req, Resp]) *Client[Req, Resp] {
-	return &Client[Req, Resp]{cfg: cfg, delays: backoff.ExponentialBackOff{InitialInterval: pauseMin, Multiplier: 2, MaxInterval: pauseMax}}
+	return &Client[Req, Resp]{cfg: cfg, delays: backoff.ExponentialBackOff{InitialInterval: minPause, Multiplier: 2, MaxInterval: maxPause}}
 }
 
 // SendStatus says whether a request may have been sent.
@@ -81,7 +81,7 @@ const (
 // or UNAVAILABLE if the stream broke. The request is not read after Call has returned.
 func (c *Client[Req, Resp]) Call(ctx context.Context, req Req) (resp Resp, sendStatus SendStatus, err error) {
 	s, size := c.current.Load(), proto.Size(req)
-	if s == nil || ctx.Err() != nil || size > RequestMax {
+	if s == nil || ctx.Err() != nil || size > MaxRequestBytes {
 		return resp, Declined, nil
 	}
 	if s.budget.Add(-int64(size+framingBytes)) < 0 {

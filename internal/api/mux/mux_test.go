@@ -131,7 +131,7 @@ func TestFrozenNode(t *testing.T) {
 		var callers sync.WaitGroup
 		for range calls {
 			callers.Go(func() {
-				if _, sendStatus, _ := c.Call(ctx, &request{IdempotencyKey: strings.Repeat("k", RequestMax/2)}); sendStatus == Sent {
+				if _, sendStatus, _ := c.Call(ctx, &request{IdempotencyKey: strings.Repeat("k", MaxRequestBytes/2)}); sendStatus == Sent {
 					sent.Add(1)
 				}
 			})

@@ -50,12 +50,12 @@ func (r *Router) deliverBatch(ctx context.Context, req *nodev1.DeliverBatchReque
 func (p *Peers) DeliverBatch(ctx context.Context, node string, req *nodev1.DeliverBatchRequest, answered Answered) error {
 	return p.deliver(ctx, node, req, func(a *nodev1.LaneAnswer) {
 		if a.GetLane() < uint32(len(req.GetLanes())) {
-			answered(int(a.GetLane()), a.GetAnswer(), troubleOf(ctx, a))
+			answered(int(a.GetLane()), a.GetAnswer(), laneError(ctx, a))
 		}
 	})
 }
 
-func troubleOf(ctx context.Context, a *nodev1.LaneAnswer) error {
+func laneError(ctx context.Context, a *nodev1.LaneAnswer) error {
 	return grpcerr.FromStatus(ctx, status.ErrorProto(a.GetTrouble()), true)
 }
 
@@ -81,11 +81,11 @@ func (p *Peers) deliver(ctx context.Context, node string, req *nodev1.DeliverBat
 // BatchRef names the first destination of a batch; the host checks the others.
 func BatchRef(req *nodev1.DeliverBatchRequest) (entity.Ref, error) {
 	if len(req.GetLanes()) == 0 || len(req.GetLanes()[0].GetRows()) == 0 {
-		return entity.Ref{}, entity.Errorf(entity.Invalid, "the batch holds no rows")
+		return entity.Ref{}, entity.Errorf(entity.Invalid, "the batch holds no events")
 	}
 	to := req.GetLanes()[0].GetRows()[0].GetDestination()
 	if to == nil {
-		return entity.Ref{}, entity.Errorf(entity.Invalid, "the first row names no destination")
+		return entity.Ref{}, entity.Errorf(entity.Invalid, "the first event names no destination")
 	}
 	return entity.Ref{Tenant: to.GetTenant(), Kind: to.GetKind(), ID: to.GetId()}, nil
 }

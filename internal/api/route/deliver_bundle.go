@@ -67,9 +67,9 @@ func (b *bundled) await(ctx context.Context, answered Answered) error {
 			case !ok:
 				return b.err
 			case a.GetEnd():
-				return troubleOf(ctx, a)
+				return laneError(ctx, a)
 			case a.GetLane() < uint32(b.lanes):
-				answered(int(a.GetLane()), a.GetAnswer(), troubleOf(ctx, a))
+				answered(int(a.GetLane()), a.GetAnswer(), laneError(ctx, a))
 			}
 		case <-ctx.Done():
 			return grpcerr.FromStatus(ctx, status.FromContextError(ctx.Err()).Err(), true)

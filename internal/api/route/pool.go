@@ -28,18 +28,18 @@ type Addresses interface {
 	Address(node string) (grpc string, ok bool)
 }
 
-// Timing of connections between nodes. Pings find a dead peer within pingEvery
+// Timing of connections between nodes. Pings find a dead peer within pingInterval
 // + pingTimeout; a broken connection is found at once. A server allows pings
 // every apilimits.MinPingInterval, the client never sends them faster than every 10 s (a rule of
 // gRPC).
 const (
-	pingEvery    = 10 * time.Second
-	pingTimeout  = 3 * time.Second
-	dialTimeout  = time.Second
-	redialMin    = 50 * time.Millisecond
-	redialMax    = time.Second
-	redialFactor = 1.6
-	redialJitter = 0.2
+	pingInterval   = 10 * time.Second
+	pingTimeout    = 3 * time.Second
+	dialTimeout    = time.Second
+	minRedialDelay = 50 * time.Millisecond
+	maxRedialDelay = time.Second
+	redialFactor   = 1.6
+	redialJitter   = 0.2
 )
 
 // traffic separates connections, so that a batch of large events does not delay commands,
@@ -129,7 +129,7 @@ func NewPool(cfg PoolConfig) (*Pool, error) {
 		Pings(true),
 		grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff: backoff.Config{
-				BaseDelay: redialMin, Multiplier: redialFactor, Jitter: redialJitter, MaxDelay: redialMax,
+				BaseDelay: minRedialDelay, Multiplier: redialFactor, Jitter: redialJitter, MaxDelay: maxRedialDelay,
 			},
 			MinConnectTimeout: dialTimeout,
 		}),
@@ -248,7 +248,7 @@ func (p *Pool) Connect(address string, more ...grpc.DialOption) (*grpc.ClientCon
 // Pings enables keepalive pings, which end calls to a dead machine. With idle,
 // the connection is also checked between calls.
 func Pings(idle bool) grpc.DialOption {
-	return grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: pingEvery, Timeout: pingTimeout, PermitWithoutStream: idle})
+	return grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: pingInterval, Timeout: pingTimeout, PermitWithoutStream: idle})
 }
 
 // Backups lends the connection on which the calls of backups are passed on to a node.

@@ -57,10 +57,10 @@ func TestPassedOnCallsEndWithTheMachine(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		before bool
-		most   time.Duration
+		limit  time.Duration
 	}{
 		"before":      {true, dialTimeout},
-		"in progress": {false, pingEvery + pingTimeout},
+		"in progress": {false, pingInterval + pingTimeout},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -98,7 +98,7 @@ func TestPassedOnCallsEndWithTheMachine(t *testing.T) {
 				if tt.before {
 					close(n.asked) // nobody was asked
 				}
-				if took := time.Since(began); status.Code(err) != codes.Unavailable || took > tt.most+time.Second {
+				if took := time.Since(began); status.Code(err) != codes.Unavailable || took > tt.limit+time.Second {
 					t.Errorf("after %v: %v", took, err)
 				}
 			})

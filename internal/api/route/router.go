@@ -54,18 +54,18 @@ const (
 // node well within its deadline.
 const DefaultLeaderWait = 600 * time.Millisecond
 
-// triesMax bounds how often one call is tried while leaders come and go: as often
+// maxTries bounds how often one call is tried while leaders come and go: as often
 // as a dead leader and its successor can be asked within DefaultLeaderWait.
-const triesMax = 12
+const maxTries = 12
 
-// againFirst is the first pause before a leader that has refused is asked again. The
+// firstRetry is the first pause before a leader that has refused is asked again. The
 // pause doubles each time and starts over with another leader. A new leader is known
 // some milliseconds before it may serve: an entry of the log has to open its term.
-const againFirst = 10 * time.Millisecond
+const firstRetry = 10 * time.Millisecond
 
-// againNewborn is the pause before a child of a running split is asked again. It is about to be
+// newChildRetry is the pause before a child of a running split is asked again. It is about to be
 // born and to elect its leader, and every command of its range waits for that.
-const againNewborn = 5 * time.Millisecond
+const newChildRetry = 5 * time.Millisecond
 
 // RouterConfig holds what a [Router] needs. All fields but the
 // durations must be set.
@@ -160,7 +160,7 @@ func (r *Router) Route(ctx context.Context, req *nodev1.ForwardRequest) (*nodev1
 		return anyReplica(ctx, r, ref, send)
 	}
 	resp, err := toLeader(ctx, r, ref, r.cfg.LeaderWait, send)
-	if errors.Is(err, grpcerr.ErrSuperseded) && mayBeLate(req) {
+	if errors.Is(err, grpcerr.ErrSuperseded) && safeToRepeatLate(req) {
 		if again, refused := toLeader(ctx, r, ref, r.cfg.LeaderWait, send); refused == nil {
 			return again, nil
 		}
@@ -168,10 +168,10 @@ func (r *Router) Route(ctx context.Context, req *nodev1.ForwardRequest) (*nodev1
 	return resp, err
 }
 
-// mayBeLate reports whether a second copy of a call does no harm however late it
+// safeToRepeatLate reports whether a second copy of a call does no harm however late it
 // comes. One of a command whose key is forgotten by then would execute again, unless
 // it says when the command was issued: then it is EXPIRED.
-func mayBeLate(req *nodev1.ForwardRequest) bool {
+func safeToRepeatLate(req *nodev1.ForwardRequest) bool {
 	command := req.GetSubmit()
 	return command == nil || command.GetIssuedAt() != nil
 }
@@ -256,7 +256,7 @@ func toLeaderOf[Resp any](ctx context.Context, r *Router, shard uint32, wait tim
 	var none Resp
 	send = unlessSuperseded(r, send)
 	var over <-chan time.Time // runs from the first refusal
-	again := againFirst
+	again := firstRetry
 	for try := 1; ; try++ {
 		wakeup := r.Changed() // before the table is read, so that no change is missed
 		tried := r.candidates(shard)
@@ -271,9 +271,9 @@ func toLeaderOf[Resp any](ctx context.Context, r *Router, shard uint32, wait tim
 			over = time.After(wait)
 		}
 		if !r.cfg.Table.Placed(shard) {
-			try, again = 0, againNewborn
+			try, again = 0, newChildRetry
 		}
-		if try == triesMax {
+		if try == maxTries {
 			return none, r.hint(shard, err)
 		}
 		switch r.waitForOther(ctx, shard, tried, wakeup, over, again) {
@@ -282,7 +282,7 @@ func toLeaderOf[Resp any](ctx context.Context, r *Router, shard uint32, wait tim
 		case asksAgain:
 			again *= 2
 		case asksOther:
-			again = againFirst
+			again = firstRetry
 		}
 	}
 }
@@ -408,7 +408,7 @@ func anyReplicaOf[Resp any](ctx context.Context, r *Router, shard uint32, send s
 			return resp, err
 		}
 		select {
-		case <-time.After(againNewborn):
+		case <-time.After(newChildRetry):
 		case <-ctx.Done():
 			return resp, err
 		}

@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	lookEvery    = 2 * time.Second
-	compareEvery = 15 * time.Second
-	answerWithin = 3 * time.Second
+	pollInterval    = 2 * time.Second
+	compareInterval = 15 * time.Second
+	answerWithin    = 3 * time.Second
 	// hangUpPause lies before the end of each distrusted connection: Raft takes the end of all
 	// connections of a node for its death.
 	hangUpPause = 250 * time.Millisecond
@@ -63,11 +63,11 @@ func (w *Watch) Run(ctx context.Context) {
 	var looking sync.WaitGroup
 	defer looking.Wait()
 	looking.Go(func() { // by itself: a node that hangs must not delay the end of a token
-		for pause(ctx, lookEvery, nil) {
+		for pause(ctx, pollInterval, nil) {
 			_ = w.set.Reload() // it logs
 		}
 	})
-	for pause(ctx, compareEvery, w.set.changed) {
+	for pause(ctx, compareInterval, w.set.changed) {
 		if w.set.Network != nil {
 			for _, conn := range w.set.Network.Distrusted() {
 				pause(ctx, hangUpPause, nil)

@@ -51,16 +51,16 @@ func (l listener) Accept() (net.Conn, error) {
 		return nil, err
 	}
 	c := &conn{Conn: raw, network: l.network}
-	c.greet = sync.OnceValue(func() error { return c.accept(l.port) })
+	c.handshake = sync.OnceValue(func() error { return c.accept(l.port) })
 	return c, nil
 }
 
 // conn is a connection with or without TLS.
 type conn struct {
-	net.Conn // TCP
-	network  *Network
-	greet    func() error // nil if it was dialled
-	closed   bool         // guarded by Network.mu
+	net.Conn  // TCP
+	network   *Network
+	handshake func() error // nil if it was dialled
+	closed    bool         // guarded by Network.mu
 
 	// Set by the handshake.
 	wire   net.Conn
@@ -129,10 +129,10 @@ func (c *conn) meet(certificates *certificates, state tls.ConnectionState) error
 }
 
 func (c *conn) ready() error {
-	if c.greet == nil {
+	if c.handshake == nil {
 		return nil
 	}
-	return c.greet()
+	return c.handshake()
 }
 
 func (c *conn) Read(b []byte) (int, error) {

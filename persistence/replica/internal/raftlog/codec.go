@@ -63,18 +63,18 @@ func groupOf(key []byte) (Key, bool) {
 // Values of log entries: format u8, kind u8, term u64, eight bytes that mean nothing, a
 // zero byte, data.
 const (
-	entryFormat = 1
-	entryHead   = 1 + 1 + 8 + 8 + 1
+	entryFormat      = 1
+	entryHeaderBytes = 1 + 1 + 8 + 8 + 1
 )
 
 var errEntry = errors.New("log entry cannot be read")
 
-func entrySize(e consensus.Entry) int { return entryHead + len(e.Data) }
+func entrySize(e consensus.Entry) int { return entryHeaderBytes + len(e.Data) }
 
 func appendEntry(b []byte, e consensus.Entry) []byte {
-	head := [entryHead]byte{entryFormat, byte(e.Kind)}
-	binary.BigEndian.PutUint64(head[2:], e.Term)
-	return append(append(b, head[:]...), e.Data...)
+	header := [entryHeaderBytes]byte{entryFormat, byte(e.Kind)}
+	binary.BigEndian.PutUint64(header[2:], e.Term)
+	return append(append(b, header[:]...), e.Data...)
 }
 
 // parseEntry reads a value, of which the entry's data is a part.
@@ -84,12 +84,12 @@ func parseEntry(value []byte, index uint64) (e consensus.Entry, err error) {
 			return e, err
 		}
 	}
-	if len(value) < entryHead || value[0] != entryFormat || value[entryHead-1] != 0 {
+	if len(value) < entryHeaderBytes || value[0] != entryFormat || value[entryHeaderBytes-1] != 0 {
 		return e, errEntry
 	}
 	switch kind := consensus.Kind(value[1]); kind {
 	case consensus.KindCommand, consensus.KindEmpty, consensus.KindConfiguration:
-		return consensus.Entry{Index: index, Term: binary.BigEndian.Uint64(value[2:]), Kind: kind, Data: value[entryHead:]}, nil
+		return consensus.Entry{Index: index, Term: binary.BigEndian.Uint64(value[2:]), Kind: kind, Data: value[entryHeaderBytes:]}, nil
 	}
 	return e, errEntry
 }

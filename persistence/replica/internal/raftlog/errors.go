@@ -40,9 +40,9 @@ func IsCorruptAtOpen(err error) bool {
 	if _, transient := errors.AsType[syscall.Errno](err); transient {
 		return false
 	}
-	_, odd := QuarantineReason(err)
+	_, corrupt := QuarantineReason(err)
 	_, recovered := errors.AsType[*syncutil.PanicError](err)
-	return odd || recovered || IsCorrupt(err) || errors.Is(err, pebble.ErrDBNotPristine) ||
+	return corrupt || recovered || IsCorrupt(err) || errors.Is(err, pebble.ErrDBNotPristine) ||
 		strings.Contains(err.Error(), "object size mismatch") // pebble has no name for a table that is cut off
 }
 

@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// keptLogs is how many times its usual bytes a log may take for backups. One that lives but
+// maxHeldLogs is how many times its usual bytes a log may take for backups. One that lives but
 // gets nowhere must not fill the disk.
-const keptLogs = 4
+const maxHeldLogs = 4
 
 // Hold is what one backup still has to read.
 type Hold struct {
@@ -38,10 +38,10 @@ func (l *Log) Keep(holder string, first uint64, life time.Duration) {
 	maps.DeleteFunc(l.kept, func(_ string, k Hold) bool { return k.first == 0 || now.After(k.until) })
 }
 
-// firstKept lowers an index to what backups need. The caller holds mu.
-func (l *Log) firstKept(index uint64) uint64 {
+// firstHeld lowers an index to what backups need. The caller holds mu.
+func (l *Log) firstHeld(index uint64) uint64 {
 	for _, k := range l.kept {
-		if time.Now().Before(k.until) && k.first >= l.first && k.first >= l.sizes.before(keptLogs*l.limit) {
+		if time.Now().Before(k.until) && k.first >= l.first && k.first >= l.sizes.before(maxHeldLogs*l.limit) {
 			index = min(index, k.first)
 		}
 	}

@@ -105,22 +105,22 @@ func (l *Log) Scan(from, to uint64, visit func(consensus.Entry) (more bool)) (ow
 
 // Load reads the whole log at a start, and checks it against the state machine.
 func (l *Log) Load(at consensus.Snapshot) (*consensus.Stored, error) {
-	if least := l.number(stableEmptied); at.Index < least {
-		return nil, Quarantinef("the shard file ends at index %d, but a snapshot up to index %d was installed: the newer file is lost", at.Index, least)
+	if minIndex := l.number(stableEmptied); at.Index < minIndex {
+		return nil, Quarantinef("the shard file ends at index %d, but a snapshot up to index %d was installed: the newer file is lost", at.Index, minIndex)
 	}
 	stored := &consensus.Stored{Vote: l.vote(), Snapshot: at, Installed: l.Installed(at.Index)}
-	var odd error
+	var corrupt error
 	if first, last := l.Bounds(); first > 0 {
 		if err := l.Scan(first, last+1, func(e consensus.Entry) bool {
 			l.sizes.add(e.Index, int64(entrySize(e)))
-			odd = stored.Add(e)
-			return odd == nil
+			corrupt = stored.Add(e)
+			return corrupt == nil
 		}); err != nil {
 			return nil, err
 		}
 	}
 	discard, err := stored.Check()
-	if err = cmp.Or(odd, err); err != nil {
+	if err = cmp.Or(corrupt, err); err != nil {
 		return nil, Quarantinef("%v", err)
 	}
 	if discard {
@@ -139,7 +139,7 @@ func (l *Log) Read(from, to uint64, bytes int) (entries []consensus.Entry, err e
 			return bytes > 0
 		})
 	})
-	if _, odd := QuarantineReason(err); odd && l.key.Shard == MetaShard {
+	if _, corrupt := QuarantineReason(err); corrupt && l.key.Shard == MetaShard {
 		l.node.Fail(fmt.Errorf("meta group: %w: %w", ErrCorrupt, err))
 	}
 	return entries, err

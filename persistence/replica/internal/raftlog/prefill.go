@@ -10,20 +10,20 @@ import (
 // How far ahead of its end a write-ahead log is filled with zeros. While a step is
 // written, about one append in a thousand takes some milliseconds longer.
 const (
-	aheadStep  = 1 << 20
-	aheadLeast = aheadStep / 2 // with less than this ahead the next step begins
-	aheadChunk = 64 << 10      // written at once: no append waits for more than this
+	prefillStep  = 1 << 20
+	minPrefill   = prefillStep / 2 // with less than this ahead the next step begins
+	prefillChunk = 64 << 10        // written at once: no append waits for more than this
 )
 
-// aheadFS fills the write-ahead logs that it creates with zeros ahead of their end.
+// prefillFS fills the write-ahead logs that it creates with zeros ahead of their end.
 // If an append makes the file longer, or is the first to write to reserved blocks,
 // its sync also waits for the file system's journal; the sync of an overwrite does
 // not, and takes about half as long. pebble reuses old logs for the same reason, but
 // has none to reuse when it starts.
-type aheadFS struct{ vfs.FS }
+type prefillFS struct{ vfs.FS }
 
 // Create implements vfs.FS.
-func (a aheadFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
+func (a prefillFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	f, err := a.FS.Create(name, category)
 	if err != nil {
 		return nil, err
@@ -32,7 +32,7 @@ func (a aheadFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, 
 }
 
 // ReuseForWrite implements vfs.FS.
-func (a aheadFS) ReuseForWrite(before, name string, category vfs.DiskWriteCategory) (vfs.File, error) {
+func (a prefillFS) ReuseForWrite(before, name string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	f, err := a.FS.ReuseForWrite(before, name, category)
 	if err != nil {
 		return nil, err
@@ -45,20 +45,20 @@ func (a aheadFS) ReuseForWrite(before, name string, category vfs.DiskWriteCatego
 }
 
 // Unwrap implements vfs.FS.
-func (a aheadFS) Unwrap() vfs.FS { return a.FS }
+func (a prefillFS) Unwrap() vfs.FS { return a.FS }
 
-func (a aheadFS) ahead(f vfs.File, name string, category vfs.DiskWriteCategory, size int64) vfs.File {
+func (a prefillFS) ahead(f vfs.File, name string, category vfs.DiskWriteCategory, size int64) vfs.File {
 	if !strings.HasSuffix(name, ".log") || f.Fd() == vfs.InvalidFd {
 		return f
 	}
-	return &aheadFile{File: f, filled: size, open: func() (vfs.File, error) { return a.OpenReadWrite(name, category) }}
+	return &prefillFile{File: f, filled: size, open: func() (vfs.File, error) { return a.OpenReadWrite(name, category) }}
 }
 
-// aheadFile is a write-ahead log that is written from its beginning on. At most one
+// prefillFile is a write-ahead log that is written from its beginning on. At most one
 // goroutine at a time fills it, through a file descriptor of its own: the kernel
 // reports a failed write once per descriptor, and the log's own sync must be the one
 // to see it. Errors of the filling are ignored: without it the log is only slower.
-type aheadFile struct {
+type prefillFile struct {
 	vfs.File
 	open func() (vfs.File, error)
 
@@ -70,16 +70,16 @@ type aheadFile struct {
 }
 
 // Preallocate implements vfs.File. It does nothing: filling replaces it.
-func (f *aheadFile) Preallocate(int64, int64) error { return nil }
+func (f *prefillFile) Preallocate(int64, int64) error { return nil }
 
 // Write implements vfs.File.
-func (f *aheadFile) Write(p []byte) (int, error) {
+func (f *prefillFile) Write(p []byte) (int, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	n, err := f.File.Write(p)
 	f.end += int64(n)
 	f.filled = max(f.filled, f.end)
-	if err == nil && !f.filling && f.filled-f.end < aheadLeast {
+	if err == nil && !f.filling && f.filled-f.end < minPrefill {
 		f.filling = true
 		go f.fill()
 	}
@@ -88,7 +88,7 @@ func (f *aheadFile) Write(p []byte) (int, error) {
 
 // Close implements vfs.File. It also ends the filling: pebble may reuse the file
 // under another name.
-func (f *aheadFile) Close() error {
+func (f *prefillFile) Close() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.closed = true
@@ -97,13 +97,13 @@ func (f *aheadFile) Close() error {
 
 // fill writes one step of zeros and syncs it, so that appends need not. After a
 // failure there are no further steps.
-func (f *aheadFile) fill() {
+func (f *prefillFile) fill() {
 	file := f.reopen()
 	if file == nil {
 		return
 	}
-	zeros := make([]byte, aheadChunk)
-	for range aheadStep / aheadChunk {
+	zeros := make([]byte, prefillChunk)
+	for range prefillStep / prefillChunk {
 		if !f.fillPiece(file, zeros) {
 			_ = file.Close()
 			return
@@ -120,7 +120,7 @@ func (f *aheadFile) fill() {
 
 // reopen opens the log a second time, while it surely still has its name, since
 // opening would create a missing file. It returns nil if there is nothing to fill.
-func (f *aheadFile) reopen() vfs.File {
+func (f *prefillFile) reopen() vfs.File {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.closed {
@@ -133,7 +133,7 @@ func (f *aheadFile) reopen() vfs.File {
 	return file
 }
 
-func (f *aheadFile) fillPiece(file vfs.File, zeros []byte) (more bool) {
+func (f *prefillFile) fillPiece(file vfs.File, zeros []byte) (more bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.closed {

@@ -17,9 +17,9 @@ const (
 	stableTerm     = "CurrentTerm"
 	stableVoteTerm = "LastVoteTerm"
 	stableVoteFor  = "LastVoteCand"
-	// stableBorn stands from before the replica's file exists: a file without it
+	// stableCreated stands from before the replica's file exists: a file without it
 	// has lost its log, and with it the votes of this replica.
-	stableBorn = "writ/born"
+	stableCreated = "writ/born"
 	// stableInstalled is the index of the last snapshot file that was swapped in,
 	// written before it is: it explains a file that is ahead of its log.
 	stableInstalled = "writ/installed"
@@ -128,7 +128,7 @@ func (l *Log) set(b *pebble.Batch, name string, value []byte) {
 // Seed begins a log behind a snapshot.
 func (l *Log) Seed(index, term uint64) {
 	b := l.node.db.NewBatch()
-	l.set(b, stableBorn, []byte{1})
+	l.set(b, stableCreated, []byte{1})
 	l.setVote(b, consensus.Vote{Term: term})
 	l.setNumber(b, stableInstalled, index)
 	l.setNumber(b, stableSeeded, term)
@@ -158,10 +158,10 @@ func (l *Log) Lags(index, term uint64) string {
 }
 
 // MarkCreated records that the replica exists. It must be called before the replica's file is created.
-func (l *Log) MarkCreated() { l.Put(stableBorn, []byte{1}) }
+func (l *Log) MarkCreated() { l.Put(stableCreated, []byte{1}) }
 
 // Created reports whether [Log.MarkCreated] or [Log.Seed] was ever called for the replica.
-func (l *Log) Created() bool { return l.Value(stableBorn) != nil }
+func (l *Log) Created() bool { return l.Value(stableCreated) != nil }
 
 // Dropped reports whether the replica was deleted with [Store.Drop].
 func (l *Log) Dropped() bool { return l.Value(stableDropped) != nil }

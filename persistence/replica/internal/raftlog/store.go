@@ -57,7 +57,7 @@ type Store struct {
 	lock    *pebble.Lock
 	timer   io.Closer // of what times the disk
 	logger  *slog.Logger
-	born    time.Time // clock of appends
+	started time.Time // clock of appends
 	failure atomic.Pointer[error]
 	failing sync.Once
 	failed  chan struct{} // closed by the first failure
@@ -91,12 +91,12 @@ func Open(dir string, fs vfs.FS, logger *slog.Logger) (*Store, error) {
 	if err := checkManifest(dir, fs); err != nil {
 		return nil, errors.Join(fmt.Errorf("open the shared log: %w", err), lock.Close())
 	}
-	l := &Store{logger: logger, born: time.Now(), lock: lock, failed: make(chan struct{})}
+	l := &Store{logger: logger, started: time.Now(), lock: lock, failed: make(chan struct{})}
 	l.scrubbing.fs, l.scrubbing.dir = fs, dir
 	cache := pebble.NewCache(logCacheBytes)
 	defer cache.Unref()
 	// pebble itself times only a file system of its own choice.
-	fs, l.timer = vfs.WithDiskHealthChecks(aheadFS{scrubFS{fs, &l.scrubbing}}, slowDisk, nil, func(info vfs.DiskSlowInfo) {
+	fs, l.timer = vfs.WithDiskHealthChecks(prefillFS{scrubFS{fs, &l.scrubbing}}, slowDisk, nil, func(info vfs.DiskSlowInfo) {
 		logger.Warn("shared log: slow disk, unless the process was paused", slog.String("info", info.String()))
 	})
 	options := &pebble.Options{
@@ -175,7 +175,7 @@ func HasFiles(dir string) bool {
 func (l *Store) commit(b *pebble.Batch) {
 	l.committing.Lock()
 	defer l.committing.Unlock()
-	l.appending.Store(int64(time.Since(l.born)))
+	l.appending.Store(int64(time.Since(l.started)))
 	defer l.appending.Store(0)
 	_ = fault.Point(fault.BeforeAppend)
 	l.must("commit", func() error {
@@ -192,7 +192,7 @@ func (l *Store) AppendingFor() time.Duration {
 	if began == 0 {
 		return 0
 	}
-	return time.Since(l.born) - time.Duration(began)
+	return time.Since(l.started) - time.Duration(began)
 }
 
 // must runs an operation on the store. If it fails in any way the store has

@@ -82,8 +82,8 @@ func TestLogKeepsEntriesAcrossReopening(t *testing.T) {
 	l := testGroup(node, 1)
 	wantBounds(t, l, 0, 0)
 	store(t, l, entries(1, 200, 3))
-	odd := []consensus.Entry{{Index: 201, Term: 4, Kind: consensus.KindConfiguration, Data: []byte{}}}
-	store(t, l, odd)
+	corrupt := []consensus.Entry{{Index: 201, Term: 4, Kind: consensus.KindConfiguration, Data: []byte{}}}
+	store(t, l, corrupt)
 	other := testGroup(node, 2)
 	store(t, other, entries(1, 3, 9))
 	if err := node.close(); err != nil {
@@ -95,7 +95,7 @@ func TestLogKeepsEntriesAcrossReopening(t *testing.T) {
 	wantBounds(t, l, 1, 201)
 	wantEntry(t, l, 1, 3)
 	wantEntry(t, l, 200, 3)
-	if got, err := l.Read(201, 202, 0); err != nil || !cmp.Equal(odd, got) {
+	if got, err := l.Read(201, 202, 0); err != nil || !cmp.Equal(corrupt, got) {
 		t.Errorf("entry 201 is %v, %v", got, err)
 	}
 	if got, err := l.Read(1, 202, 100); err != nil || len(got) != 4 {

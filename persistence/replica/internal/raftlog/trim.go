@@ -17,7 +17,7 @@ const MinTrailing = 64
 func (l *Log) CatchUpLimit(snapshotBytes int64) uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.sizes.before(snapshotBytes + keptLogs*l.limit)
+	return l.sizes.before(snapshotBytes + maxHeldLogs*l.limit)
 }
 
 // FirstNeeded is where a log of so many entries begins, or earlier: a restart needs what
@@ -30,7 +30,7 @@ func (l *Log) FirstNeeded(keep, floor uint64) uint64 {
 	if l.pinned > 0 && time.Now().Before(l.pinnedUntil) {
 		index = min(index, l.pinned)
 	}
-	return l.firstKept(index)
+	return l.firstHeld(index)
 }
 
 // EntriesIn is the number of newest entries that have about so many bytes, MinTrailing at least.

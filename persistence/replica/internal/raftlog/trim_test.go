@@ -21,7 +21,7 @@ func TestBackupsKeepTheLogWithinBounds(t *testing.T) {
 	want(20, "for two backups")
 	l.kept["a"] = Hold{20, time.Now()}
 	want(30, "when one has fallen silent")
-	for range keptLogs + 1 {
+	for range maxHeldLogs + 1 {
 		l.sizes.add(100, markBytes)
 	}
 	want(100, "when the other has let it grow too large")

@@ -40,28 +40,28 @@ func (t *Transport) serve(conn net.Conn) {
 	ctx, cancel := context.WithCancel(t.ctx)
 	defer cancel()
 	context.AfterFunc(ctx, func() { _ = conn.Close() })
-	switch said, err := receive(conn, t.welcome, time.Now().Add(t.config.DialTimeout)); {
+	switch peer, err := receive(conn, t.checkHello, time.Now().Add(t.config.DialTimeout)); {
 	case errors.Is(err, errOlderPeer):
-		t.Warn("connection refused", said.from.Node, err)
+		t.Warn("connection refused", peer.from.Node, err)
 	case err != nil:
-		t.config.Logger.Debug("connection refused", slog.String("remote", conn.RemoteAddr().String()), slog.String("from", said.from.Node), slog.Any("error", err))
-	case said.purpose == forSnapshot:
+		t.config.Logger.Debug("connection refused", slog.String("remote", conn.RemoteAddr().String()), slog.String("from", peer.from.Node), slog.Any("error", err))
+	case peer.purpose == forSnapshot:
 		timed := idleTimeoutConn{conn, t.config.IdleTimeout}
 		err := t.receiveSnapshot(timed)
-		t.Warn("a snapshot was not received", said.from.Node, errors.Join(err, writeAnswer(timed, err)))
+		t.Warn("a snapshot was not received", peer.from.Node, errors.Join(err, writeAnswer(timed, err)))
 	default:
-		t.Warn("connection ended", said.from.Node, t.receive(ctx, conn, said))
+		t.Warn("connection ended", peer.from.Node, t.receive(ctx, conn, peer))
 	}
 }
 
-// welcome returns an error if a connection is not meant for this node.
-func (t *Transport) welcome(said hello) error {
+// checkHello returns an error if a connection is not meant for this node.
+func (t *Transport) checkHello(peer hello) error {
 	switch {
-	case said.cluster != t.config.ClusterID:
-		return fmt.Errorf("this node belongs to cluster %s, not to %s", t.config.ClusterID, said.cluster)
-	case said.to != t.config.Self:
-		return fmt.Errorf("this is node %s, incarnation %s, not %s, %s", t.config.Self.Node, t.config.Self.Incarnation, said.to.Node, said.to.Incarnation)
-	case said.from.Node == "" || said.from.Incarnation == "":
+	case peer.cluster != t.config.ClusterID:
+		return fmt.Errorf("this node belongs to cluster %s, not to %s", t.config.ClusterID, peer.cluster)
+	case peer.to != t.config.Self:
+		return fmt.Errorf("this is node %s, incarnation %s, not %s, %s", t.config.Self.Node, t.config.Self.Incarnation, peer.to.Node, peer.to.Incarnation)
+	case peer.from.Node == "" || peer.from.Incarnation == "":
 		return errors.New("the sender has no name")
 	}
 	return nil
@@ -81,7 +81,7 @@ func (t *Transport) dial(ctx context.Context, to sharding.Server, purpose byte) 
 		return idleTimeoutConn{}, err
 	}
 	context.AfterFunc(ctx, func() { _ = conn.Close() })
-	return idleTimeoutConn{conn, t.config.IdleTimeout}, greet(conn, hello{t.config.ClusterID, t.config.Self, to, purpose, t.config.Format()}, deadline)
+	return idleTimeoutConn{conn, t.config.IdleTimeout}, sendHello(conn, hello{t.config.ClusterID, t.config.Self, to, purpose, t.config.Format()}, deadline)
 }
 
 // Warn logs a failure with a node, if there is one, at a limited rate.
@@ -89,7 +89,7 @@ func (t *Transport) Warn(what, node string, err error) {
 	if err == nil || t.ctx.Err() != nil {
 		return
 	}
-	if _, said := t.warned.LoadOrStore(what+node, nil); !said {
+	if _, peer := t.warned.LoadOrStore(what+node, nil); !peer {
 		time.AfterFunc(warnPause, func() { t.warned.Delete(what + node) })
 		t.config.Logger.Warn(what, slog.String("peer", node), slog.Any("error", err))
 	}

@@ -27,9 +27,9 @@ import (
 // messages are framed until the connection ends. An answer is of the first format,
 // so that every program can read why it is refused.
 const (
-	wireMagic = 0x57524946
-	frameHead = 8
-	frameMax  = 2048
+	wireMagic        = 0x57524946
+	frameHeaderBytes = 8
+	maxFrameBytes    = 2048
 )
 
 // What a connection is for.
@@ -84,10 +84,10 @@ func parseHello(b []byte) (h hello, err error) {
 }
 
 func writeFrame(w io.Writer, written uint32, body []byte) error {
-	if len(body) > frameMax {
-		body = body[:frameMax]
+	if len(body) > maxFrameBytes {
+		body = body[:maxFrameBytes]
 	}
-	b := binary.BigEndian.AppendUint32(make([]byte, 0, frameHead+len(body)), wireMagic)
+	b := binary.BigEndian.AppendUint32(make([]byte, 0, frameHeaderBytes+len(body)), wireMagic)
 	b = binary.BigEndian.AppendUint16(b, uint16(written))
 	b = binary.BigEndian.AppendUint16(b, uint16(len(body)))
 	_, err := w.Write(append(b, body...))
@@ -96,22 +96,22 @@ func writeFrame(w io.Writer, written uint32, body []byte) error {
 
 // readFrame reads exactly one frame and consumes nothing after it.
 func readFrame(r io.Reader) ([]byte, error) {
-	var head [frameHead]byte
-	if _, err := io.ReadFull(r, head[:]); err != nil {
+	var header [frameHeaderBytes]byte
+	if _, err := io.ReadFull(r, header[:]); err != nil {
 		return nil, fmt.Errorf("read handshake: %w", err)
 	}
-	if magic := binary.BigEndian.Uint32(head[:]); magic != wireMagic {
+	if magic := binary.BigEndian.Uint32(header[:]); magic != wireMagic {
 		return nil, fmt.Errorf("read handshake: %#x is not this protocol", magic)
 	}
-	written := uint32(binary.BigEndian.Uint16(head[4:]))
+	written := uint32(binary.BigEndian.Uint16(header[4:]))
 	if written < format.Base {
 		return nil, fmt.Errorf("read handshake: format %d is not known", written)
 	}
 	if err := format.Check("the connection", written); err != nil {
 		return nil, fmt.Errorf("read handshake: %w", err)
 	}
-	length := int(binary.BigEndian.Uint16(head[6:]))
-	if length > frameMax {
+	length := int(binary.BigEndian.Uint16(header[6:]))
+	if length > maxFrameBytes {
 		return nil, fmt.Errorf("read handshake: %d bytes are too long", length)
 	}
 	body := make([]byte, length)
@@ -121,8 +121,8 @@ func readFrame(r io.Reader) ([]byte, error) {
 	return body, nil
 }
 
-// greet is the dialer's side. The error is a *refusal if the peer answered no.
-func greet(conn net.Conn, h hello, deadline time.Time) error {
+// sendHello is the dialer's side. The error is a *refusal if the peer answered no.
+func sendHello(conn net.Conn, h hello, deadline time.Time) error {
 	if err := conn.SetDeadline(deadline); err != nil {
 		return err
 	}

@@ -54,7 +54,7 @@ func TestHandshake(t *testing.T) {
 			defer func() { _ = conn.Close() }()
 			h := good
 			test.change(&h)
-			err = greet(conn, h, time.Now().Add(timeout))
+			err = sendHello(conn, h, time.Now().Add(timeout))
 			var no *refusalError
 			switch {
 			case test.want == "" && err != nil:
@@ -76,7 +76,7 @@ func TestHandshakeRefusesOtherProtocols(t *testing.T) {
 		"http":        []byte("GET / HTTP/1.1\r\n"),
 		"new version": frame(wireMagic, uint16(format.Max)+1, 0),
 		"version 0":   frame(wireMagic, 0, 0),
-		"too long":    frame(wireMagic, 1, frameMax+1),
+		"too long":    frame(wireMagic, 1, maxFrameBytes+1),
 		"cut off":     frame(wireMagic, 1, 10),
 		"empty":       nil,
 	} {

@@ -42,7 +42,7 @@ func (e Envelope) encode(b []byte) []byte {
 	return e.Encode(b)
 }
 
-func parseEnvelope(b []byte, said hello) (e Envelope, err error) {
+func parseEnvelope(b []byte, peer hello) (e Envelope, err error) {
 	var numbers [4]uint64
 	for i := range numbers {
 		var size int
@@ -52,7 +52,7 @@ func parseEnvelope(b []byte, said hello) (e Envelope, err error) {
 		}
 		b = b[size:]
 	}
-	e.From, e.To = said.from, said.to
+	e.From, e.To = peer.from, peer.to
 	e.Shard, e.Epoch, e.From.Generation, e.To.Generation = uint32(numbers[0]), numbers[1], numbers[2], numbers[3]
 	err = e.Decode(b)
 	return e, err
@@ -138,8 +138,8 @@ func (t *Transport) carry(to route, q *syncutil.Queue[Envelope]) {
 
 // receive hands the messages of a connection to the loop. The end of a node's last
 // connection is what makes takeover after the death of a process quick.
-func (t *Transport) receive(ctx context.Context, conn net.Conn, said hello) error {
-	node := said.from.Node
+func (t *Transport) receive(ctx context.Context, conn net.Conn, peer hello) error {
+	node := peer.from.Node
 	t.count(node, 1)
 	defer func() {
 		if t.count(node, -1) == 0 {
@@ -161,7 +161,7 @@ func (t *Transport) receive(ctx context.Context, conn net.Conn, said hello) erro
 			if err := readPacket(r, &packet); err != nil {
 				return nil //nolint:nilerr // connections end
 			}
-			m, err := parseEnvelope(packet.Bytes(), said)
+			m, err := parseEnvelope(packet.Bytes(), peer)
 			if err == nil {
 				err = t.config.Handler.Inspect(m)
 			}

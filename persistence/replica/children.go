@@ -31,8 +31,8 @@ const (
 // maxRetireDelay bounds how long a backup keeps a parent: one that is stuck must not fill the disk.
 const maxRetireDelay = time.Hour
 
-// half is a finished file in the temporary directory, at an index and term.
-type half struct {
+// childFile is a finished file in the temporary directory, at an index and term.
+type childFile struct {
 	path        string
 	index, term uint64
 	kept        map[string]raftlog.Hold // the backups that follow the parent's log
@@ -55,14 +55,14 @@ func (s *splitter) createChildren(seal *recordv1.Seal) error {
 		if err != nil {
 			return fmt.Errorf("members of shard %d: %w", c.Shard, err)
 		}
-		c.Path = s.halfPath(c.Shard)
+		c.Path = s.childPath(c.Shard)
 		config, ok := h.childConfig(Child{c.Shard, c.Range, members.Voters}, r.key.Epoch)
 		if !ok {
 			continue
 		}
 		c.Generation, own = config.Generation, append(own, config)
 		if err := syncutil.Isolate(func() error {
-			needed = needed || h.unborn(h.log.Log(raftlog.Key{Shard: c.Shard, Epoch: r.key.Epoch, Generation: c.Generation}, 0))
+			needed = needed || h.neverCreated(h.log.Log(raftlog.Key{Shard: c.Shard, Epoch: r.key.Epoch, Generation: c.Generation}, 0))
 			return nil
 		}); err != nil {
 			return err
@@ -81,29 +81,29 @@ func (s *splitter) createChildren(seal *recordv1.Seal) error {
 				return err
 			}
 		}
-		var from *half
+		var from *childFile
 		if needed {
-			from = &half{s.halfPath(c.Shard), seal.Index + 1, seal.Term + 1, r.log.HoldsForChild(seal.Index + 2)}
+			from = &childFile{s.childPath(c.Shard), seal.Index + 1, seal.Term + 1, r.log.HoldsForChild(seal.Index + 2)}
 		}
 		if err := h.openChild(c, from, r.view().Leads); err != nil {
 			return err
 		}
 	}
 	r.logger.Info("shard split", slog.Any("first_child", children[0].Shard), slog.Any("second_child", children[1].Shard), slog.Uint64("index", seal.Index))
-	s.report(func(st *SplitStatus) { *st = SplitStatus{Phase: SplitBorn, Percent: 100} })
+	s.report(func(st *SplitStatus) { *st = SplitStatus{Phase: SplitCreated, Percent: 100} })
 	return nil
 }
 
 // finish completes the halves, after copying them if they were not prepared.
 func (s *splitter) finish(children [2]persistence.Child) error {
-	if s.halves == nil {
+	if s.childFiles == nil {
 		if err := s.prepare(children); err != nil {
 			return err
 		}
 	}
-	halves := s.halves
-	s.halves = nil
-	return halves.Finish(children)
+	childFiles := s.childFiles
+	s.childFiles = nil
+	return childFiles.Finish(children)
 }
 
 // childConfig is this node's first replica of a child. It is false if the node has none, has opened
@@ -117,14 +117,14 @@ func (h *Host) childConfig(c Child, epoch uint64) (ShardConfig, bool) {
 }
 
 // openChild opens a child unless somebody else has, or it was dropped.
-func (h *Host) openChild(c ShardConfig, from *half, stand bool) error {
+func (h *Host) openChild(c ShardConfig, from *childFile, campaign bool) error {
 	switch err := h.open(c, from); {
 	case errors.Is(err, ErrHeld) || errors.Is(err, ErrDropped):
 		return nil
 	case err != nil:
 		return err
 	}
-	if child := h.Replica(c.Shard); stand && child != nil && child.Store() != nil {
+	if child := h.Replica(c.Shard); campaign && child != nil && child.Store() != nil {
 		child.spawn(child.campaignEarly)
 	}
 	h.config.OnChild(c)
@@ -156,24 +156,24 @@ func (h *Host) hasFile(key raftlog.Key) bool {
 	return !errors.Is(err, os.ErrNotExist)
 }
 
-// unborn reports whether a replica may begin from a half: it has no file, has never voted or
+// neverCreated reports whether a replica may begin from a half: it has no file, has never voted or
 // acknowledged anything, and was not dropped.
-func (h *Host) unborn(l *raftlog.Log) bool {
+func (h *Host) neverCreated(l *raftlog.Log) bool {
 	return !h.hasFile(l.Key()) && !l.Dropped() && (l.Pristine() || l.OnlySeeded())
 }
 
-// moveIn makes a half the file of an unborn replica. The log comes first: a file without a log
+// adoptChildFile makes a half the file of an unborn replica. The log comes first: a file without a log
 // means that the node has lost its votes.
-func (r *Replica) moveIn() (newborn bool, err error) {
+func (r *Replica) adoptChildFile() (created bool, err error) {
 	point := r.host.config.splitPoint
-	newborn = r.half != nil && r.host.unborn(r.log)
-	if newborn {
-		r.log.Seed(r.half.index, r.half.term)
-		r.log.Inherit(r.half.kept)
+	created = r.childFile != nil && r.host.neverCreated(r.log)
+	if created {
+		r.log.Seed(r.childFile.index, r.childFile.term)
+		r.log.Inherit(r.childFile.kept)
 		if err := point(fault.ChildSeeded); err != nil {
 			return false, err
 		}
-		if err := os.Rename(r.half.path, r.path()); err != nil {
+		if err := os.Rename(r.childFile.path, r.path()); err != nil {
 			return false, err
 		}
 		if err := point(fault.ChildRenamed); err != nil {
@@ -183,7 +183,7 @@ func (r *Replica) moveIn() (newborn bool, err error) {
 	if r.log.OnlySeeded() { // also after a crash just above: it votes only with a durable file
 		err = durable.SyncDir(filepath.Dir(r.path()))
 	}
-	return newborn, err
+	return created, err
 }
 
 // Held are the shards of which this node has a replica, open or only on disk, in ascending order.
