@@ -12,18 +12,18 @@ import (
 	"writ/internal/api/gateway"
 )
 
-// tenantsExported bounds the tenant label: callers may name any number of tenants.
-const tenantsExported = 100
+// maxExportedTenants limits the values of the tenant label, because callers can name any number of tenants.
+const maxExportedTenants = 100
 
 // Callers exports load by tenant, connections and refused credentials.
 type Callers struct {
 	Service *gateway.EntityService
 	Tenants *gateway.TenantService
-	// Connections by protocol.
+	// Connections holds the open connections by protocol.
 	Connections map[string]*admission.Connections
 }
 
-// Describe implements prometheus.Collector. Series come and go with tenants.
+// Describe implements prometheus.Collector. It describes nothing, because the series change with the tenants.
 func (Callers) Describe(chan<- *prometheus.Desc) {}
 
 // Collect implements prometheus.Collector.
@@ -64,7 +64,7 @@ func (c Callers) Collect(ch chan<- prometheus.Metric) {
 	if len(busiest) == 0 { // so that the metrics exist before the first call
 		busiest = []string{auth.DefaultTenant}
 	}
-	for _, tenant := range busiest[:min(len(busiest), tenantsExported)] {
+	for _, tenant := range busiest[:min(len(busiest), maxExportedTenants)] {
 		l := load[tenant]
 		calls(float64(l.GetCalls()), tenant)
 		refused(float64(l.GetRefused()), tenant)

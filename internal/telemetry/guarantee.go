@@ -9,14 +9,13 @@ import (
 	"writ/internal/verify"
 )
 
-// guaranteeCollector tells at each scrape what this node knows of the guarantee,
-// and of itself.
+// guaranteeCollector exports this node's view of the guarantee, its disk space and its version at each
+// scrape.
 type guaranteeCollector struct {
 	node Sources
 }
 
-// guaranteeDescs are the descriptions of its metrics. Labels are the binary's
-// kinds and values from fixed lists.
+// guaranteeDescs holds the descriptions of guaranteeCollector's metrics.
 type guaranteeDescs struct {
 	ttl, horizon, precondition, findings, zoneRisk, leaderless, metaLeads, diskFree, diskTotal, build *prometheus.Desc
 }
@@ -62,7 +61,7 @@ func (c guaranteeCollector) Collect(out chan<- prometheus.Metric) {
 		gauge(d.diskTotal, float64(total))
 	}
 	for _, pre := range n.Guarantee().GetPreconditions() {
-		if pre.GetName() == guarantee.ZonesRedundant { // alerts on preconditions page, and this is only a warning
+		if pre.GetName() == guarantee.ZonesRedundant { // a separate metric, because unmet preconditions eventually page
 			gauge(d.zoneRisk, boolToFloat(!pre.GetMet()))
 		} else {
 			gauge(d.precondition, boolToFloat(pre.GetMet()), pre.GetName())

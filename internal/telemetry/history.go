@@ -24,7 +24,7 @@ const (
 // History keeps one hour of samples in memory, so that the console can plot them without
 // Prometheus. It is safe for concurrent use.
 type History struct {
-	// The commands of the current interval.
+	// latencies and failed count the commands of the current interval.
 	latencies [latencyBuckets]atomic.Uint64
 	failed    atomic.Uint64
 
@@ -82,7 +82,8 @@ func (h *History) take(now time.Time, interval time.Duration, backlog uint64) {
 	h.taken++
 }
 
-// percentile is the middle of the bucket that holds it, in seconds, or 0 without commands.
+// percentile returns the midpoint of the bucket that contains the given percentile, in seconds. It returns 0
+// if there were no commands.
 func percentile(counts []uint64, total, percent uint64) float32 {
 	var seen uint64
 	for i, n := range counts {
@@ -100,7 +101,7 @@ func memoryInUse() uint64 {
 	return samples[0].Value.Uint64() - samples[1].Value.Uint64()
 }
 
-// Samples returns the last hour, the oldest first.
+// Samples returns the samples of the last hour, oldest first.
 func (h *History) Samples() (all []*nodev1.Sample) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

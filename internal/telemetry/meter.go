@@ -13,7 +13,7 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// meter measures records on their way through the log, and flushes.
+// meter measures the latency and the refusals of proposed records, and the duration of flushes.
 type meter struct {
 	commit  prometheus.Histogram
 	pending prometheus.Histogram
@@ -22,11 +22,11 @@ type meter struct {
 	marks   prometheus.Counter
 
 	mu          sync.Mutex
-	leaderships map[uint32]*meteredLeadership // the last one of each shard
+	leaderships map[uint32]*meteredLeadership // the most recent leadership of each shard
 }
 
 func newMeter(registry *prometheus.Registry) *meter {
-	// 0.5 ms, one synced write on a good disk, to 16 s.
+	// The buckets range from 0.5 ms, one synced write on a fast disk, to 16 s.
 	buckets := prometheus.ExponentialBuckets(0.0005, 2, 16)
 	m := &meter{
 		commit: prometheus.NewHistogram(prometheus.HistogramOpts{
@@ -48,7 +48,7 @@ func newMeter(registry *prometheus.Registry) *meter {
 		leaderships: map[uint32]*meteredLeadership{},
 	}
 	for _, check := range []string{"term", "version", "key", "lane", "applied"} {
-		m.refused.WithLabelValues(check) // 0 from the start
+		m.refused.WithLabelValues(check) // export the series as 0 from the start
 	}
 	registry.MustRegister(m.commit, m.pending, m.flush, m.refused, m.marks)
 	return m
@@ -60,8 +60,7 @@ func (m *meter) flushing() (ended func()) {
 	return func() { m.flush.Observe(time.Since(began).Seconds()) }
 }
 
-// oldestPending is the age of the key that has been in flight for longest; 0 if
-// none is.
+// oldestPending returns the age of the oldest idempotency key that is in flight, or 0.
 func (m *meter) oldestPending() time.Duration {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -89,8 +88,8 @@ type meteredLeadership struct {
 	meter *meter
 
 	mu sync.Mutex
-	// pending are the times at which keys went into flight, in order: results
-	// come in the order of proposals.
+	// pending holds the start times of the keys in flight. It is a queue, because results arrive in the order
+	// of the proposals.
 	pending []time.Time
 }
 
@@ -99,13 +98,13 @@ func (l *meteredLeadership) Propose(rec *recordv1.Record, done func(error)) {
 	l.Leadership.Propose(rec, l.measured(rec, done, false))
 }
 
-// ProposeWithin implements actors.Leadership. The batching delay of a handled event counts as
-// latency. That of a lane's mark is so long that it would say nothing of the log.
+// ProposeWithin implements actors.Leadership. The batching delay of an applied event counts as commit
+// latency. Lane updates are not timed, because their long delay says nothing about the log.
 func (l *meteredLeadership) ProposeWithin(timeout time.Duration, rec *recordv1.Record, done func(error)) {
 	l.Leadership.ProposeWithin(timeout, rec, l.measured(rec, done, true))
 }
 
-// measured returns what takes note of a proposal's result.
+// measured wraps done so that it records a proposal's latency and result.
 func (l *meteredLeadership) measured(rec *recordv1.Record, done func(error), deferred bool) func(error) {
 	began, keyed := time.Now(), rec.GetCommit().GetKey() != nil
 	_, mark := rec.GetBody().(*recordv1.Record_Lane)
@@ -150,8 +149,8 @@ func (l *meteredLeadership) oldest() (since time.Time, ok bool) {
 	return l.pending[0], true
 }
 
-// countRefused counts a result if it is a refusal by the state machine. The
-// checks are words of package persistence: a closed list.
+// countRefused counts a result if the state machine refused the record. The label comes from a fixed list in
+// package persistence.
 func (m *meter) countRefused(err error, mark bool) {
 	var e *entity.Error
 	if err == nil || !errors.As(err, &e) {

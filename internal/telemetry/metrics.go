@@ -87,7 +87,7 @@ func (m *Metrics) Collect(s Sources) {
 	m.gauge("writ_crashes_in_hand", "Commands, queries and events that handlers were running when this node crashed, in the 24 h before its last start, and that have not succeeded since.", nil,
 		func() float64 { return float64(s.Journal.Known()) })
 	m.gauge("writ_quarantined_folders", "Directories of damaged data that were moved to quarantine in this node's data directory.", nil, func() float64 {
-		directories, _ := s.Identity.Quarantine() // none can be counted on a disk that cannot be read
+		directories, _ := s.Identity.Quarantine() // report 0 if the directory cannot be read
 		return float64(len(directories))
 	})
 	m.gauge("writ_backup_timestamp_seconds", "Point in time that the cluster's last backup captures, as Unix time; 0 if none is known.", nil,

@@ -9,7 +9,7 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// projections reports on the read models, from what the node's last round of work has seen.
+// projections exports the state of the read models, as of the node's last maintenance round.
 type projections struct {
 	read            func() map[string]*query.ProjectionGauges
 	behind, tenants *prometheus.Desc

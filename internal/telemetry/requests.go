@@ -15,11 +15,11 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// requests counts and times answers. Labels come from closed lists, never from a request.
+// requests counts and times responses. Label values come from fixed lists, never from a request.
 type requests struct {
 	total   *prometheus.CounterVec
 	seconds *prometheus.HistogramVec
-	// submitted is nearly every answer of a busy node: it needs no search.
+	// submitted caches the series for a successful Submit, which is nearly every response of a busy node.
 	submitted requestSeries
 	history   History
 }
@@ -67,18 +67,19 @@ func (r *requests) grpc(method string, code codes.Code, took time.Duration) {
 	}
 }
 
-// http has the answers of a server measured.
+// http wraps a server's handler so that its responses are measured.
 func (r *requests) http(server *http.Server) {
 	next := server.Handler
 	server.Handler = http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
-		answer := &meteredAnswer{ResponseWriter: w, requests: r, request: req, began: time.Now()}
+		answer := &meteredResponse{ResponseWriter: w, requests: r, request: req, began: time.Now()}
 		next.ServeHTTP(answer, req)
 		answer.count(http.StatusOK)
 	})
 }
 
-// meteredAnswer counts an answer when it begins: a stream of changes may last for days.
-type meteredAnswer struct {
+// meteredResponse measures a response when it starts instead of when it ends, because a stream of changes may
+// last for days.
+type meteredResponse struct {
 	http.ResponseWriter
 	requests *requests
 	request  *http.Request
@@ -86,7 +87,7 @@ type meteredAnswer struct {
 	counted  bool
 }
 
-func (a *meteredAnswer) count(status int) {
+func (a *meteredResponse) count(status int) {
 	if a.counted {
 		return
 	}
@@ -99,15 +100,15 @@ func (a *meteredAnswer) count(status int) {
 	}
 }
 
-func (a *meteredAnswer) WriteHeader(status int) {
+func (a *meteredResponse) WriteHeader(status int) {
 	a.count(status)
 	a.ResponseWriter.WriteHeader(status)
 }
 
-func (a *meteredAnswer) Write(p []byte) (int, error) {
+func (a *meteredResponse) Write(p []byte) (int, error) {
 	a.count(http.StatusOK)
 	return a.ResponseWriter.Write(p)
 }
 
-// Unwrap is for http.ResponseController.
-func (a *meteredAnswer) Unwrap() http.ResponseWriter { return a.ResponseWriter }
+// Unwrap lets http.ResponseController reach the underlying writer.
+func (a *meteredResponse) Unwrap() http.ResponseWriter { return a.ResponseWriter }

@@ -10,16 +10,15 @@ import (
 	"writ/actors/entity"
 )
 
-// runtimeMetrics counts what the runtime does on this node. Labels come from closed
-// lists of this program, never from a request.
+// runtimeMetrics implements actors.Metrics. Label values come from fixed lists, never from a request.
 type runtimeMetrics struct {
 	plain    map[actors.Counter]prometheus.Counter
 	labelled map[actors.Counter]*prometheus.CounterVec
-	lateness prometheus.Histogram // of timers
-	pending  prometheus.Histogram // the meter's, which deferred replies share
+	lateness prometheus.Histogram // how late timers fire
+	pending  prometheus.Histogram // shared with the meter, so that it includes deferred replies
 }
 
-// counterHelp describes the counters; those with a label name it.
+// counterHelp returns each counter's help text, and the name of its label if it has one.
 func counterHelp() map[actors.Counter]struct{ help, label string } {
 	return map[actors.Counter]struct{ help, label string }{
 		actors.Executed:     {"Commands executed by shards that this node leads.", ""},
@@ -80,8 +79,8 @@ func newRuntimeMetrics(registry *prometheus.Registry, pending prometheus.Histogr
 	return m
 }
 
-// initialLabels are labels that stand at 0 from the start, so that a first one is seen
-// as an increase.
+// initialLabels returns the label values that are exported as 0 from the start, so that their first
+// occurrence shows as an increase.
 func initialLabels(name actors.Counter) []string {
 	if name == actors.Refused {
 		return []string{string(entity.NotExecuted), string(entity.Overloaded), string(entity.OutcomeUnknown), string(entity.KeyReused), string(entity.Expired)}

@@ -10,10 +10,9 @@ import (
 	"writ/persistence/replica"
 )
 
-// shardCollector reads the local replicas at each scrape. The shard's number is
-// the only label, at most 1,024 values, but for counters of shards led here: they have
-// the leadership's term as well. A leadership that comes back would else go on with the old
-// series, and a rate would count once more what other leaders have counted meanwhile.
+// shardCollector reads the local replicas at each scrape, and labels each series with the shard's number.
+// Counters that only the leader exports also carry the term. Without it, a node that regains a leadership
+// would continue its old series, and a rate would count the other leaders' work a second time.
 type shardCollector struct {
 	node Sources
 }
@@ -22,19 +21,20 @@ type shardCollector struct {
 type shardMetric struct {
 	desc *prometheus.Desc
 	kind prometheus.ValueType
-	// led: only of shards led here, so that the cluster's sum counts each once.
+	// led restricts the metric to shards that this node leads, so that a sum over the cluster counts each
+	// shard once.
 	led  bool
 	read func(*shardScrape) (value float64, ok bool)
 }
 
-// shardScrape is what the values of one shard are read from.
+// shardScrape holds the data of one shard during a scrape.
 type shardScrape struct {
 	replica *replica.Replica
 	status  replica.Status
-	audit   *verify.View // nil: not recounted yet
-	oldest  time.Time    // acceptance time of the oldest row; zero: none
-	now     time.Time    // by the wall clock, as the former
-	// of the store; nil while there is none
+	audit   *verify.View // nil until the shard has been audited
+	oldest  time.Time    // when the oldest undelivered event was accepted, or zero
+	now     time.Time    // the node's wall clock
+	// counters are the store's counters. They are nil while the replica has no store.
 	counters interface {
 		GetDecided() uint64
 		GetKeysLive() uint64
@@ -46,7 +46,7 @@ type shardScrape struct {
 	unflushed, total, live int64
 }
 
-// shardMetrics are all values of a replica.
+// shardMetrics returns all metrics of a replica.
 func shardMetrics() []shardMetric {
 	const gauge, counter = prometheus.GaugeValue, prometheus.CounterValue
 	metric := func(name, help string, kind prometheus.ValueType, led bool, read func(*shardScrape) (float64, bool)) shardMetric {
@@ -106,7 +106,7 @@ func boolToFloat(b bool) float64 {
 	return 0
 }
 
-// ratio is effects per key.
+// ratio returns a shard's number of effects per idempotency key.
 func ratio(s *shardScrape) float64 {
 	effects, keys := s.counters.GetDecided(), s.counters.GetKeysLive()+s.counters.GetKeysExpired()
 	if s.audit != nil {

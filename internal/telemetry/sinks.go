@@ -11,7 +11,7 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// sinkMetrics counts attempts, and tells at each scrape how the sinks stand.
+// sinkMetrics counts sink calls, and exports the state of each sink at each scrape.
 type sinkMetrics struct {
 	node                        Sources
 	calls                       *prometheus.CounterVec
@@ -60,7 +60,7 @@ func (m *sinkMetrics) Describe(out chan<- *prometheus.Desc) {
 
 // Collect implements prometheus.Collector.
 func (m *sinkMetrics) Collect(out chan<- prometheus.Metric) {
-	m.node.Sinks.Probe() // a later scrape has the results
+	m.node.Sinks.Probe() // runs in the background, so a later scrape sees the results
 	for _, name := range m.node.Sinks.Missing() {
 		out <- prometheus.MustNewConstMetric(m.ready, prometheus.GaugeValue, 0, name)
 	}
@@ -80,16 +80,16 @@ func (m *sinkMetrics) Collect(out chan<- prometheus.Metric) {
 		gauge(m.parked, unknown[name], name, "unknown")
 		gauge(m.parked, refused[name], name, "refused")
 		for outcome := connectors.Unknown; outcome <= connectors.Trouble; outcome++ {
-			m.calls.WithLabelValues(name, outcome.String()) // at 0, so that a first one is an increase
+			m.calls.WithLabelValues(name, outcome.String()) // export the series as 0, so that the first call shows as an increase
 		}
 	}
 	m.calls.Collect(out)
 }
 
-// parkedCounted bounds the lanes of a shard that a scrape looks at.
-const parkedCounted = 10_000
+// maxParkedCounted is the maximum number of lanes per shard that a scrape examines.
+const maxParkedCounted = 10_000
 
-// parkedLanes counts by the destination's kind.
+// parkedLanes counts the parked lanes by sink, separately for unknown outcomes and for refusals.
 func (m *sinkMetrics) parkedLanes() (unknown, refused map[string]float64) {
 	unknown, refused = map[string]float64{}, map[string]float64{}
 	for _, r := range m.node.Replicas() {
@@ -97,7 +97,7 @@ func (m *sinkMetrics) parkedLanes() (unknown, refused map[string]float64) {
 		if r.Leadership() == nil || store == nil {
 			continue
 		}
-		lanes, _ := store.LanesOf(persistence.StandingLanes, persistence.LaneName{}, parkedCounted) // a store tells of its own trouble
+		lanes, _ := store.LanesOf(persistence.StandingLanes, persistence.LaneName{}, maxParkedCounted) // the store reports its own errors
 		for _, l := range lanes {
 			switch {
 			case l.Lane.GetStatus() != recordv1.Lane_PARKED:

@@ -16,20 +16,20 @@ import (
 const (
 	// timerScanBudget is how long one scrape reads timers, over all shards.
 	timerScanBudget = 100 * time.Millisecond
-	// timerScanRest is how many times as long as a scan took its shard is left alone afterwards.
+	// timerScanRest is the ratio of the pause after a shard's scan to the duration of that scan.
 	timerScanRest = 100
 	timerScanPage = 256
 )
 
-// timerCollector counts the timers that need attention, and those that hold pending replies. Parked
-// timers are in no index, so it reads all timers, a part at each scrape.
+// timerCollector counts the timers that need attention, and those that hold pending replies. Parked timers
+// are not indexed, so it scans all timers, spread over several scrapes.
 type timerCollector struct {
 	node                         Sources
 	meter                        *meter
 	desc, replies, oldestPending *prometheus.Desc
 
 	mu    sync.Mutex
-	scans map[uint32]*timerScan // of shards led here
+	scans map[uint32]*timerScan // for the shards that this node leads
 }
 
 func newTimerCollector(node Sources, meter *meter) *timerCollector {
@@ -88,8 +88,8 @@ func (c *timerCollector) collectShards(out chan<- prometheus.Metric) (replies re
 	return replies
 }
 
-// replyTally sums up pending replies. An age is as it was when the scan saw the reply, which may
-// have been completed since.
+// replyTally summarizes pending replies. The age is as of the scan, and the reply may have been completed
+// since.
 type replyTally struct {
 	count  int
 	oldest time.Duration
@@ -104,7 +104,7 @@ type timerScan struct {
 	restUntil               time.Time
 }
 
-// advance reads at least one page, unless the shard rests.
+// advance continues the scan for at least one page, unless the pause after the last scan is still running.
 func (s *timerScan) advance(store *persistence.Store, now int64, budget time.Duration) error {
 	began := time.Now()
 	if began.Before(s.restUntil) {

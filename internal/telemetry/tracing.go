@@ -21,19 +21,17 @@ import (
 	"writ/internal/util/trace"
 )
 
-// Tracing joins the steps of commands with OpenTelemetry: what they tell becomes
-// spans, sent to a collector over OTLP in the background. If the collector is
-// away, spans are dropped and commands are not held up.
+// Tracing implements trace.Tracer with OpenTelemetry. It sends spans to a collector over OTLP in the
+// background. If the collector is unavailable, spans are dropped, and commands are not delayed.
 type Tracing struct {
 	provider *sdktrace.TracerProvider
 	tracer   oteltrace.Tracer
 }
 
-// traceparent is the header's name, and the key under which OpenTelemetry's own
-// code reads and writes it.
+// traceparent is the name of the W3C trace header, and its key in OpenTelemetry's carriers.
 const traceparent = "traceparent"
 
-// tracesTimeout bounds how long a stop waits for the last spans to be sent.
+// tracesTimeout limits how long a stop waits for the last spans to be sent.
 const tracesTimeout = time.Second
 
 // TracingConfig says where spans go.
@@ -46,7 +44,7 @@ type TracingConfig struct {
 	Logger *slog.Logger
 }
 
-// OpenTracing starts tracing; nil if the configuration does not ask for it.
+// OpenTracing starts tracing. It returns nil if no endpoint is configured.
 func OpenTracing(cfg TracingConfig) (*Tracing, error) {
 	if cfg.Endpoint == "" {
 		return nil, nil
@@ -65,16 +63,16 @@ func OpenTracing(cfg TracingConfig) (*Tracing, error) {
 		sdktrace.WithBatcher(&loggingExporter{SpanExporter: exporter, log: cfg.Logger}),
 		sdktrace.WithResource(about),
 	}
-	if os.Getenv("OTEL_TRACES_SAMPLER") == "" { // which the SDK reads, unless it is given a sampler
-		// Who calls with a trace of its own has decided whether it is sampled.
+	if os.Getenv("OTEL_TRACES_SAMPLER") == "" { // if the variable is set, the SDK configures the sampler from it
+		// Respect the sampling decision of a caller that sends its own trace.
 		options = append(options, sdktrace.WithSampler(sdktrace.ParentBased(sdktrace.TraceIDRatioBased(cfg.Ratio))))
 	}
 	provider := sdktrace.NewTracerProvider(options...)
 	return &Tracing{provider: provider, tracer: provider.Tracer("writ", oteltrace.WithInstrumentationVersion(cfg.Version))}, nil
 }
 
-// Tracer is the tracer as other packages take it: nil, not a nil in an interface, if
-// tracing is off.
+// Tracer returns t as a trace.Tracer. If tracing is off, it returns a nil interface instead of an interface
+// that holds a nil pointer.
 func (t *Tracing) Tracer() trace.Tracer {
 	if t == nil {
 		return nil
@@ -82,12 +80,11 @@ func (t *Tracing) Tracer() trace.Tracer {
 	return t
 }
 
-// Close sends what is left.
+// Close sends the remaining spans, and stops tracing.
 func (t *Tracing) Close(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, tracesTimeout)
 	defer cancel()
-	// Spans are no promise: a collector that is away must not fail a stop. Its
-	// absence has been logged.
+	// An unavailable collector must not fail the stop. The exporter has already logged the problem.
 	_ = t.provider.Shutdown(ctx)
 }
 
@@ -105,7 +102,7 @@ func (t *Tracing) Follow(parent string, step trace.Step, attrs ...slog.Attr) tra
 	return t.start(ctx, step, attrs)
 }
 
-// remote is a context in the trace of a traceparent, if it is one.
+// remote returns a context that continues the trace of a traceparent value, if that value is valid.
 func remote(parent string) context.Context {
 	return propagation.TraceContext{}.Extract(context.Background(), propagation.MapCarrier{traceparent: parent})
 }
@@ -118,7 +115,7 @@ func (t *Tracing) start(ctx context.Context, step trace.Step, attrs []slog.Attr)
 	return span{s}
 }
 
-// kindOf is what OpenTelemetry calls a step's part in a conversation.
+// kindOf returns the OpenTelemetry span kind of a step.
 func kindOf(step trace.Step) oteltrace.SpanKind {
 	switch step {
 	case trace.Submit:
@@ -162,7 +159,7 @@ func otelAttrs(attrs []slog.Attr) []attribute.KeyValue {
 		switch v := a.Value.Any().(type) {
 		case int64:
 			out[i] = attribute.Int64(a.Key, v)
-		case uint64: // OTLP has no unsigned numbers; none of ours come near the limit
+		case uint64: // OTLP has no unsigned integers, and these values fit into an int64
 			out[i] = attribute.Int64(a.Key, int64(v))
 		case bool:
 			out[i] = attribute.Bool(a.Key, v)
@@ -173,8 +170,8 @@ func otelAttrs(attrs []slog.Attr) []attribute.KeyValue {
 	return out
 }
 
-// loggingExporter tells this node's log when spans cannot be sent, once until they
-// can again. OpenTelemetry's own way to tell is a global of the process.
+// loggingExporter logs when sending spans starts to fail, and when it works again. OpenTelemetry's own error
+// handler is unsuitable, because it is global to the process.
 type loggingExporter struct {
 	sdktrace.SpanExporter
 	log  *slog.Logger
@@ -192,6 +189,6 @@ func (e *loggingExporter) ExportSpans(ctx context.Context, spans []sdktrace.Read
 	return nil
 }
 
-// text is what a span can carry: a key may be any bytes, and a message with one that
-// is not UTF-8 is not sent at all, nor is the rest of its batch.
+// text makes a string valid UTF-8. An idempotency key may hold any bytes, and one invalid string would make
+// the exporter drop its whole batch.
 func text(s string) string { return strings.ToValidUTF8(s, "?") }

@@ -26,9 +26,10 @@ const Version = "0.4.0"
 type Config struct {
 	ID  string
 	Dir string
-	// Addresses to listen on, host:port; an empty host means all interfaces.
+	// GRPC, HTTP, Gossip and Raft are the addresses to listen on, as host:port. An empty host means all
+	// interfaces.
 	GRPC, HTTP, Gossip, Raft string
-	// Web says where commands may come in over HTTP.
+	// Web configures the HTTP API, webhooks and profiles.
 	Web WebConfig
 	// Advertise is the host by which others reach this node.
 	Advertise    string
@@ -38,32 +39,32 @@ type Config struct {
 	Cluster      string
 	GossipKey    string
 	Tokens       string
-	// GossipKeyFile has keys that rotate, in place of GossipKey. Like the files of Tokens and
-	// TLS it is read again when it changes.
+	// GossipKeyFile replaces GossipKey with a file of keys that can be rotated. Like the token and TLS files,
+	// it is reloaded when it changes.
 	GossipKeyFile string
 	TLS           TLSConfig
-	// Shards counts when this cluster forms; later the cluster's own number holds. 0: 8,
-	// or the cluster's.
+	// Shards is the number of shards of a new cluster. The default is 8. It has no effect once the cluster is
+	// formed.
 	Shards uint32
-	// Window is how long idempotency keys are remembered at least, and
-	// RetryHorizon for how long clients may retry one key. They are the contract
-	// of a cluster that begins; later the contract holds, whatever is given here.
+	// Window is the minimum time for which idempotency keys are remembered, and RetryHorizon is how long
+	// clients may retry with one key. They become the contract of a new cluster. Once the cluster is formed,
+	// its stored contract applies instead.
 	Window, RetryHorizon time.Duration
-	// Kinds are the kinds of entities; the example's if nil.
+	// Kinds are the entity kinds that the node serves. The default is the built-in example, package account.
 	Kinds []entity.Definer
-	// Secrets is the directory with the secrets of sinks and sources, one in each file.
+	// Secrets is the directory that holds the secrets of sinks and sources, one per file.
 	Secrets string
-	// Connectors are added to the built-in ones, by their names in a sink's definition.
+	// Connectors adds to the built-in connectors. The key is the name by which a sink's definition selects
+	// one.
 	Connectors map[string]connectors.Open
-	// AuditInterval is the least time between two rounds of the background
-	// auditor, which also rests for 50 times as long as a round took.
+	// AuditInterval is the minimum pause between two rounds of the background auditor. The pause is also at
+	// least 50 times as long as the last round.
 	AuditInterval time.Duration
-	// DeadNodeGrace is how long a node may be away before its replicas are
-	// placed elsewhere.
+	// DeadNodeGrace is how long a node may be unreachable before its replicas are placed elsewhere.
 	DeadNodeGrace time.Duration
 	// LogRetention is the longest time that a command stays in the Raft log; 48 hours if zero.
 	LogRetention time.Duration
-	// Limits are DefaultLimits if left zero.
+	// Limits defaults to [DefaultLimits].
 	Limits Limits
 	// Clock is the wall clock. The default is the machine's. While it is more than two seconds
 	// from the clocks of most other nodes, the node fires no timers and removes nothing by age.
@@ -72,29 +73,29 @@ type Config struct {
 	// than two seconds, unless other nodes confirm the new time. The default is one minute. A test
 	// that advances Clock on purpose can set a negative value, which accepts a jump at once.
 	ClockStepHold time.Duration
-	// FreeMin is the free space of the data disk, bytes, below which the node
-	// takes no commands and hands its leaderships over; 256 MiB if 0.
+	// FreeMin is the minimum free space on the data disk, in bytes. Below it, the node refuses commands and
+	// transfers its leaderships. The default is 256 MiB.
 	FreeMin uint64
 	Caps    Caps
-	// TraceEndpoint is the URL of a collector that takes traces, OTLP over gRPC;
-	// "": nothing is traced.
+	// TraceEndpoint is the URL of a trace collector that accepts OTLP over gRPC. If it is empty, tracing is
+	// off.
 	TraceEndpoint string
-	// TraceRatio is the share of commands that are traced, 0 to 1, of those whose
-	// caller has not decided.
+	// TraceRatio is the fraction of commands that are traced, from 0 to 1. It applies only if the caller has
+	// made no sampling decision.
 	TraceRatio float64
 	Logger     *slog.Logger
 }
 
 const (
-	defaultShards = 8
-	shardsMax     = 1024
-	defaultWindow = 24 * time.Hour
-	// What a node is away for during a hiccup: with less, everything would move.
-	graceMin             = time.Second
-	freeMinMax           = 1 << 60
+	defaultShards    = 8
+	maxInitialShards = 1024
+	defaultWindow    = 24 * time.Hour
+	// minGrace is the shortest allowed DeadNodeGrace. With less, every brief outage would move replicas.
+	minGrace             = time.Second
+	maxFreeMin           = 1 << 60
 	defaultGrace         = 5 * time.Minute
 	defaultAuditInterval = 5 * time.Second
-	generationsFor       = 24 // slices of a window that are forgotten one at a time
+	generationsPerWindow = 24 // the number of key generations in the default window
 )
 
 func (c Config) withDefaults() Config {
@@ -119,10 +120,10 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// nodeName is what gossip, Raft ids and tables can carry without quoting.
+// nodeName matches the names that gossip, Raft ids and printed tables can carry without quoting.
 var nodeName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$`)
 
-// Validate names everything that is wrong, before anything is touched.
+// Validate reports every problem with the configuration. It changes nothing.
 func (c Config) Validate() error {
 	errs := []error{CheckID(c.ID)}
 	if c.Dir == "" {
@@ -154,8 +155,8 @@ func (c Config) Validate() error {
 			errs = append(errs, fmt.Errorf("join address %q: give the gossip address of a node, host:port", addr))
 		}
 	}
-	if c.Shards > shardsMax {
-		errs = append(errs, fmt.Errorf("shards is %d: the limit is %d", c.Shards, shardsMax))
+	if c.Shards > maxInitialShards {
+		errs = append(errs, fmt.Errorf("shards is %d: the limit is %d", c.Shards, maxInitialShards))
 	}
 	if c.Window != 0 && (c.Window < guarantee.MinWindow || c.Window > guarantee.MaxWindow) {
 		errs = append(errs, fmt.Errorf("window is %v: it must be between %v and %v", c.Window, guarantee.MinWindow, guarantee.MaxWindow))
@@ -163,14 +164,14 @@ func (c Config) Validate() error {
 	if c.AuditInterval < 0 {
 		errs = append(errs, fmt.Errorf("audit interval is %v: it must be positive", c.AuditInterval))
 	}
-	if c.DeadNodeGrace != 0 && c.DeadNodeGrace < graceMin {
-		errs = append(errs, fmt.Errorf("dead grace is %v: the minimum is %v, so that a brief outage does not move replicas", c.DeadNodeGrace, graceMin))
+	if c.DeadNodeGrace != 0 && c.DeadNodeGrace < minGrace {
+		errs = append(errs, fmt.Errorf("dead grace is %v: the minimum is %v, so that a brief outage does not move replicas", c.DeadNodeGrace, minGrace))
 	}
 	if c.LogRetention != 0 && c.LogRetention < time.Second {
 		errs = append(errs, fmt.Errorf("log retention is %v: the minimum is 1s", c.LogRetention))
 	}
-	if c.FreeMin > freeMinMax {
-		errs = append(errs, fmt.Errorf("free min is %d MiB: the maximum is %d MiB", c.FreeMin>>20, freeMinMax>>20))
+	if c.FreeMin > maxFreeMin {
+		errs = append(errs, fmt.Errorf("free min is %d MiB: the maximum is %d MiB", c.FreeMin>>20, maxFreeMin>>20))
 	}
 	if c.RetryHorizon < 0 || c.RetryHorizon > guarantee.MaxWindow || (c.Window != 0 && c.RetryHorizon > c.Window) {
 		errs = append(errs, fmt.Errorf("retry horizon is %v and the window is %v: the horizon must be between 0 and the window, or a late retry would not find its key", c.RetryHorizon, c.Window))
@@ -185,12 +186,12 @@ func (c Config) Validate() error {
 	return errors.Join(append(errs, c.keys().Validate())...)
 }
 
-// generationWidth is the slice of log time whose keys are forgotten together.
+// generationWidth returns the span of log time whose keys expire together.
 func (c Config) generationWidth() time.Duration {
-	return max(time.Duration(c.defaultContract().GetWindow())/generationsFor, 100*time.Millisecond)
+	return max(time.Duration(c.defaultContract().GetWindow())/generationsPerWindow, 100*time.Millisecond)
 }
 
-// CheckID refuses what cannot be the name of a node.
+// CheckID returns an error if id is not a valid node name.
 func CheckID(id string) error {
 	if !nodeName.MatchString(id) {
 		return fmt.Errorf("id %q: a node's name is 1 to 63 letters, digits, '.', '_' or '-', and begins with a letter or digit", id)
@@ -209,7 +210,7 @@ func (c Config) keys() keys.Config {
 	return keys.Config{TLS: c.TLS, GossipKey: c.GossipKey, GossipKeyFile: c.GossipKeyFile, Tokens: c.Tokens, Listeners: listeners}
 }
 
-// checkTraces says what is wrong with the settings of tracing.
+// checkTraces validates the tracing settings.
 func (c Config) checkTraces() error {
 	if c.TraceRatio < 0 || c.TraceRatio > 1 {
 		return fmt.Errorf("trace ratio is %v: give 0 to 1", c.TraceRatio)

@@ -10,11 +10,11 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// The contract is what the cluster has agreed to promise. It stands in the meta
-// group; a node's own settings are used for a cluster that begins, and compared
-// with the contract ever after.
+// The contract holds the cluster's idempotency windows and retry horizon, and is stored in the meta group. A
+// node's own settings are used only to form a new cluster. Afterwards they are only compared with the
+// contract.
 
-// defaultContract is a new cluster's: this node's settings, or the defaults.
+// defaultContract returns the contract for a new cluster, from this node's settings or the defaults.
 func (c Config) defaultContract() *nodev1.Contract {
 	window, horizon := c.Window, c.RetryHorizon
 	if window == 0 {
@@ -38,18 +38,17 @@ func (n *Node) checkNewCluster() error {
 	return nil
 }
 
-// checkStart compares this node with the cluster, once, when the meta group's state
-// is known to be new enough. Settings that are not the cluster's are told and change
-// nothing: to end the node would take the whole cluster down when somebody edits what
-// all nodes share.
+// checkStart compares this node's settings with the cluster's, once the meta state is up to date. A
+// difference only causes a warning. Exiting instead would take the whole cluster down when somebody edits a
+// configuration that all nodes share.
 func (n *Node) checkStart() {
 	p := n.local.Parts()
 	if p == nil {
 		return
 	}
-	ready, _ := p.Meta.Ready() // first: it says nothing of a state read before
+	ready, _ := p.Meta.Ready() // call first, because it does not vouch for a state that was read earlier
 	if ready {
-		p.CaughtUp() // remembers it
+		p.CaughtUp() // records that the node has caught up
 	}
 	state := p.Meta.State()
 	contract, shards := state.GetContract(), uint32(shardmap.Tree(state))

@@ -8,9 +8,9 @@ import (
 	"writ/internal/platform/disk"
 )
 
-// watchDir ends the node when its data directory is no longer the one that it
-// opened: until then it would acknowledge what no later start can find. So it does when
-// the directory's cluster was replaced.
+// watchDir returns an error, which stops the node, if the data directory was moved, deleted or replaced. The
+// node would otherwise acknowledge writes that no later start can find. It does the same if a restored
+// cluster has replaced this node's cluster.
 func (n *Node) watchDir(ctx context.Context) error {
 	tick := time.NewTicker(disk.CheckEvery)
 	defer tick.Stop()

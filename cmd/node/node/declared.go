@@ -46,16 +46,16 @@ func (n *Node) reportMissing(ctx context.Context) {
 }
 
 const (
-	// resumeRest is how many times longer than a pass the rest after it is: a shard may have very
-	// many lanes that are parked for other reasons.
+	// resumeRest is the ratio of the pause after a pass to the time that the pass spent reading. It limits
+	// the cost for shards with many lanes that are parked for other reasons.
 	resumeRest = 50
 	// resumedAtOnce is the number of lanes whose records may share a commit.
 	resumedAtOnce = 128
 )
 
-// resumeLanes resumes the lanes that were parked because their sink was not defined. It looks when
-// the names of the sinks change, and now and then for what it missed: a lane that was just being
-// parked, or a shard that had another leader.
+// resumeLanes resumes the lanes that were parked because their sink was not defined. It runs when the set of
+// sinks changes. It also runs periodically, to catch lanes that were being parked at that moment and shards
+// that had another leader.
 func (n *Node) resumeLanes(ctx context.Context, p *localnode.Parts) {
 	var names []string
 	again := time.NewTimer(retryInterval)
@@ -84,8 +84,8 @@ func (n *Node) resumeLanes(ctx context.Context, p *localnode.Parts) {
 	}
 }
 
-// resumeShard returns the time that it spent reading. What fails is left to the next pass, and
-// stays listed as parked until then.
+// resumeShard resumes the eligible lanes of one shard, and returns the time that it spent reading. A lane
+// that cannot be resumed stays parked until the next pass.
 func (n *Node) resumeShard(ctx context.Context, p *localnode.Parts, shard uint32, store *persistence.Store) (reading time.Duration) {
 	for at := (persistence.LaneName{}); ctx.Err() == nil; {
 		began := time.Now()

@@ -4,6 +4,6 @@
 //
 // [Start] binds all listeners first, so that a port in use fails at once. It then opens the components
 // and returns before the cluster is formed; see [Node.AwaitReady]. [Node.Stop] marks the node as not
-// ready, hands over its leaderships, finishes the calls in flight, leaves gossip and closes the files,
+// ready, transfers its leaderships, finishes the calls in flight, leaves gossip and closes the files,
 // in that order.
 package node

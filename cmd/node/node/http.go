@@ -12,7 +12,7 @@ import (
 	"writ/internal/fault"
 )
 
-// Readiness is the answer of /readyz: why each part is not ready yet.
+// Readiness is the response of /readyz. It gives a reason for each component and shard that is not ready.
 type Readiness struct {
 	Ready   bool              `json:"ready"`
 	Node    string            `json:"node"`
@@ -35,7 +35,7 @@ func healthHandler(readiness func() Readiness, started, needsRestart func() bool
 		r := readiness()
 		writeJSON(w, statusOf(r.Ready), r)
 	})
-	if faults := fault.Handler(); faults != nil { // a build for tests
+	if faults := fault.Handler(); faults != nil { // only in builds with the tag "faults"
 		mux.Handle("POST /debug/fault", faults)
 		mux.Handle("POST /debug/clock", faults)
 	}
@@ -53,7 +53,7 @@ func statusOf(ok bool) int {
 func writeJSON(w http.ResponseWriter, status int, v any) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
-	// The client may be gone; there is nobody left to tell.
+	// An error means that the client has disconnected.
 	_ = json.NewEncoder(w).Encode(v)
 }
 

@@ -6,16 +6,16 @@ import (
 	"sync"
 )
 
-// Kill ends the node as the others see the end of its process: it hands no leadership over,
-// finishes no call and says nothing to gossip. It is for tests. The files are then closed, so
-// that this process can open the directory again.
+// Kill stops the node abruptly, for tests. To other nodes it looks like a crash: the node transfers no
+// leaderships, finishes no calls and does not leave gossip. Kill then closes the files, so that this process
+// can open the directory again.
 func (n *Node) Kill() error {
 	n.stopOnce.Do(func() {
 		n.stopped = make(chan struct{})
 		defer close(n.stopped)
 		over, cancel := context.WithCancel(context.Background())
 		cancel()
-		// All at once: a part that lived on would tell the others of the rest.
+		// Stop all components at once, or one that is still running could tell other nodes about the rest.
 		var silenced sync.WaitGroup
 		var gossip, replicas error
 		silenced.Go(func() { n.server.Shutdown(over) })

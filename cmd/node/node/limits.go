@@ -15,47 +15,46 @@ import (
 	"writ/internal/util/userjson"
 )
 
-// Limits are all limits of a node that can be set; docs/reference/limits.md lists them. The
-// nodes of a cluster should have the same.
+// Limits holds all configurable limits of a node, which docs/reference/limits.md lists. All nodes of a
+// cluster should have the same limits.
 type Limits struct {
-	// Entities bound what messages may hold and what handlers may make of them.
+	// Entities limits messages, and what handlers may produce.
 	Entities actors.Limits `json:"entities"`
-	// Gateway bounds what a node takes in from clients and from other nodes.
+	// Gateway limits what a node accepts from clients and from other nodes.
 	Gateway apilimits.Limits `json:"gateway"`
-	// Store bounds what a shard's store holds.
+	// Store limits each shard's store.
 	Store StoreLimits `json:"store"`
 }
 
-// StoreLimits bound what a shard's store holds.
+// StoreLimits holds the limits of a shard's store.
 type StoreLimits struct {
-	// Unflushed is the size of what a shard holds in memory and not in its file yet,
-	// bytes, above which commands are refused: its disk does not keep up.
+	// Unflushed limits the bytes that a shard holds in memory but has not yet written to its file. Above it,
+	// commands are refused, because the disk is not keeping up.
 	Unflushed int64
 }
 
-// DefaultLimits are those of a node that is given none.
+// DefaultLimits returns the limits that a node has by default.
 func DefaultLimits() Limits {
 	return Limits{Entities: actors.DefaultLimits(), Gateway: apilimits.DefaultLimits(), Store: StoreLimits{Unflushed: 128 << 20}}
 }
 
-// maxUnflushed is the size at which a replica gives up. Between it and the size at
-// which commands are refused is room for what is under way by then, and for events,
-// which are not refused. Nor is a log that a replica catches up with: whatever the
-// limits, that must fit in between two flushes.
+// maxUnflushed returns the amount of unflushed data at which a replica fails. It is higher than the limit at
+// which commands are refused, to leave space for the proposals in flight and for events, which are never
+// refused. The log that a lagging replica catches up on must also fit between two flushes.
 func (l Limits) maxUnflushed() int64 {
 	return max(minUnflushedLimit, l.Store.Unflushed+2*int64(l.Entities.ProposalBytes))
 }
 
-// minUnflushedLimit is several times what is kept of a log.
+// minUnflushedLimit is several times the size of the log that a replica retains.
 const minUnflushedLimit = 256 << 20
 
-// names are what the gateway checks of the entities' limits.
+// names returns the limits on names and keys that the gateway enforces.
 func (l Limits) names() apilimits.NameLimits {
 	return apilimits.NameLimits{Name: l.Entities.Name, Key: l.Entities.Key}
 }
 
-// ParseLimits reads limits from JSON, as docs/reference/limits.md names them; what is left
-// out stays as it is by default.
+// ParseLimits parses limits from JSON, with the names in docs/reference/limits.md. Omitted limits keep their
+// defaults.
 func ParseLimits(text []byte) (Limits, error) {
 	l := DefaultLimits()
 	text, err := userjson.Object(text)
@@ -86,8 +85,8 @@ func fieldNames(v any) string {
 	return strings.Join(names, ", ")
 }
 
-// Validate checks all limits, each and against the others: what one part lets
-// through the next one must be able to carry.
+// Validate checks each limit, and that the limits are consistent: every component must be able to carry what
+// the one before it admits.
 func (l Limits) Validate() error {
 	errs := []error{l.Entities.Validate(), l.Gateway.Validate(), entity.CheckLimit("store.Unflushed", l.Store.Unflushed)}
 	if l.Entities.Command < l.Gateway.Command {

@@ -9,14 +9,13 @@ import (
 	"writ/persistence/replica"
 )
 
-// ErrMemoryLost is wrapped by what Failed yields when the node's log or its replica
-// of the meta group turns out to be damaged. That is noted in the data directory: stop
-// the node and start it again, in this process or another, and it sets the damaged
-// data aside and is taken in again by its cluster.
+// ErrMemoryLost is wrapped by the error from [Node.Failed] when the node's Raft log or its replica of the
+// meta group is corrupt. Stop the node and start it again, in this process or another. It then moves the
+// corrupt data to quarantine, and rejoins its cluster.
 var ErrMemoryLost = errors.New("the node must start again")
 
-// recordCorruption records log corruption for the next start. Other errors it returns as
-// they are.
+// recordCorruption records log corruption in the data directory, for the next start. It returns other errors
+// unchanged.
 func (n *Node) recordCorruption(err error) error {
 	loss, lost := errors.AsType[*replica.LogCorruptionError](err)
 	if !lost {
@@ -32,8 +31,8 @@ func (n *Node) recordCorruption(err error) error {
 	return fmt.Errorf("%w: %w", ErrMemoryLost, err)
 }
 
-// pruneQuarantine says at the start what was set aside, now or before, and deletes
-// what is too much of it. Trouble with it keeps no node from starting.
+// pruneQuarantine deletes surplus quarantine directories, and logs the remaining ones. An error here does not
+// prevent the node from starting.
 func (n *Node) pruneQuarantine() {
 	pruneErr := n.local.Identity.Prune()
 	directories, listErr := n.local.Identity.Quarantine()

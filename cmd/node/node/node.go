@@ -47,7 +47,7 @@ type Node struct {
 	admin   *adminserver.Server
 	watcher *background.Watcher
 	metrics *telemetry.Metrics
-	tracing *telemetry.Tracing // nil: off
+	tracing *telemetry.Tracing // nil if tracing is off
 
 	listeners listeners
 	pool      *route.Pool
@@ -71,24 +71,24 @@ type Node struct {
 	// metaChanged wakes resumeLanes.
 	metaChanged chan struct{}
 
-	healthDue *time.Timer   // of syncHealth
-	routesDue chan struct{} // of spreadRoutes
-	agreed    atomic.Bool   // the contract is one that this node can keep
+	healthDue *time.Timer   // wakes syncHealth
+	routesDue chan struct{} // wakes spreadRoutes
+	agreed    atomic.Bool   // checkStart has accepted the cluster's contract
 	failed    chan error
 	cancel    context.CancelFunc
 	wg        sync.WaitGroup
 	stopOnce  sync.Once
 	stopped   chan struct{} // closed when stopErr is valid
 	stopErr   error
-	step      atomic.Value // string: what the stop is doing
+	step      atomic.Value // a string that names the current step of Stop
 }
 
-// listeners are bound before anything else: a port in use is known at once.
+// listeners holds the node's TCP listeners. They are bound early, so that a port in use fails the start at
+// once.
 type listeners struct{ grpc, http, raft net.Listener }
 
-// Start binds the ports, opens the data directory and starts the node. It returns
-// before the cluster is formed; see AwaitReady. The context is not used: nothing
-// here waits, and the node ends with Stop.
+// Start binds the ports, opens the data directory and starts the node. It returns before the cluster is
+// formed; see [Node.AwaitReady]. It does not use the context: call [Node.Stop] to stop the node.
 func Start(_ context.Context, cfg Config) (*Node, error) {
 	if err := system.Check(); err != nil {
 		return nil, err
@@ -211,8 +211,8 @@ func (n *Node) openGossip() (err error) {
 		}
 		advertise = net.JoinHostPort(n.cfg.Advertise, port)
 	}
-	// A node that has only promised itself belongs to no cluster yet: it must be
-	// heard by whoever can tell it why its cluster does not form.
+	// A node that has only promised to form a cluster announces no cluster id. Otherwise nodes of another
+	// cluster would ignore it, and could not tell it why its cluster does not form.
 	clusterID := ""
 	if n.local.Identity.Member() {
 		clusterID = n.local.Identity.ClusterID()
@@ -228,8 +228,8 @@ func (n *Node) openGossip() (err error) {
 	return err
 }
 
-// advertised is where others reach a listener; an unspecified host means the
-// address that the node uses for gossip.
+// advertised returns the address at which other nodes reach a listener. An empty host means the host that the
+// node uses for gossip.
 func (n *Node) advertised(l net.Listener) string {
 	host, port, err := net.SplitHostPort(l.Addr().String())
 	if err != nil {
@@ -287,25 +287,25 @@ func (n *Node) openGateway() (err error) {
 	return n.openWeb(healthHandler(n.Readiness, func() bool { return n.local.Parts() != nil }, n.local.NeedsRestart, n.metrics.Registry))
 }
 
-// check ends the node if a part of it has ended with an error.
+// check reports a component's fatal error through Failed. It ignores nil and cancellation.
 func (n *Node) check(err error) {
 	if err == nil || errors.Is(err, context.Canceled) {
 		return
 	}
 	select {
 	case n.failed <- err:
-	default: // one reason is enough
+	default: // keep only the first error
 	}
 }
 
-// Failed yields an error when the node cannot go on. Stop it then.
+// Failed returns a channel that yields an error if the node cannot continue. The caller must then stop the
+// node.
 func (n *Node) Failed() <-chan error { return n.failed }
 
-// Addresses are where a node listens.
+// Addresses holds the addresses on which a node listens.
 type Addresses struct{ GRPC, HTTP, Gossip, Raft string }
 
-// Addresses tells where the node listens, with the ports that it was given for
-// port 0.
+// Addresses returns the addresses on which the node listens, with port 0 replaced by the actual port.
 func (n *Node) Addresses() Addresses {
 	return Addresses{
 		GRPC: n.listeners.grpc.Addr().String(), HTTP: n.listeners.http.Addr().String(),

@@ -6,8 +6,8 @@ import (
 	"writ/internal/platform/system"
 )
 
-// openFilesShare is what gRPC may have of the process's open files, and HTTP too. The
-// rest stays for stores and peers: a log that cannot open its next file fails for good.
+// openFilesShare returns how many of the process's open files each of gRPC and HTTP may use. The rest is
+// reserved for stores and peers, because a log that cannot open its next file fails permanently.
 func openFilesShare() int { return system.OpenFilesMax() / 4 }
 
 func (l *Limits) fitOpenFiles(log *slog.Logger) {

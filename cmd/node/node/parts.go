@@ -18,8 +18,8 @@ import (
 	"writ/sharding/membership"
 )
 
-// form brings the node into its cluster and keeps its part of it in order until
-// the context ends.
+// form brings the node into its cluster, opens the components that need a cluster, and runs them until the
+// context ends.
 func (n *Node) form(ctx context.Context) error {
 	select {
 	case <-n.local.Gossip.Settled():
@@ -48,7 +48,7 @@ func (n *Node) form(ctx context.Context) error {
 	return nil
 }
 
-// watchMeta passes changes of the meta group on.
+// watchMeta notifies the node's components whenever the meta state changes.
 func (n *Node) watchMeta(ctx context.Context, p *localnode.Parts) {
 	onChange(ctx, p.Meta.Changed, func() error {
 		n.checkStart()
@@ -56,7 +56,7 @@ func (n *Node) watchMeta(ctx context.Context, p *localnode.Parts) {
 		case n.metaChanged <- struct{}{}:
 		default:
 		}
-		n.routesChanged() // a destination may take events again
+		n.routesChanged() // a paused destination may have been resumed
 		if err := n.local.AnnounceResumed(); err != nil {
 			n.log.Warn("cannot tell the old cluster's nodes that they are replaced", slog.Any("error", err))
 		}
@@ -68,11 +68,11 @@ func (n *Node) watchMeta(ctx context.Context, p *localnode.Parts) {
 	})
 }
 
-// retryInterval is the pause before what has failed is tried again.
+// retryInterval is the pause before a failed background task is retried.
 const retryInterval = 10 * time.Second
 
-// onChange calls do at every change until the context ends, and again after a
-// pause if it has failed: the next change may never come.
+// onChange calls do after every change until the context ends. If do fails, onChange retries it after a
+// pause, because there may be no further change.
 func onChange(ctx context.Context, changed func() <-chan struct{}, do func() error) {
 	again := time.NewTimer(retryInterval)
 	again.Stop()
@@ -120,7 +120,7 @@ func (n *Node) openParts(formed cluster.Formed) (p *localnode.Parts, err error) 
 		BeforeSeal: p.BeforeSeal,
 		OnChild:    replicas.OpenChild,
 		OnSplitChange: func(parent uint32) {
-			n.local.Table.Sealed(parent) // remembers a seal
+			n.local.Table.Sealed(parent) // the call records a seal in the routing table
 			n.routesChanged()
 		},
 		LogRetention: n.cfg.LogRetention,

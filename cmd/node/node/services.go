@@ -30,7 +30,7 @@ func (n *Node) openCatalog() {
 	n.catalog = query.New(query.Config{
 		Journals: n.journals, Forward: n.router.Route,
 		Maintain: func(ctx context.Context, shard uint32, ref entity.Ref, work *journalv1.Maintenance) (bool, error) {
-			return n.local.Parts().Runtime.Maintain(ctx, shard, ref, work) // a shard is led, so the parts are open
+			return n.local.Parts().Runtime.Maintain(ctx, shard, ref, work) // called only for a shard that is led here, so Parts is not nil
 		},
 		Registry: n.local.Registry, ClusterID: n.local.ClusterID, Map: n.local.Table.Map, Sealed: n.local.Table.Sealed, Format: n.local.ActiveFormat,
 		Replica: n.local.Searchable, Route: n.router.Search,
@@ -77,7 +77,7 @@ func (n *Node) openAdmin() {
 	})
 }
 
-// openTenants starts the reports of use by tenant.
+// openTenants starts the service and the metrics that report usage by tenant.
 func (n *Node) openTenants(web *admission.Connections) {
 	tenants := gateway.NewTenantService(gateway.TenantConfig{
 		Node: n.cfg.ID, Nodes: n.admin.KeysCluster().Names, Peers: n.peers, Catalog: n.lists, Stored: n.catalog.Usage,
@@ -100,10 +100,10 @@ func (n *Node) openKeys() (err error) {
 	return err
 }
 
-// ReloadTokens reads the token table, the gossip keys and the certificates again, as the node
-// does by itself every few seconds. What cannot be used stays as it is, and the log says why.
+// ReloadTokens reloads the token table, the gossip keys and the certificates, which the node also does every
+// few seconds. If a file is invalid, its previous content stays in effect, and the node logs the reason.
 func (n *Node) ReloadTokens() error { return n.keys.Reload() }
 
-// OperatorPings ends calls to a machine that has vanished. Operators' calls have no
-// deadline: an audit takes as long as it takes.
+// OperatorPings returns a dial option with keepalive pings, which end calls to a machine that has
+// disappeared. Admin calls need it because they have no deadline.
 func OperatorPings() grpc.DialOption { return route.Pings(false) }

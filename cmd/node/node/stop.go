@@ -10,26 +10,26 @@ import (
 	"time"
 )
 
-// How an orderly stop shares out its time.
+// These are the timeouts of the steps of a graceful stop.
 const (
-	handOverTimeout = 2 * time.Second
+	transferTimeout = 2 * time.Second
 	inFlightTimeout = 4 * time.Second
 	leaveTimeout    = time.Second
 )
 
-// ErrUnfinished is wrapped by the error of a Stop that ran out of time. The process
-// may end all the same: what is acknowledged is synced in the log, and the next start
-// replays what did not get into the files.
+// ErrUnfinished is wrapped by the error of a Stop that ran out of time. It is still safe to exit the process:
+// all acknowledged writes are synced in the log, and the next start replays those that are missing from the
+// shard files.
 var ErrUnfinished = errors.New("the stop did not finish in time")
 
-// Stop ends the node in order: not ready, leaderships handed over, calls in
-// progress finished, gossip left, files closed. It may be called more than once;
-// all calls wait for the same stop, each for its own time. After ErrUnfinished
-// the node must not be started again in this process.
+// Stop shuts the node down gracefully. It marks the node as not ready, transfers its leaderships, finishes
+// the calls in progress, leaves gossip and closes the files. It may be called several times; each call waits
+// for the same shutdown until its own context ends. After ErrUnfinished, the node must not be started again
+// in this process.
 func (n *Node) Stop(ctx context.Context) error {
 	n.stopOnce.Do(func() {
 		n.stopped = make(chan struct{})
-		go func() { // ends when everything has; a hanging disk may keep it for good
+		go func() { // may never finish if a disk hangs
 			defer close(n.stopped)
 			n.stopErr = n.stop(ctx)
 		}()
@@ -42,15 +42,15 @@ func (n *Node) Stop(ctx context.Context) error {
 	}
 }
 
-// The steps of a stop that may take their time.
+// These describe the slow steps of a stop, for the error of one that times out.
 const (
-	stepHandOver = "handing over leaderships"
+	stepTransfer = "transferring leaderships"
 	stepCalls    = "finishing calls in progress"
 	stepGossip   = "leaving gossip"
 	stepFiles    = "closing files"
 )
 
-// stopping says what a stop is doing.
+// stopping describes the current step of the stop.
 func (n *Node) stopping() string {
 	step, _ := n.step.Load().(string)
 	p := n.local.Parts()
@@ -67,8 +67,8 @@ func (n *Node) stop(ctx context.Context) error {
 	n.local.BeginStop()
 	n.healthDue.Reset(0)
 	n.log.Info("stopping")
-	n.step.Store(stepHandOver)
-	transfers, endTransfers := context.WithTimeout(ctx, handOverTimeout)
+	n.step.Store(stepTransfer)
+	transfers, endTransfers := context.WithTimeout(ctx, transferTimeout)
 	n.local.HandOver(transfers)
 	endTransfers()
 	n.step.Store(stepCalls)
@@ -79,26 +79,26 @@ func (n *Node) stop(ctx context.Context) error {
 	drained.Go(func() { n.web.drain(calls) })
 	n.server.Shutdown(calls)
 	drained.Wait()
-	_ = n.auditLog.Flush(calls) // the node's log has them anyway
+	_ = n.auditLog.Flush(calls) // unwritten entries are still in the node's own log
 	n.step.Store(stepGossip)
 	if err := n.local.Gossip.Leave(leaveTimeout); err != nil {
-		// Nobody heard; they will notice.
+		// The other nodes will detect the stop as a failure.
 		n.log.Warn("cannot announce the stop by gossip", slog.Any("error", err))
 	}
 	n.cancel()
 	n.step.Store(stepFiles)
 	closed := n.local.Parts()
-	unbounded := context.WithoutCancel(ctx) // whoever waits gives up by itself
+	unbounded := context.WithoutCancel(ctx) // Stop enforces the caller's deadline
 	err := n.close(unbounded)
 	n.wg.Wait()
-	if p := n.local.Parts(); p != nil && closed == nil { // opened meanwhile
+	if p := n.local.Parts(); p != nil && closed == nil { // form opened the parts during the stop
 		err = errors.Join(err, p.Close(unbounded))
 	}
 	n.log.Info("stopped")
 	return err
 }
 
-// close ends whatever is open.
+// close closes all components that are open.
 func (n *Node) close(ctx context.Context) error {
 	var errs []error
 	n.web.close()
@@ -123,7 +123,7 @@ func (n *Node) close(ctx context.Context) error {
 		n.tracing.Close(ctx)
 	}
 	if n.journal != nil {
-		n.journal.Close() // before another process may have the directory
+		n.journal.Close() // before the data directory is unlocked
 	}
 	if n.local.Identity != nil {
 		errs = append(errs, n.local.Identity.Close())

@@ -8,7 +8,8 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// watchGossip passes news of members and leaders on.
+// watchGossip notifies the node's components of changes to members and leaders, and stops the node if gossip
+// fails.
 func (n *Node) watchGossip(ctx context.Context) {
 	for {
 		select {
@@ -23,7 +24,8 @@ func (n *Node) watchGossip(ctx context.Context) {
 	}
 }
 
-// routesChanged wakes whoever waits for a leader: calls at once, and the others through spreadRoutes.
+// routesChanged wakes everything that waits for a leader. It wakes calls at once, and background components
+// through spreadRoutes.
 func (n *Node) routesChanged() {
 	n.router.Wake()
 	select {
@@ -32,11 +34,12 @@ func (n *Node) routesChanged() {
 	}
 }
 
-// gatherRoutes is the least time between two wake-ups of the parts that walk over their shards.
-// When a node fails, all of its shards get new leaders within moments.
+// gatherRoutes is the minimum time between two wake-ups of the components that iterate over all shards. It
+// batches the many leader changes that follow a node's failure.
 const gatherRoutes = 20 * time.Millisecond
 
-// spreadRoutes passes the first change on at once, and those that follow it together.
+// spreadRoutes wakes the background components after routes have changed. It reacts to the first change at
+// once, and batches those that follow.
 func (n *Node) spreadRoutes(ctx context.Context) {
 	for {
 		select {
@@ -58,24 +61,23 @@ func (n *Node) spreadRoutes(ctx context.Context) {
 	}
 }
 
-// The paces at which the gRPC health follows readiness. What ends readiness mostly changes
-// the routes, and is then told at once.
+// These are the intervals at which the gRPC health status is refreshed. A loss of readiness usually changes
+// the routes too, which triggers a refresh at once.
 const (
 	unreadyCheck = 100 * time.Millisecond
 	readyCheck   = time.Second
 )
 
-// The names under which gRPC health tells liveness, startup and readiness apart;
-// shardName tells a shard. "" is what a probe asks that names none, and the usual
-// example of a liveness probe names none: it stands for liveness, for a restart
-// cures no lost quorum and would interrupt a replica that is being refilled.
+// These are the service names for gRPC health checks. The empty name, which a probe sends by default, also
+// reports liveness. It must not report readiness, because a restart does not restore a lost quorum, and would
+// interrupt a replica that is catching up.
 const (
 	healthAlive = "liveness"
 	healthStart = "startup"
 	healthReady = "readiness"
 )
 
-// syncHealth keeps the gRPC health service in step with what HTTP says.
+// syncHealth keeps the gRPC health service consistent with the HTTP health endpoints.
 func (n *Node) syncHealth(ctx context.Context) {
 	for {
 		n.healthDue.Reset(readyCheck)
@@ -90,7 +92,8 @@ func (n *Node) syncHealth(ctx context.Context) {
 	}
 }
 
-// publishHealth names no reasons: the protocol has no room for them, /readyz does.
+// publishHealth updates the gRPC health service, and reports whether the node is ready. The protocol cannot
+// carry reasons; /readyz has them.
 func (n *Node) publishHealth() (ready bool) {
 	r := n.Readiness()
 	n.server.SetServing("", !n.local.NeedsRestart())
@@ -98,7 +101,7 @@ func (n *Node) publishHealth() (ready bool) {
 	n.server.SetServing(healthStart, n.local.Parts() != nil)
 	n.server.SetServing(healthReady, r.Ready)
 	n.server.SetServing(writv1.EntityService_ServiceDesc.ServiceName, r.Ready)
-	// A shard that has split stands for its descendants, so that probes that name it keep working.
+	// A shard that has split is serving if all its descendants are, so that probes that name it keep working.
 	shards, serving := n.local.Table.Map(), map[uint32]bool{}
 	for _, shard := range shards.Shards() {
 		for at, ok := shard, true; ok; at, ok = shards.Tree().Parent(at) {
