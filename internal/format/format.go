@@ -52,6 +52,8 @@ const (
 	CallBodies uint32 = 4
 	// Splits is the first format in which a shard can be sealed and split in two.
 	Splits uint32 = 4
+	// CronForms is the first format whose timers may use 7 for Sunday, full names, L and # in Cron.
+	CronForms uint32 = 5
 	// UnknownOutcomes is the first format in which a source's problem records that its outcome is unknown.
 	UnknownOutcomes uint32 = 5
 	// JournalLogTimes is the first format in which a journal entry stores its log time.

@@ -11,6 +11,7 @@ import (
 
 	"writ/actors/client"
 	"writ/cmd/node/node"
+	nodev1 "writ/proto/writ/node/v1"
 )
 
 // A clock that is a year ahead for a moment is reported, and fires no timer early, even on a single node.
@@ -26,6 +27,9 @@ func TestClockJumpFiresNoTimer(t *testing.T) {
 	}
 	wrong.set(map[string]time.Duration{"n1": 365 * 24 * time.Hour})
 	c.awaitPrecondition("n1", "clocks_agree", false)
+	if _, err := c.admin().Resume(t.Context(), &nodev1.ResumeRequest{}); err == nil || !strings.Contains(err.Error(), "its clock has jumped") {
+		t.Errorf("a fence time must not come from this clock: %v", err)
+	}
 	<-time.After(2 * time.Second) // the first timers fall due meanwhile, which wakes the shard
 	wrong.set(nil)
 	eventually(t, func(ctx context.Context) (any, error) {

@@ -7,7 +7,8 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// UpdateFor makes the record of an operator's action; nil if nothing is to be done.
+// UpdateFor returns the record for an operator's action on a lane, or nil if the lane is already in the
+// requested state.
 func UpdateFor(req *nodev1.ChangeLaneRequest, lane *recordv1.Lane) (*recordv1.LaneUpdate, error) {
 	resume := &recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Resume{Resume: true}}
 	status := lane.GetStatus()
@@ -17,7 +18,7 @@ func UpdateFor(req *nodev1.ChangeLaneRequest, lane *recordv1.Lane) (*recordv1.La
 	case action == nodev1.ChangeLaneRequest_REPLAY && status == recordv1.Lane_PAUSED:
 		return nil, entity.Errorf(entity.Invalid, "the lane is paused (%s): resume it", lane.GetReason())
 	case action == nodev1.ChangeLaneRequest_RESUME && status == recordv1.Lane_PARKED:
-		return nil, entity.Errorf(entity.Invalid, "the lane is parked (%s): replay it, or skip its first row", lane.GetReason())
+		return nil, entity.Errorf(entity.Invalid, "the lane is parked (%s): replay it, or skip its first event", lane.GetReason())
 	case action == nodev1.ChangeLaneRequest_PAUSE && status == recordv1.Lane_PARKED:
 		return nil, entity.Errorf(entity.Invalid, "the lane is parked (%s) and is already stopped", lane.GetReason())
 	case action == nodev1.ChangeLaneRequest_PAUSE && status == recordv1.Lane_PAUSED:
@@ -33,15 +34,15 @@ func UpdateFor(req *nodev1.ChangeLaneRequest, lane *recordv1.Lane) (*recordv1.La
 	return nil, entity.Errorf(entity.Invalid, "the request must specify an action for the lane")
 }
 
-// skipFor lets the first row of a standing lane be skipped. Whether it has taken
-// effect already its destination says, when the skip comes there.
+// skipFor returns the record that skips the first event of a parked or paused lane. The destination decides
+// later whether that event has already taken effect.
 func skipFor(sequence uint64, lane *recordv1.Lane) (*recordv1.LaneUpdate, error) {
 	first := lane.GetConfirmed() + 1
 	switch {
 	case lane.GetStatus() == recordv1.Lane_ACTIVE:
 		return nil, entity.Errorf(entity.Invalid, "the lane is active and its events are being delivered: pause it first")
 	case sequence != first || first > lane.GetNumbered():
-		return nil, entity.Errorf(entity.Invalid, "row %d is not the first waiting row of the lane, which is confirmed up to row %d of %d", sequence, lane.GetConfirmed(), lane.GetNumbered())
+		return nil, entity.Errorf(entity.Invalid, "event %d is not the first waiting event of the lane, which is acknowledged up to event %d of %d", sequence, lane.GetConfirmed(), lane.GetNumbered())
 	}
 	return &recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Skip{Skip: sequence}}, nil
 }

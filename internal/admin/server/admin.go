@@ -21,24 +21,23 @@ import (
 	"writ/sharding/membership"
 )
 
-// admin answers operators. What only a shard's leader can tell is asked there:
-// any node can be the entry point.
+// admin implements AdminService. Any node accepts a call, and forwards it to a shard's leader if necessary.
 type admin struct {
 	nodev1.UnimplementedAdminServiceServer
 	node *Server
 }
 
 const (
-	// probeSamplesMax and probePauseMax bound a disk probe.
-	probeSamplesMax = 2000
-	probePauseMax   = 10 * time.Millisecond
+	// maxProbeSamples and maxProbePause limit the length of a disk probe.
+	maxProbeSamples = 2000
+	maxProbePause   = 10 * time.Millisecond
 )
 
-// process tells this process from others; in containers all may have the same pid.
+// process identifies this process. The pid would not do, because it can be the same in every container.
 var process = rand.Text() //nolint:gochecknoglobals // one for the process
 
-// Status implements AdminService. For a shard without a replica here, or with one that
-// does not serve, it reports whom the shard's leader knows as its replicas.
+// Status implements AdminService. It takes each shard's voters from the shard's leader, because the local
+// replica may be missing or stale.
 func (a *admin) Status(ctx context.Context, req *nodev1.StatusRequest) (*nodev1.StatusResponse, error) {
 	n := a.node
 	readiness := n.Readiness()
@@ -103,12 +102,11 @@ func (s *Server) checkStop(ctx context.Context, node string) (*nodev1.StopCheck,
 	})
 }
 
-// reportWait bounds the time that one node's report may take.
+// reportWait is the timeout for one node's report.
 const reportWait = time.Second
 
-// askLeaders completes the lines of shards that other nodes lead: who votes there, this
-// node's own replica, if it has one, may not have heard yet. A leader that does not
-// answer, or that does not take itself for one, leaves them as they are.
+// askLeaders fetches the voters of each shard from its leader, because the local replica may be stale. It
+// keeps the local view if that node does not answer or no longer leads.
 func askLeaders(ctx context.Context, nodes cluster.Reporter, self string, shards []*nodev1.ShardStatus) {
 	elsewhere := map[string][]*nodev1.ShardStatus{}
 	for _, s := range shards {
@@ -141,8 +139,8 @@ func askLeaders(ctx context.Context, nodes cluster.Reporter, self string, shards
 	wg.Wait()
 }
 
-// complete adds what the leader says. How far the log is applied stays the local
-// replica's word, if there is one.
+// complete copies the leader's view into a shard's status. If there is a local replica, it keeps that
+// replica's log indexes.
 func complete(line, leader *nodev1.ShardStatus) {
 	line.Voters, line.Learners, line.ByLeader = leader.GetVoters(), leader.GetLearners(), true
 	if !line.GetLocal() {
@@ -154,7 +152,7 @@ func memberStatus(m membership.Member) *nodev1.MemberStatus {
 	return &nodev1.MemberStatus{Name: m.Name, Incarnation: m.Incarnation, Grpc: m.GRPC, Http: m.HTTP, Raft: m.Raft, Gossip: m.Gossip, Zone: m.Zone, Alive: m.Alive}
 }
 
-// shardStatus is the local replica's view, with the newest word on the leader.
+// shardStatus returns the local replica's status, with the most recent leader that this node knows.
 func (a *admin) shardStatus(p *localnode.Parts, shard uint32) *nodev1.ShardStatus {
 	out := &nodev1.ShardStatus{Shard: shard}
 	if r := p.Host.Replica(shard); r != nil {
@@ -171,8 +169,8 @@ func (a *admin) shardStatus(p *localnode.Parts, shard uint32) *nodev1.ShardStatu
 
 // DiskProbe implements AdminService.
 func (a *admin) DiskProbe(ctx context.Context, req *nodev1.DiskProbeRequest) (*nodev1.DiskProbeResponse, error) {
-	pause := min(max(time.Duration(req.GetPause()), 0), probePauseMax)
-	p50, p99, err := disk.Probe(ctx, a.node.Dir, int(min(max(req.GetSamples(), 1), probeSamplesMax)), pause)
+	pause := min(max(time.Duration(req.GetPause()), 0), maxProbePause)
+	p50, p99, err := disk.Probe(ctx, a.node.Dir, int(min(max(req.GetSamples(), 1), maxProbeSamples)), pause)
 	if err != nil {
 		return nil, grpcerr.ToStatus(err)
 	}

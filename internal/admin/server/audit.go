@@ -13,7 +13,7 @@ import (
 	"writ/sharding"
 )
 
-// verifyCluster is the cluster as the auditor sees it: an audit.Cluster.
+// verifyCluster implements verify.Cluster, through which the auditor reaches other shards and replicas.
 type verifyCluster struct{ reporter }
 
 func (a verifyCluster) Map() sharding.Map { return a.node.Table.Map() }
@@ -42,7 +42,7 @@ func (a *admin) AuditShard(ctx context.Context, req *nodev1.AuditShardRequest) (
 		return nil, grpcerr.ToStatus(p.ErrGone(req.GetShard()))
 	}
 	res, err := a.node.Auditor.AuditNow(ctx, r, leadership, req.GetLanes())
-	if a.node.Table.Sealed(req.GetShard()) { // meanwhile: whatever was not compared is compared in its children
+	if a.node.Table.Sealed(req.GetShard()) { // it split during the audit, so the caller must audit its children
 		return nil, grpcerr.ToStatus(shardmap.ErrSealed(req.GetShard()))
 	}
 	return res, grpcerr.ToStatus(err)
@@ -60,7 +60,7 @@ func (a *admin) AuditLanes(req *nodev1.AuditLanesRequest, stream grpc.ServerStre
 	return grpcerr.ToStatus(verify.EachEnd(store, req.GetAsDestination(), stream.Send))
 }
 
-// AuditFindings implements AdminService: what the background auditor knows.
+// AuditFindings implements AdminService. It returns the background auditor's latest results.
 func (a *admin) AuditFindings(ctx context.Context, req *nodev1.AuditFindingsRequest) (*nodev1.AuditFindingsResponse, error) {
 	_, leadership, err := a.leading(req.GetShard())
 	if err != nil {

@@ -18,7 +18,7 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// backupService brings the calls of a backup to the replicas that can answer them.
+// backupService implements BackupService by routing each call to a replica that can answer it.
 type backupService struct {
 	nodev1.UnimplementedBackupServiceServer
 	admin        *admin
@@ -26,7 +26,7 @@ type backupService struct {
 	backupServer *backup.Server
 }
 
-// forwardBackup has another node answer.
+// forwardBackup forwards a backup call to another node.
 func forwardBackup[Req, Resp any](ctx context.Context, s *backupService, node, what string, req *Req,
 	call func(nodev1.BackupServiceClient, context.Context, *Req, ...grpc.CallOption) (*Resp, error),
 ) (*Resp, error) {
@@ -43,8 +43,8 @@ func forwardBackup[Req, Resp any](ctx context.Context, s *backupService, node, w
 	return res, unreachable(node, what, err)
 }
 
-// atLeader answers here if this node leads the shard. The barrier makes sure that an entry
-// which is not here yet is nowhere.
+// atLeader answers a call locally if this node leads the shard, and forwards it otherwise. It waits for the
+// read barrier, so the local replica has every committed entry.
 func atLeader[Req, Resp any](ctx context.Context, s *backupService, of *nodev1.ShardHistory, req *Req,
 	call func(nodev1.BackupServiceClient, context.Context, *Req, ...grpc.CallOption) (*Resp, error), here func(*replica.Replica) (*Resp, error),
 ) (*Resp, error) {
@@ -52,7 +52,7 @@ func atLeader[Req, Resp any](ctx context.Context, s *backupService, of *nodev1.S
 		return nil, grpcerr.ToStatus(s.node.ErrNotFormed())
 	}
 	store, err := s.admin.storeIfLeading(ctx, of.GetShard())
-	if entity.ReasonOf(err) == entity.Invalid && of.GetClusterId() == s.node.ClusterID() { // the backup has it from a newer map
+	if entity.ReasonOf(err) == entity.Invalid && of.GetClusterId() == s.node.ClusterID() { // the backup knows the shard from a newer map
 		err = entity.Errorf(entity.NotExecuted, "node %s does not know shard %d yet", s.node.ID, of.GetShard())
 	}
 	if err != nil {
@@ -70,9 +70,10 @@ func atLeader[Req, Resp any](ctx context.Context, s *backupService, of *nodev1.S
 	return fromReplica(s, of, r, store, here)
 }
 
-// fromReplica answers from a local replica, if it has the history that the backup follows.
+// fromReplica answers a call from a local replica, if that replica belongs to the cluster and epoch that the
+// backup expects.
 func fromReplica[Resp any](s *backupService, of *nodev1.ShardHistory, r *replica.Replica, store *persistence.Store, here func(*replica.Replica) (*Resp, error)) (*Resp, error) {
-	if head := store.Meta(); head.GetClusterId() != of.GetClusterId() || head.GetEpoch() != of.GetEpoch() {
+	if meta := store.Meta(); meta.GetClusterId() != of.GetClusterId() || meta.GetEpoch() != of.GetEpoch() {
 		return nil, grpcerr.ToStatus(s.errOtherCluster())
 	}
 	res, err := here(r)
@@ -91,7 +92,7 @@ func (s *backupService) NoteIndex(ctx context.Context, req *nodev1.NoteIndexRequ
 	return atLeader(ctx, s, req.GetOf(), req, nodev1.BackupServiceClient.NoteIndex, func(r *replica.Replica) (*nodev1.NoteIndexResponse, error) {
 		store := r.Store()
 		index, hash := store.StateHash()
-		// The seal is checked last, so that no cut ends at or after one.
+		// Check the seal after reading the index, so that no backup ends at or after a seal.
 		return &nodev1.NoteIndexResponse{Index: index, Hash: hash, MetaVersion: s.node.Parts().Meta.State().GetVersion()}, store.CheckSeal()
 	})
 }
@@ -120,7 +121,8 @@ func (s *backupService) readLocalLog(req *nodev1.ReadLogRequest) (*nodev1.ReadLo
 		return &nodev1.ReadLogResponse{Gone: true}, nil
 	}
 	store := r.Store()
-	// An unsealed replica cannot name the seal, and a follower may yet get the entries that it lacks.
+	// A range with First > Last asks for the seal, which an unsealed replica does not know. A follower that
+	// lacks the requested entries may still receive them.
 	if store == nil || store.Seal() == nil &&
 		(req.GetFirst() > req.GetLast() || req.GetFirst() > store.Meta().GetIndex() && r.Leadership() == nil) {
 		return nil, grpcerr.ToStatus(entity.Errorf(entity.NotExecuted, "the replica of shard %d on node %s is still catching up", shard, s.node.ID))
@@ -136,7 +138,7 @@ func (s *backupService) readLocalLog(req *nodev1.ReadLogRequest) (*nodev1.ReadLo
 // CopyShard implements BackupService.
 func (s *backupService) CopyShard(req *nodev1.CopyShardRequest, out grpc.ServerStreamingServer[nodev1.CopyShardResponse]) error {
 	send := func(chunk *nodev1.CopyShardResponse) error {
-		if s.node.Stopping() { // its stop would wait for the copy
+		if s.node.Stopping() { // otherwise the shutdown would wait for the copy
 			return grpcerr.ToStatus(entity.Errorf(entity.NotExecuted, "node %s is stopping", s.node.ID))
 		}
 		return out.Send(chunk)
@@ -196,8 +198,8 @@ func (s *backupService) NoteBackup(ctx context.Context, req *nodev1.NoteBackupRe
 		if replica.ActiveFormat(state) < format.Backups {
 			return entity.Errorf(entity.Invalid, "the cluster records backup times only from format %d on: see \"writ cluster upgrade\"", format.Backups)
 		}
-		// A backup clears the log's time: who still archives it says so at once, and who has
-		// given that up is not alerted for ever.
+		// A new backup clears the time of the archived log. A process that still archives the log sets it
+		// again at once; otherwise the alert on a stale log would never end.
 		state.Backups = &nodev1.BackupTimes{Backup: cmp.Or(req.GetTimes().GetBackup(), state.GetBackups().GetBackup()), Log: req.GetTimes().GetLog()}
 		return nil
 	}))

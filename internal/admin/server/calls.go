@@ -12,7 +12,7 @@ import (
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
-// CountCalls adds up a store's ledgers.
+// CountCalls sums the call counts in the sink ledgers of a store.
 func CountCalls(ctx context.Context, store *persistence.Store, sinks *sink.Set) (*nodev1.CountCallsResponse, error) {
 	res := &nodev1.CountCallsResponse{BySink: map[string]*sinkv1.Counts{}, ClosedBySink: map[string]uint64{}}
 	err := eachLedger(ctx, store, sinks.MayBe, func(ref entity.Ref, rec *recordv1.EntityRecord, ledger *sinkv1.Ledger) error {
@@ -27,13 +27,13 @@ func CountCalls(ctx context.Context, store *persistence.Store, sinks *sink.Set) 
 	return res, err
 }
 
-// eachLedger visits the entities of the selected kinds that have applied marks. A ledger without
-// marks has ended no call. The ledger is nil if the entity's state is of another type.
+// eachLedger visits the entities of the selected kinds that have applied marks, with their sink ledgers. A
+// ledger without marks has not finished any call. The ledger is nil if the entity's state has another type.
 func eachLedger(ctx context.Context, store *persistence.Store, selected func(kind string) bool,
 	visit func(entity.Ref, *recordv1.EntityRecord, *sinkv1.Ledger) error,
 ) error {
 	for at := (persistence.LaneName{}); ctx.Err() == nil; {
-		marks, err := store.MarksAfter(at, pageRows)
+		marks, err := store.MarksAfter(at, pageSize)
 		if err != nil || len(marks) == 0 {
 			return err
 		}

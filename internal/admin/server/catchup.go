@@ -29,7 +29,7 @@ func (s *Server) shardWaitsFor(ctx context.Context, shard uint32, through int64)
 		return "", cmp.Or[error](err, entity.Errorf(entity.NotExecuted, "node %s does not lead shard %d", s.ID, shard))
 	}
 	p := s.Parts()
-	if ok, _ := p.CaughtUp(); !ok || p.Restore().GetPaused() { // its sources would seem to be paused
+	if ok, _ := p.CaughtUp(); !ok || p.Restore().GetPaused() { // until then, its sources would look paused
 		return fmt.Sprintf("node %s to learn that the cluster is resumed", s.ID), nil
 	}
 	if name := s.Sources.Behind(func(intake entity.Ref) bool { return shardmap.Owns(s.Table.Map().Tree(), shard, intake) }); name != "" {
@@ -39,12 +39,12 @@ func (s *Server) shardWaitsFor(ctx context.Context, shard uint32, through int64)
 		return "", nil
 	}
 	err = a.lanes(shard, store).each(persistence.OpenLanes, persistence.LaneName{}, nil, func(l persistence.LaneState, _ *nodev1.LaneInfo) (bool, error) {
-		// A handler that says "not yet" may be waiting for a timer.
+		// Skip a lane whose handler returned NotYet, because that handler may be waiting for a timer.
 		if l.Lane.GetStatus() != recordv1.Lane_ACTIVE || p.Runtime.LanePostponed(shard, l.Source, l.Destination) {
 			return true, ctx.Err()
 		}
-		rows, err := store.Rows(l.Source, l.Destination, l.Lane.GetConfirmed()+1, 1, 0)
-		if len(rows) > 0 && rows[0].GetAcceptedAt() <= through && s.reachesAHandler(p, rows[0]) {
+		events, err := store.Rows(l.Source, l.Destination, l.Lane.GetConfirmed()+1, 1, 0)
+		if len(events) > 0 && events[0].GetAcceptedAt() <= through && s.reachesAHandler(p, events[0]) {
 			waiting = fmt.Sprintf("events to %s from shard %d", l.Destination.Kind, shard)
 		}
 		return waiting == "", cmp.Or(err, ctx.Err())
@@ -52,15 +52,15 @@ func (s *Server) shardWaitsFor(ctx context.Context, shard uint32, through int64)
 	return waiting, err
 }
 
-// reachesAHandler reports whether a row, or a sink's answer to it, is on its way to a handler that
-// could cancel a timer. What an operator has paused is not.
-func (s *Server) reachesAHandler(p *localnode.Parts, row *recordv1.Row) bool {
-	if p.Paused(row.GetDestination()) {
+// reachesAHandler reports whether an event, or a sink's answer to it, will reach a handler that could cancel
+// a timer. It is false for a destination that an operator has paused.
+func (s *Server) reachesAHandler(p *localnode.Parts, event *recordv1.Row) bool {
+	if p.Paused(event.GetDestination()) {
 		return false
 	}
-	if s.Registry.Kind(row.GetDestination().GetKind()) != nil {
+	if s.Registry.Kind(event.GetDestination().GetKind()) != nil {
 		return true
 	}
-	sink, emitter := p.Meta.State().GetSinks()[row.GetDestination().GetKind()], s.Registry.Kind(row.GetSource().GetKind())
-	return sink != nil && !sink.GetPaused() && !row.GetCopy() && emitter != nil && emitter.WantsAnswer(row.GetDestination().GetKind(), row.GetEvent().GetType())
+	sink, emitter := p.Meta.State().GetSinks()[event.GetDestination().GetKind()], s.Registry.Kind(event.GetSource().GetKind())
+	return sink != nil && !sink.GetPaused() && !event.GetCopy() && emitter != nil && emitter.WantsAnswer(event.GetDestination().GetKind(), event.GetEvent().GetType())
 }

@@ -57,7 +57,7 @@ func (a *admin) PurgeLog(ctx context.Context, req *nodev1.PurgeLogRequest) (*nod
 	return &nodev1.PurgeLogResponse{}, nil
 }
 
-// withoutHop is a call's metadata for a new call that may be forwarded once more.
+// withoutHop returns a call's metadata without the hop header, so that a new call can be forwarded once more.
 func withoutHop(ctx context.Context) metadata.MD {
 	md, _ := metadata.FromIncomingContext(ctx)
 	md.Delete(hopHeader)

@@ -2,13 +2,12 @@ package server
 
 import (
 	"context"
-	"time"
 
 	"writ/internal/api/grpcerr"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// crashMeta is the meta group as package crashloop sees it.
+// crashMeta implements crashloop.Meta.
 type crashMeta struct{ node *Server }
 
 // State implements crashloop.Meta.
@@ -22,11 +21,10 @@ func (m crashMeta) Note(ctx context.Context, req *nodev1.NoteCrashesRequest) err
 	}
 	req.ClusterId = n.ClusterID()
 	res, err := ask(ctx, n, p.Meta.Leader(), req, control.NoteCrashes, n.Peers.NoteCrashes)
-	for err == nil && p.Meta.State().GetVersion() < res.GetVersion() {
-		<-time.After(propagationPoll)
-		err = ctx.Err()
+	if err != nil {
+		return err
 	}
-	return err
+	return awaitVersion(ctx, p, res.GetVersion())
 }
 
 // NoteCrashes implements gateway.Control.

@@ -10,10 +10,11 @@ import (
 	"writ/internal/api/grpcerr"
 	"writ/internal/definitions"
 	"writ/internal/localnode"
+	"writ/internal/util/pause"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// classOf is who understands the definitions that a request is about.
+// classOf returns the component that validates the definitions of a class: the sinks or the sources.
 func (a *admin) classOf(class nodev1.Definition_Class) (*localnode.Parts, definitions.Class, error) {
 	p := a.node.Parts()
 	switch {
@@ -74,9 +75,19 @@ const (
 	propagationPoll    = 50 * time.Millisecond
 )
 
-// awaitPropagation waits until all living nodes have a state of the meta group, and names the
-// nodes that may not. A leader that has not heard of a subscription makes no copies for it.
-func (n *Server) awaitPropagation(ctx context.Context, state *nodev1.MetaState) (behind []string) {
+// awaitVersion waits until this node has applied a version of the meta state.
+func awaitVersion(ctx context.Context, p *localnode.Parts, version uint64) error {
+	for p.Meta.State().GetVersion() < version {
+		if !pause.For(ctx, propagationPoll) {
+			return ctx.Err()
+		}
+	}
+	return nil
+}
+
+// awaitPropagation waits until all live nodes have applied a version of the meta state, and returns the nodes
+// that may not have. Until a leader knows a sink's subscription, it copies no events for it.
+func (n *Server) awaitPropagation(ctx context.Context, state *nodev1.MetaState) (lagging []string) {
 	ctx, cancel := context.WithTimeout(ctx, propagationTimeout)
 	defer cancel()
 	var mu sync.Mutex
@@ -90,14 +101,14 @@ func (n *Server) awaitPropagation(ctx context.Context, state *nodev1.MetaState) 
 				if report, err := (reporter{n}).Report(ctx, name); err == nil && report.GetMetaVersion() >= state.GetVersion() {
 					return
 				}
-				<-time.After(propagationPoll)
+				pause.For(ctx, propagationPoll)
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			behind = append(behind, name)
+			lagging = append(lagging, name)
 		})
 	}
 	wg.Wait()
-	slices.Sort(behind)
-	return behind
+	slices.Sort(lagging)
+	return lagging
 }

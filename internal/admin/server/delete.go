@@ -12,7 +12,8 @@ import (
 
 const (
 	maxDeleteIDs = 1000
-	// deletesAtOnce lets deletions share syncs, and leaves room for commands in the shard's queue.
+	// deletesAtOnce is the number of concurrent deletions. It lets them share disk syncs, and leaves space
+	// for commands in the shard's queue.
 	deletesAtOnce = 64
 )
 

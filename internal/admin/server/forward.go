@@ -19,13 +19,12 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// hopHeader marks an operator's call that has been forwarded: it goes no further,
-// or two nodes that take each other for the leader would pass it on for ever.
+// hopHeader marks an admin call that has already been forwarded. Such a call is not forwarded again, because
+// two nodes that each take the other for the leader would pass it back and forth.
 const hopHeader = header.Hop
 
-// clientOf connects to a node, carrying the operator's credential along. The
-// node leads what the call is about, a shard or the cluster, as far as it is
-// known here.
+// clientOf connects to a node, and returns a context that carries the caller's token. what names the subject
+// of the call in error messages, such as "shard 3".
 func (a *admin) clientOf(ctx context.Context, node, what string) (context.Context, nodev1.AdminServiceClient, func(), error) {
 	out, err := a.forwardContext(ctx, node, what)
 	if err != nil {
@@ -42,7 +41,8 @@ func (a *admin) clientOf(ctx context.Context, node, what string) (context.Contex
 	return out, nodev1.NewAdminServiceClient(conn), func() { _ = conn.Close() }, nil
 }
 
-// forwardContext is the context in which a call is passed on, if it may be.
+// forwardContext returns the context for forwarding a call to a node. It fails if there is no such node, or
+// if the call has already been forwarded.
 func (a *admin) forwardContext(ctx context.Context, node, what string) (context.Context, error) {
 	if node == "" || node == a.node.ID || len(metadata.ValueFromIncomingContext(ctx, hopHeader)) > 0 {
 		return nil, entity.Errorf(entity.NotExecuted, "%s has no leader just now: see \"writ cluster status\"", what)
@@ -71,7 +71,8 @@ func forwardToNode[Req, Resp any](ctx context.Context, a *admin, node string, re
 	return forwardTo(ctx, a, node, "the cluster", req, call)
 }
 
-// atMetaLeader answers a call here if this node leads the meta group, and else passes it on.
+// atMetaLeader answers a call locally if this node leads the meta group, and forwards it to the leader
+// otherwise.
 func atMetaLeader[Req, Resp any](ctx context.Context, a *admin, req *Req,
 	call func(nodev1.AdminServiceClient, context.Context, *Req, ...grpc.CallOption) (*Resp, error), here func(*localnode.Parts) (*Resp, error),
 ) (*Resp, error) {
@@ -88,8 +89,8 @@ func atMetaLeader[Req, Resp any](ctx context.Context, a *admin, req *Req,
 
 func shardName(shard uint32) string { return fmt.Sprintf("shard %d", shard) }
 
-// unreachable says which node does not answer. gRPC's own text names an address,
-// which the operator's own connection could be taken for.
+// unreachable replaces a connection error with one that names the node. gRPC's own message has only an
+// address, which an operator could mistake for that of their own connection.
 func unreachable(node, what string, err error) error {
 	if st := status.Convert(err); st.Code() == codes.Unavailable && len(st.Details()) == 0 {
 		return grpcerr.ToStatus(entity.Errorf(entity.OutcomeUnknown, "node %s, which must answer for %s, does not respond; the operation may or may not have been carried out: see \"writ cluster status\"", node, what))

@@ -13,16 +13,16 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// guaranteeService states the guarantee to clients.
+// guaranteeService implements GuaranteeService, which reports the state of the guarantee to clients.
 type guaranteeService struct {
 	writv1.UnimplementedGuaranteeServiceServer
 	node *Server
 }
 
-// peerWait is how long another node may take to tell its view.
+// peerWait is the timeout for another node's view.
 const peerWait = 2 * time.Second
 
-// Get implements GuaranteeService: the views of all nodes, put together.
+// Get implements GuaranteeService. It merges the views of all nodes.
 func (s *guaranteeService) Get(ctx context.Context, req *writv1.GetGuaranteeRequest) (*writv1.Guarantee, error) {
 	id, err := s.node.Keys.Credentials.Authenticate(ctx)
 	if err != nil {
@@ -37,7 +37,7 @@ func (s *guaranteeService) Get(ctx context.Context, req *writv1.GetGuaranteeRequ
 	return visibleTo(id, guarantee.Merge(append([]*writv1.Guarantee{own}, views...), silent, s.down, time.Now())), nil
 }
 
-// others asks all other nodes of the registry at once.
+// others fetches the views of all other registered nodes in parallel, and names the nodes that do not answer.
 func (s *guaranteeService) others(ctx context.Context, p *localnode.Parts) (views []*writv1.Guarantee, silent []string) {
 	ctx, cancel := context.WithTimeout(ctx, peerWait)
 	defer cancel()
@@ -66,7 +66,7 @@ func (s *guaranteeService) others(ctx context.Context, p *localnode.Parts) (view
 	return views, silent
 }
 
-// down reports whether gossip holds a node for dead.
+// down reports whether gossip considers a node dead.
 func (s *guaranteeService) down(name string) bool {
 	m, ok := s.node.Gossip.Lookup(name)
 	return ok && !m.Alive

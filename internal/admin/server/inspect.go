@@ -13,7 +13,7 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// Inspect implements AdminService: all that is stored about one entity.
+// Inspect implements AdminService. It describes everything that is stored about one entity.
 func (a *admin) Inspect(ctx context.Context, req *nodev1.InspectRequest) (*nodev1.InspectResponse, error) {
 	ref := protoref.Entity(req.GetEntity())
 	if ref.Tenant == "" || ref.Kind == "" || ref.ID == "" {
@@ -45,8 +45,8 @@ func (a *admin) inspect(ctx context.Context, shard uint32, ref entity.Ref, req *
 	if err := Inspect(store, a.node.Registry.Kind(ref.Kind), ref, req, res); err != nil {
 		return nil, grpcerr.ToStatus(err)
 	}
-	// What a program of earlier days has stored is shown; nothing, of a kind that
-	// is not registered, is a misspelt name.
+	// Stored data is shown even if its kind is no longer registered. If there is none, an unknown kind is
+	// probably a misspelled name.
 	if res.GetEntity() == nil && res.GetKey() == nil && len(res.GetIncoming()) == 0 && len(res.GetOutgoing()) == 0 {
 		if err := a.findKinds(ref.Kind); err != nil {
 			return nil, grpcerr.ToStatus(err)
@@ -55,7 +55,7 @@ func (a *admin) inspect(ctx context.Context, shard uint32, ref entity.Ref, req *
 	return res, nil
 }
 
-// findKinds refuses kinds that are not registered, with the list of those that are.
+// findKinds returns an error if a name is neither a kind nor a sink. The error lists the registered kinds.
 func (a *admin) findKinds(kinds ...string) error {
 	for _, kind := range kinds {
 		if _, err := a.node.Registry.Find(kind); err != nil && a.node.Sinks.Find(kind) != nil {

@@ -112,17 +112,17 @@ func TestInspectedLanes(t *testing.T) {
 	}{
 		"none":                  {1, 0, false, 0},
 		"few":                   {5, 2, false, 2},
-		"as many as are shown":  {inspectMax, 3, false, 3},
-		"one more":              {inspectMax + 1, 3, true, 3},
-		"as many wait":          {inspectMax, inspectMax, false, inspectMax},
-		"as many wait, one not": {inspectMax + 1, inspectMax, true, inspectMax},
-		"more wait":             {3 * pageRows, 2 * pageRows, true, inspectMax},
+		"as many as are shown":  {maxInspected, 3, false, 3},
+		"one more":              {maxInspected + 1, 3, true, 3},
+		"as many wait":          {maxInspected, maxInspected, false, maxInspected},
+		"as many wait, one not": {maxInspected + 1, maxInspected, true, maxInspected},
+		"more wait":             {3 * pageSize, 2 * pageSize, true, maxInspected},
 	} {
 		t.Run(name, func(t *testing.T) {
 			h := newHub(t, tt.payees, tt.waiting)
 			res := h.inspect(t, "")
 			var want []string
-			for i := range min(tt.payees, inspectMax) {
+			for i := range min(tt.payees, maxInspected) {
 				want = append(want, payee(i))
 			}
 			if got := destinations(res); !slices.Equal(got, want) || res.GetCut() != tt.wantCut {

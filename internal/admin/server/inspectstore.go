@@ -15,10 +15,10 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// inspectMax bounds the lanes, and the rows of a lane, of one inspection.
-const inspectMax = 100
+// maxInspected is the maximum number of lanes in one inspection, and of events per lane.
+const maxInspected = 100
 
-// Inspect reads an entity without payloads: they may be nobody's business.
+// Inspect reads what is stored about an entity. It leaves out all payloads, which may be confidential.
 func Inspect(store *persistence.Store, def *entity.Definition, ref entity.Ref, req *nodev1.InspectRequest, res *nodev1.InspectResponse) (err error) {
 	if res.Entity, err = store.Entity(ref); err != nil {
 		return err
@@ -30,7 +30,7 @@ func Inspect(store *persistence.Store, def *entity.Definition, ref entity.Ref, r
 		res.Entity.State.Data = nil
 	}
 	if len(req.GetKey()) > 0 {
-		// In this order: a reply that is completed between the two reads is found by both.
+		// Read the pending reply first, so that one that completes between the two reads is not missed.
 		if res.Pending, err = findPending(store, def, ref, req); err != nil {
 			return err
 		}
@@ -54,9 +54,9 @@ func Inspect(store *persistence.Store, def *entity.Definition, ref entity.Ref, r
 		}
 		res.Applied = mark.GetLaneSequence()
 	}
-	marks, err := store.MarksOf(ref, inspectMax+1)
+	marks, err := store.MarksOf(ref, maxInspected+1)
 	for i, m := range marks {
-		if i == inspectMax {
+		if i == maxInspected {
 			res.CutIncoming = true
 			break
 		}
@@ -65,7 +65,8 @@ func Inspect(store *persistence.Store, def *entity.Definition, ref entity.Ref, r
 	return err
 }
 
-// findKey looks a key up; without a command's type under all commands of the kind.
+// findKey looks up an idempotency key. If the request names no command type, it tries all commands of the
+// kind.
 func findKey(store *persistence.Store, def *entity.Definition, ref entity.Ref, req *nodev1.InspectRequest) (found *recordv1.KeyRecord, err error) {
 	if req.GetCommandType() != "" || def == nil {
 		return store.Key(ref, req.GetCommandType(), req.GetKey())
@@ -79,7 +80,7 @@ func findKey(store *persistence.Store, def *entity.Definition, ref entity.Ref, r
 	return found, err
 }
 
-// findPending is findKey for the timer of a pending reply.
+// findPending is like findKey, but looks for the timer of a pending reply.
 func findPending(store *persistence.Store, def *entity.Definition, ref entity.Ref, req *nodev1.InspectRequest) (*recordv1.Timer, error) {
 	types := []string{req.GetCommandType()}
 	if req.GetCommandType() == "" && def != nil {
@@ -94,7 +95,7 @@ func findPending(store *persistence.Store, def *entity.Definition, ref entity.Re
 	return nil, nil
 }
 
-// dropPayloads leaves only the types of a timer's messages.
+// dropPayloads removes the bytes of a timer's messages, and keeps their types.
 func dropPayloads(t *recordv1.Timer) {
 	for _, p := range []*recordv1.Payload{t.GetMessage(), t.GetReply().GetCarrier(), t.GetReply().GetOutcome().GetReply()} {
 		if p != nil {
@@ -103,12 +104,12 @@ func dropPayloads(t *recordv1.Timer) {
 	}
 }
 
-// inspectOutgoing shows the lanes that the key's command has emitted to, the others
-// in which most rows wait, and then any. Those that wait come first.
+// inspectOutgoing lists an entity's outgoing lanes, with the longest backlog first. If there are too many, it
+// prefers the lanes to which the key's command has emitted, and then those with the most waiting events.
 func inspectOutgoing(store *persistence.Store, ref entity.Ref, res *nodev1.InspectResponse) (err error) {
 	known := map[entity.Ref]bool{}
 	var named []*nodev1.InspectedLane
-	for _, e := range cmp.Or(res.GetKey().GetOutcome(), res.GetPending().GetReply().GetOutcome()).GetEmitted() { // few: an outcome names no more
+	for _, e := range cmp.Or(res.GetKey().GetOutcome(), res.GetPending().GetReply().GetOutcome()).GetEmitted() { // an outcome lists only a few destinations
 		to := entity.Ref{Tenant: ref.Tenant, Kind: e.GetKind(), ID: e.GetId()}
 		lane, err := store.Lane(ref, to)
 		if err != nil {
@@ -119,7 +120,7 @@ func inspectOutgoing(store *persistence.Store, ref entity.Ref, res *nodev1.Inspe
 			named = append(named, &nodev1.InspectedLane{Destination: protoref.Of(to), Lane: lane})
 		}
 	}
-	others, cut, err := otherLanes(store, ref, known, inspectMax-len(named))
+	others, cut, err := otherLanes(store, ref, known, maxInspected-len(named))
 	if err != nil {
 		return err
 	}
@@ -130,8 +131,8 @@ func inspectOutgoing(store *persistence.Store, ref entity.Ref, res *nodev1.Inspe
 			break
 		}
 		at := persistence.LaneName{Source: ref, Destination: protoref.Entity(l.GetDestination())}
-		if err := eachRow(store, persistence.LaneState{LaneName: at, Lane: l.GetLane()}, inspectMax, func(row *recordv1.Row, _ uint64) error {
-			l.Rows = append(l.Rows, row)
+		if err := eachEvent(store, persistence.LaneState{LaneName: at, Lane: l.GetLane()}, maxInspected, func(event *recordv1.Row, _ uint64) error {
+			l.Rows = append(l.Rows, event)
 			return nil
 		}); err != nil {
 			return err
@@ -140,9 +141,8 @@ func inspectOutgoing(store *persistence.Store, ref entity.Ref, res *nodev1.Inspe
 	return nil
 }
 
-// otherLanes are the lanes of a source in which most rows wait, and then any, but
-// not those that are known already: at most limit of them. An entity may have opened
-// a million lanes: at no time there are more in memory than those of two pages.
+// otherLanes returns up to limit lanes of a source that are not in known, preferring those with the most
+// waiting events. It holds at most two pages in memory, because an entity may have millions of lanes.
 func otherLanes(store *persistence.Store, source entity.Ref, known map[entity.Ref]bool, limit int) (lanes []*nodev1.InspectedLane, cut bool, err error) {
 	add := func(page []persistence.LaneState) {
 		for _, l := range page {
@@ -156,34 +156,33 @@ func otherLanes(store *persistence.Store, source entity.Ref, known map[entity.Re
 		}
 	}
 	for at := (persistence.LaneName{Source: source}); ; {
-		page, err := store.LanesFrom(at, true, pageRows)
+		page, err := store.LanesFrom(at, true, pageSize)
 		if err != nil {
 			return nil, false, err
 		}
 		add(page)
-		if len(page) < pageRows {
+		if len(page) < pageSize {
 			break
 		}
 		at = page[len(page)-1].LaneName
 	}
 	if cut {
-		return lanes, cut, nil // more wait than are shown
+		return lanes, cut, nil // lanes with waiting events already fill the list
 	}
 	for _, l := range lanes {
 		known[protoref.Entity(l.GetDestination())] = true
 	}
-	// As many as are known, and what there is room for, and one that tells that there
-	// are more.
+	// Read enough lanes to skip the known ones and fill the list, plus one to detect that there are more.
 	page, err := store.LanesFrom(persistence.LaneName{Source: source}, false, len(known)+limit-len(lanes)+1)
 	add(page)
 	return lanes, cut, err
 }
 
-// byWaiting is the order in which lanes are shown.
+// byWaiting orders lanes by their number of waiting events, highest first.
 func byWaiting(a, b *nodev1.InspectedLane) int {
 	return cmp.Or(-cmp.Compare(waiting(a.GetLane()), waiting(b.GetLane())),
 		cmp.Compare(a.GetDestination().GetKind(), b.GetDestination().GetKind()), cmp.Compare(a.GetDestination().GetId(), b.GetDestination().GetId()))
 }
 
-// waiting is the number of a lane's rows that are not confirmed.
+// waiting returns the number of a lane's events that are not acknowledged.
 func waiting(l *recordv1.Lane) uint64 { return l.GetNumbered() - l.GetConfirmed() }

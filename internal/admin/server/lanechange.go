@@ -14,7 +14,7 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// laneName is the lane of a request; without one it is the position before all lanes.
+// laneName converts a request's lane name. For nil, it returns the position before all lanes.
 func laneName(name *nodev1.LaneName) persistence.LaneName {
 	return persistence.LaneName{Source: protoref.Entity(name.GetSource()), Destination: protoref.Entity(name.GetDestination())}
 }
@@ -30,8 +30,8 @@ func atSource[Resp any](ctx context.Context, a *admin, name *nodev1.LaneName, an
 	return atOwner(ctx, a, at.Source, func(shard uint32) (*Resp, error) { return answer(shard, at) })
 }
 
-// laneOf reads a lane on the leader of its source's shard, after a read barrier. p is nil on any
-// other node.
+// laneOf reads a lane after a read barrier, if this node leads the shard of the lane's source. Otherwise p is
+// nil.
 func (a *admin) laneOf(ctx context.Context, shard uint32, at persistence.LaneName) (p *localnode.Parts, lane *recordv1.Lane, err error) {
 	p, leadership, err := a.leading(shard)
 	if err != nil || leadership == nil {
@@ -75,12 +75,12 @@ func (a *admin) changeLane(ctx context.Context, shard uint32, at persistence.Lan
 	if err != nil {
 		return nil, grpcerr.ToStatus(err)
 	}
-	if update != nil { // else the lane is as it should be
+	if update != nil { // nil means that there is nothing to change
 		update.Source, update.Destination = protoref.Of(at.Source), protoref.Of(at.Destination)
 		if err := p.Runtime.UpdateLane(ctx, shard, update); err != nil {
 			return nil, grpcerr.ToStatus(err)
 		}
-		if lane, err = store.Lane(at.Source, at.Destination); shardmap.IsSealed(err) { // the child must not get the change again
+		if lane, err = store.Lane(at.Source, at.Destination); shardmap.IsSealed(err) { // a sealed error would make the caller repeat the change in the child
 			return nil, grpcerr.ToStatus(entity.Errorf(entity.OutcomeUnknown, "the lane was changed, but its shard split before it could be read again: see \"writ lanes show\""))
 		} else if err != nil {
 			return nil, grpcerr.ToStatus(err)
@@ -89,8 +89,8 @@ func (a *admin) changeLane(ctx context.Context, shard uint32, at persistence.Lan
 	return &nodev1.ChangeLaneResponse{Lane: a.lanes(shard, store).Info(at, lane)}, nil
 }
 
-// appliedThere asks the destination how far it is.
-func (a *admin) appliedThere(ctx context.Context, at persistence.LaneName) (uint64, error) {
+// appliedAtDestination asks a lane's destination for the last sequence number that it has applied.
+func (a *admin) appliedAtDestination(ctx context.Context, at persistence.LaneName) (uint64, error) {
 	there, err := shardwalk.Owner(ctx, a.node.Table.Map(), at.Destination, func(shard uint32) ([]*nodev1.AuditLane, error) {
 		return a.node.Auditor.Lookup(ctx, shard, true, at)
 	})
@@ -123,7 +123,7 @@ func (a *admin) showLane(ctx context.Context, shard uint32, at persistence.LaneN
 	if err != nil {
 		return nil, grpcerr.ToStatus(err)
 	}
-	if applied, err := a.appliedThere(ctx, at); err == nil {
+	if applied, err := a.appliedAtDestination(ctx, at); err == nil {
 		res.Applied = &applied
 	}
 	return res, nil

@@ -13,26 +13,26 @@ import (
 )
 
 const (
-	// showRows and outboxRows are how many rows an operator gets unless more are
-	// asked for; rowsMax is the most, and pageRows what is read at once.
-	showRows   = 100
-	outboxRows = 1000
-	rowsMax    = 100_000
-	maxReason  = 1024 // of a pause, bytes
-	pageRows   = 256
-	pageBytes  = 4 << 20
+	// defaultShown and defaultOutboxEvents are the default numbers of events in a listing, and maxListed is the maximum.
+	// pageSize events are read at a time.
+	defaultShown        = 100
+	defaultOutboxEvents = 1000
+	maxListed           = 100_000
+	maxReason           = 1024 // the maximum length of a pause's reason, in bytes
+	pageSize            = 256
+	pageBytes           = 4 << 20
 )
 
-// Lanes are those whose sources are in one shard.
+// Lanes reads the lanes whose sources are in one shard.
 type Lanes struct {
 	Store *persistence.Store
-	// Trouble is what the rows of an active lane wait for.
+	// Trouble says why the events of an active lane are waiting.
 	Trouble func(persistence.LaneName) string
 	// Unpurged yields the source and destination of each closed lane that cannot be removed.
 	Unpurged iter.Seq2[entity.Ref, entity.Ref]
 }
 
-// List sends the lanes that are asked for.
+// List sends the lanes that match a request.
 func (s Lanes) List(req *nodev1.ListLanesRequest, send func(*nodev1.LaneInfo) error) error {
 	which := persistence.OpenLanes
 	switch {
@@ -64,27 +64,27 @@ func (s Lanes) listUnpurged(filter *nodev1.LaneFilter, send func(*nodev1.LaneInf
 	return nil
 }
 
-// Outbox sends rows that are not confirmed, without their events' bytes.
+// Outbox sends the unacknowledged events, without their payloads.
 func (s Lanes) Outbox(req *nodev1.ListOutboxRequest, send func(*nodev1.OutboxRow) error) error {
-	left := limitOf(req.GetLimit(), outboxRows, rowsMax)
+	left := limitOf(req.GetLimit(), defaultOutboxEvents, maxListed)
 	return s.each(persistence.OpenLanes, persistence.LaneName{}, req.GetFilter(), func(l persistence.LaneState, _ *nodev1.LaneInfo) (bool, error) {
-		err := eachRow(s.Store, l, left, func(row *recordv1.Row, bytes uint64) error {
+		err := eachEvent(s.Store, l, left, func(event *recordv1.Row, bytes uint64) error {
 			left--
-			return send(&nodev1.OutboxRow{Row: row, Bytes: bytes, Status: l.Lane.GetStatus()})
+			return send(&nodev1.OutboxRow{Row: event, Bytes: bytes, Status: l.Lane.GetStatus()})
 		})
 		return left > 0, err
 	})
 }
 
-// Show is one lane with its first rows.
+// Show returns one lane with its first waiting events.
 func (s Lanes) Show(req *nodev1.ShowLaneRequest, at persistence.LaneName, lane *recordv1.Lane) (*nodev1.ShowLaneResponse, error) {
-	rows, err := s.Store.Rows(at.Source, at.Destination, lane.GetConfirmed()+1, limitOf(req.GetLimit(), showRows, pageRows), pageBytes)
+	events, err := s.Store.Rows(at.Source, at.Destination, lane.GetConfirmed()+1, limitOf(req.GetLimit(), defaultShown, pageSize), pageBytes)
 	if !req.GetPayloads() {
-		for i, row := range rows {
-			rows[i], _ = withoutPayload(row)
+		for i, event := range events {
+			events[i], _ = withoutPayload(event)
 		}
 	}
-	return &nodev1.ShowLaneResponse{Lane: s.Info(at, lane), Rows: rows}, err
+	return &nodev1.ShowLaneResponse{Lane: s.Info(at, lane), Rows: events}, err
 }
 
 // Info describes a lane.
@@ -98,7 +98,7 @@ func (s Lanes) Info(at persistence.LaneName, lane *recordv1.Lane) *nodev1.LaneIn
 
 func (s Lanes) each(which persistence.Which, at persistence.LaneName, filter *nodev1.LaneFilter, visit func(persistence.LaneState, *nodev1.LaneInfo) (more bool, err error)) error {
 	for {
-		lanes, err := s.Store.LanesOf(which, at, pageRows)
+		lanes, err := s.Store.LanesOf(which, at, pageSize)
 		if err != nil || len(lanes) == 0 {
 			return err
 		}
@@ -113,20 +113,20 @@ func (s Lanes) each(which persistence.Which, at persistence.LaneName, filter *no
 	}
 }
 
-// eachRow visits the first rows of a lane, without their events' bytes. They are read
-// by pages: a hundred events can be large, and what is read at once keeps Apply out.
-func eachRow(store *persistence.Store, l persistence.LaneState, limit int, visit func(row *recordv1.Row, bytes uint64) error) error {
+// eachEvent visits a lane's first waiting events, without their payloads. It reads in pages, because events can
+// be large and each read blocks Apply.
+func eachEvent(store *persistence.Store, l persistence.LaneState, limit int, visit func(event *recordv1.Row, bytes uint64) error) error {
 	for from := l.Lane.GetConfirmed() + 1; limit > 0; {
-		rows, err := store.Rows(l.Source, l.Destination, from, min(limit, pageRows), pageBytes)
-		if err != nil || len(rows) == 0 {
+		events, err := store.Rows(l.Source, l.Destination, from, min(limit, pageSize), pageBytes)
+		if err != nil || len(events) == 0 {
 			return err
 		}
-		for _, row := range rows {
-			if err := visit(withoutPayload(row)); err != nil {
+		for _, event := range events {
+			if err := visit(withoutPayload(event)); err != nil {
 				return err
 			}
 		}
-		limit, from = limit-len(rows), rows[len(rows)-1].GetLaneSequence()+1
+		limit, from = limit-len(events), events[len(events)-1].GetLaneSequence()+1
 	}
 	return nil
 }
@@ -147,21 +147,21 @@ func laneMatches(f *nodev1.LaneFilter, at persistence.LaneName, reasons ...strin
 	return slices.ContainsFunc(reasons, func(reason string) bool { return strings.Contains(reason, f.GetReason()) })
 }
 
-// withoutPayload is a row without its event's bytes, and their number. The row is the
-// caller's own copy.
-func withoutPayload(row *recordv1.Row) (out *recordv1.Row, bytes uint64) {
-	if row.GetEvent() != nil {
-		bytes = uint64(len(row.GetEvent().GetData()))
-		row.Event.Data = nil
+// withoutPayload removes an event's payload in place, and returns the payload's size. The caller must own the
+// event.
+func withoutPayload(event *recordv1.Row) (out *recordv1.Row, bytes uint64) {
+	if event.GetEvent() != nil {
+		bytes = uint64(len(event.GetEvent().GetData()))
+		event.Event.Data = nil
 	}
-	return row, bytes
+	return event, bytes
 }
 
-// limitOf is how many items a listing returns: as many as were asked for, or the
-// usual number if none was given, but never more than most.
-func limitOf(asked uint32, usual, most int) int {
+// limitOf returns how many items a listing may have: the requested number up to limit, or usual if none was
+// requested.
+func limitOf(asked uint32, usual, limit int) int {
 	if asked == 0 {
 		return usual
 	}
-	return min(int(asked), most)
+	return min(int(asked), limit)
 }

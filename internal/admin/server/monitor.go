@@ -7,7 +7,6 @@ import (
 	"sync"
 
 	"writ/internal/api/grpcerr"
-	"writ/internal/format"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -16,6 +15,9 @@ type monitorService struct {
 	nodev1.UnimplementedMonitorServiceServer
 	node *Server
 }
+
+// firstMonitorFormat is the format of version 0.3.0, the first one that has MonitorService.
+const firstMonitorFormat = 4
 
 // Activity implements MonitorService.
 func (s monitorService) Activity(ctx context.Context, req *nodev1.ActivityRequest) (*nodev1.ActivityResponse, error) {
@@ -38,7 +40,7 @@ func (s monitorService) Activity(ctx context.Context, req *nodev1.ActivityReques
 			var err error
 			if res.Nodes[i], err = s.node.Peers.OwnActivity(ctx, name, own); err != nil {
 				res.Nodes[i] = &nodev1.NodeActivity{Node: name, Error: "does not answer"}
-				if entries[name].GetFormatMax() < format.Max {
+				if entries[name].GetFormatMax() < firstMonitorFormat {
 					res.Nodes[i].Error = "runs an older version"
 				}
 			}

@@ -10,8 +10,8 @@ import (
 	"writ/sharding"
 )
 
-// placedShards is the map of the meta state. Unlike the routing table's, it has no shard that is
-// still being born: a walk reaches those through their parent, and so waits for them.
+// placedShards returns the shard map of the meta state. Unlike the routing table's map, it omits the children
+// of unfinished splits. A walk reaches those through their parent, and therefore waits for them.
 func (s *Server) placedShards() (sharding.Map, error) {
 	shards, err := shardmap.Of(s.MetaState())
 	if err == nil && shards.Len() == 0 {
@@ -35,9 +35,9 @@ func atOwner[Resp any](ctx context.Context, a *admin, ref entity.Ref, answer fun
 	})
 }
 
-// noteSeal tells the routing table if a shard's refusal says that it has split, so that the calls
-// to its children find their way. It returns the sealed error in place of any NOT_EXECUTED of such
-// a shard, because a seal also shows as a lost leadership.
+// noteSeal updates the routing table if err says that a shard has split, so that later calls reach its
+// children. For a shard that has split, it also replaces NOT_EXECUTED with the sealed error, because a seal
+// can look like a lost leadership.
 func (s *Server) noteSeal(shard uint32, err error) error {
 	if shardwalk.Sealed(err) {
 		s.Table.NoteSealed(shard)

@@ -12,7 +12,7 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// maxPaused bounds what every delivery is compared with.
+// maxPaused limits the number of paused destinations, because every delivery is checked against all of them.
 const maxPaused = 100
 
 // Pause pauses or resumes a destination in a state of the meta group. findKinds refuses
@@ -38,8 +38,8 @@ func Pause(s *nodev1.MetaState, req *nodev1.PauseDestinationRequest, findKinds f
 	return findKinds(d.GetKind())
 }
 
-// PauseDestination implements AdminService. It is a word in the meta group, not a
-// change of lanes: a storm of events opens lanes faster than they could be changed.
+// PauseDestination implements AdminService. It records the pause in the meta state instead of pausing each
+// lane, because a burst of events can open lanes faster than they could be paused.
 func (a *admin) PauseDestination(ctx context.Context, req *nodev1.PauseDestinationRequest) (*nodev1.PauseDestinationResponse, error) {
 	return atMetaLeader(ctx, a, req, nodev1.AdminServiceClient.PauseDestination, func(p *localnode.Parts) (*nodev1.PauseDestinationResponse, error) {
 		err := p.Meta.Update(ctx, func(s *nodev1.MetaState) error { return Pause(s, req, a.findKinds) })

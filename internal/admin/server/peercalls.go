@@ -10,7 +10,7 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// ask calls a node, which may be this one; "" is a leader that is not known.
+// ask calls a node, which may be this one. An empty name means that the leader is not known.
 func ask[Req, Resp any](ctx context.Context, n *Server, node string, req *Req,
 	here func(control, context.Context, *Req) (*Resp, error), there func(context.Context, string, *Req) (*Resp, error),
 ) (*Resp, error) {
@@ -23,8 +23,8 @@ func ask[Req, Resp any](ctx context.Context, n *Server, node string, req *Req,
 	return there(ctx, node, req)
 }
 
-// askLeader calls the leader of a shard. If the shard has split, it fails as sealed, and the
-// routing table knows it from then on.
+// askLeader calls the leader of a shard. If the shard has split, it returns the sealed error and updates the
+// routing table.
 func askLeader[Req, Resp any](ctx context.Context, n *Server, shard uint32, req *Req,
 	here func(control, context.Context, *Req) (*Resp, error), there func(context.Context, string, *Req) (*Resp, error),
 ) (*Resp, error) {
@@ -36,7 +36,7 @@ func askLeader[Req, Resp any](ctx context.Context, n *Server, shard uint32, req 
 	return res, n.noteSeal(shard, err)
 }
 
-// control answers other nodes.
+// control implements gateway.Control, which answers the calls of other nodes.
 type control struct{ node *Server }
 
 // Promise implements gateway.Control.
@@ -76,8 +76,8 @@ func (c control) LookupLanes(ctx context.Context, req *nodev1.LookupLanesRequest
 	return verify.Ends(store, req)
 }
 
-// ReplicaStatus describes this node's replica of a shard. With an audit's name
-// it waits until the replica has applied the audit's checkpoint.
+// ReplicaStatus describes this node's replica of a shard. If the request names an audit, it first waits until
+// the replica has applied that audit's checkpoint.
 func (c control) ReplicaStatus(ctx context.Context, req *nodev1.ReplicaStatusRequest) (*nodev1.ReplicaStatusResponse, error) {
 	if req.CaughtUpThrough != nil {
 		waiting, err := c.node.shardWaitsFor(ctx, req.GetShard(), req.GetCaughtUpThrough())

@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -34,7 +33,7 @@ func (s security) WhoAmI(ctx context.Context, _ *nodev1.WhoAmIRequest) (*nodev1.
 
 // Keys implements SecurityService.
 func (s security) Keys(ctx context.Context, _ *nodev1.KeysRequest) (*nodev1.KeysResponse, error) {
-	if len(s.Names()) == 0 { // a node alone would agree with itself
+	if len(s.Names()) == 0 { // with no nodes known, the comparison would wrongly find no differences
 		return nil, grpcerr.ToStatus(s.node.ErrNotFormed())
 	}
 	return s.node.KeyWatch.Compare(ctx), nil
@@ -64,7 +63,7 @@ func (s security) KeysOf(ctx context.Context, node string) (*nodev1.NodeKeys, er
 
 // OwnKeys implements SecurityService.
 func (s security) OwnKeys(_ context.Context, req *nodev1.OwnKeysRequest) (*nodev1.NodeKeys, error) {
-	_ = s.node.Keys.Reload() // the answer names the problems
+	_ = s.node.Keys.Reload() // the response lists any problems
 	return s.node.Keys.Describe(), grpcerr.ToStatus(s.checkCluster(req.GetClusterId()))
 }
 
@@ -75,7 +74,7 @@ func (s security) checkCluster(id string) error {
 	return nil
 }
 
-// auditLogParts returns the parts if the cluster keeps an audit log.
+// auditLogParts returns the node's parts, or an error if the cluster does not keep an audit log yet.
 func (s security) auditLogParts() (*localnode.Parts, error) {
 	p := s.node.Parts()
 	if p == nil || len(p.Meta.State().GetShards()) == 0 {
@@ -87,28 +86,27 @@ func (s security) auditLogParts() (*localnode.Parts, error) {
 	return p, nil
 }
 
-// ListOrders implements SecurityService. Any node answers, also without a majority.
+// ListOrders implements SecurityService. Any node can answer it, even without a majority.
 func (s security) ListOrders(_ context.Context, req *nodev1.ListOrdersRequest) (*nodev1.ListOrdersResponse, error) {
 	p, err := s.auditLogParts()
 	if err != nil {
 		return nil, grpcerr.ToStatus(err)
 	}
-	unwritten := s.node.AuditLog.Unwritten() // first, or an entry that moves meanwhile would be in neither
+	unwritten := s.node.AuditLog.Unwritten() // read first, or an entry that is written in between would be missed
 	return auditlog.List(p.Meta.State().GetAuditLog(), unwritten, req), nil
 }
 
-// write returns when this node's replica of the meta group has the entries.
+// write adds entries to the audit log in the meta state, and waits until this node has applied them.
 func (s security) write(ctx context.Context, entries []*nodev1.Order) error {
 	p, err := s.auditLogParts()
 	if err != nil {
 		return err
 	}
 	res, err := ask(ctx, s.node, p.Meta.Leader(), &nodev1.NoteOrdersRequest{ClusterId: s.node.ClusterID(), Orders: entries}, control.noteOrders, s.node.Peers.NoteOrders)
-	for err == nil && p.Meta.State().GetVersion() < res.GetVersion() {
-		<-time.After(propagationPoll)
-		err = ctx.Err()
+	if err != nil {
+		return err
 	}
-	return err
+	return awaitVersion(ctx, p, res.GetVersion())
 }
 
 // NoteOrders implements SecurityService.
@@ -135,7 +133,7 @@ func (c control) noteOrders(ctx context.Context, req *nodev1.NoteOrdersRequest) 
 	return &nodev1.NoteOrdersResponse{Version: p.Meta.State().GetVersion()}, err
 }
 
-// withoutAuditLog keeps a status short.
+// withoutAuditLog returns a copy of the state without the audit log, to keep a status response small.
 func withoutAuditLog(state *nodev1.MetaState) *nodev1.MetaState {
 	state = proto.CloneOf(state)
 	state.AuditLog = nil

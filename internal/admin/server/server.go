@@ -46,7 +46,7 @@ type Deps struct {
 	Sinks    *sink.Set
 	Sources  *source.Sources
 	Secrets  connectors.Secrets
-	// Samples returns this node's last hour.
+	// Samples returns this node's activity samples for the last hour.
 	Samples func() []*nodev1.Sample
 }
 

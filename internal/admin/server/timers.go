@@ -12,8 +12,7 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// timersShown is how many timers an operator gets unless more are asked for;
-// pageTimers is what is read at once.
+// timersShown is the default number of timers in a listing. pageTimers timers are read at a time.
 const (
 	timersShown = 1000
 	pageTimers  = 256
@@ -24,13 +23,13 @@ type timerAt struct {
 	position string
 	ref      entity.Ref
 	name     string
-	timer    *recordv1.Timer // without its message's bytes: a page of them can be large
+	timer    *recordv1.Timer // without its payload, to keep a page small
 	bytes    uint64
 }
 
-// ListTimers sends the timers that are asked for; now is in Unix nanoseconds.
+// ListTimers sends the timers that match a request. now is in Unix nanoseconds.
 func ListTimers(store *persistence.Store, req *nodev1.ListTimersRequest, now int64, send func(*nodev1.TimerInfo) error) error {
-	left := limitOf(req.GetLimit(), timersShown, rowsMax)
+	left := limitOf(req.GetLimit(), timersShown, maxListed)
 	for position := ""; ; {
 		page, err := timerPage(store, req, position, now)
 		if err != nil {
@@ -55,9 +54,8 @@ func ListTimers(store *persistence.Store, req *nodev1.ListTimersRequest, now int
 	}
 }
 
-// timerPage reads the next page after a position: in the order of due times, or in
-// the order of names if one entity's timers or parked ones are asked for, since parked
-// timers have no due time.
+// timerPage reads the page of timers that follows a position. It normally reads in order of due time. It
+// reads in order of name for a single entity, and for parked timers, which have no due time.
 func timerPage(store *persistence.Store, req *nodev1.ListTimersRequest, position string, now int64) (page []timerAt, err error) {
 	add := func(position string, ref entity.Ref, name string, t *recordv1.Timer) {
 		bytes := uint64(len(t.GetMessage().GetData()))
