@@ -19,19 +19,20 @@ import (
 )
 
 const (
-	// anonymousIdle is how long a connection without a valid token may stay unused. It is
-	// none of the usual intervals of health checks, which would race with the close.
+	// anonymousIdle is how long a connection without a valid token may stay idle. It differs from the usual
+	// intervals of health checks, so that a check does not race with the close.
 	anonymousIdle = 7 * time.Second
 	// reclaimIdle is how long a client's connection must have been unused before it is
 	// closed to make space for another one.
 	reclaimIdle = time.Second
 	// operatorReserve is the number of connections that operators get beyond the limit.
 	operatorReserve = 16
-	// Anonymous connections get one in spareShare of the process's open files beyond the limit.
-	// A fixed minimum would let them take the last ones of a process that has few.
+	// Beyond the limit, anonymous connections may use 1/spareShare of the process's file descriptors, up to
+	// maxSpare. There is no minimum, because they could then take the last descriptors of a process that has
+	// few.
 	spareShare, maxSpare = 16, 1024
-	// handshakeBytes is the least that a client says in gRPC's handshake, in bytes: HTTP/2's
-	// preface and the head of one frame.
+	// handshakeBytes is the minimum that a client sends in gRPC's handshake: the HTTP/2 preface and one frame
+	// header.
 	handshakeBytes = 24 + 9
 )
 
@@ -45,7 +46,7 @@ const (
 // is closed to make space.
 type Connections struct {
 	max, spare  int
-	maxStreams  int64        // of one connection
+	maxStreams  int64        // the limit on concurrent calls of one connection
 	busy        atomic.Int64 // the number of connections with a call in progress
 	credentials *auth.Credentials
 
@@ -56,15 +57,16 @@ type Connections struct {
 	stopping  bool
 }
 
-// ConnectionStats count connections by what they are, and by why they were turned away.
+// ConnectionStats counts the open connections by owner, and the dropped ones by cause.
 type ConnectionStats struct {
 	Anonymous, Clients, Nodes int
-	// TimedOut never showed a valid token. Displaced were anonymous, and Reclaimed idle, when
-	// their place was needed. Refused counts calls on connections that found no place.
+	// TimedOut counts connections that never showed a valid token. Displaced counts anonymous connections,
+	// and Reclaimed idle ones, that were closed to make space. Refused counts calls on connections for which
+	// there was no space.
 	TimedOut, Displaced, Reclaimed, Refused uint64
 }
 
-// NewConnections makes an empty set that admits connections within the limits.
+// NewConnections returns an empty set that admits connections within the limits.
 func NewConnections(limits apilimits.Limits, credentials *auth.Credentials) *Connections {
 	return &Connections{
 		max: limits.Connections, maxStreams: int64(limits.ConnectionStreams), spare: min(system.OpenFilesMax()/spareShare, maxSpare),
@@ -72,7 +74,7 @@ func NewConnections(limits apilimits.Limits, credentials *auth.Credentials) *Con
 	}
 }
 
-// Stats are the current counts.
+// Stats returns the current counts.
 func (cs *Connections) Stats() ConnectionStats {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
@@ -100,7 +102,8 @@ type listener struct {
 	set *Connections
 }
 
-// Accept never leaves a caller waiting: one that is turned away can try another node.
+// Accept returns the next connection. At the limit it closes a connection instead of blocking, so that a
+// refused caller can try another node.
 func (l listener) Accept() (net.Conn, error) {
 	for {
 		raw, err := l.Listener.Accept()
@@ -118,7 +121,8 @@ func (l listener) Accept() (net.Conn, error) {
 	}
 }
 
-// add returns the connection that must be closed, if any. That may be the new one.
+// add registers a new connection. It returns the connection that must be closed, if any, which may be the new
+// one.
 func (cs *Connections) add(c *Conn) (surplus *Conn) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
@@ -137,7 +141,7 @@ func (cs *Connections) add(c *Conn) (surplus *Conn) {
 	return surplus
 }
 
-// remove takes a connection out of whatever counts it.
+// remove takes a connection out of all counts.
 func (cs *Connections) remove(c *Conn) {
 	switch {
 	case c.waiting != nil:
@@ -157,7 +161,8 @@ func (cs *Connections) remove(c *Conn) {
 	c.waiting, c.owner = nil, Owner{}
 }
 
-// makeSpace finds a place for a client, and returns the connection that must be closed for it.
+// makeSpace checks that there is space for a client's connection. It returns the idle connection that must be
+// closed for it, if any.
 func (cs *Connections) makeSpace(who Owner) (surplus *Conn, err error) {
 	full := cs.stats.Clients >= cs.max
 	if !full && (!cs.credentials.Shared(who.Tenant) || !overShare(len(cs.tenants[who.Tenant]), cs.max-cs.stats.Clients, fairShare)) {
@@ -178,7 +183,8 @@ func (cs *Connections) makeSpace(who Owner) (surplus *Conn, err error) {
 	return nil, errShare("gateway.Connections", int64(cs.max), who.Tenant, "connections")
 }
 
-// idlest is the longest unused connection of the tenants that have at least so many.
+// idlest returns the connection that has been idle for longest, among the tenants that have at least atLeast
+// connections.
 func (cs *Connections) idlest(atLeast int) (idlest *Conn) {
 	longest, now := reclaimIdle, time.Now()
 	for conns := range maps.Values(cs.tenants) {
@@ -194,8 +200,8 @@ func (cs *Connections) idlest(atLeast int) (idlest *Conn) {
 	return idlest
 }
 
-// StopAccepting closes the connections whose handshake is not over, and all that still come:
-// gRPC's stop waits for them first, and answers old connections meanwhile.
+// StopAccepting closes all connections that have not finished their handshake, and refuses new ones. gRPC's
+// graceful stop would wait for those handshakes, and keep accepting calls on older connections meanwhile.
 func (cs *Connections) StopAccepting() {
 	var silent []*Conn
 	cs.mu.Lock()
@@ -211,7 +217,7 @@ func (cs *Connections) StopAccepting() {
 	}
 }
 
-// Owner is whose a connection is. The zero value is nobody.
+// Owner is the party that a connection is counted for. The zero value means that it is anonymous.
 type Owner struct {
 	Tenant         string
 	Node, Operator bool
@@ -222,17 +228,17 @@ func OwnerOf(c *auth.Credentials, id auth.Identity) Owner {
 	return Owner{Tenant: id.OwnTenant(), Operator: c.Required() && id.IsOperator()}
 }
 
-// Conn is one of [Connections]. Its exported methods do nothing on a nil Conn, which stands for
-// a call from within the process.
+// Conn is a connection in a set of [Connections]. A nil Conn represents a call from within the process:
+// Begin, End, Context and the Claim methods for clients do nothing on it.
 type Conn struct {
 	net.Conn
 	set    *Connections
 	opened time.Time
 
-	bytesRead  atomic.Int64 // bytes, counted until the handshake is over
+	bytesRead  atomic.Int64 // counted only until the handshake is over
 	identified atomic.Bool
 	calls      atomic.Int64
-	lastUsed   atomic.Int64 // a duration since opened
+	lastUsed   atomic.Int64 // when the last call ended, as a duration since opened
 
 	// Guarded by set.mu.
 	waiting *list.Element // nil unless it is anonymous
@@ -240,7 +246,8 @@ type Conn struct {
 	owner   Owner
 }
 
-// LocalAddr leads back to the connection: gRPC and HTTP both tell a handler the address.
+// LocalAddr returns an address from which [ConnAt] can recover the connection. gRPC and net/http give
+// handlers the local address, but not the connection.
 func (c *Conn) LocalAddr() net.Addr { return localAddr{c.Conn.LocalAddr(), c} }
 
 type localAddr struct {
@@ -248,7 +255,7 @@ type localAddr struct {
 	conn *Conn
 }
 
-// ConnAt finds the connection with a local address; nil if it is none of [Connections].
+// ConnAt returns the connection that a local address came from, or nil if it is not a [Conn].
 func ConnAt(local net.Addr) *Conn {
 	a, _ := local.(localAddr)
 	return a.conn
@@ -269,7 +276,7 @@ func (c *Conn) Begin() {
 	}
 }
 
-// End follows each Begin.
+// End ends a call. It must follow each Begin.
 func (c *Conn) End() {
 	if c != nil {
 		c.lastUsed.Store(int64(time.Since(c.opened)))
@@ -301,11 +308,11 @@ func (c *Conn) Claim(id auth.Identity) error {
 // ClaimForWebhooks counts the connection for the senders of webhooks, who have no token.
 func (c *Conn) ClaimForWebhooks() {
 	if c.Anonymous() {
-		_ = c.Identify(Owner{Tenant: webhookSenders}) // else it stays anonymous
+		_ = c.Identify(Owner{Tenant: webhookSenders}) // on an error the connection stays anonymous
 	}
 }
 
-// webhookSenders stands in for a tenant. No real one begins with a space.
+// webhookSenders is the pseudo-tenant of webhook senders. No real tenant's name begins with a space.
 const webhookSenders = " webhooks"
 
 // ClaimFor is like [Conn.Identify], and also counts a refusal in the statistics.
@@ -346,7 +353,7 @@ func (cs *Connections) assign(c *Conn, who Owner) (surplus *Conn, err error) {
 		cs.tenants[who.Tenant][c] = true
 		cs.stats.Clients++
 	}
-	cs.remove(c) // from the anonymous ones
+	cs.remove(c) // from the list of anonymous connections
 	c.owner = who
 	c.lastUsed.Store(int64(time.Since(c.opened)))
 	c.identified.Store(true)

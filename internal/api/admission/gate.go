@@ -16,22 +16,24 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// Gate counts calls in progress and the bytes of their requests, in total and by tenant.
-// It never makes a caller wait: a queue here would only hide the overload.
+// Gate limits the calls in progress and the bytes of their requests, in total and by tenant. It never makes a
+// caller wait, because a queue here would only hide the overload.
 type Gate struct {
 	what     string
 	maxCalls int
 	maxBytes int64
-	// maxCalls follows from the limit with this name and value.
+	// limit and limitValue are the name and value of the setting that determines maxCalls, for error
+	// messages.
 	limit      string
 	limitValue int
-	// byteShare is the factor of the fair share of bytes.
+	// byteShare takes the place of fairShare for bytes.
 	byteShare float64
-	// streams: the calls are long-lived, so a tenant's limit on streams applies, and no rate.
+	// streams is set for long-lived calls. A tenant's limit on streams then applies instead of its rate and
+	// in_flight limits.
 	streams bool
-	// credentials tell which tenants there are, and their limits.
+	// credentials define the tenants and their limits.
 	credentials *auth.Credentials
-	// forwarded: the node that accepted the calls has applied the tenants' limits already.
+	// forwarded is set for calls from other nodes, which have already applied the tenants' own limits.
 	forwarded bool
 
 	mu      sync.Mutex
@@ -43,11 +45,11 @@ type Gate struct {
 
 type inProgress struct {
 	calls int
-	waits int // of these, reads that may wait for a version
+	waits int // the reads among the calls that may wait for a version
 	bytes int64
 }
 
-// tenantLoad is what one tenant has in progress, and what it has sent so far.
+// tenantLoad holds one tenant's calls in progress, counters and rate limiter.
 type tenantLoad struct {
 	inProgress
 	admitted, refused uint64
@@ -58,16 +60,15 @@ type tenantLoad struct {
 }
 
 const (
-	// waitShare is the part of the calls in progress that reads which wait for a
-	// version may take up. They may wait long, and for something that may never come:
-	// without a bound of their own they would keep commands out.
+	// waitShare limits reads that wait for a version to 1/waitShare of the calls in progress. They may wait
+	// for a version that never comes, and would otherwise lock out commands.
 	waitShare = 4
 	// maxTenantBytes keeps one tenant's requests, local and forwarded together, below
 	// what a single shard accepts with the default limits (entities.ShardBytes).
 	maxTenantBytes = 24 << 20
 	// maxIdleTenants is the number of idle tenants whose counters are kept.
 	maxIdleTenants = 1024
-	// rateBurst is how much of its rate a tenant may use at once.
+	// rateBurst is the burst size of a tenant's rate limit, as a duration at that rate.
 	rateBurst = time.Second
 )
 
@@ -120,13 +121,13 @@ func ForStreams(limits apilimits.Limits, credentials *auth.Credentials) *Gate {
 	return a
 }
 
-// charge is what one call takes while it is in progress.
+// charge is the capacity that one call uses while it is in progress.
 type charge struct {
 	// tenant is "" for work that counts in the total only.
 	tenant string
 	bytes  int64
 	waits  int
-	// decoding marks the preparation of a call that will be admitted itself afterwards.
+	// decoding marks the memory for decoding a request. The call itself is admitted separately afterwards.
 	decoding bool
 	// alwaysWaits marks a call that is refused if it may not wait.
 	alwaysWaits bool
@@ -200,7 +201,7 @@ func (p *inProgress) add(calls, waits int, bytes int64) {
 	p.bytes += bytes
 }
 
-// tenant finds or starts a tenant's counters.
+// tenant returns a tenant's counters, and creates them if necessary.
 func (a *Gate) tenant(name string) *tenantLoad {
 	t := a.tenants[name]
 	if t == nil {
@@ -233,8 +234,8 @@ func (a *Gate) checkTotal(c charge) error {
 	return nil
 }
 
-// checkTenant applies the tenant's own limits and its fair share. The rate comes last,
-// because a call that passes it has been paid for.
+// checkTenant applies the tenant's own limits and its fair share. It checks the rate last, because passing
+// that check consumes a token.
 func (a *Gate) checkTenant(t *tenantLoad, c charge) error {
 	name, maximum := "tenant.in_flight", t.limits.InFlight
 	if a.streams {
@@ -262,7 +263,8 @@ func (a *Gate) checkTenant(t *tenantLoad, c charge) error {
 	return nil
 }
 
-// pay is a token bucket (GCRA). It returns how long to wait, or 0 and charges one call.
+// pay implements a token bucket (GCRA). It charges one call and returns 0, or returns how long the caller
+// must wait.
 func (t *tenantLoad) pay(now time.Time) time.Duration {
 	if t.paidUntil.Before(now) {
 		t.paidUntil = now

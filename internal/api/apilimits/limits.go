@@ -11,37 +11,36 @@ import (
 	"writ/actors/entity"
 )
 
-// envelopeBytes is the allowance for what a message between nodes carries
-// besides its payload: names, key, trace and numbers.
+// envelopeBytes is the space that a message between nodes needs besides its payload, for names, the key and
+// the trace context.
 const envelopeBytes = 64 << 10
 
-// Limits bound what a node accepts. One limit, Message, applies to requests,
-// answers and messages between nodes; a command of the largest size, and an
-// event or state of that size, fit into it.
+// Limits bound what a node accepts. The limit Message applies to requests, responses and messages between
+// nodes. It must be large enough for the largest command, event or state.
 type Limits struct {
-	// Command is the largest payload of a command or query, bytes.
+	// Command is the maximum payload of a command or query, in bytes.
 	Command int
-	// Message is the largest gRPC message in either direction, bytes. Above it
-	// gRPC itself refuses with RESOURCE_EXHAUSTED and no ErrorInfo; between
-	// Command and Message the answer is TOO_LARGE with the limit's name.
+	// Message is the maximum size of a gRPC message in either direction, in bytes. gRPC refuses a larger
+	// message with RESOURCE_EXHAUSTED and no ErrorInfo. A command between Command and Message gets TOO_LARGE
+	// with the limit's name.
 	Message int
-	// InFlight is the number of calls in progress; those from clients and those from
-	// other nodes are counted separately.
+	// InFlight is the maximum number of calls in progress. Calls from clients and calls from other nodes are
+	// counted separately.
 	InFlight int
-	// InFlightBytes is the size of their requests together, bytes.
+	// InFlightBytes is the maximum total size of the requests in progress, in bytes.
 	InFlightBytes int64
-	// StreamInFlight is the number of commands in progress on one SubmitStream.
-	// A stream that has reached it is not read from until one is answered. A shared
-	// stream has the bound ConnectionStreams instead.
+	// StreamInFlight is the maximum number of commands in progress on one SubmitStream. At that number, the
+	// node stops reading the stream until a command is answered. A shared stream is limited by
+	// ConnectionStreams instead.
 	StreamInFlight int
-	// ConnectionStreams is the number of concurrent calls on one connection.
+	// ConnectionStreams is the maximum number of concurrent calls on one connection.
 	ConnectionStreams int
-	// Connections is the number of clients' open connections, for gRPC and for HTTP each.
-	// Nodes and callers without a token yet are counted separately.
+	// Connections is the maximum number of open client connections, for gRPC and for HTTP each. Connections
+	// of nodes, and those that have not shown a token yet, are counted separately.
 	Connections int
 }
 
-// DefaultLimits suits a node with 1 GiB of memory.
+// DefaultLimits returns limits that suit a node with 1 GiB of memory.
 func DefaultLimits() Limits {
 	return Limits{
 		Command:           4 << 20,
@@ -58,11 +57,11 @@ func DefaultLimits() Limits {
 // oversized name is refused before it is routed. The runtime's check is
 // authoritative.
 type NameLimits struct {
-	// Name bounds an entity's id, Key an idempotency key, bytes.
+	// Name is the maximum length of an entity's id, and Key that of an idempotency key, in bytes.
 	Name, Key int
 }
 
-// DefaultNameLimits are those of the runtime.
+// DefaultNameLimits returns the runtime's defaults.
 func DefaultNameLimits() NameLimits { return NameLimits{Name: 255, Key: 255} }
 
 // Validate checks the limits against each other.
@@ -82,7 +81,7 @@ func (l Limits) Validate() error {
 	} {
 		errs = append(errs, entity.CheckLimit("gateway."+v.field, v.value))
 	}
-	if int64(l.ConnectionStreams) > math.MaxUint32 { // a field of HTTP/2
+	if int64(l.ConnectionStreams) > math.MaxUint32 { // HTTP/2 sends it as 32 bits
 		errs = append(errs, fmt.Errorf("limit gateway.ConnectionStreams must be at most %d, is %d", uint32(math.MaxUint32), l.ConnectionStreams))
 	}
 	if l.Message < l.Command+envelopeBytes {

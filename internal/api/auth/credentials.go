@@ -25,37 +25,38 @@ import (
 
 // Credentials turn a bearer token into an identity. They are safe for concurrent use.
 type Credentials struct {
-	anybody Identity // while there is no table
+	anybody Identity // the identity of all callers while there is no table
 	table   atomic.Pointer[tokenTable]
-	// otherTenantSeen: a caller without a token has named a tenant.
+	// otherTenantSeen is set once a caller without a token has named a tenant other than the default.
 	otherTenantSeen atomic.Bool
 }
 
 const (
 	// HashPrefix marks a name in the token table as the SHA-256 of a token, in hex.
 	HashPrefix = "sha256:"
-	// shortToken is the length below which a token draws a warning.
+	// shortToken is the length below which a token causes a warning.
 	shortToken = 16
 )
 
 type tokenTable struct {
-	// Looking a hash up takes a time that tells nothing about the tokens.
+	// byHash is keyed by each token's SHA-256, so that the timing of a lookup reveals nothing about the
+	// tokens.
 	byHash   map[[sha256.Size]byte]Identity
-	hash     [sha256.Size]byte // of all that it means
+	hash     [sha256.Size]byte // a hash of the table's meaning, which nodes compare
 	replaced chan struct{}
-	limits   map[string]TenantLimits // by tenant; allTenants has those of all others
-	// onlyTenant is "" if the tokens act for several tenants.
+	limits   map[string]TenantLimits // by tenant; the entry allTenants is the default
+	// onlyTenant is the one tenant that all tokens act for, or "" if there are several.
 	onlyTenant string
 	short      []string // names of tokens that could be guessed
 }
 
-// OpenCredentials give every caller all permissions until they get a table: for
-// development, or on a trusted network.
+// OpenCredentials returns credentials that give every caller all permissions until a token table is loaded.
+// They are meant for development or a trusted network.
 func OpenCredentials() *Credentials {
 	return &Credentials{anybody: Identity{Name: "anybody", Tenant: DefaultTenant, own: DefaultTenant, Permissions: adminPermissions(), Tenants: []string{allTenants}}}
 }
 
-// ParseCredentials makes credentials that [Credentials.Use] a table.
+// ParseCredentials returns credentials with a token table. See [Credentials.Use] for its format.
 func ParseCredentials(data []byte) (*Credentials, error) {
 	c := new(Credentials)
 	if err := c.Use(data); err != nil {
@@ -64,19 +65,19 @@ func ParseCredentials(data []byte) (*Credentials, error) {
 	return c, nil
 }
 
-// Use takes a token table, a JSON object whose names are tokens or their hashes:
+// Use replaces the token table. The table is a JSON object whose names are tokens or their hashes:
 //
 //	{"token-a": "tenant-a", "token-o": {"name": "on-call", "tenant": "tenant-a", "may": ["lanes"]}}
 //
-// After an error the tokens stay as they are: a typing mistake must not lock everybody
-// out. Errors never quote a token.
+// After an error the previous table stays in use, so that a typo cannot lock everybody out. Errors never
+// quote a token.
 func (c *Credentials) Use(data []byte) error {
 	data, err := userjson.Object(data)
 	if err != nil {
 		return fmt.Errorf("%w; for example: {\"token\": \"tenant\"}", err)
 	}
 	dec := json.NewDecoder(bytes.NewReader(data))
-	if _, err := dec.Token(); err != nil { // the {
+	if _, err := dec.Token(); err != nil { // skip the opening brace
 		return err
 	}
 	table := &tokenTable{byHash: map[[sha256.Size]byte]Identity{}, limits: map[string]TenantLimits{}, replaced: make(chan struct{})}
@@ -95,8 +96,8 @@ func (c *Credentials) Use(data []byte) error {
 	return nil
 }
 
-// summarize sets onlyTenant and hash. Nodes of different versions compare the hash, so newer
-// fields enter it only where they are used.
+// summarize sets onlyTenant and hash. Nodes of different versions compare the hash, so a newer field affects
+// it only if the table uses that field.
 func (t *tokenTable) summarize() {
 	var lines []string
 	tenants := map[string]bool{}
@@ -120,7 +121,7 @@ func (t *tokenTable) summarize() {
 	t.hash = sha256.Sum256([]byte(strings.Join(lines, "\n")))
 }
 
-// hashOf is the hash of the token that a name in the table stands for.
+// hashOf returns the SHA-256 of the token that a name in the table represents.
 func hashOf(name string) (hash [sha256.Size]byte, err error) {
 	hash = sha256.Sum256([]byte(name))
 	if len(name) >= len(HashPrefix) && strings.EqualFold(name[:len(HashPrefix)], HashPrefix) {
@@ -158,7 +159,7 @@ func (t *tokenTable) add(dec *json.Decoder) error {
 		return errors.New("the token is already in an earlier entry")
 	case sha256.Sum256([]byte(id.Name)) == hash:
 		return errors.New("the name is the token itself, and operators see names: choose another")
-	case id.Name == "": // not by its hash, from which a weak token could be guessed
+	case id.Name == "": // do not derive the name from the hash, from which a weak token could be guessed
 		id.Name = fmt.Sprintf("entry %d (%s)", len(t.byHash)+1, id.Tenant)
 	}
 	t.byHash[hash] = id
@@ -171,7 +172,7 @@ func (t *tokenTable) add(dec *json.Decoder) error {
 	return t.setLimits(id, *limits)
 }
 
-// Warnings name the tokens that are easy to guess, and those that have expired.
+// Warnings returns messages about tokens that are easy to guess or have expired.
 func (c *Credentials) Warnings() (warnings []string) {
 	table := c.table.Load()
 	if table == nil {
@@ -193,7 +194,7 @@ func (c *Credentials) Warnings() (warnings []string) {
 	return warnings
 }
 
-// NextExpiry is when the next valid token expires; zero if none will.
+// NextExpiry returns when the next valid token expires, or the zero time if none will.
 func (c *Credentials) NextExpiry() (next time.Time) {
 	if table := c.table.Load(); table != nil {
 		for _, id := range table.byHash {
@@ -208,7 +209,8 @@ func (c *Credentials) NextExpiry() (next time.Time) {
 // Required reports whether callers need a token.
 func (c *Credentials) Required() bool { return c.table.Load() != nil }
 
-// Tokens counts them. The hash is the same for tables that allow the same, nil without a table.
+// Tokens returns the number of tokens and a hash of the table. Tables that grant the same access have the
+// same hash. Without a table, the hash is nil.
 func (c *Credentials) Tokens() (count int, hash []byte) {
 	if table := c.table.Load(); table != nil {
 		return len(table.byHash), table.hash[:]
@@ -216,8 +218,8 @@ func (c *Credentials) Tokens() (count int, hash []byte) {
 	return 0, nil
 }
 
-// Authenticate finds out who makes the gRPC call of ctx, and in which tenant. The error is
-// an *[entity.Error]: UNAUTHENTICATED, or DENIED or INVALID for the tenant that it names.
+// Authenticate returns the caller of a gRPC call, in the tenant that the call names. Its error is an
+// *[entity.Error]: UNAUTHENTICATED for a bad token, and DENIED or INVALID for a bad tenant.
 func (c *Credentials) Authenticate(ctx context.Context) (Identity, error) {
 	id, err := c.Bearer(ctx)
 	named := metadata.ValueFromIncomingContext(ctx, header.Tenant)
@@ -261,8 +263,8 @@ func (c *Credentials) Bearer(ctx context.Context) (Identity, error) {
 	return id, nil
 }
 
-// AwaitLoss returns a refusal as soon as the caller's token expires or loses a
-// permission, or nil when the context ends.
+// AwaitLoss blocks until the caller's token expires or loses a permission, and returns the refusal. It
+// returns nil if the context ends first.
 func (c *Credentials) AwaitLoss(ctx context.Context, permission Permission) error {
 	for {
 		table := c.table.Load()

@@ -16,7 +16,7 @@ import (
 	"writ/internal/api/grpcerr"
 )
 
-// DefaultTenant is the tenant of callers of a node without a token table, unless they name another.
+// DefaultTenant is the tenant of a call that names none, on a node without a token table.
 const DefaultTenant = "default"
 
 const (
@@ -26,11 +26,11 @@ const (
 
 // Identity is an authenticated caller. Its lists must not be modified.
 type Identity struct {
-	// Name stands for the token in the audit log.
+	// Name identifies the token in the audit log.
 	Name string `json:"name"`
-	// Tenant is that of the call: the token's own, or the one that the caller has named.
+	// Tenant is the tenant of the call: the token's own, or one that the caller has named.
 	Tenant string `json:"tenant"`
-	// Permissions includes the implied ones.
+	// Permissions lists the token's permissions, including the implied ones.
 	Permissions []Permission `json:"may"`
 	// Kinds are the kinds that it may call; nil means all.
 	Kinds []string `json:"kinds"`
@@ -41,7 +41,7 @@ type Identity struct {
 	expires time.Time // zero: never
 }
 
-// Expires is when the token stops being valid; zero if it never does.
+// Expires returns when the token stops being valid, or the zero time if it never does.
 func (id Identity) Expires() time.Time { return id.expires }
 
 func (id Identity) expired() bool { return !id.expires.IsZero() && !time.Now().Before(id.expires) }
@@ -56,7 +56,7 @@ func (id Identity) MayKind(kind string) bool {
 	return id.Kinds == nil || slices.Contains(id.Kinds, kind)
 }
 
-// Allow refuses with DENIED unless the caller may do this to entities of a kind, in its Tenant.
+// Allow returns DENIED unless the caller has a permission for entities of a kind in its Tenant.
 func (id Identity) Allow(permission Permission, kind string) error {
 	if !id.MayKind(kind) {
 		return entity.Errorf(entity.Denied, "the token may not call the kind %q: its \"kinds\" in the token table are %s", grpcerr.Short(kind, 64), strings.Join(id.Kinds, ", "))
@@ -95,8 +95,8 @@ func (id Identity) errTenant() error {
 	return entity.Errorf(entity.Denied, "the token may not act for the tenant %q: add that to its \"tenants\" in the token table", id.Tenant)
 }
 
-// InTenant is the caller in a tenant that it names. Operators see all tenants anyway, so they may
-// read in each; whether they may write there, allow decides.
+// InTenant returns the identity for a call that names a tenant. A caller with View may name any tenant,
+// because it may read all of them. [Identity.Allow] checks separately whether it may write there.
 func (id Identity) InTenant(tenant string) (Identity, error) {
 	if err := checkTenant(tenant); err != nil {
 		return Identity{}, entity.Errorf(entity.Invalid, "%v", err)
@@ -115,13 +115,13 @@ func checkTenant(tenant string) error {
 	if tenant == "" || len(tenant) > tenantBytes || !utf8.ValidString(tenant) {
 		return fmt.Errorf("the tenant must be 1 to %d bytes of UTF-8", tenantBytes)
 	}
-	if strings.TrimSpace(tenant) != tenant { // another tenant, with nothing in it
+	if strings.TrimSpace(tenant) != tenant { // the space would silently select another, empty tenant
 		return fmt.Errorf("the tenant %q begins or ends with a space: remove it", tenant)
 	}
 	return nil
 }
 
-// parseIdentity reads a value of the token table: a tenant, or an object.
+// parseIdentity parses one value of the token table, which is a tenant's name or an object.
 func parseIdentity(value []byte) (Identity, *TenantLimits, error) {
 	var entry struct {
 		Identity
@@ -153,7 +153,7 @@ func parseIdentity(value []byte) (Identity, *TenantLimits, error) {
 	}
 	id.Permissions, err = withIncluded(id.Permissions)
 	id.own = id.Tenant
-	slices.Sort(id.Kinds) // nodes compare their tables
+	slices.Sort(id.Kinds) // the order must not affect the table's hash
 	slices.Sort(id.Tenants)
 	if err = cmp.Or(err, id.check()); err != nil || entry.Limits == nil {
 		return id, nil, err
@@ -221,7 +221,7 @@ func (id Identity) check() error {
 	return checkTenant(id.Tenant)
 }
 
-// Caller is how a handler sees the client.
+// Caller returns the client as a handler sees it.
 func (id Identity) Caller() entity.Caller { return entity.Caller{Client: id.Name} }
 
 // OwnTenant returns the token's own tenant, which differs from Tenant if the caller has named another.

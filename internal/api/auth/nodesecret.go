@@ -14,10 +14,9 @@ import (
 	"writ/actors/entity"
 )
 
-// NodeSecret is what the nodes of a cluster show each other with every call. The
-// service between nodes stands on the port that clients use and takes the tenant
-// from the request: without a secret, whoever reaches the port may speak as a node.
-// It is safe for concurrent use and implements credentials.PerRPCCredentials.
+// NodeSecret authenticates the calls between the nodes of a cluster. Their service shares the clients' port
+// and trusts the tenant in each request, so without a secret anyone who reaches that port could act as a
+// node. It is safe for concurrent use, and implements credentials.PerRPCCredentials.
 type NodeSecret struct{ texts atomic.Pointer[[]string] }
 
 const (
@@ -25,15 +24,15 @@ const (
 	nodeSecretBytes  = 32
 )
 
-// NewNodeSecret makes a secret that does [NodeSecret.Use] one key.
+// NewNodeSecret returns a secret that is derived from one gossip key.
 func NewNodeSecret(key []byte) (*NodeSecret, error) {
 	s := new(NodeSecret)
 	return s, s.Use([][]byte{key})
 }
 
-// Use derives secrets from the keys that the nodes share, by HKDF (RFC 5869), so that a
-// secret that leaks does not open the gossip. The first is shown, and all are taken. A nil
-// key stands for nodes that have none: it admits all.
+// Use derives the secrets from the gossip keys with HKDF (RFC 5869), so that a leaked secret does not reveal
+// a key. The node sends the first secret and accepts all of them. A nil key represents nodes without a key,
+// and makes Check accept every caller.
 func (s *NodeSecret) Use(keys [][]byte) error {
 	texts := make([]string, len(keys))
 	for i, key := range keys {
@@ -58,7 +57,7 @@ func (s *NodeSecret) GetRequestMetadata(context.Context, ...string) (map[string]
 // RequireTransportSecurity implements credentials.PerRPCCredentials.
 func (s *NodeSecret) RequireTransportSecurity() bool { return false }
 
-// Check admits a call between nodes. A nil secret admits all.
+// Check returns DENIED unless a call carries one of the secrets. A nil NodeSecret accepts every call.
 func (s *NodeSecret) Check(ctx context.Context) error {
 	if s == nil {
 		return nil

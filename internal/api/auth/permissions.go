@@ -13,14 +13,14 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// Permission is what a method asks of its caller, by its name in a token table.
+// Permission is the right to call a group of methods. Its value is its name in the token table.
 type Permission string
 
 // The permissions from View on are for operators. They hold for all tenants and kinds, and each includes View
 // and Read, unless the token also has Operate. All other tokens may Read.
 const (
 	Anybody Permission = "anybody" // no token is needed
-	Nodes   Permission = "nodes"   // no token will do
+	Nodes   Permission = "nodes"   // only other nodes, never a token
 
 	Read  Permission = "read"
 	Write Permission = "write"
@@ -39,10 +39,10 @@ const (
 	Operate Permission = "operate"
 )
 
-// tokenPermissions are those that a token can have.
+// tokenPermissions returns the permissions that a token can have.
 func tokenPermissions() []Permission { return append(adminPermissions(), Pause, Operate) }
 
-// adminPermissions allow everything.
+// adminPermissions returns the permissions of an admin token, which together allow every operation.
 func adminPermissions() []Permission {
 	return []Permission{Read, Write, View, Audit, ManageCluster, ManageContract, ManageLanes, ManageDefinitions, ManageCrashes, ManageBackups}
 }
@@ -52,7 +52,8 @@ func (r Permission) operators() bool { return r != Anybody && r != Nodes && r !=
 // Audited reports whether calls that need this permission go into the audit log.
 func (r Permission) Audited() bool { return r.operators() && r != View && r != Audit }
 
-// PermissionOf tells what a method needs, "/package.Service/Method". Nobody may call one that is not listed.
+// PermissionOf returns the permission for a method, given as "/package.Service/Method". Nobody may call a
+// method that is not listed.
 func PermissionOf(method string) (permission Permission, listed bool) {
 	permission, listed = permissions[method]
 	return permission, listed

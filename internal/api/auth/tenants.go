@@ -13,7 +13,7 @@ import (
 	"golang.org/x/text/unicode/norm"
 )
 
-// TenantLimits bound one tenant's load on each node. Zero is no limit.
+// TenantLimits bound one tenant's load on each node. A zero value means no limit.
 type TenantLimits struct {
 	// Rate is in calls per second.
 	Rate int
@@ -57,8 +57,9 @@ func (t *tokenTable) setLimits(id Identity, limits TenantLimits) error {
 	return nil
 }
 
-// Shared reports whether a tenant must leave capacity for others. A node's only tenant
-// may use all of it. Without a token table that is the default tenant, until another one calls.
+// Shared reports whether a tenant must leave capacity for other tenants. It returns false if the tenant is
+// the only one. Without a token table, the default tenant counts as the only one until another tenant makes a
+// call.
 func (c *Credentials) Shared(tenant string) bool {
 	if table := c.table.Load(); table != nil {
 		return tenant != table.onlyTenant
@@ -69,9 +70,9 @@ func (c *Credentials) Shared(tenant string) bool {
 	return c.otherTenantSeen.Load()
 }
 
-// LookAlikes lists the tenants that differ from another one only in case, punctuation or
-// the form of their letters. They share no entity, which is seldom meant; but each may
-// have data, so they cannot be refused.
+// LookAlikes returns the tenants whose names differ from another tenant's only in case, punctuation or
+// Unicode form. Such names are probably mistakes, because the tenants share no entities. They cannot be
+// refused, since each may already have data.
 func (c *Credentials) LookAlikes() (tenants []string) {
 	table := c.table.Load()
 	if table == nil {

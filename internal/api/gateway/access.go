@@ -15,11 +15,11 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// Call is a call of the client API, as far as permissions and the audit log care.
+// Call describes a call of the client API for authorization and for the audit log.
 type Call struct {
 	Method     string
 	Permission auth.Permission
-	// Entity has no id in a call about a whole kind.
+	// Entity is the target of the call. Its id is empty if the call concerns a whole kind.
 	Entity *writv1.EntityRef
 	// Command is the name or the type URL of the command, if there is one.
 	Command string
@@ -56,8 +56,8 @@ func (s *EntityService) record(ctx context.Context, who, tenant string, call Cal
 	})
 }
 
-// permit adds to [Identity.Allow] that Writ's own kinds are for operators: they hold what
-// sources have refused, for example.
+// permit is like [auth.Identity.Allow], but requires View to read Writ's internal kinds. They hold data such
+// as the records that sources have refused.
 func (s *EntityService) permit(id auth.Identity, permission auth.Permission, kind string) error {
 	if permission == auth.Read && !id.May(auth.View) {
 		if def := s.validator.registry.Kind(kind); def != nil && def.Internal() {
@@ -74,26 +74,27 @@ func (s *EntityService) NoteRefusal(ctx context.Context, method string, err erro
 	}
 }
 
-// Refusals counts the calls that were refused as UNAUTHENTICATED and as DENIED.
+// Refusals returns the number of calls that were refused as UNAUTHENTICATED and as DENIED.
 func (s *EntityService) Refusals() (unauthenticated, denied uint64) {
 	s.refusals.mu.Lock()
 	defer s.refusals.mu.Unlock()
 	return s.refusals.unauthenticated, s.refusals.denied
 }
 
-// At most so many refusals are logged per minute: in total, and for one address.
+// These constants limit the refusals that are logged per minute, in total and for one address.
 const (
 	maxRefusalLines        = 60
 	maxRefusalLinesPerHost = 5
 )
 
-// refusalLog tells operators who is being refused, at a rate that no caller can raise.
+// refusalLog counts and logs refused calls. It limits the rate of its lines, so that no caller can flood the
+// log.
 type refusalLog struct {
 	log *slog.Logger
 
 	mu                      sync.Mutex
 	unauthenticated, denied uint64
-	minute                  time.Time // when the current one began
+	minute                  time.Time // when the current minute began
 	lines                   int
 	linesByHost             map[string]int
 	unlogged                int

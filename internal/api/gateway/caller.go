@@ -13,11 +13,11 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// This file opens the service to calls that do not come by gRPC. Errors here are an
-// *entity.Error or the context's. Read, Outcome and Cancel are called with the context
-// from Authenticate, and grpcerr.FromStatus translates their errors.
+// This file has the entry points for calls that do not arrive over gRPC. They return an *entity.Error or a
+// context's error. Such callers can also use Read, Outcome and Cancel with the context from Authenticate, and
+// convert their errors with grpcerr.FromStatus.
 
-// WithPeer tells where a call comes from, for the logs.
+// WithPeer returns a context that carries the caller's address for the logs.
 func WithPeer(ctx context.Context, address string) context.Context {
 	return peer.NewContext(ctx, &peer.Peer{Addr: tcpAddress(address)})
 }
@@ -27,24 +27,25 @@ type tcpAddress string
 func (tcpAddress) Network() string  { return "tcp" }
 func (a tcpAddress) String() string { return string(a) }
 
-// Authenticate finds out who calls, from the headers of the call.
+// Authenticate identifies the caller from the request's headers. It returns a context that carries them as
+// gRPC metadata.
 func (s *EntityService) Authenticate(ctx context.Context, get func(name string) []string) (context.Context, auth.Identity, error) {
 	ctx = metadata.NewIncomingContext(ctx, metadata.MD{"authorization": get("authorization"), header.Tenant: get(header.Tenant), header.Trace: get(header.Trace)})
 	id, err := s.credentials.Authenticate(ctx)
 	return ctx, id, err
 }
 
-// Admit counts memory that is needed to decode a request among that of the calls in
-// progress. An admitted caller calls leave once.
+// Admit reserves the memory for decoding a request, within the limit on bytes in flight. An admitted caller
+// must call leave once.
 func (s *EntityService) Admit(bytes int) (leave func(), err error) { return s.AdmitAs("", bytes) }
 
-// AdmitAs is Admit within a tenant's share.
+// AdmitAs is like Admit, and also counts the memory toward a tenant's share.
 func (s *EntityService) AdmitAs(tenant string, bytes int) (leave func(), err error) {
 	return s.gate.Reserve(tenant, bytes)
 }
 
-// SubmitAs sends one command for a caller whose tenant is known. A rejection by rule
-// stands in the answer: see [grpcerr.RejectionOf].
+// SubmitAs sends one command for a caller that is already authorized. If the handler rejects the command, the
+// rejection is part of the response: see [grpcerr.RejectionOf].
 func (s *EntityService) SubmitAs(ctx context.Context, tenant string, from entity.Caller, req *writv1.SubmitRequest) (*writv1.SubmitResponse, error) {
 	answer, err := s.submit(ctx, tenant, from, req)
 	if err != nil {

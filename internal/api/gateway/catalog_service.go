@@ -14,7 +14,8 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// Catalog tells what a tenant has. Its errors are *[entity.Error] or the context's.
+// Catalog lists, counts, shows and watches a tenant's entities. It returns an *[entity.Error] or a context's
+// error.
 type Catalog interface {
 	Journals
 	List(ctx context.Context, tenant string, req *writv1.ListRequest) (*writv1.ListResponse, error)
@@ -28,15 +29,15 @@ type CatalogService struct {
 	writv1.UnimplementedCatalogServiceServer
 	api     *EntityService
 	catalog Catalog
-	// Streams stay for long. They keep out neither commands nor lists.
+	// Lists and streams have separate gates, so that long-lived streams cannot lock out lists or commands.
 	lists, streams *admission.Gate
 }
 
-// answerBytes is what a list or the stream of a kind counts as: their answers take the
-// memory, not their requests.
+// answerBytes is the memory that is charged for a list, or for a stream of a whole kind. Their responses use
+// far more memory than their requests.
 const answerBytes = 1 << 20
 
-// NewCatalogService makes the service, with the credentials and limits of the other.
+// NewCatalogService returns a service that uses the credentials and limits of api.
 func NewCatalogService(api *EntityService, catalog Catalog) *CatalogService {
 	return &CatalogService{
 		api: api, catalog: catalog,
@@ -44,19 +45,19 @@ func NewCatalogService(api *EntityService, catalog Catalog) *CatalogService {
 	}
 }
 
-// List returns one page.
+// List returns one page of entities.
 func (s *CatalogService) List(ctx context.Context, req *writv1.ListRequest) (*writv1.ListResponse, error) {
 	return find(ctx, s, "List", req, req.GetSelection(), s.catalog.List)
 }
 
-// Count tells how many entities a selection has.
+// Count returns the number of entities in a selection.
 func (s *CatalogService) Count(ctx context.Context, req *writv1.CountRequest) (*writv1.CountResponse, error) {
 	return find(ctx, s, "Count", req, req.GetSelection(), s.catalog.Count)
 }
 
-// Show returns one entity with its history. Lanes name other entities, so it leaves out those
-// of kinds that the caller may not read. Tables are for operators: a kind decides by its queries
-// what clients see of them.
+// Show returns one entity with its history. It leaves out lanes from and to kinds that the caller may not
+// read, because lanes name other entities. Only operators see tables; clients read them through the kind's
+// queries.
 func (s *CatalogService) Show(ctx context.Context, req *writv1.ShowRequest) (*writv1.ShowResponse, error) {
 	res, err := find(ctx, s, "Show", req, req.GetEntity(), s.catalog.Show)
 	if err != nil {
@@ -79,7 +80,7 @@ func (s *CatalogService) Show(ctx context.Context, req *writv1.ShowRequest) (*wr
 	return res, nil
 }
 
-// subject is the part of a request that says what it is about.
+// subject is the part of a request that names its kind or entity.
 type subject interface {
 	proto.Message
 	GetKind() string
@@ -104,7 +105,7 @@ func find[Req proto.Message, Res any](ctx context.Context, s *CatalogService, me
 	return res, nil
 }
 
-// check finds out who asks, and whether the names are valid.
+// check authorizes a call and validates the names in it. It returns the caller's tenant.
 func (s *CatalogService) check(ctx context.Context, method string, req proto.Message, of subject) (tenant string, err error) {
 	ref, one := of.(*writv1.EntityRef)
 	id, err := s.api.allow(ctx, Call{Method: method, Permission: auth.Read, Entity: &writv1.EntityRef{Kind: of.GetKind(), Id: ref.GetId()}})
@@ -121,13 +122,13 @@ func (s *CatalogService) check(ctx context.Context, method string, req proto.Mes
 	return id.Tenant, rejectUnknownFields(req, of)
 }
 
-// Watch sends changes until the caller leaves.
+// Watch streams changes until the caller disconnects.
 func (s *CatalogService) Watch(req *writv1.WatchRequest, stream writv1.CatalogService_WatchServer) error {
 	return grpcerr.ToStatus(s.Changes(stream.Context(), req, stream.Send))
 }
 
-// Changes is Watch for any kind of stream. Its error is an *[entity.Error], the context's, or
-// that of send.
+// Changes is like Watch, but works with any transport. It returns an *[entity.Error], the context's error, or
+// the error of send.
 func (s *CatalogService) Changes(ctx context.Context, req *writv1.WatchRequest, send func(*writv1.WatchResponse) error) error {
 	of, size := subject(&writv1.Selection{Kind: req.GetKind()}), int64(answerBytes)
 	if req.GetId() != "" {
@@ -143,7 +144,7 @@ func (s *CatalogService) Changes(ctx context.Context, req *writv1.WatchRequest, 
 	}
 	defer leave()
 	return s.catalog.Watch(ctx, tenant, req, func(batch *writv1.WatchResponse) error {
-		// A stream must not outlast the permission for it.
+		// Check the token before each batch, so that a stream ends when it loses its permission.
 		id, err := s.api.credentials.Authenticate(ctx)
 		if err = cmp.Or(err, s.api.permit(id, auth.Read, of.GetKind())); err != nil {
 			return err

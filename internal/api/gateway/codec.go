@@ -7,15 +7,15 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// lenient receives a message of a stream that may not decode. If gRPC saw the error it
-// would end the stream, and the answers to all other commands on it would be lost.
+// lenient receives a stream's message and records a decoding error instead of returning it. gRPC would end
+// the stream on that error, and the responses to all other commands on it would be lost.
 type lenient struct {
 	message proto.Message
 	err     error
-	tag     uint64 // with err: the message's tag, or 0 if even that cannot be read
+	tag     uint64 // set with err: the message's tag, or 0 if it cannot be read
 }
 
-// lenientCodec is gRPC's codec for protobuf, which also fills a *lenient.
+// lenientCodec extends gRPC's protobuf codec to decode into a *lenient.
 type lenientCodec struct{ encoding.CodecV2 }
 
 // Unmarshal implements encoding.CodecV2.
@@ -31,7 +31,7 @@ func (c lenientCodec) Unmarshal(data mem.BufferSlice, v any) error {
 	return nil
 }
 
-// findVarint reads one field of a message without looking into the others.
+// findVarint returns one varint field of an encoded message, without decoding the other fields.
 func findVarint(message []byte, field protowire.Number) (value uint64) {
 	for {
 		number, kind, size := protowire.ConsumeField(message)

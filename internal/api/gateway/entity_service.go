@@ -18,8 +18,8 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// Forwarder carries a client's call to the leader of its entity's shard. Its
-// error is an *[entity.Error] or the context's. It is satisfied by *[route.Router].
+// Forwarder carries a client's call to the leader of its entity's shard. It returns an *[entity.Error] or the
+// context's error. *[route.Router] implements it.
 type Forwarder interface {
 	Route(ctx context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error)
 }
@@ -31,9 +31,9 @@ type EntityConfig struct {
 	Forwarder   Forwarder
 	Credentials *auth.Credentials
 	Limits      apilimits.Limits
-	// Names are apilimits.DefaultNameLimits if left zero.
+	// Names defaults to apilimits.DefaultNameLimits.
 	Names apilimits.NameLimits
-	// Tracer may be nil: then a client's traceparent is passed on and nothing else.
+	// Tracer may be nil. The service then only passes on the client's traceparent.
 	Tracer trace.Tracer
 	// Audit records operators' commands; it may be nil.
 	Audit  AuditLog
@@ -52,11 +52,11 @@ type EntityService struct {
 	limits      apilimits.Limits
 	tracer      trace.Tracer
 	log         *slog.Logger
-	stopping    <-chan struct{} // of its server
-	observe     Observer        // the same
+	stopping    <-chan struct{} // set by NewServer
+	observe     Observer        // set by NewServer
 }
 
-// NewEntityService makes the service; it must be registered with a [Server].
+// NewEntityService returns a service, which must be registered with a [Server].
 func NewEntityService(cfg EntityConfig) (*EntityService, error) {
 	if cfg.Registry == nil || cfg.Forwarder == nil || cfg.Credentials == nil || cfg.Logger == nil {
 		return nil, errors.New("entity service: registry, forwarder, credentials and logger must be set")
@@ -85,9 +85,9 @@ func (s *EntityService) NewConnections() *admission.Connections {
 	return admission.NewConnections(s.limits, s.credentials)
 }
 
-// Submit sends one command. A stored rejection is returned as an error status
-// with the handler's code; replays of either kind carry metadata
-// "idempotency-replayed: true", in the header and in the trailer.
+// Submit sends one command. It returns a stored rejection as an error status with the handler's code. A
+// replayed reply or rejection carries the metadata "idempotency-replayed: true" in the header and the
+// trailer.
 func (s *EntityService) Submit(ctx context.Context, req *writv1.SubmitRequest) (*writv1.SubmitResponse, error) {
 	id, err := s.sender(ctx, req)
 	if err != nil {
@@ -106,12 +106,12 @@ func (s *EntityService) Submit(ctx context.Context, req *writv1.SubmitRequest) (
 	return answer, nil
 }
 
-// sender finds out who sends a command, for which tenant, and whether that is allowed.
+// sender authenticates and authorizes the sender of a command, in the tenant that the command names.
 func (s *EntityService) sender(ctx context.Context, req *writv1.SubmitRequest) (auth.Identity, error) {
 	id, err := s.credentials.Authenticate(ctx)
 	if err == nil && req.Tenant != nil {
 		id, err = id.InTenant(req.GetTenant())
-		req.Tenant = nil // it travels beside the request, where leaders of every version find it
+		req.Tenant = nil // ForwardRequest carries the tenant, and leaders of every version read it there
 	}
 	if err != nil {
 		return id, err
@@ -119,7 +119,7 @@ func (s *EntityService) sender(ctx context.Context, req *writv1.SubmitRequest) (
 	return id, s.Authorize(ctx, id, Call{Method: "Submit", Permission: auth.Write, Entity: req.GetEntity(), Command: req.GetCommand().GetTypeUrl()})
 }
 
-// submit is one command, from a call or from a stream.
+// submit executes one command, from a unary call or a stream, within a trace span.
 func (s *EntityService) submit(ctx context.Context, tenant string, from entity.Caller, req *writv1.SubmitRequest) (*writv1.SubmitResponse, error) {
 	traceparent := traceOf(ctx)
 	span := s.begin(traceparent, tenant, req)
@@ -134,8 +134,8 @@ func (s *EntityService) submit(ctx context.Context, tenant string, from entity.C
 	return answer, err
 }
 
-// begin begins the span of a command, in the trace of its caller if it has one.
-// Nil: it is not traced.
+// begin starts the span of a command, within the caller's trace if there is one. It returns nil if the
+// command is not traced.
 func (s *EntityService) begin(traceparent, tenant string, req *writv1.SubmitRequest) trace.Span {
 	if s.tracer == nil {
 		return nil
@@ -145,7 +145,7 @@ func (s *EntityService) begin(traceparent, tenant string, req *writv1.SubmitRequ
 		slog.String("writ.command", string(req.GetCommand().MessageName())))
 }
 
-// forward checks a command and carries it to its leader.
+// forward admits and validates a command, and sends it to its leader.
 func (s *EntityService) forward(ctx context.Context, tenant, traceparent string, from entity.Caller, req *writv1.SubmitRequest) (*writv1.SubmitResponse, error) {
 	leave, noWait, err := s.gate.Enter(ctx, tenant, req)
 	if err != nil {
@@ -196,15 +196,15 @@ func (s *EntityService) Read(ctx context.Context, req *writv1.ReadRequest) (*wri
 	return resp.GetRead(), nil
 }
 
-// Outcome tells what became of an idempotency key. It is linearizable.
+// Outcome returns the state of an idempotency key. It is linearizable.
 func (s *EntityService) Outcome(ctx context.Context, req *writv1.OutcomeRequest) (*writv1.OutcomeResponse, error) {
 	return s.outcome(ctx, "Outcome", auth.Read, req, func(call *nodev1.ForwardRequest, checked *writv1.OutcomeRequest) {
 		call.Call = &nodev1.ForwardRequest_Outcome{Outcome: checked}
 	})
 }
 
-// Cancel makes sure that a key that has not executed never will. If it has, the
-// answer is its outcome.
+// Cancel prevents an idempotency key from ever being executed. If the key was already executed, Cancel
+// returns its outcome.
 func (s *EntityService) Cancel(ctx context.Context, req *writv1.OutcomeRequest) (*writv1.OutcomeResponse, error) {
 	return s.outcome(ctx, "Cancel", auth.Write, req, func(call *nodev1.ForwardRequest, checked *writv1.OutcomeRequest) {
 		call.Call = &nodev1.ForwardRequest_Cancel{Cancel: checked}
@@ -244,14 +244,14 @@ func (s *EntityService) outcome(ctx context.Context, method string, permission a
 	return own, nil
 }
 
-// status is the gRPC error of err. What clients must not see is logged here.
+// status converts an error to a gRPC status. It logs unexpected errors, whose text clients do not get.
 func (s *EntityService) status(err error) error {
 	logUntyped(s.log, err)
 	return grpcerr.ToStatus(err)
 }
 
-// logUntyped logs an error that the outcome table does not know: a mistake in
-// this program, whose text is kept from callers.
+// logUntyped logs an error that has no reason. Such an error is a bug in Writ, and its text is hidden from
+// callers.
 func logUntyped(log *slog.Logger, err error) {
 	if entity.ReasonOf(err) == "" && !errors.Is(err, context.Canceled) && !errors.Is(err, context.DeadlineExceeded) {
 		log.Error("call failed without a reason", slog.Any("error", err))
@@ -262,7 +262,7 @@ func errMismatchedAnswer() error {
 	return entity.Errorf(entity.OutcomeUnknown, "the leader's answer is of another kind than the call: retry with the same key")
 }
 
-// traceOf is the W3C traceparent of the call, "" if there is none that is sane.
+// traceOf returns the call's W3C traceparent, or "" if it is missing or malformed.
 func traceOf(ctx context.Context) string {
 	const maxLength = 128
 	values := metadata.ValueFromIncomingContext(ctx, header.Trace)

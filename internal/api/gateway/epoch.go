@@ -12,8 +12,8 @@ import (
 	"writ/internal/lineage"
 )
 
-// epochFence tells clients which restored cluster answers, and refuses those that have met a later
-// one. It remembers nothing: a client's word must not take a node down.
+// epochFence sends clients the cluster's restore epoch, and refuses clients that have already seen a later
+// one. It keeps no state, because a client's claim must not be able to take a node out of service.
 type epochFence func() lineage.Position
 
 func (f epochFence) options() []grpc.ServerOption {

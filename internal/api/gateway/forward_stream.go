@@ -13,7 +13,7 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// forwardService takes the streams of other nodes.
+// forwardService serves the streams on which other nodes forward commands.
 type forwardService struct {
 	nodev1.UnimplementedForwardServiceServer
 	node     *NodeService
@@ -29,7 +29,7 @@ func (s forwardService) ForwardStream(stream nodev1.ForwardService_ForwardStream
 func (forwardService) request() *nodev1.ForwardStreamRequest { return new(nodev1.ForwardStreamRequest) }
 
 func (s forwardService) answer(ctx context.Context, req *nodev1.ForwardStreamRequest) (proto.Message, error) {
-	// For each call: a key that is removed must not live on in its streams.
+	// Check the secret for each call, so that a removed gossip key stops working on open streams.
 	if s.secret.Check(ctx) != nil {
 		return nil, entity.Errorf(entity.NotExecuted, "the gossip key of the node that took the call has been removed on the leader: see \"writ security status\"")
 	}

@@ -28,7 +28,8 @@ import (
 // inProcess is the network name of calls that come from within this process.
 const inProcess = "pipe"
 
-// AuditLog is the audit log. Who is "" for a caller without a known token; a request may be nil.
+// AuditLog records operators' calls. In its methods, who is "" for a caller without a known token, and
+// request may be nil.
 type AuditLog interface {
 	// Allowed records a call of the client API. It calls describe for only some of them.
 	Allowed(who, method string, describe func() (from, request string))
@@ -46,18 +47,18 @@ type guard struct {
 	log         *slog.Logger
 }
 
-// tap sees a call's headers before its message has arrived. A connection that has shown a
-// token must not be closed as anonymous while it uploads a large first message.
+// tap identifies a connection from a call's headers, before the message has arrived. Otherwise a connection
+// with a valid token could be closed as anonymous while it uploads a large first message.
 func (g guard) tap(ctx context.Context, info *tap.Info) (context.Context, error) {
 	if conn := admission.ConnOf(ctx); conn.Anonymous() {
 		if who, err := g.caller(ctx, info.FullMethodName); err == nil {
-			_ = conn.Identify(who) // hold reports a refusal
+			_ = conn.Identify(who) // if this fails, hold returns the error
 		}
 	}
 	return ctx, nil
 }
 
-// caller finds out who makes a call, for the sake of its connection.
+// caller returns the owner to which a call's connection should be assigned.
 func (g guard) caller(ctx context.Context, method string) (admission.Owner, error) {
 	permission, _ := auth.PermissionOf(method)
 	if permission == auth.Anybody {
@@ -70,8 +71,8 @@ func (g guard) caller(ctx context.Context, method string) (admission.Owner, erro
 	return admission.OwnerOf(g.credentials, id), err
 }
 
-// hold marks the call's connection as in use, until the caller calls its End method. A call
-// with bad credentials holds nothing, and is refused by what follows.
+// hold marks the call's connection as in use until its End method is called. For a call with bad credentials
+// it returns nil, and a later check refuses the call.
 func (g guard) hold(ctx context.Context, method string) (*admission.Conn, error) {
 	conn := admission.ConnOf(ctx)
 	if conn.Anonymous() {
@@ -100,7 +101,7 @@ func (g guard) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, h
 		return nil, grpcerr.ToStatus(err)
 	}
 	defer g.finish(info.FullMethod, end, &err)
-	redact := g.redactor(ctx, info.FullMethod) // now, because the token may be removed during the call
+	redact := g.redactor(ctx, info.FullMethod) // before the handler, because the token may be removed during the call
 	resp, err = handler(conn.Context(ctx), req)
 	if response, ok := resp.(proto.Message); ok && err == nil && redact != nil {
 		return redact(response), nil
@@ -134,7 +135,8 @@ func (g guard) stream(srv any, stream grpc.ServerStream, info *grpc.StreamServer
 	}
 	defer g.finish(info.FullMethod, end, &err)
 	permission, _ := auth.PermissionOf(info.FullMethod)
-	// A stream of commands checks each of them: to end it would make outcomes unknown.
+	// A stream of commands checks the token for each command. Ending that stream would leave their outcomes
+	// unknown.
 	if permission == auth.Anybody || permission == auth.Nodes || permission == auth.Write || !g.credentials.Required() {
 		return handler(srv, stream)
 	}
@@ -150,7 +152,8 @@ func (g guard) stream(srv any, stream grpc.ServerStream, info *grpc.StreamServer
 	return cmp.Or(grpcerr.ToStatus(<-withdrawn), err)
 }
 
-// admit checks a call. For an admin operation it returns what records the outcome.
+// admit authorizes a call. For an admin operation, it returns a function that records the outcome in the
+// audit log.
 func (g guard) admit(ctx context.Context, method string, request proto.Message) (end func(string), err error) {
 	permission, listed := auth.PermissionOf(method)
 	switch {
@@ -158,7 +161,7 @@ func (g guard) admit(ctx context.Context, method string, request proto.Message) 
 		return nil, entity.Errorf(entity.Denied, "%s cannot be called: it is not in the gateway's permission table", method)
 	case permission == auth.Nodes:
 		return nil, g.node(ctx)
-	case permission == auth.Anybody, strings.HasPrefix(method, "/writ.v1.EntityService/"): // which checks by itself, with the kind
+	case permission == auth.Anybody, strings.HasPrefix(method, "/writ.v1.EntityService/"): // that service authorizes each call with its kind
 		return nil, nil
 	}
 	id, err := g.credentials.Bearer(ctx)
@@ -173,23 +176,23 @@ func (g guard) admit(ctx context.Context, method string, request proto.Message) 
 		g.audit.Refused(id.Name, origin(ctx), method, request, string(entity.ReasonOf(err)))
 		return nil, err
 	}
-	noted, _ := request.(*nodev1.NoteBackupRequest) // an increment may copy no shard
+	noted, _ := request.(*nodev1.NoteBackupRequest) // an incremental backup may copy no shard, so its completion is recorded
 
-	if permission == auth.ManageBackups && method != "CopyShard" && noted.GetTimes().GetBackup() == 0 { // the steps around a copy come every second, and must be quick
+	if permission == auth.ManageBackups && method != "CopyShard" && noted.GetTimes().GetBackup() == 0 { // these calls come every second and are not audited
 		return nil, nil
 	}
 	return g.audit.Begin(id.Name, origin(ctx), method, request), nil
 }
 
-// noteRefusal must be deferred.
+// noteRefusal counts and logs a call that failed authentication or authorization. It must be deferred.
 func (g guard) noteRefusal(ctx context.Context, method string, err *error) {
 	if code := status.Code(*err); code == codes.Unauthenticated || code == codes.PermissionDenied {
-		st := status.Convert(*err) // a kind's rejection may have the same code, but has another reason
+		st := status.Convert(*err) // a handler's rejection may have the same code, so the reason decides
 		g.refusals.note(ctx, method, entity.Reason(grpcerr.Info(st.Proto()).GetReason()), st.Message())
 	}
 }
 
-// finish must be deferred.
+// finish turns a panic into an error, and records the outcome of an admin operation. It must be deferred.
 func (g guard) finish(method string, end func(string), err *error) {
 	if p := recover(); p != nil {
 		*err = grpcerr.ToStatus(recovered(g.log, method, p))
@@ -198,12 +201,12 @@ func (g guard) finish(method string, end func(string), err *error) {
 	case end == nil:
 	case st.Code() == codes.OK:
 		end("OK")
-	default: // never the message, which may quote the request
+	default: // record only the reason, because the message may quote the request
 		end(cmp.Or(grpcerr.Info(st.Proto()).GetReason(), string(entity.OutcomeUnknown)))
 	}
 }
 
-// node refuses all but the nodes of this cluster.
+// node returns DENIED unless the caller is a node of this cluster.
 func (g guard) node(ctx context.Context) error {
 	if p, ok := peer.FromContext(ctx); ok && (p.Addr.Network() == inProcess || tlsnet.IsClient(p.Addr)) {
 		return entity.Errorf(entity.Denied, "only nodes of this cluster may call this service, and the caller presented no certificate of a node")
@@ -211,7 +214,7 @@ func (g guard) node(ctx context.Context) error {
 	return g.secret.Check(ctx)
 }
 
-// origin is the caller's IP address.
+// origin returns the caller's IP address.
 func origin(ctx context.Context) string {
 	p, ok := peer.FromContext(ctx)
 	if !ok {
@@ -225,7 +228,7 @@ func origin(ctx context.Context) string {
 	return cmp.Or(host, address)
 }
 
-// guardedStream carries nothing once its context has ended.
+// guardedStream is a stream that fails to send and receive once its context has ended.
 type guardedStream struct {
 	grpc.ServerStream
 	ctx context.Context //nolint:containedctx // that of the stream
@@ -244,8 +247,8 @@ func (s guardedStream) RecvMsg(m any) error {
 	return cmp.Or(s.ServerStream.RecvMsg(m), grpcerr.ToStatus(s.ctx.Err()))
 }
 
-// recovered is the answer for a handler that panicked. Nobody knows how far it
-// had come, so the outcome is unknown.
+// recovered logs a handler's panic and returns the error for the caller. The outcome is unknown, because the
+// handler may have had an effect before it panicked.
 func recovered(log *slog.Logger, method string, p any) error {
 	log.Error("call panicked", slog.String("method", method), slog.Any("panic", p), slog.String("stack", string(debug.Stack())))
 	return entity.Errorf(entity.OutcomeUnknown, "internal error in the node, see its log: retry with the same key")

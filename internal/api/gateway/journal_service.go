@@ -41,7 +41,7 @@ func (s *CatalogService) GetProjection(ctx context.Context, req *writv1.GetProje
 	return p, nil
 }
 
-// ListProjections names the read models that the caller may read.
+// ListProjections returns the names of the read models that the caller may read.
 func (s *CatalogService) ListProjections(ctx context.Context, _ *writv1.ListProjectionsRequest) (*writv1.ListProjectionsResponse, error) {
 	id, err := s.api.credentials.Authenticate(ctx)
 	if err != nil {
@@ -56,7 +56,7 @@ func (s *CatalogService) ListProjections(ctx context.Context, _ *writv1.ListProj
 	return res, nil
 }
 
-// consistencyOf is that of a request which has a choice.
+// consistencyOf returns the consistency that a request asks for, or LINEARIZABLE if it has no such field.
 func consistencyOf(req proto.Message) writv1.Consistency {
 	if q, ok := req.(interface{ GetConsistency() writv1.Consistency }); ok {
 		return q.GetConsistency()

@@ -14,12 +14,12 @@ import (
 // network, and need neither an address nor a certificate. Close it after use.
 func (s *Server) Local(options ...grpc.DialOption) (*grpc.ClientConn, error) {
 	l := &pipes{waiting: make(chan net.Conn), closed: make(chan struct{})}
-	// Not before the first call: services cannot be registered with a server that serves.
-	// Shutdown ends the goroutine and waits for it.
+	// Start serving only at the first call, because no service can be registered afterwards. Shutdown ends
+	// the goroutine and waits for it.
 	serve := sync.OnceFunc(func() { go func() { _ = s.grpc.Serve(l) }() })
 	return grpc.NewClient("passthrough:///local", append(options,
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)), // the server has the limit
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)), // the server enforces the limit
 		grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) {
 			serve()
 			near, far := net.Pipe()
@@ -32,7 +32,7 @@ func (s *Server) Local(options ...grpc.DialOption) (*grpc.ClientConn, error) {
 		}))...)
 }
 
-// pipes is a listener in memory.
+// pipes is an in-memory net.Listener.
 type pipes struct {
 	waiting chan net.Conn
 	closed  chan struct{}

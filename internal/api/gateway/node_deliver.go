@@ -12,7 +12,7 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// DeliverBatch takes rows of many lanes, and sends their answers as they come.
+// DeliverBatch receives the events of many lanes, and streams each lane's answer as soon as it is ready.
 func (s *NodeService) DeliverBatch(req *nodev1.DeliverBatchRequest, stream grpc.ServerStreamingServer[nodev1.DeliverBatchResponse]) error {
 	count := len(req.GetLanes())
 	for _, batch := range req.GetBundle() {
@@ -28,7 +28,7 @@ func (s *NodeService) DeliverBatch(req *nodev1.DeliverBatchRequest, stream grpc.
 			for len(answers) > 0 {
 				resp.Answers = append(resp.Answers, <-answers)
 			}
-			_ = stream.Send(resp) // a failure ends the stream's context, and with it the batch
+			_ = stream.Send(resp) // a failure cancels the stream's context, which ends the batch
 		}
 	})
 	if len(req.GetBundle()) > 0 {
@@ -54,9 +54,8 @@ func (s *NodeService) deliver(ctx context.Context, req *nodev1.DeliverBatchReque
 	if err != nil {
 		return err
 	}
-	// By its first answer the host counts each lane itself. One that hangs must
-	// not hold the admission capacity of the whole batch, which forwarded
-	// commands need too.
+	// Release the admission at the first answer, when the runtime has counted each lane itself. Otherwise one
+	// hanging lane would hold the capacity of the whole batch, which forwarded commands also need.
 	left := sync.OnceFunc(leave)
 	defer left()
 	return s.cfg.Executor.DeliverBatch(ctx, req, func(lane int, answer *nodev1.DeliverResponse, err error) {
@@ -65,7 +64,7 @@ func (s *NodeService) deliver(ctx context.Context, req *nodev1.DeliverBatchReque
 	})
 }
 
-// deliverBundle takes each batch by itself, so that a slow or refused one holds up no other.
+// deliverBundle delivers the batches concurrently, so that a slow or refused batch does not delay the others.
 func (s *NodeService) deliverBundle(ctx context.Context, batches []*nodev1.DeliverBatchRequest, answers chan<- *nodev1.LaneAnswer) {
 	var each sync.WaitGroup
 	for i, batch := range batches {

@@ -17,9 +17,9 @@ import (
 	"writ/sharding"
 )
 
-// Control answers the calls by which nodes form and manage a cluster. Promise
-// and Register may come before either side knows the cluster's id, so the
-// control checks it in them; in the others it has been checked.
+// Control answers the calls by which nodes form and manage a cluster. [NodeService] checks the cluster id of
+// all calls except Promise and Register. These two can arrive before either side knows the id, so Control
+// must check it there.
 type Control interface {
 	Promise(ctx context.Context, req *nodev1.PromiseRequest) (*nodev1.PromiseResponse, error)
 	Register(ctx context.Context, req *nodev1.RegisterRequest) (*nodev1.RegisterResponse, error)
@@ -32,28 +32,28 @@ type Control interface {
 
 // NodeConfig holds what a [NodeService] needs. All fields but Search and Credentials must be set.
 type NodeConfig struct {
-	// ClusterID is "" until the cluster has formed.
+	// ClusterID returns "" until the cluster has formed.
 	ClusterID func() string
-	// Map is the cluster's shards; it is empty until the cluster has formed.
+	// Map returns the cluster's shards. It is empty until the cluster has formed.
 	Map      func() sharding.Map
 	Executor route.Executor
 	Control  Control
 	Search   route.Search
-	// Credentials tell which tenants share the node.
+	// Credentials define the tenants that share the node.
 	Credentials *auth.Credentials
 	Limits      apilimits.Limits
 	Logger      *slog.Logger
 }
 
-// NodeService is the API for other nodes. It passes calls to the local host and
-// never forwards them again. It is safe for concurrent use.
+// NodeService is the API for other nodes. It passes calls to the local executor and never forwards them
+// again. It is safe for concurrent use.
 type NodeService struct {
 	nodev1.UnimplementedNodeServiceServer
 	cfg  NodeConfig
 	gate *admission.Gate
 }
 
-// NewNodeService makes the service; it must be registered with a [Server].
+// NewNodeService returns a service, which must be registered with a [Server].
 func NewNodeService(cfg NodeConfig) (*NodeService, error) {
 	if cfg.ClusterID == nil || cfg.Map == nil || cfg.Executor == nil || cfg.Control == nil || cfg.Logger == nil {
 		return nil, errors.New("node service: cluster id, map, host, control and logger must be set")
@@ -65,7 +65,7 @@ func NewNodeService(cfg NodeConfig) (*NodeService, error) {
 	return &NodeService{cfg: cfg, gate: admission.ForNodes(cfg.Limits, credentials)}, nil
 }
 
-// Forward takes a client's call from another gateway.
+// Forward executes a client's call that another node has accepted.
 func (s *NodeService) Forward(ctx context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
 	ref, err := route.CallRef(req)
 	if err == nil {
@@ -89,7 +89,7 @@ func (s *NodeService) Promise(ctx context.Context, req *nodev1.PromiseRequest) (
 	return resp, s.status(err)
 }
 
-// Register takes a node into the registry.
+// Register adds a node to the registry, or updates its entry.
 func (s *NodeService) Register(ctx context.Context, req *nodev1.RegisterRequest) (*nodev1.RegisterResponse, error) {
 	resp, err := s.cfg.Control.Register(ctx, req)
 	return resp, s.status(err)
@@ -105,7 +105,7 @@ func (s *NodeService) Report(ctx context.Context, req *nodev1.ReportRequest) (*n
 	return inCluster(ctx, s, req, s.cfg.Control.Report)
 }
 
-// LookupLanes tells one side of some lanes.
+// LookupLanes returns the source's or the destination's state of some lanes.
 func (s *NodeService) LookupLanes(ctx context.Context, req *nodev1.LookupLanesRequest) (*nodev1.LookupLanesResponse, error) {
 	return inCluster(ctx, s, req, s.cfg.Control.LookupLanes)
 }
@@ -115,7 +115,7 @@ func (s *NodeService) NoteCrashes(ctx context.Context, req *nodev1.NoteCrashesRe
 	return inCluster(ctx, s, req, s.cfg.Control.NoteCrashes)
 }
 
-// Guarantee tells this node's own view of the guarantee.
+// Guarantee returns this node's own view of the guarantee.
 func (s *NodeService) Guarantee(ctx context.Context, req *nodev1.GuaranteeRequest) (*nodev1.GuaranteeResponse, error) {
 	return inCluster(ctx, s, req, s.cfg.Control.Guarantee)
 }
@@ -131,9 +131,8 @@ func inCluster[Req interface{ GetClusterId() string }, Resp any](ctx context.Con
 	return resp, s.status(err)
 }
 
-// check refuses calls that were not meant for this node's cluster, or that
-// another count of shards has led to the wrong shard: two leaders would then
-// host the same entity.
+// check refuses a call that is meant for another cluster, or that names a shard which does not own the
+// entity. Executing such a call could activate one entity on two leaders.
 func (s *NodeService) check(clusterID string, shard uint32, ref entity.Ref) error {
 	if err := s.checkCluster(clusterID); err != nil {
 		return err
@@ -142,7 +141,7 @@ func (s *NodeService) check(clusterID string, shard uint32, ref entity.Ref) erro
 	if shards.Len() == 0 {
 		return route.NotFormed()
 	}
-	if !shardmap.Owns(shards.Tree(), shard, ref) { // not Locate: either node may have missed a split
+	if !shardmap.Owns(shards.Tree(), shard, ref) { // Owns also accepts ancestors and descendants, since either node may have missed a split
 		return entity.Errorf(entity.NotExecuted, "the caller puts the entity into shard %d, this node into shard %d of %d", shard, shards.Locate(ref), shards.Len())
 	}
 	return nil
@@ -170,7 +169,7 @@ func (s *NodeService) status(err error) error {
 	return grpcerr.ToStatus(err)
 }
 
-// Search takes a question from another node's catalog.
+// Search answers another node's catalog query from the local replica.
 func (s *NodeService) Search(ctx context.Context, req *nodev1.SearchRequest) (*nodev1.SearchResponse, error) {
 	if s.cfg.Search == nil {
 		return s.UnimplementedNodeServiceServer.Search(ctx, req)

@@ -12,13 +12,14 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// Observer is told of each answer. The method is a registered one, never a caller's text.
-// A command on a client's stream counts as a call of Submit, so that figures do not depend
-// on how a client sends. A stream itself counts when it ends, with a negative time: how
-// long it was open is no latency.
+// Observer is called for each response. The method is always a registered name, never text from a caller. A
+// command on a client's stream counts as a call of Submit, so that metrics do not depend on how a client
+// sends. A stream itself is reported when it ends, with a negative duration, because its lifetime is not a
+// latency.
 type Observer func(method string, code codes.Code, took time.Duration)
 
-// options must come before the guard's, or its refusals are not seen.
+// options returns the interceptors that call the observer. They must precede the guard's, so that they see
+// its refusals.
 func (o Observer) options() []grpc.ServerOption {
 	if o == nil {
 		return nil
@@ -39,7 +40,7 @@ func (o Observer) stream(srv any, stream grpc.ServerStream, info *grpc.StreamSer
 	return err
 }
 
-// codeSent is the code that gRPC makes of a handler's error.
+// codeSent returns the status code that gRPC sends for a handler's error.
 func codeSent(err error) codes.Code {
 	if st, ok := status.FromError(err); ok {
 		return st.Code()
@@ -53,5 +54,5 @@ func (c submitCalls) answered(answer proto.Message, began time.Time) {
 	}
 }
 
-// A command that is passed on is counted by the node that its client called.
+// answered does nothing, because the node that accepted a forwarded command counts it.
 func (forwardService) answered(proto.Message, time.Time) {}

@@ -13,8 +13,8 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// copyAnswer is the answer for one caller. The runtime may hand the same message
-// to several callers, so it is never changed.
+// copyAnswer returns a copy of a response for one caller. The original must not be changed, because the
+// runtime may give it to several callers.
 func copyAnswer(answer *writv1.SubmitResponse, tag uint64) *writv1.SubmitResponse {
 	own := &writv1.SubmitResponse{
 		Reply:      answer.GetReply(),
@@ -29,21 +29,21 @@ func copyAnswer(answer *writv1.SubmitResponse, tag uint64) *writv1.SubmitRespons
 	return own
 }
 
-// refused is the answer on a stream to a command that has no outcome.
+// refused returns the response on a stream for a command that failed without an outcome.
 func refused(err error, tag uint64) *writv1.SubmitResponse {
 	return &writv1.SubmitResponse{Tag: tag, Rejection: grpcerr.Proto(err)}
 }
 
-// markReplayed flags the answer of a unary call: as header for programs that
-// read one before the message, as trailer beside the status of a rejection.
+// markReplayed marks the response of a unary call as a replay. It sets a header, for clients that read it
+// before the message, and a trailer, which accompanies the status of a rejection.
 func markReplayed(ctx context.Context) {
 	md := metadata.Pairs(header.Replayed, "true")
-	// Both fail only when there is no stream to write to: the caller is gone.
+	// Both calls fail only if the caller has disconnected.
 	_ = grpc.SetHeader(ctx, md)
 	_ = grpc.SetTrailer(ctx, md)
 }
 
-// rejectionError is the error of a unary call that was rejected by rule.
+// rejectionError returns a handler's rejection as the error of a unary call.
 func rejectionError(own *writv1.SubmitResponse) error {
 	if codes.Code(own.GetRejection().GetCode()) == codes.OK {
 		return nil

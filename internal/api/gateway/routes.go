@@ -10,25 +10,25 @@ import (
 )
 
 const (
-	// routesInterval is the least time between two notices of routes on a stream.
+	// routesInterval is the minimum time between two route notices on a stream.
 	routesInterval = 250 * time.Millisecond
-	// maxRoutesRepeat is the longest pause before a busy stream is told the same routes again.
+	// maxRoutesRepeat is the longest time before unchanged routes are sent again on a busy stream.
 	maxRoutesRepeat = 32 * time.Second
 )
 
-// routeSource says who leads the shards.
+// routeSource provides the routes, which name the leader of each hash range.
 type routeSource interface {
-	// routes may be nil.
+	// routes returns the current routes, or nil if there are none to send.
 	routes() *writv1.Routes
-	// routesStale is closed when routes may return something else than now.
+	// routesStale returns a channel that is closed when the routes may have changed.
 	routesStale() <-chan struct{}
 }
 
-// routeNotifier decides when a stream is told the routes: when they have changed. The Go client
-// forgets them after a failed attempt on any of its streams, so they are also repeated after a
-// failure here, and after pauses that double. Only failed may be called concurrently.
+// routeNotifier decides when to send the routes on a stream. It sends them when they change. It also repeats
+// them after a failed command and at doubling intervals, because the Go client forgets its routes after a
+// failure on any of its streams. Only failed may be called concurrently.
 type routeNotifier struct {
-	leaders       []string // as last told
+	leaders       []string // the leaders that were sent last
 	stale         <-chan struct{}
 	checked, sent time.Time
 	pause         time.Duration
@@ -55,7 +55,7 @@ func (t *routeNotifier) due(source routeSource) *writv1.Routes {
 			return nil
 		}
 	}
-	t.stale = source.routesStale() // first, so that no change is missed
+	t.stale = source.routesStale() // before reading the routes, so that no change is missed
 	routes := source.routes()
 	switch {
 	case !slices.Equal(routes.GetLeaders(), t.leaders):

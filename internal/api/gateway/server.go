@@ -35,23 +35,23 @@ const (
 	clientPingTimeout = 10 * time.Second
 )
 
-// ServerConfig holds what a [Server] needs. All fields but Secret, Orders and Observe must be set.
+// ServerConfig holds what a [Server] needs. Entity, Node, Credentials, Limits and Logger must be set.
 type ServerConfig struct {
 	Entity *EntityService
 	Node   *NodeService
 	// Mesh, if set, lets other nodes tunnel through this one.
 	Mesh *mesh.Mesh
-	// Credentials say which permissions a caller has.
+	// Credentials define the permissions of callers.
 	Credentials *auth.Credentials
-	// Secret guards the service between nodes; nil: every caller counts as a node.
+	// Secret authenticates other nodes. If it is nil, every caller counts as a node.
 	Secret *auth.NodeSecret
-	// AuditLog is the audit log.
+	// AuditLog records admin operations. It may be nil.
 	AuditLog AuditLog
 	Limits   apilimits.Limits
 	Logger   *slog.Logger
 	// Observe may be nil.
 	Observe Observer
-	// Position is the cluster's place among restored clusters. It may be nil.
+	// Position returns the cluster's position in its chain of restores. It may be nil.
 	Position func() lineage.Position
 }
 
@@ -63,8 +63,8 @@ type Server struct {
 	closeStreams func() // asks the callers of shared streams to close them
 }
 
-// NewServer builds the server and registers the services. Health says
-// NOT_SERVING until [Server.SetServing].
+// NewServer builds the server and registers the services. Health checks report NOT_SERVING until
+// [Server.SetServing] is called.
 func NewServer(cfg ServerConfig) (*Server, error) {
 	if cfg.Entity == nil || cfg.Node == nil || cfg.Credentials == nil || cfg.Logger == nil {
 		return nil, errors.New("server: entity service, node service, credentials and logger must be set")
@@ -90,8 +90,8 @@ func NewServer(cfg ServerConfig) (*Server, error) {
 	for _, service := range []string{"", writv1.EntityService_ServiceDesc.ServiceName} {
 		s.SetServing(service, false)
 	}
-	// Both versions; tools find the messages of all kinds that are linked in, so
-	// that they can fill the Any of a command.
+	// Register both versions of reflection. Tools use it to find the messages of all kinds, which they need
+	// to build a command.
 	reflection.Register(s.grpc)
 	return s, nil
 }
@@ -109,7 +109,7 @@ func options(cfg ServerConfig) []grpc.ServerOption {
 		grpc.ConnectionTimeout(handshakeTimeout),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: apilimits.MinPingInterval, PermitWithoutStream: true}),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: clientPing, Timeout: clientPingTimeout}),
-		// A handler that runs on after Stop would use what has been closed.
+		// A handler that outlived Stop would use components that are already closed.
 		grpc.WaitForHandlers(true),
 		grpc.InTapHandle(guard.tap),
 		grpc.ChainUnaryInterceptor(guard.unary),
@@ -117,13 +117,13 @@ func options(cfg ServerConfig) []grpc.ServerOption {
 	}
 }
 
-// Connections are those of the gRPC port.
+// Connections returns the connections of the gRPC port.
 func (s *Server) Connections() *admission.Connections { return s.connections }
 
-// Registrar is for services of the composition root, before Serve.
+// Registrar lets the node register further services. It must be used before Serve.
 func (s *Server) Registrar() grpc.ServiceRegistrar { return s.grpc }
 
-// SetServing sets the health of a service, or of whatever else has a name there.
+// SetServing sets the gRPC health status of a service or another named check.
 func (s *Server) SetServing(service string, serving bool) {
 	state := grpc_health_v1.HealthCheckResponse_NOT_SERVING
 	if serving {
@@ -132,7 +132,7 @@ func (s *Server) SetServing(service string, serving bool) {
 	s.health.SetServingStatus(service, state)
 }
 
-// Serve answers calls until Shutdown; then it returns nil.
+// Serve answers calls until Shutdown is called, and then returns nil.
 func (s *Server) Serve(l net.Listener) error {
 	err := s.grpc.Serve(s.connections.Listen(l))
 	if errors.Is(err, grpc.ErrServerStopped) {
@@ -141,9 +141,9 @@ func (s *Server) Serve(l net.Listener) error {
 	return err
 }
 
-// Shutdown reports NOT_SERVING, takes no new calls and waits for those in
-// progress. When ctx ends it breaks them off: their callers get UNAVAILABLE, an
-// unknown outcome. It returns when no handler runs any more.
+// Shutdown reports NOT_SERVING, refuses new calls and waits for those in progress. If ctx ends first, it
+// aborts them, and their callers get UNAVAILABLE, which means an unknown outcome. It returns when all
+// handlers have returned.
 func (s *Server) Shutdown(ctx context.Context) {
 	s.health.Shutdown()
 	s.closeStreams()

@@ -19,8 +19,8 @@ import (
 )
 
 const (
-	// minStreamsToShare is the least limit of calls on a connection at which streams are shared.
-	// They last, and would leave no room for other calls.
+	// minStreamsToShare is the lowest ConnectionStreams limit at which the server accepts shared streams.
+	// They are long-lived, so under a lower limit they would block other calls.
 	minStreamsToShare = 8
 )
 
@@ -31,7 +31,7 @@ type streamRequest interface {
 	GetControl() *writv1.StreamControl
 }
 
-// streamCalls is what differs between the streams of clients and those of nodes.
+// streamCalls is the behavior that differs between a client's stream and a node's stream.
 type streamCalls[Req streamRequest] interface {
 	request() Req
 	answer(ctx context.Context, req Req) (proto.Message, error)
@@ -41,14 +41,14 @@ type streamCalls[Req streamRequest] interface {
 	routeSource
 }
 
-// streamServer answers the commands of one stream, each with its own context. Its workers
-// stay until the stream ends: a new goroutine would grow its stack for every command.
+// streamServer answers the commands of one stream, each with its own context. It keeps its workers until the
+// stream ends, because a new goroutine per command would have to grow its stack each time.
 type streamServer[Req streamRequest] struct {
 	wire  grpc.ServerStream
 	calls streamCalls[Req]
 	log   *slog.Logger
 
-	// Of the goroutine that receives.
+	// Only the receiving goroutine uses these fields.
 	window, workers int
 	shared          bool
 
@@ -70,8 +70,9 @@ type streamJob[Req any] struct {
 	req    Req
 }
 
-// serveStream returns when the caller has closed its side and has all answers, or is gone.
-// The caller of a shared stream is asked to close it once stopping is closed.
+// serveStream answers the commands of a stream. It returns when the caller has closed its side and received
+// all responses, or has disconnected. Once stopping is closed, it asks the caller of a shared stream to close
+// it.
 func serveStream[Req streamRequest](wire grpc.ServerStream, calls streamCalls[Req], limits apilimits.Limits, stopping <-chan struct{}, log *slog.Logger) error {
 	s := &streamServer[Req]{
 		wire: wire, calls: calls, log: log, window: limits.StreamInFlight,
@@ -95,7 +96,7 @@ func serveStream[Req streamRequest](wire grpc.ServerStream, calls streamCalls[Re
 			calls.answered(refusal, time.Now())
 			s.send(refusal)
 		case req.GetControl().GetHello() && first && limits.ConnectionStreams >= minStreamsToShare:
-			// It stands for the unary calls of its connection, and has their bound.
+			// A shared stream replaces the unary calls of its connection, so it gets their limit.
 			s.share(limits.ConnectionStreams, stopping, ended)
 		case req.GetControl().GetAbandon():
 			s.abandon(req.GetTag())
@@ -127,8 +128,8 @@ func (s *streamServer[Req]) sendRoutes() {
 	}
 }
 
-// start hands a command to a worker. While the window is full it waits, and the stream is
-// not read from.
+// start passes a command to a worker. It blocks while the window is full, which stops reading from the
+// stream.
 func (s *streamServer[Req]) start(req Req) {
 	job := streamJob[Req]{req: req}
 	if timeout := req.GetControl().GetTimeoutNanos(); timeout != 0 {
@@ -155,7 +156,7 @@ func (s *streamServer[Req]) start(req Req) {
 		s.workers++
 		s.running.Go(s.work)
 	}
-	s.jobs <- job // workers come free when the stream ends, at the latest
+	s.jobs <- job // a worker becomes free at the latest when the stream ends
 }
 
 func (s *streamServer[Req]) abandon(tag uint64) {
@@ -180,7 +181,7 @@ func (s *streamServer[Req]) work() {
 	}
 }
 
-// answer never fails: what a unary call returns as an error is in the answer.
+// answer executes one command. It returns errors and panics as part of the response.
 func (s *streamServer[Req]) answer(ctx context.Context, req Req) (answer proto.Message) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -197,8 +198,8 @@ func (s *streamServer[Req]) answer(ctx context.Context, req Req) (answer proto.M
 	return answer
 }
 
-// send blocks while the caller does not read. That holds a place in this stream's window,
-// and nothing that other streams need.
+// send writes a message, and blocks while the caller does not read. A blocked send occupies only this
+// stream's window, and does not affect other streams.
 func (s *streamServer[Req]) send(message proto.Message) {
 	s.sendMu.Lock()
 	defer s.sendMu.Unlock()

@@ -13,14 +13,12 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// SubmitStream sends many commands. Up to StreamInFlight of them are in progress
-// at once, in no order, even those for one entity: a client that needs an order
-// waits for the answer. Each answer carries its request's tag; a refusal or a
-// rejection stands in it, also for a request that does not decode. The stream itself
-// fails with its connection, or with a message over Limits.Message, which gRPC refuses
-// to read.
+// SubmitStream executes many commands. Up to StreamInFlight of them run at once, in no particular order, even
+// for one entity. A client that needs an order must wait for each response.
 //
-// When the client has closed its side, the stream ends after the last answer.
+// Each response carries the tag of its request, and holds any refusal or rejection, also that of a request
+// which does not decode. The stream itself fails only if its connection breaks or a message exceeds
+// Limits.Message. After the client has closed its side, the stream ends with the last response.
 func (s *EntityService) SubmitStream(stream grpc.BidiStreamingServer[writv1.SubmitRequest, writv1.SubmitResponse]) error {
 	ctx := stream.Context()
 	id, err := s.credentials.Authenticate(ctx)
@@ -36,16 +34,16 @@ func (s *EntityService) SubmitStream(stream grpc.BidiStreamingServer[writv1.Subm
 	return serveStream(stream, submitCalls{s, id.Tenant}, s.limits, s.stopping, s.log)
 }
 
-// submitCalls are the commands on the stream of a client.
+// submitCalls implements streamCalls for a client's stream.
 type submitCalls struct {
 	service *EntityService
-	tenant  string // when the stream began: for routes alone
+	tenant  string // the tenant when the stream began, used only for routes
 }
 
 func (submitCalls) request() *writv1.SubmitRequest { return new(writv1.SubmitRequest) }
 
 func (c submitCalls) answer(ctx context.Context, req *writv1.SubmitRequest) (proto.Message, error) {
-	// For each command: a token that is withdrawn must not live on in its streams.
+	// Authorize each command, so that a removed token stops working on open streams.
 	id, err := c.service.sender(ctx, req)
 	if err != nil {
 		c.service.NoteRefusal(ctx, writv1.EntityService_SubmitStream_FullMethodName, err)
@@ -54,7 +52,7 @@ func (c submitCalls) answer(ctx context.Context, req *writv1.SubmitRequest) (pro
 	if err := rejectUnknownFields(req.GetControl()); err != nil {
 		return nil, err
 	}
-	req.Control = nil // it is in ctx now
+	req.Control = nil // its timeout is already part of ctx
 	return c.service.submit(ctx, id.Tenant, id.Caller(), req)
 }
 

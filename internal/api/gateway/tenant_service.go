@@ -23,25 +23,25 @@ const (
 // TenantConfig holds what a [TenantService] needs.
 type TenantConfig struct {
 	Node string
-	// Nodes names all nodes of the cluster.
+	// Nodes returns the names of all nodes of the cluster.
 	Nodes       func() []string
 	Peers       *route.Peers
 	Catalog     *CatalogService
 	Connections []*admission.Connections
-	// Stored tells what each tenant stores in the whole cluster.
+	// Stored returns each tenant's storage in the whole cluster.
 	Stored func(context.Context) (map[string]*nodev1.TenantStorage, error)
 }
 
-// TenantService tells operators what each tenant uses. It is safe for concurrent use.
+// TenantService reports each tenant's storage and load to operators. It is safe for concurrent use.
 type TenantService struct {
 	nodev1.UnimplementedTenantServiceServer
 	cfg TenantConfig
 }
 
-// NewTenantService makes the service; it must be registered with a [Server].
+// NewTenantService returns a service, which must be registered with a [Server].
 func NewTenantService(cfg TenantConfig) *TenantService { return &TenantService{cfg: cfg} }
 
-// Load is each tenant's load on this node.
+// Load returns each tenant's load on this node.
 func (s *TenantService) Load() map[string]*nodev1.TenantLoad {
 	all := map[string]*nodev1.TenantLoad{}
 	add := func(tenant string, load *nodev1.TenantLoad) { addLoad(all, tenant, load) }

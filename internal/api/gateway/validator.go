@@ -26,13 +26,13 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// validator checks requests before they are routed: what it refuses was executed
-// nowhere. It is immutable and safe for concurrent use.
+// validator checks requests before they are routed, so a request that it refuses was not executed. It is
+// immutable and safe for concurrent use.
 type validator struct {
 	registry *entity.Registry
 	limits   apilimits.Limits
 	names    apilimits.NameLimits
-	commands map[string]string // kind → its commands, for texts
+	commands map[string]string // each kind's commands, as a list for error messages
 	queries  map[string]string
 }
 
@@ -53,8 +53,8 @@ func newValidator(registry *entity.Registry, limits apilimits.Limits, names apil
 	return f
 }
 
-// known lists the messages for which find has a handler. All of them are linked
-// into the program: the registry has checked that.
+// known returns, as text, the public messages for which find has a handler. It can search the global protobuf
+// registry, because every handled message is linked into the binary.
 func known(find func(name string) *entity.Handler) string {
 	var names []string
 	protoregistry.GlobalTypes.RangeMessages(func(mt protoreflect.MessageType) bool {
@@ -74,8 +74,8 @@ func joinNames(names []string) string {
 	return strings.Join(names, ", ")
 }
 
-// submit checks a command. The result is a request with the key in its place;
-// the one given is not changed.
+// submit validates a command. It returns a request that holds the idempotency key, even if the key came as
+// metadata. It does not change req.
 func (f *validator) submit(ctx context.Context, from entity.Caller, req *writv1.SubmitRequest) (*writv1.SubmitRequest, error) {
 	if err := rejectUnknownFields(req, req.GetEntity(), req.GetCommand(), req.GetIssuedAt()); err != nil {
 		return nil, err
@@ -120,7 +120,7 @@ func (f *validator) submit(ctx context.Context, from entity.Caller, req *writv1.
 	return checked, nil
 }
 
-// read checks a read.
+// read validates a read.
 func (f *validator) read(req *writv1.ReadRequest) error {
 	if err := rejectUnknownFields(req, req.GetEntity(), req.GetQuery()); err != nil {
 		return err
@@ -149,7 +149,7 @@ func knownConsistency(c writv1.Consistency) error {
 	return nil
 }
 
-// outcome checks a call of Outcome or Cancel, and puts the key in its place.
+// outcome validates a call of Outcome or Cancel. It returns a request that holds the idempotency key.
 func (f *validator) outcome(ctx context.Context, req *writv1.OutcomeRequest) (*writv1.OutcomeRequest, error) {
 	if err := rejectUnknownFields(req, req.GetEntity(), req.GetIssuedAt()); err != nil {
 		return nil, err
@@ -166,7 +166,7 @@ func (f *validator) outcome(ctx context.Context, req *writv1.OutcomeRequest) (*w
 	if handler == nil {
 		return nil, withFullName(f.hintAtQuery(def, name, unknownType("command", name, f.commands[def.Name()])), name, def.Commands())
 	}
-	if err := handler.Admit(entity.Caller{}); err != nil { // else a client could cancel a source's key
+	if err := handler.Admit(entity.Caller{}); err != nil { // otherwise a client could cancel a source's key
 		return nil, err
 	}
 	if handler.AtLeastOnce {
@@ -212,8 +212,8 @@ type keyed interface {
 	GetIdempotencyKeyBytes() []byte
 }
 
-// keyFields are the fields of a request for a key: a text as such, other bytes
-// apart, since a protobuf string must be UTF-8.
+// keyFields returns a key as text if it is valid UTF-8, and otherwise as bytes, because a protobuf string
+// must be UTF-8.
 func keyFields(key string) (text string, raw []byte) {
 	if utf8.ValidString(key) {
 		return key, nil
@@ -221,7 +221,7 @@ func keyFields(key string) (text string, raw []byte) {
 	return "", []byte(key)
 }
 
-// key takes the key from the request or from the metadata.
+// key returns the idempotency key from the request or from the metadata.
 func (f *validator) key(ctx context.Context, req keyed, optional bool) (string, error) {
 	key, empty := req.GetIdempotencyKey(), ""
 	given := []string{string(req.GetIdempotencyKeyBytes())}
@@ -230,8 +230,8 @@ func (f *validator) key(ctx context.Context, req keyed, optional bool) (string, 
 		if slices.Contains(values, "") {
 			empty = name
 		}
-		// Java's gRPC sends "?" for each character that is not ASCII: two keys would
-		// become one, and the second command be taken for a retry of the first.
+		// Java's gRPC replaces each non-ASCII character with "?". Two different keys could become equal, and
+		// the second command would be mistaken for a retry of the first.
 		if name == header.Key && slices.ContainsFunc(values, func(v string) bool { return strings.Contains(v, "?") }) {
 			return "", entity.Errorf(entity.Invalid,
 				"the key in the metadata %s holds a \"?\", which some clients send in place of other characters: send the key in idempotency_key, or its bytes as metadata %s", header.Key, header.KeyBytes)
@@ -285,7 +285,7 @@ func errInternal(def *entity.Definition) error {
 	return entity.Errorf(entity.Denied, "kind %s is a part of Writ: clients may only read it", def.Name())
 }
 
-// hintAtQuery adds to the refusal of a command, by its short or full name, that the kind has it as a query.
+// hintAtQuery extends the refusal of an unknown command with a hint if the kind has a query of that name.
 func (f *validator) hintAtQuery(def *entity.Definition, url string, refusal error) error {
 	name := url[strings.LastIndexByte(url, '/')+1:]
 	query, err := commandjson.FullName(name, def.Queries())
@@ -310,8 +310,8 @@ func unknownType(what, name, registered string) *entity.Error {
 	return entity.Errorf(entity.Invalid, "%s %q is not registered for this kind; registered: %s", what, grpcerr.Short(name, 128), registered)
 }
 
-// rejectUnknownFields refuses fields that this node does not know in the messages around a
-// payload: a field of a newer version could have limited what it does.
+// rejectUnknownFields returns an error if one of the messages has a field that this node does not know.
+// Ignoring a newer client's field could drop a condition on the call.
 func rejectUnknownFields(messages ...proto.Message) error {
 	for _, m := range messages {
 		fields := m.ProtoReflect().GetUnknown() // empty for a nil message
@@ -329,14 +329,14 @@ func unknownFieldAt(what, path string) error {
 		"%s has a field that this node does not know: %s; upgrade the nodes before the clients", what, path).With("field", path)
 }
 
-// plain is the text of a protobuf error, without the random space that keeps
-// programs from depending on it. What it unwraps to names no field.
+// plain returns the text of a protobuf error without its prefix, and without the non-breaking spaces that the
+// library inserts at random.
 func plain(err error) string {
 	return strings.TrimPrefix(strings.ReplaceAll(err.Error(), "\u00a0", " "), "proto: ")
 }
 
-// issued checks the form of issued_at. How far it may lie ahead is for the leader
-// to say, after it has looked the key up.
+// issued checks that issued_at is a valid time. The leader checks whether it is too far in the future, after
+// it has looked up the key.
 func issued(at *timestamppb.Timestamp) error {
 	if at == nil {
 		return nil

@@ -13,7 +13,7 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// retryWithoutWait is when a caller that was not allowed to wait should ask again.
+// retryWithoutWait is the retry delay for a caller that was not allowed to wait.
 const retryWithoutWait = time.Second
 
 // execute passes a call to send. If noWait names a limit, a command does not wait for its deferred reply. Its

@@ -13,8 +13,8 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// A rejection by rule carries the handler's own reason, which may be a word of
-// the outcome table. This detail of its ErrorInfo tells the two apart.
+// These details are part of a rejection's ErrorInfo. A handler chooses its own reason, which may equal one of
+// Writ's reasons, so outcomeDetail marks the status as a rejection.
 const (
 	outcomeDetail    = "outcome"
 	outcomeRejected  = "rejected"
@@ -22,8 +22,8 @@ const (
 	acceptedAtDetail = "accepted_at"
 )
 
-// Rejection is the status of a stored rejection. It depends on what is stored
-// and on nothing else: the first answer and all replays are the same.
+// Rejection returns the status of a stored rejection. It depends only on the stored outcome, so the first
+// response and all replays are identical.
 func Rejection(answer *writv1.SubmitResponse) *spb.Status {
 	stored := answer.GetRejection()
 	code := entity.Code(stored.GetCode())
@@ -34,7 +34,7 @@ func Rejection(answer *writv1.SubmitResponse) *spb.Status {
 		outcomeDetail: outcomeRejected,
 		versionDetail: strconv.FormatUint(answer.GetVersion(), 10),
 	}
-	maps.Copy(details, entity.OwnDetails(Info(stored).GetMetadata())) // bounded when they were stored
+	maps.Copy(details, entity.OwnDetails(Info(stored).GetMetadata())) // the runtime limited their size when it stored them
 	if at := answer.GetAcceptedAt(); at != nil {
 		details[acceptedAtDetail] = at.AsTime().Format(time.RFC3339Nano)
 	}
@@ -57,7 +57,7 @@ func Info(st *spb.Status) *errdetails.ErrorInfo {
 	return &errdetails.ErrorInfo{Reason: "REJECTED"}
 }
 
-// RejectionOf is the rejection that an outcome holds, nil if the command was executed.
+// RejectionOf returns the rejection in a response, or nil if the command was executed.
 func RejectionOf(answer *writv1.SubmitResponse) *entity.Rejection {
 	st := answer.GetRejection()
 	if st == nil {

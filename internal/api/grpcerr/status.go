@@ -23,12 +23,11 @@ const Domain = "writ"
 // short name.
 const FullNameDetail = "full_name"
 
-// An answer without an outcome, on the wire.
+// outcome describes how one reason is sent over gRPC.
 type outcome struct {
 	reason entity.Reason
 	code   codes.Code
-	// retry is the delay in RetryInfo if the error brings none of its own; 0: a
-	// retry does not help and no RetryInfo is sent.
+	// retry is the default delay in RetryInfo. If it is 0, a retry does not help, and no RetryInfo is sent.
 	retry time.Duration
 }
 
@@ -45,7 +44,7 @@ func outcomes() []outcome {
 		{entity.Unauthenticated, codes.Unauthenticated, 0},
 		{entity.Denied, codes.PermissionDenied, 0},
 		{entity.HandlerPanic, codes.Internal, 0},
-		// Not executed; later, with the same key.
+		// Not executed; retry later with the same key.
 		{entity.NotExecuted, codes.Unavailable, 50 * time.Millisecond},
 		{entity.Overloaded, codes.ResourceExhausted, 200 * time.Millisecond},
 		{entity.NotYet, codes.Unavailable, time.Second},
@@ -57,7 +56,7 @@ func outcomes() []outcome {
 	}
 }
 
-// byReason finds a reason's row.
+// byReason looks up a reason in the table.
 func byReason(reason entity.Reason) (outcome, bool) {
 	for _, o := range outcomes() {
 		if o.reason == reason {
@@ -67,10 +66,9 @@ func byReason(reason entity.Reason) (outcome, bool) {
 	return outcome{}, false
 }
 
-// ToStatus turns an error of this process into a gRPC status error with
-// ErrorInfo. A context's error becomes DEADLINE_EXCEEDED or CANCELLED. Any other
-// error says nothing about what has happened: OUTCOME_UNKNOWN, and its text,
-// which may show internals, stays in the node. nil stays nil.
+// ToStatus converts an error to a gRPC status error with ErrorInfo, and nil to nil. A context's error becomes
+// DEADLINE_EXCEEDED or CANCELLED. Any other error without a reason becomes OUTCOME_UNKNOWN, and its text is
+// dropped, because it may reveal internals.
 func ToStatus(err error) error {
 	if err == nil {
 		return nil
@@ -107,11 +105,9 @@ func (o outcome) status(e *entity.Error) *spb.Status {
 	return st
 }
 
-// FromStatus turns the error of a call to another node back into an error of
-// this process. sent tells whether any part of the call may have left this node.
-// The result is an *[entity.Error], or the context's error if ctx has ended or the
-// other node says that its deadline, which travels with the call, has passed: the
-// two clocks need not agree.
+// FromStatus converts the error of a call to another node into an *[entity.Error]. sent says whether any part
+// of the call may have left this node. FromStatus returns a context error instead if ctx has ended, or if the
+// other node reports that the call's deadline has passed, which it may notice first.
 func FromStatus(ctx context.Context, err error, sent bool) error {
 	if err == nil {
 		return nil
@@ -167,13 +163,13 @@ func decode(st *status.Status) *entity.Error {
 	return e
 }
 
-// addDetail appends a message to the details. Packing fails only for text that is
-// not UTF-8, which has been cleaned away; the code and the text count anyway.
+// addDetail appends a message to the details of a status. Packing fails only for invalid UTF-8, which callers
+// have already replaced. The status remains usable without the detail.
 func addDetail(st *spb.Status, detail proto.Message) {
 	if packed, err := anypb.New(detail); err == nil {
 		st.Details = append(st.Details, packed)
 	}
 }
 
-// ErrSuperseded ends a call whose node has been superseded and does not answer.
+// ErrSuperseded is the cause of cancelling a call to a node that has lost the leadership and does not answer.
 var ErrSuperseded = errors.New("it no longer leads the shard and does not answer")

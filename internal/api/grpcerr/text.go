@@ -6,11 +6,9 @@ import (
 	"unicode/utf8"
 )
 
-// Bounds of what an error carries. An error travels in HTTP/2 trailers: its text
-// once percent-encoded (three bytes for each byte that is not printable ASCII)
-// and once more, with the details, in base64. The bounds keep the sum below
-// 8 KiB, the limit of the strictest clients; a longer one would reach them as a
-// broken stream, UNAVAILABLE, and be retried for ever.
+// These constants limit the size of an error. An error travels in HTTP/2 trailers, which hold its text twice:
+// percent-encoded, and in base64 together with the details. The limits keep the total below the 8 KiB that
+// the strictest clients accept. Those clients would see a longer error as a broken stream, and retry forever.
 const (
 	maxTextBytes        = 2 << 10
 	maxEncodedTextBytes = 4 << 10
@@ -25,23 +23,23 @@ const (
 
 const ellipsis = "…"
 
-// truncateText makes s fit for a status message: valid UTF-8, at most 2 KiB, at most
-// 4 KiB once percent-encoded. It cuts between runes.
+// truncateText returns s as a valid status message: UTF-8, at most 2 KiB, and at most 4 KiB when
+// percent-encoded. It cuts between runes.
 func truncateText(s string) string { return fitHeader(s, maxTextBytes, maxEncodedTextBytes) }
 
-// Short makes s fit to be quoted within a text or used as a name.
+// Short truncates s to limit bytes of valid UTF-8, so that an error can quote it.
 func Short(s string, limit int) string { return fitHeader(s, limit, 3*limit) }
 
 // fitHeader shortens s, with an ellipsis, to limit bytes and to encodedLimit bytes once percent-encoded.
 func fitHeader(s string, limit, encodedLimit int) string {
 	long := len(s) > limit+utf8.UTFMax
 	if long {
-		// Only the head matters; do not clean up megabytes.
+		// Cut first, to avoid validating megabytes that will be dropped.
 		s = s[:limit+utf8.UTFMax]
 	}
 	s = strings.ToValidUTF8(s, "?")
 	mark := encodedLen(ellipsis)
-	encoded, end := 0, 0 // end: where s may be cut so that the mark still fits
+	encoded, end := 0, 0 // end is the last cut that leaves space for the ellipsis
 	for i, r := range s {
 		size := utf8.RuneLen(r)
 		encoded += encodedLen(s[i : i+size])
@@ -52,13 +50,13 @@ func fitHeader(s string, limit, encodedLimit int) string {
 			end = i + size
 		}
 	}
-	if long { // it had so many invalid bytes that its head became short
+	if long { // s was cut above, and replacing invalid bytes made it fit
 		return s[:end] + ellipsis
 	}
 	return s
 }
 
-// encodedLen is the length of s in a grpc-message header.
+// encodedLen returns the length of s in a grpc-message header.
 func encodedLen(s string) int {
 	n := 0
 	for i := range len(s) {
@@ -71,8 +69,8 @@ func encodedLen(s string) int {
 	return n
 }
 
-// limitDetails returns a copy of details within the bounds. Which ones stay does
-// not depend on the order of the map.
+// limitDetails returns a copy of details that fits the limits. It keeps details in the order of their names,
+// so the result is deterministic.
 func limitDetails(details map[string]string) map[string]string {
 	if len(details) == 0 {
 		return nil

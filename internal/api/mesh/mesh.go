@@ -28,23 +28,23 @@ const (
 	// node would exceed probesPerSecond.
 	probeInterval   = time.Second
 	probesPerSecond = 20
-	// probeTimeout outlasts one retransmission of a lost SYN.
+	// probeTimeout is long enough for one retransmission of a lost SYN.
 	probeTimeout = 1500 * time.Millisecond
 	// recoveryProbes is how many direct probes in a row must succeed before a working tunnel
 	// is given up, so that a lossy link does not flap.
 	recoveryProbes = 3
-	// candidatesPerCheck bounds the other nodes that one check tries as an intermediary.
+	// candidatesPerCheck is the number of nodes that one check tries as an intermediary.
 	candidatesPerCheck = 2
 )
 
-// OutageAfter is how long a port must be unreachable before that counts as a network fault.
-// By then gossip has usually declared a node dead that has merely stopped.
+// OutageAfter is how long a port must be unreachable before that counts as a network fault. If the node has
+// merely stopped, gossip has usually declared it dead by then.
 const OutageAfter = 10 * time.Second
 
 // Peer is another node and its addresses.
 type Peer struct{ Name, GRPC, Raft string }
 
-// Transport makes connections.
+// Transport opens the connections of a [Mesh].
 type Transport interface {
 	// Probe checks that an address accepts connections.
 	Probe(ctx context.Context, address string) error
@@ -53,8 +53,8 @@ type Transport interface {
 	// Tunnel connects through the node via. ctx bounds the attempt, and the connection is
 	// closed when life ends.
 	Tunnel(ctx, life context.Context, via, address string) (net.Conn, error)
-	// Rerouted says that the path to a gRPC address has changed. Calls in progress on the
-	// former path may finish unless it is broken.
+	// Rerouted reports that the path to a gRPC address has changed. Calls in progress may finish on the old
+	// path, unless broken is set.
 	Rerouted(address string, broken bool)
 }
 
@@ -80,16 +80,16 @@ type link struct {
 	endpoint
 	state nodev1.Link_State
 	since time.Time
-	// via is the node that new connections go through, or "". It stays while the link is
-	// unreachable: one failed check must not end tunnels that still work.
+	// via is the node that new connections go through, or "". It is kept while the link is unreachable,
+	// because one failed check must not end tunnels that still work.
 	via string
-	// path ends when via changes.
+	// path is a context that ends when via changes.
 	path    context.Context //nolint:containedctx // the life of the Raft tunnels
 	endPath context.CancelFunc
 
 	checking  bool
-	successes int // of direct probes in a row
-	turn      int // of the next candidate for via
+	successes int // the number of consecutive successful direct probes
+	turn      int // the offset of the next candidate for via
 }
 
 // New returns a mesh that dials directly until Run finds a broken link. peers lists the other
@@ -107,7 +107,7 @@ func (m *Mesh) Dial(ctx context.Context, address string) (net.Conn, error) {
 	return m.transport.Tunnel(ctx, life, via, address)
 }
 
-// Via is the node that connections to an address go through, or "" if they are direct.
+// Via returns the node that connections to an address go through, or "" if they are direct.
 func (m *Mesh) Via(address string) string {
 	via, _ := m.route(address)
 	return via
@@ -131,7 +131,7 @@ func (m *Mesh) route(address string) (via string, life context.Context) {
 // ErrNotAPeer refuses a tunnel to anything but a node of the cluster.
 var ErrNotAPeer = errors.New("the address is not the gRPC or Raft address of a live node of this cluster")
 
-// DialOnward makes the second half of another node's tunnel.
+// DialOnward opens the second leg of another node's tunnel, from this node to the destination.
 func (m *Mesh) DialOnward(ctx context.Context, address string) (net.Conn, error) {
 	if address == "" || !slices.ContainsFunc(m.peers(), func(p Peer) bool { return p.GRPC == address || p.Raft == address }) {
 		return nil, ErrNotAPeer
@@ -207,7 +207,7 @@ func (m *Mesh) refresh() (due []*link, all int) {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	// A link that is tunneled stays: gossip may lose a node behind a broken link first.
+	// Keep a tunneled link even if gossip has lost its node, because the broken link may be the cause.
 	maps.DeleteFunc(m.links, func(e endpoint, l *link) bool {
 		gone := !live[e] && l.state != nodev1.Link_TUNNELED
 		if gone {
@@ -251,7 +251,7 @@ func (m *Mesh) check(ctx context.Context, l *link) {
 		other := m.findIntermediary(ctx, l)
 		if other == "" {
 			state, via = nodev1.Link_UNREACHABLE, current
-		} else if !m.works(ctx, "", l.address) { // else the peer has just started, or a packet was lost
+		} else if !m.works(ctx, "", l.address) { // a second direct probe rules out a lost packet or a peer that has just started
 			state, via = nodev1.Link_TUNNELED, other
 		}
 	}
@@ -284,7 +284,7 @@ func (m *Mesh) findIntermediary(ctx context.Context, l *link) string {
 		}
 	}
 	slices.Sort(candidates)
-	// Beginning behind the peer's own name spreads the tunnels of a large cluster.
+	// Start after the peer's own name, so that a large cluster spreads its tunnels over many nodes.
 	first, _ := slices.BinarySearch(candidates, l.node)
 	first, l.turn = first+l.turn, l.turn+candidatesPerCheck
 	m.mu.Unlock()

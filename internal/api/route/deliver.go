@@ -13,15 +13,13 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// Answered takes the answer for the lane at one index of a batch, or that
-// lane's transient error. It is called by one goroutine at a time, and not
-// after the batch's call has returned; the error of that call stands for the
-// lanes without an answer. Of a batch that is tried at several nodes a lane may
-// get several answers, each of them true.
+// Answered receives the answer or the transient error for the lane at one index of a batch. Calls to it are
+// not concurrent, and stop when the batch's call returns. The error of that call applies to all lanes without
+// an answer. If a batch is tried at several nodes, a lane may get several answers, all of which are valid.
 type Answered = func(lane int, answer *nodev1.DeliverResponse, err error)
 
-// DeliverBatch carries rows of many lanes to the leader of their destinations' shard. It
-// does not wait for a leader: the relays do.
+// DeliverBatch sends the events of many lanes to the leader of their destinations' shard. It does not wait
+// for a leader, because the relay retries.
 func (r *Router) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequest, answered Answered) error {
 	return r.deliverBatch(ctx, req, answered, nil)
 }
@@ -46,7 +44,7 @@ func (r *Router) deliverBatch(ctx context.Context, req *nodev1.DeliverBatchReque
 	return err
 }
 
-// DeliverBatch hands a batch to a node.
+// DeliverBatch sends a batch to a node.
 func (p *Peers) DeliverBatch(ctx context.Context, node string, req *nodev1.DeliverBatchRequest, answered Answered) error {
 	return p.deliver(ctx, node, req, func(a *nodev1.LaneAnswer) {
 		if a.GetLane() < uint32(len(req.GetLanes())) {
@@ -78,7 +76,7 @@ func (p *Peers) deliver(ctx context.Context, node string, req *nodev1.DeliverBat
 	return retryIfDenied(node, err)
 }
 
-// BatchRef names the first destination of a batch; the host checks the others.
+// BatchRef returns the first destination of a batch. The executor checks the other destinations.
 func BatchRef(req *nodev1.DeliverBatchRequest) (entity.Ref, error) {
 	if len(req.GetLanes()) == 0 || len(req.GetLanes()[0].GetRows()) == 0 {
 		return entity.Ref{}, entity.Errorf(entity.Invalid, "the batch holds no events")

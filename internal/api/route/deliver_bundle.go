@@ -10,18 +10,18 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// A bundle is the batches for several shards that one node leads, sent in one call. The call is
-// only the first try of each batch: one that is refused, or whose node is superseded, goes on
-// by itself like any other.
+// A bundle carries, in one call, the batches for several shards that one node leads. That call is only the
+// first attempt for each batch. If a batch is refused or its node loses the leadership, the batch is retried
+// on its own.
 
-// LeaderOf is the node believed to lead a shard, "" if none is known.
+// LeaderOf returns the node that is believed to lead a shard, or "" if none is known.
 func (r *Router) LeaderOf(shard uint32) string {
 	node, _ := r.cfg.Table.Leader(shard)
 	return node
 }
 
-// DeliverBundle is [Router.DeliverBatch] for each of the batches, which name their shards, at the
-// same time. It calls ended once for each, and returns when all have ended. The node must read
+// DeliverBundle delivers several batches concurrently, like [Router.DeliverBatch]. Each batch must name its
+// shard. It calls ended once for each batch, and returns when all have ended. The node must support
 // format.Bundles.
 func (r *Router) DeliverBundle(ctx context.Context, node string, batches []*nodev1.DeliverBatchRequest,
 	answered func(batch, lane int, answer *nodev1.DeliverResponse, err error), ended func(batch int, err error),
@@ -49,13 +49,13 @@ func (r *Router) DeliverBundle(ctx context.Context, node string, batches []*node
 	each.Wait()
 }
 
-// bundled is a batch on its way in a bundle.
+// bundled is a batch that was sent as part of a bundle.
 type bundled struct {
 	node    string
 	shard   uint32
 	lanes   int
-	answers chan *nodev1.LaneAnswer // has room for all; closed when the call has ended
-	err     error                   // of the call; set before answers is closed
+	answers chan *nodev1.LaneAnswer // buffered for all answers; closed when the call has ended
+	err     error                   // the call's error; set before answers is closed
 }
 
 // await passes the batch's answers on, and returns its status.
@@ -82,7 +82,7 @@ func (p *Peers) deliverBundle(ctx context.Context, node string, req *nodev1.Deli
 		if a.GetBatch() < uint32(len(parts)) {
 			select {
 			case parts[a.GetBatch()].answers <- a:
-			default: // more answers than lanes
+			default: // drop answers beyond the number of lanes
 			}
 		}
 	})

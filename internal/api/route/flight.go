@@ -22,15 +22,15 @@ type flight struct {
 	timer  *time.Timer // guarded by Router.mu; set once the node is superseded
 }
 
-// supersededError is the unknown outcome of such a call.
+// supersededError is the unknown outcome of a call that was cancelled because its node lost the leadership.
 type supersededError struct{ unknown error }
 
 func (e *supersededError) Error() string   { return e.unknown.Error() }
 func (e *supersededError) Unwrap() []error { return []error{e.unknown, grpcerr.ErrSuperseded} }
 
-// unlessSuperseded makes a sender that gives a call to another node up when that
-// node has been superseded and does not answer: OUTCOME_UNKNOWN, which is then also
-// grpcerr.ErrSuperseded, or NOT_EXECUTED if nothing was sent.
+// unlessSuperseded wraps a sender so that it cancels a call if the target node loses the leadership and does
+// not answer in time. The error is then NOT_EXECUTED if nothing was sent. Otherwise it is OUTCOME_UNKNOWN,
+// and also matches grpcerr.ErrSuperseded.
 func unlessSuperseded[Resp any](r *Router, send sender[Resp]) sender[Resp] {
 	return func(ctx context.Context, at candidate) (Resp, error) {
 		if at.node == r.cfg.Node {
@@ -65,8 +65,8 @@ func (r *Router) unregister(f *flight) {
 	}
 }
 
-// supersede starts a flight's grace if the table names a later leader. The table
-// has locks of its own: r.mu is not held while it is read.
+// supersede starts a flight's grace period if the table names a leader of a later term. It reads the table
+// without holding r.mu, because the table has its own locks.
 func (r *Router) supersede(f *flight) {
 	node, term := r.cfg.Table.Leader(f.at.shard)
 	if node == "" || node == f.at.node || term <= f.at.term {

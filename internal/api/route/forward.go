@@ -15,7 +15,7 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// forwardStream is the stream on which this node forwards commands to one other.
+// forwardStream is the stream on which this node forwards commands to one other node.
 type forwardStream = mux.Client[*nodev1.ForwardRequest, *nodev1.ForwardStreamResponse]
 
 func newForwardStream(conn *grpc.ClientConn) *forwardStream {
@@ -30,8 +30,8 @@ func newForwardStream(conn *grpc.ClientConn) *forwardStream {
 	})
 }
 
-// Forward hands a client's call to a node. Only commands share a stream: the answer to a
-// read may be a large state, which would hold them up.
+// Forward sends a client's call to a node. Only commands share a stream, because the response to a read may
+// be large and would delay them.
 func (p *Peers) Forward(ctx context.Context, node string, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
 	resp, err := p.forward(ctx, node, req)
 	return resp, retryIfDenied(node, err)

@@ -10,16 +10,15 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// Peers calls the [NodeService] of other nodes by node name. Errors are
-// *[entity.Error]: NOT_EXECUTED if nothing was sent or the peer says so,
-// OUTCOME_UNKNOWN if the link failed after that; or the context's error. It is
+// Peers calls other nodes by name. Its methods return the context's error or an *[entity.Error]. If the
+// connection fails, the reason is NOT_EXECUTED when nothing was sent, and otherwise OUTCOME_UNKNOWN. It is
 // safe for concurrent use.
 type Peers struct{ pool *Pool }
 
-// NewPeers makes the caller's side; the pool stays the property of who made it.
+// NewPeers returns a client that uses a pool. The caller remains responsible for closing the pool.
 func NewPeers(pool *Pool) *Peers { return &Peers{pool: pool} }
 
-// Promise asks a node to belong to one cluster for ever.
+// Promise asks a node to bind itself permanently to one cluster.
 func (p *Peers) Promise(ctx context.Context, node string, req *nodev1.PromiseRequest) (*nodev1.PromiseResponse, error) {
 	return invoke(ctx, p.pool, node, control, req, nodev1.NodeServiceClient.Promise)
 }
@@ -29,7 +28,7 @@ func (p *Peers) Register(ctx context.Context, node string, req *nodev1.RegisterR
 	return invoke(ctx, p.pool, node, control, req, nodev1.NodeServiceClient.Register)
 }
 
-// ReplicaStatus asks how far a node's replica is.
+// ReplicaStatus asks a node for the progress of its replica.
 func (p *Peers) ReplicaStatus(ctx context.Context, node string, req *nodev1.ReplicaStatusRequest) (*nodev1.ReplicaStatusResponse, error) {
 	return invoke(ctx, p.pool, node, control, req, nodev1.NodeServiceClient.ReplicaStatus)
 }

@@ -23,15 +23,14 @@ import (
 	"writ/internal/security/tlsnet"
 )
 
-// Addresses tells where a node's gRPC port is, at the moment of asking.
+// Addresses looks up the current gRPC address of a node.
 type Addresses interface {
 	Address(node string) (grpc string, ok bool)
 }
 
-// Timing of connections between nodes. Pings find a dead peer within pingInterval
-// + pingTimeout; a broken connection is found at once. A server allows pings
-// every apilimits.MinPingInterval, the client never sends them faster than every 10 s (a rule of
-// gRPC).
+// These constants time the connections between nodes. Pings detect a dead peer within pingInterval +
+// pingTimeout, and a closed connection is detected at once. gRPC does not let a client ping more often than
+// every 10 s.
 const (
 	pingInterval   = 10 * time.Second
 	pingTimeout    = 3 * time.Second
@@ -42,8 +41,8 @@ const (
 	redialJitter   = 0.2
 )
 
-// traffic separates connections, so that a batch of large events does not delay commands,
-// and commands that have used up a connection's streams do not delay control calls.
+// traffic selects one of the connections to a node. With separate connections, a batch of large events does
+// not delay commands, and commands that use up a connection's streams do not delay control calls.
 type traffic int
 
 const (
@@ -52,7 +51,7 @@ const (
 	control
 	searches
 	backups
-	tunnels // always direct
+	tunnels // this connection is never tunneled itself
 )
 
 // PoolConfig says how to connect to other nodes.
@@ -60,13 +59,13 @@ type PoolConfig struct {
 	// Node is the name of this node.
 	Node      string
 	Addresses Addresses
-	// Peers lists the other live nodes for [Pool.Mesh]; nil: none.
+	// Peers lists the other live nodes for [Pool.Mesh]. It may be nil.
 	Peers func() []mesh.Peer
 	// Logger may be nil.
 	Logger *slog.Logger
-	// Network makes the connections; nil: plain text.
+	// Network opens the connections. If it is nil, they do not use TLS.
 	Network *tlsnet.Network
-	// Secret is shown with every call; nil: none.
+	// Secret is sent with every call. It may be nil.
 	Secret *auth.NodeSecret
 	Limits apilimits.Limits
 }
@@ -90,12 +89,12 @@ type linkKey struct {
 	traffic traffic
 }
 
-// link is a connection to one address of a node. If the node moves, its calls in
-// progress end on the old link, which is closed after the last of them.
+// link is a connection to one address of a node. If the node's address changes, calls in progress finish on
+// the old link, which is then closed.
 type link struct {
 	address string
 	conn    *grpc.ClientConn
-	stream  *forwardStream // used by commands alone
+	stream  *forwardStream // used only for commands
 	users   int            // guarded by Pool.mu
 	retired bool
 }
@@ -105,7 +104,7 @@ func (l *link) close() error {
 	return l.conn.Close()
 }
 
-// NewPool makes a pool without connections.
+// NewPool returns a pool without connections.
 func NewPool(cfg PoolConfig) (*Pool, error) {
 	if cfg.Addresses == nil {
 		return nil, errors.New("pool: addresses must be set")
@@ -114,7 +113,7 @@ func NewPool(cfg PoolConfig) (*Pool, error) {
 		return nil, err
 	}
 	options := []grpc.DialOption{
-		grpc.WithTransportCredentials(insecure.NewCredentials()), // TLS lies below gRPC
+		grpc.WithTransportCredentials(insecure.NewCredentials()), // the dialer provides TLS
 		grpc.WithNoProxy(),
 		grpc.WithDisableRetry(), // the router decides what is safe to repeat
 		grpc.WithDisableServiceConfig(),
@@ -146,7 +145,7 @@ func NewPool(cfg PoolConfig) (*Pool, error) {
 	return p, nil
 }
 
-// Mesh chooses the paths of the pool's connections. They are direct unless it runs.
+// Mesh returns the mesh that chooses the paths of the pool's connections. All paths are direct until it runs.
 func (p *Pool) Mesh() *mesh.Mesh { return p.mesh }
 
 // Close ends all connections. Calls in progress fail with OUTCOME_UNKNOWN.
@@ -167,8 +166,8 @@ func (p *Pool) Close() error {
 // certificate and secret. Calls in progress finish on the old ones.
 func (p *Pool) Renew() { p.retire(func(*link) bool { return true }, false) }
 
-// retire replaces some links for further calls. With abort, their calls in progress fail at
-// once, as after any broken connection.
+// retire removes the selected links, so that later calls open new ones. With abort, their calls in progress
+// fail at once, as after any broken connection.
 func (p *Pool) retire(which func(*link) bool, abort bool) {
 	p.mu.Lock()
 	var old []*link
@@ -181,14 +180,13 @@ func (p *Pool) retire(which func(*link) bool, abort bool) {
 	p.mu.Unlock()
 	for _, l := range old {
 		if abort {
-			_ = l.conn.Close() // the link's last user closes the rest
+			_ = l.conn.Close() // the link's last user closes its stream
 		}
 		p.release(l)
 	}
 }
 
-// acquire finds or makes the connection to a node. The error says that nothing
-// was sent.
+// acquire returns the link to a node, and creates it if necessary. Its error is always NOT_EXECUTED.
 func (p *Pool) acquire(node string, t traffic) (*link, error) {
 	address, ok := p.addresses.Address(node)
 	if !ok {
@@ -196,7 +194,7 @@ func (p *Pool) acquire(node string, t traffic) (*link, error) {
 	}
 	l, old, err := p.use(linkKey{node, t}, address)
 	if old != nil {
-		_ = old.close() // nobody uses it
+		_ = old.close() // it has no users
 	}
 	if err != nil {
 		return nil, entity.Errorf(entity.NotExecuted, "connect to node %s: %s", grpcerr.Short(node, 64), err)
@@ -204,8 +202,8 @@ func (p *Pool) acquire(node string, t traffic) (*link, error) {
 	return l, nil
 }
 
-// use takes the link of key to address. A link to an earlier address is retired
-// and returned as old if it is free to be closed.
+// use returns the link for a key and an address, and counts the caller as its user. It retires a link to
+// another address, and returns it as old if it has no users and must be closed.
 func (p *Pool) use(key linkKey, address string) (l, old *link, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -237,21 +235,21 @@ func (p *Pool) use(key linkKey, address string) (l, old *link, err error) {
 	return l, old, nil
 }
 
-// Connect prepares a connection that its caller must close; it dials at the
-// first call, without a resolver. A forwarded admin call gets its own
-// connection because it is not retried, and a pooled connection to a node that
-// has just returned fails until it is redialled.
+// Connect returns a new connection, which dials at its first call and which the caller must close. Forwarded
+// admin calls use it because they are not retried, and a pooled connection to a node that has just returned
+// fails until its next redial.
 func (p *Pool) Connect(address string, more ...grpc.DialOption) (*grpc.ClientConn, error) {
 	return grpc.NewClient("passthrough:///"+address, slices.Concat(p.options, more)...)
 }
 
-// Pings enables keepalive pings, which end calls to a dead machine. With idle,
-// the connection is also checked between calls.
+// Pings enables keepalive pings, which end calls to a dead machine. If idle is set, the connection is also
+// checked between calls.
 func Pings(idle bool) grpc.DialOption {
 	return grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: pingInterval, Timeout: pingTimeout, PermitWithoutStream: idle})
 }
 
-// Backups lends the connection on which the calls of backups are passed on to a node.
+// Backups returns the connection for forwarding backup calls to a node. The caller must call release
+// afterwards.
 func (p *Pool) Backups(node string) (conn *grpc.ClientConn, release func(), err error) {
 	l, err := p.acquire(node, backups)
 	if err != nil {
@@ -266,6 +264,6 @@ func (p *Pool) release(l *link) {
 	last := l.retired && l.users == 0
 	p.mu.Unlock()
 	if last {
-		_ = l.close() // nobody uses it
+		_ = l.close() // it has no users
 	}
 }

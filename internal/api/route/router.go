@@ -18,53 +18,51 @@ import (
 	"writ/sharding"
 )
 
-// Executor is the runtime of this node. Its errors are *[entity.Error] or the
-// context's. If it does not lead the shard it answers NOT_EXECUTED with the
-// details "leader" (a node's name) and "term", as far as it knows them. It
-// answers reads with consistency STALE from any replica that it holds.
+// Executor is this node's runtime. It returns an *[entity.Error] or the context's error. If it does not lead
+// the shard, it returns NOT_EXECUTED, with the details "leader" and "term" if it knows them. It answers STALE
+// reads from any local replica.
 type Executor interface {
 	Execute(ctx context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error)
 	DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequest, answered Answered) error
 }
 
-// Table is what this node knows about shards and nodes. All of it may be old.
+// Table is this node's view of shards and nodes. Any part of it may be out of date.
 type Table interface {
-	// Map is the cluster's shards; it is empty until the cluster has formed.
+	// Map returns the cluster's shards. It is empty until the cluster has formed.
 	Map() sharding.Map
-	// NoteSealed puts a shard's children in its place in the map.
+	// NoteSealed replaces a shard in the map with its children.
 	NoteSealed(shard uint32)
-	// Placed is false for a child of a split that has not finished.
+	// Placed returns false for a child of a split that has not finished.
 	Placed(shard uint32) bool
-	// Leader is who leads a shard, "" if nobody is known to.
+	// Leader returns the node that leads a shard, or "" if none is known.
 	Leader(shard uint32) (node string, term uint64)
 	Addresses
-	// Replicas are the nodes that should hold the shard.
+	// Replicas returns the nodes that should hold the shard.
 	Replicas(shard uint32) []string
 }
 
-// Names of details by which a node that does not lead says who does.
+// A node that does not lead a shard names the leader in these details of its refusal.
 const (
 	leaderDetail = "leader"
 	termDetail   = "term"
 )
 
-// DefaultLeaderWait is how long a call waits for a leader before it gets
-// NOT_EXECUTED: longer than the half second within which a killed leader has a
-// successor, so that the client need not retry; short enough for it to try another
-// node well within its deadline.
+// DefaultLeaderWait is how long a call waits for a leader before it gets NOT_EXECUTED. It is longer than the
+// half second that a killed leader's successor needs, so that the client need not retry. It is short enough
+// for the client to try another node within its deadline.
 const DefaultLeaderWait = 600 * time.Millisecond
 
-// maxTries bounds how often one call is tried while leaders come and go: as often
-// as a dead leader and its successor can be asked within DefaultLeaderWait.
+// maxTries limits the attempts of one call while leaders change. It is enough to retry a dead leader and then
+// its successor for all of DefaultLeaderWait.
 const maxTries = 12
 
-// firstRetry is the first pause before a leader that has refused is asked again. The
-// pause doubles each time and starts over with another leader. A new leader is known
-// some milliseconds before it may serve: an entry of the log has to open its term.
+// firstRetry is the first pause before retrying a leader that has refused a call. The pause doubles each
+// time, and starts over with a new leader. A new leader refuses calls for some milliseconds, until it has
+// committed the first entry of its term.
 const firstRetry = 10 * time.Millisecond
 
-// newChildRetry is the pause before a child of a running split is asked again. It is about to be
-// born and to elect its leader, and every command of its range waits for that.
+// newChildRetry is the pause before retrying a child of a running split. It is short, because the child is
+// about to elect a leader and every command in its range waits for that.
 const newChildRetry = 5 * time.Millisecond
 
 // RouterConfig holds what a [Router] needs. All fields but the
@@ -72,15 +70,15 @@ const newChildRetry = 5 * time.Millisecond
 type RouterConfig struct {
 	// Node is this node's name.
 	Node string
-	// ClusterID is "" until the cluster has formed.
+	// ClusterID returns "" until the cluster has formed.
 	ClusterID func() string
 	Executor  Executor
 	Table     Table
 	Peers     *Peers
-	// LeaderWait bounds the wait for a leader; 0: DefaultLeaderWait.
+	// LeaderWait limits the wait for a leader. It defaults to DefaultLeaderWait.
 	LeaderWait time.Duration
-	// SupersededGrace is how long a node that no longer leads is still waited
-	// for; 0: DefaultSupersededGrace.
+	// SupersededGrace is how long a call still waits for a node that has lost the leadership. It defaults to
+	// DefaultSupersededGrace.
 	SupersededGrace time.Duration
 }
 
@@ -94,7 +92,7 @@ type Router struct {
 	flights map[*flight]struct{}
 }
 
-// NewRouter makes a router. Call [Router.Wake] whenever the table has changed.
+// NewRouter returns a router. Call [Router.Wake] whenever the table has changed.
 func NewRouter(cfg RouterConfig) (*Router, error) {
 	if cfg.Node == "" || cfg.ClusterID == nil || cfg.Executor == nil || cfg.Table == nil || cfg.Peers == nil {
 		return nil, errors.New("router: node, cluster id, host, table and peers must be set")
@@ -108,8 +106,8 @@ func NewRouter(cfg RouterConfig) (*Router, error) {
 	return &Router{cfg: cfg, changed: make(chan struct{}), flights: make(map[*flight]struct{})}, nil
 }
 
-// Wake tells calls that wait for a leader, or for one that no longer leads, to
-// look at the table again.
+// Wake makes waiting calls read the table again. It affects calls that wait for a leader, and calls in
+// progress at a node that may have lost the leadership.
 func (r *Router) Wake() {
 	r.mu.Lock()
 	close(r.changed)
@@ -128,19 +126,19 @@ func (r *Router) Changed() <-chan struct{} {
 	return r.changed
 }
 
-// Route carries a client's call to the leader of its entity's shard, or a
-// stale read to any replica. It fills in cluster, shard and term hint. It
-// repeats the call while the answer is NOT_EXECUTED, for LeaderWait at most. A call
-// whose leader fell silent and was superseded goes to the successor once more: that
-// one knows the key of a command that was executed. Unless the successor tells the outcome, the call is OUTCOME_UNKNOWN as
-// before: a refusal of the repetition says nothing of the first.
+// Route sends a client's call to the leader of its entity's shard, or a stale read to any replica. It retries
+// after NOT_EXECUTED for up to LeaderWait.
+//
+// If the leader stops responding and another node takes over, Route sends the call once more, because the
+// successor knows the keys of all executed commands. If that second attempt fails, the result stays
+// OUTCOME_UNKNOWN, since a refusal says nothing about the first attempt.
 func (r *Router) Route(ctx context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
 	ref, err := CallRef(req)
 	if err != nil {
 		return nil, err
 	}
 	send := func(ctx context.Context, at candidate) (*nodev1.ForwardResponse, error) {
-		// A fresh envelope for each try: the host may still hold an earlier one.
+		// Each attempt gets its own request, because the executor may still hold an earlier one.
 		own := &nodev1.ForwardRequest{
 			ClusterId: r.cfg.ClusterID(),
 			Shard:     at.shard,
@@ -168,23 +166,23 @@ func (r *Router) Route(ctx context.Context, req *nodev1.ForwardRequest) (*nodev1
 	return resp, err
 }
 
-// safeToRepeatLate reports whether a second copy of a call does no harm however late it
-// comes. One of a command whose key is forgotten by then would execute again, unless
-// it says when the command was issued: then it is EXPIRED.
+// safeToRepeatLate reports whether a second copy of a call is harmless however late it arrives. A late copy
+// of a command could execute again after its key is forgotten. With issued_at, it is refused as EXPIRED
+// instead.
 func safeToRepeatLate(req *nodev1.ForwardRequest) bool {
 	command := req.GetSubmit()
 	return command == nil || command.GetIssuedAt() != nil
 }
 
-// candidate is where a try goes.
+// candidate is the target of one attempt.
 type candidate struct {
 	shard uint32
 	node  string
 	term  uint64
 }
 
-// candidates are the nodes to ask, in this order: the leader if one is known, else
-// all replicas, the local one first, since one of them may know more.
+// candidates returns the nodes to try. That is the leader if one is known. Otherwise it is all replicas, the
+// local one first, because one of them may know the leader.
 func (r *Router) candidates(shard uint32) []candidate {
 	if node, term := r.cfg.Table.Leader(shard); node != "" {
 		return []candidate{{shard, node, term}}
@@ -192,8 +190,8 @@ func (r *Router) candidates(shard uint32) []candidate {
 	return r.replicas(shard, "")
 }
 
-// replicas are all nodes that may hold the shard: this one first, then the one
-// preferred, if any, then the others.
+// replicas returns the nodes that may hold the shard: first this node, then the preferred one if given, then
+// the others.
 func (r *Router) replicas(shard uint32, preferred string) []candidate {
 	nodes := r.cfg.Table.Replicas(shard)
 	var order []candidate
@@ -219,13 +217,14 @@ func (r *Router) replicas(shard uint32, preferred string) []candidate {
 
 type sender[Resp any] func(ctx context.Context, at candidate) (Resp, error)
 
-// toLeader tries, follows one redirect, and as long as nothing was executed
-// waits for the table to name another leader, or a little, and tries again.
+// toLeader sends a call to the leader of an entity's shard, and follows one redirect. After NOT_EXECUTED it
+// retries, as soon as the table names another leader or a short pause has passed.
 func toLeader[Resp any](ctx context.Context, r *Router, ref entity.Ref, wait time.Duration, send sender[Resp]) (Resp, error) {
 	return atOwner(r, ref, func(shard uint32) (Resp, error) { return toLeaderOf(ctx, r, shard, wait, send) })
 }
 
-// atOwner asks the shard that owns an entity, and its child if it has split.
+// atOwner calls ask for the shard that owns an entity. If that shard has split, it repeats the call for the
+// child.
 func atOwner[Resp any](r *Router, ref entity.Ref, ask func(shard uint32) (Resp, error)) (resp Resp, err error) {
 	shards, hash := r.cfg.Table.Map(), sharding.Hash(ref)
 	if shards.Len() == 0 {
@@ -243,7 +242,8 @@ func atOwner[Resp any](r *Router, ref entity.Ref, ask func(shard uint32) (Resp, 
 	}
 }
 
-// hasSplit reports whether a refusal, or the table, says that a shard has split. The table remembers it.
+// hasSplit reports whether a refusal or the table says that a shard has split. It records such a refusal in
+// the table.
 func (r *Router) hasSplit(shard uint32, refusal error) bool {
 	if shardmap.IsSealed(refusal) {
 		r.cfg.Table.NoteSealed(shard)
@@ -255,7 +255,7 @@ func (r *Router) hasSplit(shard uint32, refusal error) bool {
 func toLeaderOf[Resp any](ctx context.Context, r *Router, shard uint32, wait time.Duration, send sender[Resp]) (Resp, error) {
 	var none Resp
 	send = unlessSuperseded(r, send)
-	var over <-chan time.Time // runs from the first refusal
+	var over <-chan time.Time // starts at the first refusal
 	again := firstRetry
 	for try := 1; ; try++ {
 		wakeup := r.Changed() // before the table is read, so that no change is missed
@@ -287,8 +287,8 @@ func toLeaderOf[Resp any](ctx context.Context, r *Router, shard uint32, wait tim
 	}
 }
 
-// follow asks one candidate after the other until one does more than refuse. The
-// first that names another leader is followed, once.
+// follow tries the candidates in order until one returns something other than NOT_EXECUTED. If a refusal
+// names another leader, follow tries that node and stops.
 func follow[Resp any](ctx context.Context, shard uint32, candidates []candidate, send sender[Resp]) (Resp, error) {
 	var resp Resp
 	if len(candidates) == 0 {
@@ -307,7 +307,7 @@ func follow[Resp any](ctx context.Context, shard uint32, candidates []candidate,
 	return resp, err
 }
 
-// redirect reads the leader out of a node's refusal.
+// redirect returns the leader that a node's refusal names.
 func redirect(at candidate, err error) (candidate, bool) {
 	e, ok := errors.AsType[*entity.Error](err)
 	if !ok || e.Reason != entity.NotExecuted {
@@ -317,11 +317,11 @@ func redirect(at candidate, err error) (candidate, bool) {
 	if leader == "" || leader == at.node {
 		return candidate{}, false
 	}
-	term, _ := strconv.ParseUint(e.Details[termDetail], 10, 64) // 0, no hint, if it does not parse
+	term, _ := strconv.ParseUint(e.Details[termDetail], 10, 64) // a term that does not parse becomes 0, which means no hint
 	return candidate{shard: at.shard, node: leader, term: term}, true
 }
 
-// next is what a refused call does.
+// next is the step that follows a refusal.
 type next int
 
 const (
@@ -330,9 +330,8 @@ const (
 	asksOther
 )
 
-// waitForOther waits until the table names a leader that was not tried, or until
-// those that were may be asked again. It gives up when the time is over or the
-// caller is gone.
+// waitForOther waits until the table names a leader that was not tried, or until the pause before a retry has
+// passed. It gives up when the wait for a leader is over or the context ends.
 func (r *Router) waitForOther(ctx context.Context, shard uint32, tried []candidate, wakeup <-chan struct{}, over <-chan time.Time, again time.Duration) next {
 	pause := time.NewTimer(again)
 	defer pause.Stop()
@@ -341,7 +340,7 @@ func (r *Router) waitForOther(ctx context.Context, shard uint32, tried []candida
 		case <-wakeup:
 		case <-pause.C:
 			select {
-			case <-over: // both at once: the time is over
+			case <-over: // if both are ready, the end of the wait wins
 				return givesUp
 			default:
 				return asksAgain
@@ -358,9 +357,9 @@ func (r *Router) waitForOther(ctx context.Context, shard uint32, tried []candida
 	}
 }
 
-// hint is the answer to a call that only a leader may take and none took. Without a
-// leader its text says so: what the last node of several has said, a refused
-// connection for example, would send people the wrong way.
+// hint returns the error for a call that no leader accepted. If the shard has no leader or the leader is
+// unreachable, the message says so. The last attempt's own error, such as a refused connection, would mislead
+// the reader.
 func (r *Router) hint(shard uint32, err error) error {
 	located := r.located(shard, err)
 	if e, ok := errors.AsType[*entity.Error](located); ok {
@@ -374,7 +373,7 @@ func (r *Router) hint(shard uint32, err error) error {
 	return located
 }
 
-// located adds to an error whom the table holds for the leader.
+// located returns a copy of an error with details that name the shard and its presumed leader.
 func (r *Router) located(shard uint32, err error) error {
 	e, ok := errors.AsType[*entity.Error](err)
 	if !ok {
@@ -394,7 +393,8 @@ func anyReplica[Resp any](ctx context.Context, r *Router, ref entity.Ref, send s
 	return atOwner(r, ref, func(shard uint32) (Resp, error) { return anyReplicaOf(ctx, r, shard, send) })
 }
 
-// anyReplicaOf waits for a child of a running split as for a leader.
+// anyReplicaOf tries the replicas of one shard. For a child of a running split, it retries for up to
+// LeaderWait.
 func anyReplicaOf[Resp any](ctx context.Context, r *Router, shard uint32, send sender[Resp]) (Resp, error) {
 	for began := time.Now(); ; {
 		resp, err := eachReplica(ctx, r, shard, send)
@@ -421,7 +421,7 @@ func eachReplica[Resp any](ctx context.Context, r *Router, shard uint32, send se
 	var err error = entity.Errorf(entity.NotExecuted, "no replica of shard %d is known", shard)
 	for _, at := range r.replicas(shard, leader) {
 		resp, err = send(ctx, at)
-		// A read has no effect: one that was lost on the way can be tried elsewhere.
+		// A read has no effect, so it can be repeated at another replica even after an unknown outcome.
 		if reason := entity.ReasonOf(err); reason != entity.NotExecuted && reason != entity.OutcomeUnknown || shardmap.IsSealed(err) {
 			return resp, err
 		}
@@ -434,7 +434,7 @@ func NotFormed() *entity.Error {
 	return entity.Errorf(entity.NotExecuted, "this node does not know the shards yet: \"writ health\" shows what it is waiting for")
 }
 
-// CallRef names the entity of a client's call.
+// CallRef returns the entity that a forwarded call is for.
 func CallRef(req *nodev1.ForwardRequest) (entity.Ref, error) {
 	ref := req.GetSubmit().GetEntity()
 	switch call := req.GetCall().(type) {
@@ -453,8 +453,8 @@ func CallRef(req *nodev1.ForwardRequest) (entity.Ref, error) {
 
 // Routes returns the leader of each hash range, so that a client can send commands straight to it.
 func (r *Router) Routes(tenant string) *writv1.Routes {
-	// Clients divide the hashes evenly among the entries, so a shard has one for each of the
-	// narrowest ranges that it covers.
+	// Clients divide the hashes evenly among the entries. Each entry therefore covers the narrowest range of
+	// any shard, and a wider shard appears several times.
 	shards := r.cfg.Table.Map()
 	depth := shards.Depth()
 	leaders := make([]string, 0, int(shards.Tree())<<depth)

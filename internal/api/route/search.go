@@ -9,13 +9,14 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// Search answers the catalog's question to one shard from this node's replica.
+// Search answers a catalog query for one shard from this node's replica.
 type Search = func(context.Context, *nodev1.SearchRequest) (*nodev1.SearchResponse, error)
 
-// searchTimeout is longer than a replica holds a question. After it another one is asked.
+// searchTimeout limits one attempt of a catalog query, after which another replica is tried. It is longer
+// than a replica waits for changes.
 const searchTimeout = 5 * time.Second
 
-// Search carries a question to its shard's leader, or to any replica.
+// Search sends a catalog query to its shard's leader, or to any replica if the query allows that.
 func (r *Router) Search(ctx context.Context, req *nodev1.SearchRequest, local Search) (res *nodev1.SearchResponse, err error) {
 	send := func(ctx context.Context, at candidate) (*nodev1.SearchResponse, error) {
 		if at.node == r.cfg.Node {
@@ -34,7 +35,7 @@ func (r *Router) Search(ctx context.Context, req *nodev1.SearchRequest, local Se
 	} else {
 		res, err = anyReplicaOf(ctx, r, req.GetShard(), send)
 	}
-	if entity.ReasonOf(err) == entity.OutcomeUnknown { // a question has no outcome
+	if entity.ReasonOf(err) == entity.OutcomeUnknown { // a query has no effect, so it is safe to retry
 		err = entity.Errorf(entity.NotExecuted, "the answer of shard %d was lost: retry", req.GetShard())
 	}
 	return res, err

@@ -15,13 +15,14 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// tunnelFrameBytes is below the smallest message limit that a node can be given.
+// tunnelFrameBytes is the size of a tunnel's frames. It is below the lowest message limit that a node can
+// have.
 const tunnelFrameBytes = 32 << 10
 
 // meshTransport makes the connections of the pool's mesh.
 type meshTransport struct{ pool *Pool }
 
-// Probe implements mesh.Transport. It skips TLS: the question is whether packets arrive.
+// Probe implements mesh.Transport. It skips TLS, because it only checks whether packets arrive.
 func (t meshTransport) Probe(ctx context.Context, address string) error {
 	conn, err := socket.Dial(socket.WithOrigin(ctx, t.pool.node), address)
 	if err != nil {
@@ -35,8 +36,8 @@ func (t meshTransport) Dial(ctx context.Context, address string) (net.Conn, erro
 	return t.pool.network.Dial(socket.WithOrigin(ctx, t.pool.node), address)
 }
 
-// Tunnel implements mesh.Transport. Each of the two legs has its own TLS session. A node of
-// a version without tunnels refuses the stream, and then nothing has been sent.
+// Tunnel implements mesh.Transport. Each of the two legs has its own TLS session. An intermediary whose
+// version has no tunnels refuses the stream before any data is sent.
 func (t meshTransport) Tunnel(ctx, life context.Context, via, address string) (net.Conn, error) {
 	l, err := t.pool.acquire(via, tunnels)
 	if err != nil {
@@ -46,7 +47,7 @@ func (t meshTransport) Tunnel(ctx, life context.Context, via, address string) (n
 	established := context.AfterFunc(ctx, end)
 	stream, err := nodev1.NewMeshServiceClient(l.conn).Tunnel(life)
 	if err == nil {
-		_ = stream.Send(&nodev1.TunnelFrame{Address: address}) // Recv has the error
+		_ = stream.Send(&nodev1.TunnelFrame{Address: address}) // if this fails, Recv returns the error
 		_, err = stream.Recv()
 	}
 	if !established() {
@@ -59,9 +60,9 @@ func (t meshTransport) Tunnel(ctx, life context.Context, via, address string) (n
 		// intermediary's status for the answer of the node that it called.
 		return nil, fmt.Errorf("tunnel through node %s: %s", via, err.Error())
 	}
-	near, far := net.Pipe() // which gives the tunnel deadlines
+	near, far := net.Pipe() // the pipe gives the tunnel read and write deadlines
 	context.AfterFunc(life, func() { _ = far.Close() })
-	go func() { // ends with either side, or with the pool
+	go func() { // ends when either side or the pool closes
 		defer t.pool.release(l)
 		defer end()
 		splice(stream, far)
@@ -75,7 +76,7 @@ type tunnelConn struct {
 	end context.CancelFunc
 }
 
-// Close also ends a stream that flow control has blocked.
+// Close closes the tunnel, even if flow control has blocked its stream.
 func (c tunnelConn) Close() error {
 	c.end()
 	return c.Conn.Close()
@@ -117,7 +118,7 @@ func splice(stream tunnelStream, conn net.Conn) {
 	}
 }
 
-// meshService is the middle of other nodes' tunnels.
+// meshService relays the tunnels of other nodes.
 type meshService struct {
 	nodev1.UnimplementedMeshServiceServer
 	mesh     *mesh.Mesh
