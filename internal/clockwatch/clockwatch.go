@@ -110,18 +110,21 @@ func New(clock func() time.Time, stepHold time.Duration, log *slog.Logger) *Moni
 // from the majority, or has not been compared with the other nodes yet. It usually takes no lock.
 // Call it after reading the time that you will act on, so that no step can fall between the two.
 func (m *Monitor) Untrusted() bool {
-	v := m.current()
+	v, _ := m.current()
 	return v.Problem != "" || v.unverified
 }
 
 // Status returns the current state of the clock. The caller must not modify its map.
-func (m *Monitor) Status() Status { return m.current().Status }
+func (m *Monitor) Status() Status {
+	v, _ := m.current()
+	return v.Status
+}
 
 // ClusterTime returns the best estimate of the true time: the local clock, corrected by its step or
 // by its offset from the majority if it is wrong.
 func (m *Monitor) ClusterTime() time.Time {
-	now := m.clock()
-	return now.Add(-m.current().excess)
+	v, wall := m.current()
+	return wall.Add(-v.excess)
 }
 
 // Joined notes a member whose clock has not been read yet.
@@ -140,8 +143,9 @@ const readingSize = 9
 
 // Reading encodes the local clock for the answer to a probe.
 func (m *Monitor) Reading() []byte {
-	reading := binary.BigEndian.AppendUint64(nil, uint64(m.clock().UnixMicro()))
-	if m.current().stepped {
+	v, wall := m.current()
+	reading := binary.BigEndian.AppendUint64(nil, uint64(wall.UnixMicro()))
+	if v.stepped {
 		return append(reading, 1)
 	}
 	return append(reading, 0)
@@ -173,12 +177,15 @@ func (m *Monitor) read() (origin time.Time, now time.Duration) {
 	return origin, now
 }
 
-func (m *Monitor) current() *verdict {
-	origin, now := m.read()
-	if v := m.verdict.Load(); now-v.at < cacheFor && origin.Sub(v.origin).Abs() < cacheFor {
-		return v
+// current returns a verdict and the wall time that it applies to. No step can fall between the two.
+func (m *Monitor) current() (*verdict, time.Time) {
+	wall, now := m.clock(), time.Since(m.created)
+	v := m.verdict.Load()
+	if now-v.at < cacheFor && (wall.Round(0).Sub(v.origin)-now).Abs() < cacheFor {
+		return v, wall
 	}
-	return m.update(func() {})
+	v = m.update(func() {})
+	return v, v.origin.Add(v.at)
 }
 
 // update applies a change under the lock, evaluates the clock, and logs if it has become wrong or right.
@@ -217,6 +224,9 @@ func (m *Monitor) evaluate(before *verdict) *verdict {
 		m.confirmed = true
 	case step.Abs() > MaxOffset && now-m.lastStep < m.stepHold:
 		v.stepped, v.excess = true, step
+		if !m.confirmed && agree < disagree { // the clock was already wrong before the step
+			v.excess = v.Offset
+		}
 		v.Problem = fmt.Sprintf("its clock has jumped %s, and is not trusted until it has run steadily for %v",
 			describe(step, "forward", "back"), m.stepHold)
 		return v

@@ -177,3 +177,24 @@ func TestSlowProbeIsNoOffset(t *testing.T) {
 		c.want("++")
 	})
 }
+
+func TestClusterTimeSurvivesAStepBetweenAnyTwoReadings(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		for stepAt := 2; stepAt < 6; stepAt++ {
+			readings := 0
+			m := clockwatch.New(func() time.Time {
+				readings++
+				if readings >= stepAt {
+					return time.Now().Add(year)
+				}
+				return time.Now()
+			}, 0, slog.New(slog.DiscardHandler))
+			for range 4 {
+				if got := m.ClusterTime(); !got.Equal(time.Now()) {
+					t.Errorf("step at reading %d: %v, want %v", stepAt, got, time.Now())
+				}
+			}
+		}
+	})
+}

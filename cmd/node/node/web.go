@@ -18,17 +18,18 @@ import (
 	"writ/internal/api/httpapi"
 )
 
-// WebConfig says where commands may come in over HTTP.
+// WebConfig configures the HTTP API, webhooks and profiles.
 type WebConfig struct {
-	// API is "on" for the HTTP port, "off", or an address of its own. Empty is "on" only
-	// if there are tokens: the HTTP port may be open to a network that must not send commands.
+	// API is "on" to serve the API on the HTTP port, "off", or a separate address to serve it on. The default
+	// is "on" only if the node has tokens, because the HTTP port may be reachable from a network that must
+	// not send commands.
 	API string
-	// Origins are the web pages that may call, and Hosts further names of this node.
+	// Origins lists the web origins that may call the API. Hosts lists additional host names of this node.
 	Origins, Hosts []string
-	// Hooks is an address for webhooks alone. Without it they come to the HTTP port.
+	// Hooks is a separate address for webhooks. By default they use the HTTP port.
 	Hooks string
-	// Profiles says who may fetch /debug/pprof/ on the HTTP port: "on" (the default) asks for a
-	// token with the permission "view" or "operate" if the node has tokens, "public" never does, "off" is nobody.
+	// Profiles controls access to /debug/pprof/ on the HTTP port. "on" (the default) requires the permission
+	// "view" or "operate" if the node has tokens, "public" requires no token, and "off" disables profiles.
 	Profiles string
 }
 
@@ -59,7 +60,7 @@ func (c Config) apiPlace() (shared bool, own string) {
 }
 
 func (c Config) browsers() httpapi.Browsers {
-	machine, _ := os.Hostname() // then it has no such name
+	machine, _ := os.Hostname() // without a host name, only the configured names are accepted
 	return httpapi.Browsers{Origins: c.Web.Origins, Hosts: append([]string{machine, c.Advertise}, c.Web.Hosts...), Tokens: c.Tokens != ""}
 }
 
@@ -78,10 +79,10 @@ func (c Config) checkWeb() error {
 	return errors.Join(errs...)
 }
 
-// web is all of a node's HTTP ports, by the names of their flags.
+// web holds the node's HTTP ports, keyed by the names of their flags.
 type web struct {
 	api   *httpapi.API
-	local *grpc.ClientConn // the console's
+	local *grpc.ClientConn // the console's in-process connection
 	ports map[string]webPort
 }
 
@@ -122,7 +123,8 @@ func (w web) listen(name, addr string, serves httpapi.Port) error {
 	return nil
 }
 
-// WebAddresses are where the HTTP API and webhooks are served, if they are.
+// WebAddresses returns the addresses of the HTTP API and of webhooks. Each is the HTTP port unless it has a
+// separate address.
 func (n *Node) WebAddresses() (api, hooks string) {
 	address := func(name string) string {
 		if port, own := n.web.ports[name]; own {
@@ -141,6 +143,6 @@ func (w web) close() {
 	}
 	for _, port := range w.ports {
 		_ = port.server.Close()
-		_ = port.listener.Close() // if it was never served
+		_ = port.listener.Close() // in case the server never started
 	}
 }

@@ -17,9 +17,9 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// checkTenantsNamed refuses a definition without a tenant from a caller whose own tenant is
-// not the default one. It would serve the default tenant, and silently miss the caller's events
-// or misplace its commands. A stored definition without a tenant may be replaced by another such.
+// checkTenantsNamed refuses a definition that names no tenant if the caller's own tenant is not the default
+// one. Such a definition would serve the default tenant, and would silently miss the caller's events or
+// misroute its commands. It is allowed if it replaces a stored definition that also names no tenant.
 func (s *Server) checkTenantsNamed(ctx context.Context, req *nodev1.ChangeDefinitionsRequest) error {
 	id, err := s.Keys.Credentials.Authenticate(ctx)
 	if err != nil || id.Tenant == auth.DefaultTenant {
@@ -52,7 +52,7 @@ func lacks(text, field string) bool {
 	return true
 }
 
-// visibleTo removes from the guarantee what only operators may see: evidence and reasons name
+// visibleTo removes the parts of the guarantee that only operators may see. Evidence and reasons can name
 // nodes, secrets and other tenants' sinks.
 func visibleTo(id auth.Identity, g *writv1.Guarantee) *writv1.Guarantee {
 	if id.IsOperator() { // the gateway redacts the response for one without View
