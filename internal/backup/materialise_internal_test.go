@@ -43,7 +43,7 @@ func TestShardThatFailsItsAuditIsStillUnpacked(t *testing.T) {
 	_, err = a.Materialise(t.Context(), Point{}, t.TempDir(), func(Progress) {})
 	must(t, err)
 	a = archived(bytes.ReplaceAll(content, []byte("alice"), []byte("alike")))
-	if _, err := a.Materialise(t.Context(), Point{}, t.TempDir(), func(Progress) {}); err == nil || !strings.Contains(err.Error(), "is damaged") {
+	if _, err := a.Materialise(t.Context(), Point{}, t.TempDir(), func(Progress) {}); !IsDamage(err) {
 		t.Errorf("a file that has rotted: %v", err)
 	}
 }
