@@ -31,6 +31,9 @@ func writes(factor int64, entries, size int) entity.FoldRule[*sum] {
 }
 
 func TestRebuildFitsEveryLimit(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	t.Parallel()
 	for name, c := range map[string]struct{ orders, entries, size int }{
 		"entries of many orders": {30, 400, 0},
@@ -189,6 +192,9 @@ func TestModelThatIsBeingBuiltSaysSo(t *testing.T) {
 }
 
 func TestDeployWaitsForTheRebuild(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	t.Parallel()
 	entitytest.Explore(t, first.kinds, func(t *testing.T, w *entitytest.World) {
 		sale(t, w, "a", "EUR", 1)
