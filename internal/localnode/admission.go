@@ -12,9 +12,9 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// Admit refuses calls while the disk is low, for a shard whose file cannot keep up, and
-// after a start until the contract is surely not an old one: by that the keys of what
-// is taken now are remembered.
+// Admit refuses commands while the disk is nearly full, or a shard's flushes cannot keep up. After a start it
+// also refuses them until the meta state is current, because an outdated contract could give new keys too
+// short a window.
 func (p *Parts) Admit(shard uint32) error {
 	if ok, reason := p.CaughtUp(); !ok {
 		return entity.Errorf(entity.NotExecuted, "node %s cannot accept commands until it has the current contract from the meta group: %s", p.node.ID, reason)
@@ -38,9 +38,9 @@ func (p *Parts) Admit(shard uint32) error {
 	return nil
 }
 
-// HoldBack refuses events that must wait: those to a destination that an operator has
-// paused, and all while the disk is nearly full. Their sources keep them and try again.
-// What has lost its event, because an operator skipped it, passes: it only moves a mark.
+// HoldBack refuses events to a paused destination, and all events while the disk is nearly full. Their
+// sources keep them and retry. Skipped events always pass, because they only advance the destination's
+// applied mark.
 func (p *Parts) HoldBack(req *nodev1.DeliverRequest) error {
 	if !slices.ContainsFunc(req.GetRows(), func(event *recordv1.Row) bool { return event.GetEvent() != nil }) {
 		return nil
@@ -48,7 +48,7 @@ func (p *Parts) HoldBack(req *nodev1.DeliverRequest) error {
 	if err := p.node.Disk.Admit(); err != nil {
 		return err
 	}
-	// Not at the cap of memory: events that wait keep their sources in memory.
+	// The memory cap does not apply, because undelivered events keep their sources in memory.
 	if err := p.refuseAt(p.node.DiskCap); err != nil {
 		return err
 	}
@@ -58,7 +58,7 @@ func (p *Parts) HoldBack(req *nodev1.DeliverRequest) error {
 // Capped refuses commands at the memory cap.
 func (p *Parts) Capped() error { return p.refuseAt(p.node.MemoryCap) }
 
-// DiskCapped is the refusal of commands that need space, at the disk cap.
+// DiskCapped refuses commands that need space while the node is at its disk cap.
 func (p *Parts) DiskCapped() error { return p.refuseAt(p.node.DiskCap) }
 
 func (p *Parts) refuseAt(c *caps.Cap) error {
@@ -68,14 +68,14 @@ func (p *Parts) refuseAt(c *caps.Cap) error {
 	return entity.Overload(c.Name, int64(c.Max>>20), "node %s has reached its cap and uses %d MiB", p.node.ID, c.Used()>>20).Retry(time.Second)
 }
 
-// StoredBytes is what the shard files hold, and what is on its way into them.
+// StoredBytes returns the live and unflushed bytes of all local shards.
 func (n *Node) StoredBytes(bool) (sum uint64) {
 	p := n.Parts()
 	if p == nil {
 		return 0
 	}
 	for _, r := range p.Host.Replicas() {
-		if store := r.Store(); store != nil && store.Seal() == nil { // its children count
+		if store := r.Store(); store != nil && store.Seal() == nil { // a sealed shard's data is counted in its children
 			_, live := store.FileBytes()
 			sum += uint64(max(0, live+store.UnflushedBytes()))
 		}
@@ -83,7 +83,7 @@ func (n *Node) StoredBytes(bool) (sum uint64) {
 	return sum
 }
 
-// Restore is the restore that the cluster began with, or nil.
+// Restore returns the latest restore of the cluster, or nil.
 func (p *Parts) Restore() *nodev1.Restore {
 	if p.Meta == nil {
 		return nil
@@ -91,8 +91,9 @@ func (p *Parts) Restore() *nodev1.Restore {
 	return lineage.Latest(p.Meta.State())
 }
 
-// UnderReplicated says that a restored shard has not reached the initial nodes yet, "" if it has.
-// Until then an answer would rest on one disk, where the operator counts on three.
+// UnderReplicated describes a restored shard that has not been replicated to the initial nodes yet, and
+// otherwise returns "". Until then, an acknowledged command would be on fewer disks than the operator
+// expects.
 func (p *Parts) UnderReplicated(shard uint32, voters int) string {
 	if want := min(p.node.InitialNodes, int(p.Meta.State().GetReplication())); voters < want && p.Restore().GetPaused() {
 		return fmt.Sprintf("restored shard %d has %d of %d replicas so far: start the other initial nodes on empty data directories", shard, voters, want)

@@ -11,19 +11,20 @@ func (n *Node) MeasureMemory(bool) uint64 {
 	return n.Memory.Measure()
 }
 
-// FlushBytes is the unflushed data at which a store flushes. It stays well below the size at
-// which commands are refused, since one flush is still running while the next batch grows.
+// FlushBytes returns the amount of unflushed data at which a store flushes. It stays well below the amount at
+// which commands are refused, because new data accumulates while a flush is running.
 func (n *Node) FlushBytes() int64 {
 	return min(max(n.perStore(n.Memory.UnflushedBytes()), minFlushBytes), max(n.MaxUnflushed/4, 1))
 }
 
-// CacheBytes is the size up to which a store's whole file may stay in the page cache.
+// CacheBytes returns the size up to which a store's whole file may stay in the page cache.
 func (n *Node) CacheBytes() int64 { return n.perStore(n.Memory.CacheBytes()) }
 
-// FilterBytes is the memory that a store may take for its filters.
+// FilterBytes returns the memory that a store may use for its filters.
 func (n *Node) FilterBytes() int64 { return n.perStore(n.Memory.FilterBytes()) }
 
-// perStore is called with a store's lock held, so it must not ask the host.
+// perStore divides a budget among the stores. It is called with a store's lock held, so it must not call the
+// host.
 func (n *Node) perStore(bytes int64) int64 { return bytes / max(1, n.stores.Load()) }
 
 // StoreBytes estimates the heap that all stores hold.

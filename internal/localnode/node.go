@@ -41,7 +41,7 @@ type Node struct {
 
 	inner    atomic.Pointer[Parts]
 	stopping atomic.Bool
-	stores   atomic.Int64 // as of the last MeasureMemory
+	stores   atomic.Int64 // the number of stores at the last MeasureMemory
 }
 
 // Parts returns nil until the cluster is formed.
@@ -56,7 +56,7 @@ func (n *Node) BeginStop() { n.stopping.Store(true) }
 // Stopping reports whether BeginStop has been called.
 func (n *Node) Stopping() bool { return n.stopping.Load() }
 
-// ClusterID is "" until the node has joined a cluster or promised to form one.
+// ClusterID returns "" until the node has joined a cluster or promised to form one.
 func (n *Node) ClusterID() string { return n.Identity.ClusterID() }
 
 // MetaState is the local copy of the meta group's state, which may be stale. It is nil until the
@@ -104,7 +104,7 @@ func (n *Node) ActiveFormat() uint32 {
 	return replica.ActiveFormat(nil)
 }
 
-// ErrNotFormed answers while the shards are not known here.
+// ErrNotFormed returns the error for a call that arrives before this node knows the cluster's shards.
 func (n *Node) ErrNotFormed() *entity.Error {
 	if n.Identity.Member() {
 		return entity.Errorf(entity.NotExecuted, "this node has just started and does not know the shards of its cluster yet: retry, or ask another node")
@@ -112,13 +112,13 @@ func (n *Node) ErrNotFormed() *entity.Error {
 	return entity.Errorf(entity.NotExecuted, "the cluster is not formed yet: \"writ health\" says which nodes it waits for")
 }
 
-// Alive reports whether gossip has the node alive; this one is.
+// Alive reports whether gossip considers a node alive. This node always is.
 func (n *Node) Alive(name string) bool {
 	m, known := n.Gossip.Lookup(name)
 	return name == n.ID || (known && m.Alive)
 }
 
-// Configured reports whether a formed cluster has reached this node.
+// Configured reports whether this node knows the members of the meta group.
 func (n *Node) Configured() bool {
 	p := n.Parts()
 	if p == nil {
@@ -128,13 +128,14 @@ func (n *Node) Configured() bool {
 	return len(voters)+len(learners) > 0
 }
 
-// RaftAddress resolves a node when Raft dials it: addresses may change.
+// RaftAddress returns a node's current Raft address. Raft calls it at every dial, because addresses can
+// change.
 func (n *Node) RaftAddress(node string) (string, bool) {
 	m, ok := n.Gossip.Lookup(node)
 	return m.Raft, ok && m.Raft != ""
 }
 
-// LivePeers lists the other nodes that gossip has alive, for the mesh.
+// LivePeers returns the other nodes that gossip considers alive, for the mesh.
 func (n *Node) LivePeers() (peers []mesh.Peer) {
 	for _, m := range n.Gossip.Members() {
 		if m.Alive && m.Name != n.ID {

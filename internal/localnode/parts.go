@@ -50,7 +50,7 @@ func (p *Parts) CaughtUp() (ok bool, reason string) {
 	return ok, reason
 }
 
-// Window is how long a kind's keys are remembered.
+// Window returns how long a kind's idempotency keys are remembered.
 func (p *Parts) Window(kind string) time.Duration {
 	if p.Meta == nil {
 		return 0
@@ -62,7 +62,8 @@ func (p *Parts) Window(kind string) time.Duration {
 	return guarantee.WindowOf(p.Meta.State().GetContract(), def)
 }
 
-// Freshness is told by stale reads.
+// Freshness returns the local replica's applied index and the time since it last heard from its leader. Stale
+// reads report both.
 func (p *Parts) Freshness(shard uint32) (logIndex uint64, age time.Duration) {
 	r := p.Host.Replica(shard)
 	if r == nil {
@@ -72,13 +73,13 @@ func (p *Parts) Freshness(shard uint32) (logIndex uint64, age time.Duration) {
 	return st.AppliedIndex, max(0, time.Since(st.Contact))
 }
 
-// handlersTimeout bounds the wait for handlers that run.
+// handlersTimeout limits how long Close waits for running handlers.
 const handlersTimeout = time.Second
 
-// Close ends the parts from the outside in.
+// Close stops the runtime, and then closes the replicas.
 func (p *Parts) Close(ctx context.Context) error {
-	// A handler that hangs must not keep the stores from being flushed and closed;
-	// its leadership ends with them.
+	// A hanging handler must not prevent the stores from being flushed and closed. Closing them ends the
+	// leadership, so the handler can no longer commit.
 	handlers, cancel := context.WithTimeout(ctx, handlersTimeout)
 	defer cancel()
 	errs := []error{p.Runtime.Close(handlers)}
@@ -88,7 +89,7 @@ func (p *Parts) Close(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// Store is a shard's store, after a wait in which its replica may have left.
+// Store returns a shard's store, or an error if its replica has left this node.
 func (p *Parts) Store(shard uint32) (*persistence.Store, error) {
 	if r := p.Host.Replica(shard); r != nil && r.Store() != nil {
 		return r.Store(), nil

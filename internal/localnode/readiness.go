@@ -12,8 +12,8 @@ import (
 	"writ/sharding/cluster"
 )
 
-// AllLed reports whether every shard has a known leader, and those led here
-// have their leadership.
+// AllLed reports whether every shard has a known leader, and this node is able to propose in each shard that
+// it leads.
 func (n *Node) AllLed() bool {
 	p := n.Parts()
 	if p == nil {
@@ -37,8 +37,8 @@ func (n *Node) Readiness() Readiness {
 	if len(r.Reasons) > 0 {
 		return r
 	}
-	// A shard that has lost its majority is down at every node. If that counted, a load
-	// balancer would drop the nodes that serve the other shards.
+	// A shard that has lost its majority is down on every node. It must not make them all unready, or a load
+	// balancer would drop nodes that still serve the other shards.
 	p, lost := n.Parts(), 0
 	placed := n.Placements(p.Meta.State())
 	for _, place := range placed {
@@ -63,21 +63,21 @@ func (n *Node) lostMajority(p *Parts, place *nodev1.ShardPlacement) bool {
 		return false
 	}
 	voters := ServerNodes(st.Voters)
-	if len(voters) == 0 { // a new replica that no leader has filled
+	if len(voters) == 0 { // a new replica that has not received the configuration yet
 		for _, placed := range place.GetReplicas() {
 			voters = append(voters, placed.GetNode())
 		}
 	}
 	up := 0
 	for _, node := range voters {
-		if n.Alive(node) && !n.Mesh.Unreachable(node, nodev1.Link_RAFT) { // the mesh knows seconds before gossip
+		if n.Alive(node) && !n.Mesh.Unreachable(node, nodev1.Link_RAFT) { // the mesh detects a failure seconds before gossip does
 			up++
 		}
 	}
 	return up <= len(voters)/2
 }
 
-// unready collects the reasons.
+// unready collects the reasons why the node or its shards are not ready.
 func (n *Node) unready() Readiness {
 	r := Readiness{Node: n.ID, Reasons: map[string]string{}, Shards: map[uint32]string{}}
 	if n.Stopping() {
@@ -125,8 +125,8 @@ func (n *Node) unready() Readiness {
 	return r
 }
 
-// needed are the nodes that this one must find by gossip. Its replicas do not show
-// whether it does: their leaders connect to them.
+// needed returns the nodes that this node must be able to find by gossip. Healthy replicas do not prove that
+// it can, because their leaders connect to them.
 func (n *Node) needed(p *Parts) (leaders, voters []string) {
 	if p == nil {
 		return nil, nil
@@ -139,10 +139,9 @@ func (n *Node) needed(p *Parts) (leaders, voters []string) {
 	return append(leaders, p.Meta.Leader()), ServerNodes(servers)
 }
 
-// splitBrain names another cluster under this cluster's name, "" for none. What a
-// client writes to one of them the other does not know, its idempotency keys
-// neither. Which of the two is the stray nobody can know, but one that has fewer
-// nodes must not take the other one down.
+// splitBrain describes another cluster that uses this cluster's name, or returns "". The two share no data
+// and no idempotency keys, so a retry could execute in both. A node cannot tell which cluster is the right
+// one, so it ignores a smaller cluster, which must not take down a larger one.
 func (n *Node) splitBrain() string {
 	self, own := n.Gossip.Self().ClusterID, 0
 	for _, m := range n.Gossip.Members() {
@@ -159,8 +158,8 @@ func (n *Node) splitBrain() string {
 	return ""
 }
 
-// shardReason says why a shard is not served from here, "" if it is or if this
-// node has no part in it.
+// shardReason returns why this node's replica of a shard is not ready. It returns "" if the replica is ready,
+// or if the node should have none.
 func (n *Node) shardReason(p *Parts, place *nodev1.ShardPlacement) string {
 	if r := p.Host.Replica(place.GetShard()); r != nil {
 		_, reason := r.Ready()
@@ -173,8 +172,8 @@ func (n *Node) shardReason(p *Parts, place *nodev1.ShardPlacement) string {
 		case r.GetIncarnation() == n.Identity.Incarnation():
 			return cmp.Or(n.MissingChild(place.GetShard()), "the replica is not open yet")
 		default:
-			// Whoever restarts nodes one by one must wait: until then the group is
-			// one voter short, and the next loss may be one too many.
+			// A rolling restart must wait. The group is one voter short, so stopping another node could cost
+			// it its majority.
 			return "the replica was lost with this node's former disk and is not replaced yet"
 		}
 	}
@@ -190,8 +189,9 @@ type Readiness struct {
 	Shards  map[uint32]string
 }
 
-// NeedsRestart reports whether only a new process helps: the shared log has failed, and there is
-// room for it. Nothing else ends liveness: a restart cures neither a lost quorum nor a full disk.
+// NeedsRestart reports whether the shared log has failed and the disk has free space, so that a restart
+// helps. This is the only cause of a failed liveness check, because a restart fixes neither a lost majority
+// nor a full disk.
 func (n *Node) NeedsRestart() bool {
 	p := n.Parts()
 	return p != nil && p.Host.LogFailed() && n.Disk.Reason() == ""

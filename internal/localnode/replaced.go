@@ -8,7 +8,7 @@ import (
 	"writ/sharding/cluster"
 )
 
-// Position is the place of this node's cluster in its lineage.
+// Position returns the position of this node's cluster in its chain of restores.
 func (n *Node) Position() lineage.Position {
 	if own := lineage.Of(n.MetaState()); own.ID != "" {
 		return own
@@ -16,8 +16,8 @@ func (n *Node) Position() lineage.Position {
 	return lineage.Position{ID: n.ClusterID()} // without a majority, the meta state may not be applied yet
 }
 
-// AnnounceResumed tells the nodes of earlier clusters that they are replaced, once this cluster
-// is resumed. Until then it may be a rehearsal.
+// AnnounceResumed tells the nodes of earlier clusters, by gossip, that they have been replaced. It does
+// nothing until this cluster is resumed, because the restore may be only a rehearsal.
 func (n *Node) AnnounceResumed() error {
 	state := n.MetaState()
 	if r := lineage.Latest(state); r == nil || r.GetPaused() {
@@ -26,13 +26,14 @@ func (n *Node) AnnounceResumed() error {
 	return n.Gossip.SetPosition(lineage.Of(state).String())
 }
 
-// hasReplaced reports whether this cluster was restored from another one, and resumed.
+// hasReplaced reports whether this cluster was restored from the cluster with the given id, and has been
+// resumed.
 func (n *Node) hasReplaced(id string) bool {
 	return slices.ContainsFunc(n.MetaState().GetRestores(), func(r *nodev1.Restore) bool { return r.GetFormerClusterId() == id && !r.GetPaused() })
 }
 
-// CheckReplaced returns an error if this node has met the cluster that has replaced its own, and
-// keeps it from starting again. Otherwise both clusters could execute the same keys.
+// CheckReplaced returns an error if this node has met the cluster that replaced its own, and prevents the
+// node from starting again. Otherwise both clusters could execute the same keys.
 func (n *Node) CheckReplaced() error {
 	for id := range n.Gossip.ForeignNodes() {
 		if cluster.Replaces(id, n.ClusterID()) || lineage.Parse(n.Gossip.ForeignPosition(id)).Replaces(n.Position()) {

@@ -20,7 +20,7 @@ type Replicas struct {
 	wrap func(*replica.Leadership, uint32) actors.Leadership
 
 	mu          sync.Mutex
-	leaderships map[uint32]*replica.Leadership // last one handed over
+	leaderships map[uint32]*replica.Leadership // the last one that each open shard actor was given
 }
 
 // NewReplicas returns the replicas of p. The runtime gets each Leadership
@@ -39,7 +39,7 @@ func (r *Replicas) Lead(shard uint32, leadership *replica.Leadership) {
 	}
 }
 
-// leadLocked is lead for a shard whose shard actor is open. The caller holds mu.
+// leadLocked passes a new leadership to an open shard actor. The caller holds mu.
 func (r *Replicas) leadLocked(shard uint32, leadership *replica.Leadership) {
 	if leadership == nil || r.leaderships[shard] == leadership {
 		return
@@ -63,8 +63,8 @@ func (r *Replicas) Open(c cluster.ReplicaConfig) error {
 	return r.openActor(c)
 }
 
-// Reopen implements cluster.Replicas. The shard actor of the failed replica goes first:
-// it has the old store.
+// Reopen implements cluster.Replicas. It closes the shard actor first, because that actor still uses the
+// failed replica's store.
 func (r *Replicas) Reopen(c cluster.ReplicaConfig) (opened bool, err error) {
 	if !r.parts.Host.Reopenable(c.Shard) {
 		return false, nil
@@ -72,7 +72,7 @@ func (r *Replicas) Reopen(c cluster.ReplicaConfig) (opened bool, err error) {
 	r.closeActor(c.Shard)
 	if err := r.parts.Host.Reopen(replica.ShardConfig(c)); err != nil {
 		if r.parts.Host.Replica(c.Shard) == nil {
-			r.parts.node.Table.forget(c.Shard) // nobody corrects its last word
+			r.parts.node.Table.forget(c.Shard) // the closed replica's view of the leader would never be updated
 		}
 		return false, err
 	}
@@ -91,7 +91,7 @@ func (r *Replicas) openActor(c cluster.ReplicaConfig) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.leaderships[c.Shard] = nil
-	r.leadLocked(c.Shard, opened.Leadership()) // read under the lock: a newer one may come through lead
+	r.leadLocked(c.Shard, opened.Leadership()) // read it under the lock, because Lead may bring a newer one
 	return nil
 }
 
@@ -110,7 +110,7 @@ func (r *Replicas) Drop(shard uint32) error {
 	r.closeActor(shard)
 	err := r.parts.Host.Drop(shard)
 	if r.parts.Host.Replica(shard) == nil { // also if its file could not be deleted
-		r.parts.node.Table.forget(shard) // after the last word of the replica
+		r.parts.node.Table.forget(shard) // after Drop, when the replica can no longer report a leader
 	}
 	return err
 }
@@ -126,14 +126,14 @@ func (r *Replicas) Group(shard uint32) cluster.Group {
 	return nil
 }
 
-// States of a replica that is healthy, on a node that should lead nothing: others
-// give a replica that is not "serving" no leadership and no vote.
+// A node that should not lead reports these states for its healthy replicas. The cluster gives no leadership
+// and no new vote to a replica whose state is not "serving".
 const (
 	stateLowDisk  = cluster.StateLowDisk
 	stateStopping = "stopping"
 )
 
-// unfitToLead says why this node should lead nothing, "" if it may.
+// unfitToLead returns why this node should not lead any shard, or "" if it may.
 func (p *Parts) unfitToLead() (state, reason string) {
 	if p.node.Stopping() {
 		return stateStopping, "the node is stopping"
@@ -144,7 +144,7 @@ func (p *Parts) unfitToLead() (state, reason string) {
 	return "", ""
 }
 
-// Report describes the local replicas, that of the meta group too.
+// Report describes the local replicas of the shards and of the meta group.
 func (p *Parts) Report() *nodev1.ReportResponse {
 	return &nodev1.ReportResponse{
 		Shards: p.statuses(), MetaLeader: p.Meta.Leader(), MetaVersion: p.Meta.State().GetVersion(), BrokenLinks: p.node.Mesh.Broken(),
@@ -196,15 +196,15 @@ func ServerNodes(servers []replica.Server) []string {
 	return names
 }
 
-// ShedLeaderships transfers leaderships at once, while the node keeps running.
-// The agent moves each current and future one to a healthier node.
+// ShedLeaderships wakes the agent, which transfers this node's leaderships to healthier nodes while the node
+// keeps running.
 func (n *Node) ShedLeaderships() {
 	if p := n.Parts(); p != nil {
 		p.Agent.Poke()
 	}
 }
 
-// HandOver gives every leadership to another voter, all shards at once.
+// HandOver transfers all of this node's leaderships to other voters, in parallel.
 func (n *Node) HandOver(ctx context.Context) {
 	p := n.Parts()
 	if p == nil {

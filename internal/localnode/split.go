@@ -52,7 +52,7 @@ func (r *Replicas) OpenChild(c replica.ShardConfig) {
 // sinkCallsWait is how long a seal waits for open calls to sinks. Commands are served meanwhile.
 const sinkCallsWait = 5 * time.Second
 
-// BeforeSeal lets a shard's calls to sinks end, and holds new ones back until release is called.
+// BeforeSeal waits for a shard's open calls to sinks, and blocks new ones until release is called.
 func (p *Parts) BeforeSeal(ctx context.Context, shard uint32) (release func()) {
 	ctx, cancel := context.WithTimeout(ctx, sinkCallsWait)
 	defer cancel()
@@ -73,7 +73,8 @@ func (n *Node) sealedHere(shard uint32) bool {
 	return r != nil && r.Store() != nil && r.Store().Seal() != nil
 }
 
-// splitProgress is nil for a replica that takes part in no split.
+// splitProgress converts a replica's split status for the API. It returns nil if the replica is not
+// splitting.
 func splitProgress(st replica.SplitStatus) *nodev1.SplitProgress {
 	progress := &nodev1.SplitProgress{Percent: st.Percent, Problem: st.Problem}
 	switch st.Phase {
@@ -115,7 +116,7 @@ func (n *Node) Placements(state *nodev1.MetaState) []*nodev1.ShardPlacement {
 }
 
 // MissingChild describes a child of an unfinished split that this node should have and has not created yet.
-// It returns "" for any other shard. The other voters of such a child cannot lose one more node.
+// It returns "" for any other shard.
 func (n *Node) MissingChild(shard uint32) string {
 	p := n.Parts()
 	if p == nil || n.Table.Placed(shard) || p.Host.Replica(shard) != nil || !slices.Contains(n.Table.Replicas(shard), n.ID) {

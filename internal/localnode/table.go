@@ -9,9 +9,8 @@ import (
 	"writ/sharding/membership"
 )
 
-// Table is what this node knows about shards and nodes: the router's map. It
-// joins three sources and trusts the newest word on a leader: the local
-// replica's view and gossip's hint, compared by (epoch, term).
+// Table is this node's routing table. It combines the meta state, the local replicas and gossip. If a local
+// replica and gossip name different leaders, the one with the later epoch and term wins.
 type Table struct {
 	node       string
 	gossip     *membership.Gossip
@@ -27,7 +26,7 @@ type Table struct {
 	local map[uint32]leaderView
 }
 
-// leaderView is what this node's own replica believes.
+// leaderView is the leader that a local replica knows.
 type leaderView struct {
 	node        string
 	epoch, term uint64
@@ -50,31 +49,31 @@ func (t *Table) Observe(shard uint32, leader string, epoch, term uint64) {
 	t.local[shard] = leaderView{leader, epoch, term}
 }
 
-// forget drops what a local replica believed that is no more: nobody would ever
-// correct it, and gossip's hint of the same term would not count against it.
+// forget removes the view of a replica that has been closed. That view would never be updated, and would
+// override gossip's hints of the same term.
 func (t *Table) forget(shard uint32) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.local, shard)
 }
 
-// Leader implements gateway.Table.
+// Leader implements route.Table.
 func (t *Table) Leader(shard uint32) (node string, term uint64) {
 	t.mu.Lock()
 	own := t.local[shard]
 	t.mu.Unlock()
 	hint, ok := t.gossip.Hint(shard)
 	if newer := ok && (hint.Epoch > own.epoch || (hint.Epoch == own.epoch && hint.Term > own.term)); !newer {
-		return own.node, own.term // the replica hears it, even if gossip does not
+		return own.node, own.term // the replica is in contact with this leader, even if gossip is not
 	}
-	// A leader that gossip holds for dead is no use; its successor is on the way.
+	// Do not route to a leader that gossip considers dead. A successor is being elected.
 	if m, ok := t.gossip.Lookup(hint.Node); ok && !m.Alive {
 		return "", hint.Term
 	}
 	return hint.Node, hint.Term
 }
 
-// Address implements gateway.Table.
+// Address implements route.Table.
 func (t *Table) Address(node string) (string, bool) {
 	m, ok := t.gossip.Lookup(node)
 	return m.GRPC, ok && m.GRPC != ""

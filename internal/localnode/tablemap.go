@@ -9,25 +9,25 @@ import (
 	"writ/sharding"
 )
 
-// routes is the placement of one meta state, with the seals that this node knows of and the state
-// does not. It never changes: every call asks for it.
+// routes is the placement of one meta state, plus the seals that this node has learned of since. It is
+// immutable, so that every call can read it without a lock.
 type routes struct {
 	state  *nodev1.MetaState
 	shards sharding.Map
-	nodes  map[uint32][]string // of the shards that the state places
+	nodes  map[uint32][]string // the replicas of each shard that the state places
 }
 
-// Map is the shards as this node knows them. It is ahead of the meta state during a split: the
-// children serve as soon as the parent is sealed, without the meta group.
+// Map returns the shards as this node knows them. During a split it is ahead of the meta state, because the
+// children serve as soon as the parent is sealed.
 func (t *Table) Map() sharding.Map { return t.current().shards }
 
-// Placed implements gateway.Table.
+// Placed implements route.Table.
 func (t *Table) Placed(shard uint32) bool {
 	_, ok := t.current().nodes[shard]
 	return ok
 }
 
-// Replicas implements gateway.Table. A child is born on its parent's nodes.
+// Replicas implements route.Table. A child that is not placed yet is on its parent's nodes.
 func (t *Table) Replicas(shard uint32) []string {
 	r := t.current()
 	for ok := r.shards.Len() > 0; ok; shard, ok = r.shards.Tree().Parent(shard) {
@@ -38,7 +38,7 @@ func (t *Table) Replicas(shard uint32) []string {
 	return nil
 }
 
-// NoteSealed implements gateway.Table.
+// NoteSealed implements route.Table.
 func (t *Table) NoteSealed(shard uint32) {
 	if shardmap.HasSplit(t.Map(), shard) {
 		return
@@ -51,7 +51,7 @@ func (t *Table) NoteSealed(shard uint32) {
 	t.routes.Store(&next)
 }
 
-// Sealed reports whether a shard has split, by the map or by the local replica.
+// Sealed reports whether a shard has split, according to the map or the local replica.
 func (t *Table) Sealed(shard uint32) bool {
 	if t.sealedHere(shard) {
 		t.NoteSealed(shard)
@@ -93,7 +93,8 @@ func (t *Table) current() *routes {
 	return r
 }
 
-// withSeal splits a shard, and first those of its ancestors that the map still has.
+// withSeal returns the map with a shard split. It first splits any ancestors of the shard that are still in
+// the map.
 func withSeal(m sharding.Map, shard uint32) sharding.Map {
 	for m.Len() > 0 && m.Tree().CanSplit(shard) && !shardmap.HasSplit(m, shard) {
 		m = m.Split(m.LocateHash(m.Tree().Range(shard).First))

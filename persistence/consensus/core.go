@@ -16,54 +16,53 @@ import (
 	"writ/sharding"
 )
 
-// Bounds of what is on its way. One entry may be larger than any of them.
+// These constants limit the data in flight. A single entry may exceed them.
 const (
 	messageBytes   = 1 << 20
-	flightBytes    = 2 << 20 // to one follower, and to the state machine
+	flightBytes    = 2 << 20 // for each follower, and for the state machine
 	flightMessages = 256
-	probeBytes     = 64 << 10 // to a follower of which it is not known where its log ends
+	probeBytes     = 64 << 10 // for a follower whose last index is not known yet
 )
 
-// catchUpTicks is how long a follower may make no progress before the log is no longer kept
-// for it. It outlasts a broken connection and a slow flush.
+// catchUpTicks is how long a follower may make no progress before the log is no longer kept for it. It is
+// long enough for a reconnect or a slow flush.
 const catchUpTicks = 25 * SilenceTicks
 
-// ErrForgotten is what a Core panics with when its leader shows that the log has lost
-// entries which this replica has acknowledged.
+// ErrForgotten is the panic value of a Core whose log has lost entries that it acknowledged. The leader's
+// commit index reveals this.
 var ErrForgotten = errors.New("the log has lost entries that this replica has acknowledged")
 
 // Config describes a replica.
 type Config struct {
 	Self sharding.Server
-	// Stored has passed its Check.
+	// Stored is the replica's state on disk. Its Check must have succeeded.
 	Stored *Stored
-	// Read gives written entries of [from, to): the first, and more up to about so many
-	// bytes.
+	// Read returns written entries in [from, to). It returns at least the first, and further ones up to about
+	// the given size.
 	Read func(from, to uint64, bytes int) ([]Entry, error)
-	// Seed decides the election timeouts.
+	// Seed seeds the random election timeouts.
 	Seed uint64
-	// Eager tells followers of a commit at once. Otherwise they hear of it with the next
-	// entry or heartbeat, which saves half of all messages.
+	// Eager makes a leader tell its followers of each commit at once. Otherwise they learn of it with the
+	// next entry or heartbeat, which halves the number of messages.
 	Eager bool
 }
 
-// Output is what the driver has to do.
+// Output is the work that the driver must carry out.
 type Output struct {
-	// Send may leave at once.
+	// Send holds the messages that can be sent immediately.
 	Send []Message
-	// Writes reach the disk in their order, each as a whole or not at all. The driver
-	// calls Written for each when it is synced.
+	// Writes must reach the disk in order, and each atomically. The driver calls Written for each write once
+	// it is synced.
 	Writes []Write
-	// Apply goes to the state machine in order. The driver then calls Applied.
+	// Apply holds the entries to apply to the state machine, in order. The driver then calls Applied.
 	Apply []Committed
-	// Install is the token of an offered snapshot, or nil. Behind all that was to be
-	// applied, the driver durably notes the snapshot as installed, swaps it in, empties
-	// the log, and calls Written.
+	// Install is the token of an offered snapshot to install, or nil. After applying all earlier entries, the
+	// driver durably records the snapshot as installed, swaps it in, empties the log, and calls Written.
 	Install any
-	// Behind are followers that need a snapshot. The driver has it offered to them, and
-	// calls SnapshotSent whatever comes of it.
+	// Behind lists the followers that need a snapshot. The driver sends each one a snapshot, and calls
+	// SnapshotSent whether or not that succeeds.
 	Behind []Lagging
-	// Answers end reads, and proposals that do not appear in Apply.
+	// Answers holds the results of reads, and of proposals that will not appear in Apply.
 	Answers []Answer
 }
 
@@ -75,17 +74,18 @@ type Lagging struct {
 
 // Write is one change of the log.
 type Write struct {
-	Vote *Vote // nil: as it was
-	// Entries take the place of all entries from the first one's index on.
+	Vote *Vote // nil if the vote is unchanged
+	// Entries replace all stored entries from the first one's index on.
 	Entries []Entry
-	// Trim: the entries below this index go.
+	// Trim deletes the entries below this index.
 	Trim uint64
-	// Commit, with Entries: the log is committed at least up to here. Raft does not need it. It
-	// tells a forced recovery which entries are certain.
+	// Commit is a lower bound of the commit index, and is set together with Entries. Raft does not need it,
+	// but a forced recovery uses it to tell which entries were certainly committed.
 	Commit uint64
 }
 
-// Committed is an entry to apply, with the token of its proposal if that waits here.
+// Committed is an entry to apply. Token is set if this replica proposed the entry and its proposer is still
+// waiting.
 type Committed struct {
 	Entry
 	Token any
@@ -94,7 +94,7 @@ type Committed struct {
 // Role is a replica's view of who leads.
 type Role struct {
 	Term      uint64
-	Leader    sharding.Server // of Term; zero: none is known
+	Leader    sharding.Server // the leader of Term, or zero if none is known
 	Leads     bool
 	HandsOver bool
 }
@@ -103,9 +103,9 @@ type Role struct {
 type Status struct {
 	Role
 	Commit, Applied uint64
-	// Goal is what a leader had committed when it was first heard after the start or
-	// after a long silence; 0: none was. It stays, since one that moves with the load
-	// might never be met. Who has applied it has caught up.
+	// Goal is the index that the replica must apply to count as caught up, or 0 if it is not known yet. It is
+	// the leader's commit index at the first contact after a start or a long silence. It then stays fixed,
+	// because a replica might never reach a goal that moves with the load.
 	Goal uint64
 	// Contacts counts the messages from leaders.
 	Contacts uint64
@@ -117,18 +117,18 @@ type Core struct {
 	eager   bool
 	raft    *raft.RawNode
 	log     *storage
-	servers []sharding.Server // by id; the first is the zero Server, as raft.None
-	tracked Members           // by the library; between calls, those of log.configuration
-	vote    Vote              // as of the last write in disk
+	servers []sharding.Server // indexed by the library's id; the first is the zero Server, for raft.None
+	tracked Members           // the members that the library knows; equal to log.configuration between calls
+	vote    Vote              // the latest vote that was queued in disk
 	status  Status
 	out     Output
 
-	// disk is what is not synced yet, in order; the driver has got disk[:issued].
-	// Invariant: an installation is issued only alone.
+	// disk holds the writes that are not synced yet, in order. The driver has been given disk[:issued]. A
+	// snapshot installation is never issued together with another step.
 	disk     []diskStep
 	issued   int
-	offered  *diskStep     // during Offer
-	applying []*pb.Message // what to tell the library as the state machine gets on
+	offered  *diskStep     // set only during Offer
+	applying []*pb.Message // responses to step into the library once their entries are applied
 	// acked is the tick at which each follower that is still connected last accepted entries.
 	acked map[uint64]int
 
@@ -136,7 +136,7 @@ type Core struct {
 	requests
 }
 
-// diskStep is a write or an installation, and the messages that wait for it.
+// diskStep is a write or a snapshot installation, with the messages that must wait until it is synced.
 type diskStep struct {
 	write    Write
 	install  any
@@ -172,7 +172,7 @@ func New(config Config) *Core {
 	return c
 }
 
-// Output takes what the calls since the last one have left to do.
+// Output returns the work that has accumulated since the last call of Output.
 func (c *Core) Output() (out Output) {
 	out, c.out = c.out, Output{}
 	return out
@@ -181,13 +181,13 @@ func (c *Core) Output() (out Output) {
 // BeEager sets Config.Eager from now on.
 func (c *Core) BeEager() { c.eager = true }
 
-// Status is the replica's state now.
+// Status returns the replica's current state.
 func (c *Core) Status() Status { return c.status }
 
-// Configuration is the one that holds: it may not be committed.
+// Configuration returns the configuration that is in force, which may not be committed yet.
 func (c *Core) Configuration() Configuration { return c.log.configuration() }
 
-// Receive takes a message from another replica.
+// Receive processes a message from another replica.
 func (c *Core) Receive(m Message) {
 	if m.To != c.self || m.From == c.self {
 		return
@@ -202,7 +202,7 @@ func (c *Core) Receive(m Message) {
 	}
 	m.raft.From, m.raft.To = new(c.id(m.From)), new(c.id(c.self))
 	sent := len(c.out.Send)
-	_ = c.raft.Step(m.raft) // it refuses the answers of those who are no members
+	_ = c.raft.Step(m.raft) // it fails for responses from non-members, which can be ignored
 	c.advance()
 	if kind == pb.MsgAppResp && !m.raft.GetReject() {
 		c.acked[m.raft.GetFrom()] = c.now
@@ -211,7 +211,7 @@ func (c *Core) Receive(m Message) {
 	c.observeMessage(m)
 }
 
-// Written says that the oldest write or installation is synced.
+// Written reports that the oldest outstanding write or installation is synced.
 func (c *Core) Written() {
 	done, sent := c.disk[0], len(c.out.Send)
 	c.disk = slices.Delete(c.disk, 0, 1)
@@ -222,7 +222,7 @@ func (c *Core) Written() {
 	c.dropCommitNotices(sent)
 }
 
-// Applied says that the state machine has applied the entries up to an index.
+// Applied reports that the state machine has applied the entries up to an index.
 func (c *Core) Applied(index uint64) {
 	c.status.Applied = index
 	for len(c.applying) > 0 {
@@ -235,7 +235,7 @@ func (c *Core) Applied(index uint64) {
 	c.advance()
 }
 
-// Trim gives up the entries below an index, up to which the state machine is durable.
+// Trim deletes the entries below an index. The state machine must be durable up to that index.
 func (c *Core) Trim(index uint64) {
 	index = min(index, c.raft.BasicStatus().Applied)
 	if index > c.log.base() {
@@ -245,9 +245,9 @@ func (c *Core) Trim(index uint64) {
 	}
 }
 
-// NeededByFollowers is the first entry that a leader must keep so that its followers can
-// catch up from the log, or math.MaxUint64. A follower counts if it has accepted entries
-// within catchUpTicks and is not behind the index limit.
+// NeededByFollowers returns the first entry that a leader must keep so that its followers can catch up from
+// the log, or math.MaxUint64. It counts only followers that have accepted entries within catchUpTicks and
+// have reached the index limit.
 func (c *Core) NeededByFollowers(limit uint64) uint64 {
 	first := uint64(math.MaxUint64)
 	if !c.status.Leads {
@@ -261,15 +261,17 @@ func (c *Core) NeededByFollowers(limit uint64) uint64 {
 	return first
 }
 
-// Offer says that a snapshot has come whole from the leader of a term. If it is taken,
-// its token appears in Output.Install. One that is late, or that the log reaches, is not.
+// Offer reports that a complete snapshot has arrived from the leader of a term. If the Core accepts it, its
+// token appears in Output.Install. The Core refuses a snapshot of an old term, or one that the log already
+// covers.
 func (c *Core) Offer(from sharding.Server, term uint64, s Snapshot, token any) (taken bool) {
 	if term == 0 || slices.ContainsFunc(c.disk, func(d diskStep) bool { return d.install != nil }) {
 		return false
 	}
 	c.offered = &diskStep{install: token, snapshot: s}
-	// The library takes only a snapshot of which this replica is a member, and a copy may
-	// be older than that. It is told the true members before it does anything else.
+	// The library accepts a snapshot only if this replica is a member in it, but the snapshot may predate the
+	// membership. So name only this replica here; store tells the library the real members before it does
+	// anything else.
 	c.Receive(Message{From: from, To: c.self, raft: &pb.Message{Type: pb.MsgSnap.Enum(), Term: &term, Snapshot: &pb.Snapshot{
 		Metadata: &pb.SnapshotMetadata{Index: &s.Index, Term: &s.Term, ConfState: &pb.ConfState{Voters: []uint64{c.id(c.self)}}},
 	}}})
@@ -277,15 +279,15 @@ func (c *Core) Offer(from sharding.Server, term uint64, s Snapshot, token any) (
 	return taken
 }
 
-// SnapshotSent ends the sending of a snapshot. A follower that still needs one appears
+// SnapshotSent reports that an attempt to send a snapshot has ended. A follower that still needs one appears
 // in Output.Behind again.
 func (c *Core) SnapshotSent(to sharding.Server) {
-	c.raft.ReportSnapshot(c.id(to), raft.SnapshotFinish) // the leader asks where its log ends
+	c.raft.ReportSnapshot(c.id(to), raft.SnapshotFinish) // the leader then probes the follower's log
 	c.advance()
 }
 
-// advance takes over all that the library has decided. Every call ends with it, so the
-// library never acts on a log whose configuration it has not been told.
+// advance processes everything that the library has ready. Every method ends with it, so the library always
+// knows the configuration of the log that it acts on.
 func (c *Core) advance() {
 	for c.raft.HasReady() {
 		ready := c.raft.Ready()
@@ -297,8 +299,9 @@ func (c *Core) advance() {
 			case pb.MsgStorageAppend:
 				held = append(held, m.GetResponses()...)
 			case pb.MsgVote:
-				// The library would send it at once. The others' votes could then elect a
-				// replica that forgets the term in a crash, and leads it a second time.
+				// Hold the vote request until the term is synced, although the library would send it at once.
+				// Otherwise the replica could be elected, forget the term in a crash, and lead the same term
+				// again.
 				held = append(held, m)
 			case pb.MsgStorageApply:
 				c.commit(m.GetEntries())
@@ -322,7 +325,7 @@ func (c *Core) advance() {
 	c.issue()
 }
 
-// store queues what has to reach the disk.
+// store queues the vote, entries and snapshot that must be written.
 func (c *Core) store(ready *raft.Ready) {
 	var w Write
 	if vote := (Vote{ready.GetTerm(), c.servers[ready.GetVote()]}); ready.HardState != nil && vote != c.vote {
@@ -336,8 +339,8 @@ func (c *Core) store(ready *raft.Ready) {
 	if w.Vote != nil || w.Entries != nil {
 		c.disk = append(c.disk, diskStep{write: w})
 	}
-	// A snapshot comes without entries, and behind its term: a file of a later term than
-	// the remembered one is taken for lost votes.
+	// Install a snapshot only after its term is written. At a restart, a file with a later term than the
+	// stored one is treated as a loss of votes.
 	if !raft.IsEmptySnap(ready.Snapshot) {
 		c.log.reset(c.offered.snapshot)
 		c.log.cache, c.log.cached = nil, 0
@@ -347,7 +350,7 @@ func (c *Core) store(ready *raft.Ready) {
 	}
 }
 
-// issue hands the driver what may be written now.
+// issue gives the driver the steps that may be written now.
 func (c *Core) issue() {
 	for ; c.issued < len(c.disk); c.issued++ {
 		switch next := c.disk[c.issued]; {
@@ -361,7 +364,7 @@ func (c *Core) issue() {
 	}
 }
 
-// release delivers messages that have waited for the disk.
+// release delivers the messages that waited for a sync.
 func (c *Core) release(held []*pb.Message) {
 	for _, m := range held {
 		if c.servers[m.GetTo()] == c.self {
@@ -378,7 +381,8 @@ func (c *Core) send(m *pb.Message) {
 		bytes += len(e.GetData())
 	}
 	if bytes > probeBytes {
-		// A probe is repeated with every heartbeat: large ones would choke a slow link.
+		// Send a probe without its large entries. Probes are repeated at every heartbeat, and would saturate
+		// a slow link.
 		c.raft.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
 			if id == m.GetTo() && p.State == tracker.StateProbe {
 				m.Entries = nil
@@ -390,8 +394,8 @@ func (c *Core) send(m *pb.Message) {
 	c.out.Send = append(c.out.Send, Message{From: c.self, To: to, committed: c.committedInTerm(), raft: m})
 }
 
-// dropCommitNotices takes the appends without entries out of Send[from:]: see
-// Config.Eager. If one was more than a notice, the next heartbeat makes up for it.
+// dropCommitNotices removes the appends without entries from Send[from:], unless Config.Eager is set. If such
+// an append had another purpose, the next heartbeat replaces it.
 func (c *Core) dropCommitNotices(from int) {
 	if !c.eager && c.committedInTerm() > c.log.configuration().Index {
 		kept := slices.DeleteFunc(c.out.Send[from:], func(m Message) bool { return m.Appends() && len(m.raft.GetEntries()) == 0 })
@@ -399,8 +403,8 @@ func (c *Core) dropCommitNotices(from int) {
 	}
 }
 
-// committedInTerm is the commit index of a leader that has committed an entry of its
-// term, else 0. Only then does it know all that was committed before it.
+// committedInTerm returns the commit index if this replica leads and has committed an entry of its own term,
+// and otherwise 0. Only then does a leader know everything that earlier leaders committed.
 func (c *Core) committedInTerm() uint64 {
 	if c.status.Leads && c.log.term(c.status.Commit) == c.status.Term {
 		return c.status.Commit

@@ -13,52 +13,53 @@ import (
 	"go.etcd.io/raft/v3/tracker"
 )
 
-// Times, in ticks. A leader sends heartbeats at every tick, unless its group rests. Safety
-// depends on none of them.
+// These times are in ticks. A leader sends heartbeats at every tick, unless its group is idle. Safety does
+// not depend on any of them.
 const (
-	// SilenceTicks is how long a follower stays loyal to a leader that it does not hear.
+	// SilenceTicks is how long a follower waits for its leader before it treats the leader as lost.
 	SilenceTicks = 10
-	// quorumTicks: a leader that hears no majority for one to two times this steps down,
-	// and a hand-over is given up after it.
+	// quorumTicks is the timeout of a leader. It steps down if it has not heard from a majority for one to
+	// two times this long, and abandons a leadership transfer after it.
 	quorumTicks = 8
-	// retryTicks is the pause between two rounds of pre-votes, which disturb nobody, and
-	// the head start of each voter over the next when the leader is lost.
+	// retryTicks is the pause between two rounds of pre-votes, which do not disrupt a working leader. When
+	// the leader is lost, it is also the delay between one voter's campaign and the next voter's.
 	retryTicks = 2
-	// QuiescentTicks is the time between the heartbeats of a group at rest. One may be lost.
+	// QuiescentTicks is the heartbeat interval of an idle group. It is short enough that one heartbeat can be
+	// lost without an election.
 	QuiescentTicks = 4
-	// spreadTicks is the most that chance adds, so that two seldom stand at once.
+	// spreadTicks is the maximum random delay of a campaign, which makes simultaneous campaigns rare.
 	spreadTicks = 3
-	// maxBackoff is how often a candidate's wait for votes doubles. The longest wait is above
-	// the time after which a replica with a slow disk leaves its group.
+	// maxBackoff is how many times a candidate's wait for votes can double. The longest wait exceeds the time
+	// after which a replica with a slow disk is suspended.
 	maxBackoff = 3
 )
 
-// election is the timer of a replica that does not lead. The library's own draws from a
-// source that cannot be seeded, so the library gets ticks only while it leads.
+// election is the election timer of a replica that does not lead. It replaces the library's timer, whose
+// randomness cannot be seeded. The library therefore gets ticks only while it leads.
 type election struct {
 	dice        *rand.Rand
 	state       raft.StateType
 	now         int            // ticks since the start
-	contact     int            // when a leader was last heard
-	campaignAt  int            // when this replica stands, unless it hears one
-	lastContact map[uint64]int // when each server was last heard
-	beat        int            // when this replica, as leader, last sent heartbeats
-	// seen is the commit index at the last tick, and still the ticks since it has moved.
+	contact     int            // the tick of the last message from a leader
+	campaignAt  int            // the tick at which this replica campaigns, unless it hears from a leader
+	lastContact map[uint64]int // the tick of the last message from each server
+	beat        int            // the tick at which this replica, as leader, last sent heartbeats
+	// seen is the commit index at the last tick, and still is the number of ticks since it changed.
 	seen  uint64
 	still int
-	// ignored is the last request for a pre-vote in this term. Its sender may only have
-	// been quicker to notice that the leader is gone.
+	// ignored is the last pre-vote request that was ignored because a leader was known. It is answered if
+	// this replica also loses the leader soon, since its sender may just have noticed first.
 	ignored *Message
-	// orphan: the leader of this term is given up, and this replica has not stood yet.
+	// orphan is set if this replica has lost the leader of this term and has not campaigned yet.
 	orphan bool
-	// stood counts this replica's elections since it last knew a leader.
+	// stood counts the elections that this replica has started since it last knew a leader.
 	stood int
 }
 
 func (e *election) campaignIn(ticks int) { e.campaignAt = e.now + ticks + e.dice.IntN(spreadTicks+1) }
 
-// Tick says that time has passed. The driver numbers the ticks, alike for all its groups:
-// so the heartbeats of those that rest leave together.
+// Tick advances the Core's time by one tick. The driver passes the same tick number to all its groups, so
+// that idle groups send their heartbeats together.
 func (c *Core) Tick(number uint64) {
 	c.now++
 	c.still++
@@ -81,15 +82,15 @@ func (c *Core) Tick(number uint64) {
 		c.forgetLeader()
 	}
 	if len(c.disk) > 0 && c.status.Leader.Node == "" {
-		c.campaignAt++ // a vote is not late while it waits for the own disk
+		c.campaignAt++ // time spent waiting for the local disk does not count toward the timeout
 	}
 	if c.now >= c.campaignAt {
 		c.Campaign()
 	}
 }
 
-// Quiescent reports that the ticks before the next multiple of QuiescentTicks would only count
-// time. The driver may put them off until then, or until just before its next call.
+// Quiescent reports whether the ticks before the next multiple of QuiescentTicks would have no effect. The
+// driver may then postpone them until that tick, or until just before its next call.
 func (c *Core) Quiescent() bool {
 	if c.status.Leads {
 		return c.seen == c.status.Commit && c.rests()
@@ -98,9 +99,9 @@ func (c *Core) Quiescent() bool {
 	return c.status.Leader.Node != "" && until-c.contact <= SilenceTicks && until <= c.campaignAt
 }
 
-// rests reports whether a leader has had nothing to tell for a while, and every member has
-// answered its last heartbeat. One missing answer brings back the full pace, on which the
-// library counts when it looks for its majority.
+// rests reports whether a leader's group is idle: nothing has been committed for a while, and every member
+// has answered the last heartbeat. One missing answer restores the full heartbeat rate, which the library's
+// quorum check relies on.
 func (c *Core) rests() bool {
 	rests := c.still > SilenceTicks && c.status.Commit == c.log.last && len(c.reads) == 0 && !c.status.HandsOver
 	if rests {
@@ -111,8 +112,8 @@ func (c *Core) rests() bool {
 	return rests
 }
 
-// Campaign has a voter ask the others whether they would elect it, and stand if so.
-// Those who hear a leader say nothing.
+// Campaign starts a pre-vote if this replica is a voter, and an election if that succeeds. Replicas that are
+// in contact with a leader ignore the pre-vote.
 func (c *Core) Campaign() {
 	c.orphan = false
 	c.campaignIn(retryTicks)
@@ -122,16 +123,16 @@ func (c *Core) Campaign() {
 	}
 }
 
-// CampaignIfNew is Campaign for a new group whose other members may not exist yet, and so miss requests.
-// It can be repeated at any pace: it does nothing once an election is under way or decided.
+// CampaignIfNew is like Campaign, for a new group whose other members may not exist yet and so miss requests.
+// It can be called at any rate, because it does nothing once an election has started.
 func (c *Core) CampaignIfNew() {
 	if c.status.Leader.Node == "" && c.vote.For.Node == "" {
 		c.Campaign()
 	}
 }
 
-// Lost says that a node's connections have ended. If it is the leader's, the first
-// surviving voter stands at once. A false alarm costs nothing unless a majority has it.
+// Lost reports that all connections from a node have ended. If that node was the leader, the first of the
+// remaining voters campaigns at once. A false alarm has no effect unless a majority shares it.
 func (c *Core) Lost(node string) {
 	maps.DeleteFunc(c.acked, func(id uint64, _ int) bool { return c.servers[id].Node == node })
 	if c.status.Leads || c.status.Leader.Node != node {
@@ -155,7 +156,7 @@ func (c *Core) forgetLeader() {
 	}
 }
 
-// observeMessage sets the timer by a message that the library has taken.
+// observeMessage updates the election timer after the library has processed a message.
 func (c *Core) observeMessage(m Message) {
 	c.lastContact[m.raft.GetFrom()] = c.now
 	kind, current := m.raft.GetType(), m.raft.GetTerm() == c.status.Term
@@ -169,10 +170,10 @@ func (c *Core) observeMessage(m Message) {
 		c.ignored = new(m)
 	case kind == pb.MsgPreVote && c.orphan:
 		if cmp.Or(cmp.Compare(m.raft.GetLogTerm(), c.log.term(c.log.last)), cmp.Compare(m.raft.GetIndex(), c.log.last)) < 0 {
-			c.Campaign() // the one with the head start is behind, and cannot win
+			c.Campaign() // the first candidate's log is behind, so it cannot win
 		} else {
 			c.orphan = false
-			c.campaignIn(retryTicks) // only once: it may never hear the answer
+			c.campaignIn(retryTicks) // yield to it only once, because it may never receive the answer
 		}
 	case current && kind == pb.MsgVoteResp && m.raft.GetReject() && c.state == raft.StateCandidate:
 		c.campaignIn(retryTicks) // the votes may be split
@@ -208,8 +209,8 @@ func (c *Core) observe(ready *raft.Ready) {
 	}
 }
 
-// HandOver begins to pass the leadership to a node, or with "" to the voter that is
-// furthest among those that answer. Proposals are refused while Role.HandsOver is set.
+// HandOver starts transferring the leadership to a node. With "", it chooses the responsive voter that has
+// the longest log. Proposals are refused while Role.HandsOver is set.
 func (c *Core) HandOver(node string) error {
 	if !c.status.Leads {
 		return ErrNotLeader

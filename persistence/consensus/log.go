@@ -14,21 +14,21 @@ import (
 // Kind says what an entry is. The numbers are a disk format.
 type Kind byte
 
-// The kinds of entries. Every leader begins with an empty one.
+// These are the kinds of entries. Every leader begins its term with an empty entry.
 const (
 	KindCommand       Kind = 0
 	KindEmpty         Kind = 1
 	KindConfiguration Kind = 5
 )
 
-// Entry is one entry of a log. Nobody changes its data.
+// Entry is one entry of a log. Its data must not be modified.
 type Entry struct {
 	Index, Term uint64
 	Kind        Kind
 	Data        []byte
 }
 
-// pack makes the data that the library carries: the kind comes first.
+// pack encodes an entry's kind and data as the library's payload.
 func pack(kind Kind, data []byte) []byte { return slices.Concat([]byte{byte(kind)}, data) }
 
 func unpack(e *pb.Entry) Entry {
@@ -38,38 +38,40 @@ func unpack(e *pb.Entry) Entry {
 	return Entry{e.GetIndex(), e.GetTerm(), Kind(e.GetData()[0]), e.GetData()[1:]}
 }
 
-// Vote is the latest term that a replica knows, and whom it has voted for in it.
+// Vote is the latest term that a replica knows, and the server that it voted for in that term.
 type Vote struct {
 	Term uint64
-	For  sharding.Server // zero: nobody
+	For  sharding.Server // zero if it has not voted
 }
 
 // Snapshot describes a state machine that has applied the log up to an entry.
 type Snapshot struct {
 	Index, Term uint64
-	// Configuration is committed. It may lie above Index, if no command lies between.
+	// Configuration is a committed configuration. Its index may be above Index, if no command lies between
+	// the two.
 	Configuration Configuration
 }
 
-// Bootstrap is the first write of a new group. All its voters may make it: it is the
-// same on each.
+// Bootstrap returns the first write of a new group. It is identical on every voter, so each of them may make
+// it.
 func Bootstrap(voters []sharding.Server) Write {
 	return Write{Vote: &Vote{Term: 1}, Entries: []Entry{{1, 1, KindConfiguration, Members{Voters: voters}.Encode()}}}
 }
 
-// Stored is what a replica finds on its disk when it starts. The driver fills in the
-// fields, calls Add for every entry of the log, and then Check.
+// Stored is a replica's state on disk at startup. The driver sets the fields, calls Add for every entry of
+// the log, and then calls Check.
 type Stored struct {
 	Vote     Vote
 	Snapshot Snapshot
-	// Installed: the snapshot came from a leader, so it may be ahead of the log.
+	// Installed is set if the snapshot came from a leader. Such a snapshot may be ahead of the log.
 	Installed bool
 
 	first uint64 // 0: the log is empty
 	log   outline
 }
 
-// Add takes the next entry of the log and keeps no reference to it. An error is damage.
+// Add records the next entry of the log, and keeps no reference to it. An error means that the log is
+// corrupt.
 func (s *Stored) Add(e Entry) error {
 	if s.first == 0 {
 		s.first = e.Index
@@ -86,9 +88,9 @@ func (s *Stored) Add(e Entry) error {
 	return s.log.add(e)
 }
 
-// Check looks whether vote, log and snapshot fit together. An error is damage: the
-// replica must never vote again. With discard, a crash has interrupted the installation
-// of a snapshot, and the driver must finish it by emptying the log.
+// Check verifies that the vote, the log and the snapshot are consistent. An error means corruption, and the
+// replica must never vote again. If discard is true, a crash interrupted the installation of a snapshot, and
+// the driver must finish it by emptying the log.
 func (s *Stored) Check() (discard bool, err error) {
 	index, term, last := s.Snapshot.Index, s.Snapshot.Term, s.log.last
 	latest := max(term, s.log.term(last))
@@ -110,14 +112,15 @@ func (s *Stored) Check() (discard bool, err error) {
 
 type position struct{ index, term uint64 }
 
-// outline is a log without its commands, as it will be when all writes are done.
+// outline holds the terms and configurations of a log, without the commands. It includes the writes that are
+// still in progress.
 type outline struct {
-	// terms[0] is the base: the entry before the first one that can be read. Each further
-	// element is the first entry of a term. Invariant: base <= applied <= last, but for
-	// the time in which a snapshot is installed.
+	// terms[0] is the base, which is the entry before the first readable one. Each further element is the
+	// first entry of a term. base <= applied <= last always holds, except while a snapshot is being
+	// installed.
 	terms []position
 	last  uint64
-	// configurations ascend. The first is committed, so no truncation removes it.
+	// configurations are ordered by index. The first one is committed, so no truncation removes it.
 	configurations []Configuration
 }
 
@@ -125,12 +128,12 @@ func (o *outline) base() uint64 { return o.terms[0].index }
 
 func (o *outline) configuration() Configuration { return o.configurations[len(o.configurations)-1] }
 
-// above is the first element of terms that lies above an index.
+// above returns the position of the first element of terms whose index is above the given one.
 func (o *outline) above(index uint64) int {
 	return sort.Search(len(o.terms), func(i int) bool { return o.terms[i].index > index })
 }
 
-// term is 0 for an entry outside the log.
+// term returns the term of an entry, or 0 if the entry is not in the log.
 func (o *outline) term(index uint64) uint64 {
 	if i := o.above(index); i > 0 && index <= o.last {
 		return o.terms[i-1].term
@@ -142,7 +145,7 @@ func (o *outline) reset(s Snapshot) {
 	*o = outline{[]position{{s.Index, s.Term}}, s.Index, []Configuration{s.Configuration}}
 }
 
-// add makes an entry the last one, in the place of all from its index on.
+// add appends an entry, and first removes all entries from its index on.
 func (o *outline) add(e Entry) error {
 	o.terms, o.last = o.terms[:o.above(e.Index-1)], e.Index
 	if n := len(o.terms); n == 0 || o.terms[n-1].term != e.Term {
@@ -159,7 +162,7 @@ func (o *outline) add(e Entry) error {
 	return err
 }
 
-// trim makes an applied entry the base.
+// trim makes an applied entry the new base.
 func (o *outline) trim(index uint64) {
 	o.terms = o.terms[o.above(index)-1:]
 	o.terms[0].index = index
@@ -168,22 +171,21 @@ func (o *outline) trim(index uint64) {
 	}
 }
 
-// Bounds of the newest entries that stay in memory, for followers and the state machine.
+// These constants limit the cache of the newest entries, which serves followers and the state machine.
 const (
 	cacheEntries = 64
 	cacheBytes   = 4 << 20
-	minCache     = 2 // however large they are: so many are in flight
+	minCache     = 2 // kept whatever their size, because this many are in flight
 )
 
-// storage implements raft.Storage. It is ahead of the disk, which does no harm: the
-// library keeps an entry itself until it hears that it is written, and asks only for
-// those below, which no write on its way touches.
+// storage implements raft.Storage. It is ahead of the disk, which is safe: the library keeps each entry in
+// memory until it is written, and reads only older entries, which no pending write changes.
 type storage struct {
 	outline
 	initial *pb.HardState
 	read    func(from, to uint64, bytes int) ([]Entry, error)
-	cache   []*pb.Entry // ends at last
-	cached  int         // its bytes
+	cache   []*pb.Entry // the newest entries, up to last
+	cached  int         // the size of the cache in bytes
 }
 
 func (s *storage) append(entries []*pb.Entry) []Entry {
@@ -211,7 +213,8 @@ func (s *storage) FirstIndex() (uint64, error)       { return s.base() + 1, nil 
 func (s *storage) LastIndex() (uint64, error)        { return s.last, nil }
 func (s *storage) Term(index uint64) (uint64, error) { return s.term(index), nil }
 
-// Snapshot names the least that will do. The driver sends what it has.
+// Snapshot describes the oldest snapshot that would let a follower catch up. The driver sends its current
+// one, which may be newer.
 func (s *storage) Snapshot() (*pb.Snapshot, error) {
 	return &pb.Snapshot{Metadata: &pb.SnapshotMetadata{Index: new(s.base()), Term: new(s.terms[0].term)}}, nil
 }

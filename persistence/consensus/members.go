@@ -14,13 +14,13 @@ import (
 // Members are the servers of a group. Their slices are never changed in place.
 type Members struct{ Voters, Learners []sharding.Server }
 
-// Configuration is the members that the entry at an index has set. Index 0: none.
+// Configuration is the membership that the entry at Index has set. An Index of 0 means that there is none.
 type Configuration struct {
 	Index uint64
 	Members
 }
 
-// All are the voters and then the learners.
+// All returns the voters, followed by the learners.
 func (m Members) All() []sharding.Server { return slices.Concat(m.Voters, m.Learners) }
 
 // Votes reports whether a server is a voter.
@@ -29,20 +29,20 @@ func (m Members) Votes(s sharding.Server) bool { return slices.Contains(m.Voters
 // Has reports whether a server is a voter or a learner.
 func (m Members) Has(s sharding.Server) bool { return m.Votes(s) || slices.Contains(m.Learners, s) }
 
-// Without is the members but one.
+// Without returns the members without one server.
 func (m Members) Without(s sharding.Server) Members {
 	is := func(other sharding.Server) bool { return other == s }
 	return Members{slices.DeleteFunc(slices.Clone(m.Voters), is), slices.DeleteFunc(slices.Clone(m.Learners), is)}
 }
 
-// WithVoter is the members with s among the voters.
+// WithVoter returns the members with s as a voter.
 func (m Members) WithVoter(s sharding.Server) Members {
 	m = m.Without(s)
 	m.Voters = append(m.Voters, s)
 	return m
 }
 
-// WithLearner is the members with s among the learners.
+// WithLearner returns the members with s as a learner.
 func (m Members) WithLearner(s sharding.Server) Members {
 	m = m.Without(s)
 	m.Learners = append(m.Learners, s)
@@ -54,11 +54,11 @@ func (m Members) WithLearner(s sharding.Server) Members {
 type StoredMembers struct{ Servers []storedServer }
 
 type storedServer struct {
-	Suffrage int // 0: it votes
+	Suffrage int // 0 for a voter, 1 for a learner
 	ID       string
 }
 
-// Stored is the members in their disk format.
+// Stored returns the members in their disk format.
 func (m Members) Stored() (stored StoredMembers) {
 	for _, s := range m.Voters {
 		stored.Servers = append(stored.Servers, storedServer{0, s.String()})
@@ -87,7 +87,7 @@ func (stored StoredMembers) Members() (m Members, err error) {
 	return m, nil
 }
 
-// Encode is the data of a configuration entry.
+// Encode returns the data of a configuration entry for these members.
 func (m Members) Encode() (data []byte) {
 	codec.NewEncoderBytes(&data, &codec.MsgpackHandle{}).MustEncode(m.Stored())
 	return data
@@ -109,13 +109,12 @@ func DecodeConfiguration(index uint64, data []byte) (c Configuration, err error)
 	return c, nil
 }
 
-// Change proposes other members in the place of the configuration at index base. It
-// is answered like Propose.
+// Change proposes new members to replace the configuration at index base. It is answered like Propose.
 //
-// Majorities of two configurations overlap only if these differ by one voter. That no
-// others are ever in use together takes two more rules: the configuration before is
-// committed, and so is an entry of this term, which shuts out what earlier leaders
-// have begun. A leader keeps its own vote: it has to hand over first.
+// A change may add or remove only one voter, so that the majorities of the old and the new configuration
+// overlap. It also requires that the previous configuration and an entry of the current term are committed,
+// which rules out unfinished changes of earlier leaders. A leader cannot remove its own vote, and must
+// transfer the leadership first.
 func (c *Core) Change(base uint64, next Members, token any) {
 	now, differ := c.log.configuration(), 0
 	for _, s := range slices.Concat(now.Voters, next.Voters) {
@@ -131,16 +130,16 @@ func (c *Core) Change(base uint64, next Members, token any) {
 	case differ > 1 || !next.Votes(c.self):
 		c.answer(token, errors.New("a membership change may add or remove only one voter, and not the leader"))
 	default:
-		// First, so that a server is not sent its own removal: with the longest log and
-		// no right to stand, it could keep the others from being elected.
+		// Apply the change before proposing it, so that a removed server never receives the entry. With the
+		// longest log and no right to campaign, that server could block the election of the others.
 		c.track(next)
 		c.propose(KindConfiguration, next.Encode(), token)
-		c.confirmReads() // those whose answers they wait for may be gone
+		c.confirmReads() // pending reads may be waiting for the removed server
 	}
 }
 
-// track makes the library count these members. It takes one change at a time and
-// must never be left without a voter.
+// track tells the library the new members. It adds before it removes, because the library applies one change
+// at a time and must always have a voter.
 func (c *Core) track(next Members) {
 	change := func(how pb.ConfChangeType, s sharding.Server) {
 		c.raft.ApplyConfChange(&pb.ConfChange{Type: &how, NodeId: new(c.id(s))})
@@ -163,8 +162,8 @@ func (c *Core) track(next Members) {
 	c.tracked = next
 }
 
-// id is the library's number for a server. It means nothing outside this Core: disks
-// and messages carry names.
+// id returns the library's number for a server. The number is local to this Core; disks and messages use
+// names.
 func (c *Core) id(s sharding.Server) uint64 {
 	i := slices.Index(c.servers, s)
 	if i < 0 {

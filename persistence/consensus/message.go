@@ -11,31 +11,31 @@ import (
 	"writ/sharding"
 )
 
-// Message goes from one replica to another. It may be lost, late or doubled. One with
-// nothing but From and To is a goodbye: its sender has left the group for now.
+// Message goes from one replica to another. It may be lost, delayed or duplicated. A message with only From
+// and To announces that its sender has stopped taking part in the group.
 type Message struct {
 	From, To sharding.Server
-	// committed is a leader's committedInTerm. The library tells a follower only of what
-	// it has, from which it cannot know how far it is behind.
+	// committed is the leader's committedInTerm. The library's own commit index in a message is capped at the
+	// follower's log, so it does not tell the follower how far behind it is.
 	committed uint64
 	raft      *pb.Message
 }
 
-// Appends reports whether a message belongs to the stream of entries. These may be
-// large and should stay in order; the others should not wait behind them.
+// Appends reports whether a message replicates entries. Such messages may be large and should stay in order,
+// and other messages should not wait behind them.
 func (m Message) Appends() bool { return m.raft.GetType() == pb.MsgApp }
 
-// Encode appends all of a message but From and To. This is a wire format.
+// Encode appends the message, without From and To, to b. This is a wire format.
 func (m Message) Encode(b []byte) []byte {
 	if m.raft == nil {
 		return b
 	}
 	b, err := proto.MarshalOptions{}.MarshalAppend(binary.AppendUvarint(b, m.committed), m.raft)
-	must(err) // it has no text that could be invalid
+	must(err) // the message has no string that could be invalid UTF-8
 	return b
 }
 
-// Decode reads what Encode has written, and keeps no reference to it.
+// Decode reads a message that Encode has written. It keeps no reference to b.
 func (m *Message) Decode(b []byte) error {
 	if len(b) == 0 {
 		return nil

@@ -8,31 +8,32 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 )
 
-// What becomes of a request that does not succeed. Only after ErrUnknown may it take
-// effect: with the others it has never been in a log.
+// These are the errors of a request. After ErrUnknown it may still take effect. After the other two, it was
+// never added to a log.
 var (
 	ErrNotLeader = errors.New("this replica is not the leader")
 	ErrBusy      = errors.New("leadership or membership is changing")
 	ErrUnknown   = errors.New("leadership was lost before the entry was committed")
 )
 
-// Answer ends the request with a token.
+// Answer is the result of the request with a token.
 type Answer struct {
 	Token any
 	Err   error
 }
 
-// requests are those that wait. Each token leaves once, in Apply or in Answers.
+// requests holds the proposals and reads that are waiting. Each token is returned exactly once, in Apply or
+// in Answers.
 type requests struct {
-	proposals []request // by index
-	reads     []request // by round, and so by index
-	// Rounds of heartbeats are numbered through all terms. Invariant: a majority has
-	// followed this leader at some time after round confirmed began.
+	proposals []request // ordered by index
+	reads     []request // ordered by round, and therefore by index
+	// round is the number of the latest round of heartbeats for reads, counted across all terms. confirmed is
+	// the latest round that a majority has acknowledged.
 	round, confirmed uint64
 }
 
 type request struct {
-	position // of a proposal's entry; of the last entry before a read
+	position // a proposal's entry, or the last entry before a read
 	round    uint64
 	token    any
 }
@@ -55,9 +56,8 @@ func (c *Core) propose(kind Kind, data []byte, token any) {
 	c.advance()
 }
 
-// Read is answered when a majority has confirmed, after this call, that this replica
-// leads in the given term, and all that was proposed before it is applied. That is what
-// an entry in its place would show, but nothing is written.
+// Read starts a linearizable read. It is answered once a majority has confirmed, after this call, that this
+// replica leads in the given term, and all earlier proposals are applied. It writes nothing to the log.
 func (c *Core) Read(term uint64, token any) {
 	if !c.status.Leads || term != c.status.Term {
 		c.answer(token, ErrNotLeader)
@@ -75,8 +75,8 @@ func (c *Core) confirmReads() {
 	}
 }
 
-// commit hands entries to the state machine. Index and term tell a proposal's own entry
-// from one that has taken its place.
+// commit passes entries to the state machine. It matches a proposal by index and term, because another
+// leader's entry may have replaced it at that index.
 func (c *Core) commit(entries []*pb.Entry) {
 	for _, e := range entries {
 		next := Committed{Entry: unpack(e)}
@@ -88,7 +88,7 @@ func (c *Core) commit(entries []*pb.Entry) {
 	}
 }
 
-// settle answers the requests that have nothing more to wait for.
+// settle answers the requests that have completed or can no longer complete.
 func (c *Core) settle() {
 	deposed := func(r request) bool { return !c.status.Leads || r.term != c.status.Term }
 	c.proposals = slices.DeleteFunc(c.proposals, func(p request) bool {

@@ -11,8 +11,8 @@ import (
 	"writ/internal/platform/socket"
 )
 
-// perAddressTimeout bounds the attempt on one address of a name, so that a lost machine leaves
-// time for the next one.
+// perAddressTimeout limits the attempt on one address of a host name, so that a dead machine leaves time to
+// try the next.
 const perAddressTimeout = 500 * time.Millisecond
 
 // lookup finds the addresses of a host name; tests replace it.
@@ -22,9 +22,9 @@ func system(ctx context.Context, host string) ([]netip.Addr, error) {
 	return net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 }
 
-// Count is how many nodes answer to an address, host:port, as far as names tell: 1
-// for an IP, and for a name that cannot be resolved just now. A machine with both an
-// IPv4 and an IPv6 address counts once.
+// Count returns the number of nodes that the host name in a host:port address resolves to. It returns 1 for
+// an IP address, and for a name that cannot be resolved at the moment. A machine with both an IPv4 and an
+// IPv6 address counts once.
 func Count(ctx context.Context, address string) int { return lookup(system).count(ctx, address) }
 
 func (l lookup) count(ctx context.Context, address string) int {
@@ -35,8 +35,8 @@ func (l lookup) count(ctx context.Context, address string) int {
 	return max(1, len(l.nodes(ctx, host)))
 }
 
-// Nth connects to the node at place i among those that a name stands for, and to the
-// next one if that refuses. The name is resolved at each call.
+// Nth returns a dialer that connects to the i-th node that a host name resolves to, and tries the following
+// ones if that fails. It resolves the name at each call.
 func Nth(i int) func(ctx context.Context, address string) (net.Conn, error) {
 	return lookup(system).nth(i)
 }
@@ -51,7 +51,7 @@ func (l lookup) nth(i int) func(ctx context.Context, address string) (net.Conn, 
 		if len(nodes) < 2 {
 			return socket.Dial(ctx, address)
 		}
-		var own error // the others are only asked for it
+		var own error // the error of the i-th node; the others are only fallbacks
 		for n := range nodes {
 			at := net.JoinHostPort(nodes[(i+n)%len(nodes)].String(), port)
 			conn, err := socket.DialTimeout(ctx, at, perAddressTimeout)
@@ -64,16 +64,15 @@ func (l lookup) nth(i int) func(ctx context.Context, address string) (net.Conn, 
 	}
 }
 
-// nodes are the addresses of a name, one for each node, in an order that does not
-// depend on that of the answer: name servers rotate it. None for an IP. Of the two
-// families it is the one that names more nodes.
+// nodes returns one address for each node behind a host name, or nil if the host is an IP address. It uses
+// the address family that has more addresses. It sorts them, because name servers rotate their answers.
 func (l lookup) nodes(ctx context.Context, host string) []netip.Addr {
 	if _, err := netip.ParseAddr(host); err == nil {
 		return nil
 	}
 	found, err := l(ctx, host)
 	if err != nil {
-		return nil // whoever dials the name hears why
+		return nil // dialing the name will report the error
 	}
 	var v4, v6 []netip.Addr
 	for _, ip := range found {

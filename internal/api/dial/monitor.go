@@ -21,19 +21,19 @@ type Cause int
 
 // The causes of an [Error].
 const (
-	// NoAnswer: the dial failed, or the connection was lost.
+	// NoAnswer means that the dial failed, or the connection was lost.
 	NoAnswer Cause = iota
-	// ClosedEarly: the server closed a plaintext connection without a reply, as TLS servers do.
+	// ClosedEarly means that the server closed a plaintext connection without a reply, as TLS servers do.
 	ClosedEarly
-	// NotGRPC: the server replied in another protocol, usually HTTP/1.
+	// NotGRPC means that the server replied in another protocol, usually HTTP/1.
 	NotGRPC
-	// NotGRPCOverTLS: the TLS server does not offer HTTP/2.
+	// NotGRPCOverTLS means that the TLS server does not offer HTTP/2.
 	NotGRPCOverTLS
-	// TLSRequired: a node refused a plaintext connection.
+	// TLSRequired means that a node refused a plaintext connection.
 	TLSRequired
-	// NotTLS: the server answered a TLS handshake in plaintext.
+	// NotTLS means that the server answered a TLS handshake in plaintext.
 	NotTLS
-	// Untrusted: the server's certificate did not verify.
+	// Untrusted means that the server's certificate did not verify.
 	Untrusted
 )
 
@@ -65,10 +65,11 @@ func (e *Error) Error() string {
 	return "no node answers at " + e.Address + ": " + Reason(e.Err)
 }
 
-// Misconfigured reports whether a server answered that the client cannot use. Retrying does not help.
+// Misconfigured reports whether a server answered, but in a way that the client cannot use. Retrying does not
+// help then.
 func (e *Error) Misconfigured() bool { return e.Cause != NoAnswer && e.Cause != ClosedEarly }
 
-// Reason is the text of a network error without the operation and the addresses.
+// Reason returns the text of a network error without the operation and the addresses.
 func Reason(err error) string {
 	if op, ok := errors.AsType[*net.OpError](err); ok {
 		err = op.Err
@@ -96,15 +97,16 @@ type Monitor struct {
 // NewMonitor returns a monitor for a channel to address.
 func NewMonitor(address string) *Monitor { return &Monitor{address: address} }
 
-// Failure is why the latest connection failed. It is nil before the first attempt, and from the
-// moment that a gRPC server has greeted a new connection.
+// Failure returns why the latest connection failed. It is nil before the first attempt, and again as soon as
+// a gRPC server has answered on a new connection.
 func (m *Monitor) Failure() *Error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.failure
 }
 
-// Dialer is the dial option that connects with connect. Use it together with [Monitor.Credentials].
+// Dialer returns the dial option that opens connections with connect. Use it together with
+// [Monitor.Credentials].
 func (m *Monitor) Dialer(connect func(context.Context, string) (net.Conn, error)) grpc.DialOption {
 	return grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
 		conn, err := connect(ctx, address)
@@ -115,7 +117,7 @@ func (m *Monitor) Dialer(connect func(context.Context, string) (net.Conn, error)
 	})
 }
 
-// Credentials is the dial option for TLS with config, or for plaintext if config is nil.
+// Credentials returns the dial option for TLS with config, or for plaintext if config is nil.
 func (m *Monitor) Credentials(config *tls.Config) grpc.DialOption {
 	creds := insecure.NewCredentials()
 	if config != nil {
@@ -204,7 +206,8 @@ func (c *monitoredConn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// Close also counts as a failure: gRPC closes a connection whose keepalive pings go unanswered.
+// Close closes the connection and records a failure, because gRPC closes a connection whose keepalive pings
+// go unanswered.
 func (c *monitoredConn) Close() error {
 	c.fail(NoAnswer, net.ErrClosed)
 	return c.Conn.Close()

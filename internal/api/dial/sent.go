@@ -15,9 +15,9 @@ type sentRecorder struct{}
 
 type sentKey struct{}
 
-// WithSent returns a context for one call on a connection with [RecordSent], and a flag that becomes
-// true when gRPC hands the request message to the connection. A call that fails with the flag false
-// was not executed: headers alone, which go first, execute nothing. Otherwise its outcome is unknown.
+// WithSent returns a context for one call on a connection with [RecordSent], and a flag that becomes true
+// when gRPC passes the request message to the connection. If the call fails and the flag is false, the call
+// was not executed, because headers alone execute nothing. If the flag is true, its outcome is unknown.
 func WithSent(ctx context.Context) (context.Context, *atomic.Bool) {
 	sent := new(atomic.Bool)
 	return context.WithValue(ctx, sentKey{}, sent), sent

@@ -25,8 +25,8 @@ const (
 
 type object = map[string]any
 
-// outcome is the body of every answer about a command. With title and status it is a
-// problem of RFC 9457.
+// outcome is the JSON body of every response about a command. With Title and Status set, it is a problem
+// document as in RFC 9457.
 type outcome struct {
 	Title      string            `json:"title,omitempty"`
 	Status     int               `json:"status,omitempty"`
@@ -56,8 +56,8 @@ func outcomeOf(res *writv1.SubmitResponse) outcome {
 	return o
 }
 
-// messageJSON cannot fail, for the command has been executed: a message that this node
-// cannot show goes out as its bytes.
+// messageJSON returns a message as JSON. It must not fail, because the command has already been executed, so
+// it returns the raw bytes of a message that this node cannot decode.
 func messageJSON(packed *anypb.Any) any {
 	if packed == nil {
 		return nil
@@ -70,8 +70,9 @@ func messageJSON(packed *anypb.Any) any {
 	return object{"@type": packed.GetTypeUrl(), "value": packed.GetValue()}
 }
 
-// rejectionStatus avoids 409 and 422, which say something about the key: clients retry a
-// 409. For a valid request that has failed, 402 is the custom of payment APIs.
+// rejectionStatus returns the HTTP status for a handler's rejection. The default is 402, which payment APIs
+// use for a valid request that failed. It avoids 409 and 422, which concern the idempotency key, and clients
+// retry after 409.
 func rejectionStatus(code entity.Code) int {
 	switch code {
 	case entity.NotFound:
@@ -83,7 +84,7 @@ func rejectionStatus(code entity.Code) int {
 	return http.StatusPaymentRequired
 }
 
-// statusOf is the table of answers without an outcome.
+// statusOf returns the HTTP status and the value of "executed" for an error's reason.
 func statusOf(reason entity.Reason) (status int, executed string) {
 	switch reason {
 	case entity.Invalid:
@@ -94,7 +95,7 @@ func statusOf(reason entity.Reason) (status int, executed string) {
 		return http.StatusForbidden, "no"
 	case entity.InFlight:
 		return http.StatusConflict, "unknown"
-	case entity.NotYet: // not 503, for which a proxy takes the node out of service
+	case entity.NotYet: // not 503, which would make a proxy take the node out of service
 		return http.StatusConflict, "no"
 	case entity.Cancelled:
 		return http.StatusGone, "no"
@@ -117,7 +118,7 @@ func statusOf(reason entity.Reason) (status int, executed string) {
 	return http.StatusGatewayTimeout, "unknown"
 }
 
-// statusError is a refusal for which HTTP has a more exact status than its reason has.
+// statusError is an error with a more specific HTTP status than its reason would give.
 type statusError struct {
 	status int
 	error
@@ -129,8 +130,9 @@ func invalid(status int, format string, args ...any) error {
 	return &statusError{status, entity.Errorf(entity.Invalid, format, args...)}
 }
 
-// unansweredError is the refusal of a question about a key. In the answer to that, "executed"
-// speaks of the key's command: after a "no" its sender would feel free to use a new key.
+// unansweredError marks the failure of an outcome or cancel request, whose response must say "executed":
+// "unknown". That field describes the key's command, so after a "no" the client might wrongly send the
+// command with a new key.
 type unansweredError struct{ error }
 
 func (e unansweredError) Unwrap() error { return e.error }
@@ -143,8 +145,8 @@ func refusalOf(r *http.Request, err error) error {
 	return err
 }
 
-// problemOf passes an error through the gateway's table, which bounds texts and knows when
-// a retry helps.
+// problemOf converts an error as package grpcerr does, which truncates its texts and adds the default retry
+// delay.
 func problemOf(err error) *entity.Error {
 	e, ok := errors.AsType[*entity.Error](grpcerr.FromStatus(context.Background(), grpcerr.ToStatus(err), true))
 	if !ok || entity.ReasonOf(err) == "" {

@@ -18,10 +18,11 @@ import (
 )
 
 const (
-	// callTimeout bounds a call, since HTTP tells no deadline; and also the sending of its
-	// body and of its answer.
+	// callTimeout limits a call, because an HTTP request carries no deadline. It also limits reading the
+	// request and writing the response.
 	callTimeout = 30 * time.Second
-	// idleTimeout is longer than that of the usual proxies: the side that sends must close first.
+	// idleTimeout is longer than the idle timeouts of common proxies. The proxy must close first, or it could
+	// send a request on a connection that is being closed.
 	idleTimeout = 11 * time.Minute
 	headerBytes = 64 << 10
 	// minWait is the lowest value of the parameter wait. Ordinary commands would time out below it.
@@ -52,18 +53,19 @@ type API struct {
 	interrupt context.CancelFunc
 
 	mu       sync.Mutex
-	stopping bool // no call is added to calls once it is set
+	stopping bool // once it is set, no call is added to calls
 	calls    sync.WaitGroup
 }
 
-// New makes the API.
+// New returns an API that serves no port yet.
 func New(cfg Config) *API {
 	a := &API{cfg: cfg, connections: cfg.Service.NewConnections()}
 	a.base, a.interrupt = context.WithCancel(context.Background())
 	return a
 }
 
-// Connections bounds those of all ports together. Serve each port through its Listen method.
+// Connections returns the set that limits the connections of all ports together. Wrap each port's listener
+// with its Listen method.
 func (a *API) Connections() *admission.Connections { return a.connections }
 
 func connOf(r *http.Request) *admission.Conn {
@@ -73,16 +75,16 @@ func connOf(r *http.Request) *admission.Conn {
 
 // Port says what one port serves.
 type Port struct {
-	// Commands is the client API, under /v1/.
+	// Commands enables the client API under /v1/.
 	Commands bool
-	// Webhooks takes what comes under /in/; it may be nil.
+	// Webhooks receives the requests under /in/. It may be nil.
 	Webhooks Receiver
 	// Other gets all other paths; it may be nil.
 	Other http.Handler
 }
 
-// Server makes the server of a port. It uses no ServeMux, which tidies paths: of
-// /v1/account//Deposit, whose id is missing, it would make a read of the account "Deposit".
+// Server returns the HTTP server for a port. It does not use ServeMux, which cleans paths:
+// /v1/account//Deposit, which lacks an id, would become a read of the account "Deposit".
 func (a *API) Server(p Port) *http.Server {
 	handle := func(w http.ResponseWriter, r *http.Request) {
 		conn := connOf(r)
@@ -117,14 +119,14 @@ func (a *API) Server(p Port) *http.Server {
 	}
 }
 
-// splitPath cuts the path as it was sent. EscapedPath alone makes a "/" of %2F if the path
-// also has a character that Go would have escaped, such as "|".
+// splitPath splits the path, with its original escapes, after the first segment. It prefers RawPath, because
+// EscapedPath turns %2F into "/" if the path also has a character that Go would escape, such as "|".
 func splitPath(r *http.Request) (first, rest string) {
 	first, rest, _ = strings.Cut(strings.TrimPrefix(cmp.Or(r.URL.RawPath, r.URL.EscapedPath()), "/"), "/")
 	return first, rest
 }
 
-// authenticate finds out who calls, and counts the connection for that caller.
+// authenticate identifies the caller, and assigns the connection to that caller.
 func (a *API) authenticate(w http.ResponseWriter, r *http.Request) (context.Context, auth.Identity, error) {
 	ctx, id, err := a.cfg.Service.Authenticate(r.Context(), r.Header.Values)
 	if err != nil {
@@ -164,8 +166,8 @@ func (a *API) fail(w http.ResponseWriter, r *http.Request, err error) {
 }
 
 func (a *API) serve(w http.ResponseWriter, r *http.Request, call func(*http.Request) error) {
-	// Not the server's own timeouts: they would cut off profiles on the same port. The
-	// server resets these for the next request.
+	// Set the deadlines per request, because the server's own timeouts would also cut off profiles on this
+	// port. The server resets them for the next request.
 	control := http.NewResponseController(w)
 	_ = control.SetReadDeadline(time.Now().Add(callTimeout + time.Second))
 	_ = control.SetWriteDeadline(time.Now().Add(2 * callTimeout))
@@ -181,7 +183,7 @@ func (a *API) serve(w http.ResponseWriter, r *http.Request, call func(*http.Requ
 	if err := call(r); err != nil {
 		a.fail(w, r, err)
 	}
-	_ = control.Flush() // before Drain returns and the port is closed
+	_ = control.Flush() // flush now, because the port may be closed as soon as Drain returns
 }
 
 // enter counts a call, unless the node is stopping.

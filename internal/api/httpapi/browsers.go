@@ -12,19 +12,19 @@ import (
 	"writ/actors/entity"
 )
 
-// Browsers says which web pages may call. A browser reaches whatever its machine
-// reaches, for any page that it shows: a trusted network does not keep those out.
+// Browsers says which web pages may call the API. A trusted network is no protection against them, because
+// any page can make a browser inside that network send requests.
 type Browsers struct {
 	// Origins are the allowed pages, such as https://shop.example; "*" is all.
 	Origins []string
-	// Hosts are the names under which the node may be called, besides localhost and
-	// addresses. With tokens any name will do.
+	// Hosts are the host names under which the node may be called, besides localhost and IP addresses. If the
+	// node has tokens, every name is accepted.
 	Hosts []string
-	// Tokens: every caller needs one.
+	// Tokens is set if every caller needs a token.
 	Tokens bool
 }
 
-// Validate names everything that is wrong.
+// Validate returns all errors in the settings.
 func (b Browsers) Validate() error {
 	var errs []error
 	for _, origin := range b.Origins {
@@ -43,7 +43,7 @@ func (b Browsers) Validate() error {
 	return errors.Join(errs...)
 }
 
-// normalOrigin is an origin as browsers send it, "" if the text is none.
+// normalOrigin returns an origin in the form that browsers send, or "" if the text is not an origin.
 func normalOrigin(text string) string {
 	text = strings.TrimSuffix(strings.ToLower(strings.TrimSpace(text)), "/")
 	u, err := url.Parse(text)
@@ -57,8 +57,8 @@ func normalHost(host string) string {
 	return strings.TrimSuffix(strings.ToLower((&url.URL{Host: strings.TrimSpace(host)}).Hostname()), ".")
 }
 
-// admit refuses a request that a foreign page may have made, and gives an allowed page
-// the headers of CORS.
+// admit refuses a request that may come from a page that is not allowed. For an allowed page, it sets the
+// CORS headers.
 func (b Browsers) admit(w http.ResponseWriter, r *http.Request) error {
 	if err := b.admitHost(r); err != nil {
 		return err
@@ -66,7 +66,7 @@ func (b Browsers) admit(w http.ResponseWriter, r *http.Request) error {
 	h := w.Header()
 	h.Set("Vary", "Origin")
 	origin := r.Header.Get("Origin")
-	if origin == "" { // browsers leave it out only for GET and HEAD, whose answer the page cannot read then
+	if origin == "" { // browsers omit it only for GET and HEAD, and another origin cannot read those responses
 		return nil
 	}
 	if !slices.ContainsFunc(b.Origins, func(o string) bool { return o == "*" || normalOrigin(o) == origin }) {
@@ -83,8 +83,8 @@ func (b Browsers) admit(w http.ResponseWriter, r *http.Request) error {
 }
 
 func (b Browsers) admitHost(r *http.Request) error {
-	// A site that points its own name at this node (DNS rebinding) is the node's own
-	// origin to the browser. Only the name gives it away.
+	// In a DNS rebinding attack, a site points its own name at this node, so the browser sees no cross-origin
+	// request. Only the Host header reveals the attack.
 	if host := normalHost(r.Host); !b.Tokens && !b.knows(host) {
 		return entity.Errorf(entity.Denied, "the node has no tokens and does not know the name %.255q: call it by its IP address, or add the name to --http-hosts", host)
 	}

@@ -15,8 +15,8 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// kindRoute is a GET of /v1/{kind} and a suffix. A kind has no colon in its name, whereas any
-// word behind a slash could be an id.
+// kindRoute is a GET route that consists of /v1/{kind} and a suffix. The suffix begins with a colon, which no
+// kind's name contains, because a word after a slash could be an id.
 type kindRoute struct {
 	name, suffix, summary string
 	parameters            []string
@@ -35,7 +35,7 @@ func kindRoutes() []kindRoute {
 	}
 }
 
-// kindParameter is the type of a parameter, and what it means.
+// kindParameter returns the type and the description of a query parameter.
 func kindParameter(name string) (typ, text string) {
 	p := map[string][2]string{
 		"prefix":        {"string", "Select ids with this prefix."},
@@ -61,7 +61,7 @@ func kindParameter(name string) (typ, text string) {
 	return p[0], p[1]
 }
 
-// search is a request whose parameters are checked.
+// search is a catalog request whose parameters have been validated.
 type search struct {
 	kind string
 	url.Values

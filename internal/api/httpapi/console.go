@@ -4,8 +4,8 @@ import (
 	"net/http"
 )
 
-// console serves what is under /console/. It shows entities, so it is where the client
-// API is and nowhere else, and answers to the same names.
+// console serves the paths under /console/. The console shows entities, so it is available only on a port
+// with the client API, and under the same host names.
 func (a *API) console(w http.ResponseWriter, r *http.Request, p Port) {
 	if !p.Commands {
 		http.Error(w, "The console is served with the HTTP API, which this port does not serve: start the node with --tokens or --http-api on, or use the address given in --http-api.", http.StatusNotFound)
@@ -14,7 +14,7 @@ func (a *API) console(w http.ResponseWriter, r *http.Request, p Port) {
 	a.serve(w, r, func(r *http.Request) error {
 		err := a.cfg.Browsers.admitHost(r)
 		if _, id, unknown := a.cfg.Service.Authenticate(r.Context(), r.Header.Values); err == nil && unknown == nil {
-			err = connOf(r).Claim(id) // the console checks tokens itself, and its page needs none
+			err = connOf(r).Claim(id) // a missing token is no error here: the page needs none, and the console checks it for data
 		}
 		if err == nil {
 			a.cfg.Console.ServeHTTP(w, r)

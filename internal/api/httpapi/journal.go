@@ -10,7 +10,7 @@ import (
 )
 
 func (a *API) journal(w http.ResponseWriter, r *http.Request, s search) error {
-	from, _ := strconv.ParseUint(s.Get("from_sequence"), 10, 64) // it is checked
+	from, _ := strconv.ParseUint(s.Get("from_sequence"), 10, 64) // already validated
 	res, err := a.cfg.Catalog.ReadJournal(r.Context(), &writv1.ReadJournalRequest{
 		Entity: &writv1.EntityRef{Kind: s.kind, Id: s.Get("id")}, Journal: s.Get("journal"), Cursor: s.Get("cursor"), FromSequence: from, PageSize: s.number("page_size"),
 	})
@@ -33,7 +33,7 @@ func (rt kindRoute) offered(def *entity.Definition) bool {
 	return (rt.name != "journal" || len(def.Journals()) > 0) && (rt.name != "projection" || len(def.Projections()) > 0)
 }
 
-// content is the schema of the messages in a route's answer.
+// content returns the schema of the states or events in a route's response.
 func (s schemas) content(def *entity.Definition, rt kindRoute) object {
 	if rt.name != "journal" {
 		return s.message(def.NewState().ProtoReflect().Descriptor())

@@ -5,7 +5,8 @@ import (
 	"strings"
 )
 
-// CallName says which call a request is, by a word of a closed list; "" if it is none.
+// CallName returns the name of the route that a request calls, or "" if there is none. The names form a fixed
+// set, so they can be metric labels.
 func CallName(r *http.Request) string {
 	switch first, rest := splitPath(r); first {
 	case "in":

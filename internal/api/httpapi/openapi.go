@@ -9,7 +9,7 @@ import (
 	"writ/internal/commandjson"
 )
 
-// describe makes the OpenAPI description of the node's kinds.
+// describe builds the OpenAPI description of the node's kinds.
 func (a *API) describe() object {
 	paths, all := object{}, schemas{}
 	all["Problem"] = outcomeSchema(object{
@@ -36,7 +36,7 @@ func (a *API) describe() object {
 				if short := commandjson.ShortName(name); clearName(short, name, names) {
 					name = short
 				}
-				if !h.Private() && (rt.body || !h.AtLeastOnce) { // at least once: no outcome is kept
+				if !h.Private() && (rt.body || !h.AtLeastOnce) { // an at-least-once command has no outcome to look up or cancel
 					add(name, h)
 				}
 			}
@@ -57,7 +57,7 @@ func clearName(short, full string, names []string) bool {
 	return err == nil && found == full
 }
 
-// schemas are those of the messages met so far, by name.
+// schemas collects the schemas of messages by their full names.
 type schemas map[string]object
 
 func (s schemas) operation(def *entity.Definition, rt route, name string, h *entity.Handler) object {
@@ -124,7 +124,7 @@ func outcomeSchema(p object) object {
 	return object{"type": "object", "required": []string{"executed", "replayed"}, "properties": p}
 }
 
-// message is the schema of a message in protobuf's JSON.
+// message returns the schema of a message in protobuf's JSON mapping.
 func (s schemas) message(m protoreflect.MessageDescriptor) object {
 	name := string(m.FullName())
 	switch strings.TrimPrefix(m.ParentFile().Path(), "google/protobuf") {
@@ -139,7 +139,7 @@ func (s schemas) message(m protoreflect.MessageDescriptor) object {
 	}
 	if s[name] == nil {
 		properties := object{}
-		s[name] = object{"type": "object", "properties": properties} // first: a message may hold itself
+		s[name] = object{"type": "object", "properties": properties} // register it before its fields, because a message may contain itself
 		for i := range m.Fields().Len() {
 			switch f := m.Fields().Get(i); {
 			case f.IsMap():
@@ -176,7 +176,7 @@ func (s schemas) value(f protoreflect.FieldDescriptor) object {
 		return formatted("integer", "int32")
 	case protoreflect.Uint32Kind, protoreflect.Fixed32Kind:
 		return formatted("integer", "int64")
-	default: // 64 bits are written as text, which JavaScript does not round
+	default: // 64-bit integers are strings, because JavaScript would round them
 		return object{"type": "string", "pattern": "^-?[0-9]+$", "example": "0"}
 	}
 }

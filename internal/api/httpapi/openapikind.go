@@ -36,7 +36,8 @@ func (s schemas) kindOperation(def *entity.Definition, rt kindRoute) object {
 	}
 }
 
-// schemaOf describes a type of package catalogjson, in which only states and events are of any type.
+// schemaOf returns the schema of a type of package catalogjson. Its fields of type any hold states or events,
+// and get the schema state.
 func schemaOf(t reflect.Type, state object) object {
 	if plain, ok := map[string]object{
 		"string": typed("string"), "bool": typed("boolean"), "float64": typed("number"), "uint64": formatted("integer", "int64"),

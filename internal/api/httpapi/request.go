@@ -24,25 +24,26 @@ import (
 
 const keyHeader = "Idempotency-Key"
 
-// quoted is a string of RFC 9651, as which the IETF's draft writes a key.
+// quoted matches a quoted string of RFC 9651, the form that the IETF draft prescribes for an idempotency key.
 var quoted = regexp.MustCompile(`^"([^"\\]|\\["\\])*"$`)
 
-// keyOf is the idempotency key of a request, bare or quoted.
+// keyOf returns the idempotency key of a request, which may be bare or quoted.
 func keyOf(h http.Header, optional bool) (string, error) {
 	key := h.Get(keyHeader)
 	switch {
 	case slices.ContainsFunc(h.Values(keyHeader), func(v string) bool { return v != key }):
 		return "", entity.Errorf(entity.Invalid, "the request has two different %s headers: send one", keyHeader)
 	case !utf8.ValidString(key):
-		// Browsers and Python send Latin-1, curl UTF-8: one key would become two.
+		// Browsers and Python send Latin-1 and curl sends UTF-8, so one key could arrive as two different
+		// ones.
 		return "", entity.Errorf(entity.Invalid, "the %s is not UTF-8: use ASCII, which all clients encode the same way", keyHeader)
 	case key == "undefined" || key == "null":
-		// All of a page's commands would be taken for retries of its first one.
+		// With this key, all commands of a page would be mistaken for retries of the first one.
 		return "", entity.Errorf(entity.Invalid, "the %s is %s, as JavaScript sends a variable without a value; if that is the key, put it in quotation marks", keyHeader, key)
 	case quoted.MatchString(key):
 		key = strings.NewReplacer(`\"`, `"`, `\\`, `\`).Replace(key[1 : len(key)-1])
 	case header.Folded(key):
-		// Taken as it is, a retry whose header was added twice would be a new command.
+		// If this value were accepted, a retry whose header was added twice would count as a new command.
 		return "", entity.Errorf(entity.Invalid, `the %[1]s repeats a value, separated by commas, as if several equal headers had been joined: `+
 			`send the key once; if the commas belong to the key, put it in quotation marks, as in %[1]s: "a, a"`, keyHeader)
 	case strings.HasPrefix(key, `"`):
@@ -54,7 +55,7 @@ func keyOf(h http.Header, optional bool) (string, error) {
 	return key, nil
 }
 
-// options are the parameters of a URL.
+// options are the query parameters of a call for one entity.
 type options struct {
 	issuedAt      *timestamppb.Timestamp
 	ifVersion     *uint64
@@ -64,7 +65,7 @@ type options struct {
 }
 
 func optionsOf(query string, allowed []string) (o options, err error) {
-	// No value here has a space, and few people encode the + of a time zone.
+	// Treat "+" literally: no value contains a space, and few clients escape the "+" of a time zone.
 	_, err = checkedParameters(strings.ReplaceAll(query, "+", "%2B"), allowed, o.set)
 	if err == nil && o.noWait && o.wait > 0 {
 		err = entity.Errorf(entity.Invalid, "the parameters wait and no_wait contradict each other: give one of them")
@@ -72,8 +73,8 @@ func optionsOf(query string, allowed []string) (o options, err error) {
 	return o, err
 }
 
-// checkedParameters refuses parameters that are not allowed: a misspelt condition must not be
-// taken for none.
+// checkedParameters parses and validates a query string. It refuses unknown parameters, so that a misspelled
+// condition is not silently ignored.
 func checkedParameters(query string, allowed []string, check func(name, text string) error) (url.Values, error) {
 	values, err := url.ParseQuery(query)
 	if err != nil {
@@ -125,7 +126,8 @@ func (o *options) set(name, text string) (err error) {
 	return nil
 }
 
-// readBody reads up to a limit. The Content-Type does not matter: curl -d calls JSON a form.
+// readBody reads a request's body up to a limit. It ignores the Content-Type, because curl -d labels JSON as
+// a form.
 func readBody(r *http.Request, limit string, maximum int) ([]byte, error) {
 	if packed := r.Header.Get("Content-Encoding"); packed != "" && packed != "identity" {
 		return nil, invalid(http.StatusUnsupportedMediaType, "the body has the Content-Encoding %.32q: send it uncompressed", packed)

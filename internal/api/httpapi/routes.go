@@ -15,13 +15,15 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// route is one call of the API. Requests and the description are served from the same table.
+// route is one call of the API for an entity. The same table of routes serves the requests and generates the
+// OpenAPI description.
 type route struct {
 	name, summary string
-	// path follows /v1/{kind}/{id}; * stands for the name of a command or query.
+	// path is the part after /v1/{kind}/{id}. In it, * is the name of a command or query.
 	method, path string
 	parameters   []string
-	// keyed: the name is a command's. body: the request holds that message.
+	// keyed is set if the path names a command, so that the request has an idempotency key. body is set if
+	// the request's body holds the named message.
 	keyed, body bool
 	serve       func(*API, http.ResponseWriter, *http.Request, *call) error
 }
@@ -37,7 +39,7 @@ func routes() []route {
 	}
 }
 
-// messages are the names that may stand in the path, and their handlers.
+// messages returns the names that can replace the * in the path, and a function that finds their handlers.
 func (rt route) messages(def *entity.Definition) (names []string, find func(string) *entity.Handler) {
 	if rt.keyed {
 		return def.Commands(), def.Command
@@ -45,7 +47,7 @@ func (rt route) messages(def *entity.Definition) (names []string, find func(stri
 	return def.Queries(), def.Query
 }
 
-// call is a request that is checked, but for its body.
+// call is a request that has been validated, except for its body.
 type call struct {
 	options
 	caller  auth.Identity
@@ -56,12 +58,12 @@ type call struct {
 
 const paths = "commands go to POST /v1/{kind}/{id}/{command}, reads to GET /v1/{kind}/{id}, with a / in an id written as %2F; GET /v1/openapi.json lists all calls"
 
-// client serves a request whose path, behind /v1/, is still escaped.
+// client serves a request of the client API. path is the part after /v1/, still escaped.
 func (a *API) client(w http.ResponseWriter, r *http.Request, path string) error {
 	if err := a.cfg.Browsers.admit(w, r); err != nil {
 		return err
 	}
-	if r.Method == http.MethodOptions { // a browser asks first, without the token
+	if r.Method == http.MethodOptions { // a CORS preflight carries no token
 		w.WriteHeader(http.StatusNoContent)
 		return nil
 	}
@@ -97,7 +99,7 @@ func (a *API) client(w http.ResponseWriter, r *http.Request, path string) error 
 	return rt.serve(a, w, r.WithContext(ctx), c)
 }
 
-// findRoute gives the route of a path and its parts: kind, id and what follows.
+// findRoute returns the route of a path, and the path's unescaped segments: the kind, the id and the rest.
 func findRoute(path string) (route, []string, bool) {
 	parts, shape := strings.Split(path, "/"), ""
 	for i, part := range parts {
@@ -120,7 +122,7 @@ func (a *API) check(r *http.Request, rt route, parts []string) (*call, error) {
 	if err != nil {
 		return nil, &statusError{http.StatusNotFound, err}
 	}
-	if r.Header.Get("If-Match") != "" { // to ignore it would execute what was meant as conditional
+	if r.Header.Get("If-Match") != "" { // ignoring it would execute a conditional request unconditionally
 		return nil, entity.Errorf(entity.Invalid, "If-Match is not used here: give the parameter if_version")
 	}
 	if c.options, err = optionsOf(r.URL.RawQuery, rt.parameters); err != nil || len(parts) == 2 {

@@ -18,9 +18,11 @@ import (
 
 const eventStream = "text/event-stream"
 
-// watch sends each batch as an event whose id is its cursor, so that a browser resumes by itself.
+// watch streams changes as server-sent events. Each event's id is its cursor, so that a browser resumes
+// automatically.
 func (a *API) watch(w http.ResponseWriter, r *http.Request, s search) error {
-	// A stream outlasts callTimeout. After that, the next write finds out that its client has left.
+	// A stream must outlive callTimeout. After that time, a disconnected client is detected only by the next
+	// write.
 	ctx, cancel := context.WithCancel(context.WithoutCancel(r.Context()))
 	defer cancel()
 	defer context.AfterFunc(r.Context(), func() {
@@ -55,7 +57,7 @@ func setStreamHeaders(h http.Header) {
 	h.Set("Content-Type", eventStream)
 	h.Set("Cache-Control", "no-store")
 	h.Set("X-Content-Type-Options", "nosniff")
-	h.Set("X-Accel-Buffering", "no") // else nginx holds events back
+	h.Set("X-Accel-Buffering", "no") // otherwise nginx buffers the events
 }
 
 func writeEvent(w io.Writer, head string, data any) error {

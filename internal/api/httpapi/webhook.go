@@ -8,17 +8,19 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// Receiver checks a webhook for the source with a name and sends its command. The answer
-// is nil, too, for one that the source ignores.
+// Receiver verifies a webhook for the named source and executes its command. It returns nil and no error for
+// a webhook that the source ignores.
 type Receiver func(ctx context.Context, source string, header http.Header, body []byte) (*writv1.SubmitResponse, error)
 
-// webhook asks for neither token nor origin: the signature is the credential.
+// webhook serves a webhook. It requires no token and no origin, because the signature authenticates the
+// request.
 func (a *API) webhook(w http.ResponseWriter, r *http.Request, receive Receiver, source string) error {
 	if r.Method != http.MethodPost {
 		w.Header().Set("Allow", http.MethodPost)
 		return invalid(http.StatusMethodNotAllowed, "webhooks go to POST /in/{source}")
 	}
-	// Anybody can send this much: a signature is checked only at the end of its body.
+	// Keep this limit low: anybody can send that much, because the signature can be checked only after the
+	// whole body.
 	const maxBytes = 1 << 20
 	body, err := readBody(r, "", maxBytes)
 	if entity.ReasonOf(err) == entity.TooLarge {
@@ -33,8 +35,8 @@ func (a *API) webhook(w http.ResponseWriter, r *http.Request, receive Receiver, 
 	}
 	answer := outcome{Executed: "no", Reason: "IGNORED"}
 	if res != nil {
-		// A rejection is a success, too: no retry would change it. What the entity says is
-		// not for the sender, a third party.
+		// A rejection also gets status 200, because no retry would change it. The reply and the rejection's
+		// text are left out, since the sender is a third party.
 		whole := outcomeOf(res)
 		answer = outcome{Executed: whole.Executed, Replayed: whole.Replayed, Rejected: whole.Rejected, Reason: whole.Reason}
 	}

@@ -14,20 +14,20 @@ import (
 )
 
 const (
-	// MaxRequestBytes is the largest request that a stream takes, bytes. A larger
-	// one would delay those after it, and one over the node's limit, which is
-	// never below 64 KiB, would make gRPC end the stream for all.
+	// MaxRequestBytes is the size of the largest request that a stream accepts. A larger request would delay
+	// the ones after it. It could also exceed the node's message limit, which is at least 64 KiB, and gRPC
+	// would then end the whole stream.
 	MaxRequestBytes = 60 << 10
-	// lifetime is for how long a stream takes commands. Proxies cut calls that last long
-	// (Envoy after 15 s), which would leave the outcomes of all commands on them unknown.
+	// lifetime is how long a stream accepts commands. Proxies end long calls (Envoy after 15 s), which would
+	// leave the outcomes of all commands on the stream unknown.
 	lifetime = 10 * time.Second
-	// proxyBytes is how much is sent on one stream through a proxy, to which the stream is
-	// one request: nginx cuts that at 1 MiB. Each command counts with framingBytes more.
+	// proxyBytes limits the bytes sent on one stream through a proxy. A proxy sees the stream as one request,
+	// and nginx ends a request at 1 MiB. Each command counts as its size plus framingBytes.
 	proxyBytes   = 1000 << 10
 	framingBytes = 64
-	// linger is how long the other side may take to end a stream that nobody waits on.
+	// linger is how long the other side may take to end a stream that has no calls left.
 	linger = time.Second
-	// The pause after a stream that was refused or broke doubles between these.
+	// After a stream was refused or broke, the pause before the next one doubles from minPause to maxPause.
 	minPause = time.Second
 	maxPause = time.Minute
 )
@@ -42,27 +42,27 @@ type Response interface {
 type Config[Req proto.Message, Resp Response] struct {
 	// Open begins a stream.
 	Open func(ctx context.Context) (grpc.ClientStream, error)
-	// Wrap makes the message for a request, which is nil for control alone.
+	// Wrap builds the stream message for a request. The request is nil for a pure control message.
 	Wrap func(req Req, tag uint64, control *writv1.StreamControl) proto.Message
-	// New makes an empty response.
+	// New returns an empty response.
 	New func() Resp
-	// Routes, if set, is given the routes that the node tells. It must not block.
+	// Routes, if set, receives the routes that the node sends. It must not block.
 	Routes func(*writv1.Routes)
 }
 
-// Client keeps at most one stream that takes commands. It is safe for concurrent use.
+// Client sends commands on at most one stream at a time. It is safe for concurrent use.
 type Client[Req proto.Message, Resp Response] struct {
 	cfg     Config[Req, Resp]
-	current atomic.Pointer[stream[Req, Resp]] // the latest one that the node has accepted
+	current atomic.Pointer[stream[Req, Resp]] // the latest stream that the node has accepted
 	streams sync.WaitGroup
 
 	mu     sync.Mutex
-	next   time.Time // no stream is opened before
+	next   time.Time // the earliest time to open the next stream
 	delays backoff.ExponentialBackOff
 	closed bool
 }
 
-// New makes a client without a stream.
+// New returns a client that has no stream yet.
 func New[Req proto.Message, Resp Response](cfg Config[Req, Resp]) *Client[Req, Resp] {
 	return &Client[Req, Resp]{cfg: cfg, delays: backoff.ExponentialBackOff{InitialInterval: minPause, Multiplier: 2, MaxInterval: maxPause}}
 }
@@ -71,14 +71,14 @@ func New[Req proto.Message, Resp Response](cfg Config[Req, Resp]) *Client[Req, R
 type SendStatus int
 
 const (
-	// Declined means that the request has not left this process: make a unary call.
+	// Declined means that the request has not left this process, so the caller should make a unary call.
 	Declined SendStatus = iota
-	// Sent means that the node may have the request, also if the call failed.
+	// Sent means that the node may have received the request, even if the call failed.
 	Sent
 )
 
-// Call sends a request and waits for its answer. The error is a gRPC status: that of ctx,
-// or UNAVAILABLE if the stream broke. The request is not read after Call has returned.
+// Call sends a request and waits for its response. Its error is a gRPC status, which reflects the end of ctx
+// or is UNAVAILABLE if the stream broke. Call does not use the request after it returns.
 func (c *Client[Req, Resp]) Call(ctx context.Context, req Req) (resp Resp, sendStatus SendStatus, err error) {
 	s, size := c.current.Load(), proto.Size(req)
 	if s == nil || ctx.Err() != nil || size > MaxRequestBytes {
@@ -91,26 +91,27 @@ func (c *Client[Req, Resp]) Call(ctx context.Context, req Req) (resp Resp, sendS
 	return s.call(ctx, req)
 }
 
-// Replace retires the current stream, if there is one, and makes the next one due.
+// Replace retires the current stream, if there is one, and lets Prepare open the next one at once.
 func (c *Client[Req, Resp]) Replace() {
 	if s := c.current.Load(); s != nil {
 		c.replace(s)
 	}
 }
 
-// replace retires a stream before its time, and makes the next one due.
+// replace retires a stream early, and lets Prepare open the next one at once.
 func (c *Client[Req, Resp]) replace(s *stream[Req, Resp]) {
 	c.mu.Lock()
 	if c.current.CompareAndSwap(s, nil) {
 		c.next = time.Time{}
 	}
 	c.mu.Unlock()
-	// Last: an idle stream ends at once, and run would clear current without making the next one due.
+	// Retire the stream last. An idle stream ends at once, and run would then clear current before next is
+	// reset.
 	s.retire()
 }
 
-// Prepare opens a stream in the background, if one is due. Call it when a unary call has
-// been answered: then there is a node, and a need.
+// Prepare opens a stream in the background, if one is due. Call it after a unary call has succeeded, which
+// shows that the node is reachable and that there is traffic.
 func (c *Client[Req, Resp]) Prepare() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -126,7 +127,7 @@ func (c *Client[Req, Resp]) run() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !c.current.CompareAndSwap(s, nil) && c.current.Load() != nil {
-		return // its successor works
+		return // a newer stream is already in use
 	}
 	if orderly {
 		c.delays.Reset()

@@ -15,9 +15,9 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// stream is one gRPC stream with a reader and a writer. Callers never touch the
-// connection, so a node that does not read keeps none of them beyond its deadline; and
-// the reader never waits for a caller.
+// stream is one gRPC stream with a reader and a writer goroutine. Callers never write to the connection
+// themselves, so a node that stops reading cannot block them beyond their deadlines. The reader never waits
+// for a caller.
 type stream[Req proto.Message, Resp Response] struct {
 	cfg    *Config[Req, Resp]
 	wire   grpc.ClientStream
@@ -26,22 +26,22 @@ type stream[Req proto.Message, Resp Response] struct {
 
 	mu   sync.Mutex
 	work sync.Cond // wakes the writer
-	// waiting are the calls that somebody waits for, at most window. Whoever takes a
-	// call out decides its result.
+	// waiting holds the calls in progress by tag, at most window of them. The goroutine that removes a call
+	// sets its result.
 	waiting map[uint64]*call[Resp]
 	window  int
 	// queue[head:] is what the writer has yet to send.
 	queue []*call[Resp]
 	head  int
-	// retired: no call is added, and the stream ends once none waits.
+	// retired is set once the stream accepts no more calls. It ends when the last call has finished.
 	retired bool
-	// finish ends the stream, whatever the other side does.
+	// finish ends the stream after linger, even if the other side does not.
 	finish func()
 }
 
-// call is a message on its way. Its fields are guarded by stream.mu until done is closed.
+// call is one message and its result. Its fields are guarded by stream.mu until done is closed.
 type call[Resp any] struct {
-	// message is nil once the writer has taken it, or it was withdrawn.
+	// message is nil once the writer has taken it, or the call was withdrawn.
 	message any
 	// sendStatus becomes Sent before the first byte is written, and never after a withdrawal.
 	sendStatus SendStatus
@@ -56,8 +56,8 @@ func newStream[Req proto.Message, Resp Response](cfg *Config[Req, Resp]) *stream
 	return s
 }
 
-// run is the life of the stream. It reports whether the node has accepted the stream, and
-// it has not ended before its time.
+// run opens the stream and reads it until it ends. It reports whether the node accepted the stream and it
+// ended without breaking a call.
 func (s *stream[Req, Resp]) run(accepted func()) (orderly bool) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var writer sync.WaitGroup
@@ -85,7 +85,8 @@ func (s *stream[Req, Resp]) run(accepted func()) (orderly bool) {
 	}
 }
 
-// greet opens the stream. A node that shares none answers hello as a malformed command.
+// greet opens the stream and reports whether the node accepts it. A node that does not support shared streams
+// refuses the hello as a malformed command.
 func (s *stream[Req, Resp]) greet(ctx context.Context) bool {
 	var err error
 	if s.wire, err = s.cfg.Open(ctx); err != nil {
@@ -96,7 +97,7 @@ func (s *stream[Req, Resp]) greet(ctx context.Context) bool {
 		return false
 	}
 	s.budget.Store(math.MaxInt64)
-	// Proxies add these headers, and a node sends none of them.
+	// These headers reveal a proxy, because a node sends none of them.
 	if header, _ := s.wire.Header(); len(header["server"])+len(header["date"])+len(header["via"]) > 0 {
 		s.budget.Store(proxyBytes)
 	}
@@ -127,7 +128,7 @@ func (s *stream[Req, Resp]) call(ctx context.Context, req Req) (none Resp, _ Sen
 			return none, Declined, nil
 		}
 	}
-	// Encoded here: in the writer, a request that cannot be encoded would end the stream.
+	// Encode the message here. In the writer, an encoding error would end the whole stream.
 	message := new(grpc.PreparedMsg)
 	c := &call[Resp]{message: message, done: make(chan struct{})}
 	if message.Encode(s.wire, s.cfg.Wrap(req, tag, control)) != nil || !s.add(tag, c) {
@@ -155,7 +156,7 @@ func (s *stream[Req, Resp]) add(tag uint64, c *call[Resp]) bool {
 	return true
 }
 
-// abandon ends a call, unless it has its result, and tells the node if that may have it.
+// abandon ends a call that has no result yet. If the request was sent, it tells the node to cancel it.
 func (s *stream[Req, Resp]) abandon(tag uint64, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -166,13 +167,13 @@ func (s *stream[Req, Resp]) abandon(tag uint64, err error) {
 	s.settle(tag, none, err)
 }
 
-// enqueue needs s.mu.
+// enqueue passes a call to the writer. The caller holds s.mu.
 func (s *stream[Req, Resp]) enqueue(c *call[Resp]) {
 	s.queue = append(s.queue, c)
 	s.work.Signal()
 }
 
-// settle gives a call its result, and withdraws it if it is not sent yet. It needs s.mu.
+// settle sets a call's result, and withdraws the call if it is not sent yet. The caller holds s.mu.
 func (s *stream[Req, Resp]) settle(tag uint64, resp Resp, err error) {
 	if c := s.waiting[tag]; c != nil {
 		delete(s.waiting, tag)
@@ -198,8 +199,8 @@ func (s *stream[Req, Resp]) endIfDrained() {
 	}
 }
 
-// fail ends all calls. It does not pass on the stream's own status, which could
-// claim "not executed" for a command that was executed.
+// fail ends all calls with UNAVAILABLE. It does not pass on the stream's own status, which could claim "not
+// executed" for a command that was executed.
 func (s *stream[Req, Resp]) fail(cause error) (orderly bool) {
 	err := status.Error(codes.Unavailable, "the stream ended before the answer: "+status.Convert(cause).Message())
 	s.mu.Lock()
@@ -217,13 +218,13 @@ func (s *stream[Req, Resp]) fail(cause error) (orderly bool) {
 func (s *stream[Req, Resp]) write() {
 	for message := s.take(); message != nil; message = s.take() {
 		if s.wire.SendMsg(message) != nil {
-			return // the reader learns why
+			return // the reader receives the error
 		}
 	}
 	_ = s.wire.CloseSend() // never fails
 }
 
-// take waits for the next message; nil: there will be none.
+// take waits for the next message to send. It returns nil when there will be no more.
 func (s *stream[Req, Resp]) take() (message any) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

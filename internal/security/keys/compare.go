@@ -9,14 +9,15 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// How a node uses TLS.
+// These values of NodeKeys.tls say how a node uses TLS.
 const (
 	off      = "off"
 	optional = "optional"
 	required = "required"
 )
 
-// compare judges what the nodes have said. Those that have not answered have only a problem.
+// compare finds the differences and problems in the nodes' reports. A node that did not answer is listed as a
+// problem and left out of the comparison.
 func compare(nodes []*nodev1.NodeKeys) *nodev1.KeysResponse {
 	type keys = *nodev1.NodeKeys
 	res := &nodev1.KeysResponse{Nodes: nodes}

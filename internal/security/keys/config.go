@@ -10,29 +10,30 @@ import (
 	"strings"
 )
 
-// DefaultNodeName is the DNS name that makes a certificate a node's.
+// DefaultNodeName is the DNS name that a certificate must have to identify a node.
 const DefaultNodeName = "writ-node"
 
-// TLS names the files, in PEM, with which a node secures all its TCP ports but that of gossip.
+// TLS names the PEM files with which a node secures all its TCP ports except the gossip port.
 type TLS struct {
 	Cert, Key, CA string
-	// NodeName is DefaultNodeName if empty.
+	// NodeName is the DNS name in nodes' certificates. It defaults to DefaultNodeName.
 	NodeName string
-	// Optional also takes and makes plain connections, while a cluster changes over.
+	// Optional also allows connections without TLS, in both directions, while a cluster migrates to TLS.
 	Optional bool
 }
 
-// Config says where a node's keys are. Everything may be left out.
+// Config says where a node's keys are. All fields are optional.
 type Config struct {
 	TLS TLS
-	// GossipKey stands for the content of a GossipKeyFile that never changes.
+	// GossipKey holds the gossip keys themselves. Unlike those in GossipKeyFile, they cannot change while the
+	// node runs.
 	GossipKey, GossipKeyFile string
 	Tokens                   string
 	// Listeners are the node's TCP addresses for callers and other nodes, as configured.
 	Listeners []string
 }
 
-// exposure warns if other machines can reach a node that lacks tokens or TLS.
+// exposure returns warnings if other machines can reach a node that lacks tokens or TLS.
 func (c Config) exposure() (warnings []string) {
 	exposed := strings.Join(slices.DeleteFunc(slices.Clone(c.Listeners), isLoopback), ", ")
 	if exposed == "" {
@@ -54,7 +55,7 @@ func isLoopback(address string) bool {
 	return strings.EqualFold(host, "localhost") || net.ParseIP(host).IsLoopback()
 }
 
-// Validate names everything that is wrong with the settings. It reads no file.
+// Validate returns all errors in the settings. It reads no file.
 func (c Config) Validate() error {
 	var errs []error
 	if t := c.TLS; t != (TLS{}) && (t.Cert == "" || t.Key == "" || t.CA == "") {
@@ -82,10 +83,11 @@ func (c Config) checkPlainGossip() error {
 	return nil
 }
 
-// none stands among the gossip keys for plain text, while a cluster gets its first key.
+// none is the line in a list of gossip keys that allows unencrypted gossip, while a cluster gets its first
+// key.
 const none = "none"
 
-// parseRing reads gossip keys, one on each line; none becomes nil. Errors never quote a key.
+// parseRing parses gossip keys, one per line. The line "none" becomes a nil key. Errors never quote a key.
 func parseRing(text string) (ring [][]byte, err error) {
 	for i, line := range strings.Split(strings.ReplaceAll(text, "\ufeff", ""), "\n") {
 		line, _, _ = strings.Cut(line, "#")
@@ -113,12 +115,13 @@ func holds(ring [][]byte, key []byte) bool {
 	return slices.ContainsFunc(ring, func(k []byte) bool { return bytes.Equal(k, key) })
 }
 
-// plainAt is 0 if plain text is sent, 1 if it is only taken, and else -1.
+// plainAt returns 0 if the node sends unencrypted gossip, 1 if it only accepts it, and -1 otherwise.
 func plainAt(ring [][]byte) int {
 	return min(1, slices.IndexFunc(ring, func(key []byte) bool { return key == nil }))
 }
 
-// checkStep refuses a change that would cut a running node off, as a line that is half written can.
+// checkStep refuses a change of the gossip keys that would cut a running node off, such as a half-written
+// first line.
 func checkStep(from, to [][]byte) error {
 	switch {
 	case plainAt(from) != plainAt(to):

@@ -9,21 +9,22 @@ import (
 	"time"
 )
 
-// settle is how long changed files must stay as they are: somebody may be writing them.
+// settle is how long changed files must stay unchanged before they are used, because they may still be being
+// written.
 const settle = 50 * time.Millisecond
 
-// files are used together or not at all.
+// files is a group of files that are loaded together or not at all.
 type files struct {
 	what  string
 	paths []string
 	use   func(contents [][]byte) error
 
 	used    [][]byte
-	problem error // of the last look
+	problem error // the error of the last check
 }
 
-// look uses the files if they have changed. Those that were refused are tried again: a
-// certificate may have become valid.
+// look loads the files if they have changed. It also retries files that were refused, because a certificate
+// may have become valid since.
 func (f *files) look() (changed bool, err error) {
 	contents, err := f.read()
 	if err == nil && slices.EqualFunc(contents, f.used, bytes.Equal) {
@@ -47,7 +48,7 @@ func (f *files) look() (changed bool, err error) {
 
 func (f *files) read() (contents [][]byte, err error) {
 	for i, path := range f.paths {
-		// A pipe, as in --tokens <(…), can be read only once; a second try may hang.
+		// A pipe, as in --tokens <(…), can be read only once, and a second read may hang.
 		if info, err := os.Stat(path); err == nil && info.Mode()&os.ModeNamedPipe != 0 && f.used != nil {
 			contents = append(contents, f.used[i])
 			continue

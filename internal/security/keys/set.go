@@ -12,7 +12,7 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// Set is what one node uses. It is safe for concurrent use.
+// Set holds the certificates, gossip keys and tokens that one node uses. It is safe for concurrent use.
 type Set struct {
 	Credentials *auth.Credentials
 	Secret      *auth.NodeSecret // nil without a gossip key
@@ -21,22 +21,22 @@ type Set struct {
 	cfg     Config
 	log     *slog.Logger
 	renewed func(ring [][]byte)
-	changed chan struct{} // one slot
+	changed chan struct{} // has capacity 1; signalled when files change
 
 	mu    sync.Mutex
 	files []*files
 	ring  [][]byte
 }
 
-// What files hold.
+// These are the names of the groups of files in messages.
 const (
 	certificates = "certificates"
 	gossipKeys   = "gossip keys"
 	tokenTable   = "token table"
 )
 
-// Open reads the files. Renewed is called, with the gossip keys, after these or the
-// certificates have changed: connections that were made with the old ones are to be replaced.
+// Open loads the files. The set calls renewed with the gossip keys whenever they or the certificates change,
+// so that the caller can replace the connections that use the old ones.
 func Open(cfg Config, renewed func(ring [][]byte), log *slog.Logger) (*Set, error) {
 	s := &Set{Credentials: auth.OpenCredentials(), cfg: cfg, log: log, renewed: renewed, changed: make(chan struct{}, 1)}
 	var errs []error
@@ -94,14 +94,15 @@ func (s *Set) useTokens(contents [][]byte) error {
 	return nil
 }
 
-// Ring are the gossip keys, the one in use first; nil among them stands for plain text.
+// Ring returns the gossip keys, the active one first. A nil key means unencrypted gossip.
 func (s *Set) Ring() [][]byte {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.ring
 }
 
-// Reload uses the files that have changed, and says which cannot be used. The log says so once.
+// Reload loads the files that have changed, and returns an error for those that cannot be used. It logs each
+// such error only once.
 func (s *Set) Reload() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -128,7 +129,7 @@ func (s *Set) Reload() error {
 	return errors.Join(errs...)
 }
 
-// Describe tells what is in use.
+// Describe returns the fingerprints, warnings and problems of the set.
 func (s *Set) Describe() *nodev1.NodeKeys {
 	s.mu.Lock()
 	defer s.mu.Unlock()

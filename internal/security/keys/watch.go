@@ -16,25 +16,25 @@ const (
 	pollInterval    = 2 * time.Second
 	compareInterval = 15 * time.Second
 	answerWithin    = 3 * time.Second
-	// hangUpPause lies before the end of each distrusted connection: Raft takes the end of all
-	// connections of a node for its death.
+	// hangUpPause is the delay before closing each untrusted connection. Closing all connections of a peer at
+	// once would make Raft treat it as dead.
 	hangUpPause = 250 * time.Millisecond
 )
 
-// Cluster is all nodes, this one too.
+// Cluster gives access to the keys of all nodes, including this one.
 type Cluster interface {
 	Names() []string
 	KeysOf(ctx context.Context, node string) (*nodev1.NodeKeys, error)
 }
 
-// Watch looks after a [Set]. It is safe for concurrent use.
+// Watch reloads a [Set] and compares it with those of the other nodes. It is safe for concurrent use.
 type Watch struct {
 	set     *Set
 	cluster Cluster
 	last    atomic.Pointer[nodev1.KeysResponse]
 }
 
-// NewWatch registers the metrics.
+// NewWatch returns a watch and registers its metrics.
 func NewWatch(set *Set, cluster Cluster, metrics prometheus.Registerer) *Watch {
 	w := &Watch{set: set, cluster: cluster}
 	gauge := func(name, help string, value func() int64) {
@@ -55,16 +55,16 @@ func NewWatch(set *Set, cluster Cluster, metrics prometheus.Registerer) *Watch {
 	return w
 }
 
-// Run keeps the set as its files say, until the context ends.
+// Run reloads the set and compares it periodically, until the context ends.
 func (w *Watch) Run(ctx context.Context) {
 	if w.set.Secret == nil && w.set.Network == nil {
 		return
 	}
 	var looking sync.WaitGroup
 	defer looking.Wait()
-	looking.Go(func() { // by itself: a node that hangs must not delay the end of a token
+	looking.Go(func() { // in its own goroutine, so that a hanging peer cannot delay the removal of a token
 		for pause(ctx, pollInterval, nil) {
-			_ = w.set.Reload() // it logs
+			_ = w.set.Reload() // Reload logs its errors
 		}
 	})
 	for pause(ctx, compareInterval, w.set.changed) {
@@ -87,7 +87,7 @@ func pause(ctx context.Context, d time.Duration, wake <-chan struct{}) bool {
 	return ctx.Err() == nil
 }
 
-// Compare asks all nodes. The answer must not be changed.
+// Compare fetches the keys of all nodes and compares them. The caller must not change the result.
 func (w *Watch) Compare(ctx context.Context) *nodev1.KeysResponse {
 	asking, cancel := context.WithTimeout(ctx, answerWithin)
 	defer cancel()
@@ -105,13 +105,13 @@ func (w *Watch) Compare(ctx context.Context) *nodev1.KeysResponse {
 	}
 	wg.Wait()
 	res := compare(nodes)
-	if ctx.Err() == nil && (w.set.Secret != nil || w.set.Network != nil) { // else nothing would renew it
+	if ctx.Err() == nil && (w.set.Secret != nil || w.set.Network != nil) { // without keys Run does not compare, so a stored result would go stale
 		w.last.Store(res)
 	}
 	return res
 }
 
-// Remarks are what the last comparison has found.
+// Remarks returns the problems and unfinished changes that the last comparison found.
 func (w *Watch) Remarks() []string {
 	last := w.last.Load()
 	return slices.Concat(last.GetProblems(), last.GetUnfinished())

@@ -18,11 +18,11 @@ import (
 type Summary struct {
 	Certificate, Issuer string
 	Authorities         []string
-	// Expires is when the first certificate from the node's up to its authority's does.
+	// Expires is the earliest expiry in the chain from the node's certificate to its authority.
 	Expires time.Time
 }
 
-// certificates are immutable.
+// certificates is one immutable set of a node's certificate and its trusted authorities.
 type certificates struct {
 	Summary
 	nodeName string
@@ -30,7 +30,8 @@ type certificates struct {
 	roots    *x509.CertPool
 }
 
-// parse refuses what other nodes with the same authorities would refuse.
+// parse parses a node's PEM files. It refuses a certificate that other nodes with the same authorities would
+// refuse.
 func parse(nodeName string, certificate, key, authorities []byte) (*certificates, error) {
 	c := &certificates{nodeName: nodeName, roots: x509.NewCertPool()}
 	roots, err := parsePEM(authorities)
@@ -65,8 +66,8 @@ func expiry(chain []*x509.Certificate) time.Time {
 
 func unmarked(text []byte) []byte { return bytes.ReplaceAll(text, []byte("\ufeff"), nil) }
 
-// parsePEM passes nothing over, as the library would: a file that is half written must not
-// count as one with fewer authorities.
+// parsePEM parses all certificates in a file. Unlike the standard library, it refuses malformed blocks, so
+// that a half-written file is not mistaken for one with fewer authorities.
 func parsePEM(text []byte) (all []*x509.Certificate, err error) {
 	begun := bytes.Count(text, []byte("-----BEGIN"))
 	block, rest := pem.Decode(unmarked(text))
@@ -90,9 +91,10 @@ func parsePEM(text []byte) (all []*x509.Certificate, err error) {
 	return all, nil
 }
 
-// verify refuses all but the certificate of a node. It returns the chain that lasts longest.
+// verify checks that a certificate is a node's. It returns the valid chain that expires last.
 func (c *certificates) verify(shown []*x509.Certificate) ([]*x509.Certificate, error) {
-	// Letter by letter: a wildcard, issued for something else, makes no node.
+	// Compare the name exactly, because a wildcard certificate that was issued for another purpose must not
+	// count as a node's.
 	if len(shown) == 0 || !slices.ContainsFunc(shown[0].DNSNames, func(name string) bool { return strings.EqualFold(name, c.nodeName) }) {
 		return nil, fmt.Errorf("a node's certificate must have the DNS name %q (--tls-node-name) among its subject alternative names", c.nodeName)
 	}
@@ -107,7 +109,7 @@ func (c *certificates) verify(shown []*x509.Certificate) ([]*x509.Certificate, e
 	return slices.MaxFunc(chains, func(a, b []*x509.Certificate) int { return expiry(a).Compare(expiry(b)) }), nil
 }
 
-// Fingerprint names a certificate or a random key for people: the start of its SHA-256.
+// Fingerprint returns a short name for a certificate or a random key: the start of its SHA-256.
 func Fingerprint(raw []byte) string {
 	sum := sha256.Sum256(raw)
 	return hex.EncodeToString(sum[:4])

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// Port says who calls at a port.
+// Port identifies one of a node's ports, which determines who may connect.
 type Port int
 
 // The ports of a node.
@@ -21,17 +21,17 @@ const (
 )
 
 const (
-	// handshakeRecord is the first byte of TLS.
+	// handshakeRecord is the first byte of a TLS handshake.
 	handshakeRecord = 0x16
-	// goAway is a frame of HTTP/2 with the code INADEQUATE_SECURITY. No settings go before it,
-	// upon which a client would send its token.
+	// goAway is an HTTP/2 GOAWAY frame with the code INADEQUATE_SECURITY. It is sent without a SETTINGS
+	// frame, because a client would send its token after receiving one.
 	goAway = "\x00\x00\x17\x07\x00\x00\x00\x00\x00" + "\x00\x00\x00\x00\x00\x00\x00\x0c" + "TLS is required"
 )
 
 var errPlain = errors.New("the caller does not speak TLS")
 
-// Listen secures a port. The handshake is part of a connection's first read or write, under
-// its server's deadline: a silent caller holds up nobody else.
+// Listen wraps a listener with TLS. The handshake runs during a connection's first read or write, under its
+// server's deadline, so a silent caller does not block Accept.
 func (n *Network) Listen(l net.Listener, port Port) net.Listener {
 	if n == nil {
 		return l
@@ -59,10 +59,10 @@ func (l listener) Accept() (net.Conn, error) {
 type conn struct {
 	net.Conn  // TCP
 	network   *Network
-	handshake func() error // nil if it was dialled
+	handshake func() error // nil for a connection that this node dialed
 	closed    bool         // guarded by Network.mu
 
-	// Set by the handshake.
+	// The handshake sets these fields.
 	wire   net.Conn
 	issuer string // the authority of the other end, if that is a node
 }
@@ -88,7 +88,7 @@ func (c *conn) accept(port Port) error {
 		if port == GRPC {
 			_ = c.SetDeadline(time.Now().Add(time.Second))
 			_, _ = io.WriteString(c.Conn, goAway)
-			_, _ = io.CopyN(io.Discard, c.Conn, 4<<10) // to close with bytes unread could take the frame back
+			_, _ = io.CopyN(io.Discard, c.Conn, 4<<10) // closing with unread bytes could reset the connection before the frame arrives
 		}
 		return errPlain
 	}
@@ -100,7 +100,7 @@ func (c *conn) serverConfig(port Port, called string) *tls.Config {
 	certificates := c.network.current.Load()
 	config := &tls.Config{
 		MinVersion: tls.VersionTLS12, Certificates: []tls.Certificate{certificates.own}, NextProtos: []string{"h2"},
-		SessionTicketsDisabled: true, // a session would outlive its certificate
+		SessionTicketsDisabled: true, // a resumed session would outlive its certificate
 	}
 	switch {
 	case port == HTTP:
@@ -108,8 +108,8 @@ func (c *conn) serverConfig(port Port, called string) *tls.Config {
 	case port == Raft, strings.EqualFold(called, certificates.nodeName):
 		config.ClientAuth = tls.RequestClientCert
 		config.VerifyConnection = func(state tls.ConnectionState) error {
-			// Clients of gRPC name their protocol, and nodes do not. A node must fail here, where
-			// it dials again, and not stay connected as a client.
+			// gRPC clients negotiate a protocol with ALPN, and nodes do not. A node with a bad certificate
+			// must fail the handshake, so that it dials again instead of staying connected as a client.
 			if err := c.meet(certificates, state); port == Raft || state.NegotiatedProtocol == "" {
 				return err
 			}
@@ -119,7 +119,7 @@ func (c *conn) serverConfig(port Port, called string) *tls.Config {
 	return config
 }
 
-// meet notes that the other end is a node, or says why it is none.
+// meet verifies that the peer is a node, and records its certificate's authority.
 func (c *conn) meet(certificates *certificates, state tls.ConnectionState) error {
 	chain, err := certificates.verify(state.PeerCertificates)
 	if err == nil {
@@ -149,13 +149,14 @@ func (c *conn) Write(b []byte) (int, error) {
 	return c.wire.Write(b)
 }
 
-// Close sends no last word, for which it would have to wait if the other end hangs.
+// Close closes the TCP connection without a TLS close_notify, which could block if the peer hangs.
 func (c *conn) Close() error {
 	c.network.forget(c)
 	return c.Conn.Close()
 }
 
-// RemoteAddr leads back to the connection: it is all that gRPC tells a handler of it.
+// RemoteAddr returns an address from which [IsClient] can recover the connection. gRPC gives a handler the
+// address, but not the connection.
 func (c *conn) RemoteAddr() net.Addr { return remote{c.Conn.RemoteAddr(), c} }
 
 type remote struct {
@@ -163,7 +164,7 @@ type remote struct {
 	conn *conn
 }
 
-// IsClient reports whether a caller has come by TLS, and without the certificate of a node.
+// IsClient reports whether a caller has connected over TLS without a node's certificate.
 func IsClient(caller net.Addr) bool {
 	r, ok := caller.(remote)
 	if !ok {
@@ -173,7 +174,7 @@ func IsClient(caller net.Addr) bool {
 	return secure && r.conn.issuer == ""
 }
 
-// unread gives back what was read ahead.
+// unread is a connection that first returns the bytes that were read ahead.
 type unread struct {
 	net.Conn
 	ahead []byte

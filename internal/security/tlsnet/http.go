@@ -10,8 +10,8 @@ import (
 
 type connKey struct{}
 
-// Guard has the server of an [HTTP] port refuse plain requests, but for the paths of probes,
-// which know no authority and carry no secret.
+// Guard makes the server of an [HTTP] port refuse requests without TLS. It exempts the paths of health
+// probes, which carry no secret and often cannot verify the certificate.
 func (n *Network) Guard(server *http.Server, probes ...string) {
 	if n == nil {
 		return
@@ -27,7 +27,7 @@ func (n *Network) Guard(server *http.Server, probes ...string) {
 			w.Header().Set("Connection", "close")
 		case n.optional:
 			n.track(c)
-		default: // no redirect, with which a caller would never notice that its token travels openly
+		default: // do not redirect, or the caller would never notice that it sent its token unencrypted
 			w.Header().Set("Connection", "close")
 			http.Error(w, "this node requires TLS: use https://", http.StatusBadRequest)
 			return

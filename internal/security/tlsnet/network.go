@@ -16,23 +16,24 @@ import (
 	"writ/internal/platform/socket"
 )
 
-// Network makes the connections of one node. It is safe for concurrent use. A nil Network
-// listens and dials in plain text.
+// Network opens and accepts the connections of one node. It is safe for concurrent use. A nil Network listens
+// and dials without TLS.
 type Network struct {
 	nodeName string
 	optional bool
 	current  atomic.Pointer[certificates]
 
 	mu   sync.Mutex
-	open map[*conn]bool // the plain connections, and those with nodes
+	open map[*conn]bool // the connections without TLS, and those with other nodes
 }
 
-// New makes a network, which must [Network.Use] certificates before anything else.
+// New returns a network. Call [Network.Use] before any other method.
 func New(nodeName string, optional bool) *Network {
 	return &Network{nodeName: nodeName, optional: optional, open: map[*conn]bool{}}
 }
 
-// Use takes three files in PEM for all new connections. After an error the old ones stay.
+// Use sets the PEM certificate, key and authorities for all new connections. After an error the previous ones
+// stay in use.
 func (n *Network) Use(certificate, key, authorities []byte) error {
 	c, err := parse(n.nodeName, certificate, key, authorities)
 	if err == nil {
@@ -76,8 +77,9 @@ func (n *Network) Dial(ctx context.Context, address string) (net.Conn, error) {
 	return c, nil
 }
 
-// speaksPlain reports whether a node without TLS could have answered a handshake like this. A
-// closed connection proves nothing, and a refused certificate is no reason to do without.
+// speaksPlain reports whether a handshake error could come from a node without TLS. A closed connection only
+// makes that possible. A refused certificate never counts, because it is no reason to fall back to plain
+// text.
 func speaksPlain(err error) bool {
 	_, other := errors.AsType[tls.RecordHeaderError](err)
 	return other || errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET)
@@ -104,13 +106,13 @@ func (n *Network) connections() []*conn {
 	return slices.Collect(maps.Keys(n.open))
 }
 
-// Plain counts the open connections that are served or used without TLS.
+// Plain returns the number of open connections that are in use without TLS.
 func (n *Network) Plain() int {
 	return len(slices.DeleteFunc(n.connections(), func(c *conn) bool { return c.issuer != "" }))
 }
 
-// Distrusted are the connections with nodes whose authority has been removed since they were
-// made. Expiry alone ends no connection: it would stop a cluster that still works.
+// Distrusted returns the connections to nodes whose authority has since been removed. It ignores expired
+// certificates, because closing those connections would stop a cluster that still works.
 func (n *Network) Distrusted() (all []io.Closer) {
 	certificates := n.current.Load()
 	for _, c := range n.connections() {

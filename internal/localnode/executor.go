@@ -15,7 +15,8 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// Searchable is this node's replica of a shard as the catalog sees it.
+// Searchable returns this node's replica of a shard for catalog queries, or the zero value if it cannot
+// answer them.
 func (n *Node) Searchable(shard uint32) (none query.Replica) {
 	p := n.Parts()
 	if p == nil {
@@ -29,15 +30,15 @@ func (n *Node) Searchable(shard uint32) (none query.Replica) {
 		return query.Replica{Store: r.Store(), Leadership: leadership}
 	}
 	st := r.Status()
-	// One that is being filled hears its leader, and would call an empty list fresh.
+	// A replica that is still catching up has recent contact with its leader, so its incomplete lists would
+	// look fresh.
 	if ready, _ := r.Ready(); st.State != replica.Serving || st.AppliedIndex == 0 || !ready && st.Leader != "" {
 		return none
 	}
 	return query.Replica{Store: r.Store(), Age: max(0, time.Since(st.Contact)), Leaderless: st.Leader == ""}
 }
 
-// Executor is this node's runtime for the gateway; before the cluster is
-// formed it answers that nothing was executed.
+// Executor passes routed calls to this node's runtime. Before the cluster is formed, it returns NOT_EXECUTED.
 type Executor struct{ node *Node }
 
 // Executor returns the route.Executor of this node.
@@ -51,7 +52,7 @@ func (h Executor) Execute(ctx context.Context, req *nodev1.ForwardRequest) (*nod
 	}
 	if read := req.GetRead(); read.GetConsistency() == writv1.Consistency_STALE {
 		res, err := p.Runtime.ReadStale(req.GetShard(), req.GetTenant(), read)
-		if h.node.Table.Sealed(req.GetShard()) { // its file will never change again
+		if h.node.Table.Sealed(req.GetShard()) { // a sealed shard's data would stay stale forever
 			err = shardmap.ErrSealed(req.GetShard())
 		}
 		if err != nil {
@@ -72,8 +73,8 @@ func (h Executor) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequ
 	return h.redirected(req.GetShard(), p.Runtime.DeliverBatch(ctx, req, answered))
 }
 
-// redirected names the leader in a refusal if it is another node, or says that the shard has split:
-// the caller's table may be older than this node's.
+// redirected adds the current leader to a NOT_EXECUTED error, or replaces the error if the shard has split.
+// The caller's routing table may be older than this node's.
 func (h Executor) redirected(shard uint32, err error) error {
 	refused, ok := errors.AsType[*entity.Error](err)
 	if !ok || refused.Reason != entity.NotExecuted {
@@ -86,7 +87,7 @@ func (h Executor) redirected(shard uint32, err error) error {
 	if leader == "" || leader == h.node.ID {
 		return err
 	}
-	named := *refused // answers may be shared
+	named := *refused // copy it, because several callers may share the error
 	named.Details = maps.Clone(refused.Details)
 	return named.With("leader", leader).With("term", strconv.FormatUint(term, 10))
 }
