@@ -2,22 +2,22 @@ package actors
 
 import "math"
 
-// An entity whose events cannot be delivered stays active, with its relay, to retry them. While a
-// destination is down there may be far more of those than fit into memory. Their events are safe in
-// the store, so they then take turns: the shard actor evicts some, and takeover finds them again.
+// An entity whose events cannot be delivered stays in memory, with its relay, to retry them. While a
+// destination is down, there may be far more such entities than fit into memory. Their events are safe in the
+// store, so the entities take turns: the shard actor evicts some of them, and the takeover finds them again
+// later.
 
 const (
-	// sendingBytes is about the heap that an activation takes with a relay and one lane.
+	// sendingBytes is the approximate heap size of an activation that has a relay and one lane.
 	sendingBytes = 4096
 	// minBacklog is the number of entities per shard that retry even when memory is exhausted.
 	minBacklog = 128
-	// turnTicks is how long an entity may try before it has to yield to
-	// another.
+	// turnTicks is the number of ticks for which an entity may retry before it must yield to another.
 	turnTicks = 3
 )
 
-// maxBacklog is the number of entities that may stay in memory only to send their events. They get
-// twice the memory of idle ones.
+// maxBacklog returns the number of entities that may stay in memory only to send their events. Together they
+// may use twice as much memory as the idle entities.
 func (s *shardActor) maxBacklog() int {
 	if s.rt.cfg.IdleBytes == nil {
 		return math.MaxInt
@@ -25,8 +25,8 @@ func (s *shardActor) maxBacklog() int {
 	return int(max(minBacklog, s.idleBytes()/(sendingBytes/2)))
 }
 
-// rotateBacklog is called with every tick. If too many entities wait for their destinations, or
-// others wait in the store, it evicts those that have had their turn.
+// rotateBacklog evicts the entities that have had their turn at retrying, if too many entities are waiting
+// for their destinations. It runs at every tick.
 func (s *shardActor) rotateBacklog() {
 	limit := s.maxBacklog()
 	if len(s.entries) < limit && s.takeover.resumed == 0 {

@@ -7,18 +7,15 @@ import (
 	"writ/actors/entity"
 )
 
-// crowded holds the entities of a shard that were at their limit of calls when
-// the shard actor last looked. The entry point (Forward) refuses calls to them,
-// so that excess calls to one entity do not take up the shard actor, which
-// works for all entities.
+// crowded is the set of a shard's entities that have reached their limit of calls in progress. Forward
+// refuses calls to them, so that excess calls to one entity do not occupy the shard actor, which serves all
+// entities.
 //
-// The shard actor counts and decides; the entry point only reads the shard
-// actor's counts, and the shard actor counts again what the entry point lets
-// pass. Only the shard actor writes, and it always stores a new map of the
-// entities that are full at that moment: there are at most
-// ShardCalls/EntityCalls of these.
+// The set is only a hint: the shard actor checks the limit again for each call that Forward lets through.
+// Only the shard actor writes the set, and it always stores a new map. The map has at most
+// ShardCalls/EntityCalls entries.
 type crowded struct {
-	entries atomic.Pointer[map[entity.Ref]*entry] // nil: none
+	entries atomic.Pointer[map[entity.Ref]*entry] // nil if the set is empty
 }
 
 // full reports whether an entity is known to be at its limit.
@@ -31,11 +28,11 @@ func (c *crowded) full(ref entity.Ref, limit int) bool {
 	return e != nil && e.calls.Load() >= int64(limit)
 }
 
-// add notes an entity, and forgets those that are below their limit again.
+// add inserts an entity, and removes the entities that are below their limit again.
 func (c *crowded) add(e *entry, limit int) {
 	old := c.entries.Load()
 	if old != nil && (*old)[e.ref] == e {
-		return // the entry point let a call pass just as another one was answered
+		return // Forward let a call through just as another call was answered
 	}
 	c.store(stillFull(old, limit, e))
 }
@@ -62,7 +59,7 @@ func stillFull(old *map[entity.Ref]*entry, limit int, also ...*entry) map[entity
 	return entries
 }
 
-// forget removes an activation that has ended: its counts may never change again.
+// forget removes the entry of a stopped activation, whose counts may never fall again.
 func (c *crowded) forget(e *entry) {
 	if old := c.entries.Load(); old != nil && (*old)[e.ref] == e {
 		entries := maps.Clone(*old)
@@ -71,7 +68,7 @@ func (c *crowded) forget(e *entry) {
 	}
 }
 
-// clear forgets all entities, when their term ends.
+// clear removes all entities. It is called at the end of a term.
 func (c *crowded) clear() { c.entries.Store(nil) }
 
 func (c *crowded) store(entries map[entity.Ref]*entry) {

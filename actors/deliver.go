@@ -12,26 +12,28 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// The receiving side of a batch. Each lane is a call of its own, with its own answer;
-// the calls pass the shard actor together, and those for one entity share a turn and a record.
+// This file holds the receiving side of a batch of events. Each lane becomes a separate call with its own
+// answer. The calls reach the shard actor in one message, and calls for the same entity share a turn and a
+// log record.
 
-// batch brings the deliveries of one batch to a shard actor.
+// batch is the message that carries the deliveries of one batch to a shard actor.
 type batch struct {
 	calls []*admission.Call
-	// refused is set, before any call is answered, by a shard actor that does not lead.
+	// refused is set if the shard actor is not the leader. It is set before any call is answered.
 	refused error
 }
 
-// laneAnswer is the answer to the delivery at one place of a batch.
+// laneAnswer is the answer to one delivery, together with the delivery's index in its batch.
 type laneAnswer struct {
 	lane int
 	admission.Answer
 }
 
-// DeliverBatch takes rows of many lanes for a shard that this node leads, and answers
-// as a [Transport] does. Answers reflect committed state only. It is safe for concurrent
-// use.
-func (r *Runtime) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequest, answered func(lane int, answer *nodev1.DeliverResponse, err error)) error {
+// DeliverBatch applies the events of many lanes to a shard that this node leads, and reports the results as a
+// [Transport] does. The answers reflect committed state only. It is safe for concurrent use.
+func (r *Runtime) DeliverBatch(
+	ctx context.Context, req *nodev1.DeliverBatchRequest, answered func(lane int, answer *nodev1.DeliverResponse, err error),
+) error {
 	answers := make(chan laneAnswer, len(req.GetLanes()))
 	b := &batch{calls: make([]*admission.Call, 0, cap(answers))}
 	s, err := r.routeBatch(ctx, req, b, answers)
@@ -39,14 +41,14 @@ func (r *Runtime) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequ
 		r.cfg.Metrics.Add(Refused, string(entity.ReasonOf(err)), cap(answers))
 		return err
 	}
-	early := cap(answers) - len(b.calls) // refused on entry: these answers come first
+	early := cap(answers) - len(b.calls) // routeBatch has refused these, so their answers come first
 	for i := range cap(answers) {
 		a, err := nextAnswer(ctx, s, answers)
 		if err != nil {
 			return err
 		}
 		if i >= early && b.refused != nil {
-			return b.refused // as a whole, so that the caller looks for the leader
+			return b.refused // fail the whole batch, so that the caller looks for the leader
 		}
 		answer, _ := a.Value.(*nodev1.DeliverResponse)
 		answered(a.lane, answer, a.Err)
@@ -72,8 +74,10 @@ func nextAnswer(ctx context.Context, s *shard, answers <-chan laneAnswer) (laneA
 	return laneAnswer{}, entity.Errorf(entity.OutcomeUnknown, "shard %d was closed in the middle of a batch", s.Number)
 }
 
-// routeBatch makes a call of each lane and passes to the shard actor those that may enter.
-func (r *Runtime) routeBatch(ctx context.Context, req *nodev1.DeliverBatchRequest, b *batch, answers chan<- laneAnswer) (*shard, error) {
+// routeBatch creates a call for each lane, and sends the admitted calls to the shard actor.
+func (r *Runtime) routeBatch(
+	ctx context.Context, req *nodev1.DeliverBatchRequest, b *batch, answers chan<- laneAnswer,
+) (*shard, error) {
 	s := r.shard(req.GetShard())
 	if s == nil {
 		return nil, activation.ErrNoReplica(r.cfg.Node, req.GetShard())
@@ -90,10 +94,10 @@ func (r *Runtime) routeBatch(ctx context.Context, req *nodev1.DeliverBatchReques
 	}
 	r.mu.RLock()
 	defer r.mu.RUnlock()
-	if r.shards[s.Number] != s { // dropped meanwhile, and its counts with it
+	if r.shards[s.Number] != s { // the shard was dropped meanwhile, together with its gauges
 		return nil, activation.ErrNoReplica(r.cfg.Node, s.Number)
 	}
-	r.system.Send(s.shardActor, b) // under the lock: a shard actor that ends has got all its calls
+	r.system.Send(s.shardActor, b) // sent under the lock, so that no call arrives after shutdown
 	return s, nil
 }
 
@@ -115,7 +119,7 @@ func (r *Runtime) admitDelivery(s *shard, c *admission.Call, lane *nodev1.Delive
 	return c.EnterShard(&s.events, s.Number, &r.cfg.Limits)
 }
 
-// takeBatch routes deliveries to their activations, neighbours for one entity together.
+// takeBatch routes deliveries to their activations. Adjacent deliveries for one entity travel in one message.
 func (s *shardActor) takeBatch(c actor.Context, b *batch) {
 	if !s.leads() {
 		b.refused = s.refusal()

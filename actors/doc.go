@@ -6,13 +6,18 @@
 // replicates the proposals. It uses the actor package of protoactor-go, but not
 // its cluster or remote packages.
 //
-// # Shape
+// # Structure
 //
 // A [Runtime] hosts shards. Each open shard has one permanent shard actor,
 // which is the parent of the shard's entity actors and the only one that sends
 // them work. An entity actor (an activation) handles its entity's commands and
 // events one at a time. Its relay, a child actor, owns its lanes and drains its
 // outbox. The sender batches what all relays have for one shard.
+//
+// This package holds the entry points and the shard actor. The packages under
+// internal hold the rest: activation is the entity actor, relay holds the relay
+// and the sender, timerqueue finds due timers, and purge removes expired keys
+// and deleted entities.
 //
 // The shard actor counts the calls in progress per entity and publishes which
 // entities are at their limit, so that [Runtime.Forward] can refuse further
@@ -23,9 +28,9 @@
 //
 // # Invariants
 //
-//   - A shard actor works under a [Leadership] or refuses: NOT_EXECUTED. When
-//     the leadership ends its activations end; nothing in memory survives a
-//     term.
+//   - A shard actor refuses all work as NOT_EXECUTED unless it holds a
+//     [Leadership]. Its activations stop when the leadership ends, so nothing
+//     in memory survives a term.
 //   - At most one activation of an entity takes work in a term. A new one
 //     starts only after every record of the one before is committed or has
 //     failed.
@@ -44,7 +49,7 @@
 // # Memory
 //
 // Activations are a cache of the store. An entity that is rarely used is evicted
-// soon, and idle ones stay within [Config.IdleBytes] (passivation.go). A relay
+// soon, and idle ones stay within Config.IdleBytes (passivation.go). A relay
 // exists only while there are events to send. If more entities wait for a
 // destination than fit into memory, they take turns (backlog.go).
 //
@@ -61,7 +66,9 @@
 // # Goroutines
 //
 // The runtime owns one ticker, one goroutine for each batch in flight, and per
-// shard actor one goroutine that reads timers and one that reads pending
-// outboxes during a takeover. Actors run on the runtime's own worker pool
-// (dispatcher.go); an idle actor has no goroutine.
+// shard actor one goroutine each for reading timers, for purging, and for
+// finding undelivered events after a takeover.
+//
+// Actors run on the runtime's own worker pool (internal/actorsystem), so an
+// idle actor has no goroutine.
 package actors

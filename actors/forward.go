@@ -13,10 +13,11 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// Forward takes one client call for a shard that this node leads. It is safe for
-// concurrent use. The error is an *entity.Error, or the context's: then nothing
-// is known. A stored rejection is an answer, not an error. Answers may be shared
-// between callers and must not be changed.
+// Forward executes one client call on a shard that this node leads. It is safe for concurrent use.
+//
+// The error is an *entity.Error, or the context's error, in which case the outcome is unknown. A stored
+// rejection is returned as a response, not as an error. Responses may be shared between callers and must not
+// be modified.
 func (r *Runtime) Forward(ctx context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
 	c := admission.NewCall(ctx)
 	finish := func(value any) (*nodev1.ForwardResponse, error) { return value.(*nodev1.ForwardResponse), nil }
@@ -32,7 +33,7 @@ func (r *Runtime) Forward(ctx context.Context, req *nodev1.ForwardRequest) (*nod
 		}
 		var q *activation.Query
 		q, err = r.node.OpenRead(c, req.GetShard(), req.GetTenant(), body.Read)
-		// The copy is immutable, so the query runs here and not in the entity's turn.
+		// The snapshot is immutable, so the query can run here instead of in the entity's turn.
 		finish = func(value any) (*nodev1.ForwardResponse, error) { return q.Answer(value) }
 	case *nodev1.ForwardRequest_Outcome:
 		err = r.node.OpenOutcome(c, req.GetTenant(), body.Outcome, false)
@@ -53,8 +54,8 @@ func (r *Runtime) Forward(ctx context.Context, req *nodev1.ForwardRequest) (*nod
 	return finish(value)
 }
 
-// enter hands a call to the shard actor and waits for its answer. Once the
-// shard actor has it, its outcome does not depend on ctx.
+// enter sends a call to the shard actor and waits for the answer. If ctx ends while the call is being
+// executed, the execution continues.
 func (r *Runtime) enter(ctx context.Context, number uint32, c *admission.Call) (any, error) {
 	c.Metrics, c.Reply = r.cfg.Metrics, make(chan admission.Answer, 1)
 	s, err := r.route(number, c)
@@ -68,19 +69,20 @@ func (r *Runtime) enter(ctx context.Context, number uint32, c *admission.Call) (
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	case <-s.left:
-		return nil, entity.Errorf(entity.OutcomeUnknown, "the shard was closed while one of its handlers had not returned: retry with the same key")
+		return nil, entity.Errorf(entity.OutcomeUnknown,
+			"the shard was closed while one of its handlers had not returned: retry with the same key")
 	case <-s.ended:
 	}
 	select {
 	case a := <-c.Reply:
 		return a.Value, a.Err
-	default: // a shard actor answers everything before it ends: this is a last resort
+	default: // this should not happen, because a shard actor answers every call before it stops
 		r.log.Error("a call was left unanswered by a shard actor that has stopped", slog.String("entity", c.Ref.String()))
 		return nil, entity.Errorf(entity.OutcomeUnknown, "the shard was closed: retry with the same key")
 	}
 }
 
-// route passes a call to the shard actor of its shard unless there is too much already.
+// route sends a call to the actor of its shard, unless the shard or the entity is overloaded.
 func (r *Runtime) route(number uint32, c *admission.Call) (*shard, error) {
 	if err := r.checkShard(number, c.Ref); err != nil {
 		return nil, err
@@ -105,7 +107,7 @@ func (r *Runtime) route(number uint32, c *admission.Call) (*shard, error) {
 	if err := c.EnterShard(&s.calls, s.Number, &r.cfg.Limits); err != nil {
 		return nil, err
 	}
-	r.system.Send(s.shardActor, c) // under the lock: a shard actor that ends has got all its calls
+	r.system.Send(s.shardActor, c) // sent under the lock, so that no call arrives after shutdown
 	return s, nil
 }
 
@@ -125,9 +127,8 @@ func (r *Runtime) forwardStale(req *nodev1.ForwardRequest, body *writv1.ReadRequ
 	return &nodev1.ForwardResponse{Answer: &nodev1.ForwardResponse_Read{Read: answer}}, nil
 }
 
-// ReadStale reads from this node's replica, leader or not, and says how far the
-// replica is. It does not wait for min_version: it refuses. It runs in the
-// caller's goroutine.
+// ReadStale reads from this node's replica, whether or not it is the leader, and reports how up to date the
+// replica is. It refuses the read instead of waiting for min_version. It runs in the caller's goroutine.
 func (r *Runtime) ReadStale(number uint32, tenant string, body *writv1.ReadRequest) (*writv1.ReadResponse, error) {
 	return r.node.ReadStale(number, tenant, body)
 }

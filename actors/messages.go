@@ -15,7 +15,7 @@ type (
 	lead            struct{ leadership Leadership }
 	leadershipEnded struct{ leadership Leadership }
 
-	// These carry the calls of activation.Supervisor.
+	// These messages correspond to the methods of activation.Supervisor.
 	loaded  struct{ entry *entry }
 	broken  struct{ entry *entry }
 	busy    struct{ entry *entry }

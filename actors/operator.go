@@ -17,8 +17,8 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// Delete deletes an entity of a shard that this node leads, without running a handler. It returns
-// when the deletion is committed. A ledger of journals only forgets its counts of missing entries.
+// Delete deletes an entity of a shard that this node leads, without running a handler. It returns when the
+// deletion is committed. A journal ledger is not deleted: it only loses its counts of missing entries.
 func (r *Runtime) Delete(ctx context.Context, number uint32, ref entity.Ref) (err error) {
 	c := admission.NewCall(ctx)
 	c.Work = activation.ForcedDeletion{}
@@ -29,9 +29,9 @@ func (r *Runtime) Delete(ctx context.Context, number uint32, ref entity.Ref) (er
 	return err
 }
 
-// Maintain has an entity of a shard that this node leads do a part of its background work for
-// journals and read models. It reports whether that has committed anything. An error without an
-// [entity.Reason] says why the entity cannot get on.
+// Maintain makes an entity do one step of its background work for journals and read models. This node must
+// lead the entity's shard. It reports whether anything was committed. An error without an [entity.Reason]
+// says why the entity is stuck.
 func (r *Runtime) Maintain(ctx context.Context, number uint32, ref entity.Ref, work *journalv1.Maintenance) (bool, error) {
 	if r.cfg.Journals.Plan(ref.Kind) == nil {
 		return false, entity.Errorf(entity.Invalid, "kind %q has neither a journal nor a projection", ref.Kind)
@@ -45,10 +45,11 @@ func (r *Runtime) Maintain(ctx context.Context, number uint32, ref entity.Ref, w
 	return result == true, err
 }
 
-// UpdateLane carries out an operator's change of a lane of a shard that this node
-// leads: resume, pause or skip. It returns when the change is committed. A skip is
-// committed at the destination first; if the second half is lost, repeating the skip
-// completes it, and so does the relay when the lane goes on.
+// UpdateLane resumes or pauses a lane, or skips its first event, on behalf of an operator. This node must
+// lead the shard of the lane's source. It returns when the change is committed.
+//
+// A skip is committed at the destination first, and then at the source. If the second commit is lost,
+// repeating the skip completes it, and so does the relay when the lane continues.
 func (r *Runtime) UpdateLane(ctx context.Context, number uint32, update *recordv1.LaneUpdate) (err error) {
 	switch update.GetChange().(type) {
 	case *recordv1.LaneUpdate_Resume, *recordv1.LaneUpdate_Pause, *recordv1.LaneUpdate_Skip:
@@ -72,7 +73,8 @@ func (r *Runtime) UpdateLane(ctx context.Context, number uint32, update *recordv
 		if taken {
 			defer func() {
 				if err != nil {
-					err = entity.Errorf(entity.OutcomeUnknown, "%v has skipped the row, but its lane may not have recorded that (%v): repeat the skip", destination, err)
+					err = entity.Errorf(entity.OutcomeUnknown,
+						"%v has skipped the event, but its lane may not have recorded that (%v): repeat the skip", destination, err)
 				}
 			}()
 		}
@@ -93,9 +95,9 @@ func (r *Runtime) SettleCall(ctx context.Context, number uint32, req *nodev1.Set
 	return err
 }
 
-// HoldSinkCalls stops a shard's new calls to sinks until release is called, and waits for the open
-// ones until ctx ends. It returns how many are still open. A seal interrupts calls as a change of
-// leader does, which parks the lanes of sinks that cannot repeat a call safely.
+// HoldSinkCalls blocks a shard's new calls to sinks until release is called, and waits for the open calls
+// until ctx ends. It returns how many are still open. A split needs this because sealing a shard interrupts
+// calls, which parks the lanes of sinks that cannot safely repeat a call.
 func (r *Runtime) HoldSinkCalls(ctx context.Context, number uint32) (open int, release func()) {
 	s := r.shard(number)
 	if s == nil {
@@ -104,8 +106,8 @@ func (r *Runtime) HoldSinkCalls(ctx context.Context, number uint32) (open int, r
 	return s.HoldSinkCalls(ctx)
 }
 
-// QuieterHalf is the percentage of a shard's recent changes on this node that went to the less
-// busy half of its range: near 50 under an even load, and 0 if one entity has them all.
+// QuieterHalf returns the percentage of a shard's recent changes on this node that went to the less busy half
+// of its range. It is near 50 under an even load, and 0 if one entity receives all changes.
 func (r *Runtime) QuieterHalf(number uint32) uint32 {
 	s := r.shard(number)
 	if s == nil {
@@ -126,9 +128,9 @@ func (r *Runtime) ChangeTimer(ctx context.Context, number uint32, req *nodev1.Ch
 	return err
 }
 
-// LaneTrouble returns why a lane does not get on: the transient error of its latest delivery, or the
-// reason why it cannot be purged. It returns "" if nothing is known, which is always the case unless
-// this node leads the shard of the lane's source.
+// LaneTrouble returns why a lane is stuck: the transient error of its latest delivery, or the reason why it
+// cannot be purged. It returns "" if nothing is known, which is always the case unless this node leads the
+// shard of the lane's source.
 func (r *Runtime) LaneTrouble(number uint32, source, destination entity.Ref) string {
 	s := r.shard(number)
 	if s == nil {

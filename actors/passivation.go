@@ -10,28 +10,28 @@ import (
 	"writ/actors/internal/admission"
 )
 
-// An activation stops without losing work as follows. The shard actor sends
-// retire and holds back new work; earlier work is ahead of retire in the
-// mailbox. The activation answers either busy, and receives the held work, or
-// finished, and is stopped. An activation that fails first sends broken,
-// bounces the work that precedes retire, and finishes when all its records have
-// their results. The next activation starts only after Terminated.
+// An activation stops without losing work as follows. The shard actor sends Retire and holds back new work;
+// all earlier work is ahead of Retire in the mailbox. The activation either answers Busy and receives the
+// held work, or answers Finished and is stopped. An activation that fails first reports Broken, bounces the
+// work that precedes Retire, and finishes when all its records have their results. The entity's next
+// activation starts only after Terminated.
 
 const (
-	// probationSize is the number of entities per shard that stay in memory although they are rarely used.
-	// When there are far more entities than fit, a large cache would rarely be hit, and the
-	// garbage collector would have to scan it all the same.
+	// probationSize is the number of rarely used entities per shard that stay in memory. It is small because
+	// a large cache would rarely be hit when there are far more entities than fit, and the garbage collector
+	// would still have to scan it.
 	probationSize = 512
-	// probationUses is how often an entity must be used to stay. Among a million entities, a second
-	// use by chance or by a retry is common enough to double the size of the cache.
+	// probationUses is the number of uses after which an entity leaves probation. Two would be too few: among
+	// a million entities, a second use by chance or by a retry is common enough to double the size of the
+	// cache.
 	probationUses = 3
-	// activationBytes is about the heap that an idle activation takes beside its state, and
-	// stateFactor how much larger a state is in memory than encoded.
+	// activationBytes is the approximate heap size of an idle activation without its state. stateFactor is
+	// the approximate ratio of a state's size in memory to its encoded size.
 	activationBytes = 1536
 	stateFactor     = 3
 )
 
-// touch notes that an entity has work.
+// touch records that an entity has received work, and moves it out of probation if it is used often.
 func (s *shardActor) touch(e *entry) {
 	e.uses, e.recurs = min(e.uses+1, probationUses), e.recurs || !e.usedAt.Equal(s.now)
 	if e.uses == probationUses && e.recurs && e.state == serving && e.list == &s.probation {
@@ -43,8 +43,8 @@ func (s *shardActor) touch(e *entry) {
 	s.takeover.release(e)
 }
 
-// excess is how far the idle activations of a shard are over each of their bounds. Busy
-// ones do not count: while a destination is away, no others would live beside them.
+// excess is the amount by which the idle activations of a shard exceed each of their limits. Busy activations
+// do not count, because they would otherwise displace all others while a destination is down.
 type excess struct {
 	count          int
 	states, memory int64
@@ -60,7 +60,7 @@ func (s *shardActor) excess() excess {
 	return x
 }
 
-// idleBytes is this shard's part of Config.IdleBytes.
+// idleBytes returns this shard's share of Config.IdleBytes.
 func (s *shardActor) idleBytes() int64 { return s.rt.cfg.IdleBytes() / max(1, s.rt.hosted.Load()) }
 
 func (x *excess) none() bool { return x.count <= 0 && x.states <= 0 && x.memory <= 0 }
@@ -75,8 +75,9 @@ func (e *entry) unused() bool {
 	return e.state == serving && e.calls.Load() == 0 && e.events.Load() == 0
 }
 
-// evictIfNeeded is called before each activation, so that memory is bounded between two sweeps
-// too. It looks at two candidates, and so catches up after some were not ready to go.
+// evictIfNeeded evicts up to two idle entities if the probation list is full or memory is short. It runs
+// before each new activation, so that memory is also bounded between two sweeps. Trying two lets it catch up
+// after a candidate was busy.
 func (s *shardActor) evictIfNeeded() {
 	for range 2 {
 		from := &s.probation
@@ -99,8 +100,8 @@ func (s *shardActor) evictIfNeeded() {
 	}
 }
 
-// sweep asks idle activations to end: all that were last used by the time oldest, and
-// as many others as are over the bounds, least recently used first.
+// sweep asks idle activations to stop, least recently used first. It picks all that have not been used since
+// oldest, and as many others as are needed to get within the limits.
 func (s *shardActor) sweep(oldest time.Time) {
 	over := s.excess()
 	for _, from := range []*list.List{&s.probation, &s.used} {
@@ -109,7 +110,7 @@ func (s *shardActor) sweep(oldest time.Time) {
 			if e.usedAt.After(oldest) && over.none() {
 				break
 			}
-			e.usedAt = s.now // whatever it answers, it has its turn only once
+			e.usedAt = s.now // ask it only once per sweep, whatever it answers
 			from.MoveToBack(e.place)
 			if e.unused() {
 				if !e.busy {
@@ -123,19 +124,19 @@ func (s *shardActor) sweep(oldest time.Time) {
 
 func (s *shardActor) retire(e *entry) {
 	e.state = ending
-	e.list.Remove(e.place) // it is no candidate any more
-	s.markBusy(e, true)    // if it still counted, the next sweep would end another one in its place
+	e.list.Remove(e.place) // it must not be picked again
+	s.markBusy(e, true)    // otherwise the next sweep would count it, and stop another one in its place
 	s.rt.system.Send(e.pid, activation.Retire{WithEvents: e.evicted})
 }
 
-// onBroken holds work back from an activation that takes no more.
+// onBroken retires an activation that has reported that it accepts no more work.
 func (s *shardActor) onBroken(e *entry) {
 	if e.state == serving {
 		s.retire(e)
 	}
 }
 
-// resume gives a busy activation what was held back from it.
+// resume handles an activation that has declined to stop, and sends it the work that was held back.
 func (s *shardActor) resume(e *entry) {
 	if e.state != ending {
 		return
@@ -149,7 +150,8 @@ func (s *shardActor) resume(e *entry) {
 	e.held = nil
 }
 
-// markBusy notes whether an activation ends, or would not end when it was asked.
+// markBusy sets whether an entry is excluded from the idle activations, either because it is stopping or
+// because it has declined to stop.
 func (s *shardActor) markBusy(e *entry, busy bool) {
 	if e.busy == busy {
 		return
@@ -163,7 +165,8 @@ func (s *shardActor) markBusy(e *entry, busy bool) {
 	}
 }
 
-// onBounced keeps work that an ending activation has not begun.
+// onBounced takes back a call that a stopping activation has not started, and keeps it for the entity's next
+// activation.
 func (s *shardActor) onBounced(c actor.Context, e *entry, call *admission.Call) {
 	if e.state == ending {
 		e.bounced = append(e.bounced, call)
@@ -172,7 +175,7 @@ func (s *shardActor) onBounced(c actor.Context, e *entry, call *admission.Call) 
 	s.take(c, call)
 }
 
-// housekeep is what a shard actor does with time.
+// housekeep does the shard actor's periodic work. It runs at every tick.
 func (s *shardActor) housekeep(c actor.Context, now time.Time) {
 	s.now = now
 	if !s.leads() {

@@ -54,7 +54,7 @@ type shard struct {
 	left chan struct{}
 }
 
-// New starts a runtime. End it with Close.
+// New starts a runtime. Stop it with Close.
 func New(cfg Config) (*Runtime, error) {
 	cfg = cfg.WithDefaults()
 	if err := cfg.Validate(); err != nil {
@@ -74,7 +74,7 @@ func New(cfg Config) (*Runtime, error) {
 	return r, nil
 }
 
-// Open starts the shard actor of a shard. It refuses all work until Lead brings a leadership.
+// Open starts the actor of a shard. The actor refuses all work until Lead gives it a leadership.
 func (r *Runtime) Open(number uint32, store Store) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -95,14 +95,13 @@ func (r *Runtime) Open(number uint32, store Store) error {
 	return nil
 }
 
-// Lead hands a new leadership of a shard over. The activations of the leadership before,
-// if it had not ended, end.
+// Lead gives a shard a new leadership. Any activations of the previous leadership are stopped.
 func (r *Runtime) Lead(number uint32, leadership Leadership) {
 	r.tell(number, &lead{leadership: leadership})
 }
 
-// RoutesChanged tells that shards may have new leaders: lanes that wait because
-// of a transient error try again now.
+// RoutesChanged reports that shards may have new leaders. Lanes that are waiting after a transient error are
+// retried at once.
 func (r *Runtime) RoutesChanged() {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
@@ -111,10 +110,9 @@ func (r *Runtime) RoutesChanged() {
 	}
 }
 
-// Drop ends a shard's shard actor and its activations and waits for that. What was in
-// flight is answered OUTCOME_UNKNOWN. A handler that does not return within
-// Config.Patience is named in the log and left alone: what it decides, if it ever
-// does, is refused, since its leadership has ended.
+// Drop stops a shard's actor and its activations, and waits for them. Calls in flight are answered with
+// OUTCOME_UNKNOWN. A handler that does not return within Config.Patience is logged and abandoned. If it ever
+// returns, its result is refused, because its leadership has ended.
 func (r *Runtime) Drop(number uint32) {
 	s := r.shutdown(number)
 	if s == nil {
@@ -131,7 +129,7 @@ func (r *Runtime) Drop(number uint32) {
 	r.node.LogAbandoned(&s.Shard)
 }
 
-// shutdown has a shard's shard actor end; nil if there is none.
+// shutdown removes a shard and tells its actor to stop. It returns nil if the shard is not open.
 func (r *Runtime) shutdown(number uint32) *shard {
 	r.mu.Lock()
 	s := r.shards[number]
@@ -139,7 +137,7 @@ func (r *Runtime) shutdown(number uint32) *shard {
 		r.mu.Unlock()
 		return nil
 	}
-	// Nobody sends to the shard actor from here on: what it has received it answers.
+	// From here on no call is sent to the shard actor, and it answers all that it has received.
 	delete(r.shards, number)
 	r.hosted.Add(-1)
 	r.mu.Unlock()
@@ -147,8 +145,8 @@ func (r *Runtime) shutdown(number uint32) *shard {
 	return s
 }
 
-// Close drops all shards and ends the runtime's goroutines. It waits for handlers
-// and deliveries in progress, at most as long as ctx lives.
+// Close drops all shards and stops the runtime's goroutines. It waits for running handlers and deliveries
+// until ctx ends.
 func (r *Runtime) Close(ctx context.Context) error {
 	r.mu.Lock()
 	var numbers []uint32
@@ -159,7 +157,7 @@ func (r *Runtime) Close(ctx context.Context) error {
 	r.closed = true
 	r.mu.Unlock()
 	done := make(chan struct{})
-	go func() { // owned by whoever closes; ends when all work has ended
+	go func() { // this goroutine can outlive ctx, and exits when all work has ended
 		defer close(done)
 		var drops sync.WaitGroup
 		for _, number := range numbers {
@@ -184,7 +182,7 @@ func (r *Runtime) Close(ctx context.Context) error {
 	}
 }
 
-// keepTime gives the shard actors their pace.
+// keepTime does the runtime's periodic work, and sends a tick to every shard actor.
 func (r *Runtime) keepTime() {
 	ticker := time.NewTicker(r.cfg.TickInterval())
 	defer ticker.Stop()
@@ -214,7 +212,7 @@ func (r *Runtime) MemoryBytes() (sum int64) {
 	return sum
 }
 
-// shard is a hosted shard, nil if it is not.
+// shard returns a hosted shard, or nil if the shard is not hosted.
 func (r *Runtime) shard(number uint32) *shard {
 	r.mu.RLock()
 	defer r.mu.RUnlock()

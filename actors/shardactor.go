@@ -18,71 +18,73 @@ import (
 	"writ/actors/internal/timerqueue"
 )
 
-// shardActor is the permanent actor of one hosted shard. It alone knows which entities
-// are active, and it alone gives them work.
+// shardActor is the permanent actor of one hosted shard. It is the only actor that knows which entities are
+// active, and the only one that sends them work.
 type shardActor struct {
 	rt         *Runtime
 	shard      *shard
-	leadership Leadership // nil: none
+	leadership Leadership // nil while this node is not the leader
 	// epoch and term are those of the newest leadership so far.
 	epoch, term uint64
-	// entries: entities that are active or ending in this term.
+	// entries holds the entities that are active or stopping in this term.
 	entries map[entity.Ref]*entry
-	// children: every child that has not terminated, by the id of its PID; also
-	// those of terms that have ended.
+	// children holds every activation that has not terminated, by the id of its PID. It includes those of
+	// earlier terms.
 	children map[string]*entry
-	// probation and used hold the entries that are serving, least recently used first. An entity starts on
-	// probation, and moves to used when it has had probationUses pieces of work, and not all in one tick.
+	// probation and used hold the serving entries, least recently used first. An entity starts in probation.
+	// It moves to used when it has received probationUses calls, spread over more than one tick.
 	probation, used list.List
-	// busy and busyBytes are how many of the entries are busy, and their bytes then.
+	// busy is the number of entries that are marked busy, and busyBytes is the size that their states had
+	// when they were marked.
 	busy      int
 	busyBytes int64
-	now       time.Time // of the last tick: good enough for idle times
+	now       time.Time // the time of the last tick, which is precise enough for idle times
 	takeover  takeover
 	timers    *timerqueue.Queue // nil while there is no leadership
-	purger    *purge.Purger     // likewise
+	purger    *purge.Purger     // nil while there is no leadership
 	closing   bool
 }
 
-// entry is the shard actor's side of one activation.
+// entry is the shard actor's record of one activation.
 type entry struct {
 	ref   entity.Ref
 	pid   *actor.PID
 	owner *shardActor
-	// Work in progress, counted down by whoever answers it.
+	// calls and events count the work in progress. Whoever answers a call removes it from its gauge.
 	calls  admission.Gauge
 	events admission.Gauge
 	activation.Usage
 
-	// The rest belongs to the shard actor.
+	// The remaining fields are accessed only by the shard actor.
 	state        entryState
-	held         []*admission.Call // work that came while the activation was ending
-	bounced      []*admission.Call // work that it gave back: older than what is held
-	usedAt       time.Time         // of its last work, or of the last sweep that looked at it
-	workedAt     time.Time         // of its last work, or of its start
+	held         []*admission.Call // calls that arrived while the activation was stopping
+	bounced      []*admission.Call // calls that the activation has returned, which are older than the held ones
+	usedAt       time.Time         // time of its last call, or of the last sweep that checked it
+	workedAt     time.Time         // time of its last call, or of its start
 	list         *list.List        // probation or used
 	place        *list.Element
-	uses         uint8 // pieces of work, up to probationUses
-	recurs       bool  // has had work in a later tick than that of its start
-	starting     bool  // counts against the bound of takeover
-	busy         bool  // ends, or would not end when it was last asked, and has had no call since
-	countedBytes int64 // its bytes in busyBytes
-	resumed      bool  // counted in takeover.resumed
-	evicted      bool  // asked to end although it has events to send
-	again        bool  // start it again when it has ended
-	later        bool  // … but not at once
+	uses         uint8 // number of calls, up to probationUses
+	recurs       bool  // set if it has had a call in a later tick than its first
+	starting     bool  // set while it counts against maxStarts
+	busy         bool  // set if it is stopping, or has declined to stop and has had no call since
+	countedBytes int64 // its share of busyBytes
+	resumed      bool  // set while it is counted in takeover.resumed
+	evicted      bool  // set if it was asked to stop although it has events to send
+	again        bool  // set if it must be started again when it has stopped
+	later        bool  // set if that restart must be delayed
 }
 
-// entryState is what the shard actor does with work for the entity.
+// entryState determines what the shard actor does with calls for an entity.
 type entryState int
 
 const (
-	// serving: work is passed on. Next: ending, orphaned.
+	// serving means that calls are passed to the activation. It is followed by ending or orphaned.
 	serving entryState = iota
-	// ending: work is held back until the activation has ended. Next: serving if
-	// it turns out busy, gone, orphaned.
+	// ending means that calls are held back until the activation has stopped. The entry returns to serving if
+	// the activation declines to stop.
 	ending
-	// orphaned: of a term that has ended; the shard actor only waits for its end.
+	// orphaned means that the activation belongs to an earlier term, and the shard actor only waits for it to
+	// stop.
 	orphaned
 )
 
@@ -90,14 +92,16 @@ func newShardActor(rt *Runtime, s *shard) *shardActor {
 	return &shardActor{rt: rt, shard: s, entries: map[entity.Ref]*entry{}, children: map[string]*entry{}, now: time.Now()}
 }
 
-// Receive handles one message. A shard actor must not die: a failure loses the
-// message, never the shard.
+// Receive handles one message. It recovers from a panic, so that a failure loses only that message and never
+// the shard.
 func (s *shardActor) Receive(c actor.Context) {
 	defer func() {
 		if p := recover(); p != nil {
-			s.rt.log.Error("a shard actor panicked", s.attr(), slog.Any("panic", p), slog.String("stack", string(debug.Stack())))
+			s.rt.log.Error("a shard actor panicked", s.attr(), slog.Any("panic", p),
+				slog.String("stack", string(debug.Stack())))
 			if call, ok := c.Message().(*admission.Call); ok {
-				call.Refuse(entity.Errorf(entity.OutcomeUnknown, "the node failed while accepting the call: retry with the same key"))
+				call.Refuse(entity.Errorf(entity.OutcomeUnknown,
+					"the node failed while accepting the call: retry with the same key"))
 			}
 		}
 	}()
@@ -155,12 +159,12 @@ func (s *shardActor) Receive(c actor.Context) {
 
 func (s *shardActor) attr() slog.Attr { return slog.Uint64("shard", uint64(s.shard.Number)) }
 
-// leads reports whether the shard actor may work now.
+// leads reports whether the shard actor holds a live leadership and is not shutting down.
 func (s *shardActor) leads() bool {
 	return s.leadership != nil && s.leadership.Context().Err() == nil && !s.closing
 }
 
-// refusal is the answer to work that cannot be taken.
+// refusal returns the error for a call that arrives while the shard actor does not lead.
 func (s *shardActor) refusal() *entity.Error {
 	if s.closing {
 		return errClosed()
@@ -168,9 +172,8 @@ func (s *shardActor) refusal() *entity.Error {
 	return activation.NotLeading(s.rt.cfg.Node, s.shard.Number)
 }
 
-// begin starts a term. A Leadership may arrive late. An older one has already
-// ended, and if it replaced the newer one, all work would be refused until the
-// next term.
+// begin starts a term. It ignores a Leadership that arrives after a newer one: the older one has already
+// ended, and accepting it would make the shard refuse all work until the next term.
 func (s *shardActor) begin(leadership Leadership) {
 	epoch, term := leadership.Epoch(), leadership.Term()
 	if epoch < s.epoch || epoch == s.epoch && term < s.term {
@@ -181,8 +184,8 @@ func (s *shardActor) begin(leadership Leadership) {
 		return
 	}
 	s.leadership, s.epoch, s.term = leadership, epoch, term
-	// No cleanup is needed, because every Leadership ends. The message is
-	// ignored if it finds a later Leadership or no shard actor.
+	// The callback needs no cleanup, because every Leadership ends. Its message is ignored if a later term
+	// has begun or the shard actor has stopped.
 	context.AfterFunc(leadership.Context(), func() { s.rt.system.Send(s.shard.shardActor, &leadershipEnded{leadership}) })
 	s.takeover.begin(s)
 	cfg, system, number, store, self := &s.rt.cfg, s.rt.system, s.shard.Number, s.shard.Store, s.shard.shardActor
@@ -195,8 +198,8 @@ func (s *shardActor) begin(leadership Leadership) {
 	s.rt.log.Info("shard is led", s.attr(), slog.Uint64("epoch", epoch), slog.Uint64("term", term))
 }
 
-// endTerm ends all activations and refuses what waits for them. now: without
-// waiting for records in flight.
+// endTerm stops all activations and refuses the calls that are held for them. If now is set, the activations
+// do not wait for their records in flight.
 func (s *shardActor) endTerm(now bool) {
 	if s.leadership != nil {
 		s.rt.log.Info("this node no longer leads the shard", s.attr(), slog.Uint64("term", s.leadership.Term()))
@@ -210,7 +213,7 @@ func (s *shardActor) endTerm(now bool) {
 		s.rt.system.Send(e.pid, activation.Revoke{Now: now})
 		s.refuseHeld(e)
 	}
-	if now { // those of earlier terms may still wait for their records
+	if now { // activations of earlier terms may still be waiting for their records
 		for _, e := range s.children {
 			s.rt.system.Send(e.pid, activation.Revoke{Now: true})
 		}
@@ -236,8 +239,8 @@ func (s *shardActor) take(c actor.Context, call *admission.Call) {
 	}
 }
 
-// admit counts a call in and finds the activation to send it to; nil if the call is
-// refused or held back.
+// admit counts a call against its entity's limits, and returns the entry to send it to. It starts the
+// activation if necessary. It returns nil if the call has been refused, held back or handled here.
 func (s *shardActor) admit(c actor.Context, call *admission.Call) *entry {
 	if !s.leads() {
 		call.Refuse(s.refusal())
@@ -256,7 +259,8 @@ func (s *shardActor) admit(c actor.Context, call *admission.Call) *entry {
 		var err error
 		if e, err = s.activate(c, call.Ref, false); err != nil {
 			s.rt.log.Error("cannot start an activation", s.attr(), slog.Any("error", err))
-			call.Refuse(entity.Errorf(entity.NotExecuted, "the entity could not be started: retry with the same key; the log of node %s says why", s.rt.cfg.Node))
+			call.Refuse(entity.Errorf(entity.NotExecuted,
+				"the entity could not be started: retry with the same key; the log of node %s says why", s.rt.cfg.Node))
 			return nil
 		}
 	}
@@ -298,7 +302,8 @@ func (s *shardActor) activate(c actor.Context, ref entity.Ref, starting bool) (*
 	return e, nil
 }
 
-// onTerminated takes note of a child's end and starts it again if there is work.
+// onTerminated removes a stopped activation, and starts the entity again if it has calls or undelivered
+// events.
 func (s *shardActor) onTerminated(c actor.Context, who *actor.PID) {
 	e := s.children[who.Id]
 	if e == nil {
@@ -336,7 +341,7 @@ func (s *shardActor) onTerminated(c actor.Context, who *actor.PID) {
 	}
 }
 
-// stopIfDrained ends a closing shard actor when its last child has ended.
+// stopIfDrained stops a closing shard actor once its last child has terminated.
 func (s *shardActor) stopIfDrained(c actor.Context) {
 	if !s.closing || len(s.children) > 0 {
 		return

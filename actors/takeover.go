@@ -10,37 +10,37 @@ import (
 )
 
 const (
-	// retryStart is the time before an entity that could not be read, or whose relay
-	// failed, is started again.
+	// retryStart is the delay before an entity is started again after it could not be read or its relay
+	// failed.
 	retryStart = 5 * time.Second
-	// maxStarts bounds the activations that the shard actor starts at once by itself.
+	// maxStarts limits the number of activations that a takeover is starting at any time.
 	maxStarts = 64
-	// pageSize is the number of sources read at once.
+	// pageSize is the number of entities that are read from the store at once.
 	pageSize = 256
 )
 
-// takeover starts the entities whose outbox holds rows: all of them after a new
-// leadership, single ones after they have broken. Entities without rows start when
-// somebody asks for them, so a takeover costs the same however many there are.
+// takeover starts the entities that have undelivered events: all of them at the start of a term, and single
+// ones after their activation has failed. Other entities start only when they are called, so their number
+// does not affect the cost of a takeover.
 type takeover struct {
-	queue    []entity.Ref // to be started
-	later    []entity.Ref // to be queued when due
+	queue    []entity.Ref // entities to start
+	later    []entity.Ref // entities to add to queue at the time due
 	due      time.Time
 	starting int
-	resumed  int        // entities that it has started and that may still be sending
-	rescan   bool       // entities were evicted with events: read all pages again
-	after    entity.Ref // where the next page begins
+	resumed  int        // number of entities that it has started and that may still be sending
+	rescan   bool       // set if entities with events were evicted, so all pages must be read again
+	after    entity.Ref // the position after which the next page begins
 	reading  bool
-	read     bool // all pages
+	read     bool // set when all pages have been read
 }
 
-// begin starts reading the sources of a new term.
+// begin starts the takeover of a new term.
 func (t *takeover) begin(s *shardActor) {
 	*t = takeover{}
 	t.nextPage(s)
 }
 
-// nextPage reads on in a goroutine of its own.
+// nextPage reads the next page of entities in a separate goroutine.
 func (t *takeover) nextPage(s *shardActor) {
 	if t.reading || t.read {
 		return
@@ -53,7 +53,7 @@ func (t *takeover) nextPage(s *shardActor) {
 	})
 }
 
-// turnPage queues what was read.
+// turnPage queues the entities of a page that has been read.
 func (s *shardActor) turnPage(c actor.Context, p *page) {
 	t := &s.takeover
 	if p.leadership != s.leadership || !s.leads() {
@@ -73,13 +73,13 @@ func (s *shardActor) turnPage(c actor.Context, p *page) {
 	t.pump(s, c)
 }
 
-// pump starts what is queued, as much as the bound allows.
+// pump starts as many queued entities as the limits allow.
 func (t *takeover) pump(s *shardActor, c actor.Context) {
 	for t.starting < maxStarts && len(t.queue) > 0 && t.resumed < s.maxBacklog() {
 		ref := t.queue[0]
 		t.queue = t.queue[1:]
 		if s.entries[ref] != nil {
-			continue // active: it has found its rows by itself
+			continue // it is already active, and has found its events by itself
 		}
 		t.starting, t.resumed = t.starting+1, t.resumed+1
 		if _, err := s.activate(c, ref, true); err != nil {
@@ -93,14 +93,14 @@ func (t *takeover) pump(s *shardActor, c actor.Context) {
 	}
 }
 
-// started frees a slot for the next one.
+// started records that an activation has loaded its state, which lets the takeover start the next one.
 func (s *shardActor) started(c actor.Context, e *entry) {
 	if !e.starting {
 		return
 	}
 	e.starting = false
 	if e.state == orphaned {
-		return // counted in a term that is over
+		return // it was counted by the takeover of an earlier term
 	}
 	s.takeover.starting--
 	if s.leads() {
@@ -118,7 +118,8 @@ func (t *takeover) release(e *entry) bool {
 	return true
 }
 
-// add has an entity started again that has ended with rows in its outbox.
+// add queues an entity that has stopped with undelivered events. If later is set, it is started after a
+// delay.
 func (t *takeover) add(s *shardActor, c actor.Context, ref entity.Ref, later bool) {
 	if !s.leads() {
 		return
@@ -134,7 +135,7 @@ func (t *takeover) add(s *shardActor, c actor.Context, ref entity.Ref, later boo
 	t.pump(s, c)
 }
 
-// retry is called with every tick.
+// retry queues the delayed entities that are due, and resumes the takeover. It runs at every tick.
 func (t *takeover) retry(s *shardActor, c actor.Context) {
 	if len(t.later) > 0 && !s.now.Before(t.due) {
 		t.queue = append(t.queue, t.later...)

@@ -14,142 +14,146 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// Meta is the meta group.
+// Meta gives access to the meta group.
 type Meta interface {
-	// State is its content as applied here, nil while there is none.
+	// State returns the meta state as this node has applied it, or nil if there is none yet.
 	State() *nodev1.MetaState
-	// Note has its leader call Apply, and returns when State holds the change.
+	// Note asks the meta group's leader to call Journal.Apply, and returns when State includes the change.
 	Note(ctx context.Context, req *nodev1.NoteCrashesRequest) error
 }
 
 const (
-	// sharedMax bounds the counts in the meta group, whose whole state is in each of its entries.
-	sharedMax    = 256
+	// maxShared limits the number of crash counts in the meta state, which every node holds in memory.
+	maxShared    = 256
 	shareTimeout = 5 * time.Second
 	sharePause   = 100 * time.Millisecond
 )
 
-// Apply changes the counts in a state of the meta group, and drops the oldest.
-func (h *Journal) Apply(s *nodev1.MetaState, req *nodev1.NoteCrashesRequest) {
+// Apply updates the crash counts in a meta state. If there are too many, it drops the oldest.
+func (j *Journal) Apply(s *nodev1.MetaState, req *nodev1.NoteCrashesRequest) {
 	all := append(slices.DeleteFunc(s.GetCrashes(), func(c *nodev1.CrashCount) bool {
-		return h.expired(c) || slices.Contains(req.GetCleared(), c.GetWhat()) ||
-			slices.ContainsFunc(req.GetCounts(), func(n *nodev1.CrashCount) bool { return n.GetWhat() == c.GetWhat() && n.GetNode() == c.GetNode() })
+		return j.expired(c) || slices.Contains(req.GetCleared(), c.GetWhat()) ||
+			slices.ContainsFunc(req.GetCounts(),
+				func(n *nodev1.CrashCount) bool { return n.GetWhat() == c.GetWhat() && n.GetNode() == c.GetNode() })
 	}), req.GetCounts()...)
 	slices.SortStableFunc(all, func(a, b *nodev1.CrashCount) int { return cmp.Compare(b.GetLast(), a.GetLast()) })
-	s.Crashes = all[:min(len(all), sharedMax)]
+	s.Crashes = all[:min(len(all), maxShared)]
 }
 
-func (h *Journal) expired(c *nodev1.CrashCount) bool {
-	return h.started.Sub(time.Unix(0, c.GetLast())) > crashesKept
+func (j *Journal) expired(c *nodev1.CrashCount) bool {
+	return j.started.Sub(time.Unix(0, c.GetLast())) > crashRetention
 }
 
 // Run keeps the file and the meta group up to date until the context ends.
-func (h *Journal) Run(ctx context.Context) {
+func (j *Journal) Run(ctx context.Context) {
 	for {
-		h.keepChanges()
+		j.keepChanges()
 		var again <-chan time.Time
-		if err := h.share(ctx); err != nil {
-			h.log.Debug("the meta group could not be told of crashes", slog.Any("error", err))
+		if err := j.share(ctx); err != nil {
+			j.log.Debug("the meta group could not be told of crashes", slog.Any("error", err))
 			again = time.After(sharePause)
 		}
 		select {
 		case <-ctx.Done():
 			return
-		case <-h.news:
+		case <-j.wake:
 		case <-again:
 		}
 	}
 }
 
-// share tells the meta group what it does not know yet.
-func (h *Journal) share(ctx context.Context) error {
-	h.sharing.Lock()
-	defer h.sharing.Unlock()
-	h.mu.Lock()
-	req := &nodev1.NoteCrashesRequest{Cleared: slices.Collect(maps.Keys(h.cleared))}
-	for what, c := range h.crashes {
+// share sends the meta group the new and cleared counts that it does not have yet.
+func (j *Journal) share(ctx context.Context) error {
+	j.sharing.Lock()
+	defer j.sharing.Unlock()
+	j.mu.Lock()
+	req := &nodev1.NoteCrashesRequest{Cleared: slices.Collect(maps.Keys(j.cleared))}
+	for what, c := range j.crashes {
 		if !c.Told {
-			req.Counts = append(req.Counts, &nodev1.CrashCount{What: what, Node: h.node, Times: uint32(c.Crashes), Last: c.Last.UnixNano()})
+			req.Counts = append(req.Counts,
+				&nodev1.CrashCount{What: what, Node: j.node, Times: uint32(c.Crashes), Last: c.Last.UnixNano()})
 		}
 	}
-	h.mu.Unlock()
+	j.mu.Unlock()
 	if len(req.GetCleared())+len(req.GetCounts()) == 0 {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, shareTimeout)
 	defer cancel()
-	if err := h.meta.Note(ctx, req); err != nil {
+	if err := j.meta.Note(ctx, req); err != nil {
 		return err
 	}
-	h.mu.Lock()
+	j.mu.Lock()
 	for _, what := range req.GetCleared() {
-		delete(h.cleared, what)
+		delete(j.cleared, what)
 	}
-	for _, c := range h.crashes {
+	for _, c := range j.crashes {
 		c.Told = true
 	}
-	h.seen = nil
-	h.mu.Unlock()
-	h.keep()
+	j.seen = nil
+	j.mu.Unlock()
+	j.keep()
 	return nil
 }
 
-// others are the counts of other nodes. The caller holds mu.
-func (h *Journal) others() map[string]int {
-	if s := h.meta.State(); s != h.seen {
-		h.seen = s
-		clear(h.shared)
+// others returns the counts from the meta group, without those that this node holds itself. The caller holds
+// mu.
+func (j *Journal) others() map[string]int {
+	if s := j.meta.State(); s != j.seen {
+		j.seen = s
+		clear(j.shared)
 		for _, c := range s.GetCrashes() {
-			if own := c.GetNode() == h.node && h.crashes[c.GetWhat()] != nil; !own && !h.cleared[c.GetWhat()] && !h.expired(c) {
-				h.shared[c.GetWhat()] += int(c.GetTimes())
+			if own := c.GetNode() == j.node && j.crashes[c.GetWhat()] != nil; !own && !j.cleared[c.GetWhat()] &&
+				!j.expired(c) {
+				j.shared[c.GetWhat()] += int(c.GetTimes())
 			}
 		}
 	}
-	return h.shared
+	return j.shared
 }
 
-// Crashes implements actors.Hands.
-func (h *Journal) Crashes(what string) int {
-	h.mu.Lock()
-	defer h.mu.Unlock()
+// Crashes implements actors.InFlightJournal.
+func (j *Journal) Crashes(what string) int {
+	j.mu.Lock()
+	defer j.mu.Unlock()
 	what = short(what)
-	times := h.others()[what]
-	if c := h.crashes[what]; c != nil {
+	times := j.others()[what]
+	if c := j.crashes[what]; c != nil {
 		times += c.Crashes
 	}
 	return times
 }
 
-// drop clears the counts of one thing, and reports whether it had any. It does not write: a
-// handler's caller waits. The caller holds mu.
-func (h *Journal) drop(what string) bool {
-	if h.crashes[what] == nil && h.others()[what] == 0 {
+// drop clears the counts of one message, and reports whether it had any. It leaves writing the file to Run,
+// because a handler's caller is waiting. The caller holds mu.
+func (j *Journal) drop(what string) bool {
+	if j.crashes[what] == nil && j.others()[what] == 0 {
 		return false
 	}
-	delete(h.crashes, what)
-	delete(h.shared, what)
-	h.cleared[what], h.unsaved = true, true
+	delete(j.crashes, what)
+	delete(j.shared, what)
+	j.cleared[what], j.unsaved = true, true
 	select {
-	case h.news <- struct{}{}:
+	case j.wake <- struct{}{}:
 	default:
 	}
 	return true
 }
 
-// names are the things with a count, in order. The caller holds mu.
-func (h *Journal) names() []string {
-	names := slices.AppendSeq(slices.Collect(maps.Keys(h.crashes)), maps.Keys(h.others()))
+// names returns the messages that have a count, sorted. The caller holds mu.
+func (j *Journal) names() []string {
+	names := slices.AppendSeq(slices.Collect(maps.Keys(j.crashes)), maps.Keys(j.others()))
 	slices.Sort(names)
 	return slices.Compact(names)
 }
 
-// List is all that is known, in the order of its name.
-func (h *Journal) List() (list []*nodev1.Crash) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	for _, what := range h.names() {
-		c := &nodev1.Crash{What: what, Elsewhere: uint32(h.shared[what])}
-		if own := h.crashes[what]; own != nil {
+// List returns all known crash counts, sorted by message.
+func (j *Journal) List() (list []*nodev1.Crash) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	for _, what := range j.names() {
+		c := &nodev1.Crash{What: what, Elsewhere: uint32(j.shared[what])}
+		if own := j.crashes[what]; own != nil {
 			c.Times, c.Last = uint32(own.Crashes), own.Last.UnixNano()
 		}
 		c.Refused = actors.ClientsCall(what) && c.GetTimes()+c.GetElsewhere() >= actors.DefaultMaxCrashes
@@ -158,18 +162,20 @@ func (h *Journal) List() (list []*nodev1.Crash) {
 	return list
 }
 
-// Forget drops one thing, or with "" all, and reports how many it has dropped.
-func (h *Journal) Forget(ctx context.Context, what string) (forgotten int, err error) {
-	h.mu.Lock()
-	for _, name := range h.names() {
-		if (what == "" || name == what) && h.drop(name) {
+// Forget clears the counts of one message, or of all messages if what is "". It returns how many messages it
+// has cleared.
+func (j *Journal) Forget(ctx context.Context, what string) (forgotten int, err error) {
+	j.mu.Lock()
+	for _, name := range j.names() {
+		if (what == "" || name == what) && j.drop(name) {
 			forgotten++
 		}
 	}
-	h.mu.Unlock()
-	if err := errors.Join(h.save(), h.share(ctx)); err != nil {
-		return 0, entity.Errorf(entity.OutcomeUnknown, "node %s has forgotten it but could not store that, and may remember it when it starts: %v", h.node, err)
+	j.mu.Unlock()
+	if err := errors.Join(j.save(), j.share(ctx)); err != nil {
+		return 0, entity.Errorf(entity.OutcomeUnknown,
+			"node %s has forgotten it but could not store that, and may remember it when it starts: %v", j.node, err)
 	}
-	h.log.Info("crashes are forgotten", slog.Int("count", forgotten), slog.String("what", what))
+	j.log.Info("crashes are forgotten", slog.Int("count", forgotten), slog.String("what", what))
 	return forgotten, nil
 }

@@ -20,11 +20,10 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// Journal remembers, beyond the end of the process, what the handlers have in hand.
-// It is a small file mapped into memory: a write costs no system call, and the
-// kernel keeps it when the process dies, however it dies. Nothing is synced, so it
-// knows nothing after the machine has died: then it was not a handler. Its methods may be
-// called from any goroutine.
+// Journal records which messages are being handled, in a way that survives the death of the process. It is a
+// small memory-mapped file, so a write needs no system call, and the kernel keeps the data however the
+// process dies. The file is never synced, because a crash of the whole machine is not a handler's fault. All
+// methods may be called from any goroutine.
 type Journal struct {
 	node    string
 	path    string
@@ -32,33 +31,34 @@ type Journal struct {
 	meta    Meta
 	log     *slog.Logger
 	data    []byte
-	news    chan struct{} // has room for one: counts were cleared
+	wake    chan struct{} // tells Run that counts were cleared; it has a buffer of one
 
-	// Locks are taken in this order. Handlers wait for the last one alone.
-	sharing sync.Mutex // held while the meta group is told
+	// The locks are taken in this order. Handlers wait only for mu.
+	sharing sync.Mutex // held while counts are sent to the meta group
 	saving  sync.Mutex // held while the file is written
 	mu      sync.Mutex
 
-	closed  bool // under saving: the directory may be another process's
+	closed  bool // guarded by saving; after Close, another process may own the directory
 	free    []int
-	crashes map[string]*crashCount // this node's own; they rise in Open alone
+	crashes map[string]*crashCount // this node's own counts, which only Open increases
 	unsaved bool
-	// cleared are things without a count that the meta group, as applied here, may still have.
+	// cleared holds the messages whose count was cleared, but that the local meta state may still list.
 	cleared map[string]bool
-	// shared are the counts in the state seen that crashes does not have, by thing.
+	// shared caches the result of others for the meta state in seen.
 	shared map[string]int
 	seen   *nodev1.MetaState
 }
 
-// crashCount is how often the process has ended with something in hand.
+// crashCount records how often the process has crashed while it handled one message.
 type crashCount struct {
 	Crashes int `json:"crashes"`
-	// Counted are the crashes that were counted elsewhere, through the log.
+	// Counted is the number of these crashes that have been recorded as attempts in a shard's log.
 	Counted int       `json:"counted"`
 	Last    time.Time `json:"last"`
-	// Told: the meta group is not to be told of it before the next crash. If it has no such
-	// count, another node has done the thing since. The cause may be this node's program or
-	// machine then, so it counts here and nowhere else. Files of version 0.1 mark just those.
+	// Told is set once the count has been sent to the meta group, and until the next crash. If the meta group
+	// does not list such a count, another node has since handled the message successfully. The cause may then
+	// be this node's binary or machine, so the count applies only here. Version 0.1 set the field only in
+	// that case.
 	Told bool `json:"done_elsewhere,omitempty"`
 }
 
@@ -66,194 +66,193 @@ const (
 	journalFile  = "hands"
 	crashesFile  = "crashes.json"
 	journalSlots = 256
-	// A slot is a flag, the length of a text, and the text.
+	// A slot holds a flag that says whether it is in use, the length of a text, and the text.
 	slotSize   = 1024
 	slotHeader = 8
-	// crashesKept is how long a crash is remembered. A node forgets older ones when it starts.
-	crashesKept = 24 * time.Hour
+	// crashRetention is how long a crash is remembered. A node forgets older ones when it starts.
+	crashRetention = 24 * time.Hour
 )
 
-// Open opens the files in a node's directory, counts what was in hand when the
-// last process ended, and says so in the log.
+// Open opens the journal in a node's data directory. It counts and logs a crash for each message that was
+// being handled when the previous process ended.
 func Open(dir, node string, now time.Time, meta Meta, log *slog.Logger) (*Journal, error) {
-	h := &Journal{
-		node: node, path: filepath.Join(dir, crashesFile), started: now, meta: meta, log: log, news: make(chan struct{}, 1),
+	j := &Journal{
+		node: node, path: filepath.Join(dir, crashesFile), started: now, meta: meta, log: log, wake: make(chan struct{}, 1),
 		crashes: map[string]*crashCount{}, cleared: map[string]bool{}, shared: map[string]int{},
 	}
 	f, err := os.OpenFile(filepath.Join(dir, journalFile), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("open crash marker: %w", err)
 	}
-	// The map stays until the process ends: a handler that outlives its node still
-	// writes to it.
+	// The file stays mapped until the process exits, because a handler that outlives its node still writes to
+	// it.
 	defer func() { _ = f.Close() }()
 	if err := f.Truncate(journalSlots * slotSize); err != nil {
 		return nil, fmt.Errorf("open crash marker: %w", err)
 	}
-	// In real blocks: a write into a hole of the map would end the process once the
-	// disk is full.
+	// Allocate real blocks, because writing to a hole in a mapped file kills the process if the disk is full.
 	if err := system.Allocate(f, journalSlots*slotSize); err != nil {
 		return nil, fmt.Errorf("allocate the crash marker: %w", err)
 	}
-	if h.data, err = system.Map(f, journalSlots*slotSize); err != nil {
+	if j.data, err = system.Map(f, journalSlots*slotSize); err != nil {
 		return nil, fmt.Errorf("the file system of %s cannot map files into memory: put the data directory on a local disk or volume: %w", dir, err)
 	}
-	h.load()
+	j.load()
 	for slot := range journalSlots {
-		h.free = append(h.free, slot)
-		if h.flag(slot).Swap(0) != 0 {
-			h.found(h.text(slot))
+		j.free = append(j.free, slot)
+		if j.flag(slot).Swap(0) != 0 {
+			j.found(j.text(slot))
 		}
 	}
-	h.keep()
-	return h, nil
+	j.keep()
+	return j, nil
 }
 
-func (h *Journal) flag(slot int) *atomic.Uint32 {
-	return (*atomic.Uint32)(unsafe.Pointer(&h.data[slot*slotSize])) // aligned: a slot is 1024 bytes
+func (j *Journal) flag(slot int) *atomic.Uint32 {
+	return (*atomic.Uint32)(unsafe.Pointer(&j.data[slot*slotSize])) // aligned: a slot is 1024 bytes
 }
 
-func (h *Journal) text(slot int) string {
-	b := h.data[slot*slotSize : (slot+1)*slotSize]
+func (j *Journal) text(slot int) string {
+	b := j.data[slot*slotSize : (slot+1)*slotSize]
 	size := int(b[4]) | int(b[5])<<8
 	return strings.ToValidUTF8(string(b[slotHeader:min(slotHeader+size, slotSize)]), "?")
 }
 
-// short is a text that fits into a slot.
+// short returns a text that fits into a slot. It replaces the end of a longer text with a hash.
 func short(what string) string {
-	const most = slotSize - slotHeader
-	if len(what) <= most {
+	const maxText = slotSize - slotHeader
+	if len(what) <= maxText {
 		return what
 	}
-	return fmt.Sprintf("%s…%016x", strings.ToValidUTF8(what[:most-24], ""), xxhash.Sum64String(what))
+	return fmt.Sprintf("%s…%016x", strings.ToValidUTF8(what[:maxText-24], ""), xxhash.Sum64String(what))
 }
 
-// Take implements actors.Hands. If more handlers run than there are slots, some
-// are not noted.
-func (h *Journal) Take(what string) (leave func()) {
+// Take implements actors.InFlightJournal. If more handlers are running than there are slots, the excess ones
+// are not recorded.
+func (j *Journal) Take(what string) (leave func()) {
 	what = short(what)
-	h.mu.Lock()
-	if len(h.free) == 0 {
-		h.mu.Unlock()
+	j.mu.Lock()
+	if len(j.free) == 0 {
+		j.mu.Unlock()
 		return func() {
-			h.mu.Lock()
-			defer h.mu.Unlock()
-			h.drop(what)
+			j.mu.Lock()
+			defer j.mu.Unlock()
+			j.drop(what)
 		}
 	}
-	slot := h.free[len(h.free)-1]
-	h.free = h.free[:len(h.free)-1]
-	h.mu.Unlock()
-	b := h.data[slot*slotSize : (slot+1)*slotSize]
+	slot := j.free[len(j.free)-1]
+	j.free = j.free[:len(j.free)-1]
+	j.mu.Unlock()
+	b := j.data[slot*slotSize : (slot+1)*slotSize]
 	b[4], b[5] = byte(len(what)), byte(len(what)>>8)
 	copy(b[slotHeader:], what)
-	h.flag(slot).Store(1)
+	j.flag(slot).Store(1)
 	return func() {
-		h.mu.Lock()
-		defer h.mu.Unlock()
-		h.flag(slot).Store(0)
-		h.free = append(h.free, slot)
-		h.drop(what)
+		j.mu.Lock()
+		defer j.mu.Unlock()
+		j.flag(slot).Store(0)
+		j.free = append(j.free, slot)
+		j.drop(what)
 	}
 }
 
-// Count implements actors.Hands.
-func (h *Journal) Count(what string) bool {
-	h.mu.Lock()
-	c := h.crashes[short(what)]
+// Count implements actors.InFlightJournal.
+func (j *Journal) Count(what string) bool {
+	j.mu.Lock()
+	c := j.crashes[short(what)]
 	counts := c != nil && c.Counted < c.Crashes
 	if counts {
 		c.Counted++
 	}
-	h.mu.Unlock()
+	j.mu.Unlock()
 	if counts {
-		h.keep()
+		j.keep()
 	}
 	return counts
 }
 
-// found counts one thing that was in hand.
-func (h *Journal) found(what string) {
-	c := h.crashes[what]
+// found counts a crash for a message that was being handled when the previous process ended.
+func (j *Journal) found(what string) {
+	c := j.crashes[what]
 	if c == nil {
 		c = &crashCount{}
-		h.crashes[what] = c
+		j.crashes[what] = c
 	}
 	c.Crashes++
-	c.Last, c.Told = h.started, false
-	h.log.Warn("the process ended while a handler had this in hand", slog.String("what", what), slog.Int("times", c.Crashes))
+	c.Last, c.Told = j.started, false
+	j.log.Warn("the process ended while a handler was running", slog.String("what", what), slog.Int("times", c.Crashes))
 }
 
-// Known is the number of things that were in hand when a process ended.
-func (h *Journal) Known() int {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return len(h.crashes)
+// Known returns the number of messages that have a crash count on this node.
+func (j *Journal) Known() int {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return len(j.crashes)
 }
 
-func (h *Journal) load() {
-	text, err := os.ReadFile(h.path)
+func (j *Journal) load() {
+	text, err := os.ReadFile(j.path)
 	if err == nil {
-		err = json.Unmarshal(text, &h.crashes)
+		err = json.Unmarshal(text, &j.crashes)
 	}
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
-		h.log.Warn("the crash counts cannot be read: counting begins again", slog.Any("error", err))
+		j.log.Warn("the crash counts cannot be read: counting begins again", slog.Any("error", err))
 	}
-	if h.crashes == nil {
-		h.crashes = map[string]*crashCount{}
+	if j.crashes == nil {
+		j.crashes = map[string]*crashCount{}
 	}
-	for what, c := range h.crashes {
-		if c == nil || h.started.Sub(c.Last) > crashesKept {
-			delete(h.crashes, what)
+	for what, c := range j.crashes {
+		if c == nil || j.started.Sub(c.Last) > crashRetention {
+			delete(j.crashes, what)
 		}
 	}
 }
 
-// keep writes the counts. A failure costs no more than a count.
-func (h *Journal) keep() {
-	if err := h.save(); err != nil {
-		h.log.Warn("the crash counts cannot be written", slog.Any("error", err))
+// keep writes the counts to the file. It only logs a failure, which loses nothing but counts.
+func (j *Journal) keep() {
+	if err := j.save(); err != nil {
+		j.log.Warn("the crash counts cannot be written", slog.Any("error", err))
 	}
 }
 
 // keepChanges writes the counts if some were cleared since they were written.
-func (h *Journal) keepChanges() {
-	h.mu.Lock()
-	unsaved := h.unsaved
-	h.mu.Unlock()
+func (j *Journal) keepChanges() {
+	j.mu.Lock()
+	unsaved := j.unsaved
+	j.mu.Unlock()
 	if unsaved {
-		h.keep()
+		j.keep()
 	}
 }
 
-// Close writes what is not written yet, and is the end of writing. Handlers that
-// outlive their node still use the rest.
-func (h *Journal) Close() {
-	h.keepChanges()
-	h.saving.Lock()
-	defer h.saving.Unlock()
-	h.closed = true
+// Close writes any unsaved counts, and prevents further writes of the counts file. Handlers that outlive
+// their node can still use the journal.
+func (j *Journal) Close() {
+	j.keepChanges()
+	j.saving.Lock()
+	defer j.saving.Unlock()
+	j.closed = true
 }
 
-func (h *Journal) save() (err error) {
-	h.saving.Lock()
-	defer h.saving.Unlock()
-	if h.closed {
+func (j *Journal) save() (err error) {
+	j.saving.Lock()
+	defer j.saving.Unlock()
+	if j.closed {
 		return nil
 	}
-	h.mu.Lock()
-	text, err := json.MarshalIndent(h.crashes, "", "  ")
-	h.unsaved = false
-	h.mu.Unlock()
+	j.mu.Lock()
+	text, err := json.MarshalIndent(j.crashes, "", "  ")
+	j.unsaved = false
+	j.mu.Unlock()
 	if err != nil {
 		return err
 	}
 	defer func() {
-		if err != nil { // the next change, or the stop, tries again
-			h.mu.Lock()
-			defer h.mu.Unlock()
-			h.unsaved = true
+		if err != nil { // the next change, or Close, tries again
+			j.mu.Lock()
+			defer j.mu.Unlock()
+			j.unsaved = true
 		}
 	}()
-	return durable.WriteFile(h.path, text, 0o600)
+	return durable.WriteFile(j.path, text, 0o600)
 }

@@ -30,7 +30,7 @@ type activation struct {
 	cfg        *config.Config
 	shard      *Shard
 	leadership ports.Leadership
-	supervisor supervisor
+	supervisor Supervisor
 	usage      *Usage
 	ref        entity.Ref
 	name       *recordv1.Ref      // ref as a message, shared by all records of the entity
@@ -68,32 +68,34 @@ type activation struct {
 	half uint8
 }
 
-// snapshot is a state at a version. The message is never changed: handlers work
-// on clones.
+// snapshot is an entity's state at one version. The message is immutable, because handlers work on clones.
 type snapshot struct {
 	version uint64
 	state   proto.Message
 }
 
-// phase is where an activation stands in its life.
+// phase is a stage in the life cycle of an activation.
 type phase int
 
 const (
-	// active: takes work. Next: breaking, leaving, revoked.
+	// active means that the activation accepts work. It is followed by breaking, leaving or revoked.
 	active phase = iota
-	// breaking: takes no more, and has told the shard actor. Next: leaving, revoked.
+	// breaking means that the activation accepts no more work and has told the shard actor so. It is followed
+	// by leaving or revoked.
 	breaking
-	// leaving: the shard actor sends no more. Next: over.
+	// leaving means that the shard actor sends no more work. It is followed by over.
 	leaving
-	// revoked: the leadership has ended. Next: over.
+	// revoked means that the leadership has ended. It is followed by over.
 	revoked
-	// over: the shard actor has been told that nothing is in flight.
+	// over means that the shard actor has been told that nothing is in flight.
 	over
 )
 
 // New returns the actor of an entity for one term. The actor keeps usage up to date. If
 // announce is set, it calls Supervisor.Loaded when it has read its state.
-func New(n *Node, s *Shard, leadership ports.Leadership, ref entity.Ref, usage *Usage, supervisor supervisor, announce bool) actor.Actor {
+func New(
+	n *Node, s *Shard, leadership ports.Leadership, ref entity.Ref, usage *Usage, supervisor Supervisor, announce bool,
+) actor.Actor {
 	a := &activation{
 		node: n, cfg: n.cfg, shard: s, leadership: leadership, supervisor: supervisor, usage: usage,
 		ref: ref, name: protoref.Of(ref), def: n.cfg.Registry.Kind(ref.Kind),
@@ -104,23 +106,25 @@ func New(n *Node, s *Shard, leadership ports.Leadership, ref entity.Ref, usage *
 	return a
 }
 
-// Receive takes one message. What goes wrong in this package's own code breaks
-// the activation; handlers are guarded on their own.
+// Receive handles one message. A panic in this package's own code stops the activation. Panics in handlers
+// are recovered separately.
 func (a *activation) Receive(c actor.Context) {
 	defer func() {
 		if p := recover(); p != nil {
-			a.cfg.Logger.Error("an activation failed", a.attr(), slog.Any("panic", p), slog.String("stack", string(debug.Stack())))
+			a.cfg.Logger.Error("an activation failed", a.attr(), slog.Any("panic", p),
+				slog.String("stack", string(debug.Stack())))
 			if call, ok := c.Message().(*admission.Call); ok {
-				call.Refuse(entity.Errorf(entity.OutcomeUnknown, "the node failed while it worked on the call: retry with the same key"))
+				call.Refuse(entity.Errorf(entity.OutcomeUnknown,
+					"the node failed while it worked on the call: retry with the same key"))
 			}
 			if together, ok := c.Message().(*Deliveries); ok {
 				for _, call := range together.Calls {
-					call.Refuse(entity.Errorf(entity.OutcomeUnknown, "the node failed while it worked on the rows"))
+					call.Refuse(entity.Errorf(entity.OutcomeUnknown, "the node failed while it worked on the events"))
 				}
 			}
 			a.proposeShared()
 			a.stopAccepting()
-			a.leave() // no further message may come
+			a.leave() // this may have been the last message
 		}
 	}()
 	switch m := c.Message().(type) {
@@ -160,7 +164,7 @@ func (a *activation) Receive(c actor.Context) {
 
 func (a *activation) attr() slog.Attr { return slog.String("entity", a.ref.String()) }
 
-// start reads the entity, once.
+// start reads the entity from the store.
 func (a *activation) start(c actor.Context) {
 	a.self = c.Self()
 	if err := a.load(); err != nil {
@@ -176,8 +180,8 @@ func (a *activation) start(c actor.Context) {
 	}
 }
 
-// load turns a panic into an error. Otherwise the waiting calls would be bounced to the next
-// activation, which would panic too, without a pause.
+// load reads the entity's state and lanes. It turns a panic into an error, because otherwise the waiting
+// calls would be bounced to the next activation, which would panic too, in a tight loop.
 func (a *activation) load() (err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -203,7 +207,7 @@ func (a *activation) load() (err error) {
 		a.setStateSize(len(rec.GetState().GetData()))
 	}
 	if a.sequence == 0 {
-		return nil // has never emitted: no lanes
+		return nil // the entity has never emitted an event, so it has no lanes
 	}
 	lanes, err := a.shard.Store.WaitingLanes(a.ref)
 	if err != nil {
@@ -213,12 +217,12 @@ func (a *activation) load() (err error) {
 	return nil
 }
 
-// setStateSize notes the size of the state, encoded, which stands for what it takes in memory.
+// setStateSize records the encoded size of the state, from which its memory use is estimated.
 func (a *activation) setStateSize(size int) {
 	a.shard.States.Add(int64(size) - a.usage.Bytes.Swap(int64(size)))
 }
 
-// decodeState is the state of an entity's record; rec may be nil, def as well.
+// decodeState returns the state in an entity's record. Both def and rec may be nil.
 func decodeState(def *entity.Definition, rec *recordv1.EntityRecord) (snapshot, error) {
 	s := snapshot{version: rec.GetVersion()}
 	if def == nil {
@@ -234,8 +238,8 @@ func decodeState(def *entity.Definition, rec *recordv1.EntityRecord) (snapshot, 
 	return s, err
 }
 
-// errUnread is the answer when an entity cannot be read. Other nodes may be able
-// to: on another disk, or with another version of the kind.
+// errUnread returns the answer to a call whose entity cannot be read. The caller may retry, because another
+// node has a different disk and may run another version of the kind.
 func (n *Node) errUnread(err error) *entity.Error {
 	if sealed, ok := errors.AsType[*entity.Error](err); ok && shardmap.IsSealed(sealed) {
 		return sealed // the caller continues with a child of the shard
@@ -243,10 +247,11 @@ func (n *Node) errUnread(err error) *entity.Error {
 	if other, ok := errors.AsType[*entity.OtherStateError](err); ok {
 		return entity.Errorf(entity.NotExecuted, "the entity could not be read on node %s: %v", n.cfg.Node, other)
 	}
-	return entity.Errorf(entity.NotExecuted, "the entity could not be read: retry with the same key; the log of node %s says why", n.cfg.Node)
+	return entity.Errorf(entity.NotExecuted,
+		"the entity could not be read: retry with the same key; the log of node %s says why", n.cfg.Node)
 }
 
-// take does one piece of work.
+// take executes one call, or refuses or bounces it if the activation is stopping.
 func (a *activation) take(c *admission.Call) {
 	switch {
 	case a.leadership.Context().Err() != nil || a.phase == revoked || a.phase == over:
@@ -294,7 +299,7 @@ func (a *activation) take(c *admission.Call) {
 	}
 }
 
-// stopAccepting has the activation take no more work. What is in flight goes on.
+// stopAccepting makes the activation accept no more work. Proposals in flight are still completed.
 func (a *activation) stopAccepting() {
 	if a.phase == active {
 		a.phase = breaking
@@ -302,20 +307,21 @@ func (a *activation) stopAccepting() {
 	}
 }
 
-// retire is the shard actor's word that it sends no more.
+// retire handles the shard actor's request to stop. A healthy activation declines it if it still has work.
 func (a *activation) retire(withEvents bool) {
 	switch {
 	case a.phase == breaking:
 		a.phase = leaving
 	case a.phase != active:
-	case a.queue.empty() && len(a.reads.waits) == 0 && !a.replies.waited() && len(a.sink.calls) == 0 && (withEvents || a.usage.Relaying.Load() == 0):
+	case a.queue.empty() && len(a.reads.waits) == 0 && !a.replies.waited() && len(a.sink.calls) == 0 &&
+		(withEvents || a.usage.Relaying.Load() == 0):
 		a.phase, a.idle = leaving, true
 	default:
 		a.supervisor.Busy()
 	}
 }
 
-// revoke ends the activation with its leadership.
+// revoke stops the activation because its leadership has ended.
 func (a *activation) revoke(now bool) {
 	if a.phase == over {
 		return
@@ -332,7 +338,8 @@ func (a *activation) revoke(now bool) {
 	a.out.endRelay(now)
 }
 
-// leave tells the shard actor when nothing is in flight any more.
+// leave completes the shutdown of a stopping activation: once nothing is in flight, it tells the shard actor.
+// It is called after every message.
 func (a *activation) leave() {
 	if a.phase != leaving && a.phase != revoked {
 		return
@@ -344,7 +351,7 @@ func (a *activation) leave() {
 	if !a.queue.empty() || a.out.relay != nil {
 		return
 	}
-	for _, w := range a.reads.waits { // the next activation does them from the start
+	for _, w := range a.reads.waits { // the next activation starts these reads again
 		w.stop()
 		a.supervisor.Bounce(w.call)
 	}

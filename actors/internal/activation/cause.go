@@ -14,19 +14,20 @@ import (
 	sourcev1 "writ/proto/writ/source/v1"
 )
 
-// An event's cause is a hash of what led to it: a command's key, a timer's setting and occurrence,
-// or a source's record, and the path of events since. It holds no version, sequence or clock
+// An event's cause is a hash of what led to the event: a command's key, an occurrence of a timer, or a
+// source's record, plus the chain of events since then. It includes no version, sequence number or clock
 // reading, so a restored cluster that repeats the work computes the same cause. Sinks derive their
-// idempotency keys from it. Receivers remember those, so what is hashed must never change.
+// idempotency keys from causes. Receivers remember those keys, so the input of the hash must never change.
 
 const (
 	causeBytes = 16
-	// maxCallKey leaves room for an entity's id in a key that a handler names.
+	// maxCallKey limits the length of a key that a handler gives to an event. It is long enough to contain an
+	// entity's id.
 	maxCallKey = 1024
 )
 
-// causeOf hashes an earlier cause, a number and texts. Each part has its length in front, so
-// that no two lists give the same bytes.
+// causeOf hashes an earlier cause, a number and some texts. Each part is prefixed with its length, so that
+// different arguments never produce the same input.
 func causeOf(earlier []byte, number uint64, texts ...string) []byte {
 	b := append(binary.AppendUvarint(make([]byte, 0, 256), uint64(len(earlier))), earlier...)
 	b = binary.AppendUvarint(b, number)
@@ -37,16 +38,18 @@ func causeOf(earlier []byte, number uint64, texts ...string) []byte {
 	return append(make([]byte, 0, causeBytes), sum[:causeBytes]...)
 }
 
-// tracksCauses is false where nothing would use a cause, and while older nodes would ignore it.
+// tracksCauses reports whether causes are computed. They are not if the cluster has no sinks, or if its
+// format allows older nodes, which would ignore them.
 func (a *activation) tracksCauses() bool {
 	return a.cfg.Sinks.Any() && a.cfg.Format() >= format.Causes
 }
 
-// withCause fills in the cause of a command, which is computed only if it emits or sets something.
+// withCause adds the cause of a command to its origin. It is called only if the command emits events or sets
+// timers, which saves the hash otherwise.
 func (a *activation) withCause(from origin) origin {
 	switch s := from.command; {
 	case s == nil || !a.tracksCauses():
-	case s.handler.AtLeastOnce: // without a key, no two executions are the same request
+	case s.handler.AtLeastOnce: // without a key, each execution counts as a separate request
 		from.cause = causeOf(binary.AppendVarint(nil, from.acceptedAt), a.current.version, "execution")
 	default:
 		from.cause = causeOf(s.fingerprint[:sha256.Size], 0, "command", s.id.commandType, s.id.key)
@@ -54,22 +57,23 @@ func (a *activation) withCause(from origin) origin {
 	return from
 }
 
-// firingOrigin is the origin of what a timer does now.
+// firingOrigin returns the origin of the events and timers that a firing timer produces.
 func (t *timers) firingOrigin(fired *firedTimer, now time.Time) origin {
 	timer := fired.timer
 	from := origin{acceptedAt: now.UnixNano(), trace: traceAfter(fired.span, timer.GetTrace()), hops: 1, awaited: timer.GetAwaited()}
 	if !t.a.tracksCauses() {
 		return from
 	}
-	from.cause = causeOf(timer.GetCause(), uint64(timer.GetDue()-timer.GetAnchor()), "timer", fired.name) //nolint:gosec // only hashed
+	from.cause = causeOf(timer.GetCause(), uint64(timer.GetDue()-timer.GetAnchor()), "timer",
+		fired.name) //nolint:gosec // only hashed
 	if due := max(1, timer.GetDue()-timer.GetSetLate()); due <= lineage.FenceTime(t.a.cfg.Restore()) {
 		from.causedAt = due
 	}
 	return from
 }
 
-// causedAt is Row.caused_at. An event that waited at a restore arose before it, even if a clock
-// that was ahead has given it a later time.
+// causedAt returns the value of Row.caused_at. If the parent event was still undelivered at a restore, its
+// cause lies before the restore, even if a clock that was ahead gave it a later time.
 func (a *activation) causedAt(from origin) int64 {
 	if from.cause == nil || from.causedAt != 0 || from.parent == nil || from.parent.GetEpoch() >= a.leadership.Epoch() {
 		return from.causedAt
@@ -80,9 +84,9 @@ func (a *activation) causedAt(from origin) int64 {
 	return 0
 }
 
-// setCause records what set a timer. Its first due time usually depends on when the handler ran,
-// which differs after a restore, so occurrences count from there. Only a timer that repeats at
-// fixed times has the same due times in both clusters.
+// setCause records in a timer what has set it. The first due time usually depends on when the handler ran,
+// which differs after a restore, so occurrences are identified relative to that time. With fixedTimes, the
+// due times are the same in the original and the restored cluster, and identify the occurrences themselves.
 func (t *timers) setCause(timer *recordv1.Timer, fixedTimes bool, now time.Time, from origin) {
 	timer.Cause = from.cause
 	if timer.Cause == nil {
@@ -96,31 +100,36 @@ func (t *timers) setCause(timer *recordv1.Timer, fixedTimes bool, now time.Time,
 	}
 }
 
-// moveTimerCause keeps the pending occurrence the same one when a timer moves to another time.
+// moveTimerCause adjusts the anchor of a timer that moves to another due time, so that the pending occurrence
+// keeps its cause.
 func moveTimerCause(timer *recordv1.Timer, due int64) {
 	if timer.GetCause() != nil {
 		timer.Anchor += due - timer.GetDue()
 	}
 }
 
-// eventCause is the cause of a row that is the nth of its decision to its destination.
+// eventCause returns the cause of an event. nth is its index among the events that its decision sends to the
+// same destination.
 func eventCause(event *recordv1.Row, nth uint64, from origin) []byte {
 	if from.cause == nil {
 		return nil
 	}
 	source, to := event.GetSource(), event.GetDestination()
-	return causeOf(from.cause, nth, "event", source.GetTenant(), source.GetKind(), source.GetId(), to.GetKind(), to.GetId(), event.GetEvent().GetType())
+	return causeOf(from.cause, nth, "event", source.GetTenant(), source.GetKind(), source.GetId(), to.GetKind(),
+		to.GetId(), event.GetEvent().GetType())
 }
 
-// setEventCause gives the row of an emission its cause, and its key if the handler has named one.
+// setEventCause sets the cause of an emitted event, and its key if the handler has named one.
 func (a *activation) setEventCause(event *recordv1.Row, e entity.Emission, nth uint64, from origin) error {
 	event.CausedAt, event.Salvaged = a.causedAt(from), from.salvaged
 	record, carried := e.Event.(*sourcev1.Command)
 	switch {
 	case e.Keyed && !config.ValidName(e.Key, maxCallKey):
-		return a.handlerFailed("it emitted %s with a key of %d bytes: a key is a text of 1 to %d bytes", eventName(e), len(e.Key), maxCallKey)
+		return a.handlerFailed("it emitted %s with a key of %d bytes: a key is a text of 1 to %d bytes", eventName(e),
+			len(e.Key), maxCallKey)
 	case e.Keyed && a.cfg.Format() < format.Causes:
-		return entity.Errorf(entity.NotExecuted, `events with a named key need format %d: upgrade all nodes, then run "writ cluster upgrade"`, format.Causes)
+		return entity.Errorf(entity.NotExecuted,
+			`events with a named key need format %d: upgrade all nodes, then run "writ cluster upgrade"`, format.Causes)
 	case e.Keyed:
 		event.Key, event.Cause = e.Key, causeOf(nil, 0, "key", e.To.Tenant, e.To.Kind, e.To.ID, e.Key)
 	case carried && a.def.Internal() && a.tracksCauses():
@@ -131,15 +140,16 @@ func (a *activation) setEventCause(event *recordv1.Row, e entity.Emission, nth u
 	return nil
 }
 
-// setRecordCause is for a source's command. How records are grouped into batches differs from
-// run to run, so only the record counts: its position, and its content in case a topic or a table
-// is recreated and uses its positions again.
+// setRecordCause sets the cause of a command that comes from a source. The grouping of records into batches
+// differs from run to run, so the cause depends only on the record's position and content. The content
+// matters when a topic or table is recreated and reuses its positions.
 func (a *activation) setRecordCause(event *recordv1.Row, record *sourcev1.Command) {
 	content := record.GetCommand().GetValue()
 	if command, err := record.GetCommand().UnmarshalNew(); err == nil {
-		content = entity.Fingerprint(command) // the bytes of a map are in no fixed order
+		content = entity.Fingerprint(command) // the encoding of a map has no fixed order
 	}
-	event.Cause = causeOf(content, 0, "record", a.ref.Tenant, a.ref.ID, record.GetRecord(), record.GetKind(), record.GetId())
+	event.Cause = causeOf(content, 0, "record", a.ref.Tenant, a.ref.ID, record.GetRecord(), record.GetKind(),
+		record.GetId())
 	if r := a.cfg.Restore(); lineage.TimersHeld(r) { // the source has not caught up with the former cluster
 		event.CausedAt = max(1, r.GetCutAt())
 	}

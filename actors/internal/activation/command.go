@@ -39,14 +39,14 @@ type commands struct {
 	keys small.Map[keyID, *proposal] // the commands in flight, by idempotency key
 }
 
-// submit is a command, checked and decoded at the entry point.
+// submit is a command that the entry point has validated and decoded.
 type submit struct {
 	id          keyID
 	handler     *entity.Handler
 	command     proto.Message
 	size        int
 	fingerprint []byte
-	issuedAt    time.Time // zero: not said
+	issuedAt    time.Time // zero if the client gave none
 	ifVersion   *uint64
 	noWait      bool
 	tag         uint64
@@ -54,14 +54,14 @@ type submit struct {
 	caller      entity.Caller
 }
 
-// keyID names an idempotency key within its entity.
+// keyID identifies an idempotency key within one entity.
 type keyID struct{ commandType, key string }
 
-// domain stands in the ErrorInfo of a rejection.
+// domain is the domain in the ErrorInfo of a rejection.
 const domain = "writ"
 
-// OpenSubmit checks a command's form, decodes it and computes its fingerprint, so
-// that the entity's turn is not spent on it.
+// OpenSubmit validates and decodes a command, computes its fingerprint, and stores the result in c. Doing
+// this in the caller's goroutine keeps the entity's turn short.
 func (n *Node) OpenSubmit(c *admission.Call, req *nodev1.ForwardRequest, body *writv1.SubmitRequest) error {
 	ref, def, err := n.CheckRef(req.GetTenant(), body.GetEntity())
 	if err != nil {
@@ -77,8 +77,9 @@ func (n *Node) OpenSubmit(c *admission.Call, req *nodev1.ForwardRequest, body *w
 		ifVersion: body.IfVersion, noWait: body.GetNoWait(), tag: body.GetTag(), trace: traceparent(req.GetTrace()),
 	}
 	s.caller = entity.Caller{Client: req.GetClient(), Source: req.GetSource()}
-	if h.Admit(s.caller) != nil { // an older node does not say which source it forwards for, so this is not final
-		return entity.Errorf(entity.NotExecuted, "command %s is private, and came through a node that runs another version: send it again after the deploy", name)
+	if h.Admit(s.caller) != nil { // an older node omits the source that it forwards for, so a retry may succeed
+		return entity.Errorf(entity.NotExecuted,
+			"command %s is private, and came through a node that runs another version: send it again after the deploy", name)
 	}
 	if !h.AtLeastOnce && (s.id.key == "" || len(s.id.key) > n.cfg.Limits.Key) {
 		return n.badKey(s.id.key)
@@ -98,7 +99,7 @@ func (n *Node) OpenSubmit(c *admission.Call, req *nodev1.ForwardRequest, body *w
 	return nil
 }
 
-// issuedAt is when a client says that it first sent a command; zero: not said.
+// issuedAt returns the time at which the client says it first sent a command, or zero if it gave none.
 func issuedAt(at *timestamppb.Timestamp) (time.Time, error) {
 	if at == nil {
 		return time.Time{}, nil
@@ -113,7 +114,8 @@ func issuedAt(at *timestamppb.Timestamp) (time.Time, error) {
 }
 
 func errExpired() *entity.Error {
-	return entity.Errorf(entity.Expired, "the command was issued so long ago that its key may have been forgotten: whether it executed is not known")
+	return entity.Errorf(entity.Expired,
+		"the command was issued so long ago that its key may have been forgotten: whether it executed is not known")
 }
 
 // keyed is a request with an idempotency key.
@@ -122,12 +124,12 @@ type keyed interface {
 	GetIdempotencyKeyBytes() []byte
 }
 
-// requestKey is the key of a request by its bytes, as text or not.
+// requestKey returns a request's idempotency key, whether it was given as text or as bytes.
 func requestKey(req keyed) string {
 	return cmp.Or(req.GetIdempotencyKey(), string(req.GetIdempotencyKeyBytes()))
 }
 
-// traceparent keeps a W3C traceparent and drops anything longer or not printable.
+// traceparent returns a W3C traceparent header, or "" if the header is too long or not printable.
 func traceparent(header string) string {
 	const limit = 128
 	if len(header) > limit || strings.ContainsFunc(header, func(r rune) bool { return r < ' ' || r > '~' }) {
@@ -136,8 +138,8 @@ func traceparent(header string) string {
 	return header
 }
 
-// submit does one command: deduplication before everything else, since what
-// follows may change between versions and retries.
+// submit executes one command. It deduplicates first, because the results of the later checks may differ
+// between a command and its retry.
 func (cmds *commands) submit(c *admission.Call, s *submit) {
 	a := cmds.a
 	if !s.handler.AtLeastOnce {
@@ -167,18 +169,20 @@ func (cmds *commands) submit(c *admission.Call, s *submit) {
 		return
 	}
 	if s.ifVersion != nil && *s.ifVersion != a.current.version {
-		a.refuseFinally(c, entity.Errorf(entity.VersionMismatch, "the entity is at version %d, not %d", a.current.version, *s.ifVersion).
+		a.refuseFinally(c, entity.Errorf(entity.VersionMismatch, "the entity is at version %d, not %d",
+			a.current.version, *s.ifVersion).
 			With("version", strconv.FormatUint(a.current.version, 10)))
 		return
 	}
 	cmds.decide(c, s)
 }
 
-// join deals with a key that is in flight.
+// join answers a command whose key belongs to a commit in flight, once that commit has its result.
 func (cmds *commands) join(c *admission.Call, s *submit, p *proposal) {
 	key, result := p.commit.GetKey(), p.commit.GetOutcome()
 	if s.noWait {
-		c.Refuse(entity.Errorf(entity.InFlight, "a command with this key is being executed: ask for its outcome").Retry(retryInFlight))
+		c.Refuse(entity.Errorf(entity.InFlight,
+			"a command with this key is being executed: ask for its outcome").Retry(retryInFlight))
 		return
 	}
 	same := sameCommand(s, key)
@@ -201,14 +205,15 @@ func (cmds *commands) join(c *admission.Call, s *submit, p *proposal) {
 
 const retryInFlight = 100 * time.Millisecond
 
-// recall answers from what is stored under the key.
+// recall answers a command with the outcome that is stored under its key.
 func (cmds *commands) recall(c *admission.Call, s *submit, stored *recordv1.KeyRecord) {
 	key, result := stored.GetKey(), stored.GetOutcome()
 	switch {
 	case result.GetDecision() == recordv1.Outcome_CANCELLED:
 		c.Refuse(errCancelled())
 	case key.GetFingerprintAlgorithm() != entity.FingerprintAlgorithm:
-		c.Refuse(entity.Errorf(entity.NotExecuted, "the key was stored with fingerprint algorithm %d, which this node does not know",
+		c.Refuse(entity.Errorf(entity.NotExecuted,
+			"the key was stored with fingerprint algorithm %d, which this node does not know",
 			key.GetFingerprintAlgorithm()))
 	case !sameCommand(s, key):
 		c.Refuse(errKeyReused())
@@ -264,21 +269,22 @@ func (cmds *commands) mayBeForgotten(at time.Time) bool {
 	return own != 0 && nanos.Of(at) <= own || shared != 0 && nanos.Of(at.Add(-cfg.SharedAllowance())) <= shared
 }
 
-// checkIssued checks when a command was issued whose key is not stored. It may have
-// been forgotten; or it is issued in a future so far that its key, forgotten, would
-// make what others issue now look old.
+// checkIssued validates the issued_at of a command whose key is not stored. It refuses a time so old that the
+// key may have been forgotten. It also refuses a time far in the future, because such a key would make other
+// clients' new commands look old once it is forgotten.
 func (cmds *commands) checkIssued(at time.Time) error {
 	if cmds.mayBeForgotten(at) {
 		return errExpired()
 	}
-	if !at.IsZero() { // to refuse commands without a time would refuse all new ones too
+	if !at.IsZero() { // refusing commands without issued_at would refuse all new ones too
 		if err := cmds.lostInRestore(at); err != nil {
 			return err
 		}
 	}
 	ahead := at.Sub(cmds.a.cfg.Clock())
 	if limit := cmds.a.cfg.Slack(cmds.a.def); ahead > limit {
-		return entity.Errorf(entity.Invalid, "issued_at lies %v ahead of the clock of node %s, more than %v: set the clock that is wrong, the client's or the node's, and issue the command again",
+		return entity.Errorf(entity.Invalid,
+			"issued_at lies %v ahead of the clock of node %s, more than %v: set the clock that is wrong, the client's or the node's, and issue the command again",
 			ahead.Round(time.Millisecond), cmds.a.cfg.Node, limit)
 	}
 	return nil
@@ -300,27 +306,29 @@ func (cmds *commands) admit(s *submit) error {
 func (a *activation) checkCapacity() error {
 	records, bytes := a.leadership.Load()
 	if limit := a.cfg.Limits.Proposals; records >= limit {
-		return admission.Overloaded(admission.Bound{Field: "Proposals", Max: int64(limit)}, "shard %d has too many records in flight", a.shard.Number)
+		return admission.Overloaded(admission.Bound{Field: "Proposals", Max: int64(limit)},
+			"shard %d has too many records in flight", a.shard.Number)
 	}
 	if limit := a.cfg.Limits.ProposalBytes; bytes >= limit {
-		return admission.Overloaded(admission.Bound{Field: "ProposalBytes", Max: int64(limit)}, "shard %d has too many bytes of records in flight", a.shard.Number)
+		return admission.Overloaded(admission.Bound{Field: "ProposalBytes", Max: int64(limit)},
+			"shard %d has too many bytes of records in flight", a.shard.Number)
 	}
 	return nil
 }
 
 func (o *outbox) errFull() error {
-	return admission.Overloaded(admission.Bound{Field: "Outbox", Max: int64(o.a.cfg.Limits.Outbox)}, "the entity has %d events that are not confirmed yet", o.a.usage.Pending.Load())
+	return admission.Overloaded(admission.Bound{Field: "Outbox", Max: int64(o.a.cfg.Limits.Outbox)},
+		"the entity has %d events that are not acknowledged yet", o.a.usage.Pending.Load())
 }
 
-// accepted is the acceptance time of a command, or of a cancelled key, that says when it was issued. It is
-// not earlier: else a client ahead of this clock could not be told from a later one.
-// Nor is it later by more than the key outlives it: else, with this clock far ahead,
-// what clients issue once the key is forgotten would look old.
+// accepted clamps now to [issued, issued+window-allowance], which gives the acceptance time of a command or a
+// cancellation that has an issued_at. The lower bound ensures that a retry of a forgotten key is refused as
+// expired. The upper bound stops a leader's fast clock from making other clients' new commands expire.
 func (cmds *commands) accepted(now, issued int64) int64 {
 	return min(max(now, issued), nanos.Add(issued, cmds.a.cfg.WindowOf(cmds.a.def)-cmds.a.cfg.Allowance(cmds.a.def)))
 }
 
-// decide runs the handler and proposes what it decided.
+// decide runs the command's handler and proposes the result.
 func (cmds *commands) decide(c *admission.Call, s *submit) {
 	a := cmds.a
 	now := a.cfg.Clock()
@@ -329,18 +337,20 @@ func (cmds *commands) decide(c *admission.Call, s *submit) {
 		accepted = cmds.accepted(accepted, nanos.Of(s.issuedAt))
 	}
 	inFlightID := commandEntry(a.ref, s.id.commandType, s.id.key)
-	if s.handler.AtLeastOnce { // nothing else tells one that ends the process from those that do not
+	if s.handler.AtLeastOnce { // without a key, only its content identifies a command that crashes the process
 		inFlightID = callEntry(commandPrefix, a.ref, s.id.commandType, s.fingerprint)
 	}
 	if n := a.cfg.Hands.Crashes(inFlightID); n >= a.cfg.MaxCrashes {
-		a.refuseFinally(c, entity.Errorf(entity.HandlerPanic, "nodes have crashed %d times while running the command's handler: it is not run again until an operator allows it (writ crashes forget)", n))
+		a.refuseFinally(c,
+			entity.Errorf(entity.HandlerPanic, "nodes have crashed %d times while running the command's handler: it is not run again until an operator allows it (writ crashes forget)", n))
 		return
 	}
 	span := cmds.commitSpan(s)
 	ctx := entity.NewContext(a.ref, entity.Ref{}, now.UTC())
 	ctx.SetCaller(&s.caller)
 	d := &decision{}
-	commit, result, err := a.execute(d, s.handler, ctx, s.command, inFlightID, origin{acceptedAt: accepted, trace: traceAfter(span, s.trace), hops: 1, command: s})
+	commit, result, err := a.execute(d, s.handler, ctx, s.command, inFlightID,
+		origin{acceptedAt: accepted, trace: traceAfter(span, s.trace), hops: 1, command: s})
 	if err != nil {
 		cmds.undecided(c, err, span)
 		return
@@ -360,7 +370,7 @@ func (cmds *commands) decide(c *admission.Call, s *submit) {
 		cmds.fillKey(key, s)
 		commit.Key, commit.Outcome = key, result
 		commit.Undated = s.issuedAt.IsZero() && a.cfg.Format() >= format.KeyHorizons
-	} else if result.GetDecision() == recordv1.Outcome_REJECTED { // nothing to store: an answer without a record
+	} else if result.GetDecision() == recordv1.Outcome_REJECTED { // there is nothing to store, so answer without a record
 		result.Version--
 		endSpan(span, nil)
 		a.barrier(func(err error) { cmds.finish(c, s, key, result, asNotExecuted(err)) })
@@ -383,22 +393,25 @@ func (cmds *commands) decide(c *admission.Call, s *submit) {
 	a.advance(p)
 }
 
-// maxEmitted bounds the lanes that an outcome names: it is kept for a whole window.
+// maxEmitted limits the number of lanes that an outcome lists, because an outcome is stored for a whole
+// window.
 const maxEmitted = 8
 
-// emitted is what an outcome tells of a command's rows. A command numbers the rows
-// of each lane one after the other.
+// emitted summarizes a command's events for its outcome. It returns their number and, unless there are too
+// many lanes, their range in each lane. A command's events in one lane have consecutive numbers.
 func emitted(events []*recordv1.Row) (n uint32, lanes []*recordv1.Emitted) {
 	for _, event := range events {
 		to := event.GetDestination()
-		i := slices.IndexFunc(lanes, func(e *recordv1.Emitted) bool { return e.GetId() == to.GetId() && e.GetKind() == to.GetKind() })
+		i := slices.IndexFunc(lanes,
+			func(e *recordv1.Emitted) bool { return e.GetId() == to.GetId() && e.GetKind() == to.GetKind() })
 		switch {
 		case i >= 0:
 			lanes[i].Rows++
 		case len(lanes) == maxEmitted:
 			return uint32(len(events)), nil
 		default:
-			lanes = append(lanes, &recordv1.Emitted{Kind: to.GetKind(), Id: to.GetId(), LaneSequence: event.GetLaneSequence(), Rows: 1})
+			lanes = append(lanes,
+				&recordv1.Emitted{Kind: to.GetKind(), Id: to.GetId(), LaneSequence: event.GetLaneSequence(), Rows: 1})
 		}
 	}
 	return uint32(len(events)), lanes
@@ -410,12 +423,12 @@ func (cmds *commands) fillKey(key *recordv1.Key, s *submit) {
 	key.ExpiresAt = cmds.a.expiry()
 }
 
-// expiry is the log time until which a key that is stored now is remembered.
+// expiry returns the log time until which a key that is stored now must be remembered.
 func (a *activation) expiry() int64 {
 	return nanos.Expiry(a.leadership.LogTime(), a.cfg.WindowOf(a.def))
 }
 
-// finish answers the caller whose command was decided.
+// finish answers the caller once the commit of its command has a result.
 func (cmds *commands) finish(c *admission.Call, s *submit, key *recordv1.Key, result *recordv1.Outcome, err error) {
 	if err != nil {
 		c.Refuse(err)
@@ -429,22 +442,22 @@ func (cmds *commands) finish(c *admission.Call, s *submit, key *recordv1.Key, re
 	c.Answer(forwardSubmit(submitResponse(key, result, s.tag, false)), nil)
 }
 
-// undecided answers a command that left no record: its handler refused so, failed, or made
-// too much, all of the state before it. A failed handler costs the activation, and
-// its caller hears of it, but not what happened: that may be nobody's business and
-// stands in the log.
+// undecided answers a command that produced no record, because its handler refused it, failed, or exceeded a
+// limit. A failed handler also stops the activation. The caller learns only how the handler failed; the
+// details may be confidential, and go to the log.
 func (cmds *commands) undecided(c *admission.Call, err error, span trace.Span) {
 	endSpan(span, err)
 	if failed, ok := errors.AsType[*handlerError](err); ok {
 		cmds.a.stopAccepting()
-		err = entity.Errorf(entity.HandlerPanic, "the command's handler %s: nothing was stored; see the log of node %s", failed.how, cmds.a.cfg.Node)
+		err = entity.Errorf(entity.HandlerPanic, "the command's handler %s: nothing was stored; see the log of node %s",
+			failed.how, cmds.a.cfg.Node)
 	}
 	cmds.a.refuseFinally(c, err)
 }
 
-// refuseFinally is the refusal of a command of which the client is told that nothing
-// was executed under its key, so that it may send another one. It waits until what it rests on is committed and the
-// leadership is known to hold: under another leader the key may have been executed.
+// refuseFinally tells a client that nothing was executed under its key, so that it may send a different
+// command. It first waits for a barrier, because the refusal depends on commits in flight, and because a
+// newer leader may have executed the key.
 func (a *activation) refuseFinally(c *admission.Call, err error) {
 	a.barrier(func(earlier error) {
 		if earlier != nil {
@@ -454,22 +467,22 @@ func (a *activation) refuseFinally(c *admission.Call, err error) {
 	})
 }
 
-// track puts a key in flight.
+// track registers a key as in flight, so that a duplicate waits for the proposal.
 func (cmds *commands) track(id keyID, p *proposal) {
 	p.key = id
 	cmds.keys.Set(id, p)
 }
 
-// settled takes a key out of flight: from here on the store knows it, or
-// nobody does.
+// settled unregisters the key of a proposal that has its result. If the commit succeeded, the key is in the
+// store by now.
 func (cmds *commands) settled(p *proposal) {
 	if cmds.keys.Get(p.key) == p {
 		cmds.keys.Delete(p.key)
 	}
 }
 
-// submitResponse is the answer that a key stands for: the same for the first
-// caller and for all later ones, but for the flag.
+// submitResponse builds the response from a key and its outcome. The first caller and all later ones get the
+// same response, except for the Replayed flag and the tag.
 func submitResponse(key *recordv1.Key, result *recordv1.Outcome, tag uint64, replayed bool) *writv1.SubmitResponse {
 	answer := &writv1.SubmitResponse{
 		Reply:      toAny(result.GetReply()),
@@ -487,7 +500,7 @@ func submitResponse(key *recordv1.Key, result *recordv1.Outcome, tag uint64, rep
 func rejectionStatus(result *recordv1.Outcome) *spb.Status {
 	st := &spb.Status{Code: int32(result.GetCode()), Message: result.GetMessage()}
 	info, err := anypb.New(&errdetails.ErrorInfo{Reason: result.GetReason(), Domain: domain, Metadata: detailsOf(result.GetDetails())})
-	if err == nil { // fails only for text that is not UTF-8, which no record can hold
+	if err == nil { // it fails only for invalid UTF-8, which no record can hold
 		st.Details = append(st.Details, info)
 	}
 	return st
@@ -497,18 +510,21 @@ func forwardSubmit(s *writv1.SubmitResponse) *nodev1.ForwardResponse {
 	return &nodev1.ForwardResponse{Answer: &nodev1.ForwardResponse_Submit{Submit: s}}
 }
 
-// lostInRestore is the answer for a key that is not stored, if a former cluster may have
-// executed it after the cut. That holds for everything issued before the fence time, even before
-// the cut: it may have been on its way. A key without a time may be such a one for a window.
+// lostInRestore returns EXPIRED if the cluster was restored and the original cluster may have executed a key
+// after the backup was taken. That applies to every command issued before the fence time, because even an
+// older one may still have been in transit. A key without issued_at is under suspicion for one window after
+// the fence time.
 func (cmds *commands) lostInRestore(issued time.Time) error {
 	a := cmds.a
 	at := lineage.FenceTime(a.cfg.Restore())
 	switch fence := time.Unix(0, at).UTC(); {
 	case at == 0:
 	case issued.IsZero() && a.cfg.Clock().Sub(fence) < a.cfg.WindowOf(a.def):
-		return entity.Errorf(entity.Expired, "this cluster was restored, and it is not known whether the old one executed the key before %s: if the key is newer, give its issued_at", fence.Format(time.RFC3339))
+		return entity.Errorf(entity.Expired,
+			"this cluster was restored, and it is not known whether the old one executed the key before %s: if the key is newer, give its issued_at", fence.Format(time.RFC3339))
 	case !issued.IsZero() && !issued.After(fence):
-		return entity.Errorf(entity.Expired, "this cluster was restored, and the command was issued before it took over at %s: it has no effect here, and whether the old cluster executed it is not known; to execute it here, send it with a new issued_at", fence.Format(time.RFC3339))
+		return entity.Errorf(entity.Expired,
+			"this cluster was restored, and the command was issued before it took over at %s: it has no effect here, and whether the old cluster executed it is not known; to execute it here, send it with a new issued_at", fence.Format(time.RFC3339))
 	}
 	return nil
 }

@@ -17,7 +17,7 @@ func toAny(p *recordv1.Payload) *anypb.Any {
 	return &anypb.Any{TypeUrl: typeURL + p.GetType(), Value: p.GetData()}
 }
 
-// typeName is the message's full name in a type URL.
+// typeName returns the full name of the message in an Any.
 func typeName(a *anypb.Any) string {
 	url := a.GetTypeUrl()
 	return url[strings.LastIndexByte(url, '/')+1:]

@@ -8,21 +8,22 @@ import (
 	journalv1 "writ/proto/writ/journal/v1"
 )
 
-// ForcedDeletion is an operator's deletion of an entity.
+// ForcedDeletion is the work of a call in which an operator deletes an entity.
 type ForcedDeletion struct{}
 
 func (a *activation) deleteForced(c *admission.Call) {
-	if a.current.version == 0 { // a tombstone would only store the id
+	if a.current.version == 0 { // the entity does not exist, and a tombstone would only store its id
 		a.barrier(func(err error) { c.Answer(nil, asNotExecuted(err)) })
 		return
 	}
 	a.deleteWithoutHandler(c, func() {})
 }
 
-// deleteWithoutHandler commits what Context.Delete would, and calls committed before it answers.
+// deleteWithoutHandler commits a deletion as Context.Delete would. If the commit succeeds, it calls committed
+// before it answers.
 func (a *activation) deleteWithoutHandler(c *admission.Call, committed func()) {
 	d := &decision{state: a.def.NewState(), deleted: true, now: a.cfg.Clock().UTC()}
-	if ledger, ok := a.current.state.(*journalv1.Ledger); ok { // nodes rely on its revisions never falling
+	if ledger, ok := a.current.state.(*journalv1.Ledger); ok { // nodes rely on a ledger's revisions never decreasing
 		d.state, d.deleted = &journalv1.Ledger{Serving: ledger.GetServing()}, false
 	}
 	if err := a.journals.delete(d); err != nil {
@@ -30,7 +31,8 @@ func (a *activation) deleteWithoutHandler(c *admission.Call, committed func()) {
 		return
 	}
 	commit, err := a.compose(d, origin{acceptedAt: d.now.UnixNano(), hops: 1})
-	if size := proto.Size(commit); err == nil && size > a.cfg.Limits.Record { // it holds the outcomes of all pending replies
+	if size := proto.Size(commit); err == nil &&
+		size > a.cfg.Limits.Record { // it includes the outcomes of all pending replies
 		err = config.TooLarge("record", "Record", size, a.cfg.Limits.Record)
 	}
 	if err != nil {

@@ -8,11 +8,11 @@ import (
 	"writ/actors/entity"
 )
 
-// keyCost is about what remembering one command takes, in bytes.
+// keyCost is the approximate number of bytes that storing one command's key takes.
 const keyCost = 512
 
-// checkDiskCap refuses a decided command at the disk cap, unless it frees space. Without that
-// exception a node that states have filled could never get below its cap again.
+// checkDiskCap refuses a decided command if the node has reached its disk cap, unless the command frees
+// space. Without that exception, a node whose disk is filled with states could never get below the cap again.
 func (cmds *commands) checkDiskCap(d *decision) error {
 	if cmds.a.cfg.DiskCapped == nil {
 		return nil

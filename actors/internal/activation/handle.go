@@ -19,7 +19,8 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// decision is what a handler made of a message. It lives on the stack: no closure may capture it.
+// decision is the result of running a handler on one message. It lives on the stack, so no closure may
+// capture it.
 type decision struct {
 	state   proto.Message
 	reply   *recordv1.Payload // nil for an event
@@ -27,23 +28,23 @@ type decision struct {
 	emitted []entity.Emission
 	timers  []entity.TimerChange
 	replies []entity.ReplyChange
-	planned *replyChanges // of compose; nil: none
+	planned *replyChanges // set by compose; nil if no reply changes
 	entries []*entity.Entry
 	logged  []slog.Record
-	trace   string // of compose
+	trace   string // set by compose
 	deleted bool
 	now     time.Time
-	fired   *firedTimer   // whose message it was
-	changes *timerChanges // of compose
+	fired   *firedTimer   // the timer that sent the message, if any
+	changes *timerChanges // set by compose
 }
 
-// origin is what the rows of a decision tell about where they come from.
+// origin describes where a decision comes from. The events and timers of the decision record it.
 type origin struct {
 	acceptedAt int64
 	trace      string
 	parent     *recordv1.EventId
 	hops       uint32
-	// As in a row. The cause of a command is missing until withCause adds it.
+	// These correspond to the fields of recordv1.Row. A command has no cause until withCause adds it.
 	cause    []byte
 	causedAt int64
 	salvaged recordv1.Row_Salvaged
@@ -51,15 +52,14 @@ type origin struct {
 	awaited  *recordv1.Awaited
 }
 
-// handlerError is a handler that panicked or that broke its contract. The text may
-// show what is nobody's business: it is for the log. What a caller may know is how
-// it failed.
+// handlerError reports that a handler panicked or broke its contract. how may be shown to the caller. text
+// may contain confidential data, and is only for the log.
 type handlerError struct {
 	how  string
 	text string
 }
 
-// How a handler fails.
+// The values of handlerError.how.
 const (
 	howPanicked = "panicked"
 	howError    = "returned an error that is not a rejection (to reject a command, return c.Reject)"
@@ -68,16 +68,18 @@ const (
 
 func (f *handlerError) Error() string { return f.text }
 
-// run calls a handler on a clone of the current state, and fills in d; the given journal entry
-// identifies the message while it runs. The error is a *entity.Rejection that
-// may be stored, a *handlerError, or an *entity.Error for the caller.
-func (a *activation) run(d *decision, h *entity.Handler, ctx *entity.Context, message proto.Message, inFlightID string) error {
+// run calls a handler on a clone of the current state, and fills in d. While the handler runs, the in-flight
+// journal lists it under inFlightID. The error is a *entity.Rejection that may be stored, a *handlerError, or
+// an *entity.Error for the caller.
+func (a *activation) run(
+	d *decision, h *entity.Handler, ctx *entity.Context, message proto.Message, inFlightID string,
+) error {
 	d.state, d.now = proto.Clone(a.current.state), ctx.Time()
 	a.handlerName = string(message.ProtoReflect().Descriptor().FullName())
 	leave, running := a.cfg.Hands.Take(inFlightID), a.node.running.begin(a.shard, a.ref, a.handlerName)
 	ctx.SetTables(currentTables{a})
 	reply, err := a.call(h, ctx, d.state, message)
-	if err == nil && !ctx.Deleted() { // user code too, so still in hand
+	if err == nil && !ctx.Deleted() { // index functions are user code too, so they run before leave
 		d.indexed = a.indexed(d.state)
 	}
 	if err == nil {
@@ -118,7 +120,7 @@ func (a *activation) encodeReply(reply proto.Message) (*recordv1.Payload, error)
 	return encoded, nil
 }
 
-// reject writes a rejection that may be stored into an outcome.
+// reject writes a validated rejection into an outcome.
 func (a *activation) reject(result *recordv1.Outcome, rejected *entity.Rejection) (err error) {
 	result.Decision, result.Code = recordv1.Outcome_REJECTED, uint32(rejected.Code)
 	result.Reason, result.Message = rejected.Reason, rejected.Message
@@ -126,10 +128,9 @@ func (a *activation) reject(result *recordv1.Outcome, rejected *entity.Rejection
 	return err
 }
 
-// execute runs the handler of a command, a client's or that of the timer d.fired, and
-// makes the commit and the outcome of what it decided: a rejection is a decision
-// that changes nothing. The error is none of these: it is one of run or compose, and
-// there is nothing to store.
+// execute runs the handler of a command, which comes from a client or from the timer d.fired, and returns the
+// resulting commit and outcome. A rejection is not an error: it yields a commit that leaves the state
+// unchanged. If execute returns an error, there is nothing to store.
 func (a *activation) execute(d *decision, h *entity.Handler, ctx *entity.Context, command proto.Message, inFlightID string, from origin) (
 	*recordv1.Commit, *recordv1.Outcome, error,
 ) {
@@ -155,11 +156,14 @@ func (a *activation) execute(d *decision, h *entity.Handler, ctx *entity.Context
 	return commit, result, nil
 }
 
-// call runs user code.
-func (a *activation) call(h *entity.Handler, ctx *entity.Context, state, message proto.Message) (reply proto.Message, err error) {
+// call invokes a handler, and turns its panic into a *handlerError.
+func (a *activation) call(
+	h *entity.Handler, ctx *entity.Context, state, message proto.Message,
+) (reply proto.Message, err error) {
 	defer func() {
 		if p := recover(); p != nil && ctx.Failure() == nil {
-			a.cfg.Logger.Error("a handler panicked", a.attr(), slog.String("message", string(message.ProtoReflect().Descriptor().FullName())),
+			a.cfg.Logger.Error("a handler panicked", a.attr(),
+				slog.String("message", string(message.ProtoReflect().Descriptor().FullName())),
 				slog.Any("panic", p), slog.String("stack", string(debug.Stack())))
 			err = &handlerError{howPanicked, fmt.Sprintf("the handler panicked: %v", p)}
 		}
@@ -167,8 +171,8 @@ func (a *activation) call(h *entity.Handler, ctx *entity.Context, state, message
 	return h.Call(ctx, state, message)
 }
 
-// checkHandlerError checks an error that a handler returned: a rejection must be one that
-// can be stored.
+// checkHandlerError classifies the error that a handler returned. It validates a rejection and truncates its
+// texts, so that it can be stored.
 func (a *activation) checkHandlerError(err error) error {
 	if _, ok := errors.AsType[*handlerError](err); ok {
 		return err
@@ -199,8 +203,7 @@ func (a *activation) checkHandlerError(err error) error {
 	return &out
 }
 
-// handlerFailed is for a handler that returned without a panic, but not what it
-// may return.
+// handlerFailed logs and returns the error for a handler that produced an invalid result.
 func (a *activation) handlerFailed(format string, args ...any) error {
 	return a.logFailure(&handlerError{howInvalid, "the handler failed: " + fmt.Sprintf(format, args...)})
 }
@@ -218,13 +221,13 @@ func (a *activation) encode(m proto.Message) (*recordv1.Payload, error) {
 	return &recordv1.Payload{Type: string(m.ProtoReflect().Descriptor().FullName()), Schema: a.def.Schema(), Data: data}, nil
 }
 
-// emptyCommit changes nothing but the version.
+// emptyCommit returns a commit that only increments the entity's version.
 func (a *activation) emptyCommit() *recordv1.Commit {
 	return &recordv1.Commit{Entity: a.name, BaseVersion: a.current.version}
 }
 
-// compose makes the commit of a decision. It changes nothing in the activation:
-// the record may still turn out too large.
+// compose builds the commit for a decision. It does not modify the activation, because the record may still
+// turn out to be too large.
 func (a *activation) compose(d *decision, from origin) (*recordv1.Commit, error) {
 	commit := a.emptyCommit()
 	state, err := a.encode(d.state)
@@ -278,13 +281,15 @@ func (a *activation) compose(d *decision, from origin) (*recordv1.Commit, error)
 	return commit, a.timers.compose(commit, d, from)
 }
 
-// newEvent makes the row of the nth emission to its destination, without its numbers.
+// newEvent builds the outbox record of an emission, without its sequence numbers. nth is its index among the
+// decision's emissions to the same destination.
 func (a *activation) newEvent(e entity.Emission, nth uint64, from origin) (*recordv1.Row, error) {
 	if e.Event == nil || !e.Event.ProtoReflect().IsValid() {
 		return nil, a.handlerFailed("it emitted a nil message")
 	}
 	if !config.ValidName(e.To.Kind, config.MaxKindName) {
-		return nil, a.handlerFailed("it emitted %s to the kind %q: a kind's name is a text of 1 to %d bytes", eventName(e), truncate.UTF8(e.To.Kind, config.MaxKindName), config.MaxKindName)
+		return nil, a.handlerFailed("it emitted %s to the kind %q: a kind's name is a text of 1 to %d bytes",
+			eventName(e), truncate.UTF8(e.To.Kind, config.MaxKindName), config.MaxKindName)
 	}
 	if limit := a.cfg.Limits.Name; !config.ValidName(e.To.ID, limit) {
 		return nil, a.handlerFailed("it emitted %s to an id of kind %q that begins with %q and has %d bytes: an id is a text of 1 to %d bytes, so reject commands that would produce an invalid one",
@@ -308,13 +313,13 @@ func eventName(e entity.Emission) string {
 	return string(e.Event.ProtoReflect().Descriptor().FullName())
 }
 
-// advance proposes a commit and goes on with what it leads to.
+// advance proposes a commit, and continues from its result without waiting for it.
 func (a *activation) advance(p *proposal) {
 	a.applySpeculatively(p)
 	a.propose(p)
 }
 
-// applySpeculatively makes what a commit leads to the state that the next message works on.
+// applySpeculatively makes the result of a commit the state that the next message works on.
 func (a *activation) applySpeculatively(p *proposal) {
 	a.current = p.after
 	a.out.proposed(p.commit.GetRows())
@@ -332,8 +337,8 @@ func (a *activation) applySpeculatively(p *proposal) {
 	}
 }
 
-// indexed runs the kind's index functions. One that fails does not fail the command: a
-// mistake in what serves lists must not keep an entity from its work.
+// indexed runs the kind's index functions and returns their encoded values. A failing function does not fail
+// the command, because a bug that only affects lists must not block the entity.
 func (a *activation) indexed(state proto.Message) []byte {
 	indexed, err := a.def.Indexed(state)
 	if err != nil {

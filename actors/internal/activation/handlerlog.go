@@ -8,8 +8,8 @@ import (
 	"writ/internal/util/protoref"
 )
 
-// logOnCommit has a handler's lines written if its proposal is committed. It is called before
-// the proposal is merged with others.
+// logOnCommit arranges for a handler's log lines to be written if its proposal is committed. It must be
+// called before the proposal is merged with others.
 func (a *activation) logOnCommit(p *proposal, d *decision) {
 	if len(d.logged) == 0 {
 		return
@@ -30,7 +30,7 @@ func (a *activation) logOnCommit(p *proposal, d *decision) {
 	p.then = append(p.then, func(err error) {
 		for _, line := range lines {
 			if err == nil && to.Enabled(context.Background(), line.Level) {
-				_ = to.Handle(context.Background(), line) // as a Logger does
+				_ = to.Handle(context.Background(), line) // slog.Logger ignores this error too
 			}
 		}
 	})

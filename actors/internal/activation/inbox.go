@@ -23,11 +23,11 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// Deliveries brings calls that have come together to their activation.
+// Deliveries is the message that carries several deliveries of one batch to their activation.
 type Deliveries struct{ Calls []*admission.Call }
 
-// takeAll does deliveries in one turn. If their handlers are slow it lets the
-// answers so far leave, and other work in, well before the senders give up.
+// takeAll handles deliveries in one turn. If the handlers are slow, it pauses until the commits so far have
+// their results. That sends out answers well before the senders time out, and lets other work in.
 func (in *inbox) takeAll(calls []*admission.Call) {
 	a := in.a
 	began := time.Now()
@@ -46,30 +46,31 @@ type inbox struct {
 	sources map[entity.Ref]*inboundLane // the lanes that have events in commits in flight
 }
 
-// Delivery is consecutive rows of one lane.
+// Delivery is the work of a call that carries consecutive events of one lane.
 type Delivery struct {
 	source entity.Ref
 	events []*recordv1.Row
 	stamp  []byte
-	opens  bool // its stamp goes into the lane's first mark
-	// again: it stood beyond the lane once and has waited for a barrier.
+	opens  bool // set if the stamp must be stored in the lane's first applied mark
+	// again is set once the delivery has found a gap before its events and has waited for a barrier.
 	again bool
-	// lane is set once all rows are applied or in flight: it hears of their commits.
+	// lane is set once all events are applied or in flight. Their commits update it.
 	lane *inboundLane
 }
 
+// OpenDelivery validates the delivery of one lane, and stores its work in c.
 func (n *Node) OpenDelivery(c *admission.Call, req *nodev1.DeliverRequest) error {
 	events := req.GetRows()
 	if len(events) == 0 {
-		return entity.Errorf(entity.Invalid, "the delivery has no rows")
+		return entity.Errorf(entity.Invalid, "the delivery has no events")
 	}
 	source, destination := protoref.Entity(events[0].GetSource()), protoref.Entity(events[0].GetDestination())
 	for i, event := range events {
 		if protoref.Entity(event.GetSource()) != source || protoref.Entity(event.GetDestination()) != destination {
-			return entity.Errorf(entity.Invalid, "the delivery has rows of more than one lane")
+			return entity.Errorf(entity.Invalid, "the delivery has events of more than one lane")
 		}
 		if event.GetLaneSequence() != events[0].GetLaneSequence()+uint64(i) || event.GetLaneSequence() == 0 {
-			return entity.Errorf(entity.Invalid, "the rows of the delivery are not consecutive")
+			return entity.Errorf(entity.Invalid, "the events of the delivery are not consecutive")
 		}
 		c.Size += int64(len(event.GetEvent().GetData()))
 	}
@@ -82,7 +83,7 @@ func (n *Node) OpenDelivery(c *admission.Call, req *nodev1.DeliverRequest) error
 		return entity.Errorf(entity.Invalid, "the delivery goes to another tenant")
 	}
 	c.Ref = destination
-	if step := req.GetPurge(); step != nil { // the events only name the lane
+	if step := req.GetPurge(); step != nil { // the event record only identifies the lane
 		c.Work = &purge.Request{Step: step, From: source}
 		return nil
 	}
@@ -90,19 +91,19 @@ func (n *Node) OpenDelivery(c *admission.Call, req *nodev1.DeliverRequest) error
 	return nil
 }
 
-// inboundLane is how far a lane was applied: for the next row, and in what is
-// committed.
+// inboundLane tracks how far a lane has been applied. current includes the commits in flight, and applied
+// does not.
 type inboundLane struct {
 	epoch    uint64
 	current  uint64
 	applied  uint64
-	skipped  uint64 // committed: the latest row that no handler saw
-	opened   []byte // see fence.go
+	skipped  uint64 // the latest committed event that was skipped instead of handled
+	opened   []byte // the stamp of the lane's first delivery; see stamp.go in package relay
 	inFlight int
 }
 
-// lane finds a lane. It is kept in mind only while rows of it are in flight: an
-// entity may hear from very many, and the store has them all.
+// lane returns the state of the lane from a source. The state stays in memory only while events of the lane
+// are in flight, because an entity may have very many sources.
 func (in *inbox) lane(ref entity.Ref) (*inboundLane, error) {
 	if s := in.sources[ref]; s != nil {
 		return s, nil
@@ -117,7 +118,7 @@ func (in *inbox) lane(ref entity.Ref) (*inboundLane, error) {
 	}, nil
 }
 
-// mark says that a row is applied.
+// mark returns the applied mark that records an event as applied.
 func (s *inboundLane) mark(event *recordv1.Row) *recordv1.AppliedMark {
 	mark := &recordv1.AppliedMark{Source: event.GetSource(), Epoch: event.GetEpoch(), LaneSequence: event.GetLaneSequence(), Skipped: event.GetEvent() == nil}
 	if s.current == 0 {
@@ -126,18 +127,18 @@ func (s *inboundLane) mark(event *recordv1.Row) *recordv1.AppliedMark {
 	return mark
 }
 
-// eventOrder is where a row stands in its lane.
+// eventOrder is the position of an event relative to the events that its lane has applied.
 type eventOrder int
 
 const (
-	known eventOrder = iota // applied before, or on the way to it
+	known eventOrder = iota // already applied, or in a commit in flight
 	next
-	beyond // rows before it are missing
+	beyond // earlier events are missing
 )
 
-// orderOf compares by epoch and lane sequence. After its shard was restored from a
-// backup a source numbers on from there in a higher epoch: numbers that were
-// applied before then name other rows.
+// orderOf finds an event's position by its epoch and lane sequence. After a restore, a source continues its
+// numbering from the backup in a higher epoch, so a number that was applied in an earlier epoch can belong to
+// a new event.
 func (s *inboundLane) orderOf(event *recordv1.Row) eventOrder {
 	switch n := event.GetLaneSequence(); {
 	case event.GetEpoch() > s.epoch && n <= s.current+1:
@@ -151,7 +152,7 @@ func (s *inboundLane) orderOf(event *recordv1.Row) eventOrder {
 	}
 }
 
-// deliver applies what is new in a delivery, and answers when all of it is committed.
+// deliver applies the new events of a delivery, and answers when all of them are committed.
 func (in *inbox) deliver(c *admission.Call, d *Delivery) {
 	a := in.a
 	if a.sink.isSink() {
@@ -192,9 +193,9 @@ func (in *inbox) deliver(c *admission.Call, d *Delivery) {
 	a.settled(func(err error) { in.ack(c, d, &nodev1.DeliverResponse{}, asNotExecuted(err)) })
 }
 
-// postpone answers a delivery that got no further than its i-th row. If the row's handler asks
-// to wait, those before it are confirmed first: they would stay in the outbox for as long, and
-// an operator would take one of them for the row that holds the lane up.
+// postpone answers a delivery that has stopped at its event with index i. If that event's handler asked to
+// wait, the earlier events are acknowledged first. Otherwise they would stay in the outbox during the wait,
+// and an operator would mistake one of them for the event that blocks the lane.
 func (in *inbox) postpone(c *admission.Call, d *Delivery, i int, err error) {
 	if i == 0 || entity.ReasonOf(err) != entity.NotYet {
 		c.Refuse(err)
@@ -203,7 +204,7 @@ func (in *inbox) postpone(c *admission.Call, d *Delivery, i int, err error) {
 	in.a.settled(func(err error) { in.ack(c, d, &nodev1.DeliverResponse{}, asNotExecuted(err)) })
 }
 
-// ack answers with what is committed.
+// ack answers a delivery with the committed position of its lane.
 func (in *inbox) ack(c *admission.Call, d *Delivery, answer *nodev1.DeliverResponse, err error) {
 	if err == nil {
 		s := d.lane
@@ -221,9 +222,9 @@ func (in *inbox) ack(c *admission.Call, d *Delivery, answer *nodev1.DeliverRespo
 	c.Refuse(err)
 }
 
-// gap deals with rows beyond the lane's end. That rows are missing is certain
-// only after a barrier, and by then they may have come: a node of format 1 has
-// several deliveries of a lane under way, which can overtake each other.
+// gap handles a delivery that starts beyond the next expected event. Only a barrier can confirm that events
+// are missing, so it waits for one and tries once more. The missing events may have arrived by then, because
+// a node of format 1 sends deliveries of one lane concurrently.
 func (in *inbox) gap(c *admission.Call, d *Delivery) {
 	in.a.barrier(func(err error) {
 		switch {
@@ -240,25 +241,25 @@ func (in *inbox) gap(c *admission.Call, d *Delivery) {
 	})
 }
 
-// refuseEvent answers that a handler did not take a row; rows before it are
-// applied. The refusal rests on the state, so it waits for a barrier.
+// refuseEvent answers that a handler has refused an event, and that the earlier events are applied. The
+// refusal depends on the entity's state, so it waits for a barrier.
 func (in *inbox) refuseEvent(c *admission.Call, d *Delivery, sequence uint64, refusal *nodev1.Refusal) {
 	in.a.barrier(func(err error) {
 		answer := &nodev1.DeliverResponse{Refusal: refusal}
 		if s, unread := in.lane(d.source); unread == nil && s.applied >= sequence {
-			answer.Refusal = nil // another try of the same row was taken meanwhile
+			answer.Refusal = nil // another attempt has applied the same event meanwhile
 		}
 		in.ack(c, d, answer, asNotExecuted(err))
 	})
 }
 
-// apply handles one row and proposes what comes of it. The error is trouble that
-// is not the row's. What is proposed ends the span, if there is one.
+// apply runs the handler of one event and proposes the result. It returns a refusal if the event is at fault,
+// and an error for a transient failure. If it proposes a commit, the commit ends the span.
 func (in *inbox) apply(s *inboundLane, event *recordv1.Row, span trace.Span) (*nodev1.Refusal, error) {
 	a := in.a
 	commit, state, timers := a.emptyCommit(), a.current.state, (*timerChanges)(nil)
 	d := &decision{}
-	if event.GetEvent() != nil { // else an operator skipped it: only the mark moves
+	if event.GetEvent() != nil { // an event that an operator has skipped has no payload, and only moves the mark
 		inFlightID := eventEntry(a.ref, event)
 		h, message, refusal := in.openEvent(event, inFlightID)
 		if refusal != nil {
@@ -305,9 +306,8 @@ func (in *inbox) apply(s *inboundLane, event *recordv1.Row, span trace.Span) (*n
 	return nil, nil
 }
 
-// derived is the origin of what a row's handler emits. The ids of those events
-// come from the entity's own counters and are stored with them: a row is applied
-// once, so no redelivery makes them again.
+// derived returns the origin of the events that an event's handler emits. Their ids come from the entity's
+// own counters. The parent event is applied only once, so a redelivery cannot emit them again.
 func derived(event *recordv1.Row) origin {
 	from := origin{
 		acceptedAt: event.GetAcceptedAt(),
@@ -324,14 +324,16 @@ func derived(event *recordv1.Row) origin {
 	return from
 }
 
-// openEvent finds a row's handler and decodes its event.
+// openEvent finds an event's handler and decodes its payload.
 func (in *inbox) openEvent(event *recordv1.Row, inFlightID string) (*entity.Handler, proto.Message, *nodev1.Refusal) {
 	a := in.a
 	if int(event.GetHops()) > a.cfg.Limits.Hops {
-		return nil, nil, refusal(nodev1.Refusal_HOP_LIMIT, "the event is at the end of a chain of more than %d events (limit %s)", a.cfg.Limits.Hops, config.LimitName("Hops"))
+		return nil, nil, refusal(nodev1.Refusal_HOP_LIMIT,
+			"the event is at the end of a chain of more than %d events (limit %s)", a.cfg.Limits.Hops, config.LimitName("Hops"))
 	}
 	if a.def == nil {
-		return nil, nil, refusal(nodev1.Refusal_UNKNOWN_KIND, "the kind %q is not defined on node %s", a.ref.Kind, a.cfg.Node)
+		return nil, nil, refusal(nodev1.Refusal_UNKNOWN_KIND, "the kind %q is not defined on node %s", a.ref.Kind,
+			a.cfg.Node)
 	}
 	name := event.GetEvent().GetType()
 	h := a.def.Event(name)
@@ -339,24 +341,26 @@ func (in *inbox) openEvent(event *recordv1.Row, inFlightID string) (*entity.Hand
 		h = a.journals.feedHandler(name)
 	}
 	if h == nil {
-		return nil, nil, refusal(nodev1.Refusal_UNKNOWN_KIND, "kind %q of node %s does not handle event %q", a.ref.Kind, a.cfg.Node, name)
+		return nil, nil, refusal(nodev1.Refusal_UNKNOWN_KIND, "kind %q of node %s does not handle event %q", a.ref.Kind,
+			a.cfg.Node, name)
 	}
 	message := h.Type.New().Interface()
 	if err := proto.Unmarshal(event.GetEvent().GetData(), message); err != nil {
 		return nil, nil, refusal(nodev1.Refusal_REJECTED, "the event's bytes are not a %s", name)
 	}
 	if path, found := entity.DropReserved(message); found {
-		// Written by a newer node. To drop it would lose what was meant.
-		return nil, nil, refusal(nodev1.Refusal_UNKNOWN_KIND, "event %s has a field that node %s does not know: %s%s", name, a.cfg.Node, truncate.UTF8(path, 256), reserveHint)
+		// A newer node wrote the field, and dropping it would lose information.
+		return nil, nil, refusal(nodev1.Refusal_UNKNOWN_KIND, "event %s has a field that node %s does not know: %s%s",
+			name, a.cfg.Node, truncate.UTF8(path, 256), reserveHint)
 	}
-	if a.cfg.Hands.Count(inFlightID) { // the source counts it before it sends the row again
+	if a.cfg.Hands.Count(inFlightID) { // the source records the attempt before it sends the event again
 		return nil, nil, refusal(nodev1.Refusal_CRASHED, "%s", a.crashReason())
 	}
 	return h, message, nil
 }
 
-// refusalOf turns what went wrong in or after an event's handler into the
-// answer. A failed handler costs the activation.
+// refusalOf converts an error from an event's handler, or from building its commit, into a refusal. A failed
+// handler also stops the activation.
 func (in *inbox) refusalOf(err error) *nodev1.Refusal {
 	var failure *handlerError
 	kind := nodev1.Refusal_REJECTED
@@ -374,13 +378,13 @@ func refusal(kind nodev1.Refusal_Kind, format string, args ...any) *nodev1.Refus
 	return &nodev1.Refusal{Kind: kind, Reason: strings.ToValidUTF8(fmt.Sprintf(format, args...), "?")}
 }
 
-// committed takes in how far lanes are applied now.
+// committed updates the lanes' committed positions from the applied marks of a commit.
 func (in *inbox) committed(commit *recordv1.Commit) {
 	for _, mark := range commit.GetApplied() {
 		ref := protoref.Entity(mark.GetSource())
 		s := in.sources[ref]
 		s.applied = mark.GetLaneSequence()
-		if mark.GetSkipped() { // as Apply does
+		if mark.GetSkipped() { // this mirrors the state machine
 			s.skipped = s.applied
 		} else if s.applied <= s.skipped {
 			s.skipped = 0
@@ -395,14 +399,15 @@ func (in *inbox) committed(commit *recordv1.Commit) {
 	}
 }
 
-// laneOf finds the lane of a delivery, or answers the call and returns nil.
+// laneOf returns the lane of a delivery. If the lane cannot be read, or a purge has fenced the delivery off,
+// it refuses the call and returns nil.
 func (in *inbox) laneOf(c *admission.Call, d *Delivery) *inboundLane {
 	s, err := in.lane(d.source)
 	fence := []byte(nil)
 	if err == nil && s.current > 0 {
 		fence = s.opened
 	} else if err == nil {
-		// After the mark: a purge removes the one and raises the other in one step.
+		// Read the fence after the mark, because a purge removes the mark and raises the fence in one step.
 		if fence, err = in.a.shard.Store.Fence(d.source); fence != nil {
 			s.opened, d.opens = d.stamp, true
 		}

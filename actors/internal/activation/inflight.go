@@ -20,10 +20,12 @@ const queryPrefix = "query "
 // which is refused after too many crashes. For an event or a timer's command,
 // the lane or the timer is parked instead.
 func ClientsCall(what string) bool {
-	return strings.HasPrefix(what, queryPrefix) || strings.HasPrefix(what, commandPrefix) && !strings.HasPrefix(what, commandPrefix+timerCommands)
+	return strings.HasPrefix(what, queryPrefix) ||
+		strings.HasPrefix(what, commandPrefix) && !strings.HasPrefix(what, commandPrefix+timerCommands)
 }
 
-// crashReason says why something is not run now.
+// crashReason returns the reason that is recorded for an event or a timer whose handler has crashed the
+// process.
 func (a *activation) crashReason() string {
 	return "the process of node " + a.cfg.Node + " ended while the handler ran"
 }
@@ -39,8 +41,8 @@ func commandEntry(ref entity.Ref, commandType, key string) string {
 
 // callEntry returns the journal entry of a query or of a command without a key,
 // identified by its content.
-func callEntry(inFlightID string, ref entity.Ref, name string, fingerprint []byte) string {
-	b := append(append(make([]byte, 0, 256), inFlightID...), name...)
+func callEntry(prefix string, ref entity.Ref, name string, fingerprint []byte) string {
+	b := append(append(make([]byte, 0, 256), prefix...), name...)
 	b = hex.AppendEncode(append(b, ' '), fingerprint)
 	return string(appendEntity(append(b, " of "...), ref))
 }
@@ -53,7 +55,7 @@ func eventEntry(ref entity.Ref, event *recordv1.Row) string {
 	return string(appendEntity(append(b, " in "...), ref))
 }
 
-// appendQuoted is strconv.AppendQuote, quicker for text that needs no escapes.
+// appendQuoted is equivalent to strconv.AppendQuote, but faster for text that needs no escapes.
 func appendQuoted(b []byte, s string) []byte {
 	for i := range len(s) {
 		if c := s[i]; c < ' ' || c > '~' || c == '"' || c == '\\' {

@@ -17,7 +17,8 @@ import (
 	journalv1 "writ/proto/writ/journal/v1"
 )
 
-// feedBytes bounds the journal entries that one commit sends, unless a single one is larger.
+// feedBytes limits the size of the journal entries that one commit sends to read models. A larger entry is
+// sent alone.
 const feedBytes = 512 << 10
 
 // journals is the part of an activation that maintains the entity's journals and projections.
@@ -45,8 +46,8 @@ func (j *journals) turn(ctx *entity.Context) *journal.Turn {
 	}
 }
 
-// update adds to a handler's context what follows from it for journals and read models.
-// An error aborts the handler.
+// update adds the table changes and events for journals and read models to a handler's context. An error
+// aborts the handler.
 func (j *journals) update(ctx *entity.Context, d *decision) {
 	if len(ctx.Journaled()) == 0 && !usesJournals(j.a.def) || ctx.Failure() != nil {
 		return
@@ -67,18 +68,20 @@ func (j *journals) check(changes []entity.JournalChange) error {
 	a := j.a
 	for _, change := range changes {
 		switch kept, limit := a.def.Journal(change.Journal), a.cfg.Limits.JournalEntry(); {
-		case change.Kind != a.ref.Kind || kept == nil || change.Type != "" && change.Type != string(kept.Type.Descriptor().FullName()):
+		case change.Kind != a.ref.Kind || kept == nil ||
+			change.Type != "" && change.Type != string(kept.Type.Descriptor().FullName()):
 			return errors.New("it used journal " + change.Journal + " of kind " + change.Kind + ", which its own kind does not keep: call the journal's Keep")
 		case len(change.Data) > limit:
 			return entity.OverLimit("journal entry", "of a journal entry", len(change.Data), limit)
 		case a.cfg.Format() < format.Journals:
-			return entity.Errorf(entity.NotExecuted, `journals need format %d: upgrade all nodes, then run "writ cluster upgrade"`, format.Journals)
+			return entity.Errorf(entity.NotExecuted,
+				`journals need format %d: upgrade all nodes, then run "writ cluster upgrade"`, format.Journals)
 		}
 	}
 	return nil
 }
 
-// committed wakes the background work once the store shows it.
+// committed wakes the background maintenance after a commit that has left work for it.
 func (j *journals) committed() {
 	if j.maintainAfter != 0 {
 		j.a.cfg.Journals.Wake()
@@ -88,7 +91,7 @@ func (j *journals) committed() {
 	}
 }
 
-// delete is keepJournals for a deletion that no handler has made.
+// delete updates journals and read models for a deletion that no handler has made.
 func (j *journals) delete(d *decision) error {
 	if !usesJournals(j.a.def) {
 		return nil
@@ -101,15 +104,16 @@ func (j *journals) delete(d *decision) error {
 	return ctx.Failure()
 }
 
-// feedHandler is the handler of an event that brings journal entries to a read model; nil for
-// any other.
+// feedHandler returns the handler for the event type that carries journal entries to a read model. It returns
+// nil for any other type.
 func (j *journals) feedHandler(event string) *entity.Handler {
 	if journal.Newest(j.a.def) == nil || event != string(proto.MessageName(&journalv1.Feed{})) {
 		return nil
 	}
 	return entity.NewHandler(func(ctx *entity.Context, state proto.Message, feed *journalv1.Feed) error {
 		err := j.turn(ctx).Take(state, feed)
-		// These errors keep their reason. NotExecuted is a failure of this node, for which no attempt counts.
+		// Abort preserves the reason of these errors. NotExecuted is a failure of this node, which must not
+		// count as an attempt.
 		if reason := entity.ReasonOf(err); reason == entity.NotExecuted || reason == entity.TooLarge {
 			ctx.Abort(err)
 		}
@@ -130,14 +134,16 @@ func (j *journals) delivered(through uint64, kinds ...string) (bool, error) {
 		if !slices.Contains(kinds, to.Kind) {
 			continue
 		}
-		if events, err := store.Rows(a.ref, to, 0, 1, 0); err != nil || len(events) > 0 && events[0].GetSequence() <= through {
+		if events, err := store.Rows(a.ref, to, 0, 1, 0); err != nil ||
+			len(events) > 0 && events[0].GetSequence() <= through {
 			return false, a.node.unreadTable(a.ref, err)
 		}
 	}
 	return err == nil, a.node.unreadTable(a.ref, err)
 }
 
-// maintain answers with whether it has committed, or with the reason why it is stuck.
+// maintain does one step of background work on the entity's journals or projection. It answers with a bool
+// that says whether it has committed anything, or with an error value that says why the entity is stuck.
 func (j *journals) maintain(c *admission.Call, work *journalv1.Maintenance) {
 	a := j.a
 	inFlightID := commandEntry(a.ref, string(proto.MessageName(work)), work.GetKind())
@@ -206,7 +212,7 @@ func (q *Query) shownSnapshot(s snapshot) (snapshot, error) {
 		ctx, unpin := context.WithCancel(context.Background())
 		defer unpin()
 		rec, tables, err := store.PinEntity(ctx, q.ref)
-		if err == nil && rec.GetVersion() > s.version { // the state must be of the header's version
+		if err == nil && rec.GetVersion() > s.version { // the state and the header must have the same version
 			s, err = decodeState(q.node.cfg.Registry.Kind(q.ref.Kind), rec)
 		}
 		if err != nil {

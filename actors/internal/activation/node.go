@@ -33,7 +33,9 @@ type Node struct {
 
 // NewNode returns the shared state of a runtime's activations. storeOf must return the store of a
 // hosted shard, and nil for any other shard.
-func NewNode(cfg *config.Config, system *actorsystem.System, sender *relay.Sender, storeOf func(shard uint32) ports.Store) *Node {
+func NewNode(
+	cfg *config.Config, system *actorsystem.System, sender *relay.Sender, storeOf func(shard uint32) ports.Store,
+) *Node {
 	return &Node{cfg: cfg, system: system, sender: sender, storeOf: storeOf}
 }
 
@@ -66,9 +68,9 @@ type Usage struct {
 	Bytes atomic.Int64
 }
 
-// supervisor is an activation's link to its shard actor. Each method sends a message and returns.
-type supervisor interface {
-	// Loaded reports that the activation has read its state. It is called only if New was asked to.
+// Supervisor is an activation's link to its shard actor. Each method sends a message and returns.
+type Supervisor interface {
+	// Loaded reports that the activation has read its state. It is called only if New got announce.
 	Loaded()
 	// Broken reports that the activation accepts no more work. The supervisor answers with Retire.
 	Broken()
@@ -103,7 +105,7 @@ type (
 	Revoke struct{ Now bool }
 )
 
-// CheckRef checks the form of an entity's name and finds its kind.
+// CheckRef validates an entity's name and returns the definition of its kind.
 func (n *Node) CheckRef(tenant string, e *writv1.EntityRef) (entity.Ref, *entity.Definition, error) {
 	ref := entity.Ref{Tenant: tenant, Kind: e.GetKind(), ID: e.GetId()}
 	if err := cmp.Or(n.checkName("tenant", tenant), n.checkName("entity's id", ref.ID)); err != nil {
@@ -116,7 +118,7 @@ func (n *Node) CheckRef(tenant string, e *writv1.EntityRef) (entity.Ref, *entity
 	return ref, def, nil
 }
 
-// checkName checks a part of an entity's name.
+// checkName validates the tenant or the id of an entity.
 func (n *Node) checkName(what, name string) error {
 	switch limit := n.cfg.Limits.Name; {
 	case len(name) > limit:
@@ -127,7 +129,7 @@ func (n *Node) checkName(what, name string) error {
 	return nil
 }
 
-// badKey is the refusal of an idempotency key that is missing or too long.
+// badKey returns the error for an idempotency key that is missing or too long.
 func (n *Node) badKey(key string) error {
 	if limit := n.cfg.Limits.Key; len(key) > limit {
 		return config.TooLarge("idempotency key", "Key", len(key), limit)
@@ -135,6 +137,7 @@ func (n *Node) badKey(key string) error {
 	return entity.Errorf(entity.Invalid, "the idempotency key is missing")
 }
 
+// NotLeading returns the answer to a call for a shard that this node does not lead.
 func NotLeading(node string, shard uint32) *entity.Error {
 	return entity.Errorf(entity.NotExecuted, "node %s does not lead shard %d", node, shard)
 }

@@ -16,29 +16,30 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// outbox is an activation's side of its lanes: it gives out lane sequences and tells
-// its relay of committed rows. Everything else about a lane is the relay's.
+// outbox is the part of an activation that numbers emitted events and passes them to the relay once they are
+// committed. The relay owns all other state of the lanes.
 type outbox struct {
 	a *activation
-	// numbers is the last sequence given out in every lane that has rows in flight, and
-	// in up to lanesKept others. For the rest the store is right.
+	// numbers holds the last lane sequence assigned in each lane that has events in flight, and in up to
+	// relay.MaxIdleLanes others. For all other lanes, the store is up to date.
 	numbers small.Map[entity.Ref, uint64]
 
-	relay    *actor.PID  // nil: none
-	work     []any       // for the relay, at the end of this turn
-	used     bool        // it has had work since the last check
-	check    *time.Timer // nil: the relay reports when it has drained
-	hadRelay bool        // this activation has had a relay before
-	// first is a lane that was read before the first relay started, and saves that relay the
-	// lookup. Only a relay changes a lane, apart from adding rows, which it is told of.
+	relay    *actor.PID  // nil if no relay is running
+	work     []any       // messages to send to the relay at the end of this turn
+	used     bool        // set if the relay has had work since the last check
+	check    *time.Timer // triggers the next check; nil if the relay reports by itself when it is idle
+	hadRelay bool        // set if this activation has started a relay before
+	// first is a lane that was read before the first relay started, which saves that relay a lookup. It
+	// cannot be stale, because only a relay changes a lane, and the relay is told about new events.
 	first *relay.Lane
-	// changes are the calls of operators that the relay has not answered.
+	// changes holds the operators' calls that the relay has not answered yet.
 	changes  map[*relay.Change]*admission.Call
-	stopping bool // the relay has been asked to end
-	failed   bool // it has ended by itself, or did not start
+	stopping bool // set if the relay has been asked to stop
+	failed   bool // set if the relay has stopped by itself or could not start
 }
 
-// loadLanes counts the rows that earlier activations have left, and has them sent.
+// loadLanes counts the undelivered events that earlier activations have left, and passes their lanes to the
+// relay.
 func (o *outbox) loadLanes(lanes map[entity.Ref]*recordv1.Lane) {
 	var waiting relay.WaitingLanes
 	for to, l := range lanes {
@@ -56,7 +57,7 @@ func (o *outbox) full() bool {
 	return o.a.usage.Pending.Load() >= int64(o.a.cfg.Limits.Outbox)
 }
 
-// lastNumber is the last lane sequence given out.
+// lastNumber returns the last sequence number assigned in the lane to a destination.
 func (o *outbox) lastNumber(to entity.Ref) (uint64, error) {
 	a := o.a
 	if n, ok := o.numbers.Lookup(to); ok {
@@ -64,7 +65,7 @@ func (o *outbox) lastNumber(to entity.Ref) (uint64, error) {
 	}
 	var stored *recordv1.Lane
 	var err error
-	if a.sequence > a.purging.floor { // else it has never emitted, and has no lanes
+	if a.sequence > a.purging.floor { // otherwise the entity has never emitted, and has no lanes
 		stored, err = a.shard.Store.Lane(a.ref, to)
 	}
 	if err != nil {
@@ -80,7 +81,7 @@ func (o *outbox) lastNumber(to entity.Ref) (uint64, error) {
 	return stored.GetNumbered(), nil
 }
 
-// proposed takes note of rows that were given their numbers.
+// proposed records the sequence numbers of the events in a proposed commit.
 func (o *outbox) proposed(events []*recordv1.Row) {
 	for _, event := range events {
 		o.numbers.Set(protoref.Entity(event.GetDestination()), event.GetLaneSequence())
@@ -89,14 +90,15 @@ func (o *outbox) proposed(events []*recordv1.Row) {
 	o.a.usage.Pending.Add(int64(len(events)))
 }
 
-// committed takes in rows that are there to be sent now.
+// committed passes the events of a committed record to the relay.
 func (o *outbox) committed(commit *recordv1.Commit) {
 	kept := relay.MaxIdleLanes
 	if o.a.sink.calls != nil {
-		kept = 0 // a purge outdates a number, and a sink's refused record loses the result of a call
+		kept = 0 // a purge can make a cached number stale, and a refused commit would lose the result of the sink's call
 	}
 	for _, event := range commit.GetRows() {
-		if to := protoref.Entity(event.GetDestination()); o.numbers.Len() > kept && o.numbers.Get(to) == event.GetLaneSequence() {
+		if to := protoref.Entity(event.GetDestination()); o.numbers.Len() > kept &&
+			o.numbers.Get(to) == event.GetLaneSequence() {
 			o.numbers.Delete(to)
 		}
 	}
@@ -111,11 +113,11 @@ func (o *outbox) enqueue(work any) {
 	o.work = append(o.work, work)
 }
 
-// wakeRelay passes work on to the relay, which it starts if need be. It is called after
-// every message. Work that finds no relay stays counted: the next activation does it.
+// wakeRelay sends the queued work to the relay, and starts a relay if there is none. It is called after every
+// message. Work that no relay receives stays counted in Relaying, so the entity is activated again to do it.
 func (o *outbox) wakeRelay(c actor.Context) {
 	if o.stopping && o.a.phase == active {
-		return // an idle relay is ending: the work is for the next one
+		return // an idle relay is stopping, so keep the work for the next one
 	}
 	if len(o.work) > 0 && o.relay == nil && o.a.phase == active {
 		o.startRelay(c)
@@ -129,9 +131,8 @@ func (o *outbox) wakeRelay(c actor.Context) {
 	o.work = o.work[:0]
 }
 
-// startRelay starts a relay. The first one of an activation ends as soon as it has drained
-// the outbox, since most entities emit once and are then idle. One that emits again keeps its
-// relay until that has had nothing to do for relayTicks.
+// startRelay starts a relay. An activation's first relay stops as soon as it has drained the outbox, because
+// most entities emit once and are then idle. A later relay stops only after relayTicks without work.
 func (o *outbox) startRelay(c actor.Context) {
 	a := o.a
 	r := relay.New(a.node.sender, relay.Source{
@@ -150,6 +151,7 @@ func (o *outbox) startRelay(c actor.Context) {
 	}
 }
 
+// relayTicks is the number of ticks between two checks of whether a relay is idle.
 const relayTicks = 2
 
 func (o *outbox) checkRelayLater() {
@@ -162,7 +164,7 @@ func (o *outbox) checkRelayLater() {
 	o.check = time.AfterFunc(after, func() { system.Send(self, relay.MaybeIdle{}) })
 }
 
-// checkRelay ends a relay that has had no new work since the last check, or since its start.
+// checkRelay stops the relay if it has had no new work since the last check, or since its start.
 func (o *outbox) checkRelay() {
 	switch {
 	case o.relay == nil:
@@ -175,7 +177,7 @@ func (o *outbox) checkRelay() {
 	}
 }
 
-// endRelay asks the relay to end, once. now: without waiting for its records.
+// endRelay asks the relay to stop. If now is set, the relay does not wait for its records in flight.
 func (o *outbox) endRelay(now bool) {
 	if o.relay == nil || (o.stopping && !now) {
 		return
@@ -184,9 +186,9 @@ func (o *outbox) endRelay(now bool) {
 	o.a.node.system.Send(o.relay, relay.Stop{Now: now})
 }
 
-// relayEnded takes note that the relay is gone.
+// relayEnded handles the termination of the relay.
 func (o *outbox) relayEnded() {
-	if !o.stopping { // read everything again, but not at once
+	if !o.stopping { // the relay has failed, so restart the entity after a delay
 		o.failed = true
 		o.a.stopAccepting()
 	}
@@ -198,13 +200,14 @@ func (o *outbox) relayEnded() {
 		return
 	}
 	for _, c := range o.changes {
-		c.Refuse(entity.Errorf(entity.OutcomeUnknown, "the lane's source entity stopped on node %s before the change was committed: try again", o.a.cfg.Node))
+		c.Refuse(entity.Errorf(entity.OutcomeUnknown,
+			"the lane's source entity stopped on node %s before the change was committed: try again", o.a.cfg.Node))
 	}
 	o.changes = nil
 }
 
-// changeLane hands the change to the lane's owner. The call stays here, so that it is
-// answered however the relay ends.
+// changeLane passes an operator's change of a lane to the relay. The activation keeps the call, so that it is
+// answered even if the relay fails.
 func (o *outbox) changeLane(c *admission.Call, change *relay.Change) {
 	if o.changes == nil {
 		o.changes = map[*relay.Change]*admission.Call{}
@@ -214,19 +217,20 @@ func (o *outbox) changeLane(c *admission.Call, change *relay.Change) {
 }
 
 func (o *outbox) laneChanged(change *relay.Change) {
-	if c := o.changes[change]; c != nil { // word of the relay's end overtakes its messages
+	if c := o.changes[change]; c != nil { // Terminated overtakes other messages, so relayEnded may have answered it
 		delete(o.changes, change)
 		c.Answer(nil, change.Err)
 	}
 }
 
-// copyToSinks adds a row for each sink that subscribes to an event of a commit. The copies
-// commit with their originals, and go to the sink's entity that has the emitter's id.
+// copyToSinks adds a copy of each event in a commit for every sink that subscribes to it. A copy is committed
+// with its original, and goes to the sink's entity that has the emitter's id.
 func (o *outbox) copyToSinks(commit *recordv1.Commit) error {
 	a := o.a
 	for _, event := range commit.GetRows() {
-		if to := a.cfg.Registry.Kind(event.GetDestination().GetKind()); to != nil && (to.Internal() || len(to.Projections()) > 0) {
-			continue // Writ's own report, such as a rejection to its source: no event of the kind
+		if to := a.cfg.Registry.Kind(event.GetDestination().GetKind()); to != nil &&
+			(to.Internal() || len(to.Projections()) > 0) {
+			continue // this is an internal event, such as a rejection reported to a source
 		}
 		sinks, err := a.cfg.Sinks.Subscribers(a.ref, event.GetEvent().GetType(), event.GetDestination().GetKind())
 		if err != nil {
@@ -243,7 +247,7 @@ func (o *outbox) copyToSinks(commit *recordv1.Commit) error {
 	return nil
 }
 
-// appendEvent gives a row the numbers that follow those of a commit's rows.
+// appendEvent adds an event to a commit, and gives it the next sequence numbers.
 func (o *outbox) appendEvent(commit *recordv1.Commit, event *recordv1.Row) error {
 	to := protoref.Entity(event.GetDestination())
 	last, err := o.lastNumber(to)

@@ -13,14 +13,15 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// outcome asks what became of a key; with cancel it also sees to it that a key
-// that has not executed never will.
+// outcome is a request for the outcome of a key. With cancel, it also ensures that a key that has not been
+// executed never will be.
 type outcome struct {
 	id       keyID
-	issuedAt time.Time // zero: not said
+	issuedAt time.Time // zero if the client gave none
 	cancel   bool
 }
 
+// OpenOutcome validates a request for the outcome of a key, or for its cancellation, and stores it in c.
 func (n *Node) OpenOutcome(c *admission.Call, tenant string, body *writv1.OutcomeRequest, cancel bool) error {
 	ref, def, err := n.CheckRef(tenant, body.GetEntity())
 	if err != nil {
@@ -32,7 +33,8 @@ func (n *Node) OpenOutcome(c *admission.Call, tenant string, body *writv1.Outcom
 	case h == nil:
 		return entity.Errorf(entity.Invalid, "kind %q has no command %q", def.Name(), truncate.UTF8(o.id.commandType, 256))
 	case h.AtLeastOnce:
-		return entity.Errorf(entity.Invalid, "command %q is declared AtLeastOnce, so its keys are not stored", o.id.commandType)
+		return entity.Errorf(entity.Invalid, "command %q is declared AtLeastOnce, so its keys are not stored",
+			o.id.commandType)
 	case o.id.key == "" || len(o.id.key) > n.cfg.Limits.Key:
 		return n.badKey(o.id.key)
 	}
@@ -43,8 +45,8 @@ func (n *Node) OpenOutcome(c *admission.Call, tenant string, body *writv1.Outcom
 	return nil
 }
 
-// outcome answers what is stored at once, since that never changes. A key in
-// flight is IN_FLIGHT, at once as well; a cancel waits for it, as it does for a pending reply.
+// outcome answers a request for a key's outcome. A stored outcome never changes, so it is returned at once. A
+// key in flight is reported as IN_FLIGHT, but a cancellation waits for its result.
 func (cmds *commands) outcome(c *admission.Call, o *outcome) {
 	if p := cmds.keys.Get(o.id); p != nil {
 		if !o.cancel {
@@ -68,8 +70,8 @@ func (cmds *commands) outcome(c *admission.Call, o *outcome) {
 	cmds.a.barrier(func(err error) { cmds.neverSeen(c, o, err) })
 }
 
-// answerPending deals with a key whose reply is pending, and reports whether it has. The command
-// has begun, so it is too late to cancel it.
+// answerPending handles a key whose reply is pending, and returns false for any other key. The command has
+// taken effect, so a cancellation can only wait for the reply.
 func (cmds *commands) answerPending(c *admission.Call, o *outcome) bool {
 	switch r, err := cmds.a.replies.find(o.id); {
 	case err != nil:
@@ -84,7 +86,7 @@ func (cmds *commands) answerPending(c *admission.Call, o *outcome) bool {
 	return true
 }
 
-// answerStored answers from the store, if the key is there or cannot be read.
+// answerStored answers the call if the key is stored or the store fails, and reports whether it has answered.
 func (cmds *commands) answerStored(c *admission.Call, o *outcome) bool {
 	stored, err := cmds.a.shard.Store.Key(cmds.a.ref, o.id.commandType, []byte(o.id.key))
 	switch {
@@ -98,7 +100,7 @@ func (cmds *commands) answerStored(c *admission.Call, o *outcome) bool {
 	return true
 }
 
-// neverSeen looks again after the barrier: only then is absence certain.
+// neverSeen looks for a key again after a barrier, because only then is its absence certain.
 func (cmds *commands) neverSeen(c *admission.Call, o *outcome, err error) {
 	switch {
 	case err != nil:
@@ -113,7 +115,7 @@ func (cmds *commands) neverSeen(c *admission.Call, o *outcome, err error) {
 	}
 }
 
-// cancel commits the cancelled key. It changes nothing else.
+// cancel commits a key as cancelled, without changing the entity's state.
 func (cmds *commands) cancel(c *admission.Call, o *outcome) {
 	a := cmds.a
 	if err := a.checkCapacity(); err != nil {
@@ -125,7 +127,7 @@ func (cmds *commands) cancel(c *admission.Call, o *outcome) {
 		CommandType: o.id.commandType, Key: []byte(o.id.key), FingerprintAlgorithm: entity.FingerprintAlgorithm,
 		AcceptedAt: a.cfg.Clock().UnixNano(), ExpiresAt: a.expiry(),
 	}
-	if !o.issuedAt.IsZero() { // as a command's, for the same reasons
+	if !o.issuedAt.IsZero() { // clamp the time as for a command
 		commit.Key.AcceptedAt = cmds.accepted(commit.GetKey().GetAcceptedAt(), nanos.Of(o.issuedAt))
 	}
 	commit.Outcome = &recordv1.Outcome{Decision: recordv1.Outcome_CANCELLED, Version: commit.GetBaseVersion() + 1}
@@ -153,7 +155,7 @@ func outcomeResponse(key *recordv1.Key, result *recordv1.Outcome) *nodev1.Forwar
 		body.State, body.Outcome = writv1.OutcomeResponse_REJECTED, submitResponse(key, result, 0, true)
 	case recordv1.Outcome_EXECUTED:
 		body.State, body.Outcome = writv1.OutcomeResponse_EXECUTED, submitResponse(key, result, 0, true)
-	case recordv1.Outcome_DECISION_UNSPECIFIED: // written by a later version
+	case recordv1.Outcome_DECISION_UNSPECIFIED: // a later version has written a decision that this one does not know
 	}
 	return &nodev1.ForwardResponse{Answer: &nodev1.ForwardResponse_Outcome{Outcome: body}}
 }

@@ -8,18 +8,18 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// proposal is one thing that an activation waits for: a commit or a barrier. An
-// activation's proposals form a queue; their results arrive in order.
+// proposal is a commit or a barrier that an activation waits for. An activation's proposals form a queue, and
+// their results arrive in order.
 type proposal struct {
 	commit *recordv1.Commit // nil for a barrier
-	after  snapshot         // what a commit leads to
-	timers *timerChanges    // nil: none
-	// then are the answers that wait for the commit result, in order.
+	after  snapshot         // the state after the commit
+	timers *timerChanges    // nil if the commit changes no timer
+	// then holds the callbacks that wait for the result, in order.
 	then []func(error)
 	next *proposal
-	key  keyID // under which it is in flight, if any
+	key  keyID // the idempotency key that the commit stores, if any
 
-	err     error // written by the leadership before it hands the proposal back
+	err     error // the result, which is set before the proposal returns as a message
 	settled bool
 }
 
@@ -37,7 +37,7 @@ func (q *queue) push(p *proposal) {
 	q.last = p
 }
 
-// pop takes the first proposal if its commit result is in.
+// pop removes and returns the first proposal if its result has arrived, and returns nil otherwise.
 func (q *queue) pop() *proposal {
 	p := q.first
 	if p == nil || !p.settled {
@@ -50,8 +50,8 @@ func (q *queue) pop() *proposal {
 	return p
 }
 
-// propose sends a record to the log and goes on. The proposal comes back as a
-// message with its commit result.
+// propose queues a commit and sends it to the log without waiting. The proposal returns as a message with its
+// result.
 func (a *activation) propose(p *proposal) {
 	a.proposeShared()
 	a.queue.push(p)
@@ -76,8 +76,8 @@ func (a *activation) submitToLog(p *proposal) {
 // their log entry and its sync. The number of entries limits a shard's throughput.
 const eventBatchDelay = time.Millisecond
 
-// barrier calls then once all earlier proposals have their results and
-// leadership has been confirmed after the call.
+// barrier calls the function then after all earlier proposals have their results and a majority has confirmed
+// the leadership. The confirmation is newer than this call.
 func (a *activation) barrier(then func(error)) {
 	a.proposeShared()
 	p := &proposal{then: []func(error){then}}
@@ -85,7 +85,7 @@ func (a *activation) barrier(then func(error)) {
 	a.leadership.Barrier(a.commitResult(p))
 }
 
-// settled calls then once all earlier proposals have their results.
+// settled calls the function then after all earlier proposals have their results.
 func (a *activation) settled(then func(error)) {
 	if a.queue.empty() {
 		then(nil)
@@ -113,7 +113,7 @@ func (a *activation) settle(p *proposal) {
 		}
 		a.conclude(p)
 	}
-	if a.queue.empty() { // idle entities are many: keep nothing that is empty
+	if a.queue.empty() { // release empty maps, because there are many idle entities
 		a.commands.keys.Clear()
 		a.inbox.sources, a.timers.pending, a.tables.pending = nil, nil, nil
 	}
@@ -146,22 +146,23 @@ func (a *activation) conclude(p *proposal) {
 	}
 }
 
-// failed is the response to a commit that failed, or that was queued after one.
+// failed stops the activation after a commit has failed, and returns the error for the callers of that commit
+// or of a later one.
 func (a *activation) failed(err error) error {
 	if a.failure == nil {
 		a.failure = err
 		a.stopAccepting()
 	}
-	if entity.ReasonOf(err) == "" { // committed behind one that failed, or no commit result at all
+	if entity.ReasonOf(err) == "" { // the commit succeeded after an earlier one failed, or its result is unknown
 		return entity.Errorf(entity.OutcomeUnknown, "a write of the entity failed to commit: retry with the same key")
 	}
 	return err
 }
 
-// errEarlier is the answer to work that has no record of its own and that
-// depends on one that has failed.
+// errEarlier returns the answer to work that has no record of its own, and that depends on a failed record.
 func errEarlier() *entity.Error {
-	return entity.Errorf(entity.NotExecuted, "the answer depends on an earlier write that failed to commit: retry with the same key")
+	return entity.Errorf(entity.NotExecuted,
+		"the answer depends on an earlier write that failed to commit: retry with the same key")
 }
 
 // asNotExecuted converts the result of another record, or of a barrier, into
@@ -174,7 +175,7 @@ func asNotExecuted(err error) error {
 	return errEarlier()
 }
 
-// abandon answers everything that waits, without waiting for commit results.
+// abandon fails all proposals in flight without waiting for their results.
 func (a *activation) abandon() {
 	for p := a.queue.first; p != nil; p = p.next {
 		err := error(errEarlier())
@@ -189,16 +190,17 @@ func (a *activation) abandon() {
 	a.commands.keys.Clear()
 }
 
-// sharedBytes is the size, without the state, from which a record takes no more events.
+// sharedBytes is the size, not counting the state, at which a shared record accepts no more events.
 const sharedBytes = 256 << 10
 
-// gather goes on with what an event's commit of the given size leads to, and lets the
-// events of this turn share a record: it has the last one's state, and the marks, rows,
-// timers and versions of all. One that deletes the entity, or was skipped, has no state
-// and a record of its own. So has one that defers or completes a reply.
+// gather is like advance for the commit of a handled event, but merges the commits of one turn into one
+// record. That record has the last commit's state, and the marks, events, timers and versions of all of them.
+// A commit gets its own record if it deletes the entity, skips an event, or defers or completes a reply. size
+// is the commit's encoded size.
 func (a *activation) gather(p *proposal, size int) {
 	commit := p.commit
-	if commit.GetTombstone() || commit.GetMutations() == nil || p.timers != nil && p.timers.replies != nil || a.cfg.Format() < format.Batches {
+	if commit.GetTombstone() || commit.GetMutations() == nil || p.timers != nil && p.timers.replies != nil ||
+		a.cfg.Format() < format.Batches {
 		a.advance(p)
 		return
 	}
@@ -222,13 +224,14 @@ func (a *activation) gather(p *proposal, size int) {
 	a.shared.bytes += own
 }
 
-// sharedRecord is the commit that still takes events. It is the last in the queue and
-// not with the leadership yet: it goes there before any other proposal, and when the turn ends.
+// sharedRecord is the commit that further events can still be merged into. It is the last one in the queue,
+// and is sent to the log before any other proposal or at the end of the turn.
 type sharedRecord struct {
-	proposal *proposal // nil: none
-	bytes    int       // without the state, at most
+	proposal *proposal // nil if there is no such commit
+	bytes    int       // an upper bound of its size without the state
 }
 
+// proposeShared sends the shared record to the log, if there is one.
 func (a *activation) proposeShared() {
 	if p := a.shared.proposal; p != nil {
 		a.shared = sharedRecord{}

@@ -29,17 +29,19 @@ func (p *purging) removed() bool {
 	return err == nil && rec == nil
 }
 
+// expireIdle deletes an idle entity, unless it has been used since the purger read it.
 func (p *purging) expireIdle(c *admission.Call, x *purge.IdleExpiry) {
 	a := p.a
 	timers, err := a.shard.Store.TimerNames(a.ref, 1)
-	if err != nil || len(timers) > 0 || a.current.version != x.Version { // one that waits for a timer is not idle
+	if err != nil || len(timers) > 0 || a.current.version != x.Version { // an entity with a timer does not count as idle
 		c.Answer(nil, err)
 		return
 	}
 	a.deleteWithoutHandler(c, func() { a.cfg.Metrics.Add(ports.EntitiesExpired, "", 1) })
 }
 
-// schedule has a commit say when its entity is due, and where a new entity's events begin.
+// schedule sets in a commit when its entity is due to expire or to be purged. In a new entity's first commit,
+// it also sets the number after which the events begin.
 func (p *purging) schedule(commit *recordv1.Commit) {
 	a := p.a
 	if commit.GetBaseVersion() == 0 {
@@ -52,6 +54,6 @@ func (p *purging) schedule(commit *recordv1.Commit) {
 		commit.PurgeAt = a.expiry()
 	}
 	if idle := a.def.IdleExpiry(); idle > 0 {
-		commit.ExpireAt = nanos.Expiry(a.leadership.LogTime(), idle) // in slices, so that few commits move it
+		commit.ExpireAt = nanos.Expiry(a.leadership.LogTime(), idle) // rounded up, so that few commits change it
 	}
 }

@@ -28,20 +28,21 @@ type reads struct {
 	waits []*versionWait // the reads that wait for a version
 }
 
-// read is a linearizable read: it yields a snapshot, on which the caller's own
-// goroutine runs the query.
+// read is the work of a linearizable read. The activation answers with a snapshot, and the query then runs in
+// the caller's goroutine.
 type read struct{ minVersion uint64 }
 
-// Query turns a snapshot into an answer.
+// Query is a decoded read, which turns a snapshot into the response.
 type Query struct {
 	node    *Node
 	shard   uint32
 	ref     entity.Ref
-	handler *entity.Handler // nil: the state itself
+	handler *entity.Handler // nil if the read returns the state itself
 	message proto.Message
-	model   bool // the kind is a read model
+	model   bool // set if the kind is a read model
 }
 
+// OpenRead validates and decodes a read, and stores its work in c. Pass the call's answer to Query.Answer.
 func (n *Node) OpenRead(c *admission.Call, shard uint32, tenant string, body *writv1.ReadRequest) (*Query, error) {
 	q, err := n.newQuery(shard, tenant, body)
 	if err != nil {
@@ -79,7 +80,8 @@ func (q *Query) Answer(value any) (*nodev1.ForwardResponse, error) {
 	return q.respond(value.(snapshot))
 }
 
-// respond runs the query on a clone: user code may write to what it gets.
+// respond runs the query and encodes its result. The handler gets a clone of the state, because user code may
+// modify it.
 func (q *Query) respond(s snapshot) (*nodev1.ForwardResponse, error) {
 	s, err := q.shownSnapshot(s)
 	if err != nil {
@@ -109,14 +111,15 @@ func (q *Query) respond(s snapshot) (*nodev1.ForwardResponse, error) {
 	}}, nil
 }
 
-// run calls the query's handler and records it in the in-flight journal: a
-// query can crash the process just like a command, and its caller would retry
-// it on the next node. The error is meant for the caller.
+// run calls the query's handler and returns an error that is meant for the caller. It lists the query in the
+// in-flight journal, because a query can crash the process just like a command, and its caller would retry it
+// on the next node.
 func (q *Query) run(state proto.Message, tables entity.Entries) (result proto.Message, err error) {
 	cfg, name := q.node.cfg, string(q.message.ProtoReflect().Descriptor().FullName())
 	inFlightID := callEntry(queryPrefix, q.ref, name, entity.Fingerprint(q.message))
 	if n := cfg.Hands.Crashes(inFlightID); n >= cfg.MaxCrashes {
-		return nil, entity.Errorf(entity.HandlerPanic, "nodes have crashed %d times while running the query's handler: it is not run again until an operator allows it (writ crashes forget)", n)
+		return nil, entity.Errorf(entity.HandlerPanic,
+			"nodes have crashed %d times while running the query's handler: it is not run again until an operator allows it (writ crashes forget)", n)
 	}
 	leave, running := cfg.Hands.Take(inFlightID), q.node.running.begin(nil, q.ref, name)
 	defer leave()
@@ -139,18 +142,21 @@ func (q *Query) run(state proto.Message, tables entity.Entries) (result proto.Me
 			err = entity.Errorf(entity.HandlerPanic, "the query panicked: see the log of node %s", q.node.cfg.Node)
 		}
 	}()
-	result, err = q.handler.Call(ctx, state, proto.Clone(q.message)) // it may run again
+	result, err = q.handler.Call(ctx, state, proto.Clone(q.message)) // cloned because the query may run twice
 	if len(ctx.Entries())+len(ctx.Emitted())+len(ctx.Timers())+len(ctx.Journaled()) > 0 || ctx.Deleted() {
-		return nil, entity.Errorf(entity.HandlerPanic, "the query's handler wrote to a table, emitted an event, changed a timer or deleted the entity: only command and event handlers may do that")
+		return nil, entity.Errorf(entity.HandlerPanic,
+			"the query's handler wrote to a table, emitted an event, changed a timer or deleted the entity: only command and event handlers may do that")
 	}
 	if len(ctx.Replies()) > 0 {
-		return nil, entity.Errorf(entity.HandlerPanic, "the query's handler called ReplyLater: only a command's handler may do that")
+		return nil, entity.Errorf(entity.HandlerPanic,
+			"the query's handler called ReplyLater: only a command's handler may do that")
 	}
 	if refused := q.node.unstored(err); refused != nil {
 		return nil, refused
 	}
 	if err != nil {
-		return nil, entity.Errorf(entity.Invalid, "the query was refused: %s", truncate.UTF8(err.Error(), q.node.cfg.Limits.Text))
+		return nil, entity.Errorf(entity.Invalid, "the query was refused: %s",
+			truncate.UTF8(err.Error(), q.node.cfg.Limits.Text))
 	}
 	return result, nil
 }
@@ -167,7 +173,7 @@ func (n *Node) ReadStale(number uint32, tenant string, body *writv1.ReadRequest)
 	}
 	var index uint64
 	var age time.Duration
-	if n.cfg.Freshness != nil { // asked first: what is read is at least as fresh
+	if n.cfg.Freshness != nil { // called before the read, so the data is at least as fresh as reported
 		index, age = n.cfg.Freshness(number)
 	}
 	rec, err := store.Entity(q.ref)
@@ -208,12 +214,12 @@ func (rs *reads) read(c *admission.Call, r *read) {
 	})
 }
 
-// versionWait is a read whose version has not come yet.
+// versionWait is a read that waits for its entity to reach a version.
 type versionWait struct {
 	call      *admission.Call
 	want      uint64
 	timer     *time.Timer
-	stopWatch func() bool // ends the watch on the caller
+	stopWatch func() bool // stops watching the caller's context
 }
 
 // maxVersionWait bounds the wait of a read without a deadline.
@@ -224,8 +230,8 @@ func (w *versionWait) stop() {
 	w.stopWatch()
 }
 
-// waitForVersion has a read wait. From here on it counts as a wait and not as work
-// in progress.
+// waitForVersion suspends a read until the entity reaches a version. The call then counts as a wait instead
+// of as work in progress.
 func (rs *reads) waitForVersion(c *admission.Call, want uint64) {
 	a := rs.a
 	limits := &a.cfg.Limits
@@ -255,8 +261,8 @@ func (rs *reads) expire(w *versionWait) {
 	w.call.Refuse(versionNotReached(rs.a.committed.version, w.want))
 }
 
-// serveWaits answers the reads whose version is there. The commit that brought it
-// came after the read, so it is as good as a barrier.
+// serveWaits answers the reads whose version has been reached. They need no barrier, because the commit that
+// reached the version completed after they began.
 func (rs *reads) serveWaits() {
 	if len(rs.waits) == 0 {
 		return

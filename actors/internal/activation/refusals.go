@@ -13,7 +13,8 @@ import (
 	"writ/internal/util/truncate"
 )
 
-// unstored is the answer to a handler that has returned Invalid or NotYet; nil for any other error.
+// unstored converts a handler's Invalid or NotYet error into the answer for the caller. These outcomes are
+// not stored. It returns nil for any other error.
 func (n *Node) unstored(err error) *entity.Error {
 	if fields := entity.Fields(err); len(fields) > 0 {
 		return n.invalidFields(fields)
@@ -23,13 +24,15 @@ func (n *Node) unstored(err error) *entity.Error {
 		return nil
 	}
 	reason := entity.NotYet
-	if n.cfg.Format() < format.Tables { // an older node on the way would call the outcome unknown
+	if n.cfg.Format() < format.Tables { // an older forwarding node would report NotYet as an unknown outcome
 		reason = entity.NotExecuted
 	}
-	return entity.Errorf(reason, "%s", truncate.UTF8(e.Message, n.cfg.Limits.Text)).With(entity.WaitsFor, truncate.UTF8(e.Details[entity.WaitsFor], 64)).Retry(e.RetryAfter)
+	return entity.Errorf(reason, "%s", truncate.UTF8(e.Message, n.cfg.Limits.Text)).With(entity.WaitsFor,
+		truncate.UTF8(e.Details[entity.WaitsFor], 64)).Retry(e.RetryAfter)
 }
 
-// maxFields bounds the fields that an answer names: a status has 16 details.
+// maxFields limits the number of invalid fields that an answer names, because a status holds at most 16
+// details.
 const maxFields = 15
 
 func (n *Node) invalidFields(fields []*entity.FieldError) *entity.Error {
@@ -48,21 +51,22 @@ func (n *Node) invalidFields(fields []*entity.FieldError) *entity.Error {
 	return e
 }
 
-// mustWait reports an error that says nothing against the message: it comes again, and no
-// attempt is counted.
+// mustWait reports whether an error is transient. The message is then tried again, and no attempt is counted
+// against it.
 func mustWait(err error) bool {
 	reason := entity.ReasonOf(err)
 	return reason == entity.NotExecuted || reason == entity.NotYet
 }
 
-// Bounds of a rejection's details, by which all of them fit into a status.
+// These limits ensure that all details of a rejection fit into a status.
 const (
 	maxDetails       = 8
 	detailNameBytes  = 24
-	detailValueBytes = 480 // together
+	detailValueBytes = 480 // for all values together
 )
 
-// storedDetails are a rejection's details as an outcome has them: name, value, name, value.
+// storedDetails validates a rejection's details, and returns them as an outcome stores them: alternating
+// names and values.
 func (a *activation) storedDetails(details entity.Details) (pairs []string, _ error) {
 	switch {
 	case len(details) == 0:

@@ -24,12 +24,12 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// A deferred reply is a timer of its entity, named after the command's key. The timer holds the
-// command and the key, and is due at the reply's deadline. The commit that completes the reply
-// removes the timer and stores the key with its outcome. Rows and timers that follow from the
-// command carry an Awaited, by which a later handler finds the reply. replywait.go has the callers' side.
+// A deferred reply is stored as a timer of its entity, named after the command's key. The timer holds the
+// command and the key, and is due at the reply's deadline. The commit that completes the reply removes the
+// timer and stores the key with its outcome. Events and timers that result from the command carry an Awaited,
+// by which a later handler finds the reply. replywait.go holds the code for waiting callers.
 
-// What has ended a deferred reply. They are labels of a metric.
+// The ways in which a deferred reply can end. They are labels of a metric.
 const (
 	ReplyByHandler  = "handler"
 	ReplyByDeadline = "deadline"
@@ -47,22 +47,22 @@ type replies struct {
 	waits   map[string][]*replyWait
 }
 
-// namedReply is a pending reply.
+// namedReply is a pending reply: its timer and that timer's name.
 type namedReply struct {
 	name  string
 	timer *recordv1.Timer
 }
 
-// completion is the end of one.
+// completion is a reply that a decision completes, with the outcome to store.
 type completion struct {
 	namedReply
 	stored *recordv1.KeyRecord
 	by     string
 }
 
-// replyChanges is what a decision makes of the entity's replies.
+// replyChanges holds the replies that a decision defers or completes.
 type replyChanges struct {
-	deferred  *namedReply // nil: none
+	deferred  *namedReply // nil if the decision defers no reply
 	completed []completion
 }
 
@@ -70,7 +70,7 @@ func (r *replyChanges) completes(name string) bool {
 	return r != nil && slices.ContainsFunc(r.completed, func(done completion) bool { return done.name == name })
 }
 
-// deferred is the reply that a decision defers, nil if it does not.
+// deferred returns the reply that a decision defers, or nil.
 func (d *decision) deferred() *namedReply {
 	if d.planned == nil {
 		return nil
@@ -78,7 +78,7 @@ func (d *decision) deferred() *namedReply {
 	return d.planned.deferred
 }
 
-// offer lets the handler of a message find the pending replies.
+// offer makes the pending replies available to a handler's context.
 func (rs *replies) offer(ctx *entity.Context, awaited *recordv1.Awaited) {
 	if rs.count > 0 {
 		ctx.SetReplies(currentReplies{rs.a, awaited})
@@ -98,12 +98,13 @@ func (r currentReplies) Find(all bool) (found []entity.StoredReply, err error) {
 		list, err = r.a.replies.awaited(r.awaited)
 	}
 	for _, p := range list {
-		found = append(found, entity.StoredReply{Name: p.name, Type: p.timer.GetMessage().GetType(), Data: p.timer.GetMessage().GetData()})
+		found = append(found,
+			entity.StoredReply{Name: p.name, Type: p.timer.GetMessage().GetType(), Data: p.timer.GetMessage().GetData()})
 	}
 	return found, err
 }
 
-// queriedReplies keeps a query from taking pending replies for absent.
+// queriedReplies fails a query that looks for pending replies, which would otherwise wrongly find none.
 type queriedReplies struct{}
 
 func (queriedReplies) Find(bool) ([]entity.StoredReply, error) {
@@ -114,7 +115,7 @@ func (rs *replies) owns(awaited *recordv1.Awaited) bool {
 	return awaited.GetKind() == rs.a.ref.Kind && awaited.GetId() == rs.a.ref.ID
 }
 
-// awaited is the entity's pending reply that a message follows from, if there is one.
+// awaited returns the pending reply of this entity that a message results from, if there is one.
 func (rs *replies) awaited(awaited *recordv1.Awaited) ([]namedReply, error) {
 	if rs.count == 0 || !rs.owns(awaited) {
 		return nil, nil
@@ -125,13 +126,13 @@ func (rs *replies) awaited(awaited *recordv1.Awaited) ([]namedReply, error) {
 		return nil, rs.a.timers.errUnread(err)
 	case timer == nil:
 		return nil, nil
-	case timer.GetDue() != awaited.GetDeadline(): // the key was forgotten and used again
+	case timer.GetDue() != awaited.GetDeadline(): // the key was forgotten, and another command has reused it
 		return nil, nil
 	}
 	return []namedReply{{awaited.GetTimer(), timer}}, nil
 }
 
-// all are the pending replies as the next message finds them, oldest first.
+// all returns the pending replies, oldest first. The list includes the effects of commits in flight.
 func (rs *replies) all() (list []namedReply, _ error) {
 	a := rs.a
 	if rs.count == 0 {
@@ -156,7 +157,8 @@ func (rs *replies) all() (list []namedReply, _ error) {
 	return list, nil
 }
 
-// plan works out what a handler did to replies, and which one its events and timers follow from.
+// plan validates a handler's changes to replies and records them in d. It returns the reply that the
+// decision's events and timers result from, or nil.
 func (rs *replies) plan(d *decision, from origin) (*recordv1.Awaited, error) {
 	var deferral *entity.ReplyChange
 	for i, change := range d.replies {
@@ -179,7 +181,7 @@ func (rs *replies) plan(d *decision, from origin) (*recordv1.Awaited, error) {
 	switch awaited := from.awaited; {
 	case deferral != nil:
 		return rs.planDeferral(d, deferral, from)
-	case rs.a.def.Internal(): // it passes on the work of many
+	case rs.a.def.Internal(): // an internal entity forwards the work of many commands
 		return nil, nil
 	case rs.owns(awaited):
 		found, err := rs.awaited(awaited)
@@ -197,6 +199,7 @@ func (d *decision) replyChanges() *replyChanges {
 	return d.planned
 }
 
+// planDeferral validates a call of ReplyLater, and adds the timer of the new pending reply to d.
 func (rs *replies) planDeferral(d *decision, change *entity.ReplyChange, from origin) (*recordv1.Awaited, error) {
 	a := rs.a
 	fallback := change.Reply != nil && change.Reply.ProtoReflect().IsValid()
@@ -204,20 +207,23 @@ func (rs *replies) planDeferral(d *decision, change *entity.ReplyChange, from or
 	case change.Command == nil:
 		return nil, a.handlerFailed("it called ReplyLater, but an event has no reply")
 	case change.Within <= 0 || change.Within > entity.MaxReplyDelay:
-		return nil, a.handlerFailed("it deferred its reply for %v: the time must be positive and at most %v", change.Within, entity.MaxReplyDelay)
+		return nil, a.handlerFailed("it deferred its reply for %v: the time must be positive and at most %v",
+			change.Within, entity.MaxReplyDelay)
 	case d.deleted:
 		return nil, a.handlerFailed("it deferred its reply and deleted the entity, so nothing could complete the reply")
 	case from.command != nil && from.command.handler.AtLeastOnce:
 		return nil, a.handlerFailed("it deferred its reply, but the command is AtLeastOnce, so a retry could not find the reply")
-	case a.cfg.Format() < format.Replies && fallback: // the deadline is now
+	case a.cfg.Format() < format.Replies && fallback: // without support for deferred replies, the fallback applies at once
 		a.cfg.Metrics.Add(ports.RepliesCompleted, ReplyByDeadline, 1)
 		rs.report(d, change.Carrier, change.CarriedFrom, nil)
 		return nil, nil
 	case a.cfg.Format() < format.Replies:
-		return nil, entity.Errorf(entity.NotExecuted, `deferred replies need format %d: upgrade all nodes, then run "writ cluster upgrade"`, format.Replies)
+		return nil, entity.Errorf(entity.NotExecuted,
+			`deferred replies need format %d: upgrade all nodes, then run "writ cluster upgrade"`, format.Replies)
 	case rs.count-len(d.replyChanges().completed) >= limit:
-		err := admission.Overloaded(admission.Bound{Field: "PendingReplies", Max: int64(limit)}, "the entity has too many pending replies")
-		if from.command == nil { // a timer or a source's lane waits, and is not parked for it
+		err := admission.Overloaded(admission.Bound{Field: "PendingReplies", Max: int64(limit)},
+			"the entity has too many pending replies")
+		if from.command == nil { // a timer or a source's lane must retry, and must not be parked
 			err.Reason = entity.NotExecuted
 		}
 		return nil, err
@@ -248,7 +254,8 @@ func (rs *replies) planDeferral(d *decision, change *entity.ReplyChange, from or
 	return &recordv1.Awaited{Kind: a.ref.Kind, Id: a.ref.ID, Timer: name, Deadline: due}, nil
 }
 
-// deferredKey is the key that the command would have been stored under, and the name of its timer.
+// deferredKey returns the key under which a deferred command's outcome will be stored, and the name of the
+// reply's timer.
 func (rs *replies) deferredKey(d *decision, command proto.Message, from origin) (*recordv1.Key, string) {
 	key := &recordv1.Key{AcceptedAt: from.acceptedAt, FingerprintAlgorithm: entity.FingerprintAlgorithm}
 	var id keyID
@@ -257,7 +264,7 @@ func (rs *replies) deferredKey(d *decision, command proto.Message, from origin) 
 		id, key.Fingerprint = from.command.id, from.command.fingerprint
 	case d.fired != nil:
 		id, key.Fingerprint = d.fired.key, entity.Fingerprint(command)
-	default: // its lane deduplicates a carried command
+	default: // a source's command needs no key, because its lane deduplicates it
 		return nil, entity.ReplyTimer("", fmt.Sprint(rs.a.current.version))
 	}
 	key.CommandType, key.Key = id.commandType, []byte(id.key)
@@ -284,7 +291,7 @@ func (rs *replies) completeByHandler(d *decision, change entity.ReplyChange) err
 	return err
 }
 
-// abandon ends those that the handler of a deletion has left.
+// abandon completes the replies that are still pending when the entity is deleted.
 func (rs *replies) abandon(d *decision) error {
 	left, err := rs.all()
 	for _, r := range left {
@@ -298,7 +305,8 @@ func (rs *replies) abandon(d *decision) error {
 	return err
 }
 
-// fallBack completes a reply without a handler: with its fallback, if it has one.
+// fallBack completes a reply without a handler. It uses the reply's fallback if there is one, and the given
+// rejection otherwise.
 func (rs *replies) fallBack(d *decision, r namedReply, by string, otherwise *entity.Rejection) error {
 	if fallback := r.timer.GetReply().GetOutcome().GetReply(); fallback != nil {
 		return rs.complete(d, r, by, fallback, nil)
@@ -306,8 +314,10 @@ func (rs *replies) fallBack(d *decision, r namedReply, by string, otherwise *ent
 	return rs.complete(d, r, by, nil, otherwise)
 }
 
-// complete adds the end of a reply to a decision. The key's window begins now.
-func (rs *replies) complete(d *decision, r namedReply, by string, reply *recordv1.Payload, rejection *entity.Rejection) error {
+// complete adds the completion of a reply to a decision. The window of the reply's key starts now.
+func (rs *replies) complete(
+	d *decision, r namedReply, by string, reply *recordv1.Payload, rejection *entity.Rejection,
+) error {
 	a := rs.a
 	deferred := r.timer.GetReply()
 	key, result := proto.CloneOf(deferred.GetKey()), proto.CloneOf(deferred.GetOutcome())
@@ -332,7 +342,8 @@ func (rs *replies) complete(d *decision, r namedReply, by string, reply *recordv
 	return nil
 }
 
-// report tells a source how its command has ended. carrier is nil if the command was not a source's.
+// report emits the event that tells a source the outcome of its command. It does nothing if carrier is nil,
+// which means that the command did not come from a source.
 func (rs *replies) report(d *decision, carrier proto.Message, source entity.Ref, rejection *entity.Rejection) {
 	if carrier == nil {
 		return
@@ -342,7 +353,8 @@ func (rs *replies) report(d *decision, carrier proto.Message, source entity.Ref,
 	}
 }
 
-// addReplies puts planned changes into a commit that has its rows, and into its changes of timers.
+// addReplies adds the planned changes of replies to a commit and to its timer changes. The commit must
+// already have its events.
 func addReplies(commit *recordv1.Commit, planned *replyChanges, changes *timerChanges) error {
 	changes.replies = planned
 	if planned == nil {
@@ -367,7 +379,7 @@ func addReplies(commit *recordv1.Commit, planned *replyChanges, changes *timerCh
 	return nil
 }
 
-// expire ends a reply at its deadline. No handler runs, so none can keep it from ending.
+// expire completes a reply at its deadline. No handler runs, so no handler can prevent that.
 func (rs *replies) expire(c *admission.Call, r namedReply, now time.Time) {
 	a := rs.a
 	d, commit, changes := &decision{state: a.current.state, now: now}, a.emptyCommit(), &timerChanges{}
@@ -375,7 +387,7 @@ func (rs *replies) expire(c *admission.Call, r namedReply, now time.Time) {
 		Code: entity.FailedPrecondition, Reason: entity.ReplyTimeout,
 		Message: "the reply was not ready by its deadline; the work that the command began may still take effect",
 	})
-	if err == nil && len(d.emitted) > 0 { // the report to a source
+	if err == nil && len(d.emitted) > 0 { // the only possible event is the report to a source
 		var event *recordv1.Row
 		if event, err = a.newEvent(d.emitted[0], 0, origin{acceptedAt: now.UnixNano(), hops: 1}); err == nil {
 			err = a.out.appendEvent(commit, event)
@@ -391,7 +403,7 @@ func (rs *replies) expire(c *admission.Call, r namedReply, now time.Time) {
 	})
 }
 
-// proposed lets the next message find the replies as they will be.
+// proposed makes the changes of a proposed commit visible to the next message.
 func (rs *replies) proposed(changes *replyChanges) {
 	if changes == nil {
 		return
@@ -408,7 +420,8 @@ func (rs *replies) proposed(changes *replyChanges) {
 	}
 }
 
-// committed counts what a commit has deferred and completed, and answers those who wait.
+// committed updates the metrics for the replies that a commit has deferred or completed, and answers the
+// waiting callers.
 func (rs *replies) committed(changes *replyChanges) {
 	a := rs.a
 	if changes == nil {
@@ -426,12 +439,15 @@ func (rs *replies) committed(changes *replyChanges) {
 		if key == nil {
 			continue
 		}
-		metrics.Add(ports.ReplyAge, "", int(max(0, a.cfg.Clock().UnixNano()-done.timer.GetReply().GetSince())/int64(time.Millisecond)))
-		switch byTimer, rejected := strings.HasPrefix(key.GetCommandType(), timerCommands), result.GetDecision() == recordv1.Outcome_REJECTED; {
+		metrics.Add(ports.ReplyAge, "",
+			int(max(0, a.cfg.Clock().UnixNano()-done.timer.GetReply().GetSince())/int64(time.Millisecond)))
+		switch byTimer, rejected := strings.HasPrefix(key.GetCommandType(),
+			timerCommands), result.GetDecision() == recordv1.Outcome_REJECTED; {
 		case byTimer && rejected:
 			_, name, _ := strings.Cut(string(key.GetKey()), "/")
 			metrics.Add(ports.TimersRejected, "", 1)
-			a.cfg.Logger.Warn(LogTimerRejected, a.attr(), slog.String("timer", name), slog.String("reason", timerqueue.RejectedPrefix+result.GetReason()+": "+result.GetMessage()))
+			a.cfg.Logger.Warn(LogTimerRejected, a.attr(), slog.String("timer", name),
+				slog.String("reason", timerqueue.RejectedPrefix+result.GetReason()+": "+result.GetMessage()))
 		case rejected:
 			metrics.Add(ports.Rejected, "", 1)
 		case !byTimer:

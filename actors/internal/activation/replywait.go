@@ -17,16 +17,16 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// Calls wait for a deferred reply in memory only. The command has taken effect by then, so a wait
-// that ends without the reply is always OUTCOME_UNKNOWN, which every client retries with the same key.
+// Calls wait for a deferred reply in memory only. The command has already taken effect, so a wait that ends
+// without the reply is always OUTCOME_UNKNOWN, and the client retries with the same key.
 
 const (
 	// maxReplyWait bounds the wait of a call without a deadline.
 	maxReplyWait = 30 * time.Second
-	// A wait ends a tenth of its time, and at most replyMargin, before the call's deadline. So the
-	// caller hears why, and does not take the node for dead.
+	// replyMargin limits how long before the call's deadline a wait ends; within that limit, it ends a tenth
+	// of its time early. The caller thus receives the reason, instead of timing out and suspecting the node.
 	replyMargin = 250 * time.Millisecond
-	// retryCrowded is the hint for a caller for whom there is no room to wait.
+	// retryCrowded is the retry delay suggested to a caller when too many calls are already waiting.
 	retryCrowded = time.Second
 )
 
@@ -36,9 +36,9 @@ type replyWait struct {
 	name      string
 	due       int64
 	set       uint64 // the version that the command produced
-	first     bool   // the call that executed the command
+	first     bool   // set if this call executed the command
 	timer     *time.Timer
-	stopWatch func() bool // ends the watch on the caller
+	stopWatch func() bool // stops watching the caller's context
 }
 
 func (w *replyWait) stop() {
@@ -48,8 +48,8 @@ func (w *replyWait) stop() {
 
 func (rs *replies) waited() bool { return len(rs.waits) > 0 }
 
-// find finds the reply that is pending under a key, or that a commit in flight completes.
-// Its timer is nil if there is none.
+// find returns the reply that is pending under a key, or that a commit in flight completes. The result has a
+// nil timer if there is none.
 func (rs *replies) find(id keyID) (r namedReply, err error) {
 	if rs.count+len(rs.closing) == 0 {
 		return r, nil
@@ -62,7 +62,7 @@ func (rs *replies) find(id keyID) (r namedReply, err error) {
 	return r, err
 }
 
-// attach deals with a command whose key is pending, and reports whether it has.
+// attach handles a retry of a command whose reply is pending. It returns false for any other command.
 func (rs *replies) attach(c *admission.Call, s *submit) bool {
 	switch r, err := rs.find(s.id); {
 	case err != nil:
@@ -101,7 +101,8 @@ func (rs *replies) deferReply(c *admission.Call, d *decision, commit *recordv1.C
 	a.advance(p)
 }
 
-// await has a call wait. From here on it counts as a wait and not as work in progress.
+// await suspends a call until a reply is completed. The call then counts as a wait instead of as work in
+// progress.
 func (rs *replies) await(c *admission.Call, r namedReply, first bool) {
 	a := rs.a
 	w := &replyWait{call: c, name: r.name, due: r.timer.GetDue(), set: r.timer.GetSet(), first: first}
@@ -110,8 +111,10 @@ func (rs *replies) await(c *admission.Call, r namedReply, first bool) {
 		return
 	}
 	limits := &a.cfg.Limits
-	if full := c.EnterWait(&a.node.replyWaits, admission.Bound{Field: "ReplyWaits", Max: int64(limits.ReplyWaits)}, limits); full != nil {
-		c.Refuse(rs.errPending(entity.OutcomeUnknown, w, "too many calls wait for replies on node "+a.cfg.Node+", so retry later with the same key").
+	if full := c.EnterWait(&a.node.replyWaits, admission.Bound{Field: "ReplyWaits", Max: int64(limits.ReplyWaits)},
+		limits); full != nil {
+		c.Refuse(rs.errPending(entity.OutcomeUnknown, w,
+			"too many calls wait for replies on node "+a.cfg.Node+", so retry later with the same key").
 			With("limit", config.LimitName(full.Field)).Retry(retryCrowded))
 		return
 	}
@@ -129,16 +132,18 @@ func (rs *replies) await(c *admission.Call, r namedReply, first bool) {
 	rs.waits[r.name] = append(rs.waits[r.name], w)
 }
 
-// errPending answers a call without the reply. Only a command that is committed has begun for certain.
+// errPending returns the answer to a call that ends before its reply is ready. It says that the command has
+// begun only if the command is committed.
 func (rs *replies) errPending(reason entity.Reason, w *replyWait, advice string) *entity.Error {
 	if w.set > rs.a.committed.version {
 		return entity.Errorf(reason, "a command with this key is being executed: %s", advice)
 	}
 	until := time.Unix(0, w.due).UTC().Format(time.RFC3339)
-	return entity.Errorf(reason, "the command has begun, and its reply is pending until %s at the latest: %s", until, advice).With(entity.PendingUntil, until)
+	return entity.Errorf(reason, "the command has begun, and its reply is pending until %s at the latest: %s", until,
+		advice).With(entity.PendingUntil, until)
 }
 
-// answerWaits gives the outcome of a committed completion to those who wait for it.
+// answerWaits sends the outcome of a committed completion to the calls that wait for it.
 func (rs *replies) answerWaits(done completion) {
 	waits, key, result := rs.waits[done.name], done.stored.GetKey(), done.stored.GetOutcome()
 	delete(rs.waits, done.name)
@@ -171,17 +176,18 @@ func (rs *replies) endWait(w *replyWait) {
 		delete(rs.waits, w.name)
 	}
 	w.stop()
-	w.call.Metrics = ports.NoMetrics{} // nothing has gone wrong
+	w.call.Metrics = ports.NoMetrics{} // the end of a wait must not be counted as a refusal
 	w.call.Refuse(rs.errPending(entity.OutcomeUnknown, w, "retry with the same key to keep waiting"))
 }
 
-// dropWaits ends all waits with the activation. The calls do not go on to the next one, since on
-// the way they could be refused as not executed.
+// dropWaits ends all waits when the activation stops. The calls are not passed to the next activation,
+// because on the way they could wrongly be refused as not executed.
 func (rs *replies) dropWaits() {
 	for _, waits := range rs.waits {
 		for _, w := range waits {
 			w.stop()
-			w.call.Refuse(entity.Errorf(entity.OutcomeUnknown, "the entity has stopped on node %s while the call waited for its reply: retry with the same key", rs.a.cfg.Node))
+			w.call.Refuse(entity.Errorf(entity.OutcomeUnknown,
+				"the entity has stopped on node %s while the call waited for its reply: retry with the same key", rs.a.cfg.Node))
 		}
 	}
 	clear(rs.waits)

@@ -9,17 +9,17 @@ import (
 	"writ/actors/internal/ports"
 )
 
-// runningHandler is a handler that runs.
+// runningHandler describes a handler that is running.
 type runningHandler struct {
 	shard   *Shard // nil for a query
 	ref     entity.Ref
-	message string // the full name of its type
+	message string // the full name of the message's type
 	since   time.Time
 	logged  bool
 }
 
-// runningHandlers are all handlers that run in a node, so that one that does not come
-// back has a name. It is safe for concurrent use.
+// runningHandlers tracks all handlers that are running on a node, so that one that hangs can be identified.
+// It is safe for concurrent use.
 type runningHandlers struct {
 	mu   sync.Mutex
 	runs map[*runningHandler]struct{}
@@ -42,7 +42,7 @@ func (h *runningHandlers) end(one *runningHandler) {
 	delete(h.runs, one)
 }
 
-// hanging are handlers that have run for so long; each is returned once.
+// hanging returns the handlers that have run for at least timeout. It returns each of them only once.
 func (h *runningHandlers) hanging(now time.Time, timeout time.Duration) (list []*runningHandler) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -55,7 +55,7 @@ func (h *runningHandlers) hanging(now time.Time, timeout time.Duration) (list []
 	return list
 }
 
-// of are the handlers that run in a shard.
+// of returns the handlers that are running in a shard.
 func (h *runningHandlers) of(s *Shard) (list []*runningHandler) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -69,11 +69,12 @@ func (h *runningHandlers) of(s *Shard) (list []*runningHandler) {
 
 func (h *runningHandler) attrs() []any {
 	return []any{
-		slog.String("entity", h.ref.String()), slog.String("message", h.message), slog.Duration("for", time.Since(h.since).Round(time.Millisecond)),
+		slog.String("entity", h.ref.String()), slog.String("message", h.message), slog.Duration("for",
+			time.Since(h.since).Round(time.Millisecond)),
 	}
 }
 
-// WatchHandlers names the handlers that do not come back.
+// WatchHandlers logs and counts the handlers that have not returned within Config.Patience.
 func (n *Node) WatchHandlers(now time.Time) {
 	for _, one := range n.running.hanging(now, n.cfg.Patience) {
 		text := "a handler has not returned: its entity is blocked until it does"

@@ -12,9 +12,9 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// A singleton's schedule is an ordinary timer, which is compared with the program whenever it
-// is to fire. A new leader fires each declared one with the setting 0, which no timer has: so
-// only the comparison happens.
+// A schedule is stored as an ordinary timer. Before that timer fires, it is compared with the schedule's
+// declaration in this binary. A new leader triggers the comparison by firing each declared schedule with
+// Firing.Set 0, which matches no timer.
 
 // scheduleID identifies a declared schedule.
 type scheduleID struct {
@@ -24,15 +24,16 @@ type scheduleID struct {
 
 func isSchedule(timer string) bool { return strings.HasPrefix(timer, entity.SchedulePrefix) }
 
-// reschedule makes the stored timer of a schedule, which may be nil, what the program
-// declares. false: it is so already, and the call is not answered.
+// reschedule sets, replaces or removes the stored timer of a schedule, which may be nil, so that it matches
+// the declaration. If it matches already, reschedule returns false and does not answer the call.
 func (t *timers) reschedule(c *admission.Call, name string, stored *recordv1.Timer) bool {
 	a := t.a
 	want, err := t.declared(name, stored)
 	switch {
 	case err != nil:
 		if _, logged := a.node.unsetSchedules.LoadOrStore(scheduleID{a.ref, name}, true); !logged {
-			a.cfg.Logger.Warn("a schedule cannot be set, and does not fire", a.attr(), slog.String("timer", name), slog.Any("error", err))
+			a.cfg.Logger.Warn("a schedule cannot be set, and does not fire", a.attr(), slog.String("timer", name),
+				slog.Any("error", err))
 		}
 		c.Refuse(err)
 	case want == nil && stored == nil, want != nil && stored.GetNext() != 0 && sameSchedule(want, stored):
@@ -48,7 +49,8 @@ func sameSchedule(a, b *recordv1.Timer) bool {
 		proto.Equal(a.GetCalendar(), b.GetCalendar()) && proto.Equal(a.GetMessage(), b.GetMessage())
 }
 
-// declared is the timer that the program wants in the place of the stored one; nil: none.
+// declared returns the timer that should replace a schedule's stored timer, or nil if the schedule is not
+// declared.
 func (t *timers) declared(name string, stored *recordv1.Timer) (*recordv1.Timer, error) {
 	a := t.a
 	if a.def == nil {
@@ -59,9 +61,10 @@ func (t *timers) declared(name string, stored *recordv1.Timer) (*recordv1.Timer,
 		return nil, nil
 	}
 	from, due := a.cfg.Clock(), time.Unix(0, stored.GetDue())
-	// With the same times it goes on where it is, so that none comes twice whatever this clock
-	// says. Times that are owed stay so with new ones, too.
-	samePeriod := stored.GetEvery() == int64(s.Timer.Every) && stored.GetCalendar().GetCron() == s.Timer.Cron && stored.GetCalendar().GetZone() == s.Timer.Zone
+	// If the period is unchanged, keep the stored due time, so that no occurrence fires twice whatever the
+	// clock says. An overdue timer stays overdue even if the period has changed.
+	samePeriod := stored.GetEvery() == int64(s.Timer.Every) && stored.GetCalendar().GetCron() == s.Timer.Cron &&
+		stored.GetCalendar().GetZone() == s.Timer.Zone
 	if stored != nil && (due.Before(from) || samePeriod && s.Next(due).Equal(due)) {
 		from = due
 	}

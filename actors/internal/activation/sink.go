@@ -25,13 +25,13 @@ type sinkCaller struct {
 	calls map[entity.Ref]*outCall
 }
 
-// outCall is the one attempt that a lane to a sink has under way. It comes back to the
+// outCall is a call to an outside receiver that is in progress. Each lane has at most one. It returns to the
 // activation as a message when the receiver has answered.
 type outCall struct {
 	source  entity.Ref
 	attempt *sink.Attempt
 	cancel  context.CancelFunc
-	waiting []*admission.Call // deliveries of the lane
+	waiting []*admission.Call // the lane's deliveries that wait for the result
 }
 
 // isSink reports whether a connector takes this entity's events.
@@ -39,13 +39,13 @@ func (sc *sinkCaller) isSink() bool {
 	return sc.calls != nil || sc.a.def == nil && sc.a.cfg.Sinks.MayBe(sc.a.ref.Kind)
 }
 
-// ledger is the state of a sink's entity. It is read at its first use, since the sink may
-// be younger than the activation. Without a definition the activation has changed no state,
-// so the store's is the current one.
+// ledger returns the state of a sink's entity. It reads the state on first use, because the sink may have
+// been defined after the activation started. Until then the activation cannot have changed the state, so the
+// store is up to date.
 func (sc *sinkCaller) ledger() (*sinkv1.Ledger, error) {
 	a := sc.a
 	if sc.calls == nil {
-		if err := a.cfg.Sinks.Find(a.ref.Kind); err != nil { // no other entity may get a ledger
+		if err := a.cfg.Sinks.Find(a.ref.Kind); err != nil { // only the entities of a sink may have a ledger
 			return nil, err
 		}
 		rec, err := a.shard.Store.Entity(a.ref)
@@ -62,7 +62,7 @@ func (sc *sinkCaller) ledger() (*sinkv1.Ledger, error) {
 	return a.current.state.(*sinkv1.Ledger), nil
 }
 
-// deliver is to a sink what deliver is to other entities.
+// deliver passes a delivery's new events to the sink. It is the counterpart of inbox.deliver.
 func (sc *sinkCaller) deliver(c *admission.Call, d *Delivery) {
 	a := sc.a
 	if out := sc.calls[d.source]; out != nil {
@@ -88,15 +88,17 @@ func (sc *sinkCaller) deliver(c *admission.Call, d *Delivery) {
 		return
 	}
 	if !a.shard.sinkCalls.enter() {
-		c.Refuse(entity.Errorf(entity.NotExecuted, "shard %d starts no calls to sinks while it is being sealed for a split", a.shard.Number))
+		c.Refuse(entity.Errorf(entity.NotExecuted,
+			"shard %d starts no calls to sinks while it is being sealed for a split", a.shard.Number))
 		return
 	}
 	defer a.shard.sinkCalls.leave()
-	events := d.events[first:min(len(d.events), first+a.cfg.Limits.Rows)] // each may be answered
+	events := d.events[first:min(len(d.events), first+a.cfg.Limits.Rows)] // each event may produce an answer event
 	sc.carryOut(d.source, a.cfg.Sinks.Begin(ledger, events), []*admission.Call{c})
 }
 
-// carryOut commits a step of a lane, and answers the lane's deliveries or goes on with them.
+// carryOut proposes the commit of one step of a lane. It then starts the step's call, or answers or resumes
+// the waiting deliveries.
 func (sc *sinkCaller) carryOut(source entity.Ref, step sink.Step, waiting []*admission.Call) {
 	a := sc.a
 	s, err := a.inbox.lane(source)
@@ -126,8 +128,9 @@ func (sc *sinkCaller) carryOut(source entity.Ref, step sink.Step, waiting []*adm
 	}
 }
 
-// startCall starts an attempt when the ledger that it rests on is committed. The attempt is
-// the leadership's, not the delivery's: an answer is worth having when nobody waits for it.
+// startCall calls the receiver once the ledger that records the attempt is committed. The call uses the
+// leadership's context instead of the delivery's, because its result is needed even if the delivery times
+// out.
 func (sc *sinkCaller) startCall(out *outCall) {
 	a := sc.a
 	ctx, cancel := context.WithCancel(a.leadership.Context())
@@ -146,7 +149,7 @@ func (sc *sinkCaller) startCall(out *outCall) {
 	})
 }
 
-// returned takes in what the receiver has answered.
+// returned handles the receiver's answer to a call.
 func (sc *sinkCaller) returned(out *outCall) {
 	a := sc.a
 	if sc.calls[out.source] != out || a.phase != active || a.leadership.Context().Err() != nil {
@@ -159,8 +162,8 @@ func (sc *sinkCaller) returned(out *outCall) {
 	a.settled(func(error) { a.shard.sinkCalls.leave() })
 }
 
-// abortCall ends an attempt whose result cannot be committed. The next activation finds what
-// it would find after a crash.
+// abortCall cancels a call whose result cannot be committed. The next activation finds the same state as
+// after a crash.
 func (sc *sinkCaller) abortCall(out *outCall) {
 	if sc.calls[out.source] != out {
 		return
@@ -169,7 +172,8 @@ func (sc *sinkCaller) abortCall(out *outCall) {
 	delete(sc.calls, out.source)
 	sc.a.shard.sinkCalls.leave()
 	for _, c := range out.waiting {
-		c.Refuse(entity.Errorf(entity.OutcomeUnknown, "node %s interrupted a call, probably because the shard changed its leader", sc.a.cfg.Node))
+		c.Refuse(entity.Errorf(entity.OutcomeUnknown,
+			"node %s interrupted a call, probably because the shard changed its leader", sc.a.cfg.Node))
 	}
 }
 
@@ -177,7 +181,7 @@ func (sc *sinkCaller) abortCall(out *outCall) {
 func (sc *sinkCaller) record(s *inboundLane, step sink.Step) error {
 	a := sc.a
 	commit, err := sc.composeStep(s, step)
-	if entity.ReasonOf(err) == entity.TooLarge { // an effect that has happened must not fail by size
+	if entity.ReasonOf(err) == entity.TooLarge { // the call has happened, so it must be recorded even if its answers are too large
 		for _, m := range step.Marks {
 			if m.Answer != nil {
 				m.Answer.Headers, m.Answer.Body, m.Answer.Event.Value, m.Answer.Cut = nil, nil, nil, true
@@ -211,7 +215,8 @@ func (sc *sinkCaller) composeStep(s *inboundLane, step sink.Step) (*recordv1.Com
 		if m.Answer == nil {
 			continue
 		}
-		answer, err := a.newEvent(entity.Emission{To: protoref.Entity(m.Row.GetSource()), Event: m.Answer}, 0, derived(m.Row))
+		answer, err := a.newEvent(entity.Emission{To: protoref.Entity(m.Row.GetSource()), Event: m.Answer}, 0,
+			derived(m.Row))
 		if err == nil {
 			err = a.out.appendEvent(commit, answer)
 		}

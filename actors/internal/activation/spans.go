@@ -9,17 +9,18 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// commitSpan begins with the decision of a command.
+// commitSpan starts the span that covers the execution and commit of a command.
 func (cmds *commands) commitSpan(s *submit) trace.Span {
 	tracer := cmds.a.cfg.Tracer
 	if tracer == nil || s.trace == "" {
 		return nil
 	}
 	return tracer.Follow(s.trace, trace.Commit, append(spanattr.Entity("writ.entity", cmds.a.ref),
-		slog.Uint64("writ.shard", uint64(cmds.a.shard.Number)), slog.String("writ.command", s.id.commandType), slog.String("writ.key", s.id.key))...)
+		slog.Uint64("writ.shard", uint64(cmds.a.shard.Number)), slog.String("writ.command",
+			s.id.commandType), slog.String("writ.key", s.id.key))...)
 }
 
-// fireSpan begins when a timer fires.
+// fireSpan starts the span that covers the firing of a timer.
 func (t *timers) fireSpan(name string, timer *recordv1.Timer) trace.Span {
 	tracer := t.a.cfg.Tracer
 	if tracer == nil || timer.GetTrace() == "" {
@@ -29,17 +30,18 @@ func (t *timers) fireSpan(name string, timer *recordv1.Timer) trace.Span {
 		slog.Uint64("writ.shard", uint64(t.a.shard.Number)), slog.String("writ.timer", name))...)
 }
 
-// applySpan begins with the handling of a row.
+// applySpan starts the span that covers the handling of an event.
 func (in *inbox) applySpan(event *recordv1.Row) trace.Span {
 	tracer := in.a.cfg.Tracer
 	if tracer == nil || event.GetTrace() == "" {
 		return nil
 	}
-	return tracer.Follow(event.GetTrace(), trace.Apply, append(append(spanattr.Entity("writ.entity", in.a.ref), spanattr.Event(event)...),
-		slog.Uint64("writ.shard", uint64(in.a.shard.Number)))...)
+	return tracer.Follow(event.GetTrace(), trace.Apply,
+		append(append(spanattr.Entity("writ.entity", in.a.ref), spanattr.Event(event)...),
+			slog.Uint64("writ.shard", uint64(in.a.shard.Number)))...)
 }
 
-// appliedBefore tells that a row came again and was confirmed without effect.
+// appliedBefore records a span for a duplicate event, which is acknowledged without effect.
 func (in *inbox) appliedBefore(event *recordv1.Row) {
 	if span := in.applySpan(event); span != nil {
 		span.Set(slog.Bool("writ.applied_before", true))
@@ -47,8 +49,8 @@ func (in *inbox) appliedBefore(event *recordv1.Row) {
 	}
 }
 
-// endSpan ends a span that may not be there. Of a handler that failed it says only
-// how: the text is for the log.
+// endSpan ends a span, which may be nil. For a failed handler it records only how the handler failed, because
+// the details may be confidential.
 func endSpan(span trace.Span, err error) {
 	if span != nil {
 		if failed, ok := errors.AsType[*handlerError](err); ok {
@@ -58,7 +60,8 @@ func endSpan(span trace.Span, err error) {
 	}
 }
 
-// traceAfter is the traceparent of what comes of a step.
+// traceAfter returns the traceparent for the results of a step: that of the step's span, or parent if there
+// is no span.
 func traceAfter(span trace.Span, parent string) string {
 	if span == nil {
 		return parent

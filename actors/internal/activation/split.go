@@ -11,11 +11,12 @@ import (
 	"writ/sharding"
 )
 
-// sinkGate counts a shard's calls to sinks, from before the ledger says that one is open until its
-// result is committed, and keeps new ones from starting while it is held.
+// sinkGate counts a shard's open calls to sinks, and blocks new ones while it is held. A call counts from
+// before the ledger records it until its result is committed.
 type sinkGate struct{ holds, open atomic.Int64 }
 
-// enter counts first, so that a holder either sees the call or stops it.
+// enter counts a new call, and returns false if the gate is held. It increments the count first, so that a
+// concurrent holder either sees the call or blocks it.
 func (g *sinkGate) enter() bool {
 	g.open.Add(1)
 	if g.holds.Load() > 0 {
@@ -45,11 +46,11 @@ func (s *Shard) HoldSinkCalls(ctx context.Context) (open int, release func()) {
 // approximate: they only tell whether a split would divide the load.
 type halfLoads [2]atomic.Uint32
 
-// halvesWindow is the count at which both are halved, so that old changes fade.
+// halvesWindow is the count at which both counts are divided by two, so that old changes lose weight.
 const halvesWindow = 1 << 13
 
-// count weighs a commit as the shard's load does, by its versions: a hot entity applies hundreds
-// of events in one commit.
+// count adds a commit to one half. Like the shard's load, it counts versions, because a hot entity applies
+// hundreds of events in one commit.
 func (h *halfLoads) count(half uint8, commit *recordv1.Commit) {
 	if h[half].Add(1+uint32(commit.GetFurtherVersions())) >= halvesWindow {
 		h[0].Store(h[0].Load() / 2)
@@ -57,7 +58,7 @@ func (h *halfLoads) count(half uint8, commit *recordv1.Commit) {
 	}
 }
 
-// halfOf is the half of its shard's range that an entity is in.
+// halfOf returns which half of its shard's range contains an entity: 0 or 1.
 func halfOf(cfg *config.Config, shard uint32, ref entity.Ref) uint8 {
 	tree := cfg.Map().Tree()
 	if tree == 0 {

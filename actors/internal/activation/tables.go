@@ -23,18 +23,18 @@ type tables struct {
 	pending *pendingEntries // the changes of commits in flight, or nil
 }
 
-// pendingEntries are an entity's tables as its commits in flight leave them. The store may
-// have applied any number of these commits already: each key that they touch is hidden here.
+// pendingEntries holds the table entries that commits in flight have written or deleted. They take precedence
+// over the store, which may have applied any number of those commits.
 type pendingEntries struct {
 	byKey btree.Map[string, pendingEntry]
-	// dropped is the version of the last deletion of the entity. Until that is committed,
-	// nothing in the store counts.
+	// dropped is the version of the entity's latest deletion. Until that is committed, all entries in the
+	// store must be ignored.
 	dropped uint64
 }
 
 type pendingEntry struct {
 	entry *entity.Entry
-	by    uint64 // version that the commit leads to
+	by    uint64 // the entity's version after the commit that wrote the entry
 }
 
 func (p *pendingEntries) First(from, to string) (first *entity.Entry, _ error) {
@@ -47,7 +47,7 @@ func (p *pendingEntries) First(from, to string) (first *entity.Entry, _ error) {
 	return first, nil
 }
 
-// currentTables are the tables as the next message finds them.
+// currentTables is a view of the entity's tables that includes the commits in flight.
 type currentTables struct{ a *activation }
 
 func (t currentTables) First(from, to string) (*entity.Entry, error) {
@@ -68,7 +68,8 @@ func (t storedTables) First(from, to string) (*entity.Entry, error) {
 	return e, t.a.node.unreadTable(t.a.ref, err)
 }
 
-// unreadTable is the answer when the store fails; nil stays nil.
+// unreadTable converts a store's error from reading a table into the answer for the caller. It returns nil
+// for nil.
 func (n *Node) unreadTable(ref entity.Ref, err error) error {
 	if err == nil || entity.ReasonOf(err) != "" {
 		return err
@@ -77,14 +78,14 @@ func (n *Node) unreadTable(ref entity.Ref, err error) error {
 	return n.errUnread(err)
 }
 
-// compose adds to a commit what a handler did to tables.
+// compose adds a handler's changes of tables to a commit.
 func (t *tables) compose(commit *recordv1.Commit, d *decision) error {
 	limits, changed := &t.a.cfg.Limits, len(d.entries)
 	if journal.Newest(t.a.def) != nil { // package journal applies the limit to the fold itself
 		changed -= journal.BookkeepingEntries
 	}
 	switch {
-	case d.deleted: // Apply drops them
+	case d.deleted: // the state machine removes all entries of a deleted entity
 		return t.checkDroppable()
 	case len(d.entries) == 0:
 		return nil
@@ -107,22 +108,24 @@ func (t *tables) compose(commit *recordv1.Commit, d *decision) error {
 }
 
 func errOldFormat(what string) error {
-	return entity.Errorf(entity.NotExecuted, `%s need format %d: upgrade all nodes, then run "writ cluster upgrade"`, what, format.Tables)
+	return entity.Errorf(entity.NotExecuted, `%s need format %d: upgrade all nodes, then run "writ cluster upgrade"`,
+		what, format.Tables)
 }
 
-// checkDroppable bounds what a deletion costs every replica in one step. Entries in flight are not
-// counted: the limits of the leadership bound those.
+// checkDroppable refuses the deletion of an entity with too many table entries, because every replica must
+// remove them in one step. It does not count entries in flight, which the limits on proposals already bound.
 func (t *tables) checkDroppable() error {
 	a := t.a
 	limit := a.cfg.Limits.DroppedEntries
 	n, err := a.shard.Store.CountEntries(a.ref, limit+1)
 	if n > limit {
-		return entity.TooMany("entries to delete with their entity (delete some first), at least", config.LimitName("DroppedEntries"), n, limit)
+		return entity.TooMany("entries to delete with their entity (delete some first), at least",
+			config.LimitName("DroppedEntries"), n, limit)
 	}
 	return a.node.unreadTable(a.ref, err)
 }
 
-// proposed lets the next message find the tables as they will be.
+// proposed makes the table changes of a proposed commit visible to the next message.
 func (t *tables) proposed(p *proposal) {
 	if p.commit.GetTombstone() {
 		t.pending = &pendingEntries{dropped: p.after.version}
@@ -139,7 +142,7 @@ func (t *tables) proposed(p *proposal) {
 	}
 }
 
-// committed forgets what the store has now.
+// committed removes the pending entries that the store now holds.
 func (t *tables) committed(p *proposal) {
 	if t.pending == nil {
 		return
@@ -152,8 +155,8 @@ func (t *tables) committed(p *proposal) {
 	}
 }
 
-// errUnpinned ends the first run of a query that turns out to read a table. So other queries
-// never pay for a pinned view.
+// errUnpinned aborts the first run of a query that turns out to read a table. The query then runs again on a
+// pinned view of the store, so queries without tables never pay for one.
 var errUnpinned = errors.New("the query needs tables")
 
 type unpinnedTables struct{}
@@ -170,11 +173,11 @@ func (t pinnedTables) First(from, to string) (*entity.Entry, error) {
 	return e, t.q.node.unreadTable(t.q.ref, err)
 }
 
-// maxPin is for how long a query may read tables: a file that must grow waits for it.
+// maxPin limits how long a query may read tables, because the shard file cannot grow while it is pinned.
 const maxPin = 2 * time.Second
 
-// runPinned runs a query on state and tables of one version. The store has all that the
-// activation knew to be committed, so a linearizable read stays one.
+// runPinned runs a query on the state and the tables of one version, which is at least minimum. The store
+// holds everything that the activation knew to be committed, so the read remains linearizable.
 func (q *Query) runPinned(minimum uint64) (result proto.Message, version uint64, err error) {
 	store := q.node.storeOf(q.shard)
 	if store == nil {

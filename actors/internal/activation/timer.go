@@ -25,14 +25,14 @@ import (
 )
 
 const (
-	// MaxTimerName is the longest name of a timer: a key is made of it.
+	// MaxTimerName limits the length of a timer's name, which becomes part of an idempotency key.
 	MaxTimerName = 200
-	// timerCommands begin the command types under which timers' commands are
-	// decided: no message has such a name, so no client's key can be one of theirs.
+	// timerCommands is the prefix of the command type in a timer's idempotency key. No message name starts
+	// with it, so a client's key cannot collide with a timer's.
 	timerCommands = "timer "
-	// maxTimers bounds the timers of an entity that is deleted.
+	// maxTimers limits the number of timers that deleting an entity may cancel.
 	maxTimers = 100_000
-	// reserveHint ends the reason of a stored message with an unknown field.
+	// reserveHint is appended to the reason when a stored message has an unknown field.
 	reserveHint = " (if the field was removed, reserve its number)"
 )
 
@@ -69,12 +69,12 @@ type timers struct {
 	pending map[string]pendingTimer // the timers that commits in flight have changed
 }
 
-// timerChanges is what a decision makes of the entity's timers, by name; nil is
-// gone. The order is that of the mutations.
+// timerChanges holds the timers that a decision sets or removes, by name. A nil timer is a removal. names has
+// the order of the commit's mutations.
 type timerChanges struct {
 	names   []string
 	byName  map[string]*recordv1.Timer
-	replies *replyChanges // that some of these timers hold; nil: none
+	replies *replyChanges // the replies that some of these timers hold, or nil
 }
 
 func (t *timerChanges) put(name string, timer *recordv1.Timer) {
@@ -87,7 +87,7 @@ func (t *timerChanges) put(name string, timer *recordv1.Timer) {
 	t.byName[name] = timer
 }
 
-// then adds later changes. Either may be nil.
+// then merges later changes into t and returns the result. Either of them may be nil.
 func (t *timerChanges) then(later *timerChanges) *timerChanges {
 	if t == nil || later == nil {
 		return cmp.Or(t, later)
@@ -98,13 +98,13 @@ func (t *timerChanges) then(later *timerChanges) *timerChanges {
 	return t
 }
 
-// pendingTimer is a timer as a commit in flight leaves it.
+// pendingTimer is a timer that a commit in flight has set or removed.
 type pendingTimer struct {
-	timer *recordv1.Timer // nil: gone
-	by    uint64          // version that the commit leads to
+	timer *recordv1.Timer // nil if it was removed
+	by    uint64          // the entity's version after that commit
 }
 
-// get is a timer as the next message finds it, nil if there is none.
+// get returns a timer, or nil if there is none. It includes the effects of commits in flight.
 func (t *timers) get(name string) (*recordv1.Timer, error) {
 	if p, pending := t.pending[name]; pending {
 		return p.timer, nil
@@ -112,8 +112,8 @@ func (t *timers) get(name string) (*recordv1.Timer, error) {
 	return t.a.shard.Store.Timer(t.a.ref, name)
 }
 
-// compose adds to a commit what a handler did to timers. fired is the timer
-// whose message it handled, if any: what the handler says of it counts more.
+// compose adds a handler's changes of timers to a commit. It first rearms or removes the timer that has
+// fired, if any, so the handler's own change of that timer takes precedence.
 func (t *timers) compose(commit *recordv1.Commit, d *decision, from origin) error {
 	a := t.a
 	changes := &timerChanges{}
@@ -122,7 +122,8 @@ func (t *timers) compose(commit *recordv1.Commit, d *decision, from origin) erro
 	}
 	for _, change := range d.timers {
 		if !config.ValidName(change.Name, MaxTimerName) || isSchedule(change.Name) {
-			return a.handlerFailed("it named a timer %q: a name has 1 to %d bytes and does not begin with %s", truncate.UTF8(change.Name, 64), MaxTimerName, entity.SchedulePrefix)
+			return a.handlerFailed("it named a timer %q: a name has 1 to %d bytes and does not begin with %s",
+				truncate.UTF8(change.Name, 64), MaxTimerName, entity.SchedulePrefix)
 		}
 		if entity.IsReplyTimer(change.Name) {
 			return a.handlerFailed("it named a timer %q, which is the name of a pending reply", change.Name)
@@ -132,7 +133,7 @@ func (t *timers) compose(commit *recordv1.Commit, d *decision, from origin) erro
 			return err
 		}
 		if timer == nil && (change.Set != nil || !change.MoveTo.IsZero()) {
-			continue // moved, but there is none
+			continue // the handler has moved a timer that does not exist
 		}
 		if timer != nil {
 			timer.Set, timer.Term = commit.GetBaseVersion()+1, a.leadership.Term()
@@ -153,7 +154,7 @@ func (t *timers) compose(commit *recordv1.Commit, d *decision, from origin) erro
 	return t.addTo(commit, d, changes)
 }
 
-// addTo puts changes of timers into a commit and into its decision.
+// addTo encodes changes of timers as mutations of a commit, and records them in the decision.
 func (t *timers) addTo(commit *recordv1.Commit, d *decision, changes *timerChanges) error {
 	for _, name := range changes.names {
 		m := &recordv1.Mutation{Bucket: recordv1.Bucket_TIMERS, Subkey: []byte(name)}
@@ -172,8 +173,11 @@ func (t *timers) addTo(commit *recordv1.Commit, d *decision, changes *timerChang
 	return nil
 }
 
-// changed is a timer after a change; nil if it is cancelled, or moved and not there.
-func (t *timers) changed(changes *timerChanges, change entity.TimerChange, now time.Time, from origin) (*recordv1.Timer, error) {
+// changed returns the timer that results from a change. It returns nil if the change cancels the timer, or
+// moves one that does not exist.
+func (t *timers) changed(
+	changes *timerChanges, change entity.TimerChange, now time.Time, from origin,
+) (*recordv1.Timer, error) {
 	if change.Set != nil {
 		return t.build(change.Set, now, from)
 	}
@@ -197,7 +201,7 @@ func (t *timers) changed(changes *timerChanges, change entity.TimerChange, now t
 	if repeats(timer) {
 		timer.SetAt = now.UnixNano()
 	}
-	if timer.GetCalendar().GetMonths() > 0 { // the series moves along, as with Every
+	if timer.GetCalendar().GetMonths() > 0 { // the whole series moves, as it does with Every
 		timer.Calendar.Start = timer.GetDue()
 	}
 	return timer, nil
@@ -205,7 +209,7 @@ func (t *timers) changed(changes *timerChanges, change entity.TimerChange, now t
 
 func (t *timers) errUnread(err error) error { return t.a.errRead("timer", err) }
 
-// build makes a timer of what a handler has set.
+// build validates a timer that a handler has set, and converts it to its stored form.
 func (t *timers) build(set *entity.Timer, now time.Time, from origin) (*recordv1.Timer, error) {
 	a := t.a
 	message := set.Command
@@ -216,10 +220,13 @@ func (t *timers) build(set *entity.Timer, now time.Time, from origin) (*recordv1
 	case (set.Command == nil) == (set.Event == nil) || !message.ProtoReflect().IsValid():
 		return nil, a.handlerFailed("it set a timer with no message, or with two")
 	case set.Command != nil && a.def.Command(string(message.ProtoReflect().Descriptor().FullName())) == nil:
-		return nil, a.handlerFailed("it set a timer for command %s, which the kind does not handle", message.ProtoReflect().Descriptor().FullName())
-	case set.Event != nil && (!config.ValidName(set.To.Kind, config.MaxKindName) || !config.ValidName(set.To.ID, a.cfg.Limits.Name)):
+		return nil, a.handlerFailed("it set a timer for command %s, which the kind does not handle",
+			message.ProtoReflect().Descriptor().FullName())
+	case set.Event != nil &&
+		(!config.ValidName(set.To.Kind, config.MaxKindName) || !config.ValidName(set.To.ID, a.cfg.Limits.Name)):
 		return nil, a.handlerFailed("it set a timer for an event to kind %q, id %q of %d bytes: a kind is a text of 1 to %d bytes, an id of 1 to %d",
-			truncate.UTF8(set.To.Kind, config.MaxKindName), truncate.UTF8(set.To.ID, 32), len(set.To.ID), config.MaxKindName, a.cfg.Limits.Name)
+			truncate.UTF8(set.To.Kind, config.MaxKindName), truncate.UTF8(set.To.ID,
+				32), len(set.To.ID), config.MaxKindName, a.cfg.Limits.Name)
 	case set.Every != 0 && set.Every < time.Millisecond:
 		return nil, a.handlerFailed("it set a timer for every %v", set.Every)
 	}
@@ -254,20 +261,21 @@ func (t *timers) build(set *entity.Timer, now time.Time, from origin) (*recordv1
 	return timer, nil
 }
 
-// rearmed is a timer after it has fired: nil, or its next time.
+// rearmed returns a timer that has fired, set to its following occurrence. It returns nil if the timer does
+// not repeat.
 func (t *timers) rearmed(fired *firedTimer, commit *recordv1.Commit, now time.Time) *recordv1.Timer {
 	if fired.following == 0 {
 		return nil
 	}
 	timer := proto.CloneOf(fired.timer)
 	timer.Due, timer.Next, timer.Attempts, timer.Reason = fired.following, fired.following, 0, fired.rejection
-	timer.SetAt = max(timer.GetSetAt(), now.UnixNano()) // firing it early does not undo what a wrong clock did
+	timer.SetAt = max(timer.GetSetAt(), now.UnixNano()) // a timer that is ahead stays so when an operator fires it
 	timer.Set, timer.Term = commit.GetBaseVersion()+1, t.a.leadership.Term()
 	return timer
 }
 
-// cancelAll cancels every timer that the entity has, those of commits in flight
-// included, except its schedules.
+// cancelAll cancels all timers of the entity except its schedules, including those that commits in flight
+// have set.
 func (t *timers) cancelAll(changes *timerChanges) error {
 	names, err := t.a.shard.Store.TimerNames(t.a.ref, maxTimers+1)
 	if err != nil {
@@ -284,7 +292,7 @@ func (t *timers) cancelAll(changes *timerChanges) error {
 	return nil
 }
 
-// proposed lets the next message find the timers as they will be.
+// proposed makes the timer changes of a proposed commit visible to the next message.
 func (t *timers) proposed(p *proposal) {
 	if p.timers == nil {
 		return
@@ -298,7 +306,8 @@ func (t *timers) proposed(p *proposal) {
 	t.a.replies.proposed(p.timers.replies)
 }
 
-// committed tells the shard actor when the next of them is due.
+// committed removes the pending timers that the store now holds, and tells the shard actor when the earliest
+// timer of the commit is due.
 func (t *timers) committed(p *proposal) {
 	if p.timers == nil {
 		return
@@ -318,14 +327,14 @@ func (t *timers) committed(p *proposal) {
 	t.a.replies.committed(p.timers.replies)
 }
 
-// firedTimer is the timer whose message is in hand.
+// firedTimer is a timer that is being fired.
 type firedTimer struct {
 	name  string
 	timer *recordv1.Timer
-	span  trace.Span // nil: not traced
-	// following is the occurrence to set it to afterwards; 0 if it does not repeat.
+	span  trace.Span // nil if the firing is not traced
+	// following is the time of the next occurrence, or 0 if the timer does not repeat.
 	following int64
-	key       keyID  // under which the outcome of its command is stored
+	key       keyID  // the key under which its command's outcome is stored
 	skipped   int64  // age of the oldest occurrence that it skips, or 0
 	crashed   bool   // set if its handler has crashed the process
 	rejection string // the reason, if its command was rejected
@@ -354,7 +363,8 @@ func (f *firedTimer) plan(now int64) error {
 	return nil
 }
 
-// fire does what a timer says, unless it was moved, cancelled or done meanwhile.
+// fire runs a timer's command or emits its event. It does nothing if the timer has been moved, cancelled or
+// fired since the timer queue read it.
 func (t *timers) fire(c *admission.Call, f *timerqueue.Firing) {
 	a := t.a
 	timer, err := t.get(f.Name)
@@ -383,7 +393,7 @@ func (t *timers) fire(c *admission.Call, f *timerqueue.Firing) {
 	}
 	fired := &firedTimer{name: f.Name, timer: timer}
 	err = fired.plan(now.UnixNano())
-	late := max(0, now.UnixNano()-fired.timer.GetDue()) // an operator can fire it early
+	late := max(0, now.UnixNano()-fired.timer.GetDue()) // an operator can fire a timer before it is due
 	switch {
 	case timer.GetReply() != nil && a.def != nil:
 		a.replies.expire(c, namedReply{f.Name, timer}, now)
@@ -400,13 +410,14 @@ func (t *timers) fire(c *admission.Call, f *timerqueue.Firing) {
 	}
 }
 
-// tooEarly reports that a timer must wait. One that was set in another term, maybe
-// by another node's clock, waits longer.
+// tooEarly reports whether a timer must still wait. A timer from another term waits longer, because another
+// node's clock may have set it.
 func tooEarly(timer *recordv1.Timer, term uint64, now time.Time, skew time.Duration) bool {
 	return now.UnixNano() < timerqueue.EarliestFiring(timer, term, skew)
 }
 
-// postpone leaves a timer to be tried again, and stores the reason once, for operators.
+// postpone leaves a timer to be tried again. It stores the reason for operators, unless the timer already has
+// that reason.
 func (t *timers) postpone(c *admission.Call, fired *firedTimer, reason string) {
 	reason = truncate.UTF8(reason, t.a.cfg.Limits.Text)
 	if fired.timer.GetReason() == reason {
@@ -418,7 +429,7 @@ func (t *timers) postpone(c *admission.Call, fired *firedTimer, reason string) {
 	t.replace(c, fired.name, timer, nil)
 }
 
-// fireEvent writes the row of a delayed event and gives it its numbers.
+// fireEvent commits the event of a timer to the outbox.
 func (t *timers) fireEvent(c *admission.Call, fired *firedTimer, now time.Time, late int64) {
 	a := t.a
 	d := &decision{state: a.current.state, now: now, fired: fired}
@@ -464,7 +475,8 @@ func (t *timers) fireCommand(c *admission.Call, fired *firedTimer, now time.Time
 		return
 	}
 	if path, found := entity.DropReserved(command); found {
-		t.awaitUpgrade(c, fired, now, late, "command "+name+" has a field that the node does not know: "+truncate.UTF8(path, 256)+reserveHint)
+		t.awaitUpgrade(c, fired, now, late,
+			"command "+name+" has a field that the node does not know: "+truncate.UTF8(path, 256)+reserveHint)
 		return
 	}
 	id, err := t.unusedKey(name, fired)
@@ -491,7 +503,8 @@ func (t *timers) fireCommand(c *admission.Call, fired *firedTimer, now time.Time
 		return
 	}
 	if result.GetDecision() == recordv1.Outcome_REJECTED {
-		fired.rejection = truncate.UTF8(timerqueue.RejectedPrefix+result.GetReason()+": "+result.GetMessage(), a.cfg.Limits.Text)
+		fired.rejection = truncate.UTF8(timerqueue.RejectedPrefix+result.GetReason()+": "+result.GetMessage(),
+			a.cfg.Limits.Text)
 		if h.Private() && !repeats(timer) { // no outcome is stored, so a retry runs the handler again
 			endSpan(fired.span, nil)
 			t.fail(c, fired, now, fired.rejection, true)
@@ -516,7 +529,8 @@ func (t *timers) fireCommand(c *admission.Call, fired *firedTimer, now time.Time
 	t.conclude(c, d, commit, late)
 }
 
-// unfired deals with a timer whose command has no outcome.
+// unfired handles a timer whose command has produced no outcome. Depending on the error, it postpones the
+// timer or counts a failure.
 func (t *timers) unfired(c *admission.Call, fired *firedTimer, now time.Time, err error) {
 	if e, ok := errors.AsType[*entity.Error](err); ok && e.Reason == entity.NotYet {
 		timer := proto.CloneOf(fired.timer)
@@ -525,8 +539,9 @@ func (t *timers) unfired(c *admission.Call, fired *firedTimer, now time.Time, er
 		return
 	}
 	if mustWait(err) {
-		// The first reason stays: the text may differ at each try, and each change is a commit.
-		if reason := fired.timer.GetReason(); now.UnixNano()-fired.timer.GetDue() > int64(timerqueue.LateAfter) && (reason == "" || strings.HasPrefix(reason, timerqueue.RejectedPrefix)) {
+		// Keep the first reason, because the text may differ at each attempt and each change costs a commit.
+		if reason := fired.timer.GetReason(); now.UnixNano()-fired.timer.GetDue() > int64(timerqueue.LateAfter) &&
+			(reason == "" || strings.HasPrefix(reason, timerqueue.RejectedPrefix)) {
 			t.postpone(c, fired, err.Error())
 		} else {
 			c.Refuse(err)
@@ -539,9 +554,9 @@ func (t *timers) unfired(c *admission.Call, fired *firedTimer, now time.Time, er
 	t.fail(c, fired, now, err.Error(), false)
 }
 
-// awaitUpgrade deals with a timer that this node does not know how to do: set by a
-// newer node, in a rolling upgrade. It waits for this node's upgrade, and is parked
-// only when it is late by more than that takes.
+// awaitUpgrade handles a timer that this node cannot execute, probably because a newer node set it during a
+// rolling upgrade. The timer waits for this node's upgrade, and is parked once it is late by
+// Config.UpgradePatience.
 func (t *timers) awaitUpgrade(c *admission.Call, fired *firedTimer, now time.Time, late int64, reason string) {
 	if late < int64(t.a.cfg.UpgradePatience) {
 		t.postpone(c, fired, reason)
@@ -550,9 +565,8 @@ func (t *timers) awaitUpgrade(c *admission.Call, fired *firedTimer, now time.Tim
 	t.fail(c, fired, now, reason, true)
 }
 
-// conclude proposes the commit of a timer that was done. A decision that a
-// handler made brings its changes of timers along; any other has its timer set
-// again, or removed.
+// conclude proposes the commit of a timer that has fired. If the decision has no timer changes yet, conclude
+// rearms or removes the timer.
 func (t *timers) conclude(c *admission.Call, d *decision, commit *recordv1.Commit, late int64) {
 	a := t.a
 	fired := d.fired
@@ -578,7 +592,8 @@ func (t *timers) conclude(c *admission.Call, d *decision, commit *recordv1.Commi
 		}
 		if err == nil && fired.rejection != "" {
 			a.cfg.Metrics.Add(ports.TimersRejected, "", 1)
-			a.cfg.Logger.Warn(LogTimerRejected, a.attr(), slog.String("timer", fired.name), slog.String("reason", fired.rejection))
+			a.cfg.Logger.Warn(LogTimerRejected, a.attr(), slog.String("timer", fired.name),
+				slog.String("reason", fired.rejection))
 		}
 		c.Answer(nil, err)
 	})
@@ -588,7 +603,7 @@ func (t *timers) conclude(c *admission.Call, d *decision, commit *recordv1.Commi
 	a.advance(p)
 }
 
-// lateness classes how late a timer fired: a label.
+// lateness returns the metric label for how late a timer has fired.
 func lateness(late int64) string {
 	for _, class := range []struct {
 		limit time.Duration
@@ -601,8 +616,8 @@ func lateness(late int64) string {
 	return "more"
 }
 
-// fail counts a failure through the log. The timer is tried again later; after
-// too many it is parked, until an operator retries it, or a handler moves, sets or cancels it.
+// fail commits a failed attempt of a timer, and schedules a retry with backoff. After too many failures, or
+// if park is set, it parks the timer until an operator retries it or a handler changes it.
 func (t *timers) fail(c *admission.Call, fired *firedTimer, now time.Time, reason string, park bool) {
 	a := t.a
 	timer := proto.CloneOf(fired.timer)
@@ -626,13 +641,14 @@ func (t *timers) fail(c *admission.Call, fired *firedTimer, now time.Time, reaso
 		a.cfg.Metrics.Add(ports.TimersFailed, "", 1)
 		if parked {
 			a.cfg.Metrics.Add(ports.TimersParked, "", 1)
-			a.cfg.Logger.Warn("a timer is parked", a.attr(), slog.String("timer", fired.name), slog.String("reason", timer.GetReason()))
+			a.cfg.Logger.Warn("a timer is parked", a.attr(), slog.String("timer", fired.name),
+				slog.String("reason", timer.GetReason()))
 		}
 	})
 }
 
-// replace proposes a commit that changes one timer and nothing else; a nil timer is
-// removed. committed may be nil.
+// replace proposes a commit that only sets one timer, or removes it if timer is nil. If the commit succeeds,
+// it calls committed, which may be nil.
 func (t *timers) replace(c *admission.Call, name string, timer *recordv1.Timer, committed func()) {
 	a := t.a
 	changes := &timerChanges{}

@@ -14,7 +14,7 @@ import (
 
 func repeats(timer *recordv1.Timer) bool { return timer.GetEvery() > 0 || timer.GetCalendar() != nil }
 
-// firstDue is when a new timer is due, and its calendar if it has one.
+// firstDue returns the first due time of a new timer, and its calendar if it has one.
 func (t *timers) firstDue(set *entity.Timer, now time.Time) (int64, *recordv1.Timer_Calendar, error) {
 	at := set.At
 	if at.IsZero() {
@@ -27,7 +27,8 @@ func (t *timers) firstDue(set *entity.Timer, now time.Time) (int64, *recordv1.Ti
 	case calendar == nil:
 		return nanos.Due(at), nil, nil
 	case t.a.cfg.Format() < format.Calendars: // an older node would fire it once and remove it
-		return 0, nil, entity.Errorf(entity.NotExecuted, `timers with Cron or Months need format %d: upgrade all nodes, then run "writ cluster upgrade"`, format.Calendars)
+		return 0, nil, entity.Errorf(entity.NotExecuted,
+			`timers with Cron or Months need format %d: upgrade all nodes, then run "writ cluster upgrade"`, format.Calendars)
 	case t.a.cfg.Format() < format.CronForms && usesExtendedCron(set): // an older node could not fire it
 		return 0, nil, entity.Errorf(entity.NotExecuted,
 			`the cron expression %.64q needs format %d: upgrade all nodes, then run "writ cluster upgrade"`, set.Cron, format.CronForms)

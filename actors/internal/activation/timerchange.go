@@ -10,6 +10,7 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
+// change carries out an operator's change of a timer.
 func (t *timers) change(c *admission.Call, req *nodev1.ChangeTimerRequest) {
 	timer, err := t.get(req.GetName())
 	if err != nil {
@@ -28,7 +29,7 @@ func (t *timers) change(c *admission.Call, req *nodev1.ChangeTimerRequest) {
 		t.reset(c, req.GetName(), timer)
 		return
 	}
-	// Due stays, so the handler sees the time that the occurrence stands for, and a series keeps its times.
+	// Change only Next, so that the handler sees the original due time and a series keeps its schedule.
 	timer = proto.CloneOf(timer)
 	timer.Next, timer.Term, timer.Attempts, timer.Reason = nanos.Due(t.a.cfg.Clock()), t.a.leadership.Term(), 0, ""
 	t.replace(c, req.GetName(), timer, nil)
@@ -38,7 +39,7 @@ func (t *timers) change(c *admission.Call, req *nodev1.ChangeTimerRequest) {
 func (t *timers) reset(c *admission.Call, name string, timer *recordv1.Timer) {
 	now := t.a.cfg.Clock().UnixNano()
 	timer = proto.CloneOf(timer)
-	if calendar := timer.GetCalendar(); calendar.GetStart() > now { // a series of months has no earlier occurrences
+	if calendar := timer.GetCalendar(); calendar.GetStart() > now { // a series of months has no occurrences before its start
 		calendar.Start = now
 	}
 	after, err := occurrences(timer)
@@ -62,16 +63,21 @@ func (t *timers) checkChange(req *nodev1.ChangeTimerRequest, timer *recordv1.Tim
 		return entity.Errorf(entity.Invalid, "%v has no timer %q: it may have fired or been cancelled", a.ref, name)
 	case timer.GetSet() != req.GetSet():
 		return entity.Errorf(entity.Invalid, "timer %q has fired or was set again since it was listed", name)
-	case action == nodev1.ChangeTimerRequest_CANCEL && isSchedule(name) && a.def != nil && a.def.Schedule(a.ref, name) != nil:
+	case action == nodev1.ChangeTimerRequest_CANCEL && isSchedule(name) && a.def != nil &&
+		a.def.Schedule(a.ref, name) != nil:
 		return entity.Errorf(entity.Invalid, "timer %q is a schedule: to stop it, remove its declaration and deploy", name)
 	case action == nodev1.ChangeTimerRequest_CANCEL && timer.GetReply() != nil:
-		return entity.Errorf(entity.Invalid, `timer %q holds a pending reply, whose command a retry would execute again: "writ timers fire" ends the reply now`, name)
+		return entity.Errorf(entity.Invalid,
+			`timer %q holds a pending reply, whose command a retry would execute again: "writ timers fire" ends the reply now`, name)
 	case action == nodev1.ChangeTimerRequest_RESET && !repeats(timer):
-		return entity.Errorf(entity.Invalid, `timer %q does not repeat, so it cannot be reset: "writ timers fire" runs it now`, name)
+		return entity.Errorf(entity.Invalid,
+			`timer %q does not repeat, so it cannot be reset: "writ timers fire" runs it now`, name)
 	case action == nodev1.ChangeTimerRequest_RESET && timer.GetDue() <= a.cfg.Clock().UnixNano():
 		return entity.Errorf(entity.Invalid, "timer %q is already due, and a reset would drop that occurrence", name)
-	case action == nodev1.ChangeTimerRequest_RETRY && timer.GetNext() >= timer.GetDue() && timer.GetAttempts() == 0 && timer.GetDue() > a.cfg.Clock().UnixNano():
-		return entity.Errorf(entity.Invalid, `timer %q is not due yet, so there is nothing to retry: "writ timers fire" runs it early`, name)
+	case action == nodev1.ChangeTimerRequest_RETRY && timer.GetNext() >= timer.GetDue() && timer.GetAttempts() == 0 &&
+		timer.GetDue() > a.cfg.Clock().UnixNano():
+		return entity.Errorf(entity.Invalid,
+			`timer %q is not due yet, so there is nothing to retry: "writ timers fire" runs it early`, name)
 	}
 	if action != nodev1.ChangeTimerRequest_CANCEL && a.cfg.ClockIsSuspect() {
 		return entity.Errorf(entity.NotExecuted, "%s", a.cfg.TimersHeld())

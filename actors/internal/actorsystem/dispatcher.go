@@ -6,33 +6,33 @@ import (
 	"writ/actors/internal/small"
 )
 
-// dispatcher runs mailboxes on goroutines that it keeps, so that their stacks, which
-// handlers make grow, are there for the next one. A worker goes from mailbox to mailbox
-// without sleeping, which is much cheaper than to wake a goroutine for each.
+// dispatcher runs mailboxes on a pool of worker goroutines. Reusing a goroutine also reuses its stack, which
+// handlers have grown. A worker moves from one mailbox to the next without sleeping, which is much cheaper
+// than waking a goroutine for each.
 //
-// Invariant: while mailboxes are queued, one worker is called and has not taken any yet.
-// So a handler that blocks holds up nobody else, however many do.
+// While mailboxes are queued, one worker has always been woken and has not taken a mailbox yet. Handlers that
+// block therefore never delay other actors, however many of them there are.
 type dispatcher struct {
 	wg sync.WaitGroup
 
 	mu     sync.Mutex
 	queue  small.Queue[runner]
 	called bool
-	idle   []chan struct{} // of sleeping workers; the last to fall asleep is called first
+	idle   []chan struct{} // wakes the sleeping workers, most recently used first
 	closed bool
 }
 
-// runner is a mailbox with messages.
+// runner is a mailbox that has messages to process.
 type runner interface{ run() }
 
-// maxIdle bounds the goroutines that are kept although they have no work.
+// maxIdle limits the number of workers that are kept without work.
 const maxIdle = 64
 
-// schedule is called by a mailbox that has messages.
+// schedule queues a mailbox that has received a message.
 func (d *dispatcher) schedule(r runner) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.closed { // what comes now comes too late for anybody
+	if d.closed { // the pool is gone, so a late message gets its own goroutine
 		go r.run()
 		return
 	}
@@ -40,7 +40,7 @@ func (d *dispatcher) schedule(r runner) {
 	d.call()
 }
 
-// call keeps the invariant. The caller holds mu.
+// call wakes or starts a worker if mailboxes are queued and no worker is on its way. The caller holds mu.
 func (d *dispatcher) call() {
 	if d.called || d.queue.Len() == 0 {
 		return
@@ -80,7 +80,7 @@ func (d *dispatcher) drain(wake chan struct{}) bool {
 	return true
 }
 
-// close ends the goroutines and waits for those that still run a handler.
+// close stops the workers, and waits for those that are still running a handler.
 func (d *dispatcher) close() {
 	d.mu.Lock()
 	for _, wake := range d.idle {

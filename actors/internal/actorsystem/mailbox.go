@@ -12,17 +12,17 @@ import (
 // throughput is the number of messages after which a mailbox lets other goroutines run.
 const throughput = 300
 
-// mailbox is an unbounded actor.Mailbox that is one allocation and usually needs none for
-// a message. The library's own takes five, and two more for each message, which is much
-// for an actor that lives for one command. System messages overtake user messages.
+// mailbox is an unbounded actor.Mailbox that takes one allocation, and usually none per message. protoactor's
+// own mailbox takes five, plus two per message, which is a lot for an actor that lives for one command.
+// System messages overtake user messages.
 type mailbox struct {
 	dispatcher *dispatcher
 	invoker    actor.MessageInvoker
 
 	mu           sync.Mutex
 	system, user small.Queue[any]
-	scheduled    bool // queued in the dispatcher, or running
-	suspended    bool // user messages wait until the supervisor has decided
+	scheduled    bool // set while the mailbox is queued in the dispatcher or running
+	suspended    bool // set while user messages wait for the supervisor's decision
 }
 
 // RegisterHandlers implements actor.Mailbox.
@@ -71,7 +71,7 @@ func (m *mailbox) run() {
 	}
 }
 
-// next takes a message. With nil the mailbox is no longer scheduled.
+// next returns the next message. If there is none, it marks the mailbox as not scheduled and returns nil.
 func (m *mailbox) next() (message any, system bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

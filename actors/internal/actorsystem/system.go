@@ -11,7 +11,7 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 )
 
-// quiet passes warnings on and drops the actor system's smaller talk.
+// quiet is a log handler that drops protoactor's messages below the warning level.
 type quiet struct{ slog.Handler }
 
 func (q quiet) Enabled(ctx context.Context, level slog.Level) bool {
@@ -79,8 +79,8 @@ func (s *System) Actors() (n int) {
 	return n
 }
 
-// spawner holds props that are used for one actor after the other. That is possible because
-// no actor is ever restarted, so the producer is called only while spawning.
+// spawner holds actor.Props that are reused for one actor after another. That is safe because no actor is
+// ever restarted, so the producer is called only during the spawn.
 type spawner struct {
 	props *actor.Props
 	next  actor.Actor
@@ -88,16 +88,15 @@ type spawner struct {
 
 func (s *System) newSpawner() *spawner {
 	sp := &spawner{}
-	// What has failed is stopped and started again from the store, never restarted with
-	// what it had in memory.
+	// A failed actor is stopped instead of restarted, so that its successor reads its state from the store.
 	stop := actor.NewOneForOneStrategy(0, 0, func(any) actor.Directive { return actor.StopDirective })
 	sp.props = actor.PropsFromProducer(func() actor.Actor { return sp.next }, actor.WithSupervisor(stop),
 		actor.WithMailbox(func() actor.Mailbox { return &mailbox{dispatcher: &s.dispatcher} }))
 	return sp
 }
 
-// Spawn starts a child. Its name is one that no actor of this runtime has had: late messages
-// for an actor that has stopped would reach a successor of the same name.
+// Spawn starts a child actor. Each actor gets a name that was never used before, because late messages for a
+// stopped actor would otherwise reach its successor.
 func (s *System) Spawn(parent actor.SpawnerContext, child actor.Actor) (*actor.PID, error) {
 	sp, _ := s.spawners.Get().(*spawner)
 	if sp == nil {

@@ -15,8 +15,8 @@ type Call struct {
 	Ref entity.Ref
 	// Work is the request. The activation chooses its action by the type of this value.
 	Work any
-	// Caller (which may be nil) and deadline tell whether the caller is still waiting. Once the work
-	// has begun, it is completed regardless.
+	// Caller (which may be nil) and Deadline tell whether the caller is still waiting. Once the work has
+	// begun, it is completed regardless.
 	Caller   context.Context //nolint:containedctx // a call is one request
 	Deadline time.Time
 	Size     int64         // in bytes, as counted by the gauges
@@ -35,7 +35,7 @@ type Answer struct {
 	Err   error
 }
 
-// Answer ends the call. Only the first answer counts.
+// Answer completes the call and releases its place in the gauges. Only the first answer has an effect.
 func (c *Call) Answer(value any, err error) {
 	if c.answered {
 		return
@@ -58,7 +58,7 @@ func (c *Call) Answer(value any, err error) {
 // Refuse ends the call with an error.
 func (c *Call) Refuse(err error) { c.Answer(nil, err) }
 
-// leaveEntity takes the call out of the entity's count.
+// leaveEntity removes the call from its entity's gauge.
 func (c *Call) leaveEntity() {
 	if c.entity != nil {
 		c.entity.leave(c.Size)
@@ -66,7 +66,7 @@ func (c *Call) leaveEntity() {
 	}
 }
 
-// Abandoned reports that nobody waits for the call any more.
+// Abandoned reports whether the caller has cancelled the call or its deadline has passed.
 func (c *Call) Abandoned() bool {
 	return c.Caller != nil && c.Caller.Err() != nil || !c.Deadline.IsZero() && !time.Now().Before(c.Deadline)
 }
@@ -115,7 +115,7 @@ func (c *Call) EnterWait(g *Gauge, items Bound, limits *config.Limits) (full *Bo
 // EntityCalls returns the limit on the number of calls in progress for one entity.
 func EntityCalls(limits *config.Limits) Bound { return Bound{"EntityCalls", int64(limits.EntityCalls)} }
 
-// retryOverload is the hint for a caller that was refused for load.
+// retryOverload is the retry delay suggested to a caller that was refused because of load.
 const retryOverload = 200 * time.Millisecond
 
 // Overloaded returns the error for work that is refused because a limit is reached.
@@ -128,9 +128,8 @@ func ErrCrowded(full Bound) *entity.Error {
 	return Overloaded(full, "the entity has too much work in progress")
 }
 
-// NewCall begins a call. How long the caller waits is the context's, also that of a
-// call from another node: gRPC carries the time that is left, which needs no two
-// clocks to agree.
+// NewCall returns a call that takes its deadline from ctx. That also works for a call from another node,
+// because gRPC transmits the remaining time, which does not depend on the two clocks agreeing.
 func NewCall(ctx context.Context) *Call {
 	deadline, _ := ctx.Deadline()
 	return &Call{Caller: ctx, Deadline: deadline}

@@ -8,19 +8,19 @@ type Gauge struct {
 	bytes atomic.Int64
 }
 
-// Bound is one of Limits, by its field.
+// Bound is a limit, together with the name of its field in config.Limits.
 type Bound struct {
 	Field string
 	Max   int64
 }
 
-// enter counts one more item, unless that would go over a bound, which is the result
-// then. An item that stands alone may be of any size.
+// enter counts one more item and returns nil, or returns the bound that the item would exceed. The only item
+// in a gauge may have any size.
 func (g *Gauge) enter(size int64, maxItems, maxBytes Bound) (full *Bound) {
 	n, sum := g.items.Add(1), g.bytes.Add(size)
 	switch {
 	case n > maxItems.Max:
-		full = new(maxItems) // a copy: only a refusal allocates
+		full = new(maxItems) // copied here, so that only a refusal allocates
 	case sum > maxBytes.Max && n > 1:
 		full = new(maxBytes)
 	default:

@@ -20,46 +20,47 @@ import (
 	"writ/sharding"
 )
 
-// Config configures a runtime. Registry and Transport have no default.
+// Config configures a runtime. Registry and Courier are required.
 type Config struct {
 	// Node is this node's name, for messages.
 	Node string
 	// Registry holds the kinds of this node.
 	Registry *entity.Registry
-	// Map is the cluster's shards, empty while they are not known; nil: never. Sends to one shard
-	// do not wait for those to another. It may be out of date: a shard refuses entities by its own
-	// range, which needs only the map's Tree.
+	// Map returns the cluster's shards, or an empty map while they are not known. It may be nil. The map may
+	// be out of date, because each shard checks by itself whether an entity is in its range.
 	Map func() sharding.Map
-	// Sinks may be nil: then no event leaves the cluster.
+	// Sinks holds the sinks. If it is nil, no event leaves the cluster.
 	Sinks *sink.Set
-	// Journals is shared with whoever calls Maintain. Nil: a new one.
+	// Journals must be the Keeper that the caller of Runtime.Maintain uses. If it is nil, the runtime creates
+	// one.
 	Journals *journal.Keeper
 	// Limits are DefaultLimits if left zero.
 	Limits Limits
-	// Window says how long a kind's idempotency keys are remembered, in log time.
-	// Where it is nil or 0 the kind's own window counts, and then 24 h.
+	// Window returns how long a kind's idempotency keys are remembered, in log time. If it is nil or returns
+	// 0, the kind's own window applies, or else DefaultWindow.
 	Window func(kind string) time.Duration
-	// Clock is the wall clock by which commands are accepted and timers fire. Nil:
-	// time.Now. Clocks of nodes and of clients may differ, and be set.
+	// Clock is the wall clock by which commands are accepted and timers fire. The default is time.Now. It may
+	// jump, and may differ from the clocks of other nodes and of clients.
 	Clock func() time.Time
-	// ClockSuspect reports whether this node's clock is far from those of the majority. While it
-	// is, the node fires no timers, times out no replies and removes nothing. It may be nil.
+	// ClockSuspect reports whether this node's clock has jumped or is far from those of the majority. While
+	// it returns true, the node fires no timers, times out no replies and removes nothing. It may be nil.
 	ClockSuspect func() bool
 	// Courier carries events to other shards.
 	Courier ports.Transport
-	// HoldBack is called before a lane's events are accepted. Its error is a
-	// transient failure of that lane. Nil accepts all.
+	// HoldBack is called before a lane's events are accepted. An error postpones the delivery as a transient
+	// failure. It may be nil.
 	HoldBack func(lane *nodev1.DeliverRequest) error
-	// Restore is the restore that the cluster began with. Nil, or a nil result: it began empty.
+	// Restore returns the restore that created the cluster, or nil if the cluster started empty. It may be
+	// nil.
 	Restore func() *nodev1.Restore
-	// Format is the cluster's active format. Nil: the newest.
+	// Format returns the cluster's active format. If it is nil, the newest format is used.
 	Format func() uint32
 	// ConfirmInterval is the interval between two acknowledgements of a busy
 	// lane. Default 500 ms.
 	ConfirmInterval time.Duration
 	// SendTimeout bounds the delivery of one batch. Default 10 s.
 	SendTimeout time.Duration
-	// Retry is the time between tries of a lane. Default 20 ms to 5 s.
+	// Retry is the delay between attempts to deliver a lane or to fire a timer. Default 20 ms to 5 s.
 	Retry Retry
 	// MaxAttempts is the number of refused deliveries after which a lane is
 	// parked. Default 8.
@@ -73,12 +74,11 @@ type Config struct {
 	// query may crash the process before its lane or the timer is parked, or
 	// the command or query refused. Default 3.
 	MaxCrashes int
-	// TimerSkew is how much longer a timer waits in another term than the one in
-	// which it was set: the clocks of two nodes may differ by this much. Default
-	// 100 ms; negative: none.
+	// TimerSkew is the extra delay of a timer that was set in an earlier term. It allows for a difference
+	// between the clocks of two nodes. Default 100 ms; a negative value means no delay.
 	TimerSkew time.Duration
-	// Patience is how long a handler may run before the log names it, and how long
-	// Drop waits for one. Default 10 s.
+	// Patience is how long a handler may run before it is logged as hanging, and how long Runtime.Drop waits
+	// for a handler. Default 10 s.
 	Patience time.Duration
 	// Passivation is how long an entity stays in memory unused. Default 5 min.
 	Passivation time.Duration
@@ -86,40 +86,40 @@ type Config struct {
 	// for a short Passivation. In virtual time a longer one lets days pass
 	// quickly.
 	Tick time.Duration
-	// Admit is asked before every client call for a shard; its error, an
-	// *entity.Error, is the answer. Nil admits all.
+	// Admit is called before every client call. If it returns an error, which must be an *entity.Error, the
+	// call is refused with it. It may be nil.
 	Admit func(shard uint32) error
-	// Capped is asked before every command, like Admit. While Shed says true, unused
-	// entities leave memory at once. Both may be nil.
+	// Capped is called before every command, which is refused if Capped returns an error. While Shed returns
+	// true, unused entities are evicted from memory at once. Both may be nil.
 	Capped func() error
 	Shed   func() bool
-	// IdleBytes is the memory that the idle entities of all shards may take together. It is
-	// asked often and may change at any time. Nil: only Limits bound them.
+	// IdleBytes returns the memory that the idle entities of all shards may use together. It is called often,
+	// and its result may change at any time. If it is nil, only Limits apply.
 	IdleBytes func() int64
-	// DiskCapped is asked after a command's handler has run. Its error is the answer, unless
-	// the command frees space. It may be nil.
+	// DiskCapped is called after a command's handler has run. If it returns an error, the command is refused
+	// unless it frees space. It may be nil.
 	DiskCapped func() error
-	// Freshness supplies the log index and age that STALE reads report. Nil:
-	// zero values.
+	// Freshness supplies the log index and age that STALE reads report. If it is nil, they report zero.
 	Freshness ports.Freshness
 	// Hands is the journal of running handlers. If it is nil, crashes cannot be
 	// attributed to a message.
 	Hands ports.InFlightJournal
 	// Metrics may be nil.
 	Metrics ports.Metrics
-	// Tracer may be nil: then nothing is traced.
+	// Tracer records spans. If it is nil, nothing is traced.
 	Tracer trace.Tracer
 	// Logger may be nil.
 	Logger *slog.Logger
 }
 
-// Retry is an exponential delay with jitter. Steady leaves the jitter out, for
-// simulations that must repeat.
+// Retry is an exponential backoff from First to Most, with jitter. Steady disables the jitter, for
+// simulations that must be repeatable.
 type Retry struct {
 	First, Most time.Duration
 	Steady      bool
 }
 
+// Jitter returns the randomization factor of the backoff.
 func (r Retry) Jitter() float64 {
 	if r.Steady {
 		return 0
@@ -127,9 +127,10 @@ func (r Retry) Jitter() float64 {
 	return backoff.DefaultRandomizationFactor
 }
 
+// DefaultWindow is the window of a kind for which none is configured.
 const DefaultWindow = 24 * time.Hour
 
-// WithDefaults fills what was left open.
+// WithDefaults returns the configuration with defaults in place of unset fields.
 func (c Config) WithDefaults() Config {
 	if c.Limits == (Limits{}) {
 		c.Limits = DefaultLimits()
@@ -178,7 +179,7 @@ func set[T comparable](field *T, value T) {
 	}
 }
 
-// Validate names everything that is wrong with the configuration.
+// Validate returns an error that lists every problem of the configuration.
 func (c Config) Validate() error {
 	var errs []error
 	if c.Registry == nil {
@@ -194,12 +195,13 @@ func (c Config) Validate() error {
 		errs = append(errs, errors.New("max attempts and max crashes must be at least 1"))
 	}
 	if c.Retry.First <= 0 || c.Retry.Most < c.Retry.First {
-		errs = append(errs, fmt.Errorf("the retry delay must be positive and must not decrease, but goes from %v to %v", c.Retry.First, c.Retry.Most))
+		errs = append(errs, fmt.Errorf("the retry delay must be positive and must not decrease, but goes from %v to %v",
+			c.Retry.First, c.Retry.Most))
 	}
 	return errors.Join(append(errs, c.Limits.Validate())...)
 }
 
-// WindowOf is how long keys of a kind are remembered.
+// WindowOf returns how long the idempotency keys of a kind are remembered.
 func (c *Config) WindowOf(def *entity.Definition) time.Duration {
 	if c.Window != nil {
 		if d := c.Window(def.Name()); d > 0 {
@@ -233,9 +235,10 @@ func (c *Config) SharedAllowance() time.Duration {
 	return allowance
 }
 
+// Shedding returns the result of Shed, or false if that is nil.
 func (c *Config) Shedding() bool { return c.Shed != nil && c.Shed() }
 
-// TickInterval is the interval of the shard actors' housekeeping.
+// TickInterval returns the interval of the shard actors' housekeeping.
 func (c *Config) TickInterval() time.Duration {
 	if c.Tick > 0 {
 		return c.Tick
@@ -243,7 +246,7 @@ func (c *Config) TickInterval() time.Duration {
 	return max(10*time.Millisecond, min(c.Passivation/8, time.Second))
 }
 
-// DefaultMaxCrashes is Config.MaxCrashes unless it is set.
+// DefaultMaxCrashes is the default of Config.MaxCrashes.
 const DefaultMaxCrashes = 3
 
 // TimersHeld returns the reason why this node must not fire timers, time out replies or expire
@@ -271,8 +274,8 @@ func (c *Config) Owns(shard uint32, ref entity.Ref) (owns, known bool) {
 	return tree != 0 && shardmap.Owns(tree, shard, ref), tree != 0
 }
 
-// LogReadError logs a failed read of the store, unless the read failed because the shard has split.
-// That is no fault: the work continues in the shard's children.
+// LogReadError logs a failed read of the store. It logs nothing if the read failed because the shard has
+// split, since the work then continues in the shard's children.
 func (c *Config) LogReadError(message string, err error, where slog.Attr) {
 	if !shardmap.IsSealed(err) {
 		c.Logger.Error(message, where, slog.Any("error", err))

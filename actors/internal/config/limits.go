@@ -27,7 +27,7 @@ type Limits struct {
 	DroppedEntries int
 	// Record bounds the whole commit record.
 	Record int
-	// Name bounds tenant and id, Key an idempotency key.
+	// Name limits the length of a tenant and of an id. Key limits the length of an idempotency key.
 	Name int
 	Key  int
 	// Text bounds a rejection's message and a park reason; longer ones are
@@ -65,7 +65,7 @@ type Limits struct {
 	ProposalBytes int
 }
 
-// DefaultLimits fit a node that carries messages of up to 16 MiB.
+// DefaultLimits returns limits that suit a node whose messages may have up to 16 MiB.
 func DefaultLimits() Limits {
 	return Limits{
 		Command:         4 << 20,
@@ -132,25 +132,28 @@ func (l Limits) Validate() error {
 		errs = append(errs, entity.CheckLimit(LimitName(v.field), v.value))
 	}
 	if largest := l.State + max(l.Event, l.Reply); l.Record < largest {
-		errs = append(errs, fmt.Errorf("limit entities.Record (%d) is below an entities.State with an entities.Event or entities.Reply (%d)", l.Record, largest))
+		errs = append(errs,
+			fmt.Errorf("limit entities.Record (%d) is below an entities.State with an entities.Event or entities.Reply (%d)", l.Record, largest))
 	}
 	if l.ShardBytes < int64(l.Command) {
-		errs = append(errs, fmt.Errorf("limit entities.ShardBytes (%d) is below limit entities.Command (%d)", l.ShardBytes, l.Command))
+		errs = append(errs,
+			fmt.Errorf("limit entities.ShardBytes (%d) is below limit entities.Command (%d)", l.ShardBytes, l.Command))
 	}
 	if l.EntityCalls > l.ShardCalls {
-		errs = append(errs, fmt.Errorf("limit entities.EntityCalls (%d) is above limit entities.ShardCalls (%d)", l.EntityCalls, l.ShardCalls))
+		errs = append(errs, fmt.Errorf("limit entities.EntityCalls (%d) is above limit entities.ShardCalls (%d)",
+			l.EntityCalls, l.ShardCalls))
 	}
-	// A key of the store, made of several of these, is at most 32 KiB.
+	// A key in the store combines several names and an idempotency key, and may have at most 32 KiB.
 	if l.Name > 4096 || l.Key > 4096 {
 		errs = append(errs, errors.New("limits entities.Name and entities.Key must be at most 4096"))
 	}
 	return errors.Join(errs...)
 }
 
-// LimitName is the name of one of Limits in docs/reference/limits.md.
+// LimitName returns the name under which docs/reference/limits.md lists a field of Limits.
 func LimitName(field string) string { return "entities." + field }
 
-// TooLarge is the refusal of something whose bytes are over a limit.
+// TooLarge returns the error for something whose size exceeds the limit in the given field of Limits.
 func TooLarge(what, field string, size, limit int) *entity.Error {
 	return entity.OverLimit(what, LimitName(field), size, limit)
 }
@@ -160,12 +163,13 @@ func (l Limits) ValidRef(ref entity.Ref) bool {
 	return ValidName(ref.Tenant, l.Name) && ValidName(ref.Kind, MaxKindName) && ValidName(ref.ID, l.Name)
 }
 
-// ValidName reports whether a text can be part of an entity's name.
+// ValidName reports whether s is valid UTF-8 of 1 to limit bytes.
 func ValidName(s string, limit int) bool { return s != "" && len(s) <= limit && utf8.ValidString(s) }
 
-// MaxKindName is the longest name of a kind. A kind need not be defined here: its
-// lane is then parked.
+// MaxKindName limits the length of a kind's name. An event may be addressed to a kind that is not defined;
+// its lane is then parked.
 const MaxKindName = 64
 
-// JournalEntry leaves room for what wraps an entry in a table and in an event.
+// JournalEntry returns the size limit of a journal entry. It leaves room for the messages that wrap an entry
+// in a table and in an event.
 func (l Limits) JournalEntry() int { return min(l.State, l.Event) / 4 }

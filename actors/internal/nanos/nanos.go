@@ -6,11 +6,10 @@ import (
 	"time"
 )
 
-// Times are kept as nanoseconds since 1970, which end in April 2262. A time beyond
-// that stands at the end: one that wrapped would lie in the past, and what was
-// meant for never would happen now.
+// Unix nanoseconds overflow in April 2262. The functions here saturate instead, because a time that wrapped
+// around would lie in the past, and a timer that was meant never to fire would fire at once.
 
-// Of is a wall clock time in Unix nanoseconds.
+// Of converts a time to Unix nanoseconds, and saturates at the limits of int64.
 func Of(at time.Time) int64 {
 	switch {
 	case at.Before(time.Unix(0, math.MinInt64)):
@@ -21,7 +20,7 @@ func Of(at time.Time) int64 {
 	return at.UnixNano()
 }
 
-// Add is a time, not negative, and a span after it.
+// Add returns at plus span, and saturates at the largest int64. at must not be negative.
 func Add(at int64, span time.Duration) int64 {
 	if sum := at + int64(span); span < 0 || sum >= at {
 		return sum
@@ -29,14 +28,13 @@ func Add(at int64, span time.Duration) int64 {
 	return math.MaxInt64
 }
 
-// WindowSlices is the number of slices of a window whose keys are forgotten
-// together.
+// WindowSlices is the number of slices into which a window is divided. Keys that expire in the same slice are
+// removed together.
 const WindowSlices = 24
 
-// Expiry is the end of the slice in which a window ends. The store's own slices are
-// as narrow as the window was when the cluster began: under a window that has grown
-// a thousandfold since then, keys that expired each at its own time would lie in
-// thousands of them, each with a filter that every new key is looked up in.
+// Expiry returns logTime plus window, rounded up to the end of a slice of the window. The store groups keys
+// into generations whose width was fixed by the cluster's first window. Without the rounding, a much longer
+// window would spread its keys over thousands of generations, and each new key is looked up in all of them.
 func Expiry(logTime int64, window time.Duration) int64 {
 	end, slice := Add(logTime, window), max(1, int64(window)/WindowSlices)
 	if over := end % slice; over != 0 {
@@ -45,5 +43,6 @@ func Expiry(logTime int64, window time.Duration) int64 {
 	return end
 }
 
-// Due is a time as timers have it: 0 is none.
+// Due converts a time to the due time of a timer. The result is at least 1, because 0 means that a timer has
+// no due time.
 func Due(at time.Time) int64 { return max(1, Of(at)) }

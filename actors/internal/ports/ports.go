@@ -18,44 +18,45 @@ type Leadership interface {
 	Context() context.Context
 	Epoch() uint64
 	Term() uint64
-	// LogTime is the shard's log time now, nanoseconds.
+	// LogTime returns the shard's current log time in nanoseconds.
 	LogTime() int64
-	// Propose hands a record to the log and never blocks. done is called exactly
-	// once, in the order of the proposals: nil means committed and applied,
-	// NOT_EXECUTED definitely not, OUTCOME_UNKNOWN neither.
+	// Propose submits a record to the log and never blocks. It calls done exactly once, in the order of the
+	// proposals. nil means that the record is committed and applied, NOT_EXECUTED that it never will be, and
+	// OUTCOME_UNKNOWN that either is possible.
 	Propose(rec *recordv1.Record, done func(error))
-	// ProposeWithin is Propose for a record that may wait that long for another
-	// record to share its entry.
+	// ProposeWithin is like Propose, but the record may wait up to timeout for other records to share its log
+	// entry.
 	ProposeWithin(timeout time.Duration, rec *recordv1.Record, done func(error))
-	// Barrier calls done in order with proposals; nil means that the leadership still
-	// held at a moment after the call.
+	// Barrier calls done after the results of all earlier proposals. nil means that this node was still the
+	// leader at some moment after the call.
 	Barrier(done func(error))
-	// Load is how much is waiting or in flight.
+	// Load returns the number and size of the records that are queued or in flight.
 	Load() (records, bytes int)
 }
 
-// Store is the applied state of one shard. All methods may be called at any
-// time from any goroutine. Absent is nil, nil.
+// Store is the applied state of one shard. All methods may be called at any time from any goroutine. A lookup
+// of something that does not exist returns nil and no error.
 type Store interface {
 	Entity(ref entity.Ref) (*recordv1.EntityRecord, error)
 	Key(ref entity.Ref, commandType string, key []byte) (*recordv1.KeyRecord, error)
 	Applied(destination, source entity.Ref) (*recordv1.Applied, error)
-	// WaitingLanes are the lanes of a source in which rows wait, by destination.
+	// WaitingLanes returns the lanes of a source that hold unacknowledged events, by destination.
 	WaitingLanes(source entity.Ref) (map[entity.Ref]*recordv1.Lane, error)
 	Lane(source, destination entity.Ref) (*recordv1.Lane, error)
-	Rows(source, destination entity.Ref, from uint64, maxRows, maxBytes int) ([]*recordv1.Row, error)
+	Rows(source, destination entity.Ref, from uint64, maxEvents, maxBytes int) ([]*recordv1.Row, error)
 	PendingSources(after entity.Ref, limit int) ([]entity.Ref, error)
 	FirstEntry(ref entity.Ref, from, to string) (*entity.Entry, error)
 	CountEntries(ref entity.Ref, limit int) (int, error)
-	// PinEntity is a record with the tables of its version, which can be read until ctx ends.
+	// PinEntity returns an entity's record and its tables at the same version. The tables can be read until
+	// ctx ends.
 	PinEntity(ctx context.Context, ref entity.Ref) (*recordv1.EntityRecord, entity.Entries, error)
 	Timer(ref entity.Ref, name string) (*recordv1.Timer, error)
 	TimerNames(ref entity.Ref, limit int) ([]string, error)
-	// ReplyTimers are the names of the timers that hold pending replies.
+	// ReplyTimers returns the names of the timers that hold pending replies.
 	ReplyTimers(ref entity.Ref) ([]string, error)
-	// DueTimers yields timers to be tried at or before a time, earliest first, after
-	// a position. Where fewer than limit are left, next is the time of the first later
-	// one, 0 for none.
+	// DueTimers yields up to limit timers that are due at or before until, earliest first, starting after a
+	// position. If it yields fewer than limit, next is the time of the first later timer, or 0 if there is
+	// none.
 	DueTimers(after string, until int64, limit int, yield func(position string, ref entity.Ref, name string, t *recordv1.Timer)) (next int64, err error)
 	Expirable(logTime int64) (throughGeneration uint64, ok bool)
 	// KeyHorizon returns the times up to which a kind's commands may have had their keys forgotten, for
@@ -65,10 +66,11 @@ type Store interface {
 	// AppliedLogTime returns the log time from which a new leader would continue, and whether any
 	// idempotency keys are stored.
 	AppliedLogTime() (logTime int64, hasKeys bool)
-	// Range holds the hashes of the shard's entities.
+	// Range returns the range of hashes that the shard owns.
 	Range() sharding.Range
 
-	// The rest serves purges (purge.go). Without UsesPurge, there is nothing to find.
+	// UsesPurge reports whether the shard has ever queued or purged anything. The remaining methods serve
+	// package purge.
 	UsesPurge() bool
 	Fence(source entity.Ref) ([]byte, error)
 	SequenceFloor(ref entity.Ref) (uint64, error)
@@ -82,42 +84,43 @@ type Store interface {
 	Peers(ref entity.Ref, limit int) (destinations, sources []entity.Ref, err error)
 }
 
-// Transport carries a batch to the leader of its destinations' shard. It calls answered
-// for each lane as soon as that lane's answer or trouble is known: from one goroutine at
-// a time, and not after it has returned. The first word on a lane counts; the error
-// stands for lanes without one. Trouble says nothing about the rows and is tried again,
-// not before the RetryAfter of an *entity.Error. Rows are shared and must not be changed.
+// Transport carries a batch of events to the leader of their destinations' shard.
+//
+// DeliverBatch calls answered for each lane as soon as that lane has an answer or an error. It makes these
+// calls from one goroutine at a time, and never after it has returned. Only the first call for a lane counts,
+// and the returned error applies to the lanes that got no call. An error is transient: the delivery is
+// retried, but not before the RetryAfter of an *entity.Error. The events are shared and must not be modified.
 type Transport interface {
 	DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequest, answered func(lane int, answer *nodev1.DeliverResponse, err error)) error
 }
 
 // Bundler is a [Transport] that carries the batches for several shards in one call.
 type Bundler interface {
-	// LeaderOf is the node believed to lead a shard, "" if none is known. It must not block.
+	// LeaderOf returns the node that is believed to lead a shard, or "" if none is known. It must not block.
 	LeaderOf(shard uint32) string
-	// DeliverBundle is DeliverBatch for each of the batches, which name their shards, at the same
-	// time. node is believed to lead them. It calls ended once for each batch, with what
-	// DeliverBatch would return, and returns when all have ended.
+	// DeliverBundle delivers several batches concurrently, as DeliverBatch would. node is believed to lead
+	// all of their shards. It calls ended once for each batch, with the error that DeliverBatch would return,
+	// and returns when all batches have ended.
 	DeliverBundle(ctx context.Context, node string, batches []*nodev1.DeliverBatchRequest,
 		answered func(batch, lane int, answer *nodev1.DeliverResponse, err error), ended func(batch int, err error))
 }
 
-// Freshness says how far a shard's local store is and how long ago it was known
-// to be so.
+// Freshness returns the log index that a shard's local store has applied, and how long ago that store was
+// known to be up to date.
 type Freshness func(shard uint32) (logIndex uint64, age time.Duration)
 
-// Metrics takes counts. It is called from many goroutines and must not block.
+// Metrics receives the runtime's counts. It is called from many goroutines and must not block.
 type Metrics interface {
-	// Add raises a counter. The label is an entity.Reason for Refused, a refusal's
-	// kind for Attempts and Parks, a class of lateness for TimersFired and
-	// TimersSkipped, what ended the reply for RepliesCompleted, and empty elsewhere.
+	// Add increases a counter by n. The label is an entity.Reason for Refused, the kind of refusal for
+	// Attempts and Parks, a class of lateness for TimersFired and TimersSkipped, the step for PurgeSteps, and
+	// what ended the reply for RepliesCompleted. It is empty for other counters.
 	Add(counter Counter, label string, n int)
 }
 
-// Counter names what is counted. The values are metric names.
+// Counter is the name of a metric.
 type Counter string
 
-// Counters.
+// The counters that the runtime reports.
 const (
 	Executed     Counter = "executed"
 	Rejected     Counter = "rejected"
@@ -152,8 +155,10 @@ const (
 	TimerLateness  Counter = "timer_lateness_milliseconds"
 )
 
+// NoMetrics is a Metrics that discards all counts.
 type NoMetrics struct{}
 
+// Add implements Metrics.
 func (NoMetrics) Add(Counter, string, int) {}
 
 // InFlightJournal records which messages are being handled, in a way that
@@ -172,11 +177,14 @@ type InFlightJournal interface {
 	Count(what string) bool
 }
 
-// NoJournal remembers nothing.
+// NoJournal is an InFlightJournal that records nothing.
 type NoJournal struct{}
 
+// Take implements InFlightJournal.
 func (NoJournal) Take(string) func() { return func() {} }
 
+// Crashes implements InFlightJournal.
 func (NoJournal) Crashes(string) int { return 0 }
 
+// Count implements InFlightJournal.
 func (NoJournal) Count(string) bool { return false }

@@ -34,12 +34,12 @@ type pass struct {
 	sender *relay.Sender
 
 	after   laneName
-	more    bool  // a page was full
+	more    bool  // set if a page was full, so another pass should follow at once
 	err     error // the result of run
 	review  review
 	nextDue int64 // see Purger.nextDue
 
-	lanes    map[laneName]uint64 // to be closed, with what they have confirmed
+	lanes    map[laneName]uint64 // the lanes to close, with the number of events that each has acknowledged
 	requests []*nodev1.DeliverRequest
 	entities []*recordv1.Purge
 	idle     []*admission.Call
@@ -49,7 +49,7 @@ func (p *pass) run(ctx context.Context) error {
 	if err := p.plan(); err != nil {
 		return err
 	}
-	// After the plan: whatever it has seen confirmed was sent with a lower stamp.
+	// Take the fence after the plan, so that every event that the plan saw acknowledged has a lower stamp.
 	fence := p.sender.NewFence(p.Leadership)
 	p.expire(ctx)
 	_, asked := p.send(ctx, p.requests)
@@ -60,7 +60,7 @@ func (p *pass) run(ctx context.Context) error {
 	return errors.Join(err, unread)
 }
 
-// plan reads what is due.
+// plan reads the queued lanes and the due entities, and decides on the steps of the pass.
 func (p *pass) plan() error {
 	p.lanes = map[laneName]uint64{}
 	store, queued := p.Store, 0
@@ -73,8 +73,8 @@ func (p *pass) plan() error {
 		p.after = laneName{}
 	}
 	var due []entity.Ref
-	// After a restore nothing expires before the waiting events have arrived. Queued lanes go on:
-	// a closed one would keep its source from taking those events.
+	// No entity expires while the clock is suspect, or before a restored cluster has delivered its waiting
+	// events. Queued lanes are still purged, because a closed lane would block its source.
 	if err == nil && p.cfg.TimersHeld() == "" {
 		due, err = store.DueEntities(p.Leadership.LogTime(), maxPage)
 	}
@@ -101,21 +101,22 @@ func (p *pass) plan() error {
 	return nil
 }
 
+// planEntity decides whether a due entity is removed, deleted as idle, or checked again later.
 func (p *pass) planEntity(ref entity.Ref) error {
 	rec, err := p.Store.Entity(ref)
-	if err != nil || rec.GetDue() == 0 || rec.GetDue() > p.Leadership.LogTime() { // it was used meanwhile
+	if err != nil || rec.GetDue() == 0 || rec.GetDue() > p.Leadership.LogTime() { // a commit has postponed it meanwhile
 		return err
 	}
 	def := p.cfg.Registry.Kind(ref.Kind)
 	step := &recordv1.Purge{Step: recordv1.Purge_RESCHEDULE, Entity: protoref.Of(ref), Number: rec.GetVersion(), Due: retryTime(p.cfg, p.Leadership, def)}
-	ledger, _ := sink.LedgerOf(rec) // one that cannot be read is treated as any other state
+	ledger, _ := sink.LedgerOf(rec) // an unreadable ledger is treated like any other state
 	destinations, sources, err := p.Store.Peers(ref, maxPeers)
 	switch {
 	case err != nil:
 		return err
 	case def == nil && ledger != nil && len(sources) > 0:
 		step.Due = 0 // a sink's entity is due again when its next mark is removed
-	case def == nil && len(ledger.GetPending()) > 0: // it waits for its calls
+	case def == nil && len(ledger.GetPending()) > 0: // a sink's entity waits for its open calls
 	case def == nil && ledger != nil, rec.GetState() == nil && def != nil && def.PurgesDeleted():
 		step.Step = recordv1.Purge_REMOVE_ENTITY
 		for _, to := range destinations {
@@ -130,16 +131,16 @@ func (p *pass) planEntity(ref entity.Ref) error {
 			step.Due = due
 			break
 		}
-		// If the entity is deleted its version rises, and the step is refused.
+		// If the entity is deleted, its version increases and the RESCHEDULE step is refused.
 		p.idle = append(p.idle, &admission.Call{Ref: ref, Work: &IdleExpiry{Version: rec.GetVersion()}})
 	default:
-		step.Due = 0 // the kind has dropped the option
+		step.Due = 0 // the kind does not have the option any more
 	}
 	p.entities = append(p.entities, step)
 	return nil
 }
 
-// retryTime is the log time at which an entity is looked at again.
+// retryTime returns the log time at which an entity that cannot be removed yet is checked again.
 func retryTime(cfg *config.Config, leadership ports.Leadership, def *entity.Definition) int64 {
 	window := config.DefaultWindow
 	if def != nil {
@@ -150,7 +151,8 @@ func retryTime(cfg *config.Config, leadership ports.Leadership, def *entity.Defi
 	return nanos.Add(leadership.LogTime(), min(max(window/nanos.WindowSlices, minPurgeRetry), maxPurgeRetry))
 }
 
-// closeLanes takes lanes through all their steps. Those that get stuck stay in the queue.
+// closeLanes closes the planned lanes, has their destinations remove the applied marks, and removes the
+// lanes. A lane that fails at one of these steps stays in the queue.
 func (p *pass) closeLanes(ctx context.Context, fence []byte) error {
 	if len(p.lanes) == 0 {
 		return nil
@@ -182,7 +184,8 @@ func (p *pass) closeLanes(ctx context.Context, fence []byte) error {
 			requests = append(requests, requestFor(step, name.destination, name.source))
 		}
 	}
-	// A deposed leader may have read a lane that its successor closed. Its own fence would be too low.
+	// Confirm the leadership. A deposed leader may have read a lane that its successor closed, and its own
+	// fence would be too low for that lane.
 	if err := p.await(ctx, 1, func(_ int, done func(error)) { p.Leadership.Barrier(done) }); err != nil {
 		return err
 	}
@@ -196,17 +199,20 @@ func (p *pass) closeLanes(ctx context.Context, fence []byte) error {
 	steps = steps[:0]
 	for _, req := range removed {
 		event := req.GetRows()[0]
-		steps = append(steps, &recordv1.Purge{Step: recordv1.Purge_REMOVE_LANE, Entity: event.GetSource(), Other: event.GetDestination()})
+		steps = append(steps,
+			&recordv1.Purge{Step: recordv1.Purge_REMOVE_LANE, Entity: event.GetSource(), Other: event.GetDestination()})
 	}
 	return errors.Join(failed, p.propose(ctx, steps))
 }
 
-// requestFor asks the shard of an entity for a step. It travels as a delivery of an empty row.
+// requestFor builds the request that asks the shard of the entity to for a step. It travels as the delivery
+// of an empty event.
 func requestFor(step *recordv1.Purge, to, from entity.Ref) *nodev1.DeliverRequest {
 	return &nodev1.DeliverRequest{Purge: step, Rows: []*recordv1.Row{{Source: protoref.Of(from), Destination: protoref.Of(to), LaneSequence: 1}}}
 }
 
-// send returns the requests that were carried out, and the error of one that was not.
+// send delivers requests to their shards. It returns those that were carried out, and the first error among
+// the others.
 func (p *pass) send(ctx context.Context, requests []*nodev1.DeliverRequest) (done []*nodev1.DeliverRequest, failed error) {
 	byShard := map[uint32][]int{}
 	results := make([]error, len(requests))
@@ -224,7 +230,8 @@ func (p *pass) send(ctx context.Context, requests []*nodev1.DeliverRequest) (don
 				for _, i := range places {
 					batch.Lanes = append(batch.Lanes, requests[i])
 				}
-				err := p.cfg.Courier.DeliverBatch(ctx, batch, func(lane int, _ *nodev1.DeliverResponse, err error) { results[places[lane]] = err })
+				err := p.cfg.Courier.DeliverBatch(ctx, batch,
+					func(lane int, _ *nodev1.DeliverResponse, err error) { results[places[lane]] = err })
 				if err != nil {
 					for _, i := range all {
 						if errors.Is(results[i], relay.ErrNoAnswer) {
@@ -240,7 +247,8 @@ func (p *pass) send(ctx context.Context, requests []*nodev1.DeliverRequest) (don
 	for i, err := range results {
 		if req := requests[i]; req.GetPurge().GetStep() == recordv1.Purge_REMOVE_MARK {
 			lane := req.GetRows()[0]
-			p.Failures.note(laneName{protoref.Entity(lane.GetSource()), protoref.Entity(lane.GetDestination())}, err, p.cfg.Limits.Text)
+			p.Failures.note(laneName{protoref.Entity(lane.GetSource()), protoref.Entity(lane.GetDestination())}, err,
+				p.cfg.Limits.Text)
 		}
 		failed = cmp.Or(failed, err)
 		if err == nil {
@@ -250,9 +258,9 @@ func (p *pass) send(ctx context.Context, requests []*nodev1.DeliverRequest) (don
 	return done, failed
 }
 
-// propose commits steps. A step that Apply refuses is out of date, which is no error.
+// propose commits steps. It ignores a step that is refused because its entity has changed since the plan.
 func (p *pass) propose(ctx context.Context, steps []*recordv1.Purge) error {
-	for page := range slices.Chunk(steps, relay.MaxBatchLanes) { // commands get in between
+	for page := range slices.Chunk(steps, relay.MaxBatchLanes) { // in pages, so that commands are not delayed
 		if err := p.await(ctx, len(page), func(i int, done func(error)) {
 			p.Leadership.Propose(&recordv1.Record{Body: &recordv1.Record_Purge{Purge: page[i]}}, func(err error) {
 				if err == nil {
@@ -269,7 +277,7 @@ func (p *pass) propose(ctx context.Context, steps []*recordv1.Purge) error {
 	return nil
 }
 
-// await starts n pieces of work, and returns the first of their errors.
+// await starts n asynchronous operations, waits for all of them, and returns the first error.
 func (p *pass) await(ctx context.Context, n int, start func(i int, done func(error))) (failed error) {
 	results := make(chan error, n)
 	for i := range n {
@@ -286,8 +294,8 @@ func (p *pass) await(ctx context.Context, n int, start func(i int, done func(err
 	return failed
 }
 
-// expire has idle entities deleted by their activations, which may be answering reads. One that
-// fails is rescheduled with the others.
+// expire asks the activations of the idle entities to delete them, because an activation may be serving reads
+// of its entity. If a deletion fails, the entity's RESCHEDULE step takes effect.
 func (p *pass) expire(ctx context.Context) {
 	for page := range slices.Chunk(p.idle, maxExpiring) {
 		_ = p.await(ctx, len(page), func(i int, done func(error)) {

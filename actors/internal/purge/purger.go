@@ -22,18 +22,18 @@ import (
 
 // A shard's leader removes deleted entities, and the lanes from and to them, in passes:
 //
-//  1. It asks the sources of a due entity's marks to queue their lanes for closing.
+//  1. It asks the entities that have sent events to a due entity to queue those lanes for closing.
 //  2. It closes its own drained lanes: those that are queued, and those of due entities.
-//  3. It has their destinations remove the marks (fence.go), and then removes the lanes.
+//  3. It has their destinations remove the applied marks (see relay/stamp.go), and removes the lanes.
 //  4. It removes each due entity that has nothing left, and reschedules the others.
 //
-// Each step is a record that Apply checks, and the queue is in the store, so a new leader carries
-// on. Activations take no part. One that still holds a removed number has its next record refused,
-// and is replaced.
+// Each step is a record that the state machine validates, and the queue is in the store, so a new leader can
+// continue. These steps bypass the activations. If an activation still uses the number of a removed lane, its
+// next record is refused and it is replaced.
 const (
-	// maxPage bounds the entities, and the queued lanes, of one pass.
+	// maxPage limits the number of entities, and of queued lanes, in one pass.
 	maxPage = 2048
-	// maxPeers bounds the lanes and the marks that a pass takes of one entity.
+	// maxPeers limits the number of lanes and of applied marks that one pass handles per entity.
 	maxPeers = 256
 	// minLogTimeLag and maxLogTimeLag bound how far an idle shard lets its committed log time fall behind.
 	minLogTimeLag = 2 * time.Second
@@ -42,9 +42,11 @@ const (
 	warnEvery = time.Minute
 	// maxExpiring limits the number of idle entities that are being deleted at once.
 	maxExpiring = 128
-	// fenceAge is how old a fence is when it takes effect, so that it stops few live deliveries.
+	// fenceAge is how long a pass waits before it uses its fence, so that few live deliveries have an older
+	// stamp and must be sent again.
 	fenceAge = 500 * time.Millisecond
-	// An entity that still has lanes is looked at again after a slice of its window, within these bounds.
+	// minPurgeRetry and maxPurgeRetry bound the delay before an entity that still has lanes is checked again.
+	// Within these bounds, the delay is one slice of its window.
 	minPurgeRetry = 2 * time.Second
 	maxPurgeRetry = time.Hour
 )
@@ -139,7 +141,8 @@ func (p *Purger) report(err error) {
 		p.failingSince = time.Now()
 	case time.Since(p.failingSince) >= warnEvery:
 		p.failingSince = time.Now()
-		p.cfg.Logger.Warn("deleted entities cannot be purged", slog.Uint64("shard", uint64(p.Number)), slog.Any("error", err))
+		p.cfg.Logger.Warn("deleted entities cannot be purged", slog.Uint64("shard", uint64(p.Number)),
+			slog.Any("error", err))
 	}
 }
 
@@ -206,7 +209,7 @@ func (p *Purger) startPass() {
 	})
 }
 
-// IdleExpiry deletes an entity that is still at a version.
+// IdleExpiry is the work of a call that deletes an idle entity, provided that it is still at Version.
 type IdleExpiry struct{ Version uint64 }
 
 // Request is the work of a call in which another shard asks for a step.
@@ -229,5 +232,6 @@ func (p *Purger) Take(c *admission.Call, req *Request) {
 		c.Refuse(entity.Errorf(entity.Invalid, "a delivery cannot ask for the step %v", step.GetStep()))
 		return
 	}
-	p.Leadership.Propose(&recordv1.Record{Body: &recordv1.Record_Purge{Purge: step}}, func(err error) { c.Answer(&nodev1.DeliverResponse{}, err) })
+	p.Leadership.Propose(&recordv1.Record{Body: &recordv1.Record_Purge{Purge: step}},
+		func(err error) { c.Answer(&nodev1.DeliverResponse{}, err) })
 }

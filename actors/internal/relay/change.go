@@ -19,12 +19,13 @@ type Change struct {
 	Err    error // the commit result
 }
 
-// SkipAtDestination makes the destination of a lane mark the lane's first row as
-// applied and skipped. This precedes the lane's own record because copies of
-// the row may be in a mailbox or on the network, and whichever arrives first
-// decides. taken is false if there is nothing to mark; Apply then refuses the
-// lane's record or finds it already done.
-func SkipAtDestination(ctx context.Context, cfg *config.Config, store ports.Store, source, destination entity.Ref, sequence uint64) (taken bool, err error) {
+// SkipAtDestination makes the destination of a lane mark the lane's first event as applied and skipped. This
+// must precede the lane's own record, because copies of the event may still be in a mailbox or on the
+// network, and whichever arrives first decides. taken is false if there is nothing to mark; the state machine
+// then refuses the lane's record, or finds the skip already done.
+func SkipAtDestination(
+	ctx context.Context, cfg *config.Config, store ports.Store, source, destination entity.Ref, sequence uint64,
+) (taken bool, err error) {
 	lane, err := store.Lane(source, destination)
 	if err != nil || lane.GetConfirmed()+1 != sequence {
 		return false, err
@@ -39,18 +40,23 @@ func SkipAtDestination(ctx context.Context, cfg *config.Config, store ports.Stor
 	answer, err := DeliverOne(ctx, cfg.Courier, &nodev1.DeliverRequest{Rows: events})
 	switch {
 	case err != nil:
-		return false, entity.Errorf(entity.OutcomeUnknown, "whether %v has skipped the row is not known (%v): repeat the skip", destination, err)
+		return false, entity.Errorf(entity.OutcomeUnknown,
+			"whether %v has skipped the event is not known (%v): repeat the skip", destination, err)
 	case answer.GetApplied() < sequence:
-		return false, entity.Errorf(entity.NotExecuted, "%v has applied the lane only up to row %d, so row %d cannot be skipped: run writ audit --deep for details",
+		return false, entity.Errorf(entity.NotExecuted,
+			"%v has applied the lane only up to event %d, so event %d cannot be skipped: run writ audit --deep for details",
 			destination, answer.GetApplied(), sequence)
 	case answer.GetSkipped() != sequence:
-		return false, entity.Errorf(entity.Invalid, "%v has applied row %d: replay or resume the lane, and it will be confirmed", destination, sequence)
+		return false, entity.Errorf(entity.Invalid,
+			"%v has applied event %d: replay or resume the lane, and it will be acknowledged", destination, sequence)
 	}
 	return true, nil
 }
 
 // DeliverOne sends a batch of one lane.
-func DeliverOne(ctx context.Context, by ports.Transport, lane *nodev1.DeliverRequest) (answer *nodev1.DeliverResponse, transient error) {
+func DeliverOne(
+	ctx context.Context, by ports.Transport, lane *nodev1.DeliverRequest,
+) (answer *nodev1.DeliverResponse, transient error) {
 	req := &nodev1.DeliverBatchRequest{Shard: lane.GetShard(), Lanes: []*nodev1.DeliverRequest{lane}}
 	err := by.DeliverBatch(ctx, req, func(_ int, a *nodev1.DeliverResponse, err error) { answer, transient = a, err })
 	if answer == nil {

@@ -15,46 +15,45 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// maxRetryAfter bounds how long a destination may ask a lane to stay away.
+// maxRetryAfter limits the delay that a destination may request before the next delivery.
 const maxRetryAfter = 5 * time.Minute
 
-// Lane is the sending side of one lane. Its relay owns it: nobody else keeps this
-// state in memory or proposes a change of the lane's record. A delivery ends so:
+// Lane is the sending side of one lane. Only its relay keeps this state in memory or proposes changes
+// of the lane's record. The relay reacts to the result of a delivery as follows:
 //
-//	applied ─► send on, and confirm through the log
-//	refused ─► confirm what was applied, count the attempt through the log,
-//	           pause, send again; too many ─► park
-//	skipped ─► note it through the log, send again without the event
-//	gap     ─► the destination has lost rows: park
-//	trouble ─► pause, send again
+//	applied         ─► send the next events, and commit an acknowledgement
+//	refused         ─► acknowledge what was applied, commit the attempt, pause and
+//	                   send again; after too many attempts, park the lane
+//	skipped         ─► commit the skip, and send again without the payload
+//	gap             ─► park the lane, because the destination has lost events
+//	transient error ─► pause and send again
 //
 // Invariants:
 //
-//   - state.confirmed ≤ acked ≤ state.numbered, and none of them falls.
-//   - acked rises only by the destination's answer, and only over rows that were sent.
-//   - At most one delivery is under way, and it begins at acked + 1. So no rows
-//     overtake others, which a destination could not notice at a change of epoch.
-//   - At most one record is in flight. While there is none, state is what the store
-//     holds, except that the store may have more rows. So a lane at rest can be
-//     forgotten and read again.
-//   - Nothing is sent while a decision or an operator's change waits for the log.
+//   - state.acked ≤ applied ≤ state.numbered, and none of them decreases.
+//   - applied increases only with an answer of the destination, and only over events that were sent.
+//   - At most one delivery is in flight, and it starts at applied + 1. Events therefore never overtake
+//     each other, which a destination could not detect at a change of epoch.
+//   - At most one record is in flight. While there is none, state equals the stored record, except
+//     that the store may have more events. An idle lane can therefore be dropped and read again.
+//   - Nothing is sent while a verdict or an operator's change waits to be committed.
 type Lane struct {
 	to      entity.Ref
-	state   laneState // committed
-	applied uint64    // the destination has applied up to here
+	state   laneState // the committed record
+	applied uint64    // the last event that the destination has applied
 
-	sending *job // the delivery that is queued or in flight; nil: none
+	sending *job // the delivery that is queued or in flight, or nil
 
-	writing     bool        // a record is in flight
-	writeFailed bool        // the relay proposes none of its own until the pause is over
-	verdict     *verdict    // nil: none
-	changes     []*Change   // of operators, oldest first
-	ackedAt     time.Time   // when the last confirmation was proposed
-	ackTimer    *time.Timer // nil: no confirmation waits for its time
+	writing     bool        // set while a record is in flight
+	writeFailed bool        // set after a record has failed; no acknowledgement is proposed until the pause ends
+	verdict     *verdict    // the verdict that waits to be committed, or nil
+	changes     []*Change   // operators' changes, oldest first
+	ackedAt     time.Time   // when the last acknowledgement was proposed
+	ackTimer    *time.Timer // triggers a delayed acknowledgement; nil if there is none
 
-	pause *pause   // nil: none
-	retry *retries // nil: the last delivery succeeded
-	busy  bool     // counted in entry.relaying
+	pause *pause   // nil if the lane is not paused
+	retry *retries // nil if the last delivery succeeded
+	busy  bool     // set while the lane is counted in Counts.Relaying
 }
 
 // NewLane returns the lane to a destination, given its stored record, which may be nil.
@@ -63,7 +62,7 @@ func NewLane(to entity.Ref, stored *recordv1.Lane) *Lane {
 	return &Lane{to: to, state: state, applied: state.acked}
 }
 
-// laneState is a lane's record.
+// laneState mirrors a lane's stored record.
 type laneState struct {
 	numbered uint64
 	acked    uint64
@@ -71,7 +70,7 @@ type laneState struct {
 	status   recordv1.Lane_Status
 }
 
-// open reports whether rows of the lane wait to be sent or confirmed.
+// open reports whether the lane is active and has events that are not acknowledged.
 func (l laneState) open() bool {
 	return l.status == recordv1.Lane_ACTIVE && l.numbered > l.acked
 }
@@ -83,36 +82,37 @@ func stateOf(l *recordv1.Lane) laneState {
 	return laneState{l.GetNumbered(), l.GetConfirmed(), l.GetAttempts(), l.GetStatus()}
 }
 
-// pause keeps a lane from being sent. Its timer sends it to the relay as a message.
+// pause delays the next delivery of a lane. When its timer fires, it is sent to the relay as a message.
 type pause struct {
 	lane  *Lane
 	timer *time.Timer
-	// transient: the way was not open, so the pause ends early when routes change.
+	// transient is set if a transient error caused the pause, which then ends early when routes change.
 	transient bool
 }
 
-// retries is what a lane has been through since its last success.
+// retries tracks the failures of a lane since its last successful delivery.
 type retries struct {
 	delay    backoff.ExponentialBackOff
-	failures int // on the way; refusals are counted in the log
-	// unknown is when the destination's node first did not know the kind or the
-	// event of the next row. Zero: it did.
+	failures int // transient failures only; refusals are counted in the log
+	// unknown is when the destination's node first reported that it does not know the kind or type of the
+	// next event. It is zero if that has not happened.
 	unknown time.Time
 }
 
-// verdict is what must be in the log before a refused row is sent again.
+// verdict is the consequence of a refusal: an attempt to count, a skip, or parking the lane. It must be
+// committed before the event is sent again.
 type verdict struct {
 	sequence uint64
 	kind     nodev1.Refusal_Kind
 	reason   string
-	park     bool // at once, without counting
-	skip     bool // its destination has skipped it
+	park     bool // park the lane at once, without counting an attempt
+	skip     bool // record that the destination has skipped the event
 }
 
-// awaited reports whether the lane stands still until records of it are committed.
+// awaited reports whether the lane must wait for a verdict or an operator's change to be committed.
 func (l *Lane) awaited() bool { return l.verdict != nil || len(l.changes) > 0 }
 
-// quiescent reports whether nothing is to be done in the lane, and nothing under way.
+// quiescent reports whether the lane has nothing to do and nothing in flight.
 func (l *Lane) quiescent() bool {
 	return !l.state.open() && l.applied == l.state.acked && l.sending == nil && !l.writing && !l.awaited()
 }
@@ -124,8 +124,8 @@ func (l *Lane) endPause() {
 	l.pause, l.writeFailed = nil, false
 }
 
-// send queues the next delivery of a lane if there may be one. fresh are rows of the
-// lane that have just been committed, if any are at hand.
+// send queues the next delivery of a lane, unless the lane has nothing to send or must wait. fresh may hold
+// events of the lane that have just been committed.
 func (r *relay) send(l *Lane, fresh []*recordv1.Row) {
 	if !l.state.open() || l.applied == l.state.numbered || l.sending != nil || l.pause != nil || l.awaited() {
 		return
@@ -134,26 +134,28 @@ func (r *relay) send(l *Lane, fresh []*recordv1.Row) {
 	if l.retry != nil {
 		j.attempt += l.retry.failures
 	}
-	if len(fresh) == 1 && fresh[0].GetLaneSequence() == j.from && j.from == l.state.numbered && len(fresh[0].GetEvent().GetData()) <= smallLaneBytes {
-		j.events = fresh // the common case needs no look into the store
+	if len(fresh) == 1 && fresh[0].GetLaneSequence() == j.from && j.from == l.state.numbered &&
+		len(fresh[0].GetEvent().GetData()) <= smallLaneBytes {
+		j.events = fresh // the common case needs no read of the store
 	}
 	l.sending = j
 	r.sender.queue(j)
 }
 
-// sent acts on what became of a delivery.
+// sent handles the result of a delivery.
 func (r *relay) sent(j *job) {
 	l := j.lane
 	l.sending = nil
-	l.state.numbered = max(l.state.numbered, j.last) // the store may have rows before the relay hears of them
+	l.state.numbered = max(l.state.numbered, j.last) // the store can hold events that the relay has not been told of yet
 	var skipped uint64
 	if n := j.answer.GetSkipped(); n > l.state.acked && n <= j.last {
 		skipped, j.err = unrecordedSkip(r.Store, r.Ref, l.to, n)
 	}
-	if j.err == nil && !j.answer.GetGap() { // at a gap nothing was taken, whatever the number says
-		// Not beyond what was sent: later rows may reuse numbers of before a restore.
+	if j.err == nil && !j.answer.GetGap() { // after a gap nothing was applied, whatever the answer's number says
+		// Count only events that were sent, because the destination's position may stem from before a
+		// restore.
 		through := min(j.answer.GetApplied(), j.last)
-		if skipped != 0 { // its skip must be in the log before it is confirmed, else nobody has counted it
+		if skipped != 0 { // the skip must be committed before the event is acknowledged, or it would not be counted
 			through = min(through, skipped-1)
 		}
 		l.applied = max(l.applied, through)
@@ -161,7 +163,7 @@ func (r *relay) sent(j *job) {
 	switch applied := j.answer.GetApplied(); {
 	case j.outdated.Load():
 	case errors.Is(j.err, errEventGone):
-		// A later leader may have confirmed it.
+		// A later leader may have acknowledged the event.
 		r.reload(l)
 		if l.state.acked < j.from {
 			r.decide(l, &verdict{sequence: j.from, park: true, reason: errEventGone.Error()})
@@ -177,25 +179,27 @@ func (r *relay) sent(j *job) {
 			"the destination has applied only %d events, but had acknowledged %d: it has lost data", applied, j.from-1)})
 	case l.applied < j.from:
 		r.failedTransiently(l, errors.New("the destination did not apply the events and gave no reason"))
-	default: // it may have taken only the first ones
+	default: // the destination has applied some or all of the events
 		r.resetRetries(l)
 	}
 }
 
-// unrecordedSkip is a row that its destination has skipped, if its event is still in
-// the outbox: the operator's skip has not reached the lane's own record. 0: it has.
+// unrecordedSkip checks an event that the destination has skipped. It returns the event's sequence if the
+// outbox still holds the payload, which means that the operator's skip has not reached the lane's own record.
+// Otherwise it returns 0.
 func unrecordedSkip(store ports.Store, source, destination entity.Ref, sequence uint64) (uint64, error) {
 	events, err := store.Rows(source, destination, sequence, 1, 0)
 	switch {
 	case err != nil:
-		return 0, fmt.Errorf("read a skipped row: %w", err)
+		return 0, fmt.Errorf("read a skipped event: %w", err)
 	case len(events) == 0 || events[0].GetLaneSequence() != sequence || events[0].GetEvent() == nil:
 		return 0, nil
 	}
 	return sequence, nil
 }
 
-// a transient error says nothing about the row: it costs time, not an attempt.
+// failedTransiently pauses a lane after a transient error. Such an error says nothing about the event, so it
+// does not count as an attempt.
 func (r *relay) failedTransiently(l *Lane, err error) {
 	r.retries(l).failures++
 	if l.retry.failures == 1 {
@@ -218,7 +222,7 @@ func (r *relay) retries(l *Lane) *retries {
 	return l.retry
 }
 
-// backOff pauses a lane for longer than the last time, and at least as long as given.
+// backOff pauses a lane for the next delay of its exponential backoff, and for at least minimum.
 func (r *relay) backOff(l *Lane, minimum time.Duration) *pause {
 	l.endPause()
 	p := &pause{lane: l}
@@ -235,7 +239,7 @@ func (r *relay) resetRetries(l *Lane) {
 	}
 }
 
-// refused has the attempt counted, or the lane parked.
+// refused handles the refusal of an event: it counts an attempt, waits for an upgrade, or parks the lane.
 func (r *relay) refused(l *Lane, sequence uint64, refusal *nodev1.Refusal) {
 	d := &verdict{
 		sequence: sequence, kind: refusal.GetKind(),
@@ -255,12 +259,12 @@ func (r *relay) refused(l *Lane, sequence uint64, refusal *nodev1.Refusal) {
 	r.decide(l, d)
 }
 
-// awaitUpgrade has a lane wait, as for a transient error, whose destination's node
-// does not know the kind, the event or a field of it: in a rolling upgrade that node
-// may be the older one. false: there is nothing to wait for, or it took too long.
+// awaitUpgrade treats a refusal as transient when the destination's node does not know the event's kind, type
+// or one of its fields, because that node may be the older one in a rolling upgrade. It returns false if this
+// node does not know the kind either, or if the wait has lasted too long.
 func (r *relay) awaitUpgrade(l *Lane, reason string) bool {
 	if r.cfg.Registry.Kind(l.to.Kind) == nil && !r.cfg.Sinks.MayBe(l.to.Kind) {
-		return false // unknown at both ends: a mistake
+		return false // neither node knows the kind, so the address is wrong
 	}
 	if r.retries(l).unknown.IsZero() {
 		l.retry.unknown = time.Now()
@@ -274,9 +278,9 @@ func (r *relay) awaitUpgrade(l *Lane, reason string) bool {
 	return true
 }
 
-// decide holds the lane until a decision is in the log.
+// decide blocks the lane until a verdict is committed.
 func (r *relay) decide(l *Lane, d *verdict) {
-	r.Errors.forget(r, l) // the log has the reason
+	r.Errors.forget(r, l) // the lane's record will hold the reason
 	l.verdict = d
 	if l.writing {
 		r.flushNow()

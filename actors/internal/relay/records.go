@@ -15,18 +15,18 @@ import (
 // leader commits each of them after the send that it reports and before the
 // next send that depends on it.
 
-// written is the commit result of a lane's record.
+// written is the message that carries the commit result of a lane's record.
 type written struct {
 	lane   *Lane
 	update *recordv1.LaneUpdate
 	err    error
 }
 
-// ackDue says that a lane's next confirmation may be written.
+// ackDue is the message that reports that a lane's delayed acknowledgement is due.
 type ackDue struct{ lane *Lane }
 
-// write proposes the next record of a lane, if one is due. Confirmations come first:
-// only the first row of a lane can be counted or skipped.
+// write proposes the next record of a lane, if one is due. Acknowledgements come first, because only the
+// first unacknowledged event of a lane can be counted or skipped.
 func (r *relay) write(l *Lane) {
 	switch {
 	case l.writing:
@@ -39,14 +39,14 @@ func (r *relay) write(l *Lane) {
 	}
 }
 
-// ack removes the rows that the destination has applied. A busy lane is
-// acknowledged once per interval, unless its rows would fill memory or the
-// outbox.
+// ack proposes the record that removes the applied events from the outbox. A busy lane is acknowledged once
+// per Config.ConfirmInterval, unless too many events accumulate.
 func (r *relay) ack(l *Lane) {
 	now := time.Now()
 	wait := r.cfg.ConfirmInterval - now.Sub(l.ackedAt)
 	flows := !l.awaited() && l.retry == nil && l.state.attempts == 0 && l.state.open()
-	if wait > 0 && flows && l.applied-l.state.acked < maxLaneEvents && r.Counts.Pending.Load() < int64(r.cfg.Limits.Outbox/2) {
+	if wait > 0 && flows && l.applied-l.state.acked < maxLaneEvents &&
+		r.Counts.Pending.Load() < int64(r.cfg.Limits.Outbox/2) {
 		if l.ackTimer == nil {
 			l.ackTimer = time.AfterFunc(wait, func() { r.tell(ackDue{l}) })
 		}
@@ -64,11 +64,11 @@ func (l *Lane) stopAckTimer() {
 	}
 }
 
-// settle proposes a decision.
+// settle proposes the record for a verdict.
 func (r *relay) settle(l *Lane, d *verdict) {
 	switch {
 	case l.state.status != recordv1.Lane_ACTIVE || d.sequence <= l.state.acked && !d.park:
-		l.verdict = nil // a record whose commit result was lost has done it
+		l.verdict = nil // an earlier record with an unknown result has already settled it
 	case d.skip:
 		r.propose(l, &recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Skip{Skip: d.sequence}})
 	case d.park || int(l.state.attempts) >= r.maxAttempts(d):
@@ -80,7 +80,7 @@ func (r *relay) settle(l *Lane, d *verdict) {
 	}
 }
 
-// maxAttempts is the number of attempts after which a lane is parked.
+// maxAttempts returns the number of attempts after which a lane is parked.
 func (r *relay) maxAttempts(d *verdict) int {
 	if d.kind == nodev1.Refusal_CRASHED {
 		return r.cfg.MaxCrashes
@@ -88,7 +88,7 @@ func (r *relay) maxAttempts(d *verdict) int {
 	return r.cfg.MaxAttempts
 }
 
-// propose hands a change of a lane's record to the log.
+// propose submits a change of a lane's record to the log.
 func (r *relay) propose(l *Lane, u *recordv1.LaneUpdate) {
 	l.writing = true
 	r.records++
@@ -98,16 +98,16 @@ func (r *relay) propose(l *Lane, u *recordv1.LaneUpdate) {
 		r.Leadership.Propose(rec, then)
 		return
 	}
-	// An acknowledgement is batched into an entry that is written anyway. If it
-	// is lost, the rows are resent and acknowledged again, without effect.
+	// An acknowledgement waits for a log entry that is written anyway. If it is lost, the events are sent and
+	// acknowledged again, without effect.
 	r.Leadership.ProposeWithin(ackBatchDelay, rec, then)
 }
 
-// flushNow commits delayed records now: a barrier triggers an entry, which
-// includes everything queued.
+// flushNow makes the leadership commit its delayed records at once. A barrier does that, because it triggers
+// a log entry that includes everything queued.
 func (r *relay) flushNow() { r.Leadership.Barrier(func(error) {}) }
 
-// written acts on the commit result of a lane's record.
+// written handles the commit result of a lane's record.
 func (r *relay) written(m *written) {
 	l := m.lane
 	l.writing = false
@@ -121,12 +121,12 @@ func (r *relay) written(m *written) {
 		r.cfg.Logger.Debug("a lane update failed", r.attr(), slog.Any("error", m.err))
 		r.backOff(l, 0).transient = true
 		l.writeFailed = true
-		r.reload(l) // it may have taken effect
+		r.reload(l) // the record may have taken effect all the same
 	}
 	r.step(l)
 }
 
-// committed does to a lane what Apply has done to its record.
+// committed updates a lane in memory as the state machine has updated its record.
 func (r *relay) committed(l *Lane, u *recordv1.LaneUpdate) {
 	switch d := l.verdict; change := u.GetChange().(type) {
 	case *recordv1.LaneUpdate_Confirm:
@@ -134,7 +134,7 @@ func (r *relay) committed(l *Lane, u *recordv1.LaneUpdate) {
 	case *recordv1.LaneUpdate_Attempt:
 		l.state.attempts = change.Attempt.GetCount()
 		r.cfg.Metrics.Add(ports.Attempts, d.kind.String(), 1)
-		if int(l.state.attempts) < r.maxAttempts(d) && !r.stopped() { // else settle parks the lane
+		if int(l.state.attempts) < r.maxAttempts(d) && !r.stopped() { // otherwise settle parks the lane
 			l.verdict = nil
 			r.backOff(l, 0)
 		}
@@ -148,7 +148,7 @@ func (r *relay) committed(l *Lane, u *recordv1.LaneUpdate) {
 	}
 }
 
-// acknowledged takes note that rows have left the outbox.
+// acknowledged records that the events up to and including through have left the outbox.
 func (r *relay) acknowledged(l *Lane, through uint64) {
 	if through <= l.state.acked {
 		return

@@ -87,16 +87,17 @@ func New(s *Sender, source Source, report bool, first *Lane) actor.Actor {
 // tell sends a message to the relay itself. It may be called from any goroutine.
 func (r *relay) tell(message any) { r.sender.system.Send(r.self, message) }
 
-// MaxIdleLanes is the number of an entity's lanes up to which those at rest stay in
-// memory. Busy entities emit to the same ones again; others to ever new ones.
+// MaxIdleLanes limits the number of an entity's idle lanes that stay in memory. Keeping some helps an entity
+// that emits to the same destinations repeatedly, but others emit to ever new ones.
 const MaxIdleLanes = 64
 
-// Receive takes one message. If the store or this package's own code fails, the relay
-// ends and takes the activation along: the next ones read everything again.
+// Receive handles one message. If the store or this package's own code fails, the relay stops, and so does
+// its activation. Their successors read everything from the store again.
 func (r *relay) Receive(c actor.Context) {
 	defer func() {
 		if p := recover(); p != nil {
-			r.cfg.Logger.Error("a relay failed", r.attr(), slog.Any("panic", p), slog.String("stack", string(debug.Stack())))
+			r.cfg.Logger.Error("a relay failed", r.attr(), slog.Any("panic", p),
+				slog.String("stack", string(debug.Stack())))
 			r.end(true)
 		}
 		if r.ending.Load() && r.records <= 0 && !r.ended {
@@ -125,7 +126,7 @@ func (r *relay) Receive(c actor.Context) {
 	}
 }
 
-// work takes a message that may lead to deliveries and records.
+// work handles a message that may lead to deliveries and records.
 func (r *relay) work(message any) {
 	switch m := message.(type) {
 	case WaitingLanes:
@@ -148,7 +149,7 @@ func (r *relay) work(message any) {
 		r.sent(m)
 		r.step(m.lane)
 	case *pause:
-		if m.lane.pause == m { // else it was ended before
+		if m.lane.pause == m { // otherwise the pause was ended earlier
 			m.lane.endPause()
 			r.step(m.lane)
 		}
@@ -167,8 +168,8 @@ func (r *relay) work(message any) {
 	}
 }
 
-// taken counts off a piece of work from the activation, after the lanes that it made
-// busy were counted in. What a stopped relay has left undone stays counted.
+// taken removes a message of the activation from Counts.Relaying. It must be called after the lanes that the
+// message made busy have been counted. Work that a stopped relay leaves undone stays counted.
 func (r *relay) taken() {
 	if !r.stopped() {
 		r.Counts.Relaying.Add(-1)
@@ -177,10 +178,10 @@ func (r *relay) taken() {
 
 func (r *relay) attr() slog.Attr { return slog.String("entity", r.Ref.String()) }
 
-// stopped may be called from any goroutine.
+// stopped reports whether the relay must start nothing new. It may be called from any goroutine.
 func (r *relay) stopped() bool { return r.ending.Load() || r.Leadership.Context().Err() != nil }
 
-// end has the relay end. now: without waiting for its records.
+// end begins the relay's shutdown. If now is set, the relay does not wait for its records in flight.
 func (r *relay) end(now bool) {
 	if !r.ending.Swap(true) {
 		for l := range r.lanes.Values() {
@@ -194,14 +195,14 @@ func (r *relay) end(now bool) {
 	}
 }
 
-// release takes back what refers to a lane: its timers, and what operators are told.
+// release stops a lane's timers and clears its failure state, including the error shown to operators.
 func (r *relay) release(l *Lane) {
 	l.endPause()
 	l.stopAckTimer()
 	r.resetRetries(l)
 }
 
-// lane finds a lane in memory or in the store.
+// lane returns a lane from memory, or loads it from the store.
 func (r *relay) lane(to entity.Ref) *Lane {
 	l := r.lanes.Get(to)
 	if l == nil {
@@ -212,7 +213,7 @@ func (r *relay) lane(to entity.Ref) *Lane {
 	return l
 }
 
-// read reads a lane's record, or ends the relay.
+// read reads a lane's record. If that fails, it stops the relay and returns false.
 func (r *relay) read(to entity.Ref) (laneState, bool) {
 	stored, err := r.Store.Lane(r.Ref, to)
 	if err != nil && !r.stopped() {
@@ -222,7 +223,7 @@ func (r *relay) read(to entity.Ref) (laneState, bool) {
 	return stateOf(stored), err == nil
 }
 
-// reload takes a lane's record from the store.
+// reload replaces a lane's state with its record in the store.
 func (r *relay) reload(l *Lane) {
 	if state, ok := r.read(l.to); ok {
 		r.acknowledged(l, state.acked)
@@ -230,16 +231,17 @@ func (r *relay) reload(l *Lane) {
 	}
 }
 
-// grow takes in the rows of a commit.
+// grow adds the events of a commit to their lanes.
 func (r *relay) grow(events []*recordv1.Row) {
 	for _, event := range events {
-		if l := r.lanes.Get(protoref.Entity(event.GetDestination())); l != nil && l.state.numbered >= event.GetLaneSequence() && l.quiescent() {
-			// The row was delivered already, or the lane was purged and begins again.
+		if l := r.lanes.Get(protoref.Entity(event.GetDestination())); l != nil &&
+			l.state.numbered >= event.GetLaneSequence() && l.quiescent() {
+			// Either the event has been delivered already, or the lane was purged and starts again from 1.
 			l.state, _ = r.read(l.to)
 			l.applied = l.state.acked
 		}
 	}
-	// Backwards, so that a lane is known in its whole length before it is sent.
+	// Go backwards, so that each lane's last event is known before the lane is sent.
 	for _, event := range slices.Backward(events) {
 		l := r.lane(protoref.Entity(event.GetDestination()))
 		l.state.numbered = max(l.state.numbered, event.GetLaneSequence())
@@ -247,7 +249,8 @@ func (r *relay) grow(events []*recordv1.Row) {
 	}
 }
 
-// step does what is due in a lane. It follows everything that happens to one.
+// step proposes the record and queues the delivery that are due in a lane. It must be called after every
+// change of the lane.
 func (r *relay) step(l *Lane, fresh ...*recordv1.Row) {
 	if r.stopped() {
 		return

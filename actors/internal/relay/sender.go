@@ -23,34 +23,33 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// Bounds of a batch, and of one lane's delivery in it. A larger row travels alone.
+// These limit a batch, and one lane's delivery in it. An event that is larger than a batch is sent alone.
 const (
 	MaxBatchLanes = 256
 	maxBatchBytes = 1 << 20
 	maxLaneEvents = 512
-	// smallLaneBytes is what a lane may take of memory that is scarce: while it
-	// is queued, and on a route whose unanswered rows have used up half of
-	// their budget.
+	// smallLaneBytes limits a lane's delivery when memory is scarce: while the delivery is queued, and on a
+	// route whose unanswered events have used half of its budget.
 	smallLaneBytes = 2 << 10
 )
 
 var (
 	errEventGone = errors.New("the event is no longer in the outbox")
-	ErrNoAnswer  = errors.New("the destination's node gave no answer for the lane")
+	// ErrNoAnswer is the error of a lane whose batch has ended without an answer for it.
+	ErrNoAnswer = errors.New("the destination's node gave no answer for the lane")
 )
 
-// job is the delivery of one lane's next rows. The sender has it from queue until it
-// sends it back to the relay, once; it never looks into lane.
+// job is the delivery of a lane's next events. The sender owns it from Sender.queue until it sends it back to
+// the relay, which happens once. The sender never accesses the field lane.
 type job struct {
 	relay   *relay
 	lane    *Lane
 	to      entity.Ref
 	from    uint64
-	attempt int             // 1, and one more for each failure and refusal since the lane's last success
-	events  []*recordv1.Row // nil: they are read when their batch is packed
-	// outdated is set by the relay when an operator has changed the lane. The job is no longer
-	// packed. If it has left, its answer tells how far the destination is, and counts nothing
-	// against a row.
+	attempt int             // 1 plus the failures and refusals since the lane's last success
+	events  []*recordv1.Row // if nil, the events are read when the batch is packed
+	// outdated is set by the relay when an operator has changed the lane. The job is then not packed. If it
+	// has been sent already, its answer still updates the destination's position, but counts no attempt.
 	outdated atomic.Bool
 
 	stamp     []byte
@@ -58,19 +57,19 @@ type job struct {
 	bytes     int64
 	spans     []trace.Span
 
-	last   uint64 // that was sent; 0: none
+	last   uint64 // the sequence of the last event that was sent, or 0
 	answer *nodev1.DeliverResponse
 	err    error
 }
 
-// Sender packs the deliveries of all relays of a node into batches by destination
-// shard, and sends the batches for one node together. Each lane goes back to its relay as soon as its own answer is there. It is safe
-// for concurrent use.
+// Sender packs the deliveries of all relays on a node into batches by destination shard, and sends the
+// batches for one node together. Each job returns to its relay as soon as its own answer arrives. A Sender is
+// safe for concurrent use.
 type Sender struct {
 	cfg     *config.Config
 	system  *actorsystem.System
 	ticks   atomic.Uint64   // the last part of a stamp; see stamp.go
-	bundler ports.Bundler   // nil if the transport is none
+	bundler ports.Bundler   // nil if the transport is not a Bundler
 	life    context.Context //nolint:containedctx // ends the batches in flight at close
 	cancel  context.CancelFunc
 	wg      sync.WaitGroup
@@ -80,15 +79,15 @@ type Sender struct {
 	shared map[slotKey]*sendSlot
 }
 
-// routeKey keeps apart the lanes that are likely to be slow: however many they are, the
-// others do not queue behind them.
+// routeKey identifies a route. Lanes that are likely to be slow get separate routes, so that the other lanes
+// never queue behind them.
 type routeKey struct {
 	shard   uint32
-	retry   bool // they have failed or were refused
-	outside bool // their destinations are of no kind of this program: sinks
+	retry   bool // set for lanes whose last delivery failed or was refused
+	outside bool // set for lanes to sinks, or to other kinds that this binary does not define
 }
 
-// outsideTimeouts is how many times longer than an entity a sink is waited for.
+// outsideTimeouts is the factor by which the timeout of a batch to sinks exceeds Config.SendTimeout.
 const outsideTimeouts = 4
 
 // unanswered counts deliveries in flight.
@@ -97,24 +96,24 @@ type unanswered struct {
 	bytes int64
 }
 
-// route is what is sent to one shard. It takes half of the capacity that the
-// shard has for deliveries, and a quarter of an entity's.
+// route holds the deliveries to one shard. It uses at most half of the shard's capacity for deliveries, and a
+// quarter of each entity's.
 type route struct {
 	unanswered
 	key        routeKey
-	timeout    time.Duration             // of a batch
-	recipients map[entity.Ref]*recipient // those with jobs, queued or in flight
-	ready      []*recipient              // those with queued jobs and room; they take turns
-	open       int                       // batches in flight
-	planned    bool                      // from when it joins a departure until its batch is packed
-	alone      sendSlot                  // for batches that share no call
+	timeout    time.Duration             // for one batch
+	recipients map[entity.Ref]*recipient // the recipients that have jobs queued or in flight
+	ready      []*recipient              // the recipients that can send a queued job, in round-robin order
+	open       int                       // number of batches in flight
+	planned    bool                      // set from when the route joins a send slot until its batch is packed
+	alone      sendSlot                  // the slot for batches that share their call with no other route
 }
 
-// recipient is what is sent to one entity.
+// recipient holds the deliveries to one entity.
 type recipient struct {
 	unanswered
 	jobs  []*job
-	ready bool // it stands in route.ready, or a job of it is being packed
+	ready bool // set while it is in route.ready, or while one of its jobs is being packed
 }
 
 // NewSender returns the sender of a runtime. Stop it with Close.
@@ -127,7 +126,7 @@ func NewSender(cfg *config.Config, system *actorsystem.System) *Sender {
 	}
 }
 
-// queue has a job travel with one of the next batches to its shard.
+// queue adds a job to the route of its destination's shard.
 func (s *Sender) queue(j *job) {
 	key := routeKey{retry: j.attempt > 1, outside: s.cfg.Registry.Kind(j.to.Kind) == nil}
 	key.shard = s.cfg.ShardOf(j.to)
@@ -150,30 +149,32 @@ func (s *Sender) queue(j *job) {
 	s.offer(r, j.recipient)
 }
 
-// offer has a recipient take its turn if it may. The caller holds mu.
+// offer adds a recipient to the route's ready list if it has jobs and capacity. The caller holds mu.
 func (s *Sender) offer(r *route, t *recipient) {
-	if limits := &s.cfg.Limits; !t.ready && len(t.jobs) > 0 && 4*t.lanes < limits.EntityCalls && 4*t.bytes < limits.EntityBytes {
+	if limits := &s.cfg.Limits; !t.ready && len(t.jobs) > 0 && 4*t.lanes < limits.EntityCalls &&
+		4*t.bytes < limits.EntityBytes {
 		t.ready = true
 		r.ready = append(r.ready, t)
 	}
 	s.plan(r)
 }
 
-// sendable reports whether a route has a job that may go. The caller holds mu.
+// sendable reports whether a route has a job and the capacity to send it. The caller holds mu.
 func (s *Sender) sendable(r *route) bool {
 	limits := &s.cfg.Limits
 	return len(r.ready) > 0 && 2*r.lanes < limits.ShardCalls && 2*r.bytes < limits.ShardBytes && s.life.Err() == nil
 }
 
-// batch is one batch of a route.
+// batch holds the jobs of one route that are sent together.
 type batch struct {
 	route  *route
-	jobs   []*job // those that have an answer are nil
+	jobs   []*job // a job is set to nil when it has its answer
 	events int
 	bytes  int64
 }
 
-// pack takes the jobs of one batch and reads their rows. The caller holds mu.
+// pack takes the jobs for one batch from a route, and reads their events. The caller holds mu, which pack
+// releases during each read.
 func (s *Sender) pack(r *route) *batch {
 	p := &batch{route: r}
 	for len(p.jobs) < MaxBatchLanes && p.bytes < maxBatchBytes && s.sendable(r) {
@@ -194,7 +195,7 @@ func (s *Sender) pack(r *route) *batch {
 			p.events += len(j.events)
 			if p.bytes <= maxBatchBytes {
 				p.jobs = append(p.jobs, j)
-			} else { // together they might be too large for a message
+			} else { // send this job alone, because the batch could exceed the size of a message
 				r.open++
 				s.wg.Go(func() { s.send("", &batch{route: r, jobs: []*job{j}}) })
 			}
@@ -206,27 +207,27 @@ func (s *Sender) pack(r *route) *batch {
 	return p
 }
 
-// read fetches a job's rows, all of one epoch.
+// read loads a job's events, unless it has them already, and keeps only those of the first event's epoch.
 func (j *job) read(bytes int) error {
-	j.stamp = stampOf(j.relay.Leadership, j.relay.sender.ticks.Load()) // first: while the relay still runs
+	j.stamp = stampOf(j.relay.Leadership, j.relay.sender.ticks.Load()) // taken first, while the relay is still running
 	if j.relay.stopped() {
 		return context.Canceled
 	}
 	if j.events == nil {
 		limit := maxLaneEvents
 		if j.attempt > 1 {
-			limit = 1 // a probe: what is sent in vain should be little
+			limit = 1 // send only one event, because a retry is likely to fail again
 		}
 		events, err := j.relay.Store.Rows(j.relay.Ref, j.to, j.from, limit, bytes)
 		if err != nil {
-			return fmt.Errorf("read rows: %w", err)
+			return fmt.Errorf("read events: %w", err)
 		}
 		if len(events) == 0 || events[0].GetLaneSequence() != j.from {
 			return errEventGone
 		}
 		j.events = events
 	}
-	if j.outdated.Load() { // after the reading, so that no row younger than a pause leaves
+	if j.outdated.Load() { // checked after the read, so that no event emitted after a pause is sent
 		return context.Canceled
 	}
 	for i, event := range j.events {
@@ -239,8 +240,8 @@ func (j *job) read(bytes int) error {
 	return nil
 }
 
-// send sends batches in one call, to the given node if there are several, and finishes each
-// of their jobs.
+// send delivers batches in one call, and finishes each of their jobs. node is used only if there are several
+// batches.
 func (s *Sender) send(node string, batches ...*batch) {
 	if err := fault.Point(fault.BeforeSend); err != nil {
 		for _, p := range batches {
@@ -265,12 +266,13 @@ func (s *Sender) send(node string, batches ...*batch) {
 		s.bundler.DeliverBundle(ctx, node, requests, answered, func(batch int, err error) { s.end(batches[batch], err) })
 		return
 	}
-	s.end(batches[0], s.cfg.Courier.DeliverBatch(ctx, requests[0], func(lane int, answer *nodev1.DeliverResponse, err error) {
-		answered(0, lane, answer, err)
-	}))
+	s.end(batches[0], s.cfg.Courier.DeliverBatch(ctx, requests[0],
+		func(lane int, answer *nodev1.DeliverResponse, err error) {
+			answered(0, lane, answer, err)
+		}))
 }
 
-// end finishes the jobs of a batch that got no answer.
+// end fails the jobs of a batch that have not been answered, and closes the batch.
 func (s *Sender) end(p *batch, err error) {
 	for _, j := range p.jobs {
 		switch {
@@ -284,11 +286,11 @@ func (s *Sender) end(p *batch, err error) {
 	p.route.open--
 }
 
-// request puts the jobs of a batch in order, and makes its message.
+// request sorts the jobs of a batch and builds its request.
 func (s *Sender) request(p *batch) *nodev1.DeliverBatchRequest {
 	jobs := p.jobs
-	// Lanes to one entity stand together, and so share its record. Their order does not
-	// depend on which relay ran first, so that a simulation repeats.
+	// Make the lanes to one entity adjacent, so that they share a log record there. The order does not depend
+	// on which relay ran first, which keeps simulations repeatable.
 	slices.SortFunc(jobs, func(a, b *job) int {
 		if a.recipient != b.recipient {
 			return CompareRefs(&a.to, &b.to)
@@ -304,6 +306,7 @@ func (s *Sender) request(p *batch) *nodev1.DeliverBatchRequest {
 	return req
 }
 
+// CompareRefs orders entities by id, kind and tenant.
 func CompareRefs(a, b *entity.Ref) int {
 	if byID := cmp.Compare(a.ID, b.ID); byID != 0 {
 		return byID
@@ -311,7 +314,7 @@ func CompareRefs(a, b *entity.Ref) int {
 	return cmp.Or(cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Tenant, b.Tenant))
 }
 
-// finish frees a job's capacity and hands it back to its relay.
+// finish releases a job's capacity and returns the job to its relay.
 func (s *Sender) finish(r *route, j *job, answer *nodev1.DeliverResponse, err error) {
 	j.err = err
 	if err == nil {
@@ -331,7 +334,7 @@ func (s *Sender) finish(r *route, j *job, answer *nodev1.DeliverResponse, err er
 	}
 }
 
-// Close drops what is queued, breaks off what is in flight, and waits for it.
+// Close drops the queued jobs, cancels the batches in flight, and waits for them to end.
 func (s *Sender) Close() {
 	s.mu.Lock()
 	s.cancel()

@@ -7,30 +7,31 @@ import (
 	"writ/internal/format"
 )
 
-// The pace of batches.
+// These constants pace the batches.
 const (
-	// batchDelay is the minimum time that a row waits. It leaves the CPUs free
-	// for the callers that have just been answered.
+	// batchDelay is the minimum time that an event waits. It leaves the CPUs free for the callers that have
+	// just been answered.
 	batchDelay = time.Millisecond
-	// Between two batches lies rowInterval for each row of the first, within these bounds.
-	// Rows that travel together share a call, a record and a sync, which they would
-	// otherwise take from commands. Few rows gain little by waiting, a backlog nothing.
+	// The interval between two batches is eventInterval for each event in the first one, limited by
+	// minInterval and maxInterval. Events that travel together share a call, a record and a sync, which
+	// leaves more capacity for commands. Waiting gains little if there are few events, and nothing if there
+	// is a backlog.
 	minInterval   = 4 * time.Millisecond
 	maxInterval   = 12 * time.Millisecond
 	eventInterval = time.Millisecond
-	// Every open batch of a route beyond batchesOpen adds batchSlowdown to the interval. A batch is
-	// open until its slowest lane is answered, so a fixed bound would let lanes that hang
-	// stop all others; with none they would use up the streams of a connection.
+	// Each open batch of a route beyond maxOpenBatches adds batchSlowdown to the interval. A batch is open
+	// until its slowest lane is answered. With a hard limit, lanes that hang would block all others; with no
+	// limit, they would use up the streams of a connection.
 	maxOpenBatches = 32
 	batchSlowdown  = 500 * time.Microsecond
 )
 
-// sendSlot is the next call for the routes that share it. It is guarded by sender.mu.
+// sendSlot schedules the next call for the routes that share it. It is guarded by Sender.mu.
 type sendSlot struct {
-	node   string // that leads their shards; "" for the departure of a single route
+	node   string // the leader of the routes' shards, or "" in the slot of a single route
 	routes []*route
-	next   time.Time   // the earliest for it
-	timer  *time.Timer // not nil from when it is planned until its batches are packed
+	next   time.Time   // the earliest time for the next call
+	timer  *time.Timer // set from when the call is scheduled until its batches are packed
 }
 
 // slotKey is a routeKey with a node in place of the shard.
@@ -39,7 +40,7 @@ type slotKey struct {
 	retry, outside bool
 }
 
-// plan has a route send a batch with its next departure. The caller holds mu.
+// plan adds a route that has something to send to its send slot, and schedules the slot. The caller holds mu.
 func (s *Sender) plan(r *route) {
 	if r.planned || !s.sendable(r) {
 		return
@@ -49,8 +50,9 @@ func (s *Sender) plan(r *route) {
 	s.schedule(d, time.Duration(max(0, r.open-maxOpenBatches))*batchSlowdown)
 }
 
-// slotOf is that of the shard's leader, if it is known and takes bundles. A route whose
-// batches hang leaves alone, so that its slowdown holds up no other.
+// slotOf returns the send slot for a route. That is the shared slot of the shard's leader, if the leader is
+// known and accepts bundles. A route with many open batches uses its own slot, so that its slowdown delays no
+// other route.
 func (s *Sender) slotOf(r *route) *sendSlot {
 	if s.bundler == nil || r.open > maxOpenBatches || s.cfg.Format() < format.Bundles {
 		return &r.alone
@@ -82,12 +84,12 @@ func (s *Sender) cancelSlot(d *sendSlot) {
 	}
 }
 
-// fill packs a batch of each route, and plans the next departure.
+// fill packs a batch for each route of a slot, and schedules the slot's next call.
 func (s *Sender) fill(d *sendSlot) (batches []*batch) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	routes, events, backlog := d.routes, 0, false
-	d.routes = nil // pack unlocks: routes that come meanwhile take the next departure
+	d.routes = nil // pack releases the lock, and routes that join meanwhile take the next call
 	for _, r := range routes {
 		p := s.pack(r)
 		events, backlog = max(events, p.events), backlog || p.events >= MaxBatchLanes || p.bytes >= maxBatchBytes/2
@@ -127,7 +129,7 @@ func (s *Sender) dispatch(node string, batches []*batch) {
 	}
 }
 
-// Tidy forgets idle routes and departures: their shards may have split, and their nodes left.
+// Tidy removes idle routes and send slots, because their shards may have split and their nodes may have left.
 func (s *Sender) Tidy(now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

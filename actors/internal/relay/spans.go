@@ -11,7 +11,8 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// sendSpans are those of one delivery, by row; nil if no row's trace is sampled.
+// sendSpans starts a span for each traced event of a delivery, at the event's index. It returns nil if no
+// event is traced.
 func (s *Sender) sendSpans(j *job, events []*recordv1.Row) []trace.Span {
 	if s.cfg.Tracer == nil {
 		return nil
@@ -21,7 +22,8 @@ func (s *Sender) sendSpans(j *job, events []*recordv1.Row) []trace.Span {
 		if event.GetTrace() == "" {
 			continue
 		}
-		span := s.cfg.Tracer.Follow(event.GetTrace(), trace.Send, append(append(spanattr.Entity("writ.destination", protoref.Entity(event.GetDestination())), spanattr.Event(event)...),
+		span := s.cfg.Tracer.Follow(event.GetTrace(), trace.Send, append(append(spanattr.Entity("writ.destination",
+			protoref.Entity(event.GetDestination())), spanattr.Event(event)...),
 			slog.Int("writ.attempt", j.attempt), slog.Int("writ.rows", len(events)))...)
 		if span == nil {
 			continue

@@ -7,9 +7,8 @@ import (
 	"writ/internal/util/truncate"
 )
 
-// TransientErrors say what lanes of a shard wait for, for operators: a transient error costs
-// no attempt, and no record in the log tells of it. Only lanes that a relay in memory
-// tries in vain are in it.
+// TransientErrors holds the latest transient error of each lane of a shard that a running relay is retrying.
+// Operators need it because transient errors are not recorded in the log. It is safe for concurrent use.
 type TransientErrors struct {
 	mu sync.Mutex
 	by map[laneKey]transientError
@@ -17,7 +16,8 @@ type TransientErrors struct {
 
 type laneKey struct{ source, destination entity.Ref }
 
-// transientError has the relay that said so: one that ends late takes back only its own.
+// transientError is the latest error of one lane. It names the relay that reported it, so that a relay that
+// stops late cannot remove its successor's error.
 type transientError struct {
 	relay  *relay
 	text   string

@@ -7,7 +7,7 @@ import (
 	"maps"
 )
 
-// Queue is a queue. It must not be copied after its first use.
+// Queue is a FIFO queue that holds two items inline. It must not be copied after its first use.
 type Queue[T any] struct {
 	items  []T
 	front  int
@@ -17,8 +17,10 @@ type Queue[T any] struct {
 // maxKeptCapacity is the capacity above which an empty queue gives its memory back.
 const maxKeptCapacity = 256
 
+// Len returns the number of items.
 func (q *Queue[T]) Len() int { return len(q.items) - q.front }
 
+// Push appends an item.
 func (q *Queue[T]) Push(item T) {
 	switch {
 	case q.items == nil:
@@ -35,7 +37,7 @@ func (q *Queue[T]) Push(item T) {
 	}
 }
 
-// Pop takes the oldest item of a queue that is not empty.
+// Pop removes and returns the oldest item. The queue must not be empty.
 func (q *Queue[T]) Pop() T {
 	var zero T
 	item := q.items[q.front]
@@ -58,6 +60,7 @@ type Map[K comparable, V any] struct {
 	rest  map[K]V
 }
 
+// Lookup returns the value of a key, and whether the key is present.
 func (m *Map[K, V]) Lookup(key K) (V, bool) {
 	if m.used && m.key == key {
 		return m.value, true
@@ -66,12 +69,13 @@ func (m *Map[K, V]) Lookup(key K) (V, bool) {
 	return value, ok
 }
 
-// Get returns the zero value for a key that is absent.
+// Get returns the value of a key, or the zero value if the key is absent.
 func (m *Map[K, V]) Get(key K) V {
 	value, _ := m.Lookup(key)
 	return value
 }
 
+// Set adds or replaces a pair.
 func (m *Map[K, V]) Set(key K, value V) {
 	if _, inRest := m.rest[key]; !inRest && (!m.used || m.key == key) {
 		m.key, m.value, m.used = key, value, true
@@ -83,6 +87,7 @@ func (m *Map[K, V]) Set(key K, value V) {
 	m.rest[key] = value
 }
 
+// Delete removes a key, if it is present.
 func (m *Map[K, V]) Delete(key K) {
 	if m.used && m.key == key {
 		*m = Map[K, V]{rest: m.rest}
@@ -94,6 +99,7 @@ func (m *Map[K, V]) Delete(key K) {
 // Clear empties the map and releases its memory.
 func (m *Map[K, V]) Clear() { *m = Map[K, V]{} }
 
+// Len returns the number of pairs.
 func (m *Map[K, V]) Len() int {
 	if m.used {
 		return len(m.rest) + 1
@@ -101,7 +107,7 @@ func (m *Map[K, V]) Len() int {
 	return len(m.rest)
 }
 
-// Values yields in no particular order. Pairs may be deleted meanwhile.
+// Values yields the values in no particular order. The caller may delete pairs during the iteration.
 func (m *Map[K, V]) Values() iter.Seq[V] {
 	return func(yield func(V) bool) {
 		if !m.used || yield(m.value) {
@@ -110,14 +116,14 @@ func (m *Map[K, V]) Values() iter.Seq[V] {
 	}
 }
 
-// Shift takes the first of a queue.
+// Shift removes and returns the first element of a slice that is used as a queue.
 func Shift[T any](queue *[]T) T {
 	q := *queue
 	first := q[0]
 	clear(q[:1])
 	*queue = q[1:]
 	if len(q) == 1 {
-		*queue = q[:0] // keeps its room
+		*queue = q[:0] // keep the capacity
 	}
 	return first
 }

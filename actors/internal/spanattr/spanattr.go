@@ -11,26 +11,29 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// The spans of this package. All are nil if tracing is off or the trace is not
-// sampled, and then nothing is allocated for them.
+// The runtime's spans are nil if tracing is off or the trace is not sampled, and nothing is allocated for
+// them in that case.
 //
-// A row holds the traceparent of the decision that emitted it. Sends and the
-// event's handling follow that, not each other: so a row that is sent again, by
-// whatever leader, is seen in the trace of its command.
+// An event stores the traceparent of the decision that emitted it. The spans for sending and for handling the
+// event are both children of that decision. An event that is sent again, even by another leader, therefore
+// appears in the trace of its command.
 
+// Entity returns the attributes that identify an entity, with names that start with prefix.
 func Entity(prefix string, ref entity.Ref) []slog.Attr {
 	return []slog.Attr{
 		slog.String(prefix+".tenant", ref.Tenant), slog.String(prefix+".kind", ref.Kind), slog.String(prefix+".id", ref.ID),
 	}
 }
 
+// Event returns the attributes that identify an event.
 func Event(event *recordv1.Row) []slog.Attr {
 	return append(Entity("writ.source", protoref.Entity(event.GetSource())),
 		slog.String("writ.event", event.GetEvent().GetType()), slog.Uint64("writ.sequence", event.GetSequence()),
 		slog.Uint64("writ.lane_sequence", event.GetLaneSequence()), slog.Uint64("writ.hops", uint64(event.GetHops())))
 }
 
-// RefusedError is a refusal for a span, without the text of a handler that failed.
+// RefusedError converts a refusal into the error of a span. It omits the text of a failed handler, which may
+// be confidential.
 func RefusedError(refusal *nodev1.Refusal) error {
 	if refusal.GetKind() == nodev1.Refusal_PANICKED {
 		return errors.New(refusal.GetKind().String() + ": see the lane's reason")

@@ -16,17 +16,16 @@ const (
 )
 
 const (
-	// LateAfter is how long a timer is overdue before that is a problem.
+	// LateAfter is how long a timer must be overdue to count as late.
 	LateAfter = time.Minute
-	// aheadAfter is how far in the future a timer must have been set before that is a problem.
+	// aheadAfter is how far in the future a timer's SetAt must lie for the timer to count as ahead.
 	aheadAfter = time.Minute
 	// RejectedPrefix begins the stored reason of a timer whose command was rejected. It is part of the
 	// storage format and must never change.
 	RejectedPrefix = "rejected: "
 )
 
-// Problem classifies a timer that needs attention, and is empty for any other. now is in
-// Unix nanoseconds.
+// Problem classifies a timer that needs attention, and returns "" for any other. now is in Unix nanoseconds.
 func Problem(timer *recordv1.Timer, now int64) string {
 	switch {
 	case timer.GetNext() == 0:

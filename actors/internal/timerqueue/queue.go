@@ -15,13 +15,14 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// Firing is a timer whose time has come.
+// Firing is the work of a call that fires a timer, provided that the timer's Set is unchanged.
 type Firing struct {
 	Name string
 	Set  uint64
 }
 
-// EarliestFiring is when a timer may be tried in a term.
+// EarliestFiring returns the earliest time at which a timer may fire in a term. A timer that was set in
+// another term waits for skew longer.
 func EarliestFiring(timer *recordv1.Timer, term uint64, skew time.Duration) int64 {
 	if timer.GetTerm() == term {
 		return timer.GetNext()
@@ -30,45 +31,47 @@ func EarliestFiring(timer *recordv1.Timer, term uint64, skew time.Duration) int6
 }
 
 const (
-	// maxFiring bounds the timers of a shard that fire at once.
+	// maxFiring limits the number of a shard's timers that fire at once.
 	maxFiring = 256
 	// timerPage is the number of timers read at once.
 	timerPage = 128
-	// retryTimer is the time before a timer that could not be tried is tried again.
+	// retryTimer is the delay before a refused firing, or a pass that could not start, is tried again.
 	retryTimer = time.Second
-	// slowTimers is how long a pass waits for room before it goes on without those
-	// who take it up.
+	// slowTimers is how long a pass waits for firing timers to finish before it sets the slowest entity
+	// aside.
 	slowTimers = time.Second
 )
 
-// Queue is the shard actor's side of durable timers. It knows when the next one is due,
-// from the store after a new leadership and from commits afterwards, and asks the store
-// only then: without timers it does nothing at all. A pass goes over all timers
-// that are due, in order of their time; those that fire already are passed over,
-// and looked at again when they are done.
+// Queue finds the due timers of one shard during one term. Its methods must be called by the shard actor.
+//
+// The queue learns the next due time from the store at the start of the term, and from commits afterwards. It
+// reads the store only when a timer is due, so a shard without timers costs nothing. A pass visits all due
+// timers in order of their time. It skips those that are still firing, and checks them again when they have
+// finished.
 type Queue struct {
 	Shard
 	cfg    *config.Config
 	system *actorsystem.System
 
-	next         int64 // wall clock, nanoseconds; 0: none known
-	lastNow      int64 // what the clock said last
+	next         int64 // wall-clock time of the next pass in Unix nanoseconds, or 0 if none is planned
+	lastNow      int64 // the previous reading of the clock
 	wake         *time.Timer
 	passing      bool
 	reading      bool
-	stalled      bool      // the pass waits for room
-	since        time.Time // it has waited since then
-	again        bool      // another pass is due
+	stalled      bool      // set while the pass waits for firing timers to finish
+	since        time.Time // when the pass stalled
+	again        bool      // set if another pass must follow this one
 	position     string
-	earliestLeft int64 // earliest time that the pass has left over
-	// firing: true if a pass has met the timer again meanwhile. It may have been
-	// moved, or set again, and its time is then known to nobody else.
+	earliestLeft int64 // the earliest due time among the timers that the pass has not fired
+	// firing holds the timers that are firing. The value is true if a pass has skipped the timer meanwhile.
+	// It may have been moved or set again, so another pass must follow.
 	firing map[timerID]bool
-	// fires: how many of an entity's timers are firing. slow: entities whose timers
-	// take up the room and do not get on; true if a pass has passed over one.
+	// fires counts the firing timers of each entity. slow holds the entities that relieve has set aside. Its
+	// value is true if a pass has skipped one of the entity's timers.
 	fires map[entity.Ref]int
 	slow  map[entity.Ref]bool
-	// uncompared are schedules whose timers may not be what this program declares.
+	// uncompared holds the schedules whose timers have not been compared with their declarations in this
+	// term.
 	uncompared map[timerID]struct{}
 }
 
@@ -176,7 +179,7 @@ func (t *Queue) tell(message Message) { t.system.Send(t.Actor, message) }
 
 func (t *Queue) attr() slog.Attr { return slog.Uint64("shard", uint64(t.Number)) }
 
-// arm sees to it that a pass begins at a time.
+// arm ensures that a pass starts no later than the given time.
 func (t *Queue) arm(at int64) {
 	if at == 0 || (t.next != 0 && t.next <= at) {
 		return
@@ -188,10 +191,9 @@ func (t *Queue) arm(at int64) {
 	t.wake = time.AfterFunc(time.Unix(0, at).Sub(t.cfg.Clock()), func() { t.tell(&timerDue{inTerm{t.Leadership}}) })
 }
 
-// checkDue begins a pass if its time has come. It is called with every tick as well,
-// since clocks can be set. If the clock was set back, what is to be tried again
-// would wait for a time that is far away now, and only the store knows what else is
-// due.
+// checkDue starts a pass if a timer is due. It also runs at every tick, because the clock can jump. If the
+// clock has gone back, it starts a pass at once, because the planned time may now be far away and only the
+// store knows what is due.
 func (t *Queue) checkDue() {
 	now := t.cfg.Clock().UnixNano()
 	back := now < t.lastNow
@@ -216,21 +218,22 @@ func (t *Queue) pass() {
 	t.read()
 }
 
-// read reads on in a goroutine of its own.
+// read reads the next page of due timers in a separate goroutine.
 func (t *Queue) read() {
 	t.reading, t.stalled = true, false
 	after, until := t.position, t.cfg.Clock().UnixNano()
 	t.system.Go(func() {
 		page := &timerRead{inTerm: inTerm{t.Leadership}}
-		page.next, page.err = t.Store.DueTimers(after, until, timerPage, func(position string, ref entity.Ref, name string, timer *recordv1.Timer) {
-			page.position, timer.Message = position, nil // the entity reads it when its turn comes: a page of them can be large
-			page.due = append(page.due, dueTimer{timerID{ref, name}, timer})
-		})
+		page.next, page.err = t.Store.DueTimers(after, until, timerPage,
+			func(position string, ref entity.Ref, name string, timer *recordv1.Timer) {
+				page.position, timer.Message = position, nil // drop the message to save memory; the entity reads it again
+				page.due = append(page.due, dueTimer{timerID{ref, name}, timer})
+			})
 		t.tell(page)
 	})
 }
 
-// timersRead fires what was read and goes on with the pass.
+// timersRead fires a page of timers and continues the pass.
 func (t *Queue) timersRead(p *timerRead, route func(*admission.Call)) {
 	t.reading = false
 	if p.err != nil {
@@ -252,7 +255,7 @@ func (t *Queue) timersRead(p *timerRead, route func(*admission.Call)) {
 	t.readOn()
 }
 
-// readOn reads on if there is room.
+// readOn reads the next page, or stalls the pass if too many timers are firing.
 func (t *Queue) readOn() {
 	room := maxFiring - timerPage - len(t.firing)
 	for ref := range t.slow {
@@ -266,37 +269,37 @@ func (t *Queue) readOn() {
 	t.since = time.Now()
 }
 
-// relieve is called with every tick. If the pass has waited for room for long, the
-// entity that takes up most of it is slow: its timers no longer count, and those
-// that are not firing yet are passed over until the others have fired. Else one
-// handler that does not return would stop all timers of the shard.
+// relieve unblocks a pass that has been stalled for slowTimers. It marks the entity with the most firing
+// timers as slow. That entity's timers then stop counting against maxFiring, and its other timers are skipped
+// until the firing ones have finished. Otherwise one hanging handler would block all timers of the shard.
 func (t *Queue) relieve(now time.Time) {
 	if !t.passing || !t.stalled || t.reading || now.Sub(t.since) < slowTimers {
 		return
 	}
 	var slowest entity.Ref
-	limit := 0
+	count := 0
 	for ref, n := range t.fires {
-		if _, known := t.slow[ref]; !known && (n > limit || n == limit && ref.String() < slowest.String()) {
-			slowest, limit = ref, n
+		if _, known := t.slow[ref]; !known && (n > count || n == count && ref.String() < slowest.String()) {
+			slowest, count = ref, n
 		}
 	}
-	if limit == 0 {
+	if count == 0 {
 		return
 	}
 	t.slow[slowest] = false
-	t.cfg.Logger.Warn("an entity's timers take long: the others of the shard no longer wait for them", t.attr(), slog.String("entity", slowest.String()), slog.Int("firing", limit))
+	t.cfg.Logger.Warn("an entity's timers are slow, so the shard's other timers stop waiting for them", t.attr(),
+		slog.String("entity", slowest.String()), slog.Int("firing", count))
 	t.readOn()
 }
 
-// remember notes a time at which something is left to do.
+// remember records a time at which another pass will be needed.
 func (t *Queue) remember(at int64) {
 	if at != 0 && (t.earliestLeft == 0 || at < t.earliestLeft) {
 		t.earliestLeft = at
 	}
 }
 
-// conclude ends a pass.
+// conclude ends a pass and schedules the next one.
 func (t *Queue) conclude() {
 	t.passing = false
 	t.arm(t.earliestLeft)
@@ -305,7 +308,7 @@ func (t *Queue) conclude() {
 	}
 }
 
-// fire has a timer's entity do what it says.
+// fire sends a due timer to its entity, unless the timer is already firing or must wait.
 func (t *Queue) fire(due dueTimer, route func(*admission.Call)) {
 	if _, fires := t.firing[due.timerID]; fires {
 		t.firing[due.timerID] = true
@@ -328,7 +331,7 @@ func (t *Queue) fire(due dueTimer, route func(*admission.Call)) {
 	})
 }
 
-// timerDone takes note of a timer that was done, or could not be.
+// timerDone handles the result of an attempt to fire a timer.
 func (t *Queue) timerDone(m *timerDone) {
 	met := t.firing[m.id]
 	delete(t.firing, m.id)
@@ -355,7 +358,7 @@ func (t *Queue) timerDone(m *timerDone) {
 	}
 }
 
-// schedules are those of all kinds and shards.
+// schedules returns the declared schedules of all kinds, whichever shard they belong to.
 func schedules(registry *entity.Registry) map[timerID]struct{} {
 	all := map[timerID]struct{}{}
 	for def := range registry.All() {
@@ -366,7 +369,8 @@ func schedules(registry *entity.Registry) map[timerID]struct{} {
 	return all
 }
 
-// compareSchedules fires the schedules that were not compared in this term.
+// compareSchedules asks the entities of this shard's schedules to compare their timers with the declarations,
+// unless they have done so in this term.
 func (t *Queue) compareSchedules(route func(*admission.Call)) {
 	for id := range t.uncompared {
 		switch owns, known := t.cfg.Owns(t.Number, id.ref); {
