@@ -228,6 +228,7 @@ linters:
             $gostd, writ/actors/entity$, writ/internal/api/dial$, writ/internal/api/mux$, writ/proto/writ/v1$,
             writ/sharding$, github.com/cenkalti/backoff/v5, google.golang.org/genproto/googleapis/rpc,
             google.golang.org/grpc, google.golang.org/protobuf,
+            writ/internal/util/pause$,
           ]
         api: # Authorization and routing, without knowledge of storage, gossip or the runtime.
           list-mode: lax

@@ -16,8 +16,8 @@ type Certificates struct {
 	ClientKey  Secret `json:"client_key" format:"4"`
 }
 
-// ValidateTLS checks how the settings go together. secure says whether the connection uses TLS,
-// and enable how to turn that on.
+// ValidateTLS checks that the settings are consistent. secure says whether the connection uses TLS, and
+// enable tells the user how to turn it on.
 func (c Certificates) ValidateTLS(secure bool, enable string) error {
 	switch {
 	case (c.ClientCert == "") != (c.ClientKey == ""):
@@ -28,7 +28,7 @@ func (c Certificates) ValidateTLS(secure bool, enable string) error {
 	return nil
 }
 
-// SecretNames is [Names] of the certificates and of more secrets.
+// SecretNames returns the [Names] of the certificates and of the additional secrets.
 func (c Certificates) SecretNames(more ...Secret) []string {
 	return Names(append(more, c.CA, c.ClientCert, c.ClientKey)...)
 }

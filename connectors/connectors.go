@@ -84,7 +84,7 @@ type Promise struct {
 // in every attempt.
 type Event struct {
 	ID                   string // a UUID in its usual form
-	Cluster              string // tells a cluster from an earlier one, whose lanes had the same names
+	Cluster              string // distinguishes this cluster from an earlier one with the same lane names
 	Tenant               string
 	Sink, Key            string // the kind and the id that the event was emitted to
 	SourceKind, SourceID string // the emitter
@@ -97,7 +97,7 @@ type Event struct {
 	// Method, Path and Headers are set only if the event is a Request.
 	Method, Path string
 	Headers      map[string]string
-	TraceParent  string // of W3C Trace Context, or empty
+	TraceParent  string // the W3C traceparent, or empty
 	// InDoubt is set if an earlier attempt may have taken effect. It is reliable only if the
 	// promise has OpenMark.
 	InDoubt bool
@@ -105,8 +105,8 @@ type Event struct {
 	// the same when a restored cluster emits the event again. It is printable ASCII of at most 255
 	// bytes, and empty for events from before format 4.
 	IdempotencyKey string
-	// Lineage is shared by all clusters that were restored from one another. Among them, the one
-	// with the highest SenderEpoch has replaced the others. A cluster that began empty has 0.
+	// Lineage is shared by all clusters that were restored from one another. Among them, the one with the
+	// highest SenderEpoch has replaced the others. SenderEpoch is 0 for a cluster that was never restored.
 	Lineage     string
 	SenderEpoch uint64
 }
@@ -119,7 +119,7 @@ type Outcome int
 const (
 	Unknown  Outcome = iota // it may have taken effect
 	Taken                   // it took effect
-	Replayed                // the receiver knew it already, and did not act again
+	Replayed                // the receiver already had the event, and did not act again
 	Refused                 // the receiver, or the connector, will not take this event
 	Trouble                 // this attempt surely had no effect; a later one may succeed
 )
@@ -131,7 +131,7 @@ func (o Outcome) String() string {
 // Done reports whether the receiver has the event.
 func (o Outcome) Done() bool { return o == Taken || o == Replayed }
 
-// Result is an outcome with what the receiver said. It holds no secret.
+// Result is the outcome of an attempt, with the receiver's response. It contains no secret.
 type Result struct {
 	Outcome Outcome
 	// Reason is for an operator, and empty if the outcome is Done.
@@ -157,7 +157,7 @@ type Result struct {
 // taken effect must not fail because its response is too large.
 const AnswerMax = 256 << 10
 
-// Answer is what a receiver replied.
+// Answer is a receiver's response.
 type Answer struct {
 	Status   int
 	Headers  map[string]string // names in lower case

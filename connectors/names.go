@@ -22,7 +22,7 @@ func Escape(text, keep string) string {
 	return string(escaped)
 }
 
-// Source names the emitter as tenant/kind/id, each part escaped.
+// Source returns the emitter as tenant/kind/id, with each part escaped.
 func (e *Event) Source() string {
 	return Escape(e.Tenant, ".") + "/" + Escape(e.SourceKind, ".") + "/" + Escape(e.SourceID, ".")
 }
@@ -39,7 +39,7 @@ func (e *Event) Position() string { return fmt.Sprintf("%010d-%020d", e.Epoch, e
 // IsRequest reports whether the emitter wrote the body itself, which then need not be JSON.
 func (e *Event) IsRequest() bool { return e.Type == "writ.sink.v1.Request" }
 
-// KeyHeader carries the idempotency key to receivers that get the id as well.
+// KeyHeader is the header that carries the idempotency key to receivers that also get the event's id.
 const KeyHeader = "writ-idempotency-key"
 
 // Fence returns the name under which a receiver stores the highest SenderEpoch
@@ -49,14 +49,14 @@ func (e *Event) Fence() (name, epoch string) {
 	return "fence/" + Escape(e.Lineage, "."), fmt.Sprintf("%020d", e.SenderEpoch)
 }
 
-// Replaced is the result for an event that a receiver has refused because of its [Event.Fence].
+// Replaced returns the result for an event that a receiver has refused because of its [Event.Fence].
 func (e *Event) Replaced() Result {
 	name, _ := e.Fence()
 	return Trouble.Because("this cluster was replaced: the receiver has had events from a cluster that was restored later. Stop this cluster, or remove %s at the receiver if the other one was abandoned", name)
 }
 
-// Metadata yields the headers that go with a message to a broker. The first two have the
-// names that readers of Debezium's outbox router know.
+// Metadata yields the headers of a message to a broker. The first two have the names that Debezium's outbox
+// router uses.
 func (e *Event) Metadata(yield func(name, value string) bool) {
 	_ = yield("id", e.ID) &&
 		yield("type", e.Type) &&

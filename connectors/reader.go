@@ -6,32 +6,32 @@ import (
 	"fmt"
 )
 
-// Reader reads a system that keeps records in order. It stores no position of its own, and
-// writes nothing there.
+// Reader reads a system that keeps records in order. It stores no position itself, and writes nothing to that
+// system.
 type Reader interface {
-	// Describe says what is read, and names the secrets that this needs.
+	// Describe returns the topic or table that is read, and the names of the required secrets.
 	Describe() (target string, secrets []string)
-	// Check reports what would keep Read from starting without a position.
+	// Check returns the error that would keep Read from starting without a position, or nil.
 	Check(ctx context.Context) error
-	// Read calls take with the records after the positions, and periodically with none while
-	// it is healthy. It returns the first error, or nil if it must be called again. After an
-	// error that wraps [ErrStopped] it must not be called again until an operator says so.
+	// Read calls take with the records after the positions. While the system is healthy but idle, it
+	// periodically calls take with no records. It returns the first error, or nil if it needs to be
+	// restarted. After an error that wraps [ErrStopped], it must not be called again until an operator allows
+	// it.
 	Read(ctx context.Context, positions map[string]string, take func([]Record) error) error
 }
 
 // Seeker is a [Reader] whose position an operator can choose.
 type Seeker interface {
 	Reader
-	// Verify reports what would keep Read from continuing at the positions.
+	// Verify returns the error that would keep Read from continuing at the positions, or nil.
 	Verify(ctx context.Context, positions map[string]string) error
-	// Seek returns the positions that replace the given ones so that reading continues at a
-	// place: "earliest", "latest", or one in the reader's own notation. An empty position
-	// removes the stored one.
+	// Seek returns new positions at which reading continues at the given place. The place is "earliest",
+	// "latest", or a text in the reader's own notation. An empty position removes the stored one.
 	Seek(ctx context.Context, positions map[string]string, to string) (map[string]string, error)
 }
 
-// ErrStopped marks a failure after which reading on could skip or repeat records, even if the
-// symptom goes away: for example, a replaced server.
+// ErrStopped marks a failure, such as a replaced server, after which further reading could skip or repeat
+// records even if the symptom goes away.
 var ErrStopped = errors.New("stopped")
 
 // Stop returns an error that wraps [ErrStopped].
@@ -41,15 +41,15 @@ func Stop(format string, args ...any) error {
 
 // Record is one incoming message.
 type Record struct {
-	// Position is where the reading of Stream, a partition or a table, continues after it.
+	// Stream names a partition or a table, and Position is where reading it continues after this record.
 	Stream, Position string
 	// Name tells an operator where to find the record. A record without a name
 	// only advances the position.
 	Name      string
 	Key, Type string
 	Body      []byte
-	// Err says why there is nothing to read. In a record without a Name it reports that a part
-	// of the system cannot be read; the reader repeats it in every call for as long as it holds.
+	// Err says why the record has no content. In a record without a Name, it reports that a part of the
+	// system cannot be read. The reader then repeats it in every call until the failure ends.
 	Err error
 	// Headers are those of a Kafka record or a webhook. A webhook's names are in lower case.
 	Headers map[string]string
@@ -57,8 +57,8 @@ type Record struct {
 
 type caughtUpKey struct{}
 
-// WithCaughtUp returns a context for [Reader.Read] that reports to notify when the reader has
-// passed on all that its system held when Read began. It may be called more than once.
+// WithCaughtUp returns a context for [Reader.Read]. The reader calls notify once it has delivered all records
+// that existed when Read began, and again whenever it reaches the end.
 func WithCaughtUp(ctx context.Context, notify func()) context.Context {
 	return context.WithValue(ctx, caughtUpKey{}, notify)
 }

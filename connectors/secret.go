@@ -14,8 +14,8 @@ import (
 // The error for a missing secret is [io/fs.ErrNotExist].
 type Secrets func(name string) (string, error)
 
-// Secret is the name in a setting that must be written "secret:NAME": definitions are
-// stored and shown as they are.
+// Secret is the name of a secret in a setting. The setting must be written "secret:NAME", because definitions
+// are stored and shown in plain text.
 type Secret string
 
 var secretForm = regexp.MustCompile(`^secret:([A-Za-z0-9_][A-Za-z0-9._-]*)$`)
@@ -30,7 +30,7 @@ func (s *Secret) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// Read gives the value of the secret, or "" if the setting was left out.
+// Read returns the value of the secret, or "" if the setting was left out.
 func (s Secret) Read(secrets Secrets) (string, error) {
 	if s == "" {
 		return "", nil
@@ -62,7 +62,8 @@ type Text struct {
 
 // UnmarshalText implements [encoding.TextUnmarshaler].
 func (t *Text) UnmarshalText(text []byte) error {
-	// "Bearer secret:x" and "Secret:x" are meant as secrets, and must not be sent as they stand.
+	// A text such as "Bearer secret:x" or "Secret:x" is meant as a secret, so refuse it instead of sending it
+	// literally.
 	if strings.Contains(strings.ToLower(string(text)), "secret:") {
 		return t.Secret.UnmarshalText(text)
 	}
@@ -70,7 +71,7 @@ func (t *Text) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// Read gives the text, or the value of the secret.
+// Read returns the plain text, or the value of the secret.
 func (t Text) Read(secrets Secrets) (string, error) {
 	if t.Secret == "" {
 		return t.Plain, nil
@@ -83,10 +84,11 @@ func (t Text) Read(secrets Secrets) (string, error) {
 func Redact(text string, values ...string) string {
 	for _, value := range values {
 		value = strings.TrimSpace(value)
-		if value == "" { // as a header is trimmed on its way
+		if value == "" { // headers are trimmed in transit
 			continue
 		}
-		// Base64 has "/", "+" and "=", which URLs and the JSON of PHP, .NET and Gson escape.
+		// Also remove escaped forms. Base64 contains "/", "+" and "=", which URLs and the JSON encoders of
+		// PHP, .NET and Gson escape.
 		for _, form := range slices.Compact([]string{
 			value, url.QueryEscape(value),
 			strings.ReplaceAll(value, "/", `\/`), strings.ReplaceAll(value, "+", `\u002B`), strings.ReplaceAll(value, "=", `\u003d`),

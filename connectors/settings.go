@@ -48,7 +48,7 @@ func Decode(object []byte, into any) error {
 		}
 		delete(given, name)
 	}
-	if len(given) > 0 { // comes first: what seems to be missing may be misspelled
+	if len(given) > 0 { // report this first, because a missing setting may just be misspelled
 		return &SettingError{fmt.Errorf("%q is not a known field; the fields are %s", slices.Sorted(maps.Keys(given))[0], strings.Join(names, ", "))}
 	}
 	return missing
@@ -61,8 +61,8 @@ type SettingError struct{ err error }
 func (e *SettingError) Error() string { return e.err.Error() }
 func (e *SettingError) Unwrap() error { return e.err }
 
-// FormatOf is the value for [Promise.Format]: the highest tag `format:"N"` among the fields of
-// a struct that are set. settings is a pointer, as for [Decode].
+// FormatOf returns the value for [Promise.Format], which is the highest tag `format:"N"` among the struct's
+// fields that are set. settings must be a pointer, as for [Decode].
 func FormatOf(settings any) (format uint32) {
 	value := reflect.ValueOf(settings).Elem()
 	for _, field := range reflect.VisibleFields(value.Type()) {
@@ -135,15 +135,15 @@ type Address string
 func (a *Address) UnmarshalText(text []byte) error {
 	host, port, _ := net.SplitHostPort(string(text))
 	number, err := strconv.ParseUint(port, 10, 16)
-	odd := func(r rune) bool { return r <= ' ' || r > '~' || strings.ContainsRune("/@,;", r) }
-	if err != nil || number == 0 || host == "" || strings.ContainsFunc(host, odd) {
+	invalid := func(r rune) bool { return r <= ' ' || r > '~' || strings.ContainsRune("/@,;", r) }
+	if err != nil || number == 0 || host == "" || strings.ContainsFunc(host, invalid) {
 		return errors.New(`write one address as "host:port", without a scheme, a user or spaces`)
 	}
 	*a = Address(text)
 	return nil
 }
 
-// Host is the address without its port.
+// Host returns the address without its port.
 func (a Address) Host() string {
 	host, _, _ := net.SplitHostPort(string(a))
 	return host
@@ -157,7 +157,7 @@ func (a Address) Dial(ctx context.Context, secure bool) (net.Conn, error) {
 	return socket.Dial(ctx, string(a))
 }
 
-// DialWith is Dial with a connector's certificates.
+// DialWith is like Dial, but uses a connector's certificates.
 func (a Address) DialWith(ctx context.Context, secure bool, certificates Certificates, secrets Secrets) (net.Conn, error) {
 	if !secure {
 		return a.Dial(ctx, false)

@@ -5,7 +5,7 @@ import (
 	accountv1 "writ/proto/writ/account/v1"
 )
 
-// Names of the kinds, and the id of the one statement.
+// These are the names of the kinds, and the id of the single statement entity.
 const (
 	AccountKind   = "account"
 	StatementKind = "statement"
@@ -57,7 +57,7 @@ func transfer(c *entity.Context, b *accountv1.Balance, cmd *accountv1.Transfer) 
 	return b, nil
 }
 
-// creditOffered is the receiver's side of a transfer.
+// creditOffered handles a transfer at the receiving account.
 func creditOffered(c *entity.Context, b *accountv1.Balance, offer *accountv1.CreditOffered) error {
 	payer := entity.To(c.Source().Kind, c.Source().ID)
 	if why := credit(b, offer); why != "" {
@@ -73,23 +73,23 @@ func creditOffered(c *entity.Context, b *accountv1.Balance, offer *accountv1.Cre
 	return nil
 }
 
-// creditTaken ends a transfer at the payer.
+// creditTaken completes a transfer at the paying account.
 func creditTaken(c *entity.Context, b *accountv1.Balance, taken *accountv1.CreditTaken) error {
 	return settle(c, b, taken)
 }
 
-// creditRefused ends a transfer at the payer, who takes the money back.
+// creditRefused ends a refused transfer at the paying account, which gets the money back.
 func creditRefused(c *entity.Context, b *accountv1.Balance, refused *accountv1.CreditRefused) error {
 	if err := settle(c, b, refused); err != nil {
 		return err
 	}
-	b.AmountMinor += refused.GetAmountMinor() // fits: credit kept room for it
+	b.AmountMinor += refused.GetAmountMinor() // cannot overflow: credit leaves room for money in flight
 	post(c, refused.GetAmountMinor(), refused.GetCurrency(), "")
 	return nil
 }
 
-// settle takes one transfer out of those pending. That it finds one is the
-// promise of Writ, not a rule of the domain: hence a rejected event.
+// settle removes one transfer from the pending ones. Writ guarantees that there is one, so a missing transfer
+// is not a business failure. The event is then rejected, which parks its lane.
 func settle(c *entity.Context, b *accountv1.Balance, m money) error {
 	if b.GetPendingTransfers() == 0 || b.GetInFlightMinor() < m.GetAmountMinor() {
 		return c.Reject(entity.FailedPrecondition, "NOTHING_PENDING",

@@ -5,7 +5,7 @@ import (
 	accountv1 "writ/proto/writ/account/v1"
 )
 
-// The kinds with their states, for client.Get.
+// These name the kinds and their state types, for client.Get.
 const (
 	Accounts   entity.Name[*accountv1.Balance]   = AccountKind
 	Statements entity.Name[*accountv1.Statement] = StatementKind
@@ -21,7 +21,8 @@ var (
 	Day      = entity.NewQuery[*accountv1.DayQuery, *accountv1.DayTotals](Statements)
 )
 
-// Events that other kinds may emit too. An offer is answered to whatever kind has made it.
+// These are the events that other kinds may emit too. The answer to an offer goes to the entity that made it,
+// whatever its kind.
 //
 //nolint:gochecknoglobals // declarations, never changed
 var (

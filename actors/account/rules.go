@@ -11,7 +11,7 @@ import (
 // command's rejection and the text of CreditRefused.reason.
 type Reason string
 
-// Reasons. The empty one means that no rule is broken.
+// These are the rules that can be broken. The empty Reason means that none is.
 const (
 	AmountNotPositive Reason = "AMOUNT_NOT_POSITIVE"
 	CurrencyMalformed Reason = "CURRENCY_MALFORMED"
@@ -24,20 +24,19 @@ const (
 	TransferToSelf    Reason = "TRANSFER_TO_SELF"
 )
 
-// receiverMax is the longest id of an account, in bytes, as of every entity: an event
-// to a longer one cannot be sent.
-const receiverMax = 255
+// maxReceiver is the maximum length of any entity's id, in bytes. An event cannot be sent to a longer id.
+const maxReceiver = 255
 
-// referenceMax is the longest reference of a command, in bytes.
-const referenceMax = 4096
+// maxReference is the maximum length of a command's reference, in bytes.
+const maxReference = 4096
 
-// money is what commands and credits have in common.
+// money is the interface that commands and credits share.
 type money interface {
 	GetAmountMinor() int64
 	GetCurrency() string
 }
 
-// credit adds money to a balance, or names the rule against it.
+// credit adds money to a balance, or returns the rule that forbids it.
 func credit(b *accountv1.Balance, m money) Reason {
 	if why := wellFormed(m); why != "" {
 		return why
@@ -45,7 +44,8 @@ func credit(b *accountv1.Balance, m money) Reason {
 	if b.GetCurrency() != "" && b.GetCurrency() != m.GetCurrency() {
 		return OtherCurrency
 	}
-	// Both are positive and their sum fits: this very rule sees to it.
+	// The subtraction cannot overflow, because this rule keeps the sum of the balance and the money in flight
+	// within an int64.
 	if m.GetAmountMinor() > math.MaxInt64-b.GetAmountMinor()-b.GetInFlightMinor() {
 		return Overflow
 	}
@@ -54,7 +54,7 @@ func credit(b *accountv1.Balance, m money) Reason {
 	return ""
 }
 
-// debit takes money from a balance, or names the rule against it.
+// debit takes money from a balance, or returns the rule that forbids it.
 func debit(b *accountv1.Balance, m money) Reason {
 	if why := wellFormed(m); why != "" {
 		return why
@@ -92,7 +92,7 @@ func payable(payer, receiver string) Reason {
 	case payer:
 		return TransferToSelf
 	}
-	if len(receiver) > receiverMax {
+	if len(receiver) > maxReceiver {
 		return ReceiverTooLong
 	}
 	return ""
@@ -100,14 +100,14 @@ func payable(payer, receiver string) Reason {
 
 // referable checks the free text of a command.
 func referable(cmd interface{ GetReference() string }) Reason {
-	if len(cmd.GetReference()) > referenceMax {
+	if len(cmd.GetReference()) > maxReference {
 		return ReferenceTooLong
 	}
 	return ""
 }
 
-// first returns the first rule that is broken. All of them are looked at: what
-// credit or debit changed meanwhile is dropped with the rejected command.
+// first returns the first broken rule. Its arguments are all evaluated, so credit or debit may have changed
+// the state. That is safe, because a rejection discards the changes.
 func first(reasons ...Reason) Reason {
 	for _, why := range reasons {
 		if why != "" {
@@ -117,7 +117,7 @@ func first(reasons ...Reason) Reason {
 	return ""
 }
 
-// reject makes a command's rejection out of the rule that it breaks.
+// reject returns the rejection for a command that breaks this rule.
 func (why Reason) reject(c *entity.Context, b *accountv1.Balance) error {
 	code, text := entity.FailedPrecondition, ""
 	switch why {
@@ -134,9 +134,9 @@ func (why Reason) reject(c *entity.Context, b *accountv1.Balance) error {
 	case ReceiverMissing:
 		text = "a transfer needs a receiver"
 	case ReceiverTooLong:
-		return c.Reject(entity.OutOfRange, string(why), "an account's id has at most %d bytes", receiverMax)
+		return c.Reject(entity.OutOfRange, string(why), "an account's id has at most %d bytes", maxReceiver)
 	case ReferenceTooLong:
-		return c.Reject(entity.OutOfRange, string(why), "a reference has at most %d bytes", referenceMax)
+		return c.Reject(entity.OutOfRange, string(why), "a reference has at most %d bytes", maxReference)
 	case TransferToSelf:
 		text = "the receiver is the payer"
 	}

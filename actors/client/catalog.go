@@ -80,7 +80,7 @@ func entitiesOf[S proto.Message](list []*writv1.Entity) ([]Entity[S], error) {
 	return entities, nil
 }
 
-// Page is a part of a list. It may be short, or empty, without being the last.
+// Page is one part of a list. A page may be short or empty even if it is not the last.
 type Page[S proto.Message] struct {
 	Entities []Entity[S]
 	// Next is the PageToken of the next page, "" on the last one.
@@ -137,7 +137,7 @@ func List[S proto.Message](ctx context.Context, c *Client, kind entity.Name[S], 
 	}
 }
 
-// Counted is the answer of [Count], with Age and Unindexed as in a [Page].
+// Counted is the result of [Count]. Age and Unindexed have the same meaning as in a [Page].
 type Counted struct {
 	Entities  uint64
 	Age       time.Duration
@@ -193,7 +193,7 @@ const (
 	countTimeout = time.Hour
 )
 
-// search makes a call of the catalog, with retries.
+// search calls the catalog service, with retries.
 func (c *Client) search(ctx context.Context, timeout time.Duration, try func(context.Context, writv1.CatalogServiceClient) error) error {
 	k := c.newCall(false, nil)
 	k.search, k.timeout = try, timeout

@@ -43,12 +43,12 @@ func New(cfg Config) (*Client, error) {
 	return c, nil
 }
 
-// Close ends all connections; calls in progress fail.
+// Close closes all connections. Calls in progress fail.
 func (c *Client) Close() error { return c.nodes.close() }
 
-// first is where a call begins: at the leader of its entity if that is one of the client's
-// nodes, else at the nodes in turn. No other address is dialled: those by which nodes know
-// each other may mean nothing here.
+// first returns the index of the node that a call tries first. That is the entity's leader if the client is
+// connected to it, and otherwise the next node in rotation. The client dials only configured addresses,
+// because those that nodes use among themselves may be unreachable from here.
 func (c *Client) first(ctx context.Context, ref *writv1.EntityRef) uint64 {
 	routes := c.nodes.routes.Load()
 	if leaders := routes.GetLeaders(); ref != nil && len(leaders) > 0 {
@@ -96,11 +96,11 @@ type Outcome struct {
 	// Replayed is set if an earlier call with the same key executed the
 	// command.
 	Replayed bool
-	// AcceptedAt is when the command was accepted first.
+	// AcceptedAt is when the command was first accepted.
 	AcceptedAt time.Time
-	// Version of the entity after the command.
+	// Version is the entity's version after the command.
 	Version uint64
-	// Attempts that this call has made.
+	// Attempts is the number of attempts that this call made.
 	Attempts int
 }
 
@@ -111,9 +111,9 @@ type SubmitOptions struct {
 	// is older than what Writ remembers is refused (EXPIRED) instead of
 	// executed again.
 	IssuedAt time.Time
-	// IfVersion executes only if the entity is at this version.
+	// IfVersion executes the command only if the entity is at this version.
 	IfVersion *uint64
-	// NoWait answers IN_FLIGHT at once if the key is being executed, or its reply is deferred.
+	// NoWait returns IN_FLIGHT at once if a command with the key is being executed, or its reply is deferred.
 	NoWait bool
 }
 
@@ -131,8 +131,8 @@ func (c *Client) Submit(ctx context.Context, kind, id, key string, command proto
 
 // submit runs a prepared request.
 func (c *Client) submit(ctx context.Context, req *writv1.SubmitRequest) (*Outcome, error) {
-	// In the request too: tenants share a stream, and a node of an older version refuses the
-	// field, where it would overlook the metadata.
+	// The tenant is sent in the request as well as in the metadata, because tenants share a stream. Also, an
+	// older node refuses the unknown field, whereas it would ignore the metadata.
 	req.Tenant = c.cfg.tenant(ctx)
 	if err := checkUTF8("tenant", req.GetTenant()); err != nil {
 		return nil, err
@@ -175,7 +175,7 @@ func (c *Client) request(kind, id, key string, command proto.Message, opts Submi
 	return req, c.checkSize(req)
 }
 
-// checkNames refuses what protobuf could not encode.
+// checkNames returns an error for a kind or id that protobuf cannot encode.
 func checkNames(kind, id string) error {
 	return cmp.Or(checkUTF8("kind", kind), checkUTF8("id", id))
 }
@@ -218,7 +218,7 @@ func unpack(packed *anypb.Any) proto.Message {
 	}
 	m, err := packed.UnmarshalNew()
 	if err != nil {
-		return packed // its type is not linked in, or is older here
+		return packed // this binary lacks the type, or has an older version of it
 	}
 	return m
 }

@@ -19,11 +19,10 @@ const DefaultCallTimeout = 60 * time.Second
 // Config holds the addresses, credentials and timeouts of a client. Only
 // Addresses is required.
 type Config struct {
-	// Addresses are host:port of nodes; any node serves any entity, so a few are
-	// enough. A command goes to its leader if that is among them, which saves a hop,
-	// and otherwise to them in turn.
+	// Addresses lists nodes as host:port. Any node serves any entity, so a few are enough. A command goes to
+	// its entity's leader if that is listed, which saves a hop. Otherwise the nodes take turns.
 	Addresses []string
-	// Token is sent as bearer token; "" sends none.
+	// Token is sent as a bearer token, unless it is empty.
 	Token string
 	// Tenant is the tenant to act for, unless a call uses [WithTenant]. The
 	// default is the token's own tenant.
@@ -108,6 +107,6 @@ func CheckAddress(address string) error {
 	return nil
 }
 
-// NewKey makes an idempotency key: 130 random bits as text. Make one for each
-// intent, before the first attempt, and keep it for the retries.
+// NewKey returns an idempotency key with 130 random bits. Create one for each logical request, before the
+// first attempt, and reuse it for the retries.
 func NewKey() string { return rand.Text() }

@@ -57,7 +57,7 @@ func TestConnectionThatEndsUnused(t *testing.T) {
 	}
 	defer func() { _ = e.conn.Close() }()
 	await(ctx, t, e, func(s connectivity.State) bool { return s == connectivity.Ready })
-	e.works()
+	e.markHealthy()
 	stop()
 	await(ctx, t, e, func(s connectivity.State) bool { return s != connectivity.Ready })
 	if !e.avoided(time.Now()) {
@@ -116,7 +116,7 @@ func listen(t *testing.T, at string) (address string, stop func()) {
 // TestSilence: one answer, whichever, is enough for a node to keep its turn.
 func TestSilence(t *testing.T) {
 	t.Parallel()
-	e := endpoint{born: time.Now()}
+	e := endpoint{created: time.Now()}
 	began := time.Now()
 	silent := func(after time.Duration, want bool) {
 		t.Helper()
@@ -125,13 +125,13 @@ func TestSilence(t *testing.T) {
 		}
 	}
 	silent(time.Hour, false) // nobody has asked
-	e.ask(began)
-	e.ask(began.Add(silentFor / 2))
+	e.beginAttempt(began)
+	e.beginAttempt(began.Add(silentFor / 2))
 	silent(silentFor, false)
 	silent(silentFor+1, true)
-	e.heard()
+	e.endAttempt()
 	silent(time.Hour, false)
-	e.ask(began.Add(time.Hour))
+	e.beginAttempt(began.Add(time.Hour))
 	silent(time.Hour, false)
 	silent(2*time.Hour, true)
 }

@@ -10,12 +10,12 @@ import (
 	"google.golang.org/grpc/metadata"
 )
 
-// epochHeader is "LINEAGE/EPOCH". A restored cluster sends it with its answers. A node that gets
-// a higher epoch of its own lineage with a call knows that it was replaced, and refuses the call.
+// epochHeader carries "LINEAGE/EPOCH". A restored cluster sends it with its answers. If a call carries a
+// higher epoch of the node's own lineage, the node knows that its cluster was replaced, and refuses the call.
 const epochHeader = "writ-epoch"
 
-// epochFence remembers the latest restored cluster that has answered, and names it in every call.
-// So the cluster that it replaced executes nothing more for this client, even if it still runs.
+// epochFence remembers the latest restored cluster that has answered, and sends its epoch with every call.
+// The cluster that was replaced then executes nothing more for this client, even if it is still running.
 type epochFence struct{ latest atomic.Pointer[string] }
 
 func (f *epochFence) dialOptions() []grpc.DialOption {
@@ -26,7 +26,7 @@ func (f *epochFence) unary(ctx context.Context, method string, req, res any, con
 	var header metadata.MD
 	err := invoke(f.attach(ctx), method, req, res, conn, append(opts, grpc.Header(&header))...)
 	for _, epoch := range header[epochHeader] {
-		f.note(epoch)
+		f.observe(epoch)
 	}
 	return err
 }
@@ -42,7 +42,7 @@ func (f *epochFence) attach(ctx context.Context) context.Context {
 	return ctx
 }
 
-func (f *epochFence) note(epoch string) {
+func (f *epochFence) observe(epoch string) {
 	for {
 		known := f.latest.Load()
 		if known != nil && !supersedes(epoch, *known) || f.latest.CompareAndSwap(known, &epoch) {
@@ -51,7 +51,8 @@ func (f *epochFence) note(epoch string) {
 	}
 }
 
-// supersedes is true for another lineage too: the addresses lead to an unrelated cluster now.
+// supersedes reports whether next replaces the known epoch. A different lineage always does, because it means
+// that the addresses lead to an unrelated cluster.
 func supersedes(next, known string) bool {
 	parse := func(text string) (string, uint64) {
 		lineage, number, _ := strings.Cut(text, "/")

@@ -15,7 +15,7 @@ import (
 	"writ/actors/entity"
 )
 
-// Reasons of an [Error]. docs/reference/errors.md says what each promises.
+// These are the reasons of an [Error]. docs/reference/errors.md describes each one.
 const (
 	ReasonInvalid         = "INVALID"
 	ReasonTooLarge        = "TOO_LARGE"
@@ -33,7 +33,7 @@ const (
 	ReasonExpired         = "EXPIRED"
 )
 
-// domain marks the details that Writ itself has made.
+// domain identifies the error details that come from Writ.
 const domain = "writ"
 
 // Error is a failed call that did not return an outcome of the command.
@@ -41,7 +41,7 @@ type Error struct {
 	// Reason classifies the last response. It is empty if the response did not
 	// come from Writ, or if a read-only call timed out, which needs no retry.
 	Reason string
-	// Code of the last answer.
+	// Code is the gRPC code of the last response.
 	Code codes.Code
 	// Message is human-readable.
 	Message string
@@ -50,16 +50,16 @@ type Error struct {
 	// If Reason is EXPIRED, retrying does not help, because Writ no longer
 	// remembers the key.
 	Unknown bool
-	// Attempts made.
+	// Attempts is the number of attempts that were made.
 	Attempts int
 	// Address is the node of the last attempt.
 	Address string
-	// RetryAfter is the node's hint; 0 means none.
+	// RetryAfter is the delay that the node suggests before a retry, or 0.
 	RetryAfter time.Duration
 	// Details are machine-readable values, such as "limit", "size", "leader"
 	// and "field".
 	Details map[string]string
-	// Err is the context's error, if that is what ended the call.
+	// Err is the context's error, if the context ended the call.
 	Err error
 }
 
@@ -69,7 +69,7 @@ func (e *Error) Error() string {
 		name = e.Code.String()
 	}
 	text := name + ": " + e.Message
-	if e.Unknown && e.Reason != ReasonOutcomeUnknown && e.Reason != ReasonExpired { // every retry of that one is EXPIRED
+	if e.Unknown && e.Reason != ReasonOutcomeUnknown && e.Reason != ReasonExpired { // retrying after EXPIRED does not help
 		text += " (an earlier attempt may have been executed: retry with the same key)"
 	}
 	if e.Attempts > 1 {
@@ -91,7 +91,7 @@ func (e *Error) Fields() map[string]string {
 	return fields
 }
 
-// Unwrap gives the context's error, so that errors.Is finds it.
+// Unwrap returns the context's error, so that errors.Is finds it.
 func (e *Error) Unwrap() error { return e.Err }
 
 // RejectedError is the stored outcome of a command that the entity's handler
@@ -106,16 +106,16 @@ type RejectedError struct {
 	Reason   string
 	Message  string
 	Replayed bool
-	// AcceptedAt is when the command was decided first.
+	// AcceptedAt is when the command was first accepted.
 	AcceptedAt time.Time
-	// Version of the entity after the decision.
+	// Version is the entity's version after the rejection.
 	Version  uint64
 	Attempts int
 
 	details *entity.Details // a pointer, since programs compare rejections with ==
 }
 
-// Details are what the handler has given to RejectWith, nil if nothing.
+// Details returns the details that the handler passed to RejectWith, or nil.
 func (e *RejectedError) Details() entity.Details {
 	if e.details == nil {
 		return nil
@@ -134,11 +134,11 @@ func (e *RejectedError) Error() string {
 	return "rejected: " + e.Reason + ": " + e.Message
 }
 
-// answer is a status taken apart.
+// answer is a decoded gRPC status.
 type answer struct {
 	err      *Error
-	rejected *RejectedError // set instead of a meaningful err
-	info     bool           // Writ itself has spoken
+	rejected *RejectedError // if set, err is meaningless
+	info     bool           // the status comes from Writ, not from gRPC or a proxy
 }
 
 func read(st *status.Status) answer {
@@ -167,7 +167,7 @@ func rejected(st *status.Status, info *errdetails.ErrorInfo) *RejectedError {
 	if own := entity.OwnDetails(info.GetMetadata()); own != nil {
 		r.details = &own
 	}
-	// What does not parse stays zero: the decision itself is known.
+	// A value that does not parse stays zero, because the rejection is valid without it.
 	r.Version, _ = strconv.ParseUint(info.GetMetadata()["version"], 10, 64)
 	r.AcceptedAt, _ = time.Parse(time.RFC3339Nano, info.GetMetadata()["accepted_at"])
 	return r
@@ -176,21 +176,21 @@ func rejected(st *status.Status, info *errdetails.ErrorInfo) *RejectedError {
 // retryDecision says what to do with a failed attempt.
 type retryDecision struct {
 	again bool
-	// unknown: this attempt may have been executed.
+	// unknown is set if this attempt may have been executed.
 	unknown bool
-	// link: the node or the connection to it is failing; try another one first.
+	// link is set if the node or the connection is failing, so that another node should be tried first.
 	link bool
-	// lost: the node was there before.
+	// lost is set if the node was reachable before.
 	lost bool
-	// foreign: the server is not a Writ node, so retrying it cannot help.
+	// foreign is set if the server is not a Writ node, so that retrying it cannot help.
 	foreign bool
-	// notYet: the entity has asked to wait.
+	// notYet is set if the entity's handler has asked the caller to wait.
 	notYet bool
 }
 
-// judge decides by reason; and where Writ has not spoken, by code. sent tells
-// whether the attempt may have left this process.
-func judge(a answer, sent bool) retryDecision {
+// classify decides how to continue after a failed attempt. It uses Writ's reason if there is one, and
+// otherwise the gRPC code. sent says whether the request may have left this process.
+func classify(a answer, sent bool) retryDecision {
 	if a.info {
 		switch a.err.Reason {
 		case ReasonNotYet:
@@ -205,10 +205,10 @@ func judge(a answer, sent bool) retryDecision {
 			ReasonUnauthenticated, ReasonDenied, ReasonHandlerPanic:
 			return retryDecision{}
 		}
-		// A reason of a newer version.
+		// The reason comes from a newer version of Writ.
 		return retryDecision{again: a.err.Code == codes.Unavailable, unknown: true}
 	}
-	if v, ok := judgeOther(a.err, sent); ok {
+	if v, ok := classifyForeign(a.err, sent); ok {
 		return v
 	}
 	switch a.err.Code {
@@ -217,7 +217,7 @@ func judge(a answer, sent bool) retryDecision {
 	case codes.ResourceExhausted:
 		return retryDecision{again: true, unknown: sent}
 	case codes.Internal, codes.Unknown, codes.DataLoss:
-		// On the wire: a broken stream. Not sent: a request that cannot be encoded.
+		// If the request was sent, a stream broke. Otherwise the request could not be encoded.
 		return retryDecision{again: sent, unknown: sent}
 	default:
 		return retryDecision{unknown: sent && a.err.Code != codes.Unimplemented}

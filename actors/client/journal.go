@@ -15,7 +15,7 @@ import (
 // JournalOptions say where to start reading a journal. The zero value starts at the oldest entry
 // that is left.
 type JournalOptions struct {
-	// Cursor continues after the entry or the page that had it, on any node.
+	// Cursor resumes after the entry or page that returned it. It is valid on any node.
 	Cursor string
 	// From starts at the entry with this sequence. Use 1 to demand the whole history.
 	From uint64
@@ -32,12 +32,13 @@ type JournalEntry[E proto.Message] struct {
 	Cursor string
 }
 
-// JournalPage is consecutive entries of a journal.
+// JournalPage holds consecutive entries of a journal.
 type JournalPage[E proto.Message] struct {
 	Entries []JournalEntry[E]
 	// Cursor continues after this page, even if it is empty.
 	Cursor string
-	// The journal now holds the entries First to Last. Those before were removed.
+	// First and Last are the sequences of the entries that the journal currently holds. Earlier entries were
+	// removed.
 	First, Last uint64
 }
 
@@ -75,9 +76,9 @@ func ReadJournalPage[S, E proto.Message](ctx context.Context, c *Client, journal
 	return page, nil
 }
 
-// ReadJournal yields the entries of an entity's journal in order, until it has reached the last
-// one. It never skips an entry: if retention, a deletion or a restore has removed what comes
-// next, it ends with an error whose reason is EXPIRED.
+// ReadJournal yields the entries of an entity's journal in order, up to the last one. It never skips an
+// entry. If retention, a deletion or a restore has removed the next entry, it ends with an error whose reason
+// is EXPIRED.
 func ReadJournal[S, E proto.Message](ctx context.Context, c *Client, journal entity.Journal[S, E], id string, opts ...JournalOptions) iter.Seq2[JournalEntry[E], error] {
 	return func(yield func(JournalEntry[E], error) bool) {
 		for o := lastOf(opts); ; {
@@ -99,7 +100,7 @@ func ReadJournal[S, E proto.Message](ctx context.Context, c *Client, journal ent
 	}
 }
 
-// Projection tells which revision of a read model serves, and how far a rebuild has come.
+// Projection returns the serving revision of a read model, and the progress of a rebuild.
 func (c *Client) Projection(ctx context.Context, kind string) (res *writv1.Projection, err error) {
 	if err := checkUTF8("kind", kind); err != nil {
 		return nil, err

@@ -12,25 +12,24 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// nodes are the endpoints that calls go to: one for an address, and for a host
-// name that stands for several nodes one each, so that a failing node is
-// skipped however it is named.
+// nodes holds the endpoints that calls go to. A host name that resolves to several nodes gets one endpoint
+// for each, so that a failing node can be skipped.
 type nodes struct {
 	cfg     Config
 	current atomic.Pointer[[]*endpoint]
-	first   sync.Once // before the first call names are resolved
-	// routes are the latest that any node has told; nil after an attempt has failed.
+	first   sync.Once // resolves the names before the first call
+	// routes holds the latest routes that any node has sent. It is nil after a failed attempt.
 	routes atomic.Pointer[writv1.Routes]
 	fence  epochFence
 
-	mu     sync.Mutex
-	count  map[string]int // endpoints of each address
-	looked time.Time      // when names were resolved last
-	closed bool
+	mu       sync.Mutex
+	count    map[string]int // endpoints of each address
+	resolved time.Time      // when the names were last resolved
+	closed   bool
 }
 
-// lookEvery is the least time between two looks at what names stand for.
-const lookEvery = time.Second
+// resolveInterval is the minimum time between two resolutions of the host names.
+const resolveInterval = time.Second
 
 func (n *nodes) all() []*endpoint {
 	if all := n.current.Load(); all != nil {
@@ -51,8 +50,8 @@ func (n *nodes) open(cfg Config) error {
 	return nil
 }
 
-// grow adds endpoints until an address has as many as it stands for. None is taken
-// away: a place without a node of its own is served by another.
+// grow adds endpoints until an address has the given number. Endpoints are never removed; a surplus one
+// connects to one of the remaining nodes.
 func (n *nodes) grow(address string, to int) error {
 	all := append([]*endpoint(nil), n.all()...)
 	for ; n.count[address] < to; n.count[address]++ {
@@ -67,23 +66,22 @@ func (n *nodes) grow(address string, to int) error {
 	return nil
 }
 
-func (n *nodes) begin(ctx context.Context) { n.first.Do(func() { n.look(ctx) }) }
+func (n *nodes) begin(ctx context.Context) { n.first.Do(func() { n.resolve(ctx) }) }
 
-// look resolves the names, again when a node fails: there may be more nodes
-// now.
-func (n *nodes) look(ctx context.Context) {
+// resolve looks up the host names. It runs again when a node fails, because nodes may have been added.
+func (n *nodes) resolve(ctx context.Context) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.closed || !n.looked.IsZero() && time.Since(n.looked) < lookEvery {
+	if n.closed || !n.resolved.IsZero() && time.Since(n.resolved) < resolveInterval {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
 	for _, address := range n.cfg.Addresses {
-		// An endpoint that cannot be made fails for a reason that open has checked.
+		// grow can fail only for an invalid address, which open has already rejected.
 		_ = n.grow(address, dial.Count(ctx, address))
 	}
-	n.looked = time.Now()
+	n.resolved = time.Now()
 }
 
 func (n *nodes) close() error {

@@ -15,43 +15,43 @@ var (
 	httpType   = regexp.MustCompile(`unexpected content-type "([^";]*)`)
 )
 
-// judgeOther judges the answer of a proxy, or of a server that is no node at all, by
-// what it is: gRPC's code for it says less. It puts the cause into the message.
-func judgeOther(e *Error, sent bool) (v retryDecision, ok bool) {
+// classifyForeign classifies a response from a proxy, or from a server that is not a Writ node. It uses the
+// HTTP status, which says more than gRPC's code for it, and writes the cause into the message.
+func classifyForeign(e *Error, sent bool) (v retryDecision, ok bool) {
 	found := httpAnswer.FindStringSubmatch(e.Message)
 	if found == nil {
 		return retryDecision{}, false
 	}
 	code, _ := strconv.Atoi(found[1])
-	return judgeHTTP(e, code, sent), true
+	return classifyHTTP(e, code, sent), true
 }
 
-// judgeHTTP judges by the status: Writ itself answers 200 to everything.
-func judgeHTTP(e *Error, code int, sent bool) retryDecision {
-	said := fmt.Sprintf("HTTP %d %s", code, http.StatusText(code))
+// classifyHTTP classifies a response by its HTTP status. Writ itself always answers gRPC calls with 200.
+func classifyHTTP(e *Error, code int, sent bool) retryDecision {
+	httpStatus := fmt.Sprintf("HTTP %d %s", code, http.StatusText(code))
 	switch {
 	case code == http.StatusRequestEntityTooLarge:
 		e.Reason, e.Code = ReasonTooLarge, codes.InvalidArgument
-		e.Message = "a proxy refuses a request of this size (" + said + "): raise its limit, or send less"
+		e.Message = "a proxy refuses a request of this size (" + httpStatus + "): raise its limit, or send less"
 		return retryDecision{}
 	case code == http.StatusUnauthorized, code == http.StatusForbidden:
-		e.Message = "a proxy refuses the call (" + said + ")"
+		e.Message = "a proxy refuses the call (" + httpStatus + ")"
 		return retryDecision{}
 	case code == http.StatusTooManyRequests:
-		e.Message = "a proxy is rate limiting calls (" + said + ")"
+		e.Message = "a proxy is rate limiting calls (" + httpStatus + ")"
 		return retryDecision{again: true}
 	case code == http.StatusRequestTimeout, code >= http.StatusInternalServerError:
-		e.Message = "a proxy got no response from a node (" + said + ")"
+		e.Message = "a proxy got no response from a node (" + httpStatus + ")"
 		return retryDecision{again: true, unknown: sent, link: true}
 	case code >= http.StatusMultipleChoices:
-		e.Message = "the server is not a Writ node or a proxy for one (" + said + ")"
+		e.Message = "the server is not a Writ node or a proxy for one (" + httpStatus + ")"
 		return retryDecision{again: true, link: true, foreign: true}
 	}
 	kind := "no gRPC"
 	if found := httpType.FindStringSubmatch(e.Message); found != nil {
 		kind = found[1]
 	}
-	e.Message = "the server is not a Writ node: it sends " + kind + " (" + said + ")"
-	// A page instead of an answer may still have a node behind it.
+	e.Message = "the server is not a Writ node: it sends " + kind + " (" + httpStatus + ")"
+	// A proxy that returns a web page may still have forwarded the call to a node.
 	return retryDecision{again: true, unknown: sent, link: true, foreign: true}
 }

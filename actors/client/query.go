@@ -78,8 +78,8 @@ func (c *Client) Read(ctx context.Context, kind, id string, opts ReadOptions) (*
 // KeyState is the status of an idempotency key.
 type KeyState = writv1.OutcomeResponse_State
 
-// States of a key. NeverSeen does not promise that a delayed copy of the command
-// cannot still arrive; only Cancel makes sure of that.
+// These are the states of a key. After NeverSeen, a delayed copy of the command can still arrive; only Cancel
+// prevents that.
 const (
 	NeverSeen = writv1.OutcomeResponse_NEVER_SEEN
 	InFlight  = writv1.OutcomeResponse_IN_FLIGHT
@@ -113,8 +113,8 @@ func (c *Client) Outcome(ctx context.Context, kind, id, key, commandType string,
 	return c.keyCall(ctx, false, keyRequest(kind, id, key, commandType, opts), writv1.EntityServiceClient.Outcome)
 }
 
-// Cancel makes sure that a key that has not executed never will within its window.
-// If it has, the answer is its outcome, for which Cancel waits if the reply is deferred.
+// Cancel makes sure that a command that has not been executed never will be, within its key's window. If the
+// command was executed, Cancel returns its outcome, and waits for it if the reply is deferred.
 func (c *Client) Cancel(ctx context.Context, kind, id, key, commandType string, opts ...KeyOptions) (*KeyOutcome, error) {
 	return c.keyCall(ctx, true, keyRequest(kind, id, key, commandType, opts), writv1.EntityServiceClient.Cancel)
 }
@@ -130,8 +130,8 @@ func keyRequest(kind, id, key, commandType string, opts []KeyOptions) *writv1.Ou
 	return req
 }
 
-// keyFields are the fields of a request for a key: a protobuf string must be
-// UTF-8, other bytes travel apart.
+// keyFields returns the request fields for a key. A protobuf string must be UTF-8, so any other key is sent
+// as bytes.
 func keyFields(key string) (text string, raw []byte) {
 	if utf8.ValidString(key) {
 		return key, nil

@@ -15,32 +15,31 @@ import (
 	"writ/actors/entity"
 	"writ/internal/api/dial"
 	"writ/internal/api/mux"
+	"writ/internal/util/pause"
 	writv1 "writ/proto/writ/v1"
 )
 
-// exhaustedMax bounds attempts that end in a RESOURCE_EXHAUSTED of gRPC itself
-// or of a proxy: often a message over a limit, which no retry makes smaller.
-const exhaustedMax = 3
+// maxExhausted limits the attempts that gRPC or a proxy answers with RESOURCE_EXHAUSTED. The cause is often a
+// message that is too large, which a retry cannot fix.
+const maxExhausted = 3
 
-// settle is the least pause, at most doubled at random, before a call goes to another
-// node when its own has just been lost. If the node has died, the others are about to
-// notice; one that has not yet would forward the call to the dead node, and the
-// outcome would be unknown.
-const settle = 15 * time.Millisecond
+// failoverDelay is the minimum delay before a call moves on from a node that was just lost. Jitter can double
+// it. The delay lets the other nodes notice the loss. Until they do, they forward the call to the dead node,
+// which makes its outcome unknown.
+const failoverDelay = 15 * time.Millisecond
 
-// lastAttempt is the time that a call must have left to try again after "not yet": an attempt
-// that the deadline cuts off would turn a certain "not executed" into an unknown outcome.
+// lastAttempt is the time that a call must have left to retry after NOT_YET. If the deadline interrupted the
+// attempt, a certain "not executed" would become an unknown outcome.
 const lastAttempt = 250 * time.Millisecond
 
 // attempt is one try of a call on one node.
 type attempt func(ctx context.Context, service writv1.EntityServiceClient, opts ...grpc.CallOption) error
 
-// call is a call with its retries.
+// call holds the state of one call across its attempts.
 type call struct {
 	client *Client
 	try    attempt
-	// search stands for try in a call of the catalog, whose attempts have a
-	// longer minimum timeout.
+	// search replaces try in a call to the catalog service, whose attempts have a longer minimum timeout.
 	search  func(context.Context, writv1.CatalogServiceClient) error
 	timeout time.Duration
 	// entity is set if the call is best sent to this entity's leader.
@@ -48,21 +47,21 @@ type call struct {
 	// command and its outcome are set in a call of Submit.
 	command *writv1.SubmitRequest
 	outcome *writv1.SubmitResponse
-	// effect: the call can change something, so its outcome may be unknown.
+	// effect is set if the call can change something, so that its outcome may be unknown.
 	effect bool
-	// unknown: an attempt may have been executed.
+	// unknown is set if an attempt may have been executed.
 	unknown  bool
 	attempts int
-	// exhausted counts answers of RESOURCE_EXHAUSTED that Writ did not make, foreignAnswers
-	// the last attempts, one after the other, that met no node of Writ.
+	// exhausted counts the RESOURCE_EXHAUSTED responses that did not come from Writ. foreignAnswers counts
+	// the consecutive attempts that reached a server that is not a Writ node.
 	exhausted      int
 	foreignAnswers int
 	switches       int
 	backoff        backoff.ExponentialBackOff
-	replayed       bool // flag in the metadata of the last answer
-	// told is the last response from Writ itself. It says more about a failing
-	// cluster than a refused connection to a node that is down.
-	told *Error
+	replayed       bool // from the metadata of the last response
+	// lastFromWrit is the last response from Writ itself. It says more about a failing cluster than a refused
+	// connection to a node that is down.
+	lastFromWrit *Error
 }
 
 func (c *Client) newCall(effect bool, try attempt) *call {
@@ -74,8 +73,8 @@ func (c *Client) newCall(effect bool, try attempt) *call {
 	}}
 }
 
-// run repeats attempts until one has an answer that repeating does not change.
-// The error is an *Error or a *RejectedError.
+// run makes attempts until it gets a response that a retry would not change. The error is an *Error or a
+// *RejectedError.
 func (k *call) run(ctx context.Context) error {
 	if _, bounded := ctx.Deadline(); !bounded {
 		var cancel context.CancelFunc
@@ -89,11 +88,11 @@ func (k *call) run(ctx context.Context) error {
 		node, at = k.client.pick(at)
 		a, v := k.once(ctx, node)
 		if a == nil {
-			node.works()
+			node.markHealthy()
 			return nil
 		}
 		if a.rejected != nil {
-			node.works()
+			node.markHealthy()
 			a.rejected.Replayed = k.replayed
 			a.rejected.Attempts = k.attempts
 			return a.rejected
@@ -101,12 +100,12 @@ func (k *call) run(ctx context.Context) error {
 		k.unknown = k.unknown || v.unknown
 		a.err.Address = node.address
 		if v.link {
-			v.lost = v.unknown || node.met.Load()
+			v.lost = v.unknown || node.connected.Load()
 			node.markFailed(time.Now())
-			k.client.nodes.look(ctx)
+			k.client.nodes.resolve(ctx)
 		}
 		if a.info {
-			k.told = a.err
+			k.lastFromWrit = a.err
 		}
 		if !v.again || k.givesUp(*a, v) {
 			return k.failed(*a.err, nil)
@@ -114,33 +113,33 @@ func (k *call) run(ctx context.Context) error {
 		if a.err.Details[entity.PendingUntil] != "" { // nothing is wrong: the reply takes longer than one attempt
 			k.backoff.Reset()
 		} else if ctx.Err() == nil {
-			k.doubtRoutes(a.err)
-			k.tell(a.err)
+			k.forgetRoutes(a.err)
+			k.reportRetry(a.err)
 		}
 		if !k.pause(ctx, v, a.err.RetryAfter) {
-			if k.told != nil {
-				a.err = k.told
+			if k.lastFromWrit != nil {
+				a.err = k.lastFromWrit
 			}
 			return k.failed(*a.err, context.Cause(ctx))
 		}
 	}
 }
 
-// doubtRoutes forgets the routes, which may lead to a node that is cut off, unless a handler
+// forgetRoutes discards the cached routes, which may lead to a partitioned node. It keeps them if a handler
 // has answered.
-func (k *call) doubtRoutes(last *Error) {
+func (k *call) forgetRoutes(last *Error) {
 	if last.Reason != ReasonNotYet {
 		k.client.nodes.routes.Store(nil)
 	}
 }
 
-// tell reports an attempt that will be made again.
-func (k *call) tell(last *Error) {
+// reportRetry passes the error of an attempt that will be retried to Config.Troubled.
+func (k *call) reportRetry(last *Error) {
 	if k.client.cfg.Troubled == nil {
 		return
 	}
-	if k.told != nil {
-		last = k.told
+	if k.lastFromWrit != nil {
+		last = k.lastFromWrit
 	}
 	e := *last
 	e.Attempts = k.attempts
@@ -148,13 +147,13 @@ func (k *call) tell(last *Error) {
 	k.client.cfg.Troubled(&e)
 }
 
-// once makes one attempt. A nil answer means OK.
+// once makes one attempt. It returns a nil answer on success.
 func (k *call) once(ctx context.Context, node *endpoint) (*answer, retryDecision) {
 	ctx, cancel := context.WithTimeout(ctx, max(k.timeout, k.client.cfg.AttemptTimeout))
 	defer cancel()
-	if k.timeout == 0 { // a slow list must not turn commands away from the node
-		node.ask(time.Now())
-		defer node.heard()
+	if k.timeout == 0 { // a slow list must not make commands avoid the node
+		node.beginAttempt(time.Now())
+		defer node.endAttempt()
 	}
 	sent, err := k.send(ctx, node)
 	if err == nil {
@@ -167,7 +166,7 @@ func (k *call) once(ctx context.Context, node *endpoint) (*answer, retryDecision
 			return &a, retryDecision{again: true, unknown: sent, link: true, foreign: true}
 		}
 	}
-	return &a, judge(a, sent)
+	return &a, classify(a, sent)
 }
 
 // send uses the shared stream if it can, and else a unary call. It reports whether the
@@ -193,8 +192,8 @@ func (k *call) send(ctx context.Context, node *endpoint) (bool, error) {
 	return sent.Load(), err
 }
 
-// givesUp reports whether going on is no use: something is over a limit, or nobody at
-// any address is a node.
+// givesUp reports whether further attempts are pointless, because a message exceeds a limit or no address
+// leads to a Writ node.
 func (k *call) givesUp(a answer, v retryDecision) bool {
 	if a.err.Code == codes.ResourceExhausted && !a.info {
 		k.exhausted++
@@ -204,12 +203,12 @@ func (k *call) givesUp(a answer, v retryDecision) bool {
 	} else {
 		k.foreignAnswers = 0
 	}
-	return k.exhausted >= exhaustedMax || k.foreignAnswers >= len(k.client.nodes.all())
+	return k.exhausted >= maxExhausted || k.foreignAnswers >= len(k.client.nodes.all())
 }
 
-// pause waits before the next attempt. A node that could not be reached costs no
-// pause as long as there is another address to try, and one that was lost just now
-// a short one. It returns false if the call's time ends first.
+// pause waits before the next attempt, and returns false if the call's deadline comes first. While there is
+// another address to try, it does not wait after an unreachable node, and waits only briefly after a node
+// that was just lost.
 func (k *call) pause(ctx context.Context, v retryDecision, hint time.Duration) bool {
 	if ctx.Err() != nil {
 		return false
@@ -220,7 +219,7 @@ func (k *call) pause(ctx context.Context, v retryDecision, hint time.Duration) b
 		wait = max(hint, k.backoff.NextBackOff())
 	case v.lost:
 		k.switches++
-		wait = settle + rand.N(settle)
+		wait = failoverDelay + rand.N(failoverDelay)
 	default:
 		k.switches++
 		return true
@@ -229,18 +228,10 @@ func (k *call) pause(ctx context.Context, v retryDecision, hint time.Duration) b
 		<-ctx.Done()
 		return false
 	}
-	timer := time.NewTimer(wait)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return ctx.Err() == nil
-	case <-ctx.Done():
-		return false
-	}
+	return pause.For(ctx, wait) && ctx.Err() == nil
 }
 
-// failed is the error of the call, whose last answer was e. cause is set if the
-// call has run out of time.
+// failed returns the call's error, given its last response e. cause is set if the call's context has ended.
 func (k *call) failed(e Error, cause error) error {
 	e.Attempts = k.attempts
 	e.Unknown = k.effect && k.unknown

@@ -21,7 +21,7 @@ func (n *nodes) newSharedStream(e *endpoint) *sharedStream {
 	return mux.New(mux.Config[*writv1.SubmitRequest, *writv1.SubmitResponse]{
 		Open: func(ctx context.Context) (grpc.ClientStream, error) {
 			e.streamEpoch.Store(n.fence.latest.Load())
-			// gRPC would end the stream for one answer that is too large: onStream checks each.
+			// gRPC would end the whole stream for one oversized answer, so onStream checks the sizes instead.
 			return e.service.SubmitStream(n.cfg.authorize(ctx), grpc.MaxCallRecvMsgSize(math.MaxInt32), grpc.MaxCallSendMsgSize(math.MaxInt32))
 		},
 		Wrap: func(req *writv1.SubmitRequest, tag uint64, control *writv1.StreamControl) proto.Message {
@@ -39,8 +39,8 @@ func (n *nodes) newSharedStream(e *endpoint) *sharedStream {
 	})
 }
 
-// shares reports whether the call may go on a shared stream. Metadata of the caller, such
-// as a traceparent or a token, needs a call of its own.
+// shares reports whether the call may use the shared stream. A call with the caller's own metadata, such as a
+// traceparent or a token, may not.
 func (k *call) shares(ctx context.Context) bool {
 	if k.command == nil || k.client.cfg.Unary {
 		return false
@@ -49,14 +49,14 @@ func (k *call) shares(ctx context.Context) bool {
 	return !own
 }
 
-// onStream makes an attempt on the node's shared stream. The error is that of a unary call.
+// onStream makes an attempt on the node's shared stream. It returns the same error as a unary call would.
 func (k *call) onStream(ctx context.Context, node *endpoint) (mux.SendStatus, error) {
-	if node.streamEpoch.Load() != k.client.nodes.fence.latest.Load() { // it may lead to a replaced cluster
+	if node.streamEpoch.Load() != k.client.nodes.fence.latest.Load() { // the stream may lead to a replaced cluster
 		node.stream.Replace()
 		return mux.Declined, nil
 	}
 	resp, sendStatus, err := node.stream.Call(ctx, k.command)
-	k.command.Tag, k.command.Control = 0, nil // a unary call with them would be refused
+	k.command.Tag, k.command.Control = 0, nil // a node refuses these fields in a unary call
 	if sendStatus == mux.Declined || err != nil {
 		return sendStatus, err
 	}

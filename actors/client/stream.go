@@ -11,14 +11,14 @@ import (
 // retried, as [Client.Submit] does it. It is safe for concurrent use.
 type Stream struct {
 	client *Client
-	ctx    context.Context //nolint:containedctx // the life of the stream, which outlives the call that makes it
+	ctx    context.Context //nolint:containedctx // the stream outlives the call that creates it
 	cancel context.CancelFunc
 	slots  chan struct{}
-	doneMu sync.Mutex // one answer at a time
+	doneMu sync.Mutex // serializes the calls of done
 }
 
-// Stream begins a stream on which up to window commands are in progress. It ends
-// with ctx, or with Close.
+// Stream returns a stream that keeps up to window commands in progress. The stream ends when ctx ends or
+// Close is called.
 func (c *Client) Stream(ctx context.Context, window int) *Stream {
 	ctx, cancel := context.WithCancel(ctx)
 	return &Stream{client: c, ctx: ctx, cancel: cancel, slots: make(chan struct{}, max(window, 1))}
@@ -42,7 +42,7 @@ func (s *Stream) Submit(kind, id, key string, command proto.Message, opts Submit
 	case <-s.ctx.Done():
 		return context.Cause(s.ctx)
 	}
-	go func() { // Close waits for its slot
+	go func() { // Close waits until this goroutine releases its slot
 		out, err := s.client.submit(s.ctx, req)
 		s.doneMu.Lock()
 		defer s.doneMu.Unlock()
@@ -56,7 +56,7 @@ func (s *Stream) Submit(kind, id, key string, command proto.Message, opts Submit
 // must not be called any more.
 func (s *Stream) Close() {
 	for range cap(s.slots) {
-		s.slots <- struct{}{} // every command has given its slot back
+		s.slots <- struct{}{} // succeeds once a command has released the slot
 	}
 	s.cancel()
 }

@@ -13,7 +13,7 @@ func WithTenant(ctx context.Context, tenant string) context.Context {
 	return context.WithValue(ctx, tenantKey{}, &tenant)
 }
 
-// tenant is the one that a call names, nil for the token's own.
+// tenant returns the tenant that a call acts for, or nil for the token's own tenant.
 func (c *Config) tenant(ctx context.Context) *string {
 	named, _ := ctx.Value(tenantKey{}).(*string)
 	if named == nil && c.Tenant != "" {

@@ -10,10 +10,9 @@ import (
 	"writ/actors/entity"
 )
 
-// Call is [Client.Submit] for a declared command: the compiler checks kind, command and
-// reply. Of several options the last counts.
-//
-// With a *[TypeError] the command was executed, and the outcome is returned too.
+// Call is [Client.Submit] for a declared command, so the compiler checks the kind, the command and the reply.
+// If several options are given, the last one applies. If the error is a *[TypeError], the command was
+// executed, and its outcome is returned too.
 func Call[S, C, R proto.Message](ctx context.Context, c *Client, declared entity.Command[S, C, R], id, key string, command C, opts ...SubmitOptions) (reply R, out *Outcome, err error) {
 	if out, err = c.Submit(ctx, declared.Kind(), id, key, command, lastOf(opts)); err == nil {
 		reply, err = as[R](out.Reply)
@@ -39,9 +38,9 @@ func readAs[M proto.Message](ctx context.Context, c *Client, kind, id string, qu
 	return m, state, err
 }
 
-// TypeError says that a call has succeeded, but with another message than was declared: the
-// nodes run another version of the kind, or did so when they stored the reply. [IsUnknown]
-// reports true for it, since another key would execute a command twice.
+// TypeError means that a call succeeded, but returned a different message type than was declared. The nodes
+// run another version of the kind, or did so when they stored the reply. [IsUnknown] reports true for it,
+// because a retry with a new key would execute the command twice.
 type TypeError struct{ Got, Want string }
 
 func (e *TypeError) Error() string {

@@ -6,13 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"iter"
-	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
+	"writ/internal/util/pause"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -71,11 +71,11 @@ func Watch[S proto.Message](ctx context.Context, c *Client, kind entity.Name[S],
 	}
 }
 
-// watcher is one stream after the other.
+// watcher reads a change stream, and opens a new one whenever it fails.
 type watcher struct {
 	client *Client
 	req    *writv1.WatchRequest
-	stream writv1.CatalogService_WatchClient // nil before the first
+	stream writv1.CatalogService_WatchClient // nil until the first stream is opened
 	end    context.CancelFunc
 }
 
@@ -89,20 +89,18 @@ func (w *watcher) next(ctx context.Context) (*writv1.WatchResponse, error) {
 	}
 	a := read(status.Convert(err))
 	if ctx.Err() == nil {
-		// A batch that is over a limit of gRPC would be so again.
-		if !judge(a, true).again || !a.info && a.err.Code == codes.ResourceExhausted {
+		// Do not retry a batch that exceeds a gRPC size limit, because it would exceed it again.
+		if !classify(a, true).again || !a.info && a.err.Code == codes.ResourceExhausted {
 			return nil, a.err
 		}
 		if troubled := w.client.cfg.Troubled; troubled != nil {
 			troubled(a.err)
 		}
 	}
-	select {
-	case <-time.After(max(w.client.cfg.BackoffMin, a.err.RetryAfter)):
+	if pause.For(ctx, max(w.client.cfg.BackoffMin, a.err.RetryAfter)) {
 		return w.open(ctx)
-	case <-ctx.Done():
-		return nil, &Error{Code: status.FromContextError(ctx.Err()).Code(), Message: "the change stream was closed by its caller", Err: context.Cause(ctx)}
 	}
+	return nil, &Error{Code: status.FromContextError(ctx.Err()).Code(), Message: "the change stream was closed by its caller", Err: context.Cause(ctx)}
 }
 
 func (w *watcher) open(ctx context.Context) (first *writv1.WatchResponse, err error) {
@@ -126,13 +124,12 @@ func (w *watcher) open(ctx context.Context) (first *writv1.WatchResponse, err er
 // ErrDeleted is wrapped by the error of an [Await] whose entity was deleted.
 var ErrDeleted = errors.New("the entity is deleted")
 
-// Await returns an entity's state as soon as it meets a condition, which may be
-// at once. It sees all that was acknowledged before the call, waits for an
-// entity that has no state yet, and is bounded by the context alone. On error,
-// it also returns the last state seen.
+// Await returns an entity's state as soon as it meets a condition, which may be at once. It sees every change
+// that was acknowledged before the call, and waits for an entity that has no state yet. Only ctx limits the
+// wait. On error, it also returns the last state that it saw.
 //
-// A short-lived state may be missed, so use a condition that stays true: "no
-// longer reserving", not "reserved" if payment may follow.
+// Await can miss a short-lived state, so use a condition that stays true. For example, wait until an order
+// has left the state "reserving", instead of waiting for "reserved", which "paid" may soon replace.
 func Await[S proto.Message](ctx context.Context, c *Client, kind entity.Name[S], id string, met func(S) bool) (state S, err error) {
 	if id == "" {
 		return state, &Error{Reason: ReasonInvalid, Code: codes.InvalidArgument, Message: "the id is empty: Await is for one entity, Watch for a kind"}

@@ -14,27 +14,26 @@ import (
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
-// defaultTimeout is for a connector that names none.
+// defaultTimeout bounds an attempt if the connector's promise has no timeout.
 const defaultTimeout = 30 * time.Second
 
-// Attempt is one try at the next events of a lane: Send, then End.
+// Attempt is one try to send the next events of a lane. Call Send, and then End.
 type Attempt struct {
 	sink   *sink
 	rows   []*recordv1.Row
 	events []connectors.Event
-	// call is that of the first row. Its InDoubt tells of earlier attempts only.
+	// call belongs to the first event. Its InDoubt field refers only to earlier attempts.
 	call *sinkv1.Call
-	// expires is when a repetition stops being safe; zero for never.
+	// expires is the time after which repeating the call is unsafe, or zero if there is no such time.
 	expires time.Time
-	// notBefore is its start after the receiver has asked for a lower rate; zero otherwise.
+	// notBefore is the earliest start if the receiver has asked for a lower rate, and zero otherwise.
 	notBefore time.Time
 	results   []connectors.Result
 }
 
 func (a *Attempt) tenant() string { return a.rows[0].GetDestination().GetTenant() }
 
-// Send makes the call. It blocks until the receiver has answered, its time is over or ctx
-// has ended.
+// Send makes the call. It blocks until the receiver answers, the attempt times out, or ctx ends.
 func (a *Attempt) Send(ctx context.Context) {
 	k := a.sink
 	if !a.expires.IsZero() {
@@ -55,8 +54,8 @@ func (a *Attempt) Send(ctx context.Context) {
 	for i := range a.results {
 		r := &a.results[i]
 		r.Reason = k.printable(r.Reason)
-		k.breaker.note(*r)
-		k.throttle.note(a.tenant(), *r)
+		k.breaker.record(*r)
+		k.throttle.record(a.tenant(), *r)
 		if r.Outcome.Done() || ctx.Err() == nil { // a change of leader is not the receiver's failure
 			k.health.called(*r)
 		}
@@ -76,7 +75,7 @@ func (a *Attempt) send(ctx context.Context) (results []connectors.Result) {
 	for _, row := range a.rows[1:] {
 		e, err := k.event(row)
 		if err != nil {
-			break // Begin refuses it when it is the first
+			break // Begin refuses this event once it is the first in its lane
 		}
 		a.events = append(a.events, e)
 	}
@@ -85,7 +84,7 @@ func (a *Attempt) send(ctx context.Context) (results []connectors.Result) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(k.promise.Timeout, defaultTimeout))
 	defer cancel()
-	defer func() { // otherwise the event would crash each leader of its shard in turn
+	defer func() { // without this, a panic would crash each leader of the shard in turn
 		if p := recover(); p != nil {
 			results = []connectors.Result{connectors.Unknown.Because("the connector panicked: %v", p)}
 		}
@@ -100,8 +99,8 @@ func (a *Attempt) send(ctx context.Context) (results []connectors.Result) {
 	return results
 }
 
-// End decides what follows from the receiver's answers. The ledger is the entity's as it is
-// now: other lanes have gone on meanwhile.
+// End returns the step that follows from the receiver's answers. Pass the entity's current ledger, because
+// other lanes may have changed it since Begin.
 func (a *Attempt) End(l *sinkv1.Ledger) Step {
 	k, d := a.sink, edit(l)
 	step := Step{Ledger: d.Ledger}
@@ -128,7 +127,7 @@ func (a *Attempt) End(l *sinkv1.Ledger) Step {
 		case guarded(call) && !knowsKey(r.Answer):
 			return k.unknown(d, call, "the refusal of its repetition says nothing of the earlier attempt")
 		case r.Answer != nil && k.cfg.answers(row) && (guarded(call) || !call.GetInDoubt()):
-			// Only a receiver that knows the key speaks for the earlier attempts, too.
+			// If an earlier attempt is in doubt, a refusal covers it only if the receiver recognized the key.
 			d.decide(call, sinkv1.Call_REFUSED)
 		default:
 			call.State = sinkv1.Call_REFUSED
@@ -144,23 +143,23 @@ func (a *Attempt) End(l *sinkv1.Ledger) Step {
 	return step
 }
 
-// knowsKey reports whether a refusal surely comes from behind the receiver's store of keys.
-// Any other may be that of a proxy, or of a check in front of the store.
+// knowsKey reports whether a refusal certainly came after the receiver looked up the idempotency key. Any
+// other refusal may come from a proxy, or from a check that runs before the lookup.
 func knowsKey(reply *connectors.Answer) bool {
 	return reply != nil && (reply.Replayed || reply.Status == http.StatusPaymentRequired)
 }
 
-// postpone notes an attempt that has failed, and when the next one may follow.
+// postpone records a failed attempt and the earliest time for the next one.
 func (k *sink) postpone(d draft, call *sinkv1.Call, r connectors.Result) error {
-	wait := max(backoff(call.GetAttempts(), k.promise), min(r.RetryAfter, retryAfterMax))
+	wait := max(backoff(call.GetAttempts(), k.promise), min(r.RetryAfter, maxRetryAfter))
 	if r.Outcome == connectors.Unknown && k.promise.MaxRepeats > 0 {
 		call.UnknownAttempts++
 		if !k.repeatsExhausted(call) {
-			wait = max(wait, min(k.promise.RepeatAfter, retryAfterMax))
+			wait = max(wait, min(k.promise.RepeatAfter, maxRetryAfter))
 		}
 	}
 	call.NotBefore = k.cfg.Clock().Add(wait).UnixNano()
 	call.InDoubt = call.GetInDoubt() || r.Outcome == connectors.Unknown
-	d.keep(call) // a guarded call has its place already
+	d.keep(call) // cannot fail for a guarded call, which is already in the ledger
 	return k.retry(wait, call)
 }

@@ -9,30 +9,31 @@ import (
 )
 
 const (
-	// The pause between attempts at one event doubles from the first to the longest.
-	backoffFirst = 20 * time.Millisecond
-	backoffMax   = 5 * time.Minute
-	// retryAfterMax bounds what a receiver can ask for: its header may be a mistake.
-	retryAfterMax = time.Hour
-	// laneSleepMax bounds a lane's sleep during a pause, so that it soon meets a fixed
-	// definition. To ask costs neither a call nor a commit.
-	laneSleepMax = 15 * time.Second
-	// After failuresMax failures in a row a node tries a sink only once in probeEvery.
-	failuresMax = 32
+	// The delay between attempts for one event doubles from firstBackoff to maxBackoff.
+	firstBackoff = 20 * time.Millisecond
+	maxBackoff   = 5 * time.Minute
+	// maxRetryAfter limits the delay that a receiver can ask for, in case its header is wrong.
+	maxRetryAfter = time.Hour
+	// maxLaneSleep limits how long a lane sleeps during a longer delay, so that it soon notices a corrected
+	// definition. Waking up costs neither a call nor a commit.
+	maxLaneSleep = 15 * time.Second
+	// After maxFailures consecutive failures, a node calls a sink only once per probeEvery.
+	maxFailures = 32
 	probeEvery  = 100 * time.Millisecond
 )
 
-// backoff is the time after a failed attempt. Several attempts fit into a key window.
+// backoff returns the delay after a failed attempt. It is short enough for several attempts to fit into the
+// receiver's key window.
 func backoff(attempts uint32, p connectors.Promise) time.Duration {
-	d := min(backoffFirst<<min(attempts-1, 20), backoffMax)
+	d := min(firstBackoff<<min(attempts-1, 20), maxBackoff)
 	if p.OpenMark && p.KeyWindow > 0 {
 		d = min(d, p.KeyWindow/8)
 	}
 	return d - rand.N(d/4+1)
 }
 
-// breaker keeps the lanes of a node from a receiver that is down.
-// Without it every lane would try on its own, at the cost of a commit each time.
+// breaker is a circuit breaker that holds back a node's lanes while a receiver is down. Without it, every
+// lane would retry on its own, at the cost of one commit per attempt.
 type breaker struct {
 	mu       sync.Mutex
 	failures int
@@ -40,23 +41,23 @@ type breaker struct {
 	reason   string
 }
 
-// admit says how long a call must wait, and why; 0 lets it go.
+// admit returns how long a call must wait, and why. A wait of 0 admits the call.
 func (b *breaker) admit() (time.Duration, string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if wait := time.Until(b.until); wait > 0 {
 		return wait, b.reason
 	}
-	if b.failures >= failuresMax {
+	if b.failures >= maxFailures {
 		b.until = time.Now().Add(probeEvery)
 	}
 	return 0, ""
 }
 
-func (b *breaker) note(r connectors.Result) {
+func (b *breaker) record(r connectors.Result) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if r.Throttled { // the throttle handles it, for one tenant
+	if r.Throttled { // the throttle handles rate limits, per tenant
 		return
 	}
 	if r.Outcome.Done() || r.Outcome == connectors.Refused {

@@ -8,12 +8,12 @@ import (
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
-// maxBodies bounds the bytes of all bodies in a ledger, which is part of every commit.
+// maxBodies limits the total size of the bodies in a ledger, because every commit contains the whole ledger.
 const maxBodies = 64 << 10
 
-// eventOf is the event of a call's next attempt. It has the body of the first attempt, because a
-// deploy may have renamed or removed fields since. Only a call that surely had no effect and was
-// refused gets a new body: the deploy may be what fixes it.
+// eventOf returns the event for a call's next attempt. It reuses the body of the first attempt, because a
+// deploy may have renamed or removed fields since then. A call that was refused and certainly had no effect
+// gets a new body, because the deploy may be the fix for it.
 func (k *sink) eventOf(call *sinkv1.Call, row *recordv1.Row) (connectors.Event, error) {
 	if call.GetState() == sinkv1.Call_REFUSED && !call.GetInDoubt() {
 		call.Body = nil
@@ -26,8 +26,8 @@ func (k *sink) eventOf(call *sinkv1.Call, row *recordv1.Row) (connectors.Event, 
 	return e, nil
 }
 
-// keepBody stores the body of a call's first attempt, if the ledger has room. A Request needs
-// none: its row holds the body as bytes.
+// keepBody stores the body of a call's first attempt, if the ledger has space for it. It skips a Request,
+// whose body is already stored as bytes in the outbox.
 func (d draft) keepBody(call *sinkv1.Call, e *connectors.Event) {
 	if len(call.GetBody()) > 0 || e.Type == string(proto.MessageName((*sinkv1.Request)(nil))) {
 		return

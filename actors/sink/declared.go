@@ -17,12 +17,12 @@ import (
 // Declarations implements definitions.Declarer.
 func (s *Set) Declarations() definitions.Declarations { return s.cfg.Registry.Sinks() }
 
-// Missing are the declared sinks that are not defined.
+// Missing returns the names of the sinks that are declared but not defined.
 func (s *Set) Missing() []string {
 	return s.Declarations().Missing(s.view().state, nodev1.Definition_SINK)
 }
 
-// CheckDeclarations finds the mistakes in declared sinks that no definition could make up for.
+// CheckDeclarations returns the errors in declared sinks that an operator's definition could not correct.
 func CheckDeclarations(registry *entity.Registry, known map[string]connectors.Open) error {
 	s := &Set{cfg: Config{Registry: registry, Connectors: known}}
 	var errs []error
@@ -51,8 +51,9 @@ func (s *Set) checkDeclaration(text string) error {
 	return nil
 }
 
-// AwaitsDefinition reports whether a lane is parked because its destination was neither a kind nor
-// a sink. Lanes store these reasons, so they must stay as they are.
+// AwaitsDefinition reports whether a lane is parked because its destination was neither a kind nor a sink.
+// The reasons that it matches are stored in lanes, so their wording is part of the stored format and must not
+// change.
 func AwaitsDefinition(destination string, lane *recordv1.Lane) bool {
 	reason, ok := strings.CutPrefix(lane.GetReason(), nodev1.Refusal_UNKNOWN_KIND.String()+": the ")
 	_, reason, _ = strings.Cut(reason, " ") // "kind" or "sink"

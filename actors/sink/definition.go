@@ -17,33 +17,33 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// every stands for all tenants, or for all events of a kind.
+// every is the wildcard for all tenants, or for all events of a kind.
 const every = "*"
 
-// definition is what an operator has written of a sink.
+// definition is the parsed definition of a sink.
 type definition struct {
 	connector string
 	settings  string
 	subscribe map[string][]string // names of events, by the kind that emits them
 	tenants   []string
 	discard   bool
-	// The limits of the whole cluster; 0 if they were left out.
+	// rate and concurrency apply to the whole cluster. They are 0 if they are not set.
 	rate        float64 // events per second
 	concurrency int
 }
 
 // The bounds of "rate" and "concurrency".
 const (
-	rateMin, rateMax = 0.001, 1e6
-	concurrencyMax   = 10_000
+	minRate, maxRate = 0.001, 1e6
+	maxConcurrency   = 10_000
 )
 
 func includes(list []string, name string) bool {
 	return slices.Contains(list, name) || slices.Contains(list, every)
 }
 
-// parse reads a definition as far as it can, also if it returns an error: a node that lacks
-// the connector must still copy the events that the sink subscribes to.
+// parse returns as much of a definition as it can read, even with an error. A node that lacks the connector
+// must still copy the events that the sink subscribes to.
 func (s *Set) parse(text string) (definition, error) {
 	d, err := s.parsePart(text)
 	if err == nil && d.connector == "" {
@@ -56,7 +56,7 @@ func (s *Set) connectorNames() string {
 	return strings.Join(slices.Sorted(maps.Keys(s.cfg.Connectors)), ", ")
 }
 
-// parsePart is parse for a declaration, which may leave the connector to the operator.
+// parsePart is like parse, but does not require a connector, which a declaration may leave to the operator.
 func (s *Set) parsePart(text string) (definition, error) {
 	d := definition{tenants: []string{"default"}}
 	var fields map[string]json.RawMessage
@@ -76,11 +76,11 @@ func (s *Set) parsePart(text string) (definition, error) {
 	take("subscribe", &d.subscribe, `{"account": ["writ.account.v1.Posted"]}`)
 	take("tenants", &d.tenants, `["default"]`)
 	take("discard", &d.discard, "true or false, without quotation marks")
-	if take("rate", &d.rate, "25, a number of events per second without quotation marks") && (d.rate < rateMin || d.rate > rateMax) {
-		errs = append(errs, fmt.Errorf(`"rate" is in events per second, from %v to %.0f; leave it out for no limit`, rateMin, rateMax))
+	if take("rate", &d.rate, "25, a number of events per second without quotation marks") && (d.rate < minRate || d.rate > maxRate) {
+		errs = append(errs, fmt.Errorf(`"rate" is in events per second, from %v to %.0f; leave it out for no limit`, minRate, maxRate))
 	}
-	if take("concurrency", &d.concurrency, "8, a whole number without quotation marks") && (d.concurrency < 1 || d.concurrency > concurrencyMax) {
-		errs = append(errs, fmt.Errorf(`"concurrency" is the number of calls at a time, from 1 to %d`, concurrencyMax))
+	if take("concurrency", &d.concurrency, "8, a whole number without quotation marks") && (d.concurrency < 1 || d.concurrency > maxConcurrency) {
+		errs = append(errs, fmt.Errorf(`"concurrency" is the number of calls at a time, from 1 to %d`, maxConcurrency))
 	}
 	for _, name := range slices.Sorted(maps.Keys(fields)) {
 		switch {
@@ -95,8 +95,8 @@ func (s *Set) parsePart(text string) (definition, error) {
 	return d, errors.Join(errs...)
 }
 
-// checkNames refuses names that would match nothing: the sink would be silent, and the
-// events that it has missed could not be had again.
+// checkNames returns an error for names that would match no event. Such a sink would silently receive
+// nothing, and the missed events could not be recovered.
 func (s *Set) checkNames(d definition) error {
 	if len(d.tenants) == 0 {
 		return errors.New(`"tenants" is empty: name them, or write ["*"] for all`)
@@ -125,7 +125,7 @@ func (s *Set) checkNames(d definition) error {
 	return nil
 }
 
-// handled reports whether any kind takes a message as an event.
+// handled reports whether any kind handles a message as an event.
 func (s *Set) handled(event string) bool {
 	for def := range s.cfg.Registry.All() {
 		if def.Event(event) != nil {
@@ -208,7 +208,8 @@ func (s *Set) Consequences(_, old, next string) []string {
 	return list
 }
 
-// recordsCalls reports whether the connector of a definition has calls in doubt that only the same settings may repeat.
+// recordsCalls reports whether a definition's connector records calls as in doubt. Such calls may be repeated
+// only with unchanged settings.
 func (s *Set) recordsCalls(text string) bool {
 	_, connector, err := s.connect(text)
 	if err != nil {

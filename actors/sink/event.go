@@ -25,26 +25,26 @@ import (
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
-// eventID is a UUID of version 8. Receivers remember it, so the way in which it is made must
-// never change. The cluster is part of it: else the first events of a cluster that begins
-// afresh would be taken for repetitions, and dropped.
+// eventID returns an event's id, a version 8 UUID. Receivers remember these ids, so the derivation must never
+// change. It includes the cluster's id, or receivers would drop the first events of a new cluster as
+// duplicates.
 func eventID(cluster string, epoch uint64, row *recordv1.Row) string {
 	source := row.GetSource()
 	b := appendTexts(make([]byte, 0, 128), cluster, source.GetTenant(), source.GetKind(), source.GetId())
 	return uuid(binary.AppendUvarint(binary.AppendUvarint(b, epoch), row.GetSequence()))
 }
 
-// idOf is the id of a row's event.
+// idOf returns the id of an event in the outbox.
 func idOf(s *nodev1.MetaState, row *recordv1.Row) string {
-	cluster, epoch := birthplace(s, row)
+	cluster, epoch := originCluster(s, row)
 	return eventID(cluster, epoch, row)
 }
 
 // maxKey is the longest idempotency key that common receivers accept.
 const maxKey = 255
 
-// idempotencyKey is the same in every cluster of a lineage that emits an event for the same cause.
-// It is empty for a row without a cause. Like the id, it must never change.
+// idempotencyKey returns a key that depends on the event's cause, so that a restored cluster derives the same
+// key. It is empty for an event without a cause. Like that of the id, the derivation must never change.
 func idempotencyKey(s *nodev1.MetaState, row *recordv1.Row) string {
 	to := row.GetDestination()
 	switch {
@@ -71,7 +71,7 @@ func uuid(b []byte) string {
 	return fmt.Sprintf("%x-%x-%x-%x-%x", id[:4], id[4:6], id[6:8], id[8:10], id[10:16])
 }
 
-// appendTexts writes each text after its length, so that no two lists give equal bytes.
+// appendTexts appends each text with a length prefix, so that different lists never give the same bytes.
 func appendTexts(b []byte, texts ...string) []byte {
 	for _, text := range texts {
 		b = append(binary.AppendUvarint(b, uint64(len(text))), text...)
@@ -79,10 +79,10 @@ func appendTexts(b []byte, texts ...string) []byte {
 	return b
 }
 
-// envelope is a row's event without its content.
+// envelope returns an event's metadata, without its body.
 func (k *sink) envelope(row *recordv1.Row) connectors.Event {
 	source, own := row.GetSource(), lineage.Of(k.lineage)
-	cluster, epoch := birthplace(k.lineage, row)
+	cluster, epoch := originCluster(k.lineage, row)
 	e := connectors.Event{
 		ID: eventID(cluster, epoch, row), Cluster: cluster, Tenant: source.GetTenant(), Sink: k.name, Key: row.GetDestination().GetId(),
 		SourceKind: source.GetKind(), SourceID: source.GetId(), Epoch: epoch, Sequence: row.GetSequence(),
@@ -92,7 +92,7 @@ func (k *sink) envelope(row *recordv1.Row) connectors.Event {
 	return e
 }
 
-// event is a row as a connector takes it.
+// event converts an event from the outbox to the form that connectors send.
 func (k *sink) event(row *recordv1.Row) (connectors.Event, error) {
 	e := k.envelope(row)
 	t, err := protoregistry.GlobalTypes.FindMessageByName(protoreflect.FullName(e.Type))
@@ -103,7 +103,7 @@ func (k *sink) event(row *recordv1.Row) (connectors.Event, error) {
 	if err := proto.Unmarshal(row.GetEvent().GetData(), message); err != nil {
 		return e, err
 	}
-	if path, found := entity.DropReserved(message); found { // JSON would drop it without a word
+	if path, found := entity.DropReserved(message); found { // JSON would silently drop the unknown field
 		return e, fmt.Errorf("field %.200s: %w", path, protoregistry.NotFound)
 	}
 	if r, ok := message.(*sinkv1.Request); ok {
@@ -120,7 +120,7 @@ func (k *sink) event(row *recordv1.Row) (connectors.Event, error) {
 	return e, err
 }
 
-// digest stands for what is sent, and where to.
+// digest returns a hash of a request and of the settings that determine its destination.
 func (k *sink) digest(e *connectors.Event) []byte {
 	b := appendTexts(nil, k.connector, k.settings, e.Method, e.Path, string(e.Body))
 	for _, name := range slices.Sorted(maps.Keys(e.Headers)) {
@@ -131,20 +131,20 @@ func (k *sink) digest(e *connectors.Event) []byte {
 }
 
 const (
-	// echoMax is the size up to which an answer repeats its event.
-	echoMax = entity.MaxAnsweredRequest
-	// answersMax is how many answers of the largest size surely fit into one record.
-	answersMax = 16
+	// maxEcho is the largest event that its answer includes.
+	maxEcho = entity.MaxAnsweredRequest
+	// maxAnswers is the number of answers of maximum size that fit into one log record.
+	maxAnswers = 16
 )
 
-// answers reports whether the emitter of a row is told what came of it. A kind has not
-// asked for the copies that an operator subscribes to, and would mistake their answers.
+// answers reports whether an event's emitter gets an answer. Copies that an operator subscribed to get none,
+// because the kind does not know of them and would misinterpret the answers.
 func (c *Config) answers(row *recordv1.Row) bool {
 	def := c.Registry.Kind(row.GetSource().GetKind())
 	return !row.GetCopy() && def != nil && def.WantsAnswer(row.GetDestination().GetKind(), row.GetEvent().GetType())
 }
 
-// answer is the event for the emitter of a call that has ended, nil if it wants none.
+// answer returns the event that tells the emitter how a call ended, or nil if the emitter wants no answer.
 func (c *Config) answer(row *recordv1.Row, call *sinkv1.Call, reply *connectors.Answer) *sinkv1.Answer {
 	if !c.answers(row) {
 		return nil
@@ -154,12 +154,12 @@ func (c *Config) answer(row *recordv1.Row, call *sinkv1.Call, reply *connectors.
 		Taken: call.GetState() == sinkv1.Call_TAKEN, Replayed: call.GetReplayed(), Attempts: call.GetAttempts(), Settled: call.GetSettled(),
 		IdempotencyKey: call.GetIdempotencyKey(),
 	}
-	if data := row.GetEvent().GetData(); len(data) <= echoMax {
+	if data := row.GetEvent().GetData(); len(data) <= maxEcho {
 		a.Event.Value = data
 	}
 	if reply != nil {
 		a.Status, a.Body, a.Cut, a.Headers = uint32(reply.Status), reply.Body, reply.Cut, map[string]string{}
-		for name, value := range reply.Headers { // protobuf encodes nothing but UTF-8
+		for name, value := range reply.Headers { // protobuf strings must be UTF-8
 			a.Headers[strings.ToValidUTF8(name, "?")] = strings.ToValidUTF8(value, "?")
 		}
 	}

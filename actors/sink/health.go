@@ -17,28 +17,28 @@ import (
 const (
 	// A sink is not ready after this many failed calls in a row.
 	failuresUnready = 3
-	// callFailureTTL outlasts the pause between two attempts at one event. Without a newer
-	// failure, the event has been skipped or has moved to another node.
-	callFailureTTL = backoffMax + time.Minute
-	// An idle sink is checked this often, as long as something asks for its status.
+	// callFailureTTL is how long a failed call keeps a sink from being ready. It is longer than the delay
+	// between two attempts, so without a newer failure the event was skipped or has moved to another node.
+	callFailureTTL = maxBackoff + time.Minute
+	// probeInterval is how often an idle sink is checked, as long as its status is being requested.
 	probeInterval = time.Minute
 	probeTimeout  = 10 * time.Second
-	// probeWait is how long after the start of such a check listings wait for it.
+	// probeWait is how long listings wait for a background check, counted from its start.
 	probeWait = 2 * time.Second
-	// samplesMax bounds the work of a check.
-	samplesMax = 100
+	// maxSamples limits the number of sample events in a check.
+	maxSamples = 100
 )
 
-// health is what the latest calls and checks on this node say about a sink. Listings, the
-// console and the metrics all report it, so they agree.
+// health records the results of a sink's latest calls and checks on this node. Listings, the console and the
+// metrics all read it, so they agree.
 type health struct {
 	mu           sync.Mutex
-	failures     int // of calls, in a row
+	failures     int // consecutive failed calls
 	callFailure  string
-	expires      time.Time // of callFailure
+	expires      time.Time // when callFailure expires
 	failingSince time.Time
 	checkError   string
-	verified     time.Time // the latest check, or call that the receiver answered
+	verified     time.Time // time of the latest check or answered call
 	probeStart   time.Time
 	probing      chan struct{} // closed when the background check ends; nil without one
 }
@@ -49,14 +49,14 @@ func (h *health) called(r connectors.Result) {
 	switch {
 	case r.Outcome.Done(), r.Outcome == connectors.Refused && r.Answer != nil:
 		h.failures, h.callFailure, h.checkError, h.verified = 0, "", "", time.Now()
-	case r.Outcome == connectors.Refused && !r.Setup: // concerns one event
+	case r.Outcome == connectors.Refused && !r.Setup: // this refusal concerns only one event
 	default:
 		h.failures++
 		if h.failures >= failuresUnready || r.Setup {
 			if h.callFailure == "" {
 				h.failingSince = time.Now()
 			}
-			h.callFailure, h.expires = "calls fail: "+r.Reason, time.Now().Add(callFailureTTL+min(r.RetryAfter, retryAfterMax))
+			h.callFailure, h.expires = "calls fail: "+r.Reason, time.Now().Add(callFailureTTL+min(r.RetryAfter, maxRetryAfter))
 		}
 	}
 }
@@ -64,15 +64,15 @@ func (h *health) called(r connectors.Result) {
 func (h *health) checked(problem string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	// A check cannot see every cause, so one that passes explains failed calls only if it
-	// failed with them.
+	// A check cannot detect every cause of failed calls. A passing check therefore clears them only if the
+	// previous check failed too.
 	if problem == "" && h.checkError != "" {
 		h.failures, h.callFailure = 0, ""
 	}
 	h.checkError, h.verified = problem, time.Now()
 }
 
-// problem says why the sink does not work, or is empty.
+// problem returns the reason why the sink does not work, or "" if it works.
 func (h *health) problem() string {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -82,8 +82,8 @@ func (h *health) problem() string {
 	return cmp.Or(h.checkError, h.callFailure)
 }
 
-// probe starts a check in the background if nothing recent is known of the sink. It returns a
-// channel that is closed when the check under way ends, or nil.
+// probe starts a background check unless the sink has a recent result. It returns a channel that is closed
+// when the running check ends, or nil if none is running.
 func (s *Set) probe(k *sink) (done <-chan struct{}, start time.Time) {
 	if k.discard || k.stored.GetPaused() || k.unready() != nil {
 		return nil, start
@@ -97,7 +97,7 @@ func (s *Set) probe(k *sink) (done <-chan struct{}, start time.Time) {
 		go func() { // Close waits for it through inUse
 			ctx, cancel := context.WithTimeout(s.life, probeTimeout)
 			defer cancel()
-			_ = k.check(ctx) // recorded in h
+			_ = k.check(ctx) // check records the result in h
 			h.mu.Lock()
 			defer h.mu.Unlock()
 			close(h.probing)
@@ -145,7 +145,7 @@ func (k *sink) check(ctx context.Context) (err error) {
 	return k.out.Check(ctx)
 }
 
-// samples describe the events that the sink will get, as far as its definition tells.
+// samples returns examples of the events that the sink will get, as far as its definition determines them.
 func (k *sink) samples() (samples []connectors.Event) {
 	known := func(name string) string {
 		if name == every {
@@ -160,7 +160,7 @@ func (k *sink) samples() (samples []connectors.Event) {
 	for _, tenant := range k.tenants {
 		for _, kind := range slices.Sorted(maps.Keys(subscribed)) {
 			for _, event := range subscribed[kind] {
-				if len(samples) < samplesMax {
+				if len(samples) < maxSamples {
 					samples = append(samples, connectors.Event{Sink: k.name, Tenant: known(tenant), SourceKind: known(kind), Type: known(event)})
 				}
 			}
@@ -190,7 +190,7 @@ func (s *Set) Health(ctx context.Context, info *nodev1.DefinitionInfo) {
 	}
 }
 
-// neverVerified is the problem of a sink whose receiver has not answered anything yet.
+// neverVerified returns a problem if the receiver has not answered any call or check yet, and "" otherwise.
 func (h *health) neverVerified() string {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -13,15 +13,15 @@ import (
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
-// Every commit of an entity holds its whole ledger, so the ledger stays small however many
-// entities emit to it.
+// These limits keep a ledger small however many entities emit to it, because every commit contains the whole
+// ledger.
 const (
-	pendingMax = 128
-	endedMax   = 4
+	maxPending = 128
+	maxEnded   = 4
 )
 
-// LedgerOf is the ledger in an entity's record, nil if its state is none. It is for operators' views,
-// which show no payloads, so it lacks the calls' bodies.
+// LedgerOf returns the ledger in an entity's record, or nil if the state has another type. It omits the
+// calls' bodies, because operators' views show no payloads.
 func LedgerOf(rec *recordv1.EntityRecord) (*sinkv1.Ledger, error) {
 	l := &sinkv1.Ledger{}
 	if rec.GetState().GetType() != string(proto.MessageName(l)) {
@@ -36,7 +36,7 @@ func LedgerOf(rec *recordv1.EntityRecord) (*sinkv1.Ledger, error) {
 	return l, nil
 }
 
-// AddCounts is the sum of two counts, each of which may be nil.
+// AddCounts returns the sum of two counts, each of which may be nil.
 func AddCounts(a, b *sinkv1.Counts) *sinkv1.Counts {
 	return &sinkv1.Counts{
 		Taken: a.GetTaken() + b.GetTaken(), Declined: a.GetDeclined() + b.GetDeclined(),
@@ -44,8 +44,8 @@ func AddCounts(a, b *sinkv1.Counts) *sinkv1.Counts {
 	}
 }
 
-// draft is a copy of a ledger that may be changed. Calls are shared between ledgers: they
-// are replaced, never changed.
+// draft is a modifiable copy of a ledger. It shares its calls with the original, so a call must be replaced
+// instead of modified.
 type draft struct{ *sinkv1.Ledger }
 
 func edit(l *sinkv1.Ledger) draft {
@@ -65,8 +65,8 @@ func hasReason(call *sinkv1.Call) bool { return call.GetReason() != "" }
 // stored them. Any commit of the ledger removes them.
 func HasEndedReasons(l *sinkv1.Ledger) bool { return slices.ContainsFunc(l.GetEnded(), hasReason) }
 
-// pending is a copy of the pending call of an event, or nil. Of calls that share a named key, it
-// is the first that is unknown.
+// pending returns a copy of an event's pending call, or nil. If several calls share a named key, it prefers
+// the first one whose state is UNKNOWN.
 func pending(l *sinkv1.Ledger, id string) (found *sinkv1.Call) {
 	for _, call := range l.GetPending() {
 		if call.GetEventId() == id && found.GetState() != sinkv1.Call_UNKNOWN {
@@ -76,11 +76,12 @@ func pending(l *sinkv1.Ledger, id string) (found *sinkv1.Call) {
 	return found
 }
 
-// pendingOf is a copy of the pending call of a row, or a new call. k may be nil.
+// pendingOf returns a copy of an event's pending call, or else a new call. k may be nil.
 func pendingOf(l *sinkv1.Ledger, s *nodev1.MetaState, k *sink, row *recordv1.Row) *sinkv1.Call {
 	fresh := newCall(s, k, row)
 	for _, call := range l.GetPending() {
-		// It may have been begun with another connector. Emitters can share a named key.
+		// The call may have begun with another connector, so either id can match. The emitter is compared
+		// too, because emitters can share a named key.
 		if id := call.GetEventId(); sameEmitter(call, fresh) && (id == fresh.GetIdempotencyKey() || id == idOf(s, row)) {
 			return proto.CloneOf(call)
 		}
@@ -88,7 +89,7 @@ func pendingOf(l *sinkv1.Ledger, s *nodev1.MetaState, k *sink, row *recordv1.Row
 	return fresh
 }
 
-// newCall names a call as its receiver knows it.
+// newCall returns a call for an event, with the id under which the receiver knows it.
 func newCall(s *nodev1.MetaState, k *sink, row *recordv1.Row) *sinkv1.Call {
 	call := &sinkv1.Call{
 		EventId: idOf(s, row), IdempotencyKey: idempotencyKey(s, row),
@@ -100,11 +101,11 @@ func newCall(s *nodev1.MetaState, k *sink, row *recordv1.Row) *sinkv1.Call {
 	return call
 }
 
-// guarded reports that to repeat a call blindly could double its effect. Such a call leaves
-// the ledger only with its event's mark.
+// guarded reports whether repeating a call without further checks could duplicate its effect. Such a call
+// stays in the ledger until its event is marked as applied.
 func guarded(call *sinkv1.Call) bool { return call.GetInDoubt() && len(call.GetRequestSha256()) > 0 }
 
-// expendable reports that forgetting a call loses only its count of attempts.
+// expendable reports whether dropping a call from the ledger would lose only its count of attempts.
 func expendable(call *sinkv1.Call) bool { return !guarded(call) && call.GetUnknownAttempts() == 0 }
 
 func sameEmitter(a, b *sinkv1.Call) bool {
@@ -113,7 +114,7 @@ func sameEmitter(a, b *sinkv1.Call) bool {
 
 // hasRoom reports whether keep would succeed.
 func (d draft) hasRoom(call *sinkv1.Call) bool {
-	return len(d.Pending) < pendingMax || slices.ContainsFunc(d.Pending, func(other *sinkv1.Call) bool { return expendable(other) || sameEmitter(other, call) })
+	return len(d.Pending) < maxPending || slices.ContainsFunc(d.Pending, func(other *sinkv1.Call) bool { return expendable(other) || sameEmitter(other, call) })
 }
 
 // drop removes the pending call of an emitter.
@@ -121,11 +122,11 @@ func (d draft) drop(of *sinkv1.Call) {
 	d.Pending = slices.DeleteFunc(d.Pending, func(call *sinkv1.Call) bool { return sameEmitter(call, of) })
 }
 
-// keep makes a call its emitter's pending one. A full ledger forgets the oldest call that is
-// expendable; false: there is none.
+// keep stores a call as its emitter's pending call. If the ledger is full, keep drops the oldest expendable
+// call, and returns false if there is none.
 func (d draft) keep(call *sinkv1.Call) bool {
 	d.drop(call)
-	if len(d.Pending) >= pendingMax {
+	if len(d.Pending) >= maxPending {
 		at := slices.IndexFunc(d.Pending, expendable)
 		if at < 0 {
 			return false
@@ -141,10 +142,10 @@ func (d draft) keep(call *sinkv1.Call) bool {
 func (d draft) end(call *sinkv1.Call, state sinkv1.Call_State) {
 	d.drop(call)
 	call.State, call.NotBefore, call.Revision, call.Body, call.Reason = state, 0, 0, nil, ""
-	d.Ended = append(d.Ended[max(0, len(d.Ended)+1-endedMax):], call)
+	d.Ended = append(d.Ended[max(0, len(d.Ended)+1-maxEnded):], call)
 }
 
-// decide ends a call that was taken, or refused for good.
+// decide ends a call that the receiver has taken or finally refused.
 func (d draft) decide(call *sinkv1.Call, state sinkv1.Call_State) {
 	call.InDoubt = false
 	if state == sinkv1.Call_TAKEN {
@@ -155,8 +156,8 @@ func (d draft) decide(call *sinkv1.Call, state sinkv1.Call_State) {
 	d.end(call, state)
 }
 
-// Settle writes an operator's verdict on an unknown call into a copy of the ledger. The same
-// verdict may be given again.
+// Settle returns a copy of the ledger with an operator's verdict on an unknown call. Repeating the same
+// verdict changes nothing.
 func Settle(l *sinkv1.Ledger, req *nodev1.SettleCallRequest) (*sinkv1.Ledger, error) {
 	if req.GetEraseReasons() {
 		return edit(l).Ledger, nil
@@ -172,7 +173,7 @@ func Settle(l *sinkv1.Ledger, req *nodev1.SettleCallRequest) (*sinkv1.Ledger, er
 	case call.GetState() != sinkv1.Call_UNKNOWN:
 		return nil, entity.Errorf(entity.Invalid, "the call of event %s is %s: only an unknown one can be settled", call.GetEventId(), call.GetState())
 	}
-	// A call that is over stays guarded until its mark, so that the verdict is not forgotten.
+	// A settled call stays guarded until its event is marked as applied, so that the verdict is not dropped.
 	call.State, call.Settled, call.NotBefore, call.Reason = state, true, 0, ""
 	if state == sinkv1.Call_OPEN {
 		call.InDoubt, call.FirstAt, call.LastAt, call.UnknownAttempts, call.Body = false, 0, 0, 0, nil

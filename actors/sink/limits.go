@@ -8,29 +8,30 @@ import (
 	"sync"
 	"time"
 
+	"writ/internal/util/pause"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
 const (
-	// defaultConcurrency bounds the calls of one sink that a node has under way, and so its
-	// connections.
+	// defaultConcurrency limits a node's concurrent calls to one sink, and thereby its connections.
 	defaultConcurrency = 256
-	// horizon is how far ahead a call's start may be planned. Later calls wait in their lanes,
-	// where a change of leader does not put them in doubt.
+	// horizon is how far ahead a call's start may be scheduled. Later calls wait in their lanes, where a
+	// change of leader does not put them in doubt.
 	horizon = time.Second
-	// queueMin attempts may wait for a free slot, so that slots do not idle while lanes back off.
-	queueMin = 32
-	// An attempt that has not been sent after ticketTTL was dropped with its activation.
+	// At least minQueue attempts may wait for a free slot, so that slots are not idle while lanes back off.
+	minQueue = 32
+	// ticketTTL is the time after which an unsent attempt is assumed to have been dropped with its
+	// activation.
 	ticketTTL = 5 * time.Second
 )
 
 // schedule spaces calls evenly.
 type schedule struct{ next time.Time }
 
-// backlog is how long a call must wait before it can be planned.
+// backlog returns how long a call must wait before it can be scheduled.
 func (s *schedule) backlog() time.Duration { return max(time.Until(s.next), 0) - horizon }
 
-// reserve returns the start time of the next calls, which are made at a rate per second.
+// reserve schedules a number of calls at a rate per second, and returns their start time.
 func (s *schedule) reserve(calls int, rate float64) time.Time {
 	start := time.Now()
 	if s.next.After(start) {
@@ -40,23 +41,23 @@ func (s *schedule) reserve(calls int, rate float64) time.Time {
 	return start
 }
 
-// burst is how many events one attempt may send at a rate: those of a twentieth of a second.
+// burst returns how many events one attempt may send, which is the rate's allowance for 50 ms.
 func burst(rate float64) int { return max(1, int(rate/20)) }
 
 // limiter enforces one node's share of a sink's "rate" and "concurrency".
 type limiter struct {
 	rate     float64       // events per second; 0 for no limit
 	slots    chan struct{} // one element for each call under way
-	capacity int           // of tickets; 0 for no limit
+	capacity int           // maximum number of tickets; 0 for no limit
 
 	mu sync.Mutex
-	// A commit lies between admitting an attempt and sending it. A slow one would bunch the
-	// calls, so they are spaced again when they are sent.
+	// An attempt waits for a commit between being admitted and being sent. A slow commit would bunch up the
+	// calls, so they are spaced at both points.
 	admitted, sent schedule
 	tickets        map[*Attempt]time.Time // admitted attempts, with their expiry until they are sent
 }
 
-// sharers is the number of nodes between which the limits are divided.
+// sharers returns the number of nodes among which the limits are divided.
 func sharers(s *nodev1.MetaState) (nodes int) {
 	for _, node := range s.GetNodes() {
 		if node.GetState() != nodev1.NodeEntry_REMOVED {
@@ -70,8 +71,8 @@ func (k *sink) newLimiter() *limiter {
 	l, slots := &limiter{rate: k.rate / float64(k.nodes), tickets: map[*Attempt]time.Time{}}, defaultConcurrency
 	if k.concurrency > 0 {
 		slots = max(1, k.concurrency/k.nodes)
-		l.capacity = slots + max(slots, queueMin)
-		if k.promise.OpenMark && k.promise.KeyWindow == 0 { // a change of leader parks all that were admitted
+		l.capacity = slots + max(slots, minQueue)
+		if k.promise.OpenMark && k.promise.KeyWindow == 0 { // a change of leader parks every admitted call, so admit few
 			l.capacity = 2 * slots
 		}
 		if k.concurrency < k.nodes {
@@ -82,7 +83,7 @@ func (k *sink) newLimiter() *limiter {
 	return l
 }
 
-// admit accepts an attempt, perhaps with fewer rows, or says how long its lane must wait and why.
+// admit accepts an attempt, possibly with fewer events, or returns how long its lane must wait and why.
 func (l *limiter) admit(a *Attempt) (wait time.Duration, reason string) {
 	if l.rate == 0 && l.capacity == 0 {
 		return 0, ""
@@ -98,7 +99,7 @@ func (l *limiter) admit(a *Attempt) (wait time.Duration, reason string) {
 			maps.DeleteFunc(l.tickets, func(_ *Attempt, expiry time.Time) bool { return !expiry.IsZero() && expiry.Before(now) })
 		}
 		if len(l.tickets) >= l.capacity {
-			return backoffFirst, errConcurrency.Error()
+			return firstBackoff, errConcurrency.Error()
 		}
 		l.tickets[a] = time.Now().Add(ticketTTL)
 	}
@@ -140,7 +141,7 @@ func (l *limiter) acquire(ctx context.Context, a *Attempt) (release func(), err 
 	return release, sleepUntil(ctx, start)
 }
 
-// cancel returns an attempt's ticket.
+// cancel releases an attempt's ticket.
 func (l *limiter) cancel(a *Attempt) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -149,10 +150,7 @@ func (l *limiter) cancel(a *Attempt) {
 
 func sleepUntil(ctx context.Context, t time.Time) error {
 	if wait := time.Until(t); wait > 0 {
-		select {
-		case <-time.After(wait):
-		case <-ctx.Done():
-		}
+		pause.For(ctx, wait)
 	}
 	return ctx.Err()
 }

@@ -111,11 +111,11 @@ func (r *rig) lane(ledger *sinkv1.Ledger, tenant, id string) Step {
 			step = a.End(ledger)
 			ledger = step.Ledger
 		}
-		trouble, waits := errors.AsType[*entity.Error](step.Trouble)
+		transientError, waits := errors.AsType[*entity.Error](step.Trouble)
 		if !waits {
 			return step
 		}
-		<-time.After(max(trouble.RetryAfter, backoff/2+time.Duration(jitter.Int64N(int64(backoff)))))
+		<-time.After(max(transientError.RetryAfter, backoff/2+time.Duration(jitter.Int64N(int64(backoff)))))
 	}
 }
 

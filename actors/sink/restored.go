@@ -12,10 +12,11 @@ import (
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
-// birthplace is the cluster in which a row was emitted, and its epoch there. Its id is made of
-// these, so that a receiver recognizes it after a restore. A row that may never have been
-// committed belongs to the cluster that recovered it: its old id may name another event.
-func birthplace(s *nodev1.MetaState, row *recordv1.Row) (cluster string, epoch uint64) {
+// originCluster returns the cluster that emitted an event, and the event's epoch there. The event's id
+// derives from these, so that a receiver recognizes it after a restore. An event that may never have been
+// committed belongs to the cluster that recovered it, because the old cluster may have given its id to
+// another event.
+func originCluster(s *nodev1.MetaState, row *recordv1.Row) (cluster string, epoch uint64) {
 	epoch, salvaged := row.GetEpoch(), row.GetSalvaged() == recordv1.Row_ITSELF
 	for _, r := range s.GetRestores() {
 		switch {
@@ -29,14 +30,15 @@ func birthplace(s *nodev1.MetaState, row *recordv1.Row) (cluster string, epoch u
 	return s.GetClusterId(), epoch
 }
 
-// repeated reports whether the former cluster may have emitted the twin of a row of the restored one.
+// repeated reports whether the former cluster may have emitted the same event as the restored cluster.
 func repeated(row *recordv1.Row, r *nodev1.Restore) bool {
 	at := cmp.Or(row.GetCausedAt(), row.GetAcceptedAt())
 	return row.GetEpoch() >= r.GetEpoch() && at <= lineage.FenceTime(r)
 }
 
-// earliestCall is when the former cluster can first have made a row's call. One that it opened before
-// the cut would be in the ledger. A command that came after the restore may be a retry of any age.
+// earliestCall returns the earliest time at which the former cluster can have made an event's call. That is
+// never before the backup's cut, because the ledger would record an earlier call. A command that arrived
+// after the restore may be a retry of any age.
 func earliestCall(row *recordv1.Row, r *nodev1.Restore) int64 {
 	if row.GetCausedAt() == 0 && row.GetAcceptedAt() > r.GetRestoredAt() {
 		return r.GetCutAt()
@@ -44,10 +46,10 @@ func earliestCall(row *recordv1.Row, r *nodev1.Restore) int64 {
 	return max(cmp.Or(row.GetCausedAt(), row.GetAcceptedAt()), r.GetCutAt())
 }
 
-// doubt records in a call what a former cluster may have done after the cut, of which the ledger
-// knows nothing. It does so once for each restore, so that an operator's verdict stands. If the
-// call must not be made even to a receiver that remembers its keys, it says why.
-func (k *sink) doubt(restores []*nodev1.Restore, call *sinkv1.Call, row *recordv1.Row) (park string) {
+// markInDoubt marks a call as in doubt if a former cluster may have made it after the backup's cut. It does
+// so once per restore, so that it does not undo an operator's verdict. It returns a reason to park the lane
+// if the call is unsafe even with a receiver that remembers its keys.
+func (k *sink) markInDoubt(restores []*nodev1.Restore, call *sinkv1.Call, row *recordv1.Row) (park string) {
 	for _, r := range restores {
 		waited := row.GetEpoch() < r.GetEpoch()
 		if call.GetRestored() >= r.GetEpoch() || r.GetRepeatCalls() {
@@ -69,7 +71,7 @@ func (k *sink) doubt(restores []*nodev1.Restore, call *sinkv1.Call, row *recordv
 			continue
 		}
 		if !guarded(call) {
-			e, _ := k.event(row) // begin refuses one that cannot be made
+			e, _ := k.event(row) // begin reports this error
 			call.FirstAt = earliestCall(row, r)
 			call.LastAt, call.RequestSha256 = call.GetFirstAt(), k.digest(&e)
 		}
@@ -82,7 +84,7 @@ func (k *sink) doubt(restores []*nodev1.Restore, call *sinkv1.Call, row *recordv
 		}
 	}
 	if park != "" {
-		call.RequestSha256 = make([]byte, sha256.Size) // no request has it, so a replay of the lane parks again
+		call.RequestSha256 = make([]byte, sha256.Size) // matches no request, so a replay of the lane parks again
 	}
 	return park
 }

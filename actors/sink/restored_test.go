@@ -94,7 +94,7 @@ func TestEveryCallThatARestoreParksCanBeSettled(t *testing.T) {
 	t.Parallel()
 	s, _ := restoredSet(t, `"own": {}`, time.Now())
 	var ledger *sinkv1.Ledger
-	for i := range pendingMax {
+	for i := range maxPending {
 		ledger = s.Begin(ledger, posted(strconv.Itoa(i))).Ledger
 	}
 	last := posted("one more")

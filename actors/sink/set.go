@@ -15,22 +15,23 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// Config is what a node gives to its sinks. All fields must be set.
+// Config holds the dependencies of a node's sinks. All fields must be set.
 type Config struct {
 	Node       string
 	Registry   *entity.Registry
 	Connectors map[string]connectors.Open
 	Secrets    connectors.Secrets
-	// State is the meta group's, which nobody changes. It is nil after a start, for as long
-	// as the node's copy may be an old one.
+	// State returns the meta group's state, which must not be modified. It returns nil while a starting
+	// node's copy may be outdated.
 	State func() *nodev1.MetaState
 	Clock func() time.Time
-	// Count is told the outcome of each attempt, and whether an earlier attempt at the
-	// same event is in doubt.
+	// Count is called with the outcome of each attempt, and with whether an earlier attempt for the same
+	// event is in doubt.
 	Count func(sink string, outcome connectors.Outcome, repeated bool)
 }
 
-// Set is the sinks of one node. It follows the meta group, and is safe for concurrent use.
+// Set holds the sinks of one node. It follows the definitions in the meta group, and is safe for concurrent
+// use.
 type Set struct {
 	cfg     Config
 	latest  atomic.Pointer[view]
@@ -40,7 +41,7 @@ type Set struct {
 	cancel  context.CancelFunc
 }
 
-// view is the sinks of one state of the meta group. It is immutable.
+// view holds the sinks that one state of the meta group defines. It is immutable.
 type view struct {
 	state       *nodev1.MetaState
 	sinks       map[string]*sink
@@ -54,22 +55,22 @@ type sink struct {
 	cfg      *Config
 	name     string
 	stored   *nodev1.Definition
-	declared bool              // the binary's declaration completes stored
-	lineage  *nodev1.MetaState // for birthplace, which is the same in every state
+	declared bool              // the binary's declaration was merged into stored
+	lineage  *nodev1.MetaState // for originCluster, whose result is the same in every state
 	broken   error             // why this node has no connector
 	out      connectors.Connector
 	promise  connectors.Promise
 	warnings []string
-	nodes    int // that share the limits
+	nodes    int // number of nodes that share the limits
 	limiter  *limiter
 	throttle throttle
 	breaker  breaker
 	health   health
-	// inUse is held for reading during calls, and for writing from the revision's end on.
+	// inUse is read-locked during calls. It is write-locked permanently when the revision is replaced.
 	inUse sync.RWMutex
 }
 
-// NewSet opens nothing yet. End the set with Close.
+// NewSet returns a set that opens its connectors on first use. The caller must call Close.
 func NewSet(cfg Config) *Set {
 	s := &Set{cfg: cfg}
 	s.life, s.cancel = context.WithCancel(context.Background())
@@ -90,7 +91,7 @@ func (s *Set) view() *view {
 	v := &view{state: state, sinks: map[string]*sink{}, subscribers: map[string][]*sink{}}
 	for _, name := range slices.Sorted(maps.Keys(state.GetSinks())) {
 		if s.cfg.Registry.Kind(name) != nil {
-			continue // a later program has taken the name; Describe tells the operator
+			continue // a newer binary has a kind of this name; Describe reports the conflict
 		}
 		k, stored := old.sinks[name], state.GetSinks()[name]
 		if k == nil || k.stored.GetRevision() != stored.GetRevision() || k.declared != s.Declarations().Applies(state, name) ||
@@ -120,7 +121,7 @@ func (s *Set) open(name string, state *nodev1.MetaState) *sink {
 	return k
 }
 
-// replace closes the connectors that v does not have, each when its calls have ended.
+// replace makes v the latest view. It closes each connector that v does not use, once its calls have ended.
 func (s *Set) replace(v *view) {
 	for name, k := range s.latest.Swap(v).sinks {
 		if v.sinks[name] != k && k.broken == nil {
@@ -159,7 +160,7 @@ func (s *Set) MayBe(kind string) bool {
 	return v.state == nil || v.sinks[kind] != nil
 }
 
-// Find returns an error unless a kind is surely a sink.
+// Find returns an error unless this node knows that a kind is a sink.
 func (s *Set) Find(kind string) error {
 	switch v := s.view(); {
 	case v.state == nil:
@@ -174,14 +175,14 @@ func (s *Set) errUnsure() error {
 	return entity.Errorf(entity.NotExecuted, "node %s does not know the sinks until the meta group has answered", s.cfg.Node)
 }
 
-// Subscribers are the sinks that get a copy of an event that source emits to a kind. An
-// event that is addressed to a sink is for that sink alone. A nil set has no subscribers.
+// Subscribers returns the sinks that get a copy of an event that source emits to a kind. An event that is
+// addressed to a sink is not copied. A nil set has no subscribers.
 func (s *Set) Subscribers(source entity.Ref, event, to string) (names []string, err error) {
 	if s == nil {
 		return nil, nil
 	}
 	v := s.view()
-	if v.state == nil { // to go on would lose copies for good
+	if v.state == nil { // continuing would lose the copies permanently
 		return nil, s.errUnsure()
 	}
 	for _, k := range v.subscribers[source.Kind] {
@@ -194,15 +195,15 @@ func (s *Set) Subscribers(source entity.Ref, event, to string) (names []string, 
 
 // Status is the state of a sink on one node.
 type Status struct {
-	// Its problems are a missing connector or secret.
+	// The problems in DefinitionInfo report a missing connector or secret.
 	*nodev1.DefinitionInfo
-	// Calls are under way.
+	// Calls is the number of calls in progress.
 	Calls int
 	// Failure says why the latest calls or the latest check failed, and is empty if they did not.
 	Failure string
 }
 
-// Statuses are those of all sinks, in the order of their names.
+// Statuses returns the status of every sink, sorted by name.
 func (s *Set) Statuses() []Status {
 	var list []Status
 	sinks := s.view().sinks
@@ -218,14 +219,14 @@ func (s *Set) Statuses() []Status {
 	return list
 }
 
-// Probe starts a background check of each sink of which nothing recent is known.
+// Probe starts a background check of each sink that has no recent result.
 func (s *Set) Probe() {
 	for _, k := range s.view().sinks {
 		s.probe(k)
 	}
 }
 
-// unready says what this node lacks to make a call.
+// unready returns an error if this node lacks the sink's connector or one of its secrets.
 func (k *sink) unready() error {
 	for _, name := range k.promise.Secrets {
 		if _, err := k.cfg.Secrets(name); err != nil {
@@ -235,11 +236,11 @@ func (k *sink) unready() error {
 	return k.broken
 }
 
-// reasonMax bounds a reason in bytes: every commit of an entity holds its whole ledger.
-const reasonMax = 400
+// maxReason limits a reason, in bytes, because every commit of an entity contains its whole ledger.
+const maxReason = 400
 
-// printable makes a connector's text fit to be stored and shown. Receivers and libraries
-// quote what they were given, secrets included.
+// printable truncates a connector's message and removes secrets from it, so that it can be stored and shown.
+// Receivers and libraries often quote their input.
 func (k *sink) printable(text string) string {
 	if text == "" {
 		return ""
@@ -249,5 +250,5 @@ func (k *sink) printable(text string) string {
 			text = strings.ReplaceAll(text, value, "secret:"+name)
 		}
 	}
-	return strings.ToValidUTF8(text[:min(len(text), reasonMax)], "?")
+	return strings.ToValidUTF8(text[:min(len(text), maxReason)], "?")
 }

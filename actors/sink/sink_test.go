@@ -130,13 +130,13 @@ func TestFullLedgerForgetsNoOpenCall(t *testing.T) {
 	t.Parallel()
 	s, _ := define(t, `{"a": {"own": {}}}`)
 	ledger := &sinkv1.Ledger{Pending: []*sinkv1.Call{{SourceId: "harmless"}}}
-	for i := range pendingMax {
+	for i := range maxPending {
 		ledger = s.Begin(ledger, posted(fmt.Sprint(i))).Ledger
 	}
 	if step := s.Begin(ledger, posted("one more")); step.Trouble == nil || step.Attempt != nil || step.Ledger != nil {
 		t.Errorf("a call without room: %+v", step)
 	}
-	for i := range pendingMax {
+	for i := range maxPending {
 		if step := s.Begin(ledger, posted(fmt.Sprint(i))); step.Refusal.GetKind() != nodev1.Refusal_UNKNOWN_EFFECT {
 			t.Fatalf("call %d is forgotten: %+v", i, step)
 		}
@@ -176,12 +176,12 @@ func TestBreaker(t *testing.T) {
 				}
 			}
 		}
-		for range failuresMax {
+		for range maxFailures {
 			want(0)
-			b.note(connectors.Trouble.Because("down"))
+			b.record(connectors.Trouble.Because("down"))
 		}
 		want(0, probeEvery)
-		b.note(connectors.Result{Outcome: connectors.Taken})
+		b.record(connectors.Result{Outcome: connectors.Taken})
 		<-time.After(probeEvery)
 		want(0, 0)
 	})

@@ -18,19 +18,19 @@ import (
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
-// Step is what a sink's entity does next in one lane.
+// Step describes the next actions of a sink's entity in one lane.
 type Step struct {
-	// Ledger and Marks are committed first, in one record. Without a ledger there is none.
+	// Ledger and Marks are committed first, in one log record. If Ledger is nil, nothing is committed.
 	Ledger *sinkv1.Ledger
 	Marks  []Mark
-	// At most one of these follows; without any, the lane goes on to its next row.
-	// Attempt must wait until all of the entity's records are committed.
+	// At most one of the following fields is set. If none is, the lane continues with its next event. Attempt
+	// must not start until all of the entity's log records are committed. Trouble is a transient error.
 	Attempt *Attempt
 	Refusal *nodev1.Refusal
 	Trouble error
 }
 
-// Mark is a row that is done, with the answer for its emitter if that wants one.
+// Mark is an event to be marked as applied, with the answer for its emitter if the emitter wants one.
 type Mark struct {
 	Row    *recordv1.Row
 	Answer *sinkv1.Answer
@@ -40,23 +40,23 @@ func refusal(kind nodev1.Refusal_Kind, format string, args ...any) *nodev1.Refus
 	return &nodev1.Refusal{Kind: kind, Reason: strings.ToValidUTF8(fmt.Sprintf(format, args...), "?")}
 }
 
-// trouble has the lane come again after a while.
-func (k *sink) trouble(wait time.Duration, format string, args ...any) *entity.Error {
-	return entity.Errorf(entity.NotExecuted, "sink %s on node %s: %s", k.name, k.cfg.Node, fmt.Sprintf(format, args...)).Retry(min(wait, laneSleepMax))
+// transientError returns an error that makes the lane retry after a delay.
+func (k *sink) transientError(wait time.Duration, format string, args ...any) *entity.Error {
+	return entity.Errorf(entity.NotExecuted, "sink %s on node %s: %s", k.name, k.cfg.Node, fmt.Sprintf(format, args...)).Retry(min(wait, maxLaneSleep))
 }
 
-// retry is the trouble of a call that has failed. Operators read it, so it must not say "not
-// executed" of one in doubt.
+// retry returns the transient error for a failed call. Operators read it, so it does not say "not executed"
+// if the call is in doubt.
 func (k *sink) retry(wait time.Duration, call *sinkv1.Call) error {
-	err := k.trouble(wait, "attempt %d: %s", call.GetAttempts(), call.GetReason())
+	err := k.transientError(wait, "attempt %d: %s", call.GetAttempts(), call.GetReason())
 	if call.GetInDoubt() {
 		err.Reason = entity.OutcomeUnknown
 	}
 	return err
 }
 
-// Begin decides what to do about the next rows of a lane, at least one, while no attempt of
-// that lane is under way. It does not change the ledger.
+// Begin returns the step for the next events of a lane. rows must not be empty, and the lane must have no
+// attempt in progress. Begin does not modify the ledger.
 func (s *Set) Begin(l *sinkv1.Ledger, rows []*recordv1.Row) Step {
 	v, row := s.view(), rows[0]
 	if v.state == nil {
@@ -77,9 +77,9 @@ func (s *Set) Begin(l *sinkv1.Ledger, rows []*recordv1.Row) Step {
 	case !includes(k.tenants, to.GetTenant()):
 		return Step{Refusal: refusal(nodev1.Refusal_UNDELIVERABLE, `sink %s does not serve tenant %q: add it to "tenants"`, k.name, to.GetTenant())}
 	case k.stored.GetPaused():
-		return Step{Trouble: k.trouble(0, `it is paused until "writ sinks resume %s"`, k.name)}
+		return Step{Trouble: k.transientError(0, `it is paused until "writ sinks resume %s"`, k.name)}
 	}
-	switch why := k.doubt(v.state.GetRestores(), call, row); {
+	switch why := k.markInDoubt(v.state.GetRestores(), call, row); {
 	case why != "":
 		return k.unknown(d, call, why)
 	case k.discard && (guarded(call) || call.GetInDoubt() && s.cfg.answers(row)):
@@ -88,15 +88,16 @@ func (s *Set) Begin(l *sinkv1.Ledger, rows []*recordv1.Row) Step {
 		return k.dropAll(d, k.batch(rows))
 	}
 	if err := k.unready(); err != nil {
-		return Step{Trouble: k.trouble(0, "%v", err)}
+		return Step{Trouble: k.transientError(0, "%v", err)}
 	}
 	return k.begin(d, call, k.batch(rows), v.state.GetActiveFormat() >= format.CallBodies)
 }
 
-// batch is the first rows that one record can mark. A salvaged row needs a decision of its own.
+// batch returns the leading events that one log record can mark as applied. An event from a forced recovery
+// is never added to a batch, because it needs its own decision.
 func (k *sink) batch(rows []*recordv1.Row) []*recordv1.Row {
 	for i, row := range rows {
-		if row.GetEvent() == nil || i >= answersMax && k.cfg.answers(row) || i > 0 && row.GetSalvaged() != recordv1.Row_SALVAGED_UNSPECIFIED {
+		if row.GetEvent() == nil || i >= maxAnswers && k.cfg.answers(row) || i > 0 && row.GetSalvaged() != recordv1.Row_SALVAGED_UNSPECIFIED {
 			return rows[:i]
 		}
 	}
@@ -114,7 +115,7 @@ func (k *sink) dropAll(d draft, rows []*recordv1.Row) Step {
 	return step
 }
 
-// begin prepares an attempt, if one may be made now.
+// begin prepares an attempt, or returns a step that delays or parks the lane.
 func (k *sink) begin(d draft, call *sinkv1.Call, rows []*recordv1.Row, keepBody bool) Step {
 	first, err := k.eventOf(call, rows[0])
 	if errors.Is(err, protoregistry.NotFound) { // the lane waits for this node's upgrade
@@ -126,7 +127,7 @@ func (k *sink) begin(d draft, call *sinkv1.Call, rows []*recordv1.Row, keepBody 
 	if k.repeatsExhausted(call) {
 		return k.unknown(d, call, fmt.Sprintf("it has been sent %d times", call.GetUnknownAttempts()))
 	}
-	if k.promise.MaxRepeats > 0 && !d.hasRoom(call) { // its repetitions could not be counted
+	if k.promise.MaxRepeats > 0 && !d.hasRoom(call) { // the ledger has no space to count its repetitions
 		return k.full()
 	}
 	first.InDoubt = call.GetInDoubt()
@@ -143,25 +144,25 @@ func (k *sink) begin(d draft, call *sinkv1.Call, rows []*recordv1.Row, keepBody 
 			return k.unknown(d, call, fmt.Sprintf("it was tried for %v", limit))
 		}
 		why := refusal(nodev1.Refusal_UNDELIVERABLE, "it was tried for %v: %s", limit, call.GetReason())
-		d.end(call, sinkv1.Call_REFUSED) // a replay has the whole time again
+		d.end(call, sinkv1.Call_REFUSED) // a replay of the lane gets the full retry period again
 		return Step{Ledger: d.Ledger, Refusal: why}
 	}
-	// A definition that has changed may have fixed the cause. A wait that is longer than
-	// any pause comes of another leader's clock.
-	if wait := time.Duration(call.GetNotBefore() - now); wait > 0 && wait <= retryAfterMax && call.GetRevision() == k.stored.GetRevision() {
+	// Skip the wait if the definition has changed, which may have fixed the cause. Also skip a wait that is
+	// longer than any backoff, which comes from a former leader's clock.
+	if wait := time.Duration(call.GetNotBefore() - now); wait > 0 && wait <= maxRetryAfter && call.GetRevision() == k.stored.GetRevision() {
 		return Step{Trouble: k.retry(wait, call)}
 	}
 	if k.promise.OpenMark {
 		if !d.hasRoom(call) {
 			return k.full()
 		}
-		a.rows = rows[:1] // a crash puts in doubt all that the open call stands for
+		a.rows = rows[:1] // a crash puts all events of an open call in doubt, so send only one
 	}
 	if wait, reason := k.admit(a); wait > 0 {
 		if call.GetInDoubt() {
 			return Step{Trouble: k.retry(wait, call)}
 		}
-		return Step{Trouble: k.trouble(wait, "%s", reason)}
+		return Step{Trouble: k.transientError(wait, "%s", reason)}
 	}
 	if call.GetFirstAt() == 0 || call.GetState() == sinkv1.Call_REFUSED && !guarded(call) {
 		call.FirstAt = now
@@ -183,7 +184,7 @@ func (k *sink) begin(d draft, call *sinkv1.Call, rows []*recordv1.Row, keepBody 
 
 const waitingForReceiver = "backing off after the receiver's last failure"
 
-// admit says how long an attempt's lane must wait, and why; 0 lets it go.
+// admit returns how long an attempt's lane must wait, and why. A wait of 0 admits the attempt.
 func (k *sink) admit(a *Attempt) (time.Duration, string) {
 	wait, reason := k.throttle.admit(a)
 	if wait <= 0 {
@@ -199,8 +200,8 @@ func (k *sink) repeatsExhausted(call *sinkv1.Call) bool {
 	return k.promise.MaxRepeats > 0 && int(call.GetUnknownAttempts()) > k.promise.MaxRepeats
 }
 
-// repeatable says for how much longer the receiver recognises a guarded call, or why it
-// might not. A tenth of the window is left for clocks that differ and for the way there.
+// repeatable returns how much longer the receiver recognizes a guarded call, or the reason why it might not.
+// It leaves a tenth of the key window as a margin for clock skew and network delay.
 func (k *sink) repeatable(call *sinkv1.Call, e *connectors.Event, now int64) (left time.Duration, whyNot string) {
 	window := k.promise.KeyWindow
 	margin := window / 10
@@ -218,15 +219,15 @@ func (k *sink) repeatable(call *sinkv1.Call, e *connectors.Event, now int64) (le
 	return left, ""
 }
 
-// full has a lane wait for room in the ledger.
+// full returns a step that makes the lane wait for space in the ledger.
 func (k *sink) full() Step {
-	return Step{Trouble: k.trouble(0, "this key has reached its limit of %d open or unknown calls", pendingMax)}
+	return Step{Trouble: k.transientError(0, "this key has reached its limit of %d open or unknown calls", maxPending)}
 }
 
 // unknown parks the lane of a call that may have taken effect.
 func (k *sink) unknown(d draft, call *sinkv1.Call, why string) Step {
 	call.State = sinkv1.Call_UNKNOWN
-	if !d.keep(call) { // as after a restore. A call that the ledger lacks could not be settled
+	if !d.keep(call) { // the ledger can be full after a restore; wait, since only a stored call can be settled
 		return k.full()
 	}
 	return Step{Ledger: d.Ledger, Refusal: refusal(nodev1.Refusal_UNKNOWN_EFFECT,

@@ -31,13 +31,14 @@ type tenantThrottle struct {
 	reason                 string
 	rate                   float64 // calls per second until slowUntil
 	schedule               schedule
-	// The calls accepted in one second of the Unix clock, and in the second before it.
+	// accepted counts the calls that were accepted in the Unix second given by second, and before counts
+	// those of the previous second.
 	second           int64
 	accepted, before float64
 }
 
-// admit accepts an attempt, perhaps with fewer rows and a later start, or says how long its lane
-// must wait and why.
+// admit accepts an attempt, possibly with fewer events and a later start, or returns how long its lane must
+// wait and why.
 func (t *throttle) admit(a *Attempt) (wait time.Duration, reason string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -55,7 +56,7 @@ func (t *throttle) admit(a *Attempt) (wait time.Duration, reason string) {
 	return 0, ""
 }
 
-// overtaken says why an admitted attempt must not be sent after all: the receiver has asked for a
+// overtaken reports whether an admitted attempt must not be sent after all, because the receiver asked for a
 // pause or a lower rate while the attempt waited for its slot.
 func (t *throttle) overtaken(a *Attempt) (reason string, overtaken bool) {
 	t.mu.Lock()
@@ -67,12 +68,12 @@ func (t *throttle) overtaken(a *Attempt) (reason string, overtaken bool) {
 	return tenant.reason, now.Before(tenant.pausedUntil) || now.Before(tenant.slowUntil) && a.notBefore.IsZero()
 }
 
-func (t *throttle) note(name string, r connectors.Result) {
+func (t *throttle) record(name string, r connectors.Result) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	now := time.Now()
 	tenant := t.tenant(name, now)
-	if pause := min(r.RetryAfter, retryAfterMax); pause > 0 && !r.LaneOnly && now.Add(pause).After(tenant.pausedUntil) {
+	if pause := min(r.RetryAfter, maxRetryAfter); pause > 0 && !r.LaneOnly && now.Add(pause).After(tenant.pausedUntil) {
 		tenant.pausedUntil, tenant.reason = now.Add(pause), r.Reason
 	}
 	switch {

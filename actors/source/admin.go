@@ -16,7 +16,7 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// This file has the methods of SourceService.
+// This file implements the methods of SourceService.
 
 const (
 	maxNumbers = 100
@@ -26,13 +26,13 @@ const (
 
 func invalid(err error) error { return entity.Errorf(entity.Invalid, "%v", err) }
 
-// Status tells how far a source has got, with some of its problems.
+// Status returns a source's progress and one page of its problems.
 func (s *Sources) Status(ctx context.Context, req *sourcev1.StatusRequest) (*sourcev1.StatusResponse, error) {
 	state, err := s.find(req.GetName())
 	if err != nil {
 		return nil, err
 	}
-	d, _ := s.definition(state, req.GetName()) // a listing reports that error
+	d, _ := s.definition(state, req.GetName()) // "sources list" reports this error
 	in, err := s.readIntake(ctx, d.intake)
 	if err != nil {
 		return nil, err
@@ -43,8 +43,9 @@ func (s *Sources) Status(ctx context.Context, req *sourcev1.StatusRequest) (*sou
 	return res, err
 }
 
-// listed reads problems from a number on. Those of an older format stay in their pages until a
-// timer has moved them to the list, and timers wait while a restored cluster is paused.
+// listed returns problems, starting at a number. Problems from before format 4 stay in their pages until a
+// timer has moved them to the list. Timers wait while a restored cluster is paused, so listed also reads the
+// pages.
 func (s *Sources) listed(ctx context.Context, intake entity.Ref, in *sourcev1.Intake, from uint64) ([]*sourcev1.Problem, error) {
 	list := in.GetList()
 	if list == nil {
@@ -59,7 +60,7 @@ func (s *Sources) listed(ctx context.Context, intake entity.Ref, in *sourcev1.In
 		if len(older) > 0 {
 			next := older[len(older)-1].GetNumber() + 1
 			newer, err := s.readProblems(ctx, intake, &sourcev1.ListProblems{From: next})
-			if len(newer) > 0 && newer[0].GetNumber() > next && next <= last { // further pages come first
+			if len(newer) > 0 && newer[0].GetNumber() > next && next <= last { // more pages must be read first
 				newer = nil
 			}
 			return append(older, newer...), err
@@ -93,7 +94,7 @@ func (s *Sources) readPages(ctx context.Context, intake entity.Ref, next, last u
 			return nil, err
 		}
 		found := slices.DeleteFunc(page.GetProblems(), func(p *sourcev1.Problem) bool { return p.GetNumber() < next })
-		if len(found) == 0 { // they are on their way to the page
+		if len(found) == 0 { // the page has not received them yet
 			break
 		}
 		problems, next = append(problems, found...), found[len(found)-1].GetNumber()+1
@@ -120,7 +121,7 @@ func (s *Sources) Retry(ctx context.Context, req *sourcev1.RetryRequest) (*sourc
 	case state.GetSources()[req.GetName()].GetPaused():
 		return nil, entity.Errorf(entity.Invalid, "source %s is paused: resume it first", req.GetName())
 	}
-	for _, number := range req.GetNumbers() { // so that a wrong number changes nothing
+	for _, number := range req.GetNumbers() { // check all first, so that a wrong number changes nothing
 		if _, err := s.readProblem(ctx, d.intake, number); err != nil {
 			return nil, err
 		}
@@ -156,7 +157,7 @@ func (s *Sources) retry(ctx context.Context, d *definition, p *sourcev1.Problem)
 		retried.Command, retried.Problem = d.convert(record, s.cfg.Limits, true)
 		return s.submit(ctx, d.intake, "", retried, nil)
 	}
-	// A webhook is sent under its own key, so that its sender's retries stay harmless.
+	// A webhook is sent under its original key, so that its sender's retries remain duplicates.
 	h, err := s.deliver(ctx, d, id, record)
 	if err != nil {
 		return err
@@ -164,7 +165,8 @@ func (s *Sources) retry(ctx context.Context, d *definition, p *sourcev1.Problem)
 	rejectedBefore := h.report.GetOutcome() == sourcev1.Report_REJECTED && h.report.GetReplayed() && p.GetRejected()
 	newlyUnknown := OutcomeUnknown(h.report.GetProblem()) && !OutcomeUnknown(p) // the operator has not agreed to repeat it
 	if rejectedBefore && !newlyUnknown && h.command != nil && bytes.Equal(h.report.GetKey(), p.GetKey()) {
-		// That key holds the rejection, so the command travels as an event instead.
+		// The entity would replay the rejection stored under that key, so the command is sent as an event
+		// instead.
 		retried.Command = h.command
 		return s.submit(ctx, d.intake, "", retried, nil)
 	}
@@ -224,7 +226,7 @@ func (s *Sources) awaitForgotten(ctx context.Context, intake entity.Ref) error {
 	}
 }
 
-// Seek sets the position of a source that is not reading, and ends a stop.
+// Seek sets the position of a paused, failing or stopped source, and lets a stopped one continue.
 func (s *Sources) Seek(ctx context.Context, req *sourcev1.SeekRequest) (*sourcev1.SeekResponse, error) {
 	name, to := req.GetName(), req.GetTo()
 	state, err := s.find(name)

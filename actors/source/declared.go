@@ -19,7 +19,7 @@ import (
 // Declarations implements definitions.Declarer.
 func (s *Sources) Declarations() definitions.Declarations { return s.cfg.Registry.Sources() }
 
-// checkDeclarations finds the mistakes in declared sources that no definition could make up for.
+// checkDeclarations returns the errors in declared sources that an operator's definition could not correct.
 func checkDeclarations(registry *entity.Registry) error {
 	var errs []error
 	for _, name := range slices.Sorted(maps.Keys(registry.Sources())) {
@@ -52,8 +52,8 @@ func checkDeclaration(registry *entity.Registry, text string) error {
 	return nil
 }
 
-// Sign makes the headers with which the sender of a source would post a webhook now. definition is
-// the source's complete one, and more are further headers, as "Name: value".
+// Sign returns the headers with which a source's sender would post a webhook at the current time. definition
+// is the source's complete definition, and more lists additional headers as "Name: value".
 func Sign(definition string, secrets connectors.Secrets, id string, body []byte, more []string) (http.Header, error) {
 	var given settings
 	if err := connectors.Decode([]byte(definition), &given); err != nil || given.Webhook == nil {

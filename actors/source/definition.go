@@ -30,17 +30,17 @@ const (
 	defaultKeyWindow        = 7 * 24 * time.Hour
 )
 
-// definition is a source as an operator wrote it, checked. It is immutable.
+// definition is the validated definition of a source. It is immutable.
 type definition struct {
 	text, system string
-	// legacy: it has the defaults of version 1. See legacy.go.
+	// legacy is set if the source has the defaults of version 1. See legacy.go.
 	legacy    bool
 	format    uint32 // the cluster's active format when the definition was parsed
 	intake    entity.Ref
 	typeAt    location
 	routes    map[string][]*route // by type; none for a type that is ignored
 	retention *sourcev1.Retention
-	// It has one of these.
+	// Exactly one of verifier and reader is set.
 	verifier *webhook.Verifier
 	reader   connectors.Seeker
 }
@@ -58,7 +58,7 @@ type settings struct {
 	Version          int                 `json:"version"`
 }
 
-// parse reads the text for a source of the cluster. It returns the intake even with an error.
+// parse validates a source's definition. The result names the intake even if there is an error.
 func (s *Sources) parse(state *nodev1.MetaState, name, text string) (*definition, error) {
 	given := settings{Tenant: auth.DefaultTenant, Version: 2}
 	if definitions.Legacy(cmp.Or(state, &nodev1.MetaState{}), nodev1.Definition_SOURCE, name) {
@@ -163,7 +163,7 @@ func (d *definition) addRoutes(recordType string, text []byte, key []location, r
 	return nil
 }
 
-// checkLocations refuses those that no record of the system can have.
+// checkLocations returns an error for a location that the records of this system cannot have.
 func (d *definition) checkLocations(all ...location) error {
 	for _, l := range all {
 		if d.system == "postgres" && l.part == inHeader {
@@ -185,12 +185,12 @@ func (d *definition) hasNamedRoutes() bool {
 	return len(d.routes) > 1 || !others
 }
 
-// checkWindows refuses a sender that retries for longer than its keys are remembered.
+// checkWindows returns an error if the sender of webhooks retries for longer than their keys are remembered.
 func (s *Sources) checkWindows(d *definition, contract *nodev1.Contract) error {
 	if d.verifier == nil {
 		return nil
 	}
-	// For as long as a signature is valid, whoever has seen the request can repeat it.
+	// Anyone who has seen a request can repeat it for as long as its signature is valid.
 	horizon := time.Duration(d.verifier.RetryHorizon)
 	need := horizon + 2*webhook.Tolerance
 	for _, r := range d.allRoutes() {
@@ -247,7 +247,7 @@ func (s *Sources) Describe(name, text string, state *nodev1.MetaState) (*nodev1.
 
 // Consequences implements definitions.Class.
 func (s *Sources) Consequences(name, old, next string) []string {
-	was, _ := s.parse(s.cfg.Meta(), name, old) // as much as can be read of them
+	was, _ := s.parse(s.cfg.Meta(), name, old) // a partly parsed definition is enough here
 	now, _ := s.parse(s.cfg.Meta(), name, next)
 	forget := fmt.Sprintf(`its problems are kept until they expire: "writ sources forget %s --all" deletes them`, name)
 	switch {
@@ -258,7 +258,7 @@ func (s *Sources) Consequences(name, old, next string) []string {
 	case was.intake != now.intake:
 		return []string{"another tenant has its own positions and keys: what was taken already may be executed there, too"}
 	}
-	// A type that gets its first route may have gone by that of all others so far.
+	// A type that gets its first route may have used the route "*" until now.
 	for _, t := range slices.AppendSeq(slices.Collect(maps.Keys(was.routes)), maps.Keys(now.routes)) {
 		for _, r := range was.routesOf(t) {
 			sameScope := func(n *route) bool {

@@ -12,8 +12,8 @@ import (
 	sourcev1 "writ/proto/writ/source/v1"
 )
 
-// execute runs a carried command at its entity. A rejection or an invalid field goes
-// back to the intake. What a new binary could fix parks the lane instead, as for any event.
+// execute runs the command that an event from an intake carries. It reports a rejection or an invalid field
+// back to the intake. An error that a deploy could fix parks the lane instead, as it does for any event.
 func execute(def *entity.Definition, c *entity.Context, state, event proto.Message) error {
 	carried := event.(*sourcev1.Command)
 	if c.Source().Kind != intakeKind {
@@ -49,7 +49,8 @@ func execute(def *entity.Definition, c *entity.Context, state, event proto.Messa
 	return nil
 }
 
-// concluded is what the intake is told of a command that was executed or rejected; nil: nothing.
+// concluded returns the event that tells the intake how a command ended, or nil if the intake need not know.
+// The rejection is nil if the command was executed.
 func concluded(event proto.Message, rejection *entity.Rejection) proto.Message {
 	switch carried := event.(*sourcev1.Command); {
 	case rejection != nil:
@@ -68,9 +69,9 @@ func rejected(c *sourcev1.Command, rejection *entity.Rejection) *sourcev1.Proble
 	return markRejected(refusal(c, why), rejection, c.GetFormat())
 }
 
-// refusal is the problem of a command that was not executed.
+// refusal returns the problem for a command that was not executed.
 func refusal(c *sourcev1.Command, why error) *sourcev1.Problem {
-	content, _ := protojson.MarshalOptions{UseProtoNames: true}.Marshal(c.GetCommand()) // it was made from JSON
+	content, _ := protojson.MarshalOptions{UseProtoNames: true}.Marshal(c.GetCommand()) // cannot fail: the command was parsed from JSON
 	p := problem(c.GetRecord(), content, fmt.Errorf("%s/%s: %w", c.GetKind(), c.GetId(), why))
 	p.Number, p.Original, p.Key, p.Identity = c.GetProblem(), c.GetOriginal(), c.GetKey(), c.GetIdentity()
 	return p

@@ -15,10 +15,11 @@ import (
 
 // Listings, checks, the console and the metrics all take a source's health from this file.
 
-// healthTimeout lets the console, which asks twice, show a fault within its own timeout.
+// healthTimeout bounds the read of an intake. It is short enough for the console, which asks twice, to show a
+// fault before its own timeout.
 const healthTimeout = 2 * time.Second
 
-// localFault is what keeps this node from serving a source, as far as it knows without the network.
+// localFault returns the reason why this node cannot serve a source, or nil. It makes no network calls.
 func (s *Sources) localFault(state *nodev1.MetaState, name string) error {
 	d, err := s.definition(state, name)
 	if err != nil {
@@ -36,7 +37,8 @@ func (s *Sources) localFault(state *nodev1.MetaState, name string) error {
 	return nil
 }
 
-// currentFailure is the reader's stored failure, unless no reader is running that could renew it.
+// currentFailure returns the failure that the source's reader has stored. It returns "" if the failure is
+// outdated because no reader is running, unless the source is stopped.
 func currentFailure(d *definition, stored *nodev1.Definition, in *sourcev1.Intake) string {
 	if d.verifier != nil || stored.GetPaused() && !isStop(in.GetFailure()) {
 		return ""
@@ -76,7 +78,7 @@ func (s *Sources) Health(ctx context.Context, info *nodev1.DefinitionInfo) {
 	}
 }
 
-// Check implements definitions.Class. It tries what the reader does next, from the stored position.
+// Check implements definitions.Class. It tests that the reader can continue from the stored position.
 func (s *Sources) Check(ctx context.Context, name string) error {
 	state, err := s.find(name)
 	if err != nil {
@@ -99,15 +101,16 @@ func (s *Sources) Check(ctx context.Context, name string) error {
 	return nil
 }
 
-// refusals remembers when this node last refused webhooks, to warn when WritWebhooksRefused alerts.
+// refusals remembers when this node last refused webhooks, so that listings show a warning whenever the alert
+// WritWebhooksRefused fires.
 type refusals struct {
 	mu    sync.Mutex
 	times map[[2]string][]time.Time // by source and outcome
 }
 
-const toleratedRefusals = 3 // in an hour
+const toleratedRefusals = 3 // per hour
 
-func (r *refusals) note(source, outcome string) {
+func (r *refusals) record(source, outcome string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.times == nil {

@@ -14,13 +14,14 @@ import (
 	sourcev1 "writ/proto/writ/source/v1"
 )
 
-// An intake's id is the name of its source.
+// intakeKind is the kind of intakes. An intake's id is the name of its source.
 const intakeKind = "writ.intake"
 
-// NewRegistry is [entity.NewRegistry] with what sources need: their own kinds, and for all
-// others the event that carries a command.
+// NewRegistry calls [entity.NewRegistry], and adds the kinds that sources need. It also makes every kind
+// handle the event that carries a source's command.
 func NewRegistry(kinds ...entity.Definer) (*entity.Registry, error) {
-	// The shortest window of all kinds bounds what clocks may differ by: it is not to be this one.
+	// The window is long so that these kinds never have the shortest one, which limits the allowed clock
+	// skew.
 	options := []entity.KindOption{entity.Internal(), entity.Window(365 * 24 * time.Hour)}
 	k := entity.NewKind[*sourcev1.Intake](intakeKind, options...)
 	entity.Handle(k, command((*intake).takeBatch), entity.AtLeastOnce())
@@ -42,11 +43,11 @@ func NewRegistry(kinds ...entity.Definer) (*entity.Registry, error) {
 	return registry, checkDeclarations(registry)
 }
 
-// intake is the entity of a source, for the time of one message.
+// intake is a source's entity while it handles one message.
 type intake struct {
 	*sourcev1.Intake
 	c *entity.Context
-	// listChanged: problems may have to be removed, or the timer that does so be moved.
+	// listChanged is set if problems may have to be removed, or the expiry timer rescheduled.
 	listChanged bool
 }
 
@@ -74,9 +75,9 @@ func event[M proto.Message](handle func(*intake, M) error) func(*entity.Context,
 
 func (in *intake) now() *timestamppb.Timestamp { return timestamppb.New(in.c.Time()) }
 
-// takeBatch commits positions and commands together. A batch counts only if it follows the
-// state from which it was read. That stops a second copy, and a reader at a deposed leader,
-// for ever and without a key.
+// takeBatch commits positions and commands together. It accepts a batch only if no other batch was committed
+// since the reader loaded the state. That rejects a duplicate batch, and one from a former leader's reader,
+// without an idempotency key that could expire.
 func (in *intake) takeBatch(b *sourcev1.Batch) error {
 	if b.GetAfter() != in.GetBatches() {
 		return in.c.Reject(entity.FailedPrecondition, "OVERTAKEN", "the batch follows number %d, but %d were taken", b.GetAfter(), in.GetBatches())
@@ -105,7 +106,7 @@ func (in *intake) takeBatch(b *sourcev1.Batch) error {
 			in.add(conflict(c))
 		case keyNew:
 			in.Commands++
-			var earlier *sourcev1.Problem // of a copy that could not be read
+			var earlier *sourcev1.Problem // the problem of an earlier, unreadable copy
 			if c.GetKey() != nil {
 				earlier = in.findOpen(c.GetKey(), c.GetIdentity())
 			}
@@ -115,7 +116,7 @@ func (in *intake) takeBatch(b *sourcev1.Batch) error {
 	return nil
 }
 
-// send emits a command, which resolves the problem if there is one.
+// send emits a command to its entity. If resolves is not nil, executing the command resolves that problem.
 func (in *intake) send(c *sourcev1.Command, resolves *sourcev1.Problem) {
 	if resolves != nil {
 		c = proto.CloneOf(c)
@@ -125,7 +126,8 @@ func (in *intake) send(c *sourcev1.Command, resolves *sourcev1.Problem) {
 	in.c.Emit(entity.To(c.GetKind(), c.GetId()), c)
 }
 
-// refused lists a command that its entity did not execute, or reopens the problem that it was for.
+// refused lists a command that its entity did not complete. If the command was a retry, refused reopens its
+// problem.
 func (in *intake) refused(p *sourcev1.Problem) error {
 	listed := in.get(p.GetNumber())
 	if listed != nil {
@@ -146,8 +148,8 @@ func (in *intake) executed(r *sourcev1.Resolved) error {
 	return nil
 }
 
-// retried takes what the current routes make of a problem's record. The count of retries lets
-// only one of two concurrent retries pass.
+// retried applies the result of passing a problem's record through the current routes. It compares the count
+// of retries, so that only one of two concurrent retries is accepted.
 func (in *intake) retried(r *sourcev1.Retried) error {
 	p := in.get(r.GetNumber())
 	if !isOpen(p) || p.GetRetries() != r.GetRetries() {
@@ -179,18 +181,18 @@ var errConflict = errors.New("its idempotency key was already used for a command
 
 func conflict(c *sourcev1.Command) *sourcev1.Problem {
 	p := refusal(c, errConflict)
-	p.Conflict, p.Key, p.Identity = true, nil, nil // another use of the key does not resolve it
+	p.Conflict, p.Key, p.Identity = true, nil, nil // executing another record with this key does not resolve the problem
 	return p
 }
 
-// report counts a webhook, and keeps the list true: a webhook is listed once however often it
-// is sent, and not at all once it was executed.
+// report counts a webhook and updates the list of problems. A webhook has at most one entry however often it
+// is sent, and no open entry once it was executed.
 func (in *intake) report(r *sourcev1.Report) (*sourcev1.ReportReply, error) {
 	in.configure(r.GetRetention())
 	in.ageKeys(2)
 	reply, own, sameKey := &sourcev1.ReportReply{}, in.find(r.GetIdentity()), in.find(r.GetKey())
 	switch r.GetOutcome() {
-	case sourcev1.Report_OUTCOME_UNSPECIFIED: // it only sets the retention
+	case sourcev1.Report_OUTCOME_UNSPECIFIED: // the report only sets the retention
 	case sourcev1.Report_IGNORED:
 		in.Ignored++
 		in.resolve(own, sourcev1.Problem_IGNORED)
@@ -209,7 +211,7 @@ func (in *intake) report(r *sourcev1.Report) (*sourcev1.ReportReply, error) {
 		in.resolve(in.find(r.GetKey()), sourcev1.Problem_EXECUTED)
 	case sourcev1.Report_REJECTED:
 		in.count(r)
-		// One rejection has one entry: with two, each could be retried.
+		// Reuse the entry with the same key. With two entries, the command could be retried twice.
 		if own == nil {
 			own = sameKey
 		}

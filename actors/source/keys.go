@@ -10,15 +10,16 @@ import (
 	sourcev1 "writ/proto/writ/source/v1"
 )
 
-// The commands of topics and tables travel as events, which have no idempotency keys. So the
-// intake keeps the keys that records hold, and checks them in the commit that emits the commands.
+// Commands from topics and tables are sent as events, which have no idempotency keys. The intake therefore
+// stores the records' keys itself, and checks them in the commit that emits the commands.
 const (
 	seenKeys entity.Table[*sourcev1.SeenKey] = "keys"
-	// keysByAge has an entry for each key, under the key clock's reading and the key.
+	// keysByAge orders the keys by age. Its table key is the key clock's value when the key was stored,
+	// followed by the key.
 	keysByAge entity.Table[*emptypb.Empty] = "keys-by-age"
 
-	// maxClockStep is the most that keys age between two messages. So neither an outage, after
-	// which duplicates are likely, nor a clock that jumps makes them expire early.
+	// maxClockStep limits how much keys age between two messages. It keeps them from expiring early after a
+	// clock jump, or after an outage, when duplicates are likely.
 	maxClockStep = time.Hour
 )
 
@@ -76,7 +77,8 @@ func (in *intake) markKeyRefused(key []byte, problem uint64) {
 	}
 }
 
-// ageKeys advances the key clock, and removes a few more expired keys than are about to be added.
+// ageKeys advances the key clock and removes expired keys. It removes a few more than the caller is about to
+// add, so that the table shrinks.
 func (in *intake) ageKeys(adding int) {
 	if in.GetRetention() == nil {
 		return

@@ -9,10 +9,10 @@ import (
 	"writ/internal/format"
 )
 
-// A source that was created before format 4 has version 1: it keeps the defaults of its time
-// until its definition says "version": 2.
+// A source that was created before format 4 has version 1. It keeps the old defaults until its definition
+// says "version": 2.
 
-// legacyRisks are the defaults of version 1 that can lose or misplace a record of this source.
+// legacyRisks describes the defaults of version 1 that can lose or misroute a record of this source.
 func (d *definition) legacyRisks() (risks []string) {
 	if !d.legacy {
 		return nil
@@ -42,7 +42,8 @@ func needsUpgrade(what string) error {
 	return fmt.Errorf(`%s needs format %d: run this version on all nodes, then "writ cluster upgrade"`, what, format.SafeDefaults)
 }
 
-// newerSetting names a setting of a valid definition that a node of format 3 would refuse.
+// newerSetting returns a setting of a valid definition that a node of format 3 would refuse, or "" if there
+// is none.
 func newerSetting(text string) string {
 	all, err := commandjson.Parse([]byte(text))
 	if err != nil {

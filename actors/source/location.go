@@ -71,8 +71,8 @@ type message struct {
 	connectors.Record
 	body    *commandjson.Value
 	badBody error
-	// webhook: the names of headers are in lower case. embedded: texts that hold a JSON object
-	// count as that object.
+	// webhook is set if the names of headers are in lower case. embedded is set if a string that contains a
+	// JSON object is treated as that object.
 	webhook, embedded bool
 }
 
@@ -89,7 +89,7 @@ func (m *message) parseBody(maxSize int) {
 	}
 }
 
-// find returns nil if the record has nothing there.
+// find returns the value at a location, or nil if the record has none there.
 func (m *message) find(l location) (*commandjson.Value, error) {
 	switch l.part {
 	case inHeader:
@@ -109,8 +109,8 @@ func (m *message) find(l location) (*commandjson.Value, error) {
 	return m.body.At(l.pointer, m.embedded), nil
 }
 
-// connectStruct is a key with one field, as Kafka Connect's StringConverter writes it. With more
-// fields, the text does not say where a value ends.
+// connectStruct matches a key with one field, as Kafka Connect's StringConverter writes it. Keys with several
+// fields are ambiguous, because values are not quoted.
 var connectStruct = regexp.MustCompile(`^Struct\{(\w+)=([^,{}]*)\}$`)
 
 func (m *message) findInKey(l location) (*commandjson.Value, error) {
@@ -140,7 +140,7 @@ func textValue(text string, l location) (*commandjson.Value, error) {
 
 func errNothingAt(l location) error { return fmt.Errorf("it has nothing at %s", l) }
 
-// name reads a value that identifies something: an entity's id, or a part of a key.
+// name returns a value that serves as an identifier: an entity's id, or a part of a key.
 func (m *message) name(l location, what string) (string, error) {
 	v, err := m.find(l)
 	switch {
@@ -148,7 +148,7 @@ func (m *message) name(l location, what string) (string, error) {
 		return "", err
 	case v == nil || v.Sort == commandjson.Null:
 		return "", fmt.Errorf("its %s is missing: %w", what, errNothingAt(l))
-	case v.Text == "" || v.Sort == commandjson.Number && strings.ContainsAny(v.Text, ".eE"): // 7.0 would not be entity 7
+	case v.Text == "" || v.Sort == commandjson.Number && strings.ContainsAny(v.Text, ".eE"): // 7.0 and 7 would name different entities
 		return "", fmt.Errorf("the %s at %s must be a text or a whole number", what, l)
 	}
 	return v.Text, nil

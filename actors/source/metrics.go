@@ -12,7 +12,7 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// The outcomes of webhooks that alert.
+// These outcomes of a webhook trigger an alert.
 const (
 	unsigned = "unsigned"
 	failed   = "failed"
@@ -42,14 +42,14 @@ func webhookOutcome(res *writv1.SubmitResponse, err error) string {
 	return "executed"
 }
 
-// collector shows the intakes that this node leads. Their counts are stored, so that they
-// continue at the next leader.
+// collector exports the metrics of the intakes that this node leads. The counts come from the intakes' state,
+// so they continue after a change of leader.
 type collector struct {
 	sources                                                    *Sources
 	records, failing, stopped, lastProblem, open, expired, lag *prometheus.Desc
 }
 
-// Collector gives the metrics of all sources.
+// Collector returns the Prometheus collector for all sources.
 func (s *Sources) Collector() prometheus.Collector {
 	desc := func(name, help string, labels ...string) *prometheus.Desc {
 		return prometheus.NewDesc(name, help, append([]string{"source"}, labels...), nil)
@@ -85,7 +85,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 			out <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, value, name)
 		}
 		d, _ := s.definition(state, name)
-		if d.verifier != nil { // shown as 0, or the first one would be no increase
+		if d.verifier != nil { // export 0, or Prometheus would not see the first refusal as an increase
 			s.webhooks.WithLabelValues(name, unsigned)
 			s.webhooks.WithLabelValues(name, failed)
 		}

@@ -21,25 +21,26 @@ const (
 	// problemIndex finds a problem's number by its identity and by its key.
 	problemIndex entity.Table[*wrapperspb.UInt64Value] = "problem-index"
 
-	// Beyond these, a source's oldest problems are removed.
+	// If a source exceeds one of these limits, its oldest problems are removed.
 	maxProblems     = 100_000
 	maxProblemBytes = 256 << 20
 
 	sweepTimer = "expire problems"
 
-	// Before format 4, problems are kept in entities of their own, a page in each.
+	// Before format 4, problems are stored in separate entities, each of which holds one page.
 	problemsKind = "writ.problems"
 	pageSize     = 20
 )
 
-// ordered is a number as a table key.
+// ordered encodes a number as a table key that sorts in numeric order.
 func ordered(n uint64) string { return string(binary.BigEndian.AppendUint64(nil, n)) }
 
 func problemCount(s *sourcev1.Intake) uint64 { return s.GetUnreadable() + s.GetRejected() }
 
 func isOpen(p *sourcev1.Problem) bool { return p != nil && p.GetState() == sourcev1.Problem_OPEN }
 
-// configure sets the retention. The first time, it starts the list and has the pages moved into it.
+// configure sets the retention. On its first call it creates the list, which starts the migration of the
+// pages into it.
 func (in *intake) configure(r *sourcev1.Retention) {
 	if in.GetList() == nil {
 		in.List = &sourcev1.ProblemList{CreatedAt: in.now(), Pages: (problemCount(in.Intake) + pageSize - 1) / pageSize}
@@ -49,7 +50,7 @@ func (in *intake) configure(r *sourcev1.Retention) {
 	}
 }
 
-// add numbers, counts and lists a problem.
+// add assigns a number to a new problem, counts it, and lists it.
 func (in *intake) add(p *sourcev1.Problem) *sourcev1.Problem {
 	if p.GetRejected() {
 		in.Rejected++
@@ -95,7 +96,7 @@ func (in *intake) store(p *sourcev1.Problem) {
 	in.listChanged = true
 }
 
-// update gives a listed problem the result of another attempt, which has failed too.
+// update records another failed attempt in a listed problem, and reopens the problem.
 func (in *intake) update(listed, latest *sourcev1.Problem) {
 	if !isOpen(listed) {
 		in.List.Open++
@@ -105,14 +106,14 @@ func (in *intake) update(listed, latest *sourcev1.Problem) {
 		listed.Key = key
 	}
 	mergeReason(listed, latest)
-	// It stays rejected, because that says that its entity has a decision on its key.
+	// Rejected is never cleared, because it shows that the entity has stored an outcome under the key.
 	listed.Rejected = listed.GetRejected() || latest.GetRejected()
 	listed.State, listed.Content, listed.Conflict = sourcev1.Problem_OPEN, latest.GetContent(), latest.GetConflict()
 	listed.Original, listed.UpdatedAt = latest.GetOriginal(), in.now()
 	in.store(listed)
 }
 
-// addOrUpdate lists a problem, unless it is listed already. One that is resolved stays so.
+// addOrUpdate lists a new problem, or updates the listed one if that is still open.
 func (in *intake) addOrUpdate(listed, latest *sourcev1.Problem) *sourcev1.Problem {
 	if listed == nil {
 		return in.add(latest)
@@ -123,7 +124,8 @@ func (in *intake) addOrUpdate(listed, latest *sourcev1.Problem) *sourcev1.Proble
 	return listed
 }
 
-// setState moves a problem on from OPEN or RETRYING. A resolved one needs its record no more.
+// setState changes the state of an open or retrying problem. It deletes the stored record of a problem that
+// is resolved.
 func (in *intake) setState(p *sourcev1.Problem, state sourcev1.Problem_State) {
 	if isOpen(p) {
 		in.List.Open--
@@ -144,7 +146,7 @@ func (in *intake) resolve(p *sourcev1.Problem, state sourcev1.Problem_State) {
 	}
 }
 
-// get returns nil for a problem that is not listed.
+// get returns the problem with this number, or nil if it is not listed.
 func (in *intake) get(number uint64) *sourcev1.Problem {
 	if number == 0 {
 		return nil
@@ -190,14 +192,15 @@ func (in *intake) remove(p *sourcev1.Problem) {
 	in.listChanged = true
 }
 
-// trim removes the oldest problems that are due, and sets the timer for the next.
+// trim removes the oldest problems if they have expired, were forgotten, or exceed the limits. It sets a
+// timer for the next removal.
 func (in *intake) trim() {
 	list, now := in.GetList(), in.c.Time()
 	var next time.Time
 	budget := in.GetRetention().GetStep()
 	for _, p := range problemTable.Range(in.c, "", "") {
 		listed := p.GetAt().AsTime()
-		if created := list.GetCreatedAt().AsTime(); listed.Before(created) { // from a page
+		if created := list.GetCreatedAt().AsTime(); listed.Before(created) { // it was migrated from a page
 			listed = created
 		}
 		due, forgotten := listed.Add(in.GetRetention().GetProblems().AsDuration()), p.GetNumber() <= list.GetForgetThrough()
@@ -224,7 +227,7 @@ func (in *intake) trim() {
 	}
 }
 
-// sweep is the command of the timer. It asks further pages for their problems, and has the list trimmed.
+// sweep handles the intake's timer. It asks the next pages to send their problems, and triggers trim.
 func (in *intake) sweep(*sourcev1.Sweep) error {
 	list := in.GetList()
 	for end := min(list.GetPages(), list.GetPagesAsked()+uint64(in.GetRetention().GetStep())); list.GetPagesAsked() < end; list.PagesAsked++ {
@@ -284,7 +287,8 @@ func listProblems(c *entity.Context, s *sourcev1.Intake, q *sourcev1.ListProblem
 	return res, nil
 }
 
-// firstListed is the number at which a listing starts; 0 asks for the latest problems.
+// firstListed returns the number at which a listing starts. If from is 0, the listing shows the latest
+// problems.
 func firstListed(s *sourcev1.Intake, from uint64) uint64 {
 	if from != 0 {
 		return from
@@ -292,7 +296,7 @@ func firstListed(s *sourcev1.Intake, from uint64) uint64 {
 	return problemCount(s) + 1 - min(problemCount(s), pageSize)
 }
 
-// public strips what only the intake needs.
+// public clears the fields of a problem that only the intake needs.
 func public(p *sourcev1.Problem) *sourcev1.Problem {
 	p.Original, p.Key, p.Identity, p.Size = nil, nil, nil, 0
 	return p
@@ -306,7 +310,7 @@ func pageKind(options []entity.KindOption) entity.Definer {
 		s.Problems = append(s.Problems, p)
 		return nil
 	})
-	// The intake's lane has brought all of the page's problems before this.
+	// Lanes keep their order, so the page has received all its problems before this event.
 	entity.On(k, func(c *entity.Context, s *sourcev1.Problems, _ *sourcev1.Sweep) error {
 		c.Emit(entity.To(intakeKind, c.Source().ID), proto.CloneOf(s))
 		c.Delete()

@@ -23,15 +23,16 @@ import (
 )
 
 const (
-	// manageInterval is how soon a reader follows its shard's leader, or a new definition.
+	// manageInterval is how often Run checks for a change of leader or definition.
 	manageInterval = 250 * time.Millisecond
-	// The backoff of a reader that fails, and how often a stopped one looks for an operator's decision.
+	// minBackoff and maxBackoff bound the delay after a reader fails. stoppedPoll is how often a stopped
+	// source checks whether an operator has let it continue.
 	minBackoff, maxBackoff = 100 * time.Millisecond, 10 * time.Second
 	stoppedPoll            = time.Second
 )
 
-// Run serves each source whose intake this node leads, until the context ends. Two readers of
-// one source do no harm: see takeBatch.
+// Run serves each source whose intake this node leads, until ctx ends. It is safe for two nodes to read the
+// same source at once; see takeBatch.
 func (s *Sources) Run(ctx context.Context) {
 	var workers sync.WaitGroup
 	defer workers.Wait()
@@ -69,8 +70,8 @@ func (s *Sources) Run(ctx context.Context) {
 	}
 }
 
-// Behind names a running source that this node has never read to its end, "" if there is none.
-// It looks at the sources whose intakes are among the given entities.
+// Behind returns the name of a running source that this node has not yet read to its end, or "" if there is
+// none. It considers only the sources whose intakes among accepts.
 func (s *Sources) Behind(among func(entity.Ref) bool) string {
 	state := s.cfg.Meta()
 	for _, name := range slices.Sorted(maps.Keys(state.GetSources())) {
@@ -82,10 +83,10 @@ func (s *Sources) Behind(among func(entity.Ref) bool) string {
 	return ""
 }
 
-// serve gives an intake its retention, and keeps its reader running. After any error it starts
-// again from the committed position, so it need not know what became of its last batch.
+// serve sets an intake's retention and keeps its reader running. After any error it restarts from the
+// committed position, so it does not need to know whether its last batch was committed.
 func (s *Sources) serve(ctx context.Context, state *nodev1.MetaState, name string) {
-	d, broken := s.definition(state, name) // if this binary lacks a kind that it names
+	d, broken := s.definition(state, name) // broken is set if, for example, this binary lacks a routed kind
 	atEnd := &stopwatch{}
 	atEnd.reset()
 	if d.system != "webhook" {
@@ -97,7 +98,8 @@ func (s *Sources) serve(ctx context.Context, state *nodev1.MetaState, name strin
 		if err != nil {
 			continue
 		}
-		// Webhooks bring the retention with them, so an intake without problems can wait for the first.
+		// Every webhook's report includes the retention, so a webhook source needs it here only if it has
+		// problems.
 		if extended(state) && broken == nil && !proto.Equal(in.GetRetention(), d.retention) && (d.reader != nil || problemCount(in) > 0) {
 			if s.submit(ctx, d.intake, "", &sourcev1.Report{Retention: d.retention}, nil) != nil {
 				continue
@@ -113,7 +115,7 @@ func (s *Sources) serve(ctx context.Context, state *nodev1.MetaState, name strin
 		r := &reading{sources: s, definition: d, extended: extended(state), batches: in.GetBatches(), failure: in.GetFailure()}
 		if err = broken; err == nil {
 			notifying := connectors.WithCaughtUp(withRestore(ctx, state, in), func() {
-				if r.failure == "" { // else a part of the system cannot be read
+				if r.failure == "" { // otherwise a partition cannot be read
 					s.caughtUp.Store(name, true)
 					atEnd.reset()
 				}
@@ -129,7 +131,8 @@ func (s *Sources) serve(ctx context.Context, state *nodev1.MetaState, name strin
 		if _, overtaken := errors.AsType[*entity.Rejection](err); err == nil || overtaken || ctx.Err() != nil {
 			continue
 		}
-		// In the intake every node can see it. If this commit fails, the next round finds the failure again.
+		// Store the failure in the intake, where every node can see it. If the commit fails, the next attempt
+		// stores it.
 		if failure := failureOf(name, err); failure != r.failure {
 			s.cfg.Logger.Warn("a source cannot be read", slog.String("source", name), slog.String("error", failure), slog.Bool("retrying", !isStop(failure)))
 			_ = r.commit(ctx, &sourcev1.Batch{Failure: failure})
@@ -159,7 +162,7 @@ func withRestore(ctx context.Context, state *nodev1.MetaState, in *sourcev1.Inta
 	return connectors.WithRestore(ctx, restore.GetEpoch())
 }
 
-// failureOf is a reader's error as the intake stores it.
+// failureOf returns the text that the intake stores for a reader's error.
 func failureOf(name string, err error) string {
 	if errors.Is(err, connectors.ErrStopped) {
 		why := strings.Replace(err.Error(), connectors.ErrStopped.Error()+": ", "", 1)
@@ -175,8 +178,8 @@ func failureOf(name string, err error) string {
 // format, and only failureOf writes it.
 const stopMark = "stopped: "
 
-// isStop reports whether a stored failure lasts until an operator ends it. The text is the mark,
-// so that a stop can be stored in any format. Release 2e14838 wrote the second form.
+// isStop reports whether a stored failure lasts until an operator ends it. A stop is marked inside the text,
+// so that every format can store it. Version 0.2.0 wrote the second form.
 func isStop(failure string) bool {
 	return strings.HasPrefix(failure, stopMark) || strings.Contains(failure, " is not the one that was read so far")
 }
@@ -186,7 +189,7 @@ type reading struct {
 	sources    *Sources
 	definition *definition
 	extended   bool
-	// As in the intake.
+	// batches and failure mirror the intake's committed state.
 	batches uint64
 	failure string
 }
@@ -227,7 +230,8 @@ func (r *reading) add(batch *sourcev1.Batch, record connectors.Record) int {
 	return proto.Size(command) + proto.Size(problem)
 }
 
-// commit waits while the intake's outbox is full: the entities set the pace.
+// commit submits a batch. It retries while the intake's outbox is full, which slows the reader to the pace of
+// the entities.
 func (r *reading) commit(ctx context.Context, batch *sourcev1.Batch) error {
 	batch.After = r.batches
 	for {

@@ -13,14 +13,14 @@ import (
 	sourcev1 "writ/proto/writ/source/v1"
 )
 
-// This file converts between records and the messages that intakes take.
+// This file converts between records and the messages that intakes handle.
 
-// webhookPrefix and the webhook's id are the name of a webhook's record.
+// webhookPrefix precedes the webhook's id in the name of its record.
 const webhookPrefix = "webhook "
 
 func webhookIdentity(id string) []byte { return digest("webhook", id) }
 
-// identity is the same for all copies of a record in a topic or a table.
+// identity returns a hash that is the same for all copies of a record in a topic or a table.
 func identity(r connectors.Record) []byte {
 	parts := []string{"record", r.Key, r.Type, string(r.Body)}
 	for _, name := range slices.Sorted(maps.Keys(r.Headers)) {
@@ -31,8 +31,9 @@ func identity(r connectors.Record) []byte {
 	return digest(parts...)
 }
 
-// keep is a record as it is stored for a retry, nil if there is none or it is too large.
-func keep(r connectors.Record, limits Limits) *sourcev1.Record {
+// storedRecord returns the copy of a record that is stored for a retry. It returns nil if the record has no
+// content or is too large.
+func storedRecord(r connectors.Record, limits Limits) *sourcev1.Record {
 	kept := &sourcev1.Record{Key: []byte(r.Key), Type: []byte(r.Type), Body: r.Body}
 	for _, name := range slices.Sorted(maps.Keys(r.Headers)) {
 		kept.Headers = append(kept.Headers, &sourcev1.Record_Header{Name: []byte(name), Value: []byte(r.Headers[name])})
@@ -52,14 +53,14 @@ func recordOf(p *sourcev1.Problem) connectors.Record {
 	return r
 }
 
-// convert makes the command or the problem of a record, or neither if it is ignored. Unless
-// extended, they have only the fields that nodes of format 3 know.
+// convert returns the command or the problem for a record, or neither if the record is ignored. Unless
+// extended is set, they have only the fields that nodes of format 3 know.
 func (d *definition) convert(r connectors.Record, limits Limits, extended bool) (*sourcev1.Command, *sourcev1.Problem) {
 	t, err := d.translate(r, limits)
 	if err != nil {
 		p := problem(r.Name, r.Body, err)
 		if extended {
-			p.Original, p.Key, p.Identity = keep(r, limits), t.scopedKey(t.key), identity(r)
+			p.Original, p.Key, p.Identity = storedRecord(r, limits), t.scopedKey(t.key), identity(r)
 		}
 		return nil, p
 	}
@@ -68,10 +69,10 @@ func (d *definition) convert(r connectors.Record, limits Limits, extended bool) 
 	}
 	c := d.carried(t, r.Name)
 	if extended {
-		c.Original = keep(r, limits)
+		c.Original = storedRecord(r, limits)
 		c.Key = t.scopedKey(t.key)
 		if c.Key != nil {
-			command, _ := t.command.UnmarshalNew() // it has just been marshalled
+			command, _ := t.command.UnmarshalNew() // cannot fail: it has just been marshaled
 			c.Fingerprint, c.Identity = entity.Fingerprint(command), identity(r)
 		}
 	}
@@ -91,7 +92,7 @@ func problem(record string, content []byte, why error) *sourcev1.Problem {
 	return &sourcev1.Problem{Record: short(record), Reason: short(why.Error()), Content: short(string(content))}
 }
 
-// short turns any bytes into a text that can be stored.
+// short truncates a text and makes it valid UTF-8, so that it can be stored.
 func short(text string) string {
 	const maxText = 1 << 10
 	if len(text) > maxText {

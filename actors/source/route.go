@@ -19,10 +19,10 @@ import (
 	"writ/internal/commandjson"
 )
 
-// anyType names the routes of all types that have none of their own.
+// anyType is the name of the routes for all types that have no routes of their own.
 const anyType = "*"
 
-// route makes commands of the records of one type.
+// route converts the records of one type to commands.
 type route struct {
 	Kind    string              `json:"kind" need:"the kind of entity that gets the command"`
 	Command string              `json:"command" need:"the name of the command, such as \"Deposit\""`
@@ -30,7 +30,7 @@ type route struct {
 	ID      location            `json:"id"`
 	Key     oneOrMany[location] `json:"idempotency_key"`
 	Fields  fields              `json:"fields"`
-	// Optional are those of Fields that a record may lack.
+	// Optional lists the names in Fields that a record may lack.
 	Optional []string `json:"optional"`
 	// Constants are fields that all commands of the route have.
 	Constants map[string]json.RawMessage `json:"constants"`
@@ -53,7 +53,7 @@ func (f *fields) UnmarshalJSON(text []byte) error {
 	return json.Unmarshal(text, &f.all)
 }
 
-// condition holds if the record has one of the values at the location. A null matches a missing value.
+// condition requires a record to have one of the values at a location. A null matches a missing value.
 type condition struct {
 	at     location
 	values []commandjson.Value
@@ -87,8 +87,9 @@ func isCompound(v commandjson.Value) bool {
 	return v.Sort == commandjson.List || v.Sort == commandjson.Object
 }
 
-// hold reports whether all conditions hold. If none fails but one cannot be decided, because its
-// value is missing or of another type, that is an error: a wrong location must not ignore every record.
+// hold reports whether all conditions hold. It returns an error if none fails but one cannot be decided,
+// because its value is missing or has another type. Otherwise a wrong location would silently ignore every
+// record.
 func (c conditions) hold(m *message) (bool, error) {
 	var undecided error
 	for _, one := range c {
@@ -121,7 +122,7 @@ func (c condition) holds(m *message) (bool, error) {
 	return slices.ContainsFunc(c.values, func(want commandjson.Value) bool { return equal(v, &want) }), nil
 }
 
-// equal compares values that are not compound. Numbers are equal by value.
+// equal compares two values that are neither lists nor objects. It compares numbers by value.
 func equal(a, b *commandjson.Value) bool {
 	switch {
 	case a.Sort != b.Sort:
@@ -136,8 +137,8 @@ func equal(a, b *commandjson.Value) bool {
 	return bytes.Equal(a.Raw, b.Raw)
 }
 
-// parseRoutes reads what a type becomes: one route, a list of which the first that applies
-// counts, or "ignore", which gives none.
+// parseRoutes parses the routes of one type. The text is one route, a list of routes of which the first
+// matching one applies, or "ignore", which yields no routes.
 func parseRoutes(text []byte, registry *entity.Registry, legacy bool) ([]*route, error) {
 	if string(text) == `"ignore"` {
 		return nil, nil
@@ -190,13 +191,13 @@ func (r *route) parse(text []byte, registry *entity.Registry) (err error) {
 		}
 		unset[name] = nil
 	}
-	if _, err := r.build(protoregistry.GlobalTypes, unset); err != nil { // finds wrong names and constants now, not in every record
+	if _, err := r.build(protoregistry.GlobalTypes, unset); err != nil { // reports wrong names and constants once, instead of for every record
 		return err
 	}
 	return connectors.OneOf("unknown_fields", r.Unknown, "ignore", "reject")
 }
 
-// locations are all that the route looks at.
+// locations returns all locations that the route reads.
 func (r *route) locations() []location {
 	all := slices.Concat([]location{r.ID, r.Fields.all}, r.Key, slices.Collect(maps.Values(r.Fields.each)))
 	for _, c := range r.When {
@@ -205,7 +206,7 @@ func (r *route) locations() []location {
 	return all
 }
 
-// build makes the command of some fields and the constants.
+// build creates the command from the given fields and the route's constants.
 func (r *route) build(types commandjson.Types, given map[string]json.RawMessage) (*anypb.Any, error) {
 	maps.Copy(given, r.Constants)
 	text, err := json.Marshal(given)
@@ -255,7 +256,7 @@ func (r *route) commandOfObject(types commandjson.Types, m *message) (*anypb.Any
 	}
 	isField := func(name string) bool { return commandjson.Field(r.message, name) != nil }
 	if r.Unknown == "ignore" && len(v.Names) > 0 && r.message.Fields().Len() > len(r.Constants) && !slices.ContainsFunc(v.Names, isField) {
-		// Probably an envelope. Ignoring all of it would execute an empty command.
+		// The object is probably an envelope. Ignoring all its fields would execute an empty command.
 		return nil, fmt.Errorf(`none of its fields (%.200s) is a field of %s: point the route's "fields" at them, or write "fields": {}`, strings.Join(v.Names, ", "), r.Command)
 	}
 	if len(r.Constants) == 0 || v.Sort != commandjson.Object {

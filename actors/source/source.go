@@ -24,14 +24,14 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// Config holds what [Sources] need. All fields must be set.
+// Config holds the dependencies of [Sources]. All fields must be set.
 type Config struct {
-	// Registry is one from [NewRegistry].
+	// Registry must come from [NewRegistry].
 	Registry *entity.Registry
-	// Service takes the commands of webhooks, and Forwarder the calls for intakes.
+	// Service executes the commands of webhooks, and Forwarder routes the calls to intakes.
 	Service   *gateway.EntityService
 	Forwarder gateway.Forwarder
-	// Meta is the state of the meta group, nil until this node has caught up with it.
+	// Meta returns the state of the meta group, or nil until this node has caught up with it.
 	Meta func() *nodev1.MetaState
 	// Leads tells whether this node leads an entity's shard. It may be wrong for a while.
 	Leads   func(entity.Ref) bool
@@ -41,38 +41,38 @@ type Config struct {
 	Logger  *slog.Logger
 }
 
-// Limits are those of the entities that a batch must keep to.
+// Limits are the limits of entities that a batch must stay within.
 type Limits struct {
 	// Message bounds commands and events, and ID an entity's id, in bytes.
 	Message, ID int
-	// Rows is the number of events that one command may emit, and Entries the number of table
-	// entries that it may change; 0 stands for enough.
+	// Rows is the number of events that one command may emit. Entries is the number of table entries that it
+	// may change, or 0 for no limit.
 	Rows, Entries int
 }
 
-// record bounds one record, in bytes. A batch ends once it has as much, so with one more command
-// and the record behind it, it still stays below Message.
+// record returns the maximum size of one record in bytes. A batch ends once it reaches this size, so it stays
+// below Message even with one more command and that command's stored record.
 func (l Limits) record() int { return l.Message / 4 }
 
-// batch bounds the number of records in a batch.
+// batch returns the maximum number of records in a batch.
 func (l Limits) batch() int {
 	const maxRecords, entriesPerRecord = 500, 16
 	return max(1, min(maxRecords, l.Rows, cmp.Or(l.Entries, maxRecords*entriesPerRecord)/entriesPerRecord))
 }
 
-// Sources are all sources, on one node. They are safe for concurrent use.
+// Sources runs all sources on one node. It is safe for concurrent use.
 type Sources struct {
 	cfg      Config
 	webhooks *prometheus.CounterVec
 	refusals refusals
 	parsed   sync.Map // name → parsed
-	caughtUp sync.Map // names
+	caughtUp sync.Map // set of the names of sources that were read to their end
 	lag      sync.Map // name → *stopwatch since the reader on this node last reached the end
 }
 
 type parsed struct {
 	stored     *nodev1.Definition
-	declared   bool // the binary's declaration completes stored
+	declared   bool // the binary's declaration was merged into stored
 	definition *definition
 }
 
@@ -82,7 +82,7 @@ func New(cfg Config) *Sources { return &Sources{cfg: cfg, webhooks: newWebhookCo
 // extended reports whether all nodes know the messages and fields of format 4.
 func extended(state *nodev1.MetaState) bool { return state.GetActiveFormat() >= format.SourceProblems }
 
-// definition is parse for a stored source, cached.
+// definition returns the parsed definition of a stored source, from a cache if possible.
 func (s *Sources) definition(state *nodev1.MetaState, name string) (*definition, error) {
 	stored, declared := state.GetSources()[name], s.Declarations().Applies(state, name)
 	cached, _ := s.parsed.Load(name)
@@ -97,7 +97,7 @@ func (s *Sources) definition(state *nodev1.MetaState, name string) (*definition,
 	return d, err
 }
 
-// find returns the cluster's state if it has the source that an operator names.
+// find returns the cluster's state, or an error if the named source is not defined in it.
 func (s *Sources) find(name string) (*nodev1.MetaState, error) {
 	state := s.cfg.Meta()
 	if state == nil {
@@ -125,7 +125,7 @@ func (s *Sources) readIntake(ctx context.Context, ref entity.Ref) (*sourcev1.Int
 	return in, s.read(ctx, ref, writv1.Consistency_LINEARIZABLE, nil, in)
 }
 
-// read reads an entity's state, or the answer to a query if there is one.
+// read fetches an entity's state, or the answer to the query if query is not nil.
 func (s *Sources) read(ctx context.Context, ref entity.Ref, fresh writv1.Consistency, query, into proto.Message) (err error) {
 	req := &writv1.ReadRequest{Entity: &writv1.EntityRef{Kind: ref.Kind, Id: ref.ID}, Consistency: fresh}
 	if query != nil {

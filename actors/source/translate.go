@@ -14,20 +14,21 @@ import (
 	"writ/internal/commandjson"
 )
 
-// translation is what the routes make of a record. After an error it holds as much as is known.
+// translation is the result of passing a record through the routes. After an error, it holds the parts that
+// could be determined.
 type translation struct {
 	// route is nil if the record is ignored.
 	route *route
 	id    string
 	// key is the idempotency key that the record holds, if the definition names one.
 	key string
-	// addressed: route, id and key are known.
+	// addressed is set if route, id and key are known.
 	addressed bool
 	command   *anypb.Any
 }
 
-// translate makes the command of a record. It refuses everything that would make the intake
-// refuse a whole batch: one such record would stop the source.
+// translate converts a record to its command. It returns an error for any record that would make the intake
+// refuse a whole batch, because such a record would block the source.
 func (d *definition) translate(record connectors.Record, limits Limits) (t translation, err error) {
 	if record.Err != nil {
 		return t, record.Err
@@ -53,7 +54,7 @@ func (d *definition) translate(record connectors.Record, limits Limits) (t trans
 	return t, nil
 }
 
-// choose finds a record's route, nil if it is ignored.
+// choose returns a record's route, or nil if the record is ignored.
 func (d *definition) choose(m *message) (*route, error) {
 	recordType, err := d.typeOf(m)
 	if err != nil {
@@ -111,9 +112,9 @@ func (d *definition) entityID(r *route, m *message, maxSize int) (id string, err
 	case len(id) > maxSize || !utf8.ValidString(id):
 		return "", fmt.Errorf("the id %.64q must be UTF-8 of at most %d bytes", id, maxSize)
 	case r.ID.text == "" && (id[0] == '"' || id[0] == 0 || !d.legacy && serialized(id)):
-		return "", fmt.Errorf(`the key %.64q is no plain text: give the route an "id", such as "key:/id" for a field of the key`, id)
+		return "", fmt.Errorf(`the key %.64q is not plain text: give the route an "id", such as "key:/id" for a field of the key`, id)
 	case r.ID.part == inHeader && serialized(id):
-		return "", fmt.Errorf("the id at %s, %.64q, is no plain text", r.ID, id)
+		return "", fmt.Errorf("the id at %s, %.64q, is not plain text", r.ID, id)
 	}
 	return id, nil
 }
@@ -134,7 +135,7 @@ func (d *definition) idempotencyKey(r *route, m *message) (string, error) {
 	return strings.Join(parts, "/"), nil
 }
 
-// scopedKey identifies an idempotency key within its scope: one command of one entity.
+// scopedKey returns a hash of an idempotency key and its scope, which is one command type of one entity.
 func (t translation) scopedKey(key string) []byte {
 	if key == "" || !t.addressed {
 		return nil
@@ -142,8 +143,8 @@ func (t translation) scopedKey(key string) []byte {
 	return digest("key", t.route.Kind, t.id, t.route.Command, key)
 }
 
-// digest is a short hash of texts. Intakes store these, so that keys of any length take the same
-// space and hold no personal data.
+// digest returns a short hash of the parts. Intakes store hashes instead of keys, so that every key takes the
+// same space and reveals no personal data.
 func digest(parts ...string) []byte {
 	h := sha256.New()
 	for _, part := range parts {

@@ -81,19 +81,19 @@ var translations = []struct{ key, typ, body, want, legacy string }{
 	{"a", `"plain"`, fiveEuros, "not plain text", "ignored"},
 	{"a", "plain ", fiveEuros, "not plain text", "ignored"},
 
-	{`"a"`, "plain", fiveEuros, "no plain text", ""},
-	{`{"id":1001}`, "plain", fiveEuros, "no plain text", `{"id":1001} 5 EUR`},
-	{` [1001]`, "plain", fiveEuros, "no plain text", `[1001] 5 EUR`},
-	{`Struct{id=1001}`, "plain", fiveEuros, "no plain text", `Struct{id=1001} 5 EUR`},
-	{`{"schema":{"type":"string","optional":false},"payload":"alice"}`, "plain", fiveEuros, "no plain text", `"alice"} 5 EUR`},
-	{"\x01\x02\x03\x04", "plain", fiveEuros, "no plain text", "\x04 5 EUR"},
+	{`"a"`, "plain", fiveEuros, "not plain text", ""},
+	{`{"id":1001}`, "plain", fiveEuros, "not plain text", `{"id":1001} 5 EUR`},
+	{` [1001]`, "plain", fiveEuros, "not plain text", `[1001] 5 EUR`},
+	{`Struct{id=1001}`, "plain", fiveEuros, "not plain text", `Struct{id=1001} 5 EUR`},
+	{`{"schema":{"type":"string","optional":false},"payload":"alice"}`, "plain", fiveEuros, "not plain text", `"alice"} 5 EUR`},
+	{"\x01\x02\x03\x04", "plain", fiveEuros, "not plain text", "\x04 5 EUR"},
 
 	{"a", "picked", `{"a/b": 5, "c": null}`, "a 5 ", "nothing at /c"},
 	{"a", "plain", `{"amount_minor": 5, "currency": "EUR", "added": {"x": 1}, "@type": "Payment"}`, "a 5 EUR", `leave "@type" out`},
 	{"a", "inner", `{"to": ["a"], "data": {"amount_minor": 5, "added": 1, "currency": "EUR"}}`, "a 5 EUR", "also among the constants"},
 	{"a", "plain", `{"AmountMinor": 5, "currency": "EUR"}`, `spelled "amount_minor"`, "unknown field"},
 	{"a", "plain", `{"schema": {}, "payload": ` + fiveEuros + `}`, "none of its fields", "unknown field"},
-	{"a", "plain", fmt.Sprintf("%q", fiveEuros), "a 5 EUR", "no JSON object"},
+	{"a", "plain", fmt.Sprintf("%q", fiveEuros), "a 5 EUR", "not a JSON object"},
 	{"a", "inner", fmt.Sprintf(`{"to": ["a"], "data": %q}`, `{"amount_minor": 5}`), "a 5 EUR", "write an object"},
 }
 

@@ -21,8 +21,8 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// Receive checks a webhook and sends its command. Answer and error are nil if the source
-// ignores it. After an error the sender is expected to try again.
+// Receive verifies a webhook and submits its command. Both results are nil if the source ignores the webhook.
+// After an error, the sender is expected to retry.
 func (s *Sources) Receive(ctx context.Context, name string, header http.Header, body []byte) (*writv1.SubmitResponse, error) {
 	state := s.cfg.Meta()
 	if state == nil {
@@ -38,7 +38,7 @@ func (s *Sources) Receive(ctx context.Context, name string, header http.Header, 
 	outcome := webhookOutcome(res, err)
 	s.webhooks.WithLabelValues(name, outcome).Inc()
 	if outcome == unsigned || outcome == failed {
-		s.refusals.note(name, outcome)
+		s.refusals.record(name, outcome)
 	}
 	return res, err
 }
@@ -59,7 +59,7 @@ func (s *Sources) receive(ctx context.Context, state *nodev1.MetaState, name str
 	switch {
 	case errors.Is(err, webhook.ErrUnsigned):
 		return nil, entity.Errorf(entity.Unauthenticated, "%v", err)
-	case err != nil: // it names files, and the caller may be anybody
+	case err != nil: // the error names files, so it is hidden from the unauthenticated caller
 		return nil, entity.Errorf(entity.NotExecuted, `the source does not work on this node: "writ sources check" says why`)
 	case state.GetSources()[name].GetPaused():
 		return nil, entity.Errorf(entity.NotExecuted, "the source is paused").Retry(time.Minute)
@@ -68,12 +68,12 @@ func (s *Sources) receive(ctx context.Context, state *nodev1.MetaState, name str
 	if err != nil {
 		return nil, err
 	}
-	// The list is brought up to date before the sender hears the outcome, or the sender retries.
+	// Update the list of problems before answering. If that fails, the sender gets an error and retries.
 	reply := &sourcev1.ReportReply{}
 	if p := h.report.GetProblem(); extended(state) {
 		err = s.submit(ctx, d.intake, "", h.report, reply)
 	} else if p != nil {
-		key := fmt.Sprintf("%t:%x", p.GetRejected(), sha256.Sum256([]byte(id))) // so that it is listed once
+		key := fmt.Sprintf("%t:%x", p.GetRejected(), sha256.Sum256([]byte(id))) // the key makes sure that it is listed only once
 		basic := &sourcev1.Problem{Record: p.GetRecord(), Rejected: p.GetRejected(), Reason: p.GetReason(), Content: p.GetContent()}
 		if err = s.submit(ctx, d.intake, key, basic, nil); entity.ReasonOf(err) == entity.KeyReused {
 			err = nil
@@ -92,8 +92,8 @@ func (s *Sources) receive(ctx context.Context, state *nodev1.MetaState, name str
 
 var credentialHeader = regexp.MustCompile(`auth|cookie|signature|hmac|token|secret|password|key|jwt|cert`)
 
-// headers are those of a webhook, which may be stored with a problem. Possible credentials are
-// left out unless a route reads them.
+// headers returns a webhook's headers in the form that may be stored with a problem. It omits possible
+// credentials unless a route reads them.
 func (d *definition) headers(h http.Header) map[string]string {
 	kept := map[string]string{}
 	for name := range h {
@@ -107,9 +107,10 @@ func (d *definition) headers(h http.Header) map[string]string {
 	return kept
 }
 
-// hook is what came of a webhook.
+// hook is the result of delivering a webhook.
 type hook struct {
-	// For the sender: the entity's decision, or why the webhook is unreadable. Neither if it is ignored.
+	// answer is the entity's outcome, and refusal says why the webhook is unreadable. The sender gets one of
+	// them, or neither if the webhook is ignored.
 	answer  *writv1.SubmitResponse
 	refusal error
 	// command is nil unless the webhook could be read.
@@ -117,7 +118,7 @@ type hook struct {
 	report  *sourcev1.Report
 }
 
-// deliver sends the command of a webhook. The error is a temporary one.
+// deliver submits the command of a webhook. It returns an error only for a temporary failure.
 func (s *Sources) deliver(ctx context.Context, d *definition, id string, record connectors.Record) (*hook, error) {
 	leave, err := s.cfg.Service.Admit(commandjson.Cost(record.Body))
 	var t translation
@@ -127,7 +128,7 @@ func (s *Sources) deliver(ctx context.Context, d *definition, id string, record 
 		}
 		leave()
 	}
-	key, original := webhookKey(d.intake.ID, id, t.key), keep(record, s.cfg.Limits)
+	key, original := webhookKey(d.intake.ID, id, t.key), storedRecord(record, s.cfg.Limits)
 	if original != nil {
 		original.WebhookId = []byte(id)
 	}
@@ -145,7 +146,8 @@ func (s *Sources) deliver(ctx context.Context, d *definition, id string, record 
 	}
 	h.refusal = err
 	if err != nil && t.addressed {
-		// An earlier copy may have been executed under other routes. Then the sender must hear so.
+		// An earlier copy may have been executed under different routes. In that case the sender gets its
+		// outcome.
 		if h.answer, err = s.earlierOutcome(ctx, d.intake.Tenant, t, key); err != nil {
 			return nil, err
 		}
@@ -153,14 +155,15 @@ func (s *Sources) deliver(ctx context.Context, d *definition, id string, record 
 	h.describe(record, t.key != "", d.format)
 	if p := h.report.GetProblem(); p != nil {
 		p.Original, p.Identity, p.Key = original, h.report.GetIdentity(), h.report.GetKey()
-		if p.GetConflict() { // another use of the key does not resolve it
+		if p.GetConflict() { // executing another record with this key does not resolve the problem
 			p.Key = nil
 		}
 	}
 	return h, nil
 }
 
-// describe completes the report. ownKey: the key is not the webhook's id, so other webhooks may have it.
+// describe fills in the report's outcome and problem. ownKey is set if the key comes from the route instead
+// of the webhook's id, so that other webhooks may share it.
 func (h *hook) describe(record connectors.Record, ownKey bool, active uint32) {
 	r, refusal := h.report, h.refusal
 	if h.answer != nil {
@@ -182,7 +185,8 @@ func (h *hook) describe(record connectors.Record, ownKey bool, active uint32) {
 	}
 }
 
-// webhookKey is SOURCE:ID, or SOURCE/KEY if the route names a key. No source has ":" or "/" in its name.
+// webhookKey returns the command's idempotency key: SOURCE:ID, or SOURCE/KEY if the route names a key. The
+// forms cannot collide, because a source's name contains neither ":" nor "/".
 func webhookKey(source, id, key string) string {
 	const maxKey = 255
 	switch {
@@ -198,17 +202,18 @@ func (s *Sources) send(ctx context.Context, intake entity.Ref, key string, c *so
 	res, err := s.cfg.Service.SubmitAs(ctx, intake.Tenant, entity.Caller{Source: intake.ID}, &writv1.SubmitRequest{
 		Entity: &writv1.EntityRef{Kind: c.GetKind(), Id: c.GetId()}, IdempotencyKey: key, Command: c.GetCommand(),
 	})
-	if entity.ReasonOf(err) == entity.Cancelled { // its status, 410, would make the sender stop for good
+	if entity.ReasonOf(err) == entity.Cancelled { // its HTTP status, 410, would make the sender stop permanently
 		err = entity.Errorf(entity.Invalid, "its key was cancelled")
 	}
 	if e, ok := errors.AsType[*entity.Error](err); ok && e.Details[entity.WaitsFor] != "" {
-		// 503, after which senders try again, and without the entity's words: they are a third party.
+		// Answer with 503, which senders retry. Omit the handler's message, because the sender is a third
+		// party.
 		err = entity.Errorf(entity.NotExecuted, "the entity cannot take it yet").Retry(e.RetryAfter)
 	}
 	return res, err
 }
 
-// earlierOutcome is the entity's stored decision on a key, nil if it has none.
+// earlierOutcome returns the outcome that the entity has stored for a key, or nil if there is none.
 func (s *Sources) earlierOutcome(ctx context.Context, tenant string, t translation, key string) (*writv1.SubmitResponse, error) {
 	res, err := s.forward(ctx, &nodev1.ForwardRequest{Tenant: tenant, Call: &nodev1.ForwardRequest_Outcome{Outcome: &writv1.OutcomeRequest{
 		Entity: &writv1.EntityRef{Kind: t.route.Kind, Id: t.id}, CommandType: t.route.Command, IdempotencyKeyBytes: []byte(key),
@@ -226,7 +231,7 @@ func (s *Sources) earlierOutcome(ctx context.Context, tenant string, t translati
 	return answer, nil
 }
 
-// unreadable reports whether a webhook is refused for what it holds.
+// unreadable reports whether a webhook was refused because of its content.
 func unreadable(err error) bool {
 	reason := entity.ReasonOf(err)
 	return reason == entity.Invalid || reason == entity.TooLarge || reason == entity.KeyReused

@@ -13,7 +13,7 @@ import (
 	"writ/connectors/webhook"
 )
 
-// Connectors are the built-in connectors, by their names in a sink's definition.
+// Connectors returns the built-in connectors, keyed by their names in a sink's definition.
 func Connectors() map[string]connectors.Open {
 	return map[string]connectors.Open{
 		"http":     httpcall.Open,

@@ -35,7 +35,7 @@ type caller struct {
 	legacy  bool // every 4xx that is not retried declines, and 409 is always unknown
 }
 
-// Stripe spells the header one way, Writ's own API the other.
+// Stripe uses the first spelling of this header, and Writ's own API uses the second.
 const (
 	replayedHeader    = "Idempotent-Replayed"
 	replayedHeaderAlt = "Idempotency-Replayed"
@@ -60,8 +60,8 @@ func Open(object []byte, secrets connectors.Secrets) (connectors.Connector, erro
 	case s.Unknown == "park" && s.KeyWindow != 0:
 		return nil, errors.New(`"unknown": "park" repeats no call, so "key_window" would mean nothing: leave one of them out`)
 	}
-	// A request on an idle connection that the receiver is just closing has an unknown
-	// outcome. Where that takes an operator, a new connection is cheaper.
+	// Reuse connections only if calls can be repeated. A request on an idle connection that the receiver is
+	// just closing has an unknown outcome, which would otherwise need an operator.
 	return &caller{settings: s, Client: web.NewClient(s.KeyWindow > 0, s.Certificates, secrets), secrets: secrets}, nil
 }
 
@@ -100,18 +100,18 @@ func (c *caller) Send(ctx context.Context, events []connectors.Event) []connecto
 		if c.KeyQuoted {
 			key = `"` + key + `"`
 		}
-		// In lower case net/http does not see the header. If it did, it would repeat the
-		// request by itself: uncounted, and whatever the key window says.
+		// Set the header in lower case, so that net/http does not recognize it. Otherwise net/http would
+		// retry the request by itself, without counting the attempt or respecting the key window.
 		r.Header[strings.ToLower(c.KeyHeader)] = []string{key}
 		reply, failure := c.Do(r)
 		if reply == nil {
 			return failure
 		}
-		return c.judge(reply, e.InDoubt)
+		return c.classify(reply, e.InDoubt)
 	})
 }
 
-func (c *caller) judge(reply *web.Reply, inDoubt bool) connectors.Result {
+func (c *caller) classify(reply *web.Reply, inDoubt bool) connectors.Result {
 	flag := strings.ToLower(reply.Headers[strings.ToLower(c.ReplayedHeader)])
 	if flag == "" && c.ReplayedHeader == replayedHeader {
 		flag = strings.ToLower(reply.Headers[strings.ToLower(replayedHeaderAlt)])
@@ -120,24 +120,25 @@ func (c *caller) judge(reply *web.Reply, inDoubt bool) connectors.Result {
 	status, retry := reply.Status, reply.Headers["stripe-should-retry"]
 	again := retry == "true" || reply.Headers["retry-after"] != ""
 	switch {
-	case reply.Broken && c.KeyWindow > 0: // a repetition brings the whole of it
+	case reply.Broken && c.KeyWindow > 0: // a retry fetches the complete answer
 		return connectors.Unknown.Because("the answer broke off after its status, %d", status)
 	case reply.OK() && reply.Replayed:
 		return connectors.Result{Outcome: connectors.Replayed, Answer: &reply.Answer}
 	case reply.OK():
 		return connectors.Result{Outcome: connectors.Taken, Answer: &reply.Answer}
 	case status >= 500, status < 200, status == http.StatusFound, status == http.StatusSeeOther:
-		// These may follow the effect. A stored one will come again for as long as the key lives.
+		// These statuses can occur after the call has taken effect. If the receiver has stored the response,
+		// every retry gets it again, so the lane parks.
 		result := reply.Failure(connectors.Unknown)
 		result.Park = reply.Replayed || retry == "false"
 		return result
-	case reply.Replayed: // the verdict on the first attempt, whatever its status
+	case reply.Replayed: // a replayed response is the outcome of the first attempt, whatever its status
 	case status == http.StatusConflict && c.KeyWindow > 0 && retry != "false" && (inDoubt || again || c.legacy):
 		return reply.Failure(connectors.Unknown) // a request with this key may still be running
 	case unread(status), retry == "true", status < 400, status == http.StatusForbidden && !slices.Contains(c.Declined, status),
 		again && retry != "false" && !c.legacy && (status == http.StatusConflict || !c.declines(status)):
-		// The receiver has not looked at the key. As an answer this would tell the emitter
-		// "not charged" about a charge that an earlier attempt may have made.
+		// The receiver has not looked up the key, so retry. Passing this on as an answer would tell the
+		// emitter that the call had no effect, although an earlier attempt may have had one.
 		return reply.Failure(connectors.Trouble)
 	}
 	result := reply.Failure(connectors.Refused)

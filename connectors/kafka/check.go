@@ -20,14 +20,14 @@ func (p *producer) Check(ctx context.Context) error {
 	return p.CheckSamples(ctx, []connectors.Event{{}})
 }
 
-// CheckSamples tests that each sample has a topic that the sink may write to. Where a sample
-// leaves a part of the name open, one matching topic is enough. It creates no topic.
+// CheckSamples tests that each sample has a topic that the sink may write to. If a part of the topic's name
+// is not known in advance, one matching topic is enough. It creates no topic.
 func (p *producer) CheckSamples(ctx context.Context, samples []connectors.Event) error {
 	client, err := p.ready()
 	if err != nil {
 		return err
 	}
-	if err := client.Ping(ctx); err != nil { // fails at once, where other requests are retried
+	if err := client.Ping(ctx); err != nil { // Ping fails at once, whereas other requests are retried
 		return err
 	}
 	template := connectors.Template(strings.NewReplacer("{position}", "*", "{date}", "*").Replace(string(p.Topic)))

@@ -25,7 +25,7 @@ import (
 	"writ/internal/util/awsauth"
 )
 
-// Cluster is the settings that say how to reach the brokers.
+// Cluster holds the settings that say how to reach the brokers.
 type Cluster struct {
 	Brokers  []connectors.Address `json:"brokers" need:"a list of addresses, such as [\"kafka:9092\"]"`
 	TLS      bool                 `json:"tls"`
@@ -49,7 +49,7 @@ const dialTimeout = 10 * time.Second
 // RFC 7628 defines the form of SASL extensions.
 var extensionName, extensionValue = regexp.MustCompile(`^[A-Za-z]+$`), regexp.MustCompile(`^[ -~]+$`)
 
-// Validate checks how the settings go together.
+// Validate checks that the settings are consistent.
 func (c *Cluster) Validate() error {
 	hasUser, mechanism := c.User != connectors.Text{}, strings.ToUpper(c.SASL)
 	needsUser := mechanism != "" && mechanism != saslIAM && mechanism != saslOAuth
@@ -95,7 +95,7 @@ func (c *Cluster) Format() uint32 {
 	return connectors.FormatOf(c)
 }
 
-// Options configure a client of the cluster. Every new connection reads the secrets again.
+// Options returns the options for a client of the cluster. Every new connection reads the secrets again.
 func (c *Cluster) Options(secrets connectors.Secrets) []kgo.Opt {
 	var seeds []string
 	for _, broker := range c.Brokers {

@@ -23,7 +23,7 @@ type producer struct {
 
 	secrets connectors.Secrets
 	codec   kgo.CompressionCodec
-	client  func() (*kgo.Client, error) // made at first use: it has goroutines
+	client  func() (*kgo.Client, error) // created at first use, because a client starts goroutines
 }
 
 var topicForm = regexp.MustCompile(`^[A-Za-z0-9._-]{1,249}$`)
@@ -51,15 +51,15 @@ func Open(settings []byte, secrets connectors.Secrets) (connectors.Connector, er
 		return nil, errors.New(`"compression": write "none", "gzip", "snappy", "lz4" or "zstd"`)
 	}
 	p.client = sync.OnceValues(func() (*kgo.Client, error) {
-		// The defaults are acks=all and Java's hash of the key.
+		// The client's defaults are acks=all and the same key partitioner as in Java.
 		return kgo.NewClient(append(p.Options(secrets),
 			kgo.AllowAutoTopicCreation(), // if the brokers allow it, as for Java's producer
 			kgo.ProducerLinger(0),
 			kgo.ProducerBatchCompression(p.codec),
-			// Give up soon, with the cause: the sink retries, and tells the operator why.
+			// Fail early with the cause. The sink retries, and shows the cause to the operator.
 			kgo.RecordRetries(3),
-			// An idempotent producer that has given up a record may use its number again.
-			// The broker then acknowledges the next record without appending it.
+			// After an idempotent producer gives up on a record, it may reuse its sequence number. The broker
+			// then acknowledges the next record without appending it.
 			kgo.DisableIdempotentWrite(),
 		)...)
 	})
@@ -85,8 +85,8 @@ func (p *producer) Promise() connectors.Promise {
 	}
 }
 
-// Send has one record of the lane in flight. With more, one could fail before the next is
-// buffered, and that one would overtake it. Records of different lanes share batches.
+// Send keeps one record of the lane in flight at a time. With more, a later record could overtake one that
+// has failed. Records of different lanes share batches.
 func (p *producer) Send(ctx context.Context, events []connectors.Event) []connectors.Result {
 	client, err := p.ready()
 	if err != nil {

@@ -13,13 +13,14 @@ import (
 	"writ/connectors"
 )
 
-// lookEvery is how often the topic is looked up: fetches retry silently when the brokers are
-// gone, and know nothing of new partitions.
-const lookEvery = 5 * time.Second
+// metadataInterval is how often the topic's metadata is fetched. That is needed because fetches retry
+// silently while the brokers are down, and do not discover new partitions.
+const metadataInterval = 5 * time.Second
 
 var topicName = regexp.MustCompile(`^[A-Za-z0-9._-]{1,249}$`)
 
-// reader joins no consumer group: its offsets commit in Writ, with what they caused.
+// reader reads a topic. It joins no consumer group, because its offsets are committed in Writ together with
+// the records' commands.
 type reader struct {
 	Cluster
 	Topic   string `json:"topic" need:"the topic to read"`
@@ -53,7 +54,7 @@ func (r *reader) open(ctx context.Context) (*topic, error) {
 	client, err := kgo.NewClient(append(r.Options(r.secrets),
 		kgo.ConsumeResetOffset(kgo.NoResetOffset()), // a reset would skip or repeat records
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxBytes(4<<20),
-		kgo.KeepControlRecords(), // or the position would rest before one, and its expiry look like a loss
+		kgo.KeepControlRecords(), // otherwise the position would stop before a control record, whose expiry would look like data loss
 	)...)
 	if err != nil {
 		return nil, err
@@ -97,7 +98,7 @@ func (r *reader) Seek(ctx context.Context, positions map[string]string, to strin
 		return nil, err
 	}
 	next := map[string]string{}
-	for p := t.partitions(); positions[t.stream(p)] != ""; p++ { // of an earlier topic with more partitions
+	for p := t.partitions(); positions[t.stream(p)] != ""; p++ { // remove the positions of an earlier topic that had more partitions
 		next[t.stream(p)] = ""
 	}
 	for p := range t.partitions() {
@@ -120,7 +121,7 @@ func (r *reader) Read(ctx context.Context, positions map[string]string, take fun
 	if err != nil {
 		return err
 	}
-	if missing := t.unavailable(); missing != nil { // the other partitions go on
+	if missing := t.unavailable(); missing != nil { // the other partitions are still read
 		inner := take
 		take = func(records []connectors.Record) error {
 			return inner(append(records, connectors.Record{Err: missing}))
@@ -145,8 +146,8 @@ func (r *reader) Read(ctx context.Context, positions map[string]string, take fun
 	}
 }
 
-// resume finds where each partition that has a leader continues. The marks note where new
-// partitions begin, and what has expired unread.
+// resume returns the offset at which each partition with a leader continues. The marks are records that store
+// the start of new partitions, and report ranges that expired unread.
 func (r *reader) resume(ctx context.Context, t *topic, positions map[string]string) (offsets map[int32]kgo.Offset, marks []connectors.Record, err error) {
 	var starts map[int32]int64 // partitions that are added later are read whole
 	if positions[t.stream(0)] == "" && r.Start != "earliest" {
@@ -190,9 +191,9 @@ func (r *reader) resume(ctx context.Context, t *topic, positions map[string]stri
 	return offsets, marks, nil
 }
 
-// poll passes records on until it is time to look at the topic again.
+// poll passes records to take until it is time to fetch the topic's metadata again.
 func (t *topic) poll(ctx context.Context, take func([]connectors.Record) error) error {
-	ctx, cancel := context.WithTimeout(ctx, lookEvery)
+	ctx, cancel := context.WithTimeout(ctx, metadataInterval)
 	defer cancel()
 	idle := true
 	for ctx.Err() == nil {
@@ -211,7 +212,7 @@ func (t *topic) poll(ctx context.Context, take func([]connectors.Record) error) 
 				return fmt.Errorf("read %s: %w", t.stream(e.Partition), e.Err)
 			}
 		}
-		if len(t.backlog) == 0 { // the end that this fetch shows is the next one to reach
+		if len(t.backlog) == 0 { // the reader has caught up again once it reaches these end offsets
 			fetches.EachPartition(func(p kgo.FetchTopicPartition) {
 				if len(p.Records) > 0 {
 					t.backlog[p.Partition] = p.LastStableOffset
@@ -221,7 +222,7 @@ func (t *topic) poll(ctx context.Context, take func([]connectors.Record) error) 
 		var records []connectors.Record
 		fetches.EachRecord(func(r *kgo.Record) {
 			records, idle = append(records, t.record(r)), false
-			if left := t.backlog[r.Partition] - r.Offset - 1; left <= 0 || left == 1 && r.Attrs.IsTransactional() { // its commit marker
+			if left := t.backlog[r.Partition] - r.Offset - 1; left <= 0 || left == 1 && r.Attrs.IsTransactional() { // only the transaction's commit marker is left
 				delete(t.backlog, r.Partition)
 			}
 		})
@@ -232,7 +233,7 @@ func (t *topic) poll(ctx context.Context, take func([]connectors.Record) error) 
 			return err
 		}
 	}
-	if idle { // what is left are offsets without records
+	if idle { // the remaining offsets hold no records
 		clear(t.backlog)
 	}
 	return nil
@@ -245,7 +246,7 @@ func (t *topic) record(from *kgo.Record) connectors.Record {
 	}
 	r.Name, r.Key, r.Body = fmt.Sprintf("%s offset %d", r.Stream, from.Offset), string(from.Key), from.Value
 	r.Headers = make(map[string]string, len(from.Headers))
-	for _, h := range from.Headers { // the last of a name counts, as in Kafka's own clients
+	for _, h := range from.Headers { // the last header of a name wins, as in Kafka's own clients
 		r.Headers[h.Key] = string(h.Value)
 	}
 	r.Type = r.Headers["type"]

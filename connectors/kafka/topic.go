@@ -17,16 +17,16 @@ import (
 )
 
 const (
-	lookTimeout = 10 * time.Second
-	// What ListOffsets takes in place of a time, and its isolation levels.
+	requestTimeout = 10 * time.Second
+	// These are the special timestamps and the isolation levels of a ListOffsets request.
 	earliest, latest       = -2, -1
 	uncommitted, committed = 0, 1
-	// A position is the next offset. The leader's epoch shows whether the log was cut below
-	// it, and the topic's id whether it is still the same log.
+	// positionForm holds the next offset, the leader's epoch and the topic's id. The epoch reveals that the
+	// log was truncated below the offset, and the id that the topic was recreated.
 	positionForm = "offset %d epoch %d topic %x"
 )
 
-// topic is what the brokers said of the topic that a source reads.
+// topic holds the metadata of the topic that a source reads.
 type topic struct {
 	client  *kgo.Client
 	name    string
@@ -37,7 +37,7 @@ type topic struct {
 }
 
 func lookUp(ctx context.Context, client *kgo.Client, name string) (*topic, error) {
-	ctx, cancel := context.WithTimeout(ctx, lookTimeout)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	req := kmsg.NewPtrMetadataRequest()
 	req.Topics = []kmsg.MetadataRequestTopic{{Topic: &name}}
@@ -71,7 +71,7 @@ func (t *topic) sameAs(other *topic) bool {
 	return t.id == other.id && slices.EqualFunc(t.leaders, other.leaders, func(a, b int32) bool { return a < 0 == (b < 0) })
 }
 
-// unavailable names the partitions that cannot be read.
+// unavailable returns an error that names the partitions without a leader, or nil if there are none.
 func (t *topic) unavailable() error {
 	var streams []string
 	for p := range t.partitions() {
@@ -91,7 +91,8 @@ func (t *topic) mark(partition int32, next int64, epoch int32) connectors.Record
 	return connectors.Record{Stream: t.stream(partition), Position: fmt.Sprintf(positionForm, next, epoch, t.id)}
 }
 
-// parsePosition returns -1 for both if nothing is stored.
+// parsePosition returns the offset and the leader's epoch in a stored position. Both are -1 if nothing is
+// stored.
 func (t *topic) parsePosition(stored string) (next int64, epoch int32, err error) {
 	if stored == "" {
 		return -1, -1, nil
@@ -106,7 +107,7 @@ func (t *topic) parsePosition(stored string) (next int64, epoch int32, err error
 	return next, epoch, nil
 }
 
-// bounds are the first offset and the end of each partition that has a leader.
+// bounds returns the first offset and the end offset of each partition that has a leader.
 func (t *topic) bounds(ctx context.Context) (firsts, ends map[int32]int64, err error) {
 	if firsts, err = t.offsets(ctx, earliest, committed); err == nil {
 		ends, err = t.offsets(ctx, latest, uncommitted)
@@ -116,7 +117,7 @@ func (t *topic) bounds(ctx context.Context) (firsts, ends map[int32]int64, err e
 
 // offsets asks the partitions that have a leader for their first offset at or after a time.
 func (t *topic) offsets(ctx context.Context, at int64, isolation int8) (map[int32]int64, error) {
-	ctx, cancel := context.WithTimeout(ctx, lookTimeout)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	req := kmsg.NewPtrListOffsetsRequest()
 	req.IsolationLevel, req.Topics = isolation, []kmsg.ListOffsetsRequestTopic{{Topic: t.name}}
@@ -146,8 +147,8 @@ func (t *topic) offsets(ctx context.Context, at int64, isolation int8) (map[int3
 	return offsets, nil
 }
 
-// checkPermission fetches from the end of a partition: a user may be allowed to describe a
-// topic, but not to read it.
+// checkPermission tests the READ permission by fetching from the end of a partition. A user may be allowed to
+// describe a topic but not to read it.
 func (t *topic) checkPermission(ctx context.Context) error {
 	ends, err := t.offsets(ctx, latest, uncommitted)
 	if err != nil {
@@ -172,7 +173,7 @@ func (t *topic) checkPermission(ctx context.Context) error {
 	return nil
 }
 
-// place is where to start reading: the offsets of a consumer group, given ones, or else a time.
+// place says where to start reading: at a consumer group's offsets, at the given offsets, or at a time.
 type place struct {
 	group   string
 	offsets map[int32]int64
@@ -230,7 +231,7 @@ func (t *topic) find(ctx context.Context, to place) (offsets map[int32]int64, er
 }
 
 func (t *topic) offsetsAt(ctx context.Context, at int64) (map[int32]int64, error) {
-	ends, err := t.offsets(ctx, latest, committed) // first, or a record that arrives in between would be passed
+	ends, err := t.offsets(ctx, latest, committed) // fetch the ends first, or a record that arrives in between would be skipped
 	if err != nil || at == latest {
 		return ends, err
 	}
@@ -243,9 +244,10 @@ func (t *topic) offsetsAt(ctx context.Context, at int64) (map[int32]int64, error
 	return offsets, err
 }
 
-// groupOffsets are those that a consumer group has committed. A partition that is empty needs none.
+// groupOffsets returns the offsets that a consumer group has committed. An empty partition needs no committed
+// offset.
 func (t *topic) groupOffsets(ctx context.Context, group string, firsts, ends map[int32]int64) (map[int32]int64, error) {
-	ctx, cancel := context.WithTimeout(ctx, lookTimeout)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	req := kmsg.NewPtrOffsetFetchRequest()
 	req.Group, req.RequireStable, req.Topics = group, true, []kmsg.OffsetFetchRequestTopic{{Topic: t.name}}

@@ -13,7 +13,7 @@ import (
 type login struct {
 	user, secret string
 	token        bool     // secret is an OAuth token
-	responses    []string // to the server's next challenges
+	responses    []string // responses to the server's next challenges
 }
 
 func (l *login) Start(server *smtp.ServerInfo) (mechanism string, initial []byte, err error) {

@@ -1,8 +1,8 @@
-// Package mail is the connector "mail": it hands each event to an SMTP server as a mail,
-// with a Message-ID that is the same in every attempt.
+// Package mail is the connector "mail": it sends each event to an SMTP server as a mail, with a Message-ID
+// that is the same in every attempt.
 //
-// SMTP cannot recognise a repetition. If the server's last reply is lost, the operator's
-// setting decides between a mail that may be missing and one that may come twice.
+// SMTP cannot detect duplicates. If the server's final reply is lost, the setting "unknown" decides whether
+// the mail may be missing or may arrive twice.
 package mail
 
 import (
@@ -22,11 +22,11 @@ import (
 )
 
 const (
-	// sessionsMax is below what servers usually allow one client.
-	sessionsMax = 8
+	// maxSessions limits concurrent sessions to fewer than servers usually allow one client.
+	maxSessions = 8
 	// finalReplyTimeout is how long RFC 5321, 4.5.3.2.6, lets a server take to accept a mail.
 	finalReplyTimeout = 10 * time.Minute
-	// With "unknown": "repeat", a mail is sent again this often and this far apart.
+	// With "unknown": "repeat", these are the default number of repetitions and the delay between them.
 	defaultRepeats     = 3
 	defaultRepeatAfter = 2 * time.Minute
 )
@@ -51,7 +51,7 @@ type mailer struct {
 
 // Open implements [connectors.Open].
 func Open(settings []byte, secrets connectors.Secrets) (connectors.Connector, error) {
-	m := &mailer{TLS: "starttls", Unknown: "park", secrets: secrets, sessions: make(chan struct{}, sessionsMax)}
+	m := &mailer{TLS: "starttls", Unknown: "park", secrets: secrets, sessions: make(chan struct{}, maxSessions)}
 	switch err := connectors.Decode(settings, m); {
 	case err != nil:
 		return nil, err
@@ -111,7 +111,7 @@ func (m *mailer) Send(ctx context.Context, events []connectors.Event) (results [
 	return results
 }
 
-// Check logs in, names the sender and the sink's own recipients, and leaves without a mail.
+// Check logs in, and tests the sender and the configured recipients. It sends no mail.
 func (m *mailer) Check(ctx context.Context) error {
 	return m.session(ctx, func(c *client) error {
 		if err := c.Mail(path(m.From[0])); err != nil {
@@ -134,7 +134,7 @@ type client struct {
 	conn net.Conn
 }
 
-// allow sets the time for the next steps. The context of the session still ends it.
+// allow sets the timeout for the next steps. The session's context can still end them earlier.
 func (c *client) allow(d time.Duration) { _ = c.conn.SetDeadline(time.Now().Add(d)) }
 
 // session connects, logs in and calls use.
@@ -152,12 +152,13 @@ func (m *mailer) session(ctx context.Context, use func(*client) error) error {
 	if err != nil {
 		return err
 	}
-	// A mail that is begun with little time left would end as unknown.
+	// Limit the wait for a session. A mail that starts with little time left would end with an unknown
+	// outcome.
 	select {
 	case m.sessions <- struct{}{}:
 		defer func() { <-m.sessions }()
 	case <-time.After(step / 4):
-		return fmt.Errorf("all %d sessions are busy", sessionsMax)
+		return fmt.Errorf("all %d sessions are busy", maxSessions)
 	case <-ctx.Done():
 		return ctx.Err()
 	}
@@ -177,7 +178,7 @@ func (m *mailer) session(ctx context.Context, use func(*client) error) error {
 		return errors.New(connectors.Redact(cmp.Or(ctx.Err(), err).Error(), encode([]byte(auth.initial())), encode([]byte(auth.secret)), auth.secret))
 	}
 	err = use(c)
-	c.allow(time.Second) // the outcomes are known, and wait to be committed
+	c.allow(time.Second) // keep QUIT short, because the outcomes are waiting to be committed
 	_ = c.Quit()
 	return err
 }
@@ -212,7 +213,7 @@ func (m *mailer) greet(c *client, auth *login) error {
 // deliver sends a mail to all of its recipients or to none, so that it has one outcome.
 func (m *mailer) deliver(c *client, e *connectors.Event) connectors.Result {
 	var l letter
-	if len(m.To) > 0 { // a notice of any event
+	if len(m.To) > 0 { // the sink has fixed recipients, and mails them any event
 		l = letter{To: m.To, Subject: fmt.Sprintf("%s %d from %s", e.Type, e.Sequence, e.Source()), Text: string(e.Body)}
 	} else if err := connectors.Decode(e.Body, &l); err != nil {
 		return connectors.Unfit(fmt.Errorf(`the sink has no "to", and the event is not a valid mail: %w`, err))

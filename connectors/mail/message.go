@@ -16,7 +16,7 @@ import (
 	"writ/connectors"
 )
 
-// letter is the fields that an event to this connector has.
+// letter holds the fields of an event that describes a mail.
 type letter struct {
 	To      addresses `json:"to" need:"the recipients"`
 	Cc      addresses `json:"cc"`
@@ -25,11 +25,11 @@ type letter struct {
 	HTML    string    `json:"html"`
 }
 
-// addresses are written as in a header, with commas between them.
+// addresses is a list of addresses, written with commas between them as in a mail header.
 type addresses []*mail.Address
 
-// lineMax leaves room for a header's name in the 998 bytes that a line of a mail may have.
-const lineMax = 900
+// maxLine limits a header's value, so that the line stays within the 998 bytes that mail allows.
+const maxLine = 900
 
 func (a *addresses) UnmarshalText(text []byte) (err error) {
 	if len(text) == 0 {
@@ -46,7 +46,7 @@ func (a *addresses) UnmarshalText(text []byte) (err error) {
 			}
 			address.Address = strings.TrimSuffix(address.Address, host) + ascii
 		}
-		if len(address.String()) > lineMax {
+		if len(address.String()) > maxLine {
 			return errors.New("an address with its name is too long for a line of a mail")
 		}
 	}
@@ -61,13 +61,14 @@ func (a addresses) String() string {
 	return strings.Join(texts, ",\r\n ")
 }
 
-// path is an address as SMTP's commands need it: without a name, but with its quotes.
+// path formats an address for an SMTP command: without the display name, but quoted where necessary.
 func path(a *mail.Address) string {
 	bracketed := (&mail.Address{Address: a.Address}).String()
 	return bracketed[1 : len(bracketed)-1]
 }
 
-// compose writes the mail. It has no clock and no randomness: every attempt has these bytes.
+// compose returns the text of the mail. It uses no clock or randomness, so every attempt sends the same
+// bytes.
 func (l *letter) compose(from *mail.Address, e *connectors.Event) []byte {
 	var m bytes.Buffer
 	header := func(name, value string) {
@@ -109,11 +110,11 @@ func (l *letter) compose(from *mail.Address, e *connectors.Event) []byte {
 
 func domain(a *mail.Address) string { return a.Address[strings.LastIndexByte(a.Address, '@')+1:] }
 
-// encodeSubject makes one line of any text. Package mime would leave a long text unfolded,
-// and one that merely looks encoded to be decoded by the reader.
+// encodeSubject encodes any text as a Subject header. It does not use package mime, which neither folds a
+// long text nor protects one that merely looks encoded.
 func encodeSubject(text string) string {
 	text = strings.TrimSpace(strings.NewReplacer("\r\n", " ", "\n", " ", "\r", " ").Replace(text))
-	if len(text) <= lineMax && !strings.Contains(text, "=?") && !strings.ContainsFunc(text, func(r rune) bool { return r < ' ' || r > '~' }) {
+	if len(text) <= maxLine && !strings.Contains(text, "=?") && !strings.ContainsFunc(text, func(r rune) bool { return r < ' ' || r > '~' }) {
 		return text
 	}
 	var words []string

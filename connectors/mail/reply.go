@@ -39,7 +39,7 @@ func failure(err error, at stage) connectors.Result {
 		return connectors.Trouble.Because("%v", err)
 	}
 	var code string
-	if match := enhancedCode.FindStringSubmatch(reply.Msg); match != nil && match[1] != "5.0.0" && match[1] != "5.5.0" { // these say nothing
+	if match := enhancedCode.FindStringSubmatch(reply.Msg); match != nil && match[1] != "5.0.0" && match[1] != "5.5.0" { // these two codes are too generic
 		code = match[1]
 	}
 	text := quotedAddress.ReplaceAllString(reply.Msg, "")

@@ -12,11 +12,13 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// queryTimeout bounds each question of a check. One that the user may not ask gets no answer.
+// queryTimeout bounds each request of a check. The server does not answer a request that the user may not
+// make.
 const queryTimeout = 3 * time.Second
 
-// Check tests that the user may publish to the subject, and that a stream takes its messages. It
-// publishes nothing there, since subscribers would see it. What the user may not ask is skipped.
+// Check tests that the user may publish to the subject, and that a stream accepts its messages. It publishes
+// nothing to the subject, because subscribers would see it. It skips tests for which the user lacks
+// permission.
 func (p *publisher) Check(ctx context.Context) error {
 	conn, err := p.connect(ctx)
 	if err != nil {
@@ -39,7 +41,7 @@ func (p *publisher) Check(ctx context.Context) error {
 	if err == nil {
 		info, err = js.StreamInfo(name, nats.Context(ctx))
 	}
-	if errors.Is(err, context.DeadlineExceeded) && deniedQuestion(conn) {
+	if errors.Is(err, context.DeadlineExceeded) && deniedCheck(conn) {
 		return nil
 	} else if err != nil {
 		return fmt.Errorf("find the stream of %s: %w", p.Subject, err)
@@ -47,8 +49,9 @@ func (p *publisher) Check(ctx context.Context) error {
 	return accepts(info)
 }
 
-// deniedQuestion reports whether the connection's last error is a check's own request.
-func deniedQuestion(conn *nats.Conn) bool {
+// deniedCheck reports whether the connection's last error is a permission error for one of Check's own
+// requests.
+func deniedCheck(conn *nats.Conn) bool {
 	last := fmt.Sprint(conn.LastError())
 	return strings.Contains(last, `"$JS.API.`) || strings.Contains(last, `"$SYS.`)
 }
@@ -88,8 +91,8 @@ func mayPublish(ctx context.Context, conn *nats.Conn, subject []string) bool {
 	return allowed && !slices.ContainsFunc(rules.Deny, func(rule string) bool { return matches(rule, subject, false) })
 }
 
-// matches reports whether a rule covers all subjects that the words stand for, or with partly,
-// any of them.
+// matches reports whether a permission rule covers all subjects that a pattern matches. If partly is set, it
+// is enough that the rule covers one of them.
 func matches(rule string, subject []string, partly bool) bool {
 	words := strings.Split(rule, ".")
 	for i, word := range words {

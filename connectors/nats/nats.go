@@ -29,15 +29,15 @@ type publisher struct {
 	connectors.Certificates
 
 	secrets connectors.Secrets
-	conn    chan *nats.Conn // holds the connection, or nil; empty while somebody looks at it or dials
+	conn    chan *nats.Conn // holds the connection or nil; empty while a goroutine checks it or dials
 }
 
 var subjectForm = regexp.MustCompile(`^[^\pZ\pC.*>$]+(\.[^\pZ\pC.*>]+)*$`)
 
 const (
-	// subjectMax leaves room in the server's line of 4 KiB. A longer one would end the
-	// connection of all lanes.
-	subjectMax = 3 << 10
+	// maxSubject keeps a protocol line within the server's limit of 4 KiB. A longer line would make the
+	// server close the connection, which all lanes share.
+	maxSubject = 3 << 10
 
 	messageTooLarge    nats.ErrorCode = 10054
 	duplicateInProcess nats.ErrorCode = 10158
@@ -70,7 +70,8 @@ func (p *publisher) Promise() connectors.Promise {
 	}
 }
 
-// dial makes a connection that does not reconnect by itself: it would send what it had buffered.
+// dial opens a connection with automatic reconnects turned off, because a reconnect would resend buffered
+// messages.
 func (p *publisher) dial() (*nats.Conn, error) {
 	secret, err := cmp.Or(p.Password, p.Token, p.Credentials).Read(p.secrets)
 	if err != nil {
@@ -79,7 +80,7 @@ func (p *publisher) dial() (*nats.Conn, error) {
 	options := []nats.Option{
 		nats.Name("writ"), nats.NoReconnect(), nats.Timeout(10 * time.Second),
 		nats.PingInterval(10 * time.Second), nats.FlusherTimeout(10 * time.Second),
-		nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}), // or it prints them
+		nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}), // without a handler, the library prints errors
 	}
 	switch {
 	case p.Password != "":
@@ -103,7 +104,8 @@ func (p *publisher) dial() (*nats.Conn, error) {
 	return nats.Connect(strings.Join(servers, ","), options...)
 }
 
-// connect gives the one connection. The library dials without a context, so that is done aside.
+// connect returns the shared connection, and opens it if necessary. It dials in a goroutine, because the
+// library takes no context.
 func (p *publisher) connect(ctx context.Context) (conn *nats.Conn, err error) {
 	select {
 	case conn = <-p.conn:
@@ -138,8 +140,8 @@ func (p *publisher) Send(ctx context.Context, events []connectors.Event) []conne
 	stream, _ := conn.JetStream() // fails only for bad options
 	return connectors.OneByOne(ctx, events, func(e *connectors.Event) connectors.Result {
 		message := nats.NewMsg(p.Subject.Expand(e, func(value string) string { return connectors.Escape(value, "") }))
-		if len(message.Subject) > subjectMax {
-			return connectors.Unfit(fmt.Errorf("the subject is longer than %d bytes", subjectMax))
+		if len(message.Subject) > maxSubject {
+			return connectors.Unfit(fmt.Errorf("the subject is longer than %d bytes", maxSubject))
 		}
 		message.Data = e.Body
 		for name, value := range e.Metadata {
@@ -149,8 +151,8 @@ func (p *publisher) Send(ctx context.Context, events []connectors.Event) []conne
 		refusal, refused := errors.AsType[*nats.APIError](err)
 		switch {
 		case err == nil && ack.Duplicate && ack.Sequence == 0, refused && refusal.ErrorCode == duplicateInProcess:
-			// A replicated stream notes an id before it stores the message, and NATS 2.10 keeps
-			// the id if storing fails. A retry is stored once the duplicate window has passed.
+			// A replicated stream records an id before it stores the message, and NATS 2.10 keeps the id if
+			// storing fails. A retry is stored once the duplicate window has passed.
 			return connectors.Unknown.Because("the stream knows the message's id but has not stored it, perhaps because it is full: retrying until its duplicate window has passed")
 		case err == nil && ack.Duplicate:
 			return connectors.Result{Outcome: connectors.Replayed}
@@ -163,8 +165,8 @@ func (p *publisher) Send(ctx context.Context, events []connectors.Event) []conne
 		case refused:
 			return connectors.Trouble.Because("%v", err)
 		}
-		// A missing permission is told to the connection, and the request gets no answer.
-		if !deniedQuestion(conn) {
+		// The server reports a missing permission on the connection, and does not answer the request.
+		if !deniedCheck(conn) {
 			err = cmp.Or(conn.LastError(), err)
 		}
 		return connectors.Unknown.Because("no acknowledgement: %v", err)

@@ -49,8 +49,8 @@ func (w *writer) Check(ctx context.Context) error {
 	return nil
 }
 
-// plan parses a statement, and tests its permissions with EXPLAIN. Other errors of EXPLAIN are
-// ignored: it does not accept CALL, and all parameters are null here.
+// plan parses a statement, and tests its permissions with EXPLAIN. It ignores other errors from EXPLAIN,
+// because EXPLAIN does not accept CALL and all parameters are null here.
 func plan(ctx context.Context, conn *pgconn.PgConn, sql string, types []uint32) error {
 	parsed, err := conn.Prepare(ctx, "", sql, types)
 	if err != nil {

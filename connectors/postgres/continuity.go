@@ -13,15 +13,15 @@ import (
 	"writ/connectors"
 )
 
-// This file finds out whether the table is still the one that a position describes. A position
-// consists of transaction ids, and a server that has lost commits gives those out again.
+// This file checks that the table is still the one that a position describes. A position consists of
+// transaction ids, and a server that has lost commits reuses those ids.
 
-// tableState is what one snapshot shows of the table and its server.
+// tableState describes the table and its server, as seen in one snapshot.
 type tableState struct {
 	quoted  string
 	origin  origin
 	standby bool
-	// finished are the server's finished transactions, and oldest is the first that is not.
+	// finished is the set of the server's finished transactions, and oldest is the oldest unfinished one.
 	finished snapshot
 	oldest   int64
 	// newest is the highest txid in the table, -1 if it is empty.
@@ -31,13 +31,14 @@ type tableState struct {
 	wal, replayed int64
 }
 
-// snapshot leaves out the transactions after the table's newest row, down to atLeast. They
-// have no rows, so it does no harm if a crash or a failover makes the server forget them.
+// snapshot returns the finished transactions up to the table's newest row, or up to atLeast if that is later.
+// Later transactions wrote no rows, so it does no harm if the server loses them in a crash or a failover.
 func (t *tableState) snapshot(atLeast int64) snapshot {
 	return t.finished.below(max(t.newest+1, atLeast))
 }
 
-// probe finds out which functions the server offers. Some hosted services withhold them.
+// probe finds out, once per connection, which functions the user may call and whether it may lock the table.
+// Some hosted services withhold the functions.
 func (c *cursor) probe(ctx context.Context) error {
 	if c.identity != "" {
 		return nil
@@ -50,7 +51,8 @@ func (c *cursor) probe(ctx context.Context) error {
 	}
 	for i, column := range columns {
 		_, err := c.conn.Exec(ctx, "select "+column)
-		// Classes 42, 0A and 55: not permitted or not there, not supported, not in this configuration.
+		// The error classes mean: 42 not permitted or undefined, 0A not supported, 55 not available in this
+		// configuration.
 		if refusal, ok := errors.AsType[*pgconn.PgError](err); ok && strings.Contains("42 0A 55", refusal.Code[:min(2, len(refusal.Code))]) {
 			columns[i] = "0"
 		} else if err != nil {
@@ -68,9 +70,10 @@ func (c *cursor) probe(ctx context.Context) error {
 	return nil
 }
 
-// The server parses the table's name, and returns it quoted. A row with a null, an invented or a
-// repeated position would be passed over, so the table must not allow one. The primary key of a
-// partitioned table has to include the partition key, so there the id's default keeps ids unique.
+// inspectTable returns the table's quoted name, the server's identity, and whether the table's definition is
+// safe to read. The reader would skip a row whose txid or id is null, made up or repeated, so the definition
+// must prevent those. The primary key of a partitioned table must include the partition key, so there the
+// id's default has to keep ids unique.
 const inspectTable = `
 select t::text, %s, (select oid::int8 from pg_database where datname = current_database()),
 	extract(epoch from date_trunc('second', pg_postmaster_start_time()))::int8,
@@ -85,7 +88,7 @@ select t::text, %s, (select oid::int8 from pg_database where datname = current_d
 		where refobjid = t and attname = 'id' and (seqcache > 1 or seqincrement < 0))
 from cast($1::text as regclass) t, lateral (select relkind = 'p' as partitioned from pg_class where oid = t) p`
 
-// inspect checks what must hold for any position.
+// inspect returns the state of the table, and checks the requirements that do not depend on the position.
 func (c *cursor) inspect(ctx context.Context) (*tableState, error) {
 	t := &tableState{}
 	var current string
@@ -105,7 +108,7 @@ func (c *cursor) inspect(ctx context.Context) (*tableState, error) {
 		return nil, errors.New("the table needs the column: id bigserial primary key")
 	case rowSecurity:
 		return nil, connectors.Stop("row-level security may hide rows of %s from this user: disable it for the table, or give the user BYPASSRLS", t.quoted)
-	case t.standby && !c.at.byTxid: // its snapshots do not list the running transactions
+	case t.standby && !c.at.byTxid: // a standby's snapshots do not list the running transactions
 		return nil, errors.New("the server is a standby, which cannot tell in which order transactions committed: connect to the primary")
 	case unordered != nil && c.strict:
 		return nil, fmt.Errorf("the ids do not rise in the order of the inserts: run ALTER SEQUENCE %s CACHE 1 INCREMENT 1", *unordered)
@@ -132,7 +135,8 @@ func (c *cursor) inspect(ctx context.Context) (*tableState, error) {
 // changed reports whether two values are known and differ.
 func changed(was, is int64) bool { return was != 0 && is != 0 && was != is }
 
-// verify stops the source unless the table continues the position, which it brings up to date.
+// verify returns an error that stops the source if the table does not continue from the position. Otherwise
+// it updates the position's origin and anchors.
 func (c *cursor) verify(ctx context.Context, t *tableState) error {
 	was, is := c.at.origin, t.origin
 	switch {
@@ -148,7 +152,7 @@ func (c *cursor) verify(ctx context.Context, t *tableState) error {
 	case !t.finished.covers(c.at.reading):
 		return c.stop("the server has lost transactions that were already read, in a failover or a restore")
 	}
-	if was.started == 0 { // a position of release 2e14838, which names only its own row
+	if was.started == 0 { // a position from version 0.2.0, which identifies only the last row
 		c.at.latest = anchor{id: c.at.id, txid: c.at.done.next}
 	}
 	failover := changed(was.timeline, is.timeline)
@@ -169,15 +173,15 @@ func (c *cursor) verify(ctx context.Context, t *tableState) error {
 		if t.replayed != 0 && t.replayed < c.at.wal {
 			return c.stop("the new primary was promoted before it had replayed the log of the rows that were read last, so it has probably lost commits")
 		}
-		c.at.wal = 0 // it belongs to the old timeline
+		c.at.wal = 0 // the log position belongs to the old timeline
 		c.doubts = append(c.doubts, fmt.Errorf("the server has failed over from timeline %d to %d. Writ found no lost commit, but cannot detect all: "+
 			"if replication was asynchronous, compare the last rows with their entities. Then forget this problem", was.timeline, is.timeline))
 	}
-	if c.bounded && c.at.id < c.last && !interrupted { // the rest of a backlog is not scanned for every page
+	if c.bounded && c.at.id < c.last && !interrupted { // do not scan the rest of a backlog for every page
 		return nil
 	}
 	var missed *int64
-	if err := c.conn.QueryRow(ctx, fmt.Sprintf(`select min(id) from (select id from %s where id > %d and %s offset 0) o`, t.quoted, c.at.highest.id, c.at.behind())).Scan(&missed); err != nil {
+	if err := c.conn.QueryRow(ctx, fmt.Sprintf(`select min(id) from (select id from %s where id > %d and %s offset 0) o`, t.quoted, c.at.highest.id, c.at.passedSQL())).Scan(&missed); err != nil {
 		return err
 	}
 	if missed != nil {
@@ -186,8 +190,9 @@ func (c *cursor) verify(ctx context.Context, t *tableState) error {
 	return nil
 }
 
-// verifyAnchor stops the source if a row that was read is gone or different after an
-// interruption. Without one, the application has deleted it, and it is no anchor any more.
+// verifyAnchor stops the source if an anchor row is missing or different after a restart, a failover or a
+// rewrite of the table. Without such an interruption, the application has deleted the row, and the anchor is
+// dropped.
 func (c *cursor) verifyAnchor(ctx context.Context, t *tableState, a *anchor, interrupted, unproven bool) error {
 	if a.txid == 0 {
 		return nil
@@ -206,9 +211,9 @@ func (c *cursor) verifyAnchor(ctx context.Context, t *tableState, a *anchor, int
 	return nil
 }
 
-// findAnchors chooses the anchors for a position that was not reached by reading.
+// findAnchors chooses the anchors for a position that was set by a seek or stored without anchors.
 func (c *cursor) findAnchors(ctx context.Context, t *tableState) error {
-	a, err := c.readAnchor(ctx, t, c.at.behind()+" order by o.id desc", true)
+	a, err := c.readAnchor(ctx, t, c.at.passedSQL()+" order by o.id desc", true)
 	c.at.highest, c.at.latest = a, a
 	return err
 }

@@ -20,21 +20,21 @@ const (
 	rowColumns = "txid::text::int8, id, coalesce(aggregateid::text, ''), coalesce(type::text, '')"
 )
 
-// cursor reads a table from a position on. After an error it must not be used again.
+// cursor reads a table, starting at a position. It must not be used after an error.
 type cursor struct {
 	conn  *pgx.Conn
 	table string
-	// strict is false for sources of release 2e14838, which may have been purging or
-	// updating rows in ways that the stricter checks would take for a restore.
+	// strict is false for sources created by version 0.2.0. Their applications may delete or update rows in
+	// ways that the strict checks would mistake for a restore.
 	strict bool
 
 	at     position
 	stored string // the position as it was last reported
 	sought bool
-	// last is the highest id among the rows of at.reading, if bounded.
+	// last is the highest id among the rows of at.reading. It is valid only if bounded is set.
 	last    int64
 	bounded bool
-	// identity is the SQL for what this server lets the user know of it.
+	// identity holds the SQL expressions that identify the server, as far as the user may call them.
 	identity string
 	// lock is the SQL that locks the table, or empty if the user may not lock it.
 	lock string
@@ -49,14 +49,15 @@ type cursor struct {
 
 func (c *cursor) close(ctx context.Context) { _ = c.conn.Close(ctx) }
 
-// view runs fn in one snapshot, which behind a pooler also means on one server connection.
+// view runs fn in one read-only transaction. All its queries therefore share one snapshot, and one server
+// connection even through a pooler.
 func (c *cursor) view(ctx context.Context, fn func(context.Context, *tableState) error) error {
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
 	if err := c.probe(ctx); err != nil {
 		return err
 	}
-	// Without row_security, a policy that is added meanwhile raises an error instead of hiding rows.
+	// With row_security off, a policy that is added concurrently raises an error instead of hiding rows.
 	begin := pgx.TxOptions{BeginQuery: "begin isolation level repeatable read read only; set local row_security = off"}
 	begin.BeginQuery += c.lock
 	return pgx.BeginTxFunc(ctx, c.conn, begin, func(pgx.Tx) error {
@@ -68,7 +69,7 @@ func (c *cursor) view(ctx context.Context, fn func(context.Context, *tableState)
 	})
 }
 
-// next reads on. held says why further rows, which are committed, must wait.
+// next returns the next page of records. held is set if committed rows must wait for an older transaction.
 func (c *cursor) next(ctx context.Context) (records []connectors.Record, held, err error) {
 	c.full = false
 	err = c.view(ctx, func(ctx context.Context, t *tableState) (err error) {
@@ -91,7 +92,7 @@ func (c *cursor) next(ctx context.Context) (records []connectors.Record, held, e
 		switch {
 		case len(records) > 0:
 			c.stored = records[len(records)-1].Position
-		case before != c.stored && (c.sought || !c.at.blank()): // the start, the origin or an anchor is new
+		case before != c.stored && (c.sought || !c.at.blank()): // store a new start, origin or anchor even without rows
 			records, c.stored = []connectors.Record{{Stream: outboxStream, Position: before}}, before
 		}
 		c.sought = false
@@ -100,7 +101,8 @@ func (c *cursor) next(ctx context.Context) (records []connectors.Record, held, e
 	return records, held, err
 }
 
-// nextBySnapshot finishes the rows of at.reading, and then turns to those that were committed since.
+// nextBySnapshot returns the remaining rows of at.reading. When there are none, it takes a new snapshot and
+// returns the rows that were committed since.
 func (c *cursor) nextBySnapshot(ctx context.Context, t *tableState) ([]connectors.Record, error) {
 	if records, err := c.page(ctx, t); err != nil || len(records) > 0 {
 		return records, err
@@ -119,7 +121,8 @@ func (c *cursor) page(ctx context.Context, t *tableState) ([]connectors.Record, 
 	added := c.at.done.outside() + " and " + c.at.reading.inside()
 	from := c.at.id
 	if !c.bounded {
-		// Found by the index on txid. Without these bounds, the planner may walk the whole primary key.
+		// Find the range of ids with the index on txid. Without these bounds, the planner may scan the whole
+		// primary key.
 		var first, last *int64
 		if err := c.conn.QueryRow(ctx, fmt.Sprintf(`with added as materialized (select id from %s where %s) select min(id), max(id) from added where id > $1::int8`,
 			t.quoted, added), from).Scan(&first, &last); err != nil {
@@ -141,7 +144,8 @@ func (c *cursor) page(ctx context.Context, t *tableState) ([]connectors.Record, 
 	})
 }
 
-// nextByTxid reads only below the oldest transaction that still runs: no row can appear there any more.
+// nextByTxid returns rows in the order of (txid, id). It reads only below the oldest running transaction,
+// where no new row can appear.
 func (c *cursor) nextByTxid(ctx context.Context, t *tableState) (records []connectors.Record, held, err error) {
 	records, err = c.fetch(ctx, t, fmt.Sprintf("(txid, id) > ('%d', %d) and txid < '%d' order by o.txid, o.id", c.at.done.next, c.at.id, t.oldest), c.at.moveTo)
 	if len(records) == 0 && t.newest >= t.oldest {
@@ -150,7 +154,7 @@ func (c *cursor) nextByTxid(ctx context.Context, t *tableState) (records []conne
 	return records, held, err
 }
 
-// fetch reads the first rows of a selection. advance moves the position behind a row.
+// fetch returns the first page of a selection. It calls advance to move the position past each row.
 func (c *cursor) fetch(ctx context.Context, t *tableState, selection string, advance func(txid, id int64)) (records []connectors.Record, err error) {
 	rows, err := c.conn.Query(ctx, fmt.Sprintf(`select %s, payload from %s o where %s limit %d`, rowColumns, t.quoted, selection, pollRows))
 	if err != nil {
@@ -176,7 +180,7 @@ func (c *cursor) fetch(ctx context.Context, t *tableState, selection string, adv
 	return records, rows.Err()
 }
 
-// seek makes a position that has the committed rows before a place behind it.
+// seek sets the position so that the committed rows before a place count as read.
 func (c *cursor) seek(ctx context.Context, to string) error {
 	first, err := firstID(to)
 	if err != nil {

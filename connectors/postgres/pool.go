@@ -12,7 +12,7 @@ import (
 	"writ/connectors"
 )
 
-// Config reads the connection string in a secret. Its errors do not quote it.
+// Config parses the connection string in a secret. Its errors do not quote the string.
 func Config(url connectors.Secret, secrets connectors.Secrets) (*pgxpool.Config, error) {
 	text, err := url.Read(secrets)
 	if err != nil {
@@ -26,14 +26,14 @@ func Config(url connectors.Secret, secrets connectors.Secrets) (*pgxpool.Config,
 		config.ConnConfig.ConnectTimeout = 10 * time.Second
 	}
 	parameters := config.ConnConfig.RuntimeParams
-	parameters["client_encoding"] = "UTF8" // or a database in Latin-1 would store other letters
+	parameters["client_encoding"] = "UTF8" // otherwise a Latin-1 database would store the wrong characters
 	if parameters["application_name"] == "" {
 		parameters["application_name"] = "writ"
 	}
 	return config, nil
 }
 
-// database is a pool of connections that follows the secret with their address.
+// database is a connection pool that is replaced whenever the secret with its URL changes.
 type database struct {
 	closing sync.WaitGroup
 
@@ -78,8 +78,8 @@ func (d *database) current(url connectors.Secret, secrets connectors.Secrets) (*
 	return pool, nil
 }
 
-// reconnect discards all connections, each when it is released. After a failover they may lead
-// to a standby, although the server's name leads to the new primary by now.
+// reconnect discards each connection when it is next released. After a failover, existing connections may
+// lead to a standby, although the host name already leads to the new primary.
 func (d *database) reconnect() {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -42,7 +42,7 @@ func (s snapshot) list() string {
 
 func (s snapshot) has(txid int64) bool { return txid < s.next && !slices.Contains(s.running, txid) }
 
-// oldest is the first transaction that is not in the set.
+// oldest returns the first transaction that is not in the set.
 func (s snapshot) oldest() int64 { return slices.Min(append([]int64{s.next}, s.running...)) }
 
 // covers reports whether s has every transaction of an earlier snapshot.
@@ -50,12 +50,13 @@ func (s snapshot) covers(earlier snapshot) bool {
 	return s.next >= earlier.next && !slices.ContainsFunc(s.running, earlier.has)
 }
 
-// below is the part of s below a transaction.
+// below returns the part of s that is older than a transaction.
 func (s snapshot) below(txid int64) snapshot {
 	return snapshot{min(s.next, txid), slices.DeleteFunc(slices.Clone(s.running), func(t int64) bool { return t >= txid })}
 }
 
-// inside and outside are SQL conditions on a row's txid. The index can serve both.
+// inside and outside return SQL conditions that test whether a row's txid is in the set. Both can use the
+// index.
 func (s snapshot) inside() string {
 	return fmt.Sprintf("(txid < '%d' and txid <> all ('{%s}'))", s.next, s.list())
 }
@@ -64,15 +65,15 @@ func (s snapshot) outside() string {
 	return fmt.Sprintf("(txid >= '%d' or txid = any ('{%s}'))", s.next, s.list())
 }
 
-// origin identifies the table that a position belongs to. Zero stands for not known.
+// origin identifies the table that a position belongs to. A field is zero if its value is unknown.
 type origin struct {
 	server, database, table int64
-	// These change in a failover, at a restart and when the table is rewritten. Each can be
-	// harmless, and each can mean that commits were lost.
+	// timeline changes in a failover, started at a restart, and file when the table is rewritten. Each change
+	// may be harmless, or may mean that commits were lost.
 	timeline, started, file int64
 }
 
-// anchor is a row that was read. While it is still there, its commit was not lost.
+// anchor identifies a row that was read. As long as that row exists, its commit was not lost.
 type anchor struct {
 	id, txid int64  // txid is 0 if there is no such row
 	payload  uint32 // checksum
@@ -89,15 +90,16 @@ func (a *anchor) sameContent(row anchor) bool {
 	return a.payload == row.payload && (a.routing == 0 || a.routing == row.routing)
 }
 
-// position says which rows were read: those of the transactions in done, and of the further
-// transactions in reading those up to id.
+// position records which rows were read: all rows of the transactions in done, and the rows up to id of the
+// other transactions in reading.
 type position struct {
 	done, reading snapshot
 	id            int64
 	origin        origin
 	// highest is the row with the highest id, latest the one that was read last.
 	highest, latest anchor
-	// byTxid marks a position in the order of (txid, id): reading is then one transaction ahead of done.
+	// byTxid is set if rows are read in the order of (txid, id). In that case, reading is one transaction
+	// ahead of done.
 	byTxid bool
 	// wal is the end of the server's write-ahead log when the latest row was read, or 0 if unknown.
 	wal int64
@@ -105,8 +107,8 @@ type position struct {
 	epoch uint64
 }
 
-// A position starts with the three fields that release 2e14838 wrote. That release ignores what
-// follows, so it can continue from a position that is in the order of (txid, id).
+// A stored position starts with the three fields that version 0.2.0 wrote. That version ignores the rest, so
+// it can continue from a position that is in the order of (txid, id).
 const (
 	basicForm    = "txid %d id %d table %d"
 	originForm   = " server %d database %d timeline %d started %d file %d highest %d/%d/%x latest %d/%d/%x"
@@ -143,13 +145,13 @@ func parsePosition(text string) (position, error) {
 	return p, fmt.Errorf("%.200q is not a position in a table", text)
 }
 
-// moveTo puts p behind a row, in the order of (txid, id).
+// moveTo sets p to just after a row, in the order of (txid, id).
 func (p *position) moveTo(txid, id int64) {
 	p.done, p.reading, p.id, p.byTxid = snapshot{next: txid}, snapshot{next: txid + 1}, id, true
 }
 
 func (p *position) String() string {
-	// Users may delete the rows below this txid, so it stays behind the anchors.
+	// Users may delete the rows below this txid, so it must not be higher than the anchors' txids.
 	txid, snapshots := p.done.oldest(), ""
 	if !p.byTxid {
 		snapshots = fmt.Sprintf(snapshotForm, p.done, p.reading)
@@ -165,14 +167,14 @@ func (p *position) String() string {
 		extensionMark + fmt.Sprintf(extensionForm, p.highest.routing, p.latest.routing, p.wal, p.epoch)
 }
 
-// blank reports whether no row is behind the position, so that it fits any table.
+// blank reports whether no row has been read yet, in which case the position fits any table.
 func (p *position) blank() bool { return p.reading.next == 0 }
 
 func (p *position) passed(txid, id int64) bool {
 	return p.done.has(txid) || p.reading.has(txid) && id <= p.id
 }
 
-// behind is passed as an SQL condition.
-func (p *position) behind() string {
+// passedSQL returns the SQL condition that is equivalent to passed.
+func (p *position) passedSQL() string {
 	return fmt.Sprintf("(%s or %s and id <= %d)", p.done.inside(), p.reading.inside(), p.id)
 }

@@ -1,5 +1,6 @@
-// Package postgres is the connector "postgres": it runs a statement for each event, in one
-// transaction with the row of processed_events that keeps it from running again.
+// Package postgres is the connector "postgres", and the reader for outbox tables. The connector runs a
+// statement for each event. The same transaction inserts a row into processed_events, which keeps the
+// statement from running twice.
 package postgres
 
 import (
@@ -21,21 +22,21 @@ const (
 		lane text collate "C", position text collate "C", id uuid not null,
 		processed_at timestamptz not null default now(), primary key (lane, position))`
 
-	// markSQL inserts a row if the event is new. The primary key makes a copy wait for a
-	// transaction that still runs; a later row stops it after its own has been pruned.
+	// markSQL inserts a row if the event is new. The primary key makes a duplicate wait for a transaction
+	// that is still running. A later row of the lane also blocks a duplicate, so old rows can be pruned.
 	markSQL = `insert into %[1]s (lane, position, id) select $1::text, $2::text, $3::uuid
 		where not exists (select from %[1]s where lane = $1 and position >= $2)
 		on conflict (lane, position) do nothing`
 
-	// fenceSQL gives a row if a later cluster of the lineage has written here. A restored
-	// cluster, whose epoch is not all zeros, leaves its own as the position of a lane.
+	// fenceSQL returns a row if a more recently restored cluster has written to this database. A restored
+	// cluster, whose epoch is not zero, stores its epoch in the table like a lane's position.
 	fenceSQL = `with latest as (select coalesce(max(position), '') as epoch from %[1]s where lane = $1),
 		raised as (insert into %[1]s (lane, position, id) select $1::text, $2::text, $3::uuid from latest
 			where epoch < $2 and ltrim($2, '0') <> '' on conflict (lane, position) do nothing)
 		select from latest where epoch > $2`
 
-	// limitsSQL keeps a frozen leader's transaction from holding up its successor for ever,
-	// and a commit from being acknowledged before it is on disk.
+	// limitsSQL sets timeouts, so that a frozen leader's transaction cannot block its successor indefinitely.
+	// It also makes commits wait until they are on disk.
 	limitsSQL = `select set_config('idle_in_transaction_session_timeout', $1, true),
 		set_config('statement_timeout', $1, true),
 		set_config('synchronous_commit', replace(current_setting('synchronous_commit'), 'off', 'on'), true)`
@@ -93,13 +94,15 @@ func (w *writer) Send(ctx context.Context, events []connectors.Event) []connecto
 	if len(events) == 1 || results[0].Outcome != connectors.Refused {
 		return results
 	}
-	// One of them is refused, perhaps only at the commit. Those before it must get through.
+	// One event was refused, possibly only at the commit. Send them one by one, so that the events before it
+	// get through.
 	return connectors.OneByOne(ctx, events, func(e *connectors.Event) connectors.Result {
 		return w.transact(ctx, conn, []connectors.Event{*e})[0]
 	})
 }
 
-// transact commits the first events together, or gives one result that says why not.
+// transact runs the leading events in one transaction. If that fails, it returns a single result with the
+// reason.
 func (w *writer) transact(ctx context.Context, conn *pgconn.PgConn, events []connectors.Event) []connectors.Result {
 	defer rollback(ctx, conn)
 	switch replaced, err := w.begin(ctx, conn, &events[0]); {
@@ -130,8 +133,8 @@ func (w *writer) transact(ctx context.Context, conn *pgconn.PgConn, events []con
 	return results
 }
 
-// begin starts a transaction, after making the table if the connection has not seen it, and
-// reports whether the event's cluster was replaced.
+// begin starts a transaction, and reports whether the event's cluster was replaced. On a connection's first
+// use, it creates the table if necessary.
 func (w *writer) begin(ctx context.Context, conn *pgconn.PgConn, e *connectors.Event) (replaced bool, err error) {
 	if seen := conn.CustomData(); seen[w.Table] == nil {
 		if err := w.ensureTable(ctx, conn); err != nil {
@@ -154,12 +157,13 @@ func (w *writer) begin(ctx context.Context, conn *pgconn.PgConn, e *connectors.E
 	return results[len(results)-1].CommandTag.RowsAffected() > 0, nil
 }
 
-// ensureTable looks first: a user who may not create tables may still use one.
+// ensureTable creates the table unless it exists. It checks first, because the user may be allowed to use the
+// table but not to create one.
 func (w *writer) ensureTable(ctx context.Context, conn *pgconn.PgConn) error {
 	if _, err := conn.Prepare(ctx, "", w.mark, nil); sqlState(err) != undefinedTable {
 		return err
 	}
-	// Without the lock, "if not exists" fails in all but one of those who try at once.
+	// Without the lock, concurrent "create table if not exists" statements can fail.
 	return conn.Exec(ctx, "select pg_advisory_xact_lock(hashtext('writ'));"+w.create).Close()
 }
 
@@ -170,12 +174,12 @@ func (w *writer) claim(ctx context.Context, conn *pgconn.PgConn, e *connectors.E
 
 func rollback(ctx context.Context, conn *pgconn.PgConn) {
 	if conn.TxStatus() != 'I' {
-		_ = conn.Exec(ctx, "rollback").Close() // if it fails, the connection ends, to the same effect
+		_ = conn.Exec(ctx, "rollback").Close() // a failed rollback closes the connection, which also rolls back
 	}
 }
 
-// failure is a refusal if the event is to blame, and otherwise has the given outcome. A
-// missing table or permission is no refusal: once it is fixed, no lane should need a replay.
+// failure returns a refusal if the event caused the error, and otherwise a result with the given outcome. A
+// missing table or permission is not a refusal, so that lanes continue without a replay once it is fixed.
 func failure(err error, otherwise connectors.Outcome) connectors.Result {
 	state := sqlState(err)
 	switch state[:min(len(state), 2)] {

@@ -16,16 +16,17 @@ import (
 const (
 	pollEvery   = 200 * time.Millisecond
 	pollTimeout = 30 * time.Second
-	// heldMax is how long rows may wait for an older transaction before that is a failure.
-	heldMax = time.Minute
-	// The stream is not named after the table: one that is renamed must not be read again.
+	// maxHeld is how long rows may wait for an older transaction before the source reports a failure.
+	maxHeld = time.Minute
+	// outboxStream is the key of the stored position. It is not the table's name, so that a renamed table is
+	// not read again.
 	outboxStream = "outbox"
 )
 
-// reader reads an outbox table by snapshots: it takes the rows that a new snapshot adds to the
-// previous one, in the order of their ids. A transaction that waited for a row lock commits after
-// the lock's holder and then draws a higher id, so such rows arrive in commit order. Reading by id
-// alone would pass rows whose transactions commit late.
+// reader reads an outbox table by snapshots. It takes the rows that each snapshot adds to the previous one,
+// in the order of their ids. A transaction that waited for a row lock commits after the lock's holder and
+// gets a higher id, so such rows arrive in commit order. Reading by id alone would skip rows whose
+// transactions commit late.
 type reader struct {
 	URL     connectors.Secret `json:"url" need:"the secret that holds the connection string, as \"secret:NAME\""`
 	Table   string            `json:"table" need:"the name of the outbox table, as in SQL"`
@@ -41,8 +42,8 @@ func OpenReader(settings []byte, secrets connectors.Secrets) (connectors.Reader,
 	return openReader(settings, secrets, false)
 }
 
-// OpenTxidReader is [OpenReader] for sources that keep the order of (txid, id), and positions that
-// release 2e14838 can continue from. That order can differ from commit order even under a row lock.
+// OpenTxidReader is like [OpenReader], but reads in the order of (txid, id), and stores positions that
+// version 0.2.0 can continue from. That order can differ from commit order even under a row lock.
 func OpenTxidReader(settings []byte, secrets connectors.Secrets) (connectors.Reader, error) {
 	return openReader(settings, secrets, true)
 }
@@ -58,7 +59,8 @@ func openReader(settings []byte, secrets connectors.Secrets, byTxid bool) (*read
 	return r, nil
 }
 
-// firstID reads a place in the table. It returns 0 for "earliest" and "latest".
+// firstID parses a place in the table, and returns the id of the first row to read. It returns 0 for
+// "earliest" and "latest".
 func firstID(place string) (int64, error) {
 	if place == "earliest" || place == "latest" {
 		return 0, nil
@@ -131,7 +133,7 @@ func (r *reader) refresh(ctx context.Context, c *cursor) error {
 	return nil
 }
 
-// open connects and finds the place to continue at.
+// open connects, and returns a cursor at the stored position or at the configured start.
 func (r *reader) open(ctx context.Context, positions map[string]string) (*cursor, error) {
 	c, err := r.connect(ctx)
 	if err != nil {
@@ -176,7 +178,7 @@ func (r *reader) Read(ctx context.Context, positions map[string]string, take fun
 			if !c.full && snapshots > 1 && err == nil {
 				connectors.CaughtUp(ctx)
 			}
-		case time.Since(free) > heldMax:
+		case time.Since(free) > maxHeld:
 			err = held
 		}
 		if err != nil {

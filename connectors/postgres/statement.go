@@ -15,8 +15,8 @@ import (
 	"writ/connectors"
 )
 
-// statement is the user's SQL, with $1, $2 … in the place of its named parameters. An
-// event's values travel beside it and never become SQL.
+// statement is the user's SQL, with $1, $2 and so on in place of its named parameters. An event's values are
+// passed as parameters, never as SQL text.
 type statement struct {
 	sql    string
 	types  []uint32
@@ -27,11 +27,11 @@ type statement struct {
 // keyFormat is the first cluster format whose nodes know the parameter @idempotency_key.
 const keyFormat = 4
 
-// effectful is how a statement must begin, after comments. Others, such as "rollback",
-// would part the mark from the effect.
+// effectful matches the allowed beginnings of a statement, after any comments. Others, such as "rollback",
+// could separate the row in processed_events from the statement's effect.
 var effectful = regexp.MustCompile(`(?is)^(\s|--[^\n]*\n|/\*.*?\*/)*(insert|update|delete|merge|select|with|call)\b`)
 
-// numbered finds $1 outside of quotes; it matches the quoted parts only to pass over them.
+// numbered finds parameters such as $1 outside of quotes. It matches quoted text only to skip it.
 var numbered = regexp.MustCompile(`'[^']*'|"[^"]*"|\B\$\d`)
 
 var errParameters = errors.New("the parameters are @id, @idempotency_key, @tenant, @key, @source_kind, @source_id, @type, @epoch, @sequence, @time and @body")

@@ -9,13 +9,13 @@ import (
 	"strings"
 )
 
-// conn speaks as much of Redis's protocol as commands need whose reply is one line.
+// conn implements the part of the Redis protocol that commands with one-line replies need.
 type conn struct {
 	net.Conn
 	replies *bufio.Reader
 }
 
-// serverError is a reply that says that the command was not carried out.
+// serverError is an error reply, which means that Redis did not execute the command.
 type serverError string
 
 func (e serverError) Error() string { return string(e) }

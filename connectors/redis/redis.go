@@ -15,10 +15,10 @@ import (
 	"writ/connectors"
 )
 
-// script adds an entry unless the lane has got that far. It runs as one step, so a stream
-// can be shared by lanes, and be trimmed, and still takes no event twice. Redis does not undo a
-// script that fails halfway, so the first HSET, which changes nothing, proves that the last works.
-// The field ARGV[3] has the epoch of the latest restored cluster: an earlier one gets -1.
+// script adds an entry unless the lane has already reached its position. It runs atomically, so a stream gets
+// no duplicates even if lanes share it or it is trimmed. Redis does not roll back a script that fails
+// halfway, so an HSET that changes nothing first tests that the final HSET will work. The field ARGV[3] holds
+// the epoch of the latest restored cluster, and the script returns -1 to an earlier cluster.
 const script = `
 local latest = redis.call('HGET', KEYS[2], ARGV[3]) or string.rep('0', #ARGV[4])
 if latest > ARGV[4] then return -1 end
@@ -30,9 +30,9 @@ redis.call('XADD', KEYS[1], unpack(ARGV, 5))
 redis.call('HSET', KEYS[2], ARGV[1], ARGV[2])
 return 1`
 
-// checkScript calls the commands of script. The writes have invalid arguments, which Redis
-// notices after it has checked permissions, memory and that it is no replica. ARGV[3] is set if
-// the keys are only examples, which an ACL need not allow.
+// checkScript tests the commands that script uses, without writing anything. The writes have invalid
+// arguments, which Redis notices only after it has checked permissions, memory and that it is not a replica.
+// ARGV[3] is set if the keys are only examples, which an ACL need not allow.
 const checkScript = `
 for _, command in ipairs({{'HGET', ARGV[2], ''}, {'HSET', ARGV[2], '', '', ''}, {'XADD', ARGV[1], '0-0', '', ''}}) do
 	local reply = redis.pcall(unpack(command))
@@ -47,7 +47,7 @@ if kind and kind ~= 'none' and kind ~= 'stream' then
 end
 return 1`
 
-const connectionsMax = 8
+const maxConnections = 8
 
 type adder struct {
 	Server    connectors.Address  `json:"server" need:"its address, such as redis:6379"`
@@ -61,12 +61,12 @@ type adder struct {
 	connectors.Certificates
 
 	secrets connectors.Secrets
-	idle    chan *conn // nil stands for a connection that may be opened
+	idle    chan *conn // nil is a free slot in which a connection may be opened
 }
 
 // Open implements [connectors.Open].
 func Open(settings []byte, secrets connectors.Secrets) (connectors.Connector, error) {
-	a := &adder{secrets: secrets, idle: make(chan *conn, connectionsMax)}
+	a := &adder{secrets: secrets, idle: make(chan *conn, maxConnections)}
 	switch err := connectors.Decode(settings, a); {
 	case err != nil:
 		return nil, err
@@ -75,7 +75,7 @@ func Open(settings []byte, secrets connectors.Secrets) (connectors.Connector, er
 	case a.User != "" && a.Password == "":
 		return nil, errors.New(`"user" needs "password"`)
 	}
-	for range connectionsMax {
+	for range maxConnections {
 		a.idle <- nil
 	}
 	return a, a.ValidateTLS(a.TLS, `add "tls": true`)
@@ -122,10 +122,11 @@ func (a *adder) Send(ctx context.Context, events []connectors.Event) []connector
 	case c = <-a.idle:
 		defer func() { a.idle <- c }()
 	case <-ctx.Done():
-		return []connectors.Result{connectors.Trouble.Because("all %d connections are busy", connectionsMax)}
+		return []connectors.Result{connectors.Trouble.Because("all %d connections are busy", maxConnections)}
 	}
 	if c != nil {
-		// After a restart of Redis every idle connection is dead, and would cost an attempt.
+		// Test the connection first. After a restart of Redis, each dead idle connection would otherwise cost
+		// an attempt.
 		_, err := c.do(ctx, "PING")
 		if refusal, _ := errors.AsType[serverError](err); err != nil && !strings.HasPrefix(string(refusal), "NOPERM") {
 			_, c = c.Close(), nil
@@ -148,7 +149,7 @@ func (a *adder) Send(ctx context.Context, events []connectors.Event) []connector
 		default:
 			return connectors.Result{Outcome: connectors.Taken}
 		}
-		_, c = c.Close(), nil // also after READONLY: the name may lead to the new primary by now
+		_, c = c.Close(), nil // reconnect even after READONLY, because the name may lead to the new primary
 		if refusal, ok := errors.AsType[serverError](err); ok {
 			return connectors.Trouble.Because("%v", refusal)
 		}
@@ -170,7 +171,7 @@ func (a *adder) command(e *connectors.Event) []string {
 	return command
 }
 
-// lanesKey names the hash with the position of each lane of a stream.
+// lanesKey returns the key of the hash that holds the position of each lane of a stream.
 func lanesKey(stream string) string { return "writ:lanes:{" + stream + "}" }
 
 // Check logs in and tests the commands that Send needs.

@@ -1,5 +1,5 @@
-// Package s3 is the connector "s3": it writes one object for each event, under a key that
-// follows from the event, and never overwrites one.
+// Package s3 is the connector "s3": it writes one object for each event, under a key that is derived from the
+// event. It never overwrites an object.
 package s3
 
 import (
@@ -38,7 +38,7 @@ type bucket struct {
 }
 
 const (
-	keyMax   = 1024
+	maxKey   = 1024
 	idHeader = "x-amz-meta-writ-id"
 )
 
@@ -85,7 +85,7 @@ func (b *bucket) Send(ctx context.Context, events []connectors.Event) []connecto
 	return connectors.OneByOne(ctx, events, func(e *connectors.Event) connectors.Result { return b.put(ctx, e) })
 }
 
-// segment keeps a value from naming a directory.
+// segment escapes a value so that it forms a single path segment other than "." or "..".
 func segment(value string) string {
 	if strings.Trim(value, ".") == "" {
 		return connectors.Escape(value, "")
@@ -95,8 +95,8 @@ func segment(value string) string {
 
 func (b *bucket) put(ctx context.Context, e *connectors.Event) connectors.Result {
 	key := b.Object.Expand(e, segment)
-	if len(key) > keyMax {
-		return connectors.Unfit(fmt.Errorf("the object's key is longer than %d bytes", keyMax))
+	if len(key) > maxKey {
+		return connectors.Unfit(fmt.Errorf("the object's key is longer than %d bytes", maxKey))
 	}
 	header := http.Header{"If-None-Match": {"*"}, "Content-Type": {contentType(e)}}
 	header.Set(idHeader, e.ID)
@@ -108,14 +108,14 @@ func (b *bucket) put(ctx context.Context, e *connectors.Event) connectors.Result
 	case reply.OK():
 		return connectors.Result{Outcome: connectors.Taken}
 	case reply.Status == http.StatusPreconditionFailed:
-		return b.recognise(ctx, key, e.ID)
+		return b.recognize(ctx, key, e.ID)
 	case reply.Status >= 500:
 		result := reply.Failure(connectors.Unknown)
 		result.Throttled = errorCode(reply) == "SlowDown"
 		return result
 	case strings.HasPrefix(errorCode(reply), "KeyTooLong"), errorCode(reply) == "EntityTooLarge":
 		return reply.Failure(connectors.Refused)
-	default: // the bucket, the region or the credentials: not this event's fault
+	default: // the bucket, region or credentials are at fault, not this event
 		return reply.Failure(connectors.Trouble)
 	}
 }
@@ -129,8 +129,8 @@ func contentType(e *connectors.Event) string {
 	return "application/json"
 }
 
-// recognise finds out whether the object that is in the way is this event's.
-func (b *bucket) recognise(ctx context.Context, key, id string) connectors.Result {
+// recognize checks whether the existing object with this key belongs to the event.
+func (b *bucket) recognize(ctx context.Context, key, id string) connectors.Result {
 	switch reply, failure := b.call(ctx, http.MethodHead, key, "", http.Header{}, nil); {
 	case reply == nil:
 		return connectors.Trouble.Because("%s", failure.Reason)
@@ -169,7 +169,7 @@ func (b *bucket) call(ctx context.Context, method, key, query string, header htt
 		return nil, connectors.Trouble.Because("%v", err)
 	}
 	request := web.Request{Request: r}
-	if method == http.MethodPut { // its errors quote the request
+	if method == http.MethodPut { // S3's errors for a PUT quote the request
 		request.Secrets = []string{credentials.SecretKey, credentials.SessionToken}
 		if b.AccessKey.Secret != "" {
 			request.Secrets = append(request.Secrets, credentials.AccessKey)
@@ -192,7 +192,7 @@ func (b *bucket) CheckSamples(ctx context.Context, samples []connectors.Event) e
 	switch reply, failure := b.call(ctx, http.MethodHead, "", "", http.Header{}, nil); {
 	case reply == nil:
 		return errors.New(failure.Reason)
-	case !reply.OK() && reply.Status != http.StatusForbidden: // only this request needs s3:ListBucket
+	case !reply.OK() && reply.Status != http.StatusForbidden: // 403 is fine: only this request needs s3:ListBucket
 		b.chain.Reset() // a reply to HEAD does not say whether the credentials have expired
 		return fmt.Errorf(`the bucket answers %d %s: check "url", "region" and the credentials`, reply.Status, http.StatusText(reply.Status))
 	}

@@ -7,17 +7,19 @@ import (
 	"strings"
 )
 
-// Standard Webhooks marks the keys of its asymmetric scheme, and the signatures made with them.
+// These prefixes mark the keys and signatures of the asymmetric scheme of Standard Webhooks.
 const (
 	publicPrefix  = "whpk_"
 	privatePrefix = "whsk_"
 	v1a           = "v1a,"
 )
 
-// maxV1a bounds the signatures that are tried: anybody can send them, and each hashes the whole body.
+// maxV1a limits how many signatures of a request are tried, because anyone can send them and each one hashes
+// the whole body.
 const maxV1a = 4
 
-// key is an HMAC key, or an ed25519 key. It is never both: anybody could make an HMAC with a public key.
+// key is either an HMAC key or an ed25519 key. A public key is never used for an HMAC, because anyone could
+// forge one with it.
 type key struct {
 	shared  []byte
 	public  ed25519.PublicKey

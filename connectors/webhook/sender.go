@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// Sign makes the headers that [Verifier.Verify] accepts for a body, to stand in for the sender in
-// tests and trials. Schemes that have no header for the id ignore it.
+// Sign returns the headers that [Verifier.Verify] accepts for a body, to imitate the sender in tests. Schemes
+// without a header for the id ignore id.
 func (v *Verifier) Sign(id string, body []byte, now time.Time) (http.Header, error) {
 	keys, err := v.keys()
 	if err != nil {

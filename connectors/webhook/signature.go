@@ -8,7 +8,8 @@ import (
 	"strings"
 )
 
-// Key is the signing key in a secret of Standard Webhooks: base64, usually after "whsec_".
+// Key returns the signing key in a Standard Webhooks secret, which is base64, usually with the prefix
+// "whsec_".
 func Key(secret string) ([]byte, error) {
 	text := strings.TrimPrefix(strings.TrimSpace(secret), "whsec_")
 	key, err := base64.RawStdEncoding.DecodeString(strings.TrimRight(text, "="))
@@ -18,8 +19,8 @@ func Key(secret string) ([]byte, error) {
 	return key, nil
 }
 
-// Sign is one signature for the header webhook-signature, "v1,…". The id and the timestamp
-// are the texts of their headers.
+// Sign returns one signature for the header webhook-signature, in the form "v1,…". id and timestamp are the
+// values of their headers.
 func Sign(key []byte, id, timestamp string, body []byte) string {
 	mac := hmac.New(sha256.New, key)
 	mac.Write([]byte(id + "." + timestamp + "."))

@@ -24,7 +24,7 @@ import (
 // Tolerance is how far the signed time of a webhook may be from the present.
 const Tolerance = 5 * time.Minute
 
-// ErrUnsigned is wrapped by the errors that are the sender's, and may be told to it.
+// ErrUnsigned is wrapped by the errors that the sender has caused. They are safe to return to the sender.
 var ErrUnsigned = errors.New("the signature is not accepted")
 
 // Verifier checks incoming webhooks. Its fields are a source's settings.
@@ -68,20 +68,20 @@ func OpenVerifier(settings []byte, secrets connectors.Secrets) (*Verifier, error
 	return v, connectors.OneOf("algorithm", cmp.Or(v.Algorithm, "sha256"), "sha256", "sha512")
 }
 
-// TypeHeader is the header in which the scheme's sender names the type of event, if there is one.
+// TypeHeader returns the header in which the sender names the type of event, or "" if the scheme has none.
 func (v *Verifier) TypeHeader() string { return v.typeHeader }
 
 // HasID reports whether the sender gives each webhook an id. Otherwise [Verifier.Verify] returns
 // a hash of the body, which two separate events may share.
 func (v *Verifier) HasID() bool { return v.Header == "" || v.IDHeader != "" }
 
-// Check reports what is wrong with the secrets.
+// Check returns an error if a secret is missing or invalid.
 func (v *Verifier) Check() error {
 	_, err := v.keys()
 	return err
 }
 
-// keys are that of the secret and, while it is being replaced, that of NAME.old.
+// keys returns the key in the secret and, during a rotation, the key in NAME.old.
 func (v *Verifier) keys() (keys []key, err error) {
 	for _, name := range []connectors.Secret{v.Secret, v.Secret + ".old"} {
 		secret, err := name.Read(v.secrets)
@@ -100,7 +100,7 @@ func (v *Verifier) keys() (keys []key, err error) {
 	return keys, nil
 }
 
-// Verify checks the signature over the body as it came, and returns the webhook's id.
+// Verify checks the signature of the unmodified body, and returns the webhook's id.
 func (v *Verifier) Verify(h http.Header, body []byte, now time.Time) (id string, err error) {
 	keys, err := v.keys()
 	if err != nil {
@@ -134,7 +134,7 @@ func (k key) accepts(c claim, body []byte) bool {
 	return slices.ContainsFunc(c.signatures, func(s string) bool { return hmac.Equal([]byte(s), want) })
 }
 
-// claim is what a request says of itself.
+// claim holds the unverified id, time and signatures of a request.
 type claim struct {
 	id, timestamp, needs string
 	signatures           []string
@@ -152,7 +152,7 @@ func standardClaim(h http.Header, body []byte) claim {
 
 func stripeClaim(h http.Header, body []byte) claim {
 	var event struct{ ID string }
-	_ = json.Unmarshal(body, &event) // else the id is missing
+	_ = json.Unmarshal(body, &event) // invalid JSON leaves the id empty
 	c := claim{id: event.ID, needs: `the header Stripe-Signature, and an "id" in the body`, signatures: strings.Split(h.Get("Stripe-Signature"), ",")}
 	for _, part := range c.signatures {
 		if t, ok := strings.CutPrefix(part, "t="); ok {
@@ -168,7 +168,7 @@ func stripeClaim(h http.Header, body []byte) claim {
 	return c
 }
 
-// plainClaim takes an HMAC of the body in hex or base64, with or without "sha256=" in front.
+// plainClaim reads an HMAC of the body in hex or base64, with or without the prefix "sha256=".
 func (v *Verifier) plainClaim(h http.Header, body []byte) claim {
 	c := claim{id: h.Get(v.IDHeader), needs: "the headers " + v.Header + " and " + v.IDHeader}
 	if v.IDHeader == "" {

@@ -56,7 +56,7 @@ func (s *sender) Check(ctx context.Context) error {
 	return s.Endpoint.Check(ctx, s.secrets, s.Client)
 }
 
-// keys are the signing key and, while receivers change over, the one before it.
+// keys returns the signing key and, during a rotation, the previous key.
 func (s *sender) keys() (keys [][]byte, err error) {
 	if s.Secret == "" {
 		return nil, nil
@@ -106,13 +106,14 @@ func (s *sender) Send(ctx context.Context, events []connectors.Event) []connecto
 		if reply == nil {
 			return failure
 		}
-		return judge(reply)
+		return classify(reply)
 	})
 }
 
-// envelope puts what an event is, and whose, into the body: headers are not signed.
+// envelope wraps an event's body with its type and origin. These belong in the body because headers are not
+// signed.
 func envelope(e *connectors.Event) []byte {
-	key, _ := json.Marshal(e.Key) // any string can be; the other texts are plain ASCII
+	key, _ := json.Marshal(e.Key) // cannot fail; the other strings are plain ASCII
 	return fmt.Appendf(nil, `{"type":%q,"timestamp":%q,"source":%q,"key":%s,"epoch":%d,"sequence":%d,"data":%s}`,
 		e.Type, e.Time.UTC().Format(time.RFC3339Nano), e.Source(), key, e.Epoch, e.Sequence, e.Body)
 }
@@ -129,7 +130,7 @@ func describe(h http.Header, e *connectors.Event) {
 }
 
 func sign(h http.Header, keys [][]byte, id string, body []byte) {
-	now := strconv.FormatInt(time.Now().Unix(), 10) // of the attempt: receivers refuse old ones
+	now := strconv.FormatInt(time.Now().Unix(), 10) // the time of this attempt, because receivers refuse old timestamps
 	h.Set("Webhook-Id", id)
 	h.Set("Webhook-Timestamp", now)
 	var signatures []string
@@ -141,7 +142,7 @@ func sign(h http.Header, keys [][]byte, id string, body []byte) {
 	}
 }
 
-func judge(reply *web.Reply) connectors.Result {
+func classify(reply *web.Reply) connectors.Result {
 	switch {
 	case reply.OK():
 		return connectors.Result{Outcome: connectors.Taken, Answer: &reply.Answer}

@@ -18,6 +18,7 @@ import (
 
 	"writ/actors/client"
 	adminclient "writ/internal/admin/client"
+	"writ/internal/util/pause"
 	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -72,11 +73,11 @@ type Report struct {
 		P99 float64 `json:"p99"`
 		Max float64 `json:"max"`
 	} `json:"latency_ms"`
-	// ProcessorS is the CPU time of all nodes for 1,000 calls, their events
-	// included. It is left out unless --addr names every node.
+	// ProcessorS is the CPU time that all nodes spend on 1,000 calls and their events, in seconds. It is
+	// omitted unless --addr names every node.
 	ProcessorS float64 `json:"processor_s_per_1000,omitempty"`
-	// Fdatasync measures back-to-back syncs. LoneFdatasync measures a sync after lonePause, as a
-	// single client causes them: an idle disk or CPU responds more slowly. Both are measured before
+	// Fdatasync measures back-to-back syncs. LoneFdatasync measures syncs with lonePause between them, as a
+	// single client causes them, because an idle disk or CPU responds more slowly. Both are measured before
 	// and after the load.
 	Fdatasync          fdatasync                `json:"fdatasync"`
 	LoneFdatasync      fdatasync                `json:"lone_fdatasync"`
@@ -85,11 +86,11 @@ type Report struct {
 	DuplicatesMismatch int64                    `json:"duplicates_mismatched"`
 	Failed             int64                    `json:"failed"`
 	Audit              *adminclient.AuditReport `json:"audit"`
-	// Intervals are those of --every that were measured whole.
+	// Intervals lists the complete intervals of --every.
 	Intervals []Interval `json:"intervals,omitempty"`
 }
 
-// Interval is a part of a run.
+// Interval holds the results of one interval of a run.
 type Interval struct {
 	EndS      float64 `json:"end_s"` // since measuring began
 	AckedPerS float64 `json:"acked_per_s"`
@@ -103,7 +104,7 @@ type fdatasync struct {
 	AnswerRatio float64 `json:"answer_ratio"`
 }
 
-// newFdatasync takes the mean of two medians, durations of the probe.
+// newFdatasync averages the median sync times from before and after the load.
 func newFdatasync(answerMS float64, before, after time.Duration) fdatasync {
 	p50 := float64(before+after) / 2 / float64(time.Millisecond)
 	return fdatasync{P50MS: p50, AnswerRatio: answerMS / max(p50, 0.001)}
@@ -114,10 +115,10 @@ const (
 	lonePause    = time.Millisecond
 )
 
-// diskProbe holds medians.
+// diskProbe holds the median times of back-to-back syncs and of isolated ones.
 type diskProbe struct{ busy, lone time.Duration }
 
-// probeDisk has the node measure its disk.
+// probeDisk asks the node to measure the sync time of its disk.
 func probeDisk(ctx context.Context, admin nodev1.AdminServiceClient) (diskProbe, error) {
 	busy, err := admin.DiskProbe(ctx, &nodev1.DiskProbeRequest{Samples: probeSamples})
 	if err != nil {
@@ -130,7 +131,7 @@ func probeDisk(ctx context.Context, admin nodev1.AdminServiceClient) (diskProbe,
 	return diskProbe{time.Duration(busy.GetFdatasyncP50()), time.Duration(lone.GetFdatasyncP50())}, nil
 }
 
-// load is one run of the load.
+// load holds the state of one run.
 type load struct {
 	config                        Config
 	cluster                       *adminclient.Cluster
@@ -141,12 +142,12 @@ type load struct {
 	retries                       atomic.Int64
 	sentTwice, mismatched, failed atomic.Int64
 
-	refuse context.CancelCauseFunc // ends the sending, with the first refusal
+	refuse context.CancelCauseFunc // stops the clients at the first refused command
 
 	mu        sync.Mutex
-	failure   error                   // of the first command that has timed out
+	failure   error                   // error of the first command that timed out
 	latency   *hdrhistogram.Histogram // microseconds
-	interval  *hdrhistogram.Histogram // of the interval that runs
+	interval  *hdrhistogram.Histogram // latencies of the current interval
 	intervals []Interval
 }
 
@@ -154,7 +155,7 @@ func newLatency() *hdrhistogram.Histogram {
 	return hdrhistogram.New(1, int64(time.Minute/time.Microsecond), 3)
 }
 
-// milliseconds is a quantile, 0 to 100, of a histogram of microseconds.
+// milliseconds returns the percentile q, from 0 to 100, of a histogram of microseconds.
 func milliseconds(h *hdrhistogram.Histogram, q float64) float64 {
 	return float64(h.ValueAtQuantile(q)) / 1e3
 }
@@ -198,7 +199,7 @@ func (l *load) measure(ctx context.Context, admin nodev1.AdminServiceClient) (*R
 	return r, nil
 }
 
-// send makes the load. It tells when that began, and for how long it was measured.
+// send generates the load. It returns the start time, and the length of the measurement.
 func (l *load) send(ctx context.Context, cl *client.Client) (begin time.Time, seconds float64, err error) {
 	if l.config.Load == "file" {
 		return l.sendFile(ctx)
@@ -213,11 +214,7 @@ func (l *load) send(ctx context.Context, cl *client.Client) (begin time.Time, se
 	for range l.config.Clients {
 		wg.Go(func() { l.client(ctx, sendCtx, cl) })
 	}
-	warm := time.NewTimer(l.config.Warmup)
-	select {
-	case <-warm.C:
-	case <-sendCtx.Done():
-	}
+	pause.For(sendCtx, l.config.Warmup)
 	l.measuring.Store(true)
 	start := time.Now()
 	l.watch(sendCtx, start)
@@ -225,14 +222,14 @@ func (l *load) send(ctx context.Context, cl *client.Client) (begin time.Time, se
 	seconds = time.Since(start).Seconds()
 	wg.Wait()
 	if ctx.Err() == nil {
-		err = cmp.Or(context.Cause(sending), l.nothing())
+		err = cmp.Or(context.Cause(sending), l.checkMeasured())
 	}
 	return begin, seconds, err
 }
 
-// fails records a command without an outcome. An error that the client does not retry would hit
-// every command, so it ends the run.
-func (l *load) fails(ctx context.Context, err error) {
+// recordFailure counts a command that has no outcome. An error that the client does not retry ends the run,
+// because every command would get it.
+func (l *load) recordFailure(ctx context.Context, err error) {
 	l.failed.Add(1)
 	if ctx.Err() != nil {
 		return
@@ -246,8 +243,8 @@ func (l *load) fails(ctx context.Context, err error) {
 	l.failure = cmp.Or(l.failure, err)
 }
 
-// nothing is the error of a run that has measured nothing: its figures would be 0.
-func (l *load) nothing() error {
+// checkMeasured returns an error if the run has measured no command, instead of letting it report zeros.
+func (l *load) checkMeasured() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
@@ -259,7 +256,7 @@ func (l *load) nothing() error {
 	return errors.New("no command was answered while measuring: give a longer --duration or a higher --rate")
 }
 
-// Observer returns when sending ends, and takes down interval after interval.
+// watch records the results of each interval, and returns when sending ends.
 func (l *load) watch(sendCtx context.Context, start time.Time) {
 	if l.config.Every <= 0 {
 		<-sendCtx.Done()
@@ -313,8 +310,8 @@ func (l *load) rateLimiter() (wait func(context.Context)) {
 	if l.config.Rate <= 0 {
 		return func(context.Context) {}
 	}
-	const most = 365 * 24 * time.Hour // longer than any run: a rate may be as small as one likes
-	period := time.Duration(min(float64(most), float64(time.Second)*float64(l.config.Clients)/l.config.Rate))
+	const maxPeriod = 365 * 24 * time.Hour // longer than any run; keeps a tiny rate from overflowing
+	period := time.Duration(min(float64(maxPeriod), float64(time.Second)*float64(l.config.Clients)/l.config.Rate))
 	next := time.Now().Add(mrand.N(period))
 	return func(ctx context.Context) {
 		due := time.NewTimer(time.Until(next))
@@ -327,7 +324,7 @@ func (l *load) rateLimiter() (wait func(context.Context)) {
 	}
 }
 
-// client is one closed loop. A command that was begun is finished.
+// client sends commands one after another until sendCtx ends. It always finishes a command that it has begun.
 func (l *load) client(ctx, sendCtx context.Context, cl *client.Client) {
 	wait := l.rateLimiter()
 	text := strings.Repeat("x", l.config.Payload)
@@ -346,7 +343,7 @@ func (l *load) client(ctx, sendCtx context.Context, cl *client.Client) {
 		start := time.Now()
 		out, err := cl.Submit(ctx, "account", id, key, command, client.SubmitOptions{})
 		if err != nil {
-			l.fails(ctx, err)
+			l.recordFailure(ctx, err)
 			continue
 		}
 		l.answered(start)
@@ -357,12 +354,12 @@ func (l *load) client(ctx, sendCtx context.Context, cl *client.Client) {
 	}
 }
 
-// sendAgain repeats a command: the answer must be the first one, flagged.
+// sendAgain repeats a command, and checks that it gets the first outcome, marked as replayed.
 func (l *load) sendAgain(ctx context.Context, cl *client.Client, id, key string, command proto.Message, first *client.Outcome) {
 	l.sentTwice.Add(1)
 	again, err := cl.Submit(ctx, "account", id, key, command, client.SubmitOptions{})
 	if err != nil {
-		l.fails(ctx, err)
+		l.recordFailure(ctx, err)
 		return
 	}
 	if !again.Replayed || !proto.Equal(first.Reply, again.Reply) || !first.AcceptedAt.Equal(again.AcceptedAt) || first.Version != again.Version {

@@ -11,10 +11,10 @@ func TestFailuresOfBench(t *testing.T) {
 	t.Parallel()
 	late := &client.Error{Reason: client.ReasonOutcomeUnknown, Message: "timed out", Unknown: true, Err: context.DeadlineExceeded}
 	for name, tt := range map[string]struct {
-		counted int64
-		errs    []error
-		refused string // "": the run goes on
-		nothing string
+		counted       int64
+		errs          []error
+		refused       string // "": the run goes on
+		checkMeasured string
 	}{
 		"timed out":              {0, []error{late}, "", "no command was executed: OUTCOME_UNKNOWN: timed out"},
 		"timed out among others": {1, []error{late}, "", ""},
@@ -25,7 +25,7 @@ func TestFailuresOfBench(t *testing.T) {
 		l := &load{refuse: refuse}
 		l.counted.Store(tt.counted)
 		for _, err := range tt.errs {
-			l.fails(t.Context(), err)
+			l.recordFailure(t.Context(), err)
 		}
 		said := func(err error) string {
 			if err == nil {
@@ -36,8 +36,8 @@ func TestFailuresOfBench(t *testing.T) {
 		if got := said(context.Cause(ctx)); got != tt.refused {
 			t.Errorf("%s: refused: %q, want %q", name, got, tt.refused)
 		}
-		if got := said(l.nothing()); got != tt.nothing {
-			t.Errorf("%s: nothing: %q, want %q", name, got, tt.nothing)
+		if got := said(l.checkMeasured()); got != tt.checkMeasured {
+			t.Errorf("%s: nothing: %q, want %q", name, got, tt.checkMeasured)
 		}
 		if got := l.failed.Load(); got != int64(len(tt.errs)) {
 			t.Errorf("%s: %d failed", name, got)

@@ -11,8 +11,8 @@ import (
 // cpuTimes maps each process to its CPU time so far. Several nodes may share a process.
 type cpuTimes map[string]time.Duration
 
-// cpuTimesOf asks the configured nodes. It returns nil unless they include every live node,
-// because a partial sum would look like the total.
+// cpuTimesOf fetches the CPU times of the configured nodes. It returns nil unless they include every live
+// node, because a partial sum would look like the total.
 func cpuTimesOf(ctx context.Context, cluster *adminclient.Cluster) cpuTimes {
 	times, asked := cpuTimes{}, map[string]bool{}
 	var members []*nodev1.MemberStatus
@@ -29,7 +29,7 @@ func cpuTimesOf(ctx context.Context, cluster *adminclient.Cluster) cpuTimes {
 	return times
 }
 
-// since is 0 if processes have come or gone.
+// since returns the CPU time used since an earlier reading, or 0 if the set of processes has changed.
 func (p cpuTimes) since(before cpuTimes) (used time.Duration) {
 	for process, now := range p {
 		then, ok := before[process]

@@ -15,7 +15,7 @@ import (
 	"writ/internal/exitcode"
 )
 
-// sendFile times "submit --file" on a file of deposits, its check of the file included.
+// sendFile measures "submit --file" with a file of deposits, including the validation of the file.
 func (l *load) sendFile(ctx context.Context) (begin time.Time, seconds float64, err error) {
 	f, err := os.CreateTemp("", "writ-bench-*.jsonl")
 	if err != nil {

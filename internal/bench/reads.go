@@ -33,13 +33,13 @@ func (l *load) fill(ctx context.Context, cl *client.Client) error {
 	return cmp.Or(context.Cause(ctx), err)
 }
 
-// read is one turn of a client that reads.
+// read makes one read and records its result.
 func (l *load) read(ctx context.Context, cl *client.Client, id string) {
 	start, stale := time.Now(), l.config.Load == "stale-reads"
 	state, err := cl.Read(ctx, "account", id, client.ReadOptions{Stale: stale})
 	switch {
 	case err != nil:
-		l.fails(ctx, err)
+		l.recordFailure(ctx, err)
 	case state.Version == 0 && !stale:
 		l.refuse(fmt.Errorf("a read of account %s does not show its deposit", id))
 	default:

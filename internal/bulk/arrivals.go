@@ -19,18 +19,19 @@ import (
 type arrivals struct {
 	cluster *adminclient.Cluster
 	conn    *adminclient.Conn
-	asking  chan struct{} // has room for as many questions as may be open at once
+	asking  chan struct{} // semaphore that limits concurrent requests
 
-	// denied is why the caller may not ask. It is kept to spare the nodes further calls.
+	// denied holds the error that says why the caller may not check lanes. It is cached to avoid further
+	// requests.
 	denied atomic.Pointer[error]
 }
 
 const (
 	arrivalsAsked = 16
-	// arrivalsPause precedes the first check, which would rarely succeed sooner. It doubles up
-	// to arrivalsPauseMax.
+	// arrivalsPause is the delay before the first check, which would rarely succeed sooner. The delay doubles
+	// up to maxArrivalsPause.
 	arrivalsPause    = 8 * time.Millisecond
-	arrivalsPauseMax = 250 * time.Millisecond
+	maxArrivalsPause = 250 * time.Millisecond
 	// arrivalsGrace is how long to wait instead if the caller lacks permission to check. Delivery
 	// usually takes a few milliseconds.
 	arrivalsGrace = 200 * time.Millisecond
@@ -49,7 +50,7 @@ func (a *arrivals) await(ctx context.Context, from, to [2]string) bool {
 	}
 	ref := func(e [2]string) *recordv1.Ref { return &recordv1.Ref{Tenant: tenant, Kind: e[0], Id: e[1]} }
 	lane := &nodev1.ShowLaneRequest{Lane: &nodev1.LaneName{Source: ref(from), Destination: ref(to)}, Limit: 1}
-	for delay := arrivalsPause; ; delay = min(2*delay, arrivalsPauseMax) {
+	for delay := arrivalsPause; ; delay = min(2*delay, maxArrivalsPause) {
 		if !pause.For(ctx, delay) {
 			return false
 		}
@@ -62,12 +63,12 @@ func (a *arrivals) await(ctx context.Context, from, to [2]string) bool {
 		case code == codes.InvalidArgument: // there is no lane: nothing was sent
 			return true
 		case code == codes.PermissionDenied, code == codes.Unauthenticated, code == codes.Unimplemented:
-			return pause.For(ctx, arrivalsGrace) // the token is no operator's
+			return pause.For(ctx, arrivalsGrace) // the token may not view lanes
 		}
 	}
 }
 
-// tenant is the one that the commands act for. Few callers ask at once, as in ask.
+// tenant returns the tenant that the commands act for. It shares the limit on concurrent requests with ask.
 func (a *arrivals) tenant(ctx context.Context) (string, error) {
 	select {
 	case a.asking <- struct{}{}:

@@ -15,20 +15,20 @@ import (
 	"writ/internal/util/userjson"
 )
 
-// objectMax bounds one object of a command file, in bytes.
-const objectMax = 8 << 20
+// maxObject limits the size of one object or row of a command file, in bytes.
+const maxObject = 8 << 20
 
 // commandFile is the input: a regular file, which can be read more than once, or a pipe.
 type commandFile struct {
 	file *os.File
-	// from and size are the part of a regular file that there was at the start.
+	// from and size delimit the content that a regular file had when it was opened.
 	from, size int64
 	pipe       bool
 	// csv converts the rows of a CSV file. It is nil for a file of JSON objects.
 	csv *csvLayout
 }
 
-// openCommandFile opens a file of commands, "-" for standard input.
+// openCommandFile opens a file of commands. The path "-" means standard input.
 func openCommandFile(path string) (*commandFile, error) {
 	f := &commandFile{file: os.Stdin}
 	if path != "-" {
@@ -48,7 +48,7 @@ func openCommandFile(path string) (*commandFile, error) {
 		f.pipe = true
 		return f, nil
 	}
-	f.from, err = f.file.Seek(0, io.SeekCurrent) // a shell may have read its beginning
+	f.from, err = f.file.Seek(0, io.SeekCurrent) // a shell may already have read the beginning of standard input
 	f.size = max(0, info.Size()-f.from)
 	return f, err
 }
@@ -56,7 +56,7 @@ func openCommandFile(path string) (*commandFile, error) {
 // Close closes the file.
 func (f *commandFile) Close() { _ = f.file.Close() }
 
-// read begins at the start again, if the file is regular.
+// read returns a function that yields the file's objects. A regular file is read from its start again.
 func (f *commandFile) read() (next func() (fileObject, error), err error) {
 	var raw io.Reader = f.file
 	if !f.pipe {
@@ -73,7 +73,7 @@ func (f *commandFile) read() (next func() (fileObject, error), err error) {
 	return rows.next, err
 }
 
-// each visits every object from the start. It returns the first error of reading or of visit.
+// each calls visit for every object, from the start. It returns the first error from reading or from visit.
 func (f *commandFile) each(visit func(fileObject) error) error {
 	next, err := f.read()
 	for err == nil {
@@ -92,7 +92,7 @@ func (f *commandFile) each(visit func(fileObject) error) error {
 type fileObject struct {
 	position
 	text []byte
-	// err says why the text is no object.
+	// err says why the text is not an object.
 	err error
 }
 
@@ -102,24 +102,25 @@ type fileObject struct {
 type objectReader struct {
 	in   *bufio.Reader
 	line int
-	// nth counts the objects that begin in the line; behind: one has ended in it.
-	nth    int
-	behind bool
-	// list is the line where a list has begun that is still open, else 0.
+	// nth counts the objects that begin in the current line. afterObject is set once an object has ended in
+	// it.
+	nth         int
+	afterObject bool
+	// list is the line at which the currently open list began, or 0 if none is open.
 	list int
-	// returned: the last byte was a carriage return. Alone it ends a line too.
-	returned bool
+	// afterCR is set if the last byte was a carriage return, which also ends a line by itself.
+	afterCR bool
 }
 
 // decode returns a file's text as UTF-8. The file may be UTF-8 or UTF-16, optionally compressed with gzip.
 func decode(r io.Reader) (*bufio.Reader, error) {
 	in := bufio.NewReaderSize(r, 64<<10)
-	head, err := in.Peek(4)
+	prefix, err := in.Peek(4)
 	if err != nil && !errors.Is(err, io.EOF) {
 		return nil, err
 	}
-	head = append(slices.Clip(head), 1, 1, 1, 1)
-	begins := func(text string) bool { return bytes.HasPrefix(head, []byte(text)) }
+	prefix = append(slices.Clip(prefix), 1, 1, 1, 1)
+	begins := func(text string) bool { return bytes.HasPrefix(prefix, []byte(text)) }
 	order := unicode.LittleEndian
 	switch {
 	case begins("\x1f\x8b"):
@@ -134,19 +135,19 @@ func decode(r io.Reader) (*bufio.Reader, error) {
 		return nil, errors.New("the file uses an unsupported compression: decompress it, or use gzip")
 	case begins("\xff\xfe\x00\x00"), begins("\x00\x00\xfe\xff"):
 		return nil, errors.New("the file is UTF-32: save it as UTF-8")
-	case begins("\xef\xbb\xbf"): // some editors begin a file so
+	case begins("\xef\xbb\xbf"): // a UTF-8 byte order mark
 		_, err = in.Discard(3)
 		return in, err
-	case begins("\xfe\xff"), head[0] == 0 && head[1] != 0:
+	case begins("\xfe\xff"), prefix[0] == 0 && prefix[1] != 0:
 		order = unicode.BigEndian
-	case begins("\xff\xfe"), head[0] != 0 && head[1] == 0:
+	case begins("\xff\xfe"), prefix[0] != 0 && prefix[1] == 0:
 	default:
 		return in, nil
 	}
 	return bufio.NewReaderSize(unicode.UTF16(order, unicode.UseBOM).NewDecoder().Reader(in), 64<<10), nil
 }
 
-// next is the next object; io.EOF ends the file. Any other error is one of reading.
+// next returns the next object, or io.EOF at the end of the file. Any other error is a read error.
 func (r *objectReader) next() (fileObject, error) {
 	for {
 		b, err := r.byte()
@@ -160,7 +161,7 @@ func (r *objectReader) next() (fileObject, error) {
 		case b == '{':
 			return r.object()
 		case b == ' ' || b == '\t' || b == '\n' || b == '\r':
-		case b == ',' && (r.behind || r.list > 0): // between objects, and behind the last one
+		case b == ',' && (r.afterObject || r.list > 0): // a comma between objects, or after the last one
 		case b == '[' && r.list == 0:
 			r.list = r.line
 		case b == ']' && r.list > 0:
@@ -180,11 +181,11 @@ func (r *objectReader) byte() (byte, error) {
 	if err != nil {
 		return 0, err
 	}
-	if b == '\r' || b == '\n' && !r.returned {
+	if b == '\r' || b == '\n' && !r.afterCR {
 		r.line++
-		r.nth, r.behind = 0, false
+		r.nth, r.afterObject = 0, false
 	}
-	r.returned = b == '\r'
+	r.afterCR = b == '\r'
 	return b, nil
 }
 
@@ -196,18 +197,18 @@ func (r *objectReader) object() (fileObject, error) {
 	if r.nth > 1 {
 		o.nth = r.nth
 	}
-	open := []byte{'{'} // what is open, from the outside in
+	open := []byte{'{'} // the open brackets, outermost first
 	text, escaped := false, false
-	last := byte('{') // that is no white space
+	last := byte('{') // the last byte that is not white space
 	for len(open) > 0 {
 		b, err := r.byte()
 		switch {
 		case errors.Is(err, io.EOF):
-			return o, nil // what is missing, the text itself tells
+			return o, nil // the parser reports the incomplete object
 		case err != nil:
 			return o, err
-		case len(o.text) == objectMax:
-			o.text, o.err = nil, fmt.Errorf("a command may be at most %d MiB", objectMax>>20)
+		case len(o.text) == maxObject:
+			o.text, o.err = nil, fmt.Errorf("a command may be at most %d MiB", maxObject>>20)
 			return o, r.skipLine(b)
 		}
 		o.text = append(o.text, b)
@@ -219,7 +220,7 @@ func (r *objectReader) object() (fileObject, error) {
 			escaped = false
 		case text:
 			escaped, text = b == '\\', b != '"'
-		case newline && !r.goesOn(last, open[len(open)-1]):
+		case newline && !r.continues(last, open[len(open)-1]):
 			return o, nil
 		case b == ' ' || b == '\t' || newline:
 			continue
@@ -232,12 +233,12 @@ func (r *objectReader) object() (fileObject, error) {
 		}
 		last = b
 	}
-	r.behind = true
+	r.afterObject = true
 	return o, nil
 }
 
-// goesOn reports whether an object that is open at the end of a line continues on the next one.
-func (r *objectReader) goesOn(last, open byte) bool {
+// continues reports whether an object that is open at the end of a line continues on the next one.
+func (r *objectReader) continues(last, open byte) bool {
 	if last == ':' || last == '[' || last == ',' && open == '[' {
 		return true
 	}
@@ -257,7 +258,7 @@ func (r *objectReader) goesOn(last, open byte) bool {
 // other reads the rest of a line that starts no object. Comments and Markdown code fences are ignored.
 func (r *objectReader) other(first byte) (fileObject, error) {
 	o := fileObject{position: position{line: r.line}, text: []byte{first}}
-	behind := r.behind
+	afterObject := r.afterObject
 	for {
 		b, err := r.byte()
 		if err != nil && !errors.Is(err, io.EOF) {
@@ -272,7 +273,7 @@ func (r *objectReader) other(first byte) (fileObject, error) {
 	}
 	shown := userjson.OneLine(string(bytes.ToValidUTF8(o.text, []byte("?"))))
 	switch {
-	case behind:
+	case afterObject:
 		o.err = fmt.Errorf("unexpected %s after the object: write one object per line", shown)
 	case first == '#', bytes.HasPrefix(o.text, []byte("//")), bytes.HasPrefix(o.text, []byte("```")):
 	default:
@@ -281,7 +282,7 @@ func (r *objectReader) other(first byte) (fileObject, error) {
 	return o, nil
 }
 
-// skipLine passes over the rest of a line, of which b was read.
+// skipLine discards the rest of a line. b is the byte that was read last.
 func (r *objectReader) skipLine(b byte) (err error) {
 	for err == nil && b != '\n' && b != '\r' {
 		b, err = r.byte()

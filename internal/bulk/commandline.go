@@ -17,16 +17,16 @@ import (
 type commandLine struct {
 	position
 	kind, id, key string
-	issuedAt      time.Time // zero: when it is sent
+	issuedAt      time.Time // zero means the time of sending
 	command       *anypb.Any
 	// texts are the command's string fields, which may name other entities.
 	texts []fieldText
 }
 
-// position is where an object stands in its file.
+// position is the location of an object in its file.
 type position struct {
 	line int
-	nth  int // among several that begin in the line, else 0
+	nth  int // the object's number if several begin in the line, otherwise 0
 }
 
 func (p position) String() string {
@@ -55,7 +55,7 @@ func parseLine(m *adminclient.Types, o fileObject) (*commandLine, error) {
 		return nil, err
 	}
 	l := &commandLine{position: o.position}
-	var unknown error // type of the command: the rest of the line may still be right
+	var unknown error // the command's type is unknown, but the rest of the line is still checked
 	fields := map[string]*string{"kind": &l.kind, "id": &l.id, "key": &l.key}
 	for i, name := range v.Names {
 		member := &v.Members[i]
@@ -121,7 +121,7 @@ func textsOf(v *commandjson.Value, field string, all []fieldText) []fieldText {
 	return all
 }
 
-// suspicious lists what is valid in a text but probably unintended.
+// suspicious returns warnings about parts of a text that are valid but probably unintended.
 func (t fieldText) suspicious() (remarks []string) {
 	blank := func(r rune) bool { return unicode.IsSpace(r) || unicode.In(r, unicode.Cc, unicode.Cf) }
 	if strings.TrimFunc(t.text, blank) != t.text {

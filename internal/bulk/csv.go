@@ -86,7 +86,7 @@ func newRowReader(r io.Reader, delimiter rune) *csv.Reader {
 // open finds the header and the delimiter. The header is the first line that has the column of the
 // id or the key, so a title above it does no harm.
 func (l *csvLayout) open(text *bufio.Reader) (*csvReader, error) {
-	r := &csvReader{csvLayout: l, limit: &io.LimitedReader{R: &newlines{in: text}, N: objectMax}}
+	r := &csvReader{csvLayout: l, limit: &io.LimitedReader{R: &newlines{in: text}, N: maxObject}}
 	wanted, flag := l.IDColumn, "--id-column"
 	if l.ID != "" {
 		wanted, flag = l.KeyColumn, "--key-column"
@@ -219,10 +219,10 @@ func fieldPath(message protoreflect.MessageDescriptor, name string) (path []prot
 // of the header.
 func (r *csvReader) next() (fileObject, error) {
 	for {
-		r.limit.N = objectMax
+		r.limit.N = maxObject
 		cells, err := r.rows.Read()
 		if r.limit.N == 0 {
-			return fileObject{}, fmt.Errorf("a row is longer than %d MiB: is a quotation mark not closed?", objectMax>>20)
+			return fileObject{}, fmt.Errorf("a row is longer than %d MiB: is a quotation mark not closed?", maxObject>>20)
 		}
 		if malformed, ok := errors.AsType[*csv.ParseError](err); ok {
 			why := errors.New(`a quotation mark is misplaced or not closed: enclose the cell in them, and write each one inside it as ""`)

@@ -22,9 +22,9 @@ import (
 type fileCheck struct {
 	types  *adminclient.Types
 	client *client.Client
-	// timeout bounds a question to the cluster.
+	// timeout bounds one request to the cluster.
 	timeout time.Duration
-	// known are the answers of the cluster, by kind and command.
+	// known caches the cluster's answers, by kind and command.
 	known map[[2]string]error
 	keys  keyFilter
 	// accents maps the NFC form of each non-ASCII text to its first spelling.
@@ -46,7 +46,7 @@ type askError struct{ error }
 
 func (e *askError) Unwrap() error { return e.error }
 
-// file checks a whole file before anything of it is sent.
+// file validates a whole file before any line is sent.
 func (c *fileCheck) file(ctx context.Context, f *commandFile, passed func()) error {
 	twice := map[string]position{}
 	err := f.each(func(o fileObject) error {
@@ -54,7 +54,7 @@ func (c *fileCheck) file(ctx context.Context, f *commandFile, passed func()) err
 		if ask, ok := errors.AsType[*askError](err); ok {
 			return ask
 		}
-		if errors.Is(err, errKeyTwice) && len(twice) < twiceMax {
+		if errors.Is(err, errKeyTwice) && len(twice) < maxRepeatedKeys {
 			twice[string(l.scope())] = position{}
 		} else if err != nil {
 			c.faults.add(o.position, err.Error())
@@ -65,7 +65,7 @@ func (c *fileCheck) file(ctx context.Context, f *commandFile, passed func()) err
 	if err != nil || len(twice) == 0 {
 		return err
 	}
-	return f.each(func(o fileObject) error { // once more, for the lines where the keys stand first
+	return f.each(func(o fileObject) error { // a second pass finds the lines that first used the keys
 		l, err := parseLine(c.types, o)
 		if err != nil {
 			return ctx.Err()
@@ -82,10 +82,10 @@ func (c *fileCheck) file(ctx context.Context, f *commandFile, passed func()) err
 	})
 }
 
-// twiceMax bounds the keys whose lines are looked for.
-const twiceMax = 1000
+// maxRepeatedKeys limits the number of repeated keys whose lines are located.
+const maxRepeatedKeys = 1000
 
-// line checks one line. The error is what is wrong with it, or an *askError.
+// line validates one line. The error describes what is wrong with the line, or is an *askError.
 func (c *fileCheck) line(ctx context.Context, o fileObject) (*commandLine, error) {
 	c.lines++
 	l, err := parseLine(c.types, o)
@@ -95,7 +95,7 @@ func (c *fileCheck) line(ctx context.Context, o fileObject) (*commandLine, error
 	if err != nil && !adminclient.IsUnknownType(err) {
 		return nil, err
 	}
-	// A node lists the commands of the kind, for one that nobody knows.
+	// For an unknown command type, prefer the node's error, which lists the kind's commands.
 	if err := cmp.Or(c.registered(ctx, l), err); err != nil {
 		return nil, err
 	}
@@ -121,7 +121,7 @@ func (l *commandLine) scope() []byte {
 // registered asks the cluster whether it knows the kind and the command, once per pair. It uses
 // an outcome lookup, which has no side effects.
 func (c *fileCheck) registered(ctx context.Context, l *commandLine) error {
-	const short = 255 // longer names are asked for one by one: a limit may refuse them
+	const short = 255 // longer ids and keys may exceed a limit, so each is checked with the cluster
 	about := [2]string{l.kind, l.commandType()}
 	if err, asked := c.known[about]; asked && (err != nil || len(l.id) <= short && len(l.key) <= short) {
 		return err
@@ -150,31 +150,31 @@ func keepsNoOutcome(e *client.Error) bool {
 	return e.Reason == client.ReasonInvalid && (e.Details["at_least_once"] != "" || strings.HasSuffix(e.Message, suffixOfVersion030))
 }
 
-// warn records what is valid but probably unintended.
+// warn records warnings about texts that are valid but probably unintended.
 func (c *fileCheck) warn(l *commandLine) {
 	for _, t := range append([]fieldText{{"id", l.id}, {"key", l.key}}, l.texts...) {
-		for _, odd := range t.suspicious() {
-			c.warnings.add(l.position, odd)
+		for _, warning := range t.suspicious() {
+			c.warnings.add(l.position, warning)
 		}
 		c.compareAccents(l.position, t)
 	}
 }
 
-// accentsMax bounds the texts that are compared for their accents.
-const accentsMax = 100_000
+// maxAccents limits the number of texts that are remembered to compare their Unicode normalization.
+const maxAccents = 100_000
 
 func (c *fileCheck) compareAccents(at position, t fieldText) {
 	if len(t.text) > 255 || strings.IndexFunc(t.text, func(r rune) bool { return r >= utf8.RuneSelf }) < 0 {
 		return
 	}
 	form := norm.NFC.String(t.text)
-	other, met := c.accents[form]
-	if met && other.text != t.text {
+	other, seen := c.accents[form]
+	if seen && other.text != t.text {
 		c.warnings.add(at, fmt.Sprintf("%q is %q, which appeared earlier (%s) in another Unicode normalization form: these are two different names", t.field, t.text, other.field))
 	} else if form != t.text {
 		c.warnings.add(at, fmt.Sprintf("%q is not in Unicode normalization form NFC: the same text typed on a keyboard is a different name", t.field))
 	}
-	if !met && len(c.accents) < accentsMax && !norm.NFD.IsNormalString(form) {
+	if !seen && len(c.accents) < maxAccents && !norm.NFD.IsNormalString(form) {
 		c.accents[form] = fieldText{fmt.Sprintf("%v, %q", at, t.field), t.text}
 	}
 }
@@ -187,7 +187,7 @@ type keyFilter struct {
 
 const (
 	keyFilterSize = 1_000_000
-	// keyFilters bounds the memory for a pipe without end.
+	// keyFilters limits the number of filters, and thereby the memory for an endless pipe.
 	keyFilters = 16
 )
 
@@ -205,7 +205,7 @@ func (f *keyFilter) again(scope []byte) bool {
 	return f.all[0].TestAndAdd(scope)
 }
 
-// begin puts a new filter in front.
+// begin starts a new filter, and drops the oldest one if there are too many.
 func (f *keyFilter) begin() {
 	f.all = slices.Insert(f.all, 0, bloom.NewWithEstimates(keyFilterSize, 1e-12))
 	f.all = f.all[:min(len(f.all), keyFilters)]

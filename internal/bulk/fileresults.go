@@ -18,7 +18,7 @@ import (
 // LineResult is the JSON object that --results writes for each line.
 type LineResult struct {
 	Line    int    `json:"line"`
-	Object  int    `json:"object,omitempty"` // among several that begin in the line
+	Object  int    `json:"object,omitempty"` // set if several objects begin in the line
 	Kind    string `json:"kind"`
 	ID      string `json:"id"`
 	Key     string `json:"key"`
@@ -30,12 +30,12 @@ type LineResult struct {
 	Version     uint64    `json:"version,omitempty"`
 }
 
-// needsNewKey reports whether a fixed command would get the same answer under its key.
+// needsNewKey reports whether a corrected command would get the same answer if it kept its key.
 func needsNewKey(v exitcode.Result) bool {
 	return v.Status == exitcode.Rejected && v.Reason != reasonHeld || v.Reason == client.ReasonKeyReused || v.Reason == client.ReasonCancelled
 }
 
-// String names a line that was not executed.
+// String describes a line that failed or whose outcome is unknown.
 func (w *sending) String() string {
 	text := fmt.Sprintf("%v, ", w.position)
 	if w.id != "" {
@@ -69,7 +69,7 @@ type resultsFile struct {
 	json *json.Encoder
 }
 
-// openResults opens the file of --results, nil if it is not asked for.
+// openResults opens the file that --results names. It returns nil if path is empty.
 func openResults(path string, commands *commandFile, resume bool) (*resultsFile, error) {
 	if path == "" {
 		return nil, nil
@@ -107,7 +107,7 @@ func (r *resultsFile) add(w *sending) error {
 	})
 }
 
-// End says where another run goes on.
+// end writes the line at which an interrupted run can resume.
 func (r *resultsFile) end(line int, why error) error {
 	if r == nil {
 		return nil
@@ -136,7 +136,7 @@ func (r *resultsFile) close() error {
 // are remembered.
 type untimed struct {
 	lines remarkedLines
-	// first is when the first of them was accepted, by kind.
+	// first maps each kind to the time when its first such line was accepted.
 	first map[string]time.Time
 }
 
@@ -153,7 +153,7 @@ func (u *untimed) add(w *sending) {
 	}
 }
 
-// until is when the first key may be forgotten.
+// until returns the earliest time at which one of the keys may be forgotten.
 func (u *untimed) until(c *writv1.Contract) (until time.Time) {
 	for kind, first := range u.first {
 		window := c.GetWindowByKind()[kind]
@@ -167,8 +167,8 @@ func (u *untimed) until(c *writv1.Contract) (until time.Time) {
 	return until
 }
 
-// sayUntil tells the user until when the file can safely be sent again.
-func (r *fileRun) sayUntil(ctx context.Context) {
+// printResendDeadline tells the user until when the file can safely be sent again.
+func (r *fileRun) printResendDeadline(ctx context.Context) {
 	if r.untimed.lines.all == 0 {
 		return
 	}

@@ -20,7 +20,7 @@ type sender struct {
 	client  *client.Client
 	clients int
 	timeout time.Duration
-	// keepGoing: a line that was refused or rejected does not hold its entity's later ones.
+	// keepGoing is set if a refused or rejected line does not block its entity's later lines.
 	keepGoing bool
 	// answered is called when the cluster has answered.
 	answered func()
@@ -28,12 +28,12 @@ type sender struct {
 	pacer    *pacer
 
 	capacity chan struct{}
-	// setState has all lines that are not reported yet, as they stand in the file, and
-	// ready those that nothing has to come before any more.
+	// order holds all lines that are not reported yet, in file order. ready holds the lines that wait for no
+	// other line.
 	order, ready chan *sending
 
 	mu   sync.Mutex
-	last map[[2]string]*sending // of each entity, while it is under way
+	last map[[2]string]*sending // each entity's latest line that is still in progress
 	// failed maps an entity's hash to the line that blocks its later lines. Hashes are used because
 	// the names might not fit in memory.
 	failed map[uint64]blocker
@@ -46,14 +46,15 @@ type sender struct {
 }
 
 const (
-	// maxReserved and reservedBytes bound the lines between the first that has no outcome and
-	// the last that was read: maxReserved lines, or as many as have maxReserved × reservedBytes.
+	// maxReserved and reservedBytes limit the lines that are held in memory, from the first without an
+	// outcome to the last that was read. Each line takes one of maxReserved slots, and one more for every
+	// reservedBytes of its size.
 	maxReserved   = 32 << 10
 	reservedBytes = 2 << 10
-	// failedMax bounds the entities whose later lines are held.
-	failedMax = 1_000_000
-	// namedFor is how long after its answer a line is still waited for. By then its events have
-	// arrived, unless the destination's shard is unavailable.
+	// maxFailed limits the number of entities whose later lines are blocked.
+	maxFailed = 1_000_000
+	// namedFor is how long after a line's answer later lines still check that its events have arrived. By
+	// then they have, unless the destination's shard is unavailable.
 	namedFor = 2 * time.Second
 	// answeredWithin is how long calls in flight may take to finish after an interruption.
 	answeredWithin = 2 * time.Second
@@ -62,8 +63,8 @@ const (
 // sending is a line in flight.
 type sending struct {
 	*commandLine
-	slots int // in sender.room
-	// waits counts the lines that have to come before it; next are those that wait for it.
+	slots int // number of slots that it takes in sender.capacity
+	// waits counts the lines that this one still waits for. next lists the lines that wait for this one.
 	waits int
 	next  []*sending
 	// dependents wait until this line's events have reached their entity. late is an earlier line
@@ -73,9 +74,9 @@ type sending struct {
 
 	done  chan struct{}
 	ended time.Time
-	// cutOff: the run has ended before it was sent.
+	// cutOff is set if the run ended before the line was sent.
 	cutOff bool
-	// What has become of it, once done.
+	// These fields hold the outcome once done is closed.
 	result   exitcode.Result
 	accepted time.Time
 	version  uint64
@@ -106,8 +107,8 @@ func (s *sender) take(ctx context.Context, l *commandLine) error {
 	switch {
 	case s.ended:
 		return context.Cause(ctx)
-	case len(s.failed) > failedMax:
-		return fmt.Errorf("lines of more than %d entities were not executed: nothing more is sent", failedMax)
+	case len(s.failed) > maxFailed:
+		return fmt.Errorf("lines of more than %d entities were not executed: nothing more is sent", maxFailed)
 	}
 	if before := s.last[s.queue(w)]; before != nil {
 		before.next = append(before.next, w)
@@ -122,7 +123,8 @@ func (s *sender) take(ctx context.Context, l *commandLine) error {
 	return nil
 }
 
-// queue identifies the lines that must be sent in order: those of one entity, or all with one client.
+// queue returns a key that is equal for lines that must be sent in order. Those are the lines of one entity,
+// or all lines if there is only one client.
 func (s *sender) queue(w *sending) [2]string {
 	if s.clients == 1 {
 		return [2]string{}
@@ -163,7 +165,8 @@ func (s *sender) addDependencies(ctx context.Context, w *sending) {
 	}
 }
 
-// sends reports whether the line's events may still be in flight. Those of an earlier run have arrived.
+// sends reports whether the line's events may still be in flight. Events of a line that an earlier run
+// executed are assumed to have arrived.
 func (w *sending) sends() bool {
 	return w.result.Executed == "yes" && (!w.result.Replayed || time.Since(w.accepted) < namedFor)
 }
@@ -197,11 +200,11 @@ func (s *sender) refuse(l *commandLine, err error) {
 	s.order <- w
 }
 
-// outcomes sends what is taken, and yields each line when it is decided, as they stand
-// in the file. It ends with the last one, or soon after ctx.
+// outcomes sends the queued lines, and yields each one with its result, in file order. It ends after the last
+// line, or soon after ctx ends.
 func (s *sender) outcomes(ctx context.Context) iter.Seq[*sending] {
 	return func(yield func(*sending) bool) {
-		// What was sent when the run is cut short is still answered, as a rule.
+		// When the run is interrupted, calls in flight get a short time to finish.
 		calls, cutOff := context.WithCancel(context.WithoutCancel(ctx))
 		defer cutOff()
 		defer context.AfterFunc(ctx, func() { time.AfterFunc(answeredWithin, cutOff) })()
@@ -224,14 +227,14 @@ func (s *sender) outcomes(ctx context.Context) iter.Seq[*sending] {
 			}
 		}
 		s.mu.Lock()
-		s.ended = true // who reads a pipe may still wait for its next line
+		s.ended = true // the reader of a pipe may still be waiting for its next line
 		close(s.ready)
 		s.mu.Unlock()
 		workers.Wait()
 	}
 }
 
-// oldest is the first line that is not reported; nil ends them.
+// oldest returns the first line that is not reported yet, or nil if there are no more.
 func (s *sender) oldest(ctx context.Context) *sending {
 	select {
 	case w := <-s.order:
@@ -246,8 +249,8 @@ func (s *sender) oldest(ctx context.Context) *sending {
 	}
 }
 
-// send sends a line, unless ctx has ended or something holds it. The call itself ends
-// with calls.
+// send sends a line, unless ctx has ended or an earlier line blocks it. The call itself uses the context
+// calls, which ends later.
 func (s *sender) send(ctx, calls context.Context, w *sending) {
 	if by, held := s.holder(w); held {
 		w.result = heldBack("not sent, because " + by.describe())
@@ -281,7 +284,8 @@ func (s *sender) send(ctx, calls context.Context, w *sending) {
 // reasonHeld is the reason for a line that was not sent.
 const reasonHeld = "HELD"
 
-// heldBack is the result of a line that was not sent. The line that caused it decides the exit status.
+// heldBack returns the result of a line that was not sent. The line that blocked it determines the exit
+// status.
 func heldBack(why string) exitcode.Result {
 	return exitcode.Result{Executed: "no", Reason: reasonHeld, Message: why, Status: exitcode.Rejected}
 }
@@ -306,7 +310,7 @@ func (b blocker) describe() string {
 	return fmt.Sprintf("%v of the same entity was not executed", b.at)
 }
 
-// holder is the line that holds another one back, if there is one.
+// holder returns the line that blocks w, if there is one.
 func (s *sender) holder(w *sending) (blocker, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -10,10 +10,10 @@ import (
 
 // remarks collects messages about lines. A message that applies to many lines is printed once.
 type remarks struct {
-	texts []string // in the order in which they came up
+	texts []string // in order of first occurrence
 	lines map[string]*remarkedLines
-	// all counts them, and told the texts that were printed as they came.
-	all, told int
+	// all counts the messages, including repeated ones. printed counts the texts that printNew has printed.
+	all, printed int
 }
 
 type remarkedLines struct {
@@ -22,8 +22,8 @@ type remarkedLines struct {
 }
 
 const (
-	// remarksShown bounds what a person has to read, and remarkedShown the lines that
-	// one remark names.
+	// remarksShown limits the number of distinct messages, and remarkedShown limits the number of lines that
+	// one message names.
 	remarksShown  = 20
 	remarkedShown = 5
 )
@@ -51,7 +51,7 @@ func (l *remarkedLines) add(at position) {
 	}
 }
 
-// String is "line 1", or "lines 1, 2, 3 and 7 more".
+// String returns a text such as "line 1" or "lines 1, 2, 3 and 7 more".
 func (l *remarkedLines) String() string {
 	if l.all == 1 {
 		return l.first[0].String()
@@ -78,10 +78,11 @@ func (r *remarks) print(out io.Writer, kind string) {
 	}
 }
 
-// report prints what has come up since the last time, for who sends line by line.
-func (r *remarks) tell(out io.Writer, kind string) {
-	for _, text := range r.texts[r.told:] {
+// printNew prints the messages that were added since its last call. It is used for a pipe, which is sent line
+// by line.
+func (r *remarks) printNew(out io.Writer, kind string) {
+	for _, text := range r.texts[r.printed:] {
 		fmt.Fprintf(out, "%s%s: %s\n", kind, r.lines[text], userjson.OneLine(text))
 	}
-	r.told = len(r.texts)
+	r.printed = len(r.texts)
 }

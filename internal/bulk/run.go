@@ -34,7 +34,7 @@ type Config struct {
 	KeepGoing bool
 	// Timeout bounds the retries of one command.
 	Timeout time.Duration
-	// Log receives warnings, and a line for each command that was not executed.
+	// Log receives warnings, and a line for each command that failed or whose outcome is unknown.
 	Log io.Writer
 	// NewMeter starts a progress display; total is below 1 if unknown. It is optional.
 	NewMeter func(total int, what string) Meter
@@ -44,7 +44,7 @@ type Config struct {
 type Meter interface {
 	// Add counts one command.
 	Add()
-	// Aside lets write print to the same terminal.
+	// Aside hides the display while write prints to the same terminal.
 	Aside(write func())
 	End()
 }
@@ -113,13 +113,13 @@ func (r *fileRun) run(ctx context.Context) (err error) {
 	return r.send(ctx, cl)
 }
 
-// checkFile checks the file whole. Its error means that nothing is sent.
+// checkFile validates the whole file. If it returns an error, nothing is sent.
 func (r *fileRun) checkFile(ctx context.Context) error {
 	c := r.check
 	m := r.NewMeter(-1, "checked")
 	err := c.file(ctx, r.file, m.Add)
 	m.End()
-	c.keys, c.accents = keyFilter{}, nil // nobody asks for them again
+	c.keys, c.accents = keyFilter{}, nil // free their memory
 	c.warnings.print(r.Log, "warning: ")
 	c.faults.print(r.Log, "")
 	r.sum.Checked = int64(c.lines)
@@ -143,7 +143,7 @@ func (r *fileRun) checkFile(ctx context.Context) error {
 
 const emptyFile = "warning: the file contains no commands"
 
-// refuseAll writes the results of a file of which nothing is sent.
+// refuseAll writes a result for every line of a file that failed validation.
 func (r *fileRun) refuseAll() error {
 	if r.results == nil {
 		return nil
@@ -165,7 +165,7 @@ func (r *fileRun) refuseAll() error {
 	})
 }
 
-// send sends the file, and reports each line in its turn.
+// send sends the file, and reports the lines in file order.
 func (r *fileRun) send(whole context.Context, cl *client.Client) error {
 	ctx, stop := context.WithCancelCause(whole)
 	defer stop(nil)
@@ -176,7 +176,7 @@ func (r *fileRun) send(whole context.Context, cl *client.Client) error {
 		close(s.order)
 	}()
 	m := r.NewMeter(r.check.lines, "sent")
-	var cutOff []*sending // by the end of the run: only those count behind which one was sent
+	var cutOff []*sending // lines that the interruption kept back; they are reported only if a later line was sent
 	for w := range s.outcomes(ctx) {
 		cutOff = append(cutOff, w)
 		if w.cutOff {
@@ -184,14 +184,14 @@ func (r *fileRun) send(whole context.Context, cl *client.Client) error {
 		}
 		for _, w := range cutOff {
 			m.Add()
-			if err := r.report(m, w); err != nil { // nothing may happen without the record that was asked for
+			if err := r.report(m, w); err != nil { // stop sending if the results cannot be written
 				stop(err)
 			}
 		}
 		cutOff = cutOff[:0]
 	}
 	m.End()
-	r.sayUntil(ctx)
+	r.printResendDeadline(ctx)
 	switch {
 	case whole.Err() != nil:
 		return r.cutShort(errInterrupted())
@@ -216,7 +216,7 @@ func (r *fileRun) report(m Meter, w *sending) error {
 	return r.results.add(w)
 }
 
-// errInterrupted is the error of a run that the user has interrupted.
+// errInterrupted returns the error for a run that the user has interrupted.
 func errInterrupted() error {
 	return &exitcode.StatusError{Err: errors.New("interrupted"), Status: exitcode.NotExecuted}
 }
@@ -231,7 +231,7 @@ func (r *fileRun) feed(ctx context.Context, s *sender) error {
 		l, err := parseLine(r.check.types, o)
 		if r.file.pipe {
 			l, err = r.check.line(ctx, o)
-			r.check.warnings.tell(r.Log, "warning: ")
+			r.check.warnings.printNew(r.Log, "warning: ")
 		}
 		if ask, ok := errors.AsType[*askError](err); ok {
 			return fmt.Errorf("%v could not be checked, and nothing from there on was sent: %w", o.position, adminclient.Readable(ask.error))
@@ -250,23 +250,23 @@ func (r *fileRun) feed(ctx context.Context, s *sender) error {
 	})
 }
 
-// cutShort adds to err where to resume a run that stopped early.
+// cutShort extends err with the line at which the interrupted run can resume.
 func (r *fileRun) cutShort(err error) error {
 	r.sum.GoOnFrom = cmp.Or(r.sum.failedFirst, r.sum.last, r.From, 1)
 	err = fmt.Errorf("%w: continue with --from %d, or send the whole file again; commands that were executed are replayed", err, r.sum.GoOnFrom)
 	return errors.Join(r.sum.err(), err, r.results.end(r.sum.GoOnFrom, err))
 }
 
-// shownMax bounds the lines that are named on the screen.
-const shownMax = 1000
+// maxShown limits the number of failed lines that are printed.
+const maxShown = 1000
 
-// show names a line that was not executed.
+// show prints a line that failed or whose outcome is unknown.
 func (r *fileRun) show(w *sending) {
 	r.shown++
 	switch {
-	case r.shown <= shownMax:
+	case r.shown <= maxShown:
 		fmt.Fprintln(r.Log, w)
-	case r.shown == shownMax+1:
+	case r.shown == maxShown+1:
 		fmt.Fprintln(r.Log, "and more lines that failed or whose outcome is unknown: --results FILE names them all")
 	}
 }

@@ -11,8 +11,9 @@ import (
 	"writ/internal/commandjson"
 )
 
-// Submit sends one command. It reports an outcome as replayed only if another call decided it, not
-// if an earlier attempt of this call did and its answer was lost. A zero issued means now.
+// Submit sends one command. It reports an outcome as replayed only if another call executed the command, not
+// if an earlier attempt of this call did and its answer was lost. If issued is zero, the current time is
+// used.
 func Submit(ctx context.Context, cl *client.Client, kind, id, key string, command *anypb.Any, issued time.Time) (*client.Outcome, error) {
 	began := time.Now()
 	if issued.IsZero() {
@@ -29,7 +30,8 @@ func Submit(ctx context.Context, cl *client.Client, kind, id, key string, comman
 	return out, err
 }
 
-// Warnings lists what is valid in a single command but probably unintended, such as invisible characters.
+// Warnings returns warnings about parts of a single command that are valid but probably unintended, such as
+// invisible characters.
 func Warnings(id, key string, fields *commandjson.Value) (warnings []string) {
 	for _, t := range textsOf(fields, "", []fieldText{{"--id", id}, {"--key", key}}) {
 		warnings = append(warnings, t.suspicious()...)

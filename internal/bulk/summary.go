@@ -27,18 +27,17 @@ type Summary struct {
 	Held       int64   `json:"held"`
 	Retries    int64   `json:"retries"`
 	Seconds    float64 `json:"seconds"`
-	// Checked are the commands of a file that was checked before anything was sent.
+	// Checked is the number of commands that were validated before anything was sent.
 	Checked int64 `json:"checked,omitempty"`
-	// Message says what to do, "" if all went well.
+	// Message tells the user what to do. It is empty if every command succeeded.
 	Message string `json:"message,omitempty"`
 	// GoOnFrom is the line at which to resume an interrupted run. All earlier lines are done.
 	GoOnFrom int `json:"go_on_from,omitempty"`
-	// SendAgainUntil is how long lines without "issued_at" are safe in another run.
+	// SendAgainUntil is the time until which lines without "issued_at" can safely be sent again.
 	SendAgainUntil time.Time `json:"send_again_until,omitzero"`
 
 	status int
-	// failedFirst is the first line that has to be sent again, last the last one that
-	// was reported.
+	// failedFirst is the first line that must be sent again, and last is the last line that was reported.
 	failedFirst, last int
 }
 
@@ -74,7 +73,7 @@ func (s *Summary) add(w *sending, keepGoing bool) {
 	s.Failed++
 }
 
-// exitcode.Result says what to do about commands that were not executed; nil if there are none.
+// err returns an error that says what to do about the commands that did not succeed, or nil if all did.
 func (s *Summary) err() error {
 	var texts []string
 	if s.Refused > 0 {

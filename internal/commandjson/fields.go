@@ -16,8 +16,8 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 )
 
-// The JSON of protobuf takes 12.00, "1.000" and 1.2e3 for whole numbers: 12, 1 and
-// 1200. Who types them may mean an amount with a decimal point, or a thousand.
+// protojson reads 12.00, "1.000" and 1.2e3 as the integers 12, 1 and 1200. These patterns are stricter,
+// because the author may have meant a decimal amount or a thousand.
 var (
 	wholeNumber = regexp.MustCompile(`^-?(0|[1-9][0-9]*)$`)
 	duration    = regexp.MustCompile(`^-?[0-9]+(\.[0-9]{1,9})?s$`)
@@ -37,7 +37,7 @@ func IgnoreUnknown(m Types) Types { return lenient{m} }
 
 type lenient struct{ Types }
 
-// Field finds a field by either of its names, nil if there is none.
+// Field returns the field with this proto name or JSON name, or nil.
 func Field(message protoreflect.MessageDescriptor, name string) protoreflect.FieldDescriptor {
 	if field := message.Fields().ByTextName(name); field != nil {
 		return field
@@ -58,8 +58,8 @@ func checkSpelling(v *Value, name string, message protoreflect.MessageDescriptor
 	return nil
 }
 
-// Command makes a command from its fields, of the type that is named or else of
-// the one in "@type".
+// Command creates a command from its fields. Its type is typeName, or the value of "@type" if typeName is
+// empty.
 func Command(m Types, typeName string, v *Value) (*anypb.Any, error) {
 	url := v.Get("@type")
 	_, ignoreUnknown := m.(lenient)
@@ -98,9 +98,8 @@ func Command(m Types, typeName string, v *Value) (*anypb.Any, error) {
 	return packed, nil
 }
 
-// checkFields refuses what does not fit the fields of a message, or could mean
-// something else than the protobuf library makes of it. The error names the field and
-// says what to write.
+// checkFields returns an error for values that do not fit a message's fields, or that protojson might read
+// differently than their author meant. The error names the field and says what to write.
 func checkFields(m Types, v *Value, message protoreflect.MessageDescriptor) error {
 	switch name := message.FullName(); {
 	case name == "google.protobuf.Timestamp":
@@ -108,7 +107,7 @@ func checkFields(m Types, v *Value, message protoreflect.MessageDescriptor) erro
 			return errors.New("write a time as 2026-01-05T10:00:00Z")
 		}
 		if _, err := time.Parse(time.RFC3339Nano, v.Text); err != nil {
-			return fmt.Errorf("%q is no time with its zone: write it as 2026-01-05T10:00:00Z or 2026-01-05T11:00:00+01:00", v.Text)
+			return fmt.Errorf("%q is not a time with its zone: write it as 2026-01-05T10:00:00Z or 2026-01-05T11:00:00+01:00", v.Text)
 		}
 		return nil
 	case name == "google.protobuf.Duration":
@@ -122,7 +121,7 @@ func checkFields(m Types, v *Value, message protoreflect.MessageDescriptor) erro
 	case name.Parent() == "google.protobuf" && message.Fields().Len() == 1 && strings.HasSuffix(string(name), "Value") && message.Fields().ByName("value") != nil:
 		return checkField(m, v, message.Fields().ByName("value")) // Int64Value and the like are written as their value
 	case name.Parent() == "google.protobuf":
-		return nil // has a form of its own
+		return nil // other well-known types have their own JSON form
 	case v.Sort != Object:
 		return fmt.Errorf("write an object with its fields: {%s}", fieldNames(message))
 	}
@@ -167,7 +166,7 @@ func fieldNames(message protoreflect.MessageDescriptor) string {
 func checkField(m Types, v *Value, field protoreflect.FieldDescriptor) error {
 	switch {
 	case v.Sort == Null:
-		return nil // it is not set
+		return nil // null leaves the field unset
 	case field.IsMap():
 		if v.Sort != Object {
 			return errors.New(`it has several values, each with a name: write {"name": …}`)
@@ -238,7 +237,7 @@ func checkValue(m Types, v *Value, field protoreflect.FieldDescriptor) error {
 	return errors.New(wrong)
 }
 
-// wholeNumberIn says what is wrong with a whole number, "" if nothing is.
+// wholeNumberIn describes what is wrong with an integer, or returns "" if it is valid.
 func wholeNumberIn(v *Value, kind protoreflect.Kind) string {
 	if (v.Sort != Number && v.Sort != Text) || !wholeNumber.MatchString(v.Text) {
 		return "it is a whole number: write digits alone, without a point, a comma or a unit"

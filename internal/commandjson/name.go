@@ -7,11 +7,11 @@ import (
 	"strings"
 )
 
-// ShortName is the name of a message without its package.
+// ShortName returns the name of a message without its package.
 func ShortName(full string) string { return full[strings.LastIndexByte(full, '.')+1:] }
 
-// FullName finds a message among those of a kind: by its full name, or by its short one,
-// in any case, if that is clear.
+// FullName returns the known message that a name refers to. The name is either a full name, or an unambiguous
+// short name in any letter case.
 func FullName(name string, known []string) (string, error) {
 	if slices.Contains(known, name) {
 		return name, nil

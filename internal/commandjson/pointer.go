@@ -7,7 +7,8 @@ import (
 	"strings"
 )
 
-// Pointer names a part of a value, as in RFC 6901: "/data/amount". The empty one is the whole.
+// Pointer is a JSON pointer as in RFC 6901, such as "/data/amount". The empty pointer refers to the whole
+// value.
 type Pointer string
 
 var pointerForm = regexp.MustCompile(`^(/([^/~]|~[01])+)*$`)
@@ -21,8 +22,9 @@ func (p *Pointer) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// At is the part that a pointer names, nil if there is none. Whatever is within a null is null.
-// With embedded, the pointer may lead into a text that holds an object: see [Value.Embedded].
+// At returns the part of v that a pointer refers to, or nil if there is none. A pointer that leads through a
+// null returns that null. If embedded is set, the pointer may lead into a string that contains an object; see
+// [Value.Embedded].
 func (v *Value) At(p Pointer, embedded bool) *Value {
 	for _, step := range strings.Split(string(p), "/")[1:] {
 		if v == nil || v.Sort == Null {

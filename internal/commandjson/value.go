@@ -17,20 +17,20 @@ import (
 	"writ/internal/util/userjson"
 )
 
-// Value is a JSON value as it was written: numbers keep their digits, and objects
-// the order of their names.
+// Value is a JSON value as it was written. Numbers keep their digits, and objects keep the order of their
+// names.
 type Value struct {
-	// Of an object or a list: names and members, and members alone.
+	// An object has Names and Members. A list has only Members.
 	Names   []string
 	Members []Value
 	// Raw is the JSON of the value.
 	Raw []byte
-	// Text is what a text says, or how a number is written.
+	// Text is the content of a string, or the digits of a number.
 	Text string
 	Sort Sort
 }
 
-// Sort is the type of a value.
+// Sort is the JSON type of a value.
 type Sort byte
 
 // The types of JSON.
@@ -43,7 +43,7 @@ const (
 	Object
 )
 
-// Get is the member of an object, nil if there is none.
+// Get returns the named member of an object, or nil.
 func (v *Value) Get(name string) *Value {
 	for i, n := range v.Names {
 		if n == name {
@@ -53,12 +53,12 @@ func (v *Value) Get(name string) *Value {
 	return nil
 }
 
-// Parse reads one object. encoding/json alone would take the last of two equal
-// names and repair text that is not UTF-8: then two keys could become one.
+// Parse parses one object. Unlike encoding/json, it refuses duplicate names and invalid UTF-8, because
+// repairing them could turn two different keys into one.
 func Parse(text []byte) (*Value, error) {
 	v, err := ParseAny(text)
 	if err == nil && v.Sort != Object {
-		err = errors.New("it is no JSON object: it must begin with { and end with }")
+		err = errors.New("it is not a JSON object: it must begin with { and end with }")
 	}
 	return v, err
 }
@@ -66,7 +66,7 @@ func Parse(text []byte) (*Value, error) {
 // ParseAny is Parse for a value of any type.
 func ParseAny(text []byte) (*Value, error) {
 	if !utf8.Valid(text) {
-		return nil, errors.New("it is not UTF-8, so that letters would get lost: save the file as UTF-8")
+		return nil, errors.New("it is not UTF-8, so characters would be lost: save the file as UTF-8")
 	}
 	var whole json.RawMessage
 	if err := json.Unmarshal(text, &whole); err != nil {
@@ -81,8 +81,8 @@ func ParseAny(text []byte) (*Value, error) {
 	return &v, err
 }
 
-// Embedded is the object whose JSON a text holds, as some serializers write a payload. Any
-// other value is returned as it is.
+// Embedded returns the object that a string contains as JSON, which is how some serializers write a payload.
+// It returns any other value unchanged.
 func (v *Value) Embedded() *Value {
 	if v.Sort == Text {
 		if inner, err := Parse([]byte(v.Text)); err == nil {
@@ -92,12 +92,13 @@ func (v *Value) Embedded() *Value {
 	return v
 }
 
-// Body is Parse for all of a request or a record, which may come from a file: with a byte
-// order mark, as UTF-8 or UTF-16.
+// Body is like Parse for the body of a request or a record. It also accepts a byte order mark and UTF-16,
+// because the body may come from a file.
 func Body(body []byte) (*Value, error) {
 	text, marked := bytes.CutPrefix(body, []byte("\ufeff"))
 	if !marked && !utf8.Valid(body) {
-		// The decoder fixes what is broken; Parse refuses that as it came.
+		// The decoder replaces invalid characters. If it did, keep the original bytes, so that Parse refuses
+		// them.
 		if decoded, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), body); err == nil && !bytes.ContainsRune(decoded, utf8.RuneError) {
 			text = decoded
 		}
@@ -108,23 +109,23 @@ func Body(body []byte) (*Value, error) {
 	return Parse(text)
 }
 
-// Cost is about how much memory it takes to parse a text, bytes. For many small values
-// that is a multiple of its size.
+// Cost estimates the memory, in bytes, that parsing a text needs. For a text with many small values, that is
+// a multiple of its size.
 func Cost(text []byte) int {
 	const value = 128
 	return 3*len(text) + value*(bytes.Count(text, []byte(","))+bytes.Count(text, []byte("["))+bytes.Count(text, []byte("{")))
 }
 
-// depthMax bounds the work for messages within messages: each Any is read again by
-// all that hold it.
-const depthMax = 100
+// maxDepth limits the nesting of values. It bounds the work for nested Any messages, which are parsed again
+// at every level.
+const maxDepth = 100
 
 var surrogate = regexp.MustCompile(`\\u[dD][89a-fA-F]`)
 
 // readJSON reads the next value of a text that is known to be JSON.
 func readJSON(text []byte, tokens *json.Decoder, depth int) (v Value, err error) {
-	if depth > depthMax {
-		return v, fmt.Errorf("it is nested too deeply: at most %d levels are read", depthMax)
+	if depth > maxDepth {
+		return v, fmt.Errorf("it is nested too deeply: at most %d levels are read", maxDepth)
 	}
 	from := tokens.InputOffset()
 	defer func() { v.Raw = bytes.TrimLeft(text[from:tokens.InputOffset()], ",: \t\r\n") }()
@@ -155,7 +156,7 @@ func readJSON(text []byte, tokens *json.Decoder, depth int) (v Value, err error)
 				return v, err
 			}
 			if seen[name.Text] {
-				return v, fmt.Errorf("%q stands there twice", name.Text)
+				return v, fmt.Errorf("%q appears twice", name.Text)
 			}
 			seen[name.Text] = true
 			v.Names = append(v.Names, name.Text)
@@ -170,7 +171,7 @@ func readJSON(text []byte, tokens *json.Decoder, depth int) (v Value, err error)
 	return v, err
 }
 
-// explainJSON says what to fix in a text that is not JSON.
+// explainJSON returns an error that says what to fix in a text that is not valid JSON.
 func explainJSON(text []byte, err error) error {
 	what, at := userjson.Explain(text, err)
 	if at < 0 {
@@ -179,7 +180,7 @@ func explainJSON(text []byte, err error) error {
 	return fmt.Errorf("%s, near %s", what, snippet(text, at))
 }
 
-// snippet is what stands around a place.
+// snippet returns the text around an offset.
 func snippet(text []byte, at int) string {
 	const around = 24
 	return userjson.OneLine(strings.ToValidUTF8(string(text[max(0, at-around):min(len(text), at+around)]), ""))

@@ -11,12 +11,12 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// Declarations are the parts of definitions that a binary supplies, as JSON objects by name. They
-// are never stored: each node lays the stored definition over its own binary's declaration.
+// Declarations are the parts of definitions that a binary supplies, as JSON objects by name. They are never
+// stored. Each node merges the stored definition into its own binary's declaration.
 type Declarations map[string]string
 
-// Declarer is a [Class] of which the binary may declare some. The methods of a Class get
-// definitions that are complete.
+// Declarer is a [Class] whose definitions the binary can partly declare. The methods of Class receive the
+// merged definitions.
 type Declarer interface {
 	Declarations() Declarations
 }
@@ -28,32 +28,32 @@ func declarationsOf(class Class) Declarations {
 	return nil
 }
 
-// Applies reports whether a definition has a declaration that is in effect. Before
-// [format.Declarations], nodes that know no declarations must find each definition complete.
+// Applies reports whether a definition has a declaration that is in effect. None is before
+// [format.Declarations], because older nodes ignore declarations and need complete definitions.
 func (d Declarations) Applies(s *nodev1.MetaState, name string) bool {
 	return d[name] != "" && s.GetActiveFormat() >= format.Declarations
 }
 
-// Complete is the definition that is in effect if an operator has written text. An empty text,
-// which stands for no definition, stays empty.
+// Complete merges an operator's definition into the declaration, and returns the definition that is in
+// effect. An empty text means that there is no definition, and stays empty.
 func (d Declarations) Complete(s *nodev1.MetaState, name, text string) string {
 	complete, _ := d.complete(s, name, text)
 	return complete
 }
 
-// complete also names the declared settings that text changes.
+// complete is like Complete, and also returns the declared settings that text overrides.
 func (d Declarations) complete(s *nodev1.MetaState, name, text string) (complete string, overridden []string) {
 	var declared, given map[string]any
 	if !d.Applies(s, name) || decode([]byte(d[name]), &declared) != nil || decode([]byte(text), &given) != nil {
 		return text, nil
 	}
 	overridden = overlay(declared, given, "")
-	complete, _ = encode(declared) // it was decoded from JSON
+	complete, _ = encode(declared) // cannot fail: it was decoded from JSON
 	return complete, overridden
 }
 
-// overlay merges two levels: the settings of a connector, or the routes of a source, are taken one
-// by one, and each of those as a whole. A null removes what is declared.
+// overlay merges given into declared, two levels deep. Each setting of a connector and each route of a source
+// is thus replaced as a whole. A null removes the declared value.
 func overlay(declared, given map[string]any, parent string) (overridden []string) {
 	for _, name := range slices.Sorted(maps.Keys(given)) {
 		old, isDeclared := declared[name]
@@ -73,7 +73,7 @@ func overlay(declared, given map[string]any, parent string) (overridden []string
 	return overridden
 }
 
-// Missing are the declared names that are not defined, in order. There are none while the state is unknown.
+// Missing returns the sorted names that are declared but not defined. It returns none if s is nil.
 func (d Declarations) Missing(s *nodev1.MetaState, class nodev1.Definition_Class) []string {
 	if s == nil {
 		return nil
@@ -81,8 +81,8 @@ func (d Declarations) Missing(s *nodev1.MetaState, class nodev1.Definition_Class
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(d)), func(name string) bool { return (*stored(s, class))[name] != nil })
 }
 
-// Describe is [Class.Describe] for what an operator has written, or for nothing if the name is
-// only declared. It puts an error among the problems.
+// Describe calls [Class.Describe] for a stored definition, or describes it as missing if it is only declared.
+// It reports an error as one of the problems.
 func Describe(s *nodev1.MetaState, class Class, of nodev1.Definition_Class, name string) *nodev1.DefinitionInfo {
 	declared, definition := declarationsOf(class), (*stored(s, of))[name]
 	if definition == nil {
@@ -121,11 +121,11 @@ func describeMissing(s *nodev1.MetaState, class Class, of nodev1.Definition_Clas
 	return &nodev1.DefinitionInfo{Name: name, Missing: true, Problems: []string{problem}}
 }
 
-// Changed names the settings in which two definitions differ, on the two levels of overlay.
+// Changed returns the names of the settings in which two definitions differ, two levels deep.
 func Changed(old, next string) (names []string) {
 	flatten := func(text string) map[string]any {
 		var top map[string]any
-		_ = decode([]byte(text), &top) // an invalid one has no settings
+		_ = decode([]byte(text), &top) // an invalid definition has no settings
 		flat := map[string]any{}
 		for name, value := range top {
 			below, ok := value.(map[string]any)

@@ -18,19 +18,19 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// Class understands the definitions of sinks, or those of sources.
+// Class interprets the definitions of either sinks or sources.
 type Class interface {
-	// Describe gives type, target, promise and secrets of a definition, or says what to
-	// fix in it. It does no I/O.
+	// Describe returns a definition's type, target, promise and secrets, or an error that says what to fix.
+	// It does no I/O.
 	Describe(name, text string, s *nodev1.MetaState) (*nodev1.DefinitionInfo, error)
-	// Check reaches the system outside from this node, without any effect there.
+	// Check contacts the external system from this node, without any effect on that system.
 	Check(ctx context.Context, name string) error
-	// Consequences are what an operator must know before a definition is replaced, or
+	// Consequences returns the warnings that an operator must confirm before a definition is replaced, or
 	// removed if next is empty.
 	Consequences(name, old, next string) []string
 }
 
-// Monitor is a [Class] that knows how its definitions are doing at run time.
+// Monitor is a [Class] that reports the health of its definitions at run time.
 type Monitor interface {
 	// Health adds problems and warnings to info. It does not wait long for the outside system.
 	Health(ctx context.Context, info *nodev1.DefinitionInfo)
@@ -49,18 +49,18 @@ func createdFormat(s *nodev1.MetaState, existing *nodev1.Definition) uint32 {
 	return s.GetActiveFormat()
 }
 
-// Every change of the meta group writes its whole state, definitions included.
+// These limits keep the meta group's state small, because it contains all definitions.
 const (
-	countMax = 100
-	textMax  = 16 << 10
+	maxDefinitions = 100
+	maxText        = 16 << 10
 )
 
 const checkTimeout = 10 * time.Second
 
-// validName is a name that also serves as a kind, a file's name and a part of a URL.
+// validName matches names that are also valid as a kind, a file name and a segment of a URL.
 var validName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$`)
 
-// Noun is "sink" or "source".
+// Noun returns "sink" or "source".
 func Noun(class nodev1.Definition_Class) string { return strings.ToLower(class.String()) }
 
 // Parse splits a file into its definitions, by name.
@@ -85,23 +85,23 @@ func decode(file []byte, into any) error {
 		return err
 	}
 	if name := userjson.Twice(text); name != "" {
-		return fmt.Errorf("%.64q stands twice in one object: keep one", name)
+		return fmt.Errorf("%.64q appears twice in one object: keep one", name)
 	}
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.UseNumber()
 	return d.Decode(into)
 }
 
-// canonical sorts the names and drops the spaces, so that a file that was only laid out
-// again changes nothing.
+// canonical sorts the names and removes white space, so that reformatting a file does not change its
+// definitions.
 func canonical(text string) (string, error) {
 	var value any
 	if err := decode([]byte(text), &value); err != nil {
 		return "", err
 	}
 	text, err := encode(value)
-	if size := len(text) + 1; size > textMax { // with its line end
-		return "", fmt.Errorf("it has %d bytes, and the most is %d", size, textMax)
+	if size := len(text) + 1; size > maxText { // the limit counts a final newline
+		return "", fmt.Errorf("it has %d bytes, and the limit is %d", size, maxText)
 	}
 	return text, err
 }
@@ -129,7 +129,7 @@ func errUndefined(s *nodev1.MetaState, class nodev1.Definition_Class, name strin
 	return fmt.Errorf("%s %.64q is not defined; defined: %s", Noun(class), name, strings.Join(names, ", "))
 }
 
-// Change carries out a request on s. It leaves s as it is unless the answer says done.
+// Change applies a request to s. It modifies s only if the response has Done set.
 func Change(s *nodev1.MetaState, class Class, req *nodev1.ChangeDefinitionsRequest) (*nodev1.ChangeDefinitionsResponse, error) {
 	noun := Noun(req.GetClass())
 	if s.GetActiveFormat() < format.Edge {
@@ -180,8 +180,8 @@ func Change(s *nodev1.MetaState, class Class, req *nodev1.ChangeDefinitionsReque
 	for _, name := range req.GetRemove() {
 		put(name, "removed", "", false)
 	}
-	if len(next) > countMax {
-		errs = append(errs, fmt.Errorf("there would be %d %ss, and the most is %d", len(next), noun, countMax))
+	if len(next) > maxDefinitions {
+		errs = append(errs, fmt.Errorf("there would be %d %ss, and the limit is %d", len(next), noun, maxDefinitions))
 	}
 	if err := errors.Join(errs...); err != nil {
 		return nil, err
@@ -208,8 +208,8 @@ func accept(s *nodev1.MetaState, class Class, name, text string) (string, error)
 	return text, err
 }
 
-// List describes definitions, in the order of their names, with what keeps them from
-// working on this node. It includes those that are declared and missing.
+// List describes the definitions, sorted by name, with the problems that they have on this node. It includes
+// those that are declared but not defined.
 func List(ctx context.Context, s *nodev1.MetaState, class Class, secrets func(string) (string, error), req *nodev1.ListDefinitionsRequest) ([]*nodev1.DefinitionInfo, error) {
 	names := slices.AppendSeq(declarationsOf(class).Missing(s, req.GetClass()), maps.Keys(*stored(s, req.GetClass())))
 	slices.Sort(names)
@@ -239,9 +239,9 @@ func List(ctx context.Context, s *nodev1.MetaState, class Class, secrets func(st
 	return list, nil
 }
 
-// examine adds what is known of a valid definition at run time, and what a check finds.
+// examine adds a valid definition's health to info. If check is set, it also contacts the external system.
 func examine(ctx context.Context, class Class, info *nodev1.DefinitionInfo, check bool) {
-	if check { // first, since it may show that a known problem is over
+	if check { // check first, because the result may clear a known problem
 		if err := class.Check(ctx, info.GetName()); err != nil {
 			info.Problems = append(info.Problems, strings.ToValidUTF8(err.Error(), "?"))
 		}

@@ -1,3 +1,3 @@
-// Package definitions holds what sinks and sources share: the file format in which an operator defines
-// them, their storage in the meta group, and their secrets.
+// Package definitions implements the parts that sinks and sources share: the file format in which an operator
+// defines them, their storage in the meta group, and their secrets.
 package definitions

@@ -17,12 +17,12 @@ import (
 const (
 	// secretFresh is how long a secret is used before its file is read again.
 	secretFresh = time.Second
-	secretMax   = 64 << 10
+	maxSecret   = 64 << 10
 )
 
-// Secrets returns a function that reads a secret from the file of its name in dir. The
-// function is safe for concurrent use. Its errors hold nothing of a file's content; for
-// a secret that is not there, the error is [fs.ErrNotExist].
+// Secrets returns a function that reads a secret from the file with that name in dir. The function is safe
+// for concurrent use, and its errors never quote a file's content. The error for a missing secret wraps
+// [fs.ErrNotExist].
 func Secrets(dir string) func(name string) (string, error) {
 	type reading struct {
 		value string
@@ -56,14 +56,14 @@ func readSecret(dir, name string) (string, error) {
 	switch info, err := os.Stat(path); {
 	case errors.Is(err, fs.ErrNotExist):
 		return "", fmt.Errorf("%w: write it to %s", fs.ErrNotExist, path)
-	case err == nil && (!info.Mode().IsRegular() || info.Size() > secretMax):
-		return "", fmt.Errorf("%s must be a file of at most %d bytes", path, secretMax)
+	case err == nil && (!info.Mode().IsRegular() || info.Size() > maxSecret):
+		return "", fmt.Errorf("%s must be a file of at most %d bytes", path, maxSecret)
 	}
 	file, err := os.ReadFile(path)
 	if err != nil {
 		return "", err
 	}
-	// Editors and shells add a line end, and on Windows a byte order mark.
+	// Remove the trailing newline and the byte order mark that editors and shells add.
 	text, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), file)
 	value := strings.TrimRight(string(text), "\r\n")
 	if err != nil || value == "" {

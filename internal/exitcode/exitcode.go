@@ -43,7 +43,7 @@ type StatusError struct {
 func (e *StatusError) Error() string { return e.Err.Error() }
 func (e *StatusError) Unwrap() error { return e.Err }
 
-// Of is the status with which the process exits after err.
+// Of returns the status with which the process exits after err.
 func Of(err error) int {
 	if err == nil {
 		return 0
@@ -99,7 +99,7 @@ func ResultOf(err error) Result {
 		switch {
 		case e.Unknown || e.Reason == client.ReasonExpired:
 			v.Executed, v.Status = "unknown", Unknown
-		case e.Err == nil && e.Reason != "": // a node's final answer
+		case e.Err == nil && e.Reason != "": // a node has refused the command, and a retry would not help
 			v.Status = Refused
 		default:
 			v.Status = NotExecuted

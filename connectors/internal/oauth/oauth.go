@@ -19,8 +19,8 @@ import (
 	"writ/connectors"
 )
 
-// Client is the setting "oauth" and the token that it has obtained. A nil Client stands for
-// a setting that was left out.
+// Client holds the setting "oauth" and caches the token that it has obtained. A nil Client means that the
+// setting was left out.
 type Client struct {
 	TokenURL     string            `json:"token_url" need:"the address of the token endpoint"`
 	ClientID     connectors.Text   `json:"client_id" need:"the id of the client"`
@@ -83,7 +83,7 @@ func (c *Client) UnmarshalJSON(object []byte) error {
 	return nil
 }
 
-// Secrets are those that the client needs.
+// Secrets returns the secrets that the client needs.
 func (c *Client) Secrets() []connectors.Secret {
 	if c == nil {
 		return nil
@@ -131,7 +131,7 @@ func (c *Client) request(ctx context.Context, id, secret string, secrets connect
 	}
 	// A receiver with a private CA often uses a public identity provider, so trust both.
 	if system, err := x509.SystemCertPool(); err == nil && config.RootCAs != nil {
-		ca, _ := certificates.CA.Read(secrets) // TLSConfig has read it
+		ca, _ := certificates.CA.Read(secrets) // TLSConfig has already read it without an error
 		system.AppendCertsFromPEM([]byte(ca))
 		config.RootCAs = system
 	}

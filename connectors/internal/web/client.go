@@ -1,4 +1,4 @@
-// Package web is the HTTP client and the settings that the HTTP-based connectors share.
+// Package web provides the HTTP client and the settings that the HTTP-based connectors share.
 package web
 
 import (
@@ -22,8 +22,8 @@ import (
 	"writ/internal/platform/socket"
 )
 
-// Client makes single attempts. It follows no redirect, which would take the body and the
-// credentials to a place that no operator has named.
+// Client sends each request once, without retries. It follows no redirects, because they would send the body
+// and the credentials to a URL that no operator has configured.
 type Client struct {
 	reuse        bool
 	certificates connectors.Certificates
@@ -34,7 +34,7 @@ type Client struct {
 	transport *http.Transport
 }
 
-// NewClient makes a client. Without reuse, every request has a connection of its own.
+// NewClient returns a client. Unless reuse is set, every request gets a new connection.
 func NewClient(reuse bool, certificates connectors.Certificates, secrets connectors.Secrets) *Client {
 	return &Client{reuse: reuse, certificates: certificates, secrets: secrets}
 }
@@ -83,20 +83,20 @@ func (c *Client) Close() {
 	}
 }
 
-// Request is a request, and the values of the secrets in it.
+// Request is an HTTP request, with the secret values that it contains.
 type Request struct {
 	*http.Request
 	Secrets []string
-	oauth   *oauth.Client // where its token is from, or nil
+	oauth   *oauth.Client // the source of its token, or nil
 }
 
-// Reply is a response without the secrets of its request.
+// Reply is a response from which the request's secrets have been removed.
 type Reply struct {
 	connectors.Answer
 	Broken bool // the body broke off
 }
 
-// Do sends a request. If there is no reply, the result says whether it may have arrived.
+// Do sends a request. If there is no reply, the result says whether the request may have arrived.
 func (c *Client) Do(r Request) (*Reply, connectors.Result) {
 	transport, err := c.current()
 	if err != nil {
@@ -120,7 +120,7 @@ func (c *Client) Do(r Request) (*Reply, connectors.Result) {
 		r.oauth.Rejected(strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer "))
 	}
 
-	// Read past the cut, so that a secret that lies across it is recognised.
+	// Read beyond the size limit, so that a secret that spans the limit is still removed.
 	raw, err := io.ReadAll(io.LimitReader(response.Body, connectors.AnswerMax+16<<10))
 	body := connectors.Redact(string(raw), r.Secrets...)
 	reply := &Reply{Broken: err != nil, Answer: connectors.Answer{
@@ -151,7 +151,7 @@ func certificateRejected(err error) bool {
 // OK reports whether the status is one of success.
 func (r *Reply) OK() bool { return r.Status/100 == 2 }
 
-// Failure is the result of a reply that is no success.
+// Failure returns the result for an unsuccessful reply.
 func (r *Reply) Failure(outcome connectors.Outcome) connectors.Result {
 	detail := strings.Join(strings.Fields(string(r.Body[:min(len(r.Body), 300)])), " ")
 	if r.Status/100 == 3 {
@@ -164,15 +164,15 @@ func (r *Reply) Failure(outcome connectors.Outcome) connectors.Result {
 	return result
 }
 
-// retryAfterMax keeps one wrong header from stopping a sink for days.
-const retryAfterMax = time.Hour
+// maxRetryAfter keeps one wrong header from stopping a sink for days.
+const maxRetryAfter = time.Hour
 
 func retryAfter(header string) time.Duration {
 	if seconds, err := strconv.ParseFloat(header, 64); err == nil && seconds > 0 {
-		return time.Duration(min(seconds, retryAfterMax.Seconds()) * float64(time.Second))
+		return time.Duration(min(seconds, maxRetryAfter.Seconds()) * float64(time.Second))
 	}
 	if at, err := http.ParseTime(header); err == nil {
-		return min(max(time.Until(at), 0), retryAfterMax)
+		return min(max(time.Until(at), 0), maxRetryAfter)
 	}
 	return 0
 }

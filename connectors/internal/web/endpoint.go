@@ -20,7 +20,7 @@ import (
 	"writ/connectors/internal/oauth"
 )
 
-// Endpoint is the settings that say where requests go, and with which credentials.
+// Endpoint holds the settings that say where requests go, and with which credentials.
 type Endpoint struct {
 	URL     connectors.Text            `json:"url" need:"the receiver's address, such as https://example.com/events"`
 	Bearer  connectors.Secret          `json:"bearer"`
@@ -32,7 +32,7 @@ type Endpoint struct {
 	own []string // the headers that the connector sets
 }
 
-// ParseURL reads the address of a receiver. Its errors do not quote it.
+// ParseURL parses a receiver's URL. Its errors do not quote the URL, which may be a secret.
 func ParseURL(text string) (*url.URL, error) {
 	u, err := url.Parse(text)
 	switch {
@@ -93,7 +93,8 @@ func (p *Endpoint) checkHeader(name, value string) error {
 	return nil
 }
 
-// Promise is the part of a promise that follows from the endpoint and from more secrets.
+// Promise returns the part of a connector's promise that follows from the endpoint and from the additional
+// secrets.
 func (p *Endpoint) Promise(secrets ...connectors.Secret) connectors.Promise {
 	for _, value := range p.Headers {
 		secrets = append(secrets, value.Secret)
@@ -107,7 +108,7 @@ func (p *Endpoint) Promise(secrets ...connectors.Secret) connectors.Promise {
 	}
 }
 
-// Request is a POST of a body to the endpoint. It fails without a secret or a token.
+// Request returns a POST request to the endpoint. It fails if a secret or an OAuth token is unavailable.
 func (p *Endpoint) Request(ctx context.Context, secrets connectors.Secrets, body []byte) (r Request, err error) {
 	address, err := p.URL.Read(secrets)
 	if err != nil {
@@ -124,7 +125,7 @@ func (p *Endpoint) Request(ctx context.Context, secrets connectors.Secrets, body
 			parts = append(parts, values...)
 		}
 		for _, part := range parts {
-			if len(part) >= tokenMin {
+			if len(part) >= minToken {
 				r.Secrets = append(r.Secrets, part)
 			}
 		}
@@ -149,9 +150,9 @@ func (p *Endpoint) Request(ctx context.Context, secrets connectors.Secrets, body
 	return r, err
 }
 
-// tokenMin is the length from which a part of a secret is hidden by itself. To hide a path
-// such as "/v1" would spoil answers and protect nothing.
-const tokenMin = 12
+// minToken is the minimum length at which a part of a secret is redacted on its own. Redacting a short path
+// such as "/v1" would corrupt answers and protect nothing.
+const minToken = 12
 
 func (r *Request) set(secrets connectors.Secrets, name, prefix string, text connectors.Text) error {
 	value, err := text.Read(secrets)
@@ -163,7 +164,7 @@ func (r *Request) set(secrets connectors.Secrets, name, prefix string, text conn
 			return fmt.Errorf("the secret %s must be one line of text", text.Secret)
 		}
 		r.Secrets = append(r.Secrets, value)
-		if _, token, _ := strings.Cut(value, " "); len(token) >= tokenMin { // "Basic …"
+		if _, token, _ := strings.Cut(value, " "); len(token) >= minToken { // "Basic …"
 			r.Secrets = append(r.Secrets, token)
 		}
 	}
@@ -171,8 +172,8 @@ func (r *Request) set(secrets connectors.Secrets, name, prefix string, text conn
 	return nil
 }
 
-// Apply adds the event's method, path and headers to a request. An emitter may build them
-// from its users' text, so they can neither leave the endpoint nor replace what it sets.
+// Apply adds the event's method, path and headers to a request. An emitter may build these from user input,
+// so Apply refuses any that would leave the endpoint's URL or override its headers and parameters.
 func (p *Endpoint) Apply(r Request, e *connectors.Event) error {
 	r.Method = strings.ToUpper(cmp.Or(e.Method, r.Method))
 	if err := connectors.OneOf("method", r.Method, "POST", "PUT", "PATCH", "DELETE", "GET"); err != nil {
@@ -196,7 +197,7 @@ func (p *Endpoint) Apply(r Request, e *connectors.Event) error {
 func extend(u *url.URL, reference string) error {
 	path, query, _ := strings.Cut(reference, "?")
 	plain, err := url.PathUnescape(path)
-	// Some servers take "\" for "/", and drop what follows a ";".
+	// Some servers treat a backslash as "/", and ignore the rest of a segment after ";".
 	segments := strings.FieldsFunc(plain, func(r rune) bool { return strings.ContainsRune(`/\;`, r) })
 	if err != nil || strings.Contains(path, "//") || slices.Contains(segments, "..") || slices.Contains(segments, ".") {
 		return fmt.Errorf(`the path %q must stay below the sink's "url": no host, "//", "." or "..", and "%%" written as %%25`, reference)
@@ -204,7 +205,7 @@ func extend(u *url.URL, reference string) error {
 	const legal = "%.~!$&'()*+,;=:@/?"
 	if path != "" {
 		u.RawPath = strings.TrimSuffix(u.EscapedPath(), "/") + "/" + connectors.Escape(strings.TrimPrefix(path, "/"), legal)
-		u.Path, _ = url.PathUnescape(u.RawPath) // both parts have been unescaped before
+		u.Path, _ = url.PathUnescape(u.RawPath) // cannot fail: both parts were unescaped successfully before
 	}
 	fixed := u.Query()
 	added, _ := url.ParseQuery(strings.ReplaceAll(query, ";", "&"))
@@ -217,8 +218,8 @@ func extend(u *url.URL, reference string) error {
 	return nil
 }
 
-// Check reads the secrets, gets a token and sends OPTIONS * to the host. Any answer will do.
-// The path is left out, because some receivers act on whatever reaches it.
+// Check reads the secrets, gets a token, and sends OPTIONS * to the host. Any response counts as success. The
+// request omits the path, because some receivers act on every request to it.
 func (p *Endpoint) Check(ctx context.Context, secrets connectors.Secrets, client *Client) error {
 	r, err := p.Request(ctx, secrets, nil)
 	if err != nil {
