@@ -152,7 +152,7 @@ func TestFaultyLines(t *testing.T) {
 		"a workbook":                   {"PK\x03\x04 and so on", 0, "workbook"},
 		"large":                        {"\n\n" + with("EUR", strings.Repeat("x", maxObject)) + "\n" + good, 3, "at most 8 MiB"},
 		"no time":                      {with(`"key"`, `"issued_at":null,"key"`), 1, `"issued_at" must be a time`},
-		"zero time":                    {with(`"key"`, `"issued_at":"0001-01-01T00:00:00Z","key"`), 1, `"issued_at": 0001-01-01T00:00:00Z is`},
+		"zero time":                    {with(`"key"`, `"issued_at":"0001-01-01T00:00:00Z","key"`), 1, `"issued_at": 0001-01-01T00:00:00Z cannot be`},
 		"time without zone":            {with(`"key"`, `"issued_at":"2026-01-05 10:00","key"`), 1, "write it as 2026-01-05T10:00:00Z"},
 	} {
 		_, faults := linesIn(t, tt.text)
