@@ -12,23 +12,23 @@ import (
 // machine is the state machine of a group: a shard's store (shardstate.go), or the meta
 // state (metastate.go).
 type machine interface {
-	// apply takes a committed entry of any kind. An error fails the replica.
+	// apply applies a committed entry of any kind. An error fails the replica.
 	apply(e consensus.Entry) (results []error, err error)
-	// persist makes what is applied durable, and floor is the index up to which it is.
+	// persist makes the applied entries durable, and floor returns the highest durable index.
 	persist() error
 	floor() uint64
-	// snapshot gives the state, as of floor or later, for sending.
+	// snapshot returns the state for sending to a follower. Its index is at least floor.
 	snapshot() (transport.SnapshotHeader, io.ReadCloser, error)
-	// size is about the number of bytes of a snapshot.
+	// size returns the approximate size of a snapshot in bytes.
 	size() int64
-	// verify checks a received file, and install durably takes over its content.
+	// verify checks a received file, and install durably replaces the state with its content.
 	verify(path string, announced transport.SnapshotHeader) error
 	install(path string, s consensus.Snapshot) error
 	// fail takes the replica out of its group. It does not block.
 	fail(err error)
 }
 
-// applyTask is entries to apply, and behind them perhaps a snapshot to install.
+// applyTask holds entries to apply, and optionally a snapshot to install after them.
 type applyTask struct {
 	entries []consensus.Committed
 	install *received
@@ -75,9 +75,9 @@ func (g *group) applyAll(entries []consensus.Committed) error {
 	return nil
 }
 
-// swapIn installs a snapshot; the core allows no other write meanwhile. After a
-// crash following the first step, the replica is unchanged. After a crash
-// following the second, the marker tells the next start to perform the third.
+// swapIn installs a snapshot in three steps: it records a marker in the log, replaces the state, and empties
+// the log. The core allows no other write meanwhile. A crash after the first step leaves the replica
+// unchanged. After a crash following the second, the marker makes the next start perform the third.
 func (g *group) swapIn(r *received) error {
 	g.supersede(r.Term)
 	g.log.Installing(r.Index, g.machine.floor())

@@ -12,15 +12,15 @@ import (
 // ErrNotInLog says that an entry was trimmed, or never applied here.
 var ErrNotInLog = errors.New("the log does not have this entry")
 
-// Copy gives a checked copy of the shard file, with the index that it stands for. The
-// replica must have a store.
+// Copy returns a verified copy of the shard file and the index of its last entry. The replica must have a
+// store.
 func (r *Replica) Copy() (file io.ReadCloser, index uint64, size int64, err error) {
 	header, file, err := r.copies.open()
 	return file, header.Index, header.Size, err
 }
 
-// Entries gives applied entries from first on: up to last, or about so many bytes. The
-// replica must have a store.
+// Entries returns applied entries from first to last, and stops early after about the given size. The replica
+// must have a store.
 func (r *Replica) Entries(first, last uint64, bytes int) ([]consensus.Entry, error) {
 	last = min(last, r.Store().Meta().GetIndex())
 	if first > last {
@@ -33,15 +33,15 @@ func (r *Replica) Entries(first, last uint64, bytes int) ([]consensus.Entry, err
 	return entries, err
 }
 
-// KeepLog keeps the entries from first on for a time, in place of what the holder has asked
-// for before; 0 keeps none.
+// KeepLog retains the entries from first on for a time. It replaces the holder's previous request, and a
+// first of 0 releases it.
 func (r *Replica) KeepLog(holder string, first uint64, life time.Duration) {
 	if state, _ := r.currentState(); state == Serving {
 		r.log.Keep(holder, first, life)
 	}
 }
 
-// RenewLog extends what KeepLog has asked for, here or in the shard's parent.
+// RenewLog extends a holder's request, including one that was inherited from the shard's parent.
 func (r *Replica) RenewLog(holder string, life time.Duration) {
 	if state, _ := r.currentState(); state == Serving {
 		r.log.Renew(holder, life)

@@ -16,13 +16,12 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// Bounds of group commit.
+// These constants limit group commit.
 const (
 	batchRecords = 1024
 	batchBytes   = 1 << 20
-	// batchesInFlight is the number of entries proposed but not answered; what
-	// arrives meanwhile goes together into the next one. More, smaller entries
-	// are much slower.
+	// batchesInFlight is the number of entries that may be proposed and not answered yet. Records that arrive
+	// meanwhile are combined into the next entry, which is much faster than many small entries.
 	batchesInFlight = 2
 	// answerGrace is how long the batcher waits for the results of in-flight
 	// entries after leadership is lost, before it reports them as unknown. They
@@ -30,18 +29,18 @@ const (
 	answerGrace = 100 * time.Millisecond
 )
 
-// item is one Propose or Barrier. Without bytes it is a barrier.
+// item is one call of Propose or Barrier. It is a barrier if it has no record.
 type item struct {
 	record  []byte
-	refused error // decided before it was queued
+	refused error // set if the record could not be encoded
 	done    func(error)
 }
 
-// batch is the items of one log entry, or of one read if all of them are barriers.
+// batch holds the items of one log entry, or of one read if all of them are barriers.
 type batch struct {
 	items   []item
-	bytes   int      // of the records; 0: there are none
-	request *request // nil exactly if err was set before it could be made
+	bytes   int      // the total size of the records; 0 if there are only barriers
+	request *request // nil if the batch failed before it was submitted
 	err     error
 	round   *round
 }
@@ -55,18 +54,18 @@ type batcher struct {
 	rounds     *rounds
 	submit     func(term uint64, entry []byte) *request
 
-	wake     chan struct{} // the queue is not empty
+	wake     chan struct{} // signalled when the queue is not empty
 	slots    chan struct{} // one value for each entry in flight
 	proposed chan *batch
-	drained  chan struct{} // closed when everything queued before the end is answered
+	drained  chan struct{} // closed when everything queued before the loss of leadership is answered
 
 	mu       sync.Mutex
 	queue    []item
 	records  int // queued and in flight
 	bytes    int
-	closed   bool          // settle has ended: add answers through a goroutine of its own
+	closed   bool          // settle has ended, so add must start a goroutine to refuse new items
 	draining chan struct{} // closed when that goroutine ends; nil if there is none
-	overdue  time.Time     // when a patient record will call for an entry; zero: none waits
+	overdue  time.Time     // when the earliest delayed record needs an entry; zero if none is waiting
 }
 
 func newBatcher(l *Leadership, shared *rounds, submit func(term uint64, entry []byte) *request) *batcher {
@@ -82,8 +81,8 @@ func newBatcher(l *Leadership, shared *rounds, submit func(term uint64, entry []
 	return b
 }
 
-// add queues a record, or a barrier if it is nil. With a delay, the record
-// triggers a new entry only if none has been written by then.
+// add queues a record, or a barrier if rec is nil. With a timeout, the record waits that long for other
+// records before it causes an entry of its own.
 func (b *batcher) add(rec *recordv1.Record, done func(error), timeout time.Duration) {
 	it := item{done: done}
 	if rec != nil {
@@ -147,7 +146,7 @@ func (b *batcher) close() {
 	}
 }
 
-// propose runs until leadership is lost.
+// propose turns queued items into entries, until leadership is lost.
 func (b *batcher) propose() {
 	defer close(b.proposed)
 	for {
@@ -212,7 +211,7 @@ func (b *batcher) take() *batch {
 	return next
 }
 
-// encode makes the Entry of a batch.
+// encode builds the log entry for a batch.
 func (b *batcher) encode(next *batch) []byte {
 	active := b.leadership.format()
 	out := entryHeader(make([]byte, 0, next.bytes+8*len(next.items)+64), active, b.leadership.LogTime())
@@ -233,12 +232,12 @@ func (b *batcher) encode(next *batch) []byte {
 // append adds one of the leader's own records to an entry.
 func (b *batcher) append(out []byte, rec *recordv1.Record) []byte {
 	rec.Epoch, rec.Term = b.leadership.epoch, b.leadership.term
-	encoded, _ := proto.Marshal(rec) // it has no text that could be invalid
+	encoded, _ := proto.Marshal(rec) // the record has no string that could be invalid UTF-8
 	out = protowire.AppendTag(out, 3, protowire.BytesType)
 	return protowire.AppendBytes(out, encoded)
 }
 
-// settle answers batch after batch, then what is left in the queue.
+// settle answers the batches in order. After leadership is lost, it refuses the items that are still queued.
 func (b *batcher) settle() {
 	for next := range b.proposed {
 		results := b.wait(next)
@@ -254,15 +253,14 @@ func (b *batcher) settle() {
 	close(b.drained)
 }
 
-// drain answers what was queued after the end.
+// drain refuses the items that were queued after settle ended.
 func (b *batcher) drain(done chan struct{}) {
 	defer close(done)
 	for b.deliverQueued() {
 	}
 }
 
-// deliverQueued refuses what is queued. It is false, with closed set, once there
-// is nothing.
+// deliverQueued refuses all queued items. If there were none, it sets closed and returns false.
 func (b *batcher) deliverQueued() bool {
 	b.mu.Lock()
 	left := &batch{items: b.queue}
@@ -325,7 +323,7 @@ func (b *batcher) deliver(next *batch, results []error) {
 			err = b.result(results, at)
 			at++
 		case err == nil:
-			// Raft still confirms the leader of a sealed shard, but a child may be ahead of it.
+			// Raft still confirms the leader of a sealed shard, but a child may already have newer data.
 			err = b.leadership.checkSeal()
 		}
 		it.done(err)
@@ -351,7 +349,7 @@ func (b *batcher) ended() error {
 	return entity.Errorf(entity.NotExecuted, "leadership of shard %d was lost: %v", b.leadership.shard, context.Cause(b.leadership.ctx))
 }
 
-// entryHeader begins an Entry: format and log time.
+// entryHeader appends the first fields of an Entry: its format and its log time.
 func entryHeader(out []byte, active uint32, logTime int64) []byte {
 	out = protowire.AppendTag(out, 1, protowire.VarintType)
 	out = protowire.AppendVarint(out, uint64(active))
@@ -359,7 +357,7 @@ func entryHeader(out []byte, active uint32, logTime int64) []byte {
 	return protowire.AppendVarint(out, uint64(logTime))
 }
 
-// encodeEntry makes an entry of one record.
+// encodeEntry builds an entry that holds one record.
 func encodeEntry(active uint32, logTime int64, rec *recordv1.Record) ([]byte, error) {
 	return proto.Marshal(&recordv1.Entry{Format: active, LogTime: logTime, Records: []*recordv1.Record{rec}})
 }

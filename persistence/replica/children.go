@@ -21,25 +21,26 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// The parent's leader asks for votes in a child every campaignInterval, because a node drops the
-// requests that arrive before its own birth. After campaignLimit the usual election timer takes over.
+// The parent's leader campaigns in each child every campaignInterval, because other nodes drop vote requests
+// until they have created the child. After campaignLimit, the usual election timer takes over.
 const (
 	campaignInterval = 5 * time.Millisecond
 	campaignLimit    = time.Second
 )
 
-// maxRetireDelay bounds how long a backup keeps a parent: one that is stuck must not fill the disk.
+// maxRetireDelay limits how long a backup can delay the deletion of a parent, so that a stuck backup cannot
+// fill the disk.
 const maxRetireDelay = time.Hour
 
-// childFile is a finished file in the temporary directory, at an index and term.
+// childFile is a child's finished shard file in the temporary directory, with its index and term.
 type childFile struct {
 	path        string
 	index, term uint64
-	kept        map[string]raftlog.Hold // the backups that follow the parent's log
+	kept        map[string]raftlog.Hold // the backups that are following the parent's log
 }
 
-// createChildren creates and opens this node's replicas of the children that a seal names. Those that exist
-// are only opened, so it can be repeated after a failure or a restart.
+// createChildren creates and opens this node's replicas of the children that a seal names. It only opens
+// replicas that already exist, so it can be repeated after a failure or a restart.
 func (s *splitter) createChildren(seal *recordv1.Seal) error {
 	r, h := s.replica, s.replica.host
 	s.report(func(st *SplitStatus) { st.Phase = SplitSealed })
@@ -69,7 +70,7 @@ func (s *splitter) createChildren(seal *recordv1.Seal) error {
 		}
 	}
 	if needed {
-		defer func() { _, _ = os.Remove(children[0].Path), os.Remove(children[1].Path) }() // unless they have moved in
+		defer func() { _, _ = os.Remove(children[0].Path), os.Remove(children[1].Path) }() // remove the files that no replica has adopted
 		if err := s.finish(children); err != nil {
 			return err
 		}
@@ -94,7 +95,7 @@ func (s *splitter) createChildren(seal *recordv1.Seal) error {
 	return nil
 }
 
-// finish completes the halves, after copying them if they were not prepared.
+// finish completes the children's files, and first copies them if they were not prepared.
 func (s *splitter) finish(children [2]persistence.Child) error {
 	if s.childFiles == nil {
 		if err := s.prepare(children); err != nil {
@@ -106,8 +107,8 @@ func (s *splitter) finish(children [2]persistence.Child) error {
 	return childFiles.Finish(children)
 }
 
-// childConfig is this node's first replica of a child. It is false if the node has none, has opened
-// it, or has a later one.
+// childConfig returns the configuration of this node's first replica of a child. It returns false if the node
+// is not a member, has already opened the child, or has a later replica of it.
 func (h *Host) childConfig(c Child, epoch uint64) (ShardConfig, bool) {
 	i := slices.IndexFunc(c.Members, func(s Server) bool { return s == h.server(s.Generation) })
 	if i < 0 || h.Replica(c.Shard) != nil || h.Kept(c.Shard, epoch) > c.Members[i].Generation {
@@ -116,7 +117,7 @@ func (h *Host) childConfig(c Child, epoch uint64) (ShardConfig, bool) {
 	return ShardConfig{Shard: c.Shard, Range: c.Range, Epoch: epoch, Generation: c.Members[i].Generation}, true
 }
 
-// openChild opens a child unless somebody else has, or it was dropped.
+// openChild opens a child, unless it is already open or was dropped.
 func (h *Host) openChild(c ShardConfig, from *childFile, campaign bool) error {
 	switch err := h.open(c, from); {
 	case errors.Is(err, ErrHeld) || errors.Is(err, ErrDropped):
@@ -140,7 +141,8 @@ func (g *group) campaignEarly() {
 	}
 }
 
-// reopenChildren does not wait for the parent, which may need a leader to reach its seal again.
+// reopenChildren opens the children whose files exist. It does not wait for the parent, which may need a
+// leader before it applies its seal again.
 func (h *Host) reopenChildren(s *Split) error {
 	var errs []error
 	for _, child := range s.Children {
@@ -156,14 +158,14 @@ func (h *Host) hasFile(key raftlog.Key) bool {
 	return !errors.Is(err, os.ErrNotExist)
 }
 
-// neverCreated reports whether a replica may begin from a half: it has no file, has never voted or
-// acknowledged anything, and was not dropped.
+// neverCreated reports whether a replica may start from a childFile: it has no file, has never voted or
+// acknowledged an entry, and was not dropped.
 func (h *Host) neverCreated(l *raftlog.Log) bool {
 	return !h.hasFile(l.Key()) && !l.Dropped() && (l.Pristine() || l.OnlySeeded())
 }
 
-// adoptChildFile makes a half the file of an unborn replica. The log comes first: a file without a log
-// means that the node has lost its votes.
+// adoptChildFile moves a childFile into place, if the replica was never created. It writes the log first,
+// because a file without a log is treated as a loss of votes.
 func (r *Replica) adoptChildFile() (created bool, err error) {
 	point := r.host.config.splitPoint
 	created = r.childFile != nil && r.host.neverCreated(r.log)
@@ -180,13 +182,14 @@ func (r *Replica) adoptChildFile() (created bool, err error) {
 			return false, err
 		}
 	}
-	if r.log.OnlySeeded() { // also after a crash just above: it votes only with a durable file
+	if r.log.OnlySeeded() { // also after a crash in the steps above: the file must be durable before the replica votes
 		err = durable.SyncDir(filepath.Dir(r.path()))
 	}
 	return created, err
 }
 
-// Held are the shards of which this node has a replica, open or only on disk, in ascending order.
+// Held returns, in ascending order, the shards of which this node has a replica, whether open or only on
+// disk.
 func (h *Host) Held() []uint32 {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -203,9 +206,8 @@ func (h *Host) Held() []uint32 {
 	return slices.Compact(shards)
 }
 
-// Retire deletes this node's replica of a shard whose split is finished, whether it is open or
-// not. While a backup still has to read its log, for up to maxRetireDelay, it does nothing and
-// returns false.
+// Retire deletes this node's replica of a shard whose split has finished, whether it is open or not. If a
+// backup still has to read its log, Retire does nothing and returns false, for up to maxRetireDelay.
 func (h *Host) Retire(shard uint32) (gone bool, err error) {
 	if r := h.Replica(shard); r != nil && r.Store() != nil {
 		last := uint64(math.MaxUint64)
@@ -234,7 +236,7 @@ func (h *Host) Retire(shard uint32) (gone bool, err error) {
 	return err == nil, err
 }
 
-// retiringFor is the time since it was first called.
+// retiringFor returns the time since its first call.
 func (s *splitter) retiringFor() time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()

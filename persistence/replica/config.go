@@ -16,70 +16,67 @@ import (
 
 // Config describes a node's host of Raft groups.
 type Config struct {
-	// Node and Incarnation name this node's disk; ClusterID the cluster it belongs
-	// to for good.
+	// Node and Incarnation identify this node and its data directory. ClusterID is the cluster that it
+	// permanently belongs to.
 	Node, Incarnation, ClusterID string
 	// Dir holds the shared log (log), the shard files (shards), the meta group's
 	// snapshots (meta) and temporary files (tmp). It belongs to one host.
 	Dir string
-	// HeldLog says that Dir has had a log before: NewHost refuses it if the log is
-	// gone, and with it what this node has voted and acknowledged. Without this a
-	// node whose log is lost would vote and acknowledge again.
+	// HeldLog is set if Dir has had a log before. NewHost then refuses to start if the log is gone, because
+	// the node would have forgotten its votes and acknowledged entries.
 	HeldLog bool
-	// Listener takes the connections of all groups. The host closes it.
+	// Listener accepts the connections of all groups. The host closes it.
 	Listener net.Listener
-	// Resolve is the Raft address of a node, asked at every dial.
+	// Resolve returns the Raft address of a node. It is called at every dial.
 	Resolve func(node string) (addr string, ok bool)
-	// Dial opens a connection to an address; TCP if nil.
+	// Dial opens a connection to an address. It defaults to plain TCP.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
-	// Timing is DefaultTiming() if zero.
+	// Timing defaults to DefaultTiming().
 	Timing Timing
 	Store  StoreConfig
-	// UnflushedMax is the size of what is applied but not yet in the shard file at
-	// which a replica gives up; 256 MiB if 0.
+	// UnflushedMax limits the data that is applied but not yet in the shard file. Above it, a follower waits
+	// for the flush and a leader fails. It defaults to 256 MiB.
 	UnflushedMax int64
-	// LogRetention is the age at which entries leave the log at the latest, unless a follower or a
-	// backup needs them. DefaultLogRetention if 0.
+	// LogRetention is the maximum age of log entries that no follower or backup needs. It defaults to
+	// DefaultLogRetention.
 	LogRetention time.Duration
 	// CheckSpace is called before a shard file is copied or received, with the
 	// unwritten bytes of all transfers in progress. If it returns an error, the
 	// transfer is postponed. If it is nil, space is not checked.
 	CheckSpace func(bytes int64) error
-	// OnLeadership is given every new leadership of a shard. The one before has ended and
-	// answered everything. OnLeader is told which node a replica believes to lead,
-	// "" for none. Both are called from goroutines of the replica, one call at a
-	// time, and must return soon.
+	// OnLeadership receives each new leadership of a shard, after the previous one has ended and answered all
+	// proposals. OnLeader receives the node that a replica believes to be the leader, or "". The replica's
+	// goroutines call each of them serially, and they must return quickly.
 	OnLeadership func(shard uint32, leadership *Leadership)
 	OnLeader     func(shard uint32, node string, epoch, term uint64)
-	// BeforeSeal is called on a leader that is about to seal its shard, and may delay that briefly.
-	// What it returns is called after the attempt, whatever came of it.
+	// BeforeSeal is called on a leader that is about to seal its shard, and may delay that briefly. The
+	// function that it returns is called after the attempt, whatever the result.
 	BeforeSeal func(ctx context.Context, shard uint32) (release func())
-	// OnChild is given each child of a split that the host has opened by itself, possibly after
-	// its first OnLeadership. OnSplitChange is told that a [SplitStatus] has a new phase, and must
-	// not block.
+	// OnChild receives each child of a split that the host has opened on its own, possibly after the child's
+	// first OnLeadership. OnSplitChange is called when a [SplitStatus] has a new phase, and must not block.
 	OnChild       func(ShardConfig)
 	OnSplitChange func(parent uint32)
 	Logger        *slog.Logger
 
-	fs     raftlog.FS // of the shared log; tests break it
-	format uint32     // active without a meta group; tests raise it
-	// splitPoint is fault.Point in a split. Tests replace it to stop one host only.
+	fs     raftlog.FS // the file system of the shared log; tests inject faults into it
+	format uint32     // the active format while there is no meta group; tests raise it
+	// splitPoint is the fault.Point function for splits. Tests replace it to stop only one host.
 	splitPoint func(fault.Name) error
 }
 
-// StoreConfig is what all shard files of the node have in common.
+// StoreConfig holds the settings that all shard files of the node share.
 type StoreConfig struct {
-	// GenerationWidth is fixed when a shard file is created; 10 min if 0.
+	// GenerationWidth is fixed when a shard file is created. It defaults to 10 minutes.
 	GenerationWidth time.Duration
-	// FlushInterval and FlushRecords: see persistence.Config.
+	// FlushInterval and FlushRecords are described in persistence.Config.
 	FlushInterval time.Duration
 	FlushRecords  int
-	// FlushBytes, FilterBytes and CacheBytes hold for each store: see persistence.Config.
+	// FlushBytes, FilterBytes and CacheBytes apply to each store, and are described in persistence.Config.
 	FlushBytes, FilterBytes, CacheBytes func() int64
-	// Flushing is called when a flush begins, and what it returns when it has
-	// ended; may be nil.
+	// Flushing, if set, is called when a flush begins. The function that it returns is called when the flush
+	// has ended.
 	Flushing func() (ended func())
-	// Flushes is how many files may be flushed at once; 2 if 0.
+	// Flushes is the number of files that may be flushed at once. It defaults to 2.
 	Flushes int
 
 	// Tests lower these.
@@ -140,7 +137,7 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// Validate names everything that is wrong with the configuration.
+// Validate returns all errors in the configuration.
 func (c Config) Validate() error {
 	var errs []error
 	if c.Node == "" || strings.Contains(c.Node, "#") {

@@ -15,13 +15,12 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// Times around the sending of a shard file.
+// These constants time the copying and sending of a shard file.
 const (
 	// freshenLimit bounds the flush that brings a file up to date before it is
 	// copied.
 	freshenLimit = 5 * time.Second
-	// copyLife is how long a copy is given to further followers, or to the same one
-	// again after an attempt that has failed.
+	// copyLife is how long a copy is reused for other followers, or for a retry after a failed transfer.
 	copyLife = 30 * time.Second
 	// The log after a copy is retained, because the receiver continues from
 	// there. It is pinned for pinWhile after each chunk that is read, and for
@@ -55,8 +54,8 @@ type fileCopy struct {
 	header  transport.SnapshotHeader
 	made    time.Time
 	readers int
-	until   time.Time // when the log behind it is no longer kept, unless more is read
-	slow    bool      // it was read for too long
+	until   time.Time // when the log after the copy is released, unless more of the copy is read
+	slow    bool      // reading it has taken longer than maxPin
 }
 
 // open returns the latest copy, or makes one that is as current as possible.
@@ -78,8 +77,8 @@ func (c *copies) open() (transport.SnapshotHeader, io.ReadCloser, error) {
 	return copied.header, &sentFile{file: file, copies: c, copied: copied}, nil
 }
 
-// recent is the latest copy with one more reader, nil if it is too old, or if the log
-// does not reach back to it.
+// recent adds a reader to the latest copy and returns it. It returns nil if that copy is too old, or if the
+// log no longer reaches back to it.
 func (c *copies) recent() *fileCopy {
 	first, _ := c.replica.log.Bounds()
 	c.mu.Lock()
@@ -92,7 +91,7 @@ func (c *copies) recent() *fileCopy {
 	return c.latest
 }
 
-// make makes the latest copy, with one reader.
+// make creates a new latest copy, with one reader.
 func (c *copies) make() (*fileCopy, error) {
 	if c.isClosed() {
 		return nil, ErrClosed
@@ -216,7 +215,7 @@ func (c *copies) renew(copied *fileCopy) {
 	}
 }
 
-// release takes a reader off a copy.
+// release removes a reader from a copy.
 func (c *copies) release(copied *fileCopy) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -243,7 +242,7 @@ func (c *copies) sweep() {
 	}
 }
 
-// close discards the latest copy and ends the making of copies: nobody sweeps any more.
+// close discards the latest copy and refuses new ones, because nothing would delete them any more.
 func (c *copies) close() {
 	c.mu.Lock()
 	c.closed = true
@@ -251,7 +250,7 @@ func (c *copies) close() {
 	c.discard()
 }
 
-// discard deletes the latest copy, or has its last reader do so.
+// discard deletes the latest copy, or lets its last reader delete it.
 func (c *copies) discard() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -287,7 +286,7 @@ func (f *sentFile) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// Close ends the reading.
+// Close closes the file and releases the copy.
 func (f *sentFile) Close() (err error) {
 	f.once.Do(func() {
 		err = f.file.Close()

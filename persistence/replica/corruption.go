@@ -14,16 +14,14 @@ import (
 	"writ/sharding"
 )
 
-// LogCorruptionError reports that a node has lost its record of its votes and
-// acknowledged entries, because its shared log or its replica of the meta group
-// is damaged. The node must never vote again under its incarnation. Possibly
-// transient failures (permissions, a full or failing disk, another process, a
-// newer binary) are not reported this way, because the data may be intact.
+// LogCorruptionError reports that a node has lost its record of its votes and acknowledged entries, because
+// its shared log or its replica of the meta group is corrupt. The node must never vote again under its
+// incarnation. Failures that may be transient (permissions, a full or failing disk, another process, a newer
+// binary) are not reported this way, because the data may be intact.
 type LogCorruptionError struct {
 	Reason string
-	// InUse is set if the log store was open when the damage was found. Its
-	// goroutines may then keep writing to its directory until the process
-	// exits.
+	// InUse is set if the log store was open when the corruption was found. Its goroutines may then keep
+	// writing to its directory until the process exits.
 	InUse bool
 }
 
@@ -74,12 +72,10 @@ func (h *Host) openLog() error {
 	return nil
 }
 
-// checkEnd looks for shard files that are ahead of the log, before any replica
-// votes. Such a file shows that the log has lost its end, either by a
-// truncation that pebble mistakes for a torn write or because it is an older
-// copy. The lost entries may have belonged to any group, including the meta
-// group. Damaged files are ignored here; they are detected when their replica
-// is opened.
+// checkEnd looks for shard files that are ahead of the log, before any replica votes. Such a file shows that
+// the log has lost its end: either pebble mistook a truncation for a torn write, or the log is an older copy.
+// The lost entries may have belonged to any group, including the meta group. Corrupt files are ignored here,
+// and detected when their replica is opened.
 func (h *Host) checkEnd(log *raftlog.Store) error {
 	dir := filepath.Join(h.config.Dir, shardsDir)
 	entries, err := os.ReadDir(dir)
@@ -111,10 +107,9 @@ func (h *Host) checkEnd(log *raftlog.Store) error {
 	return nil
 }
 
-// AwaitLogCorruption waits until the shared log turns out to be damaged while
-// it is in use, and returns the *LogCorruptionError. It returns nil when the
-// context ends, and for a log that has failed for another reason: a new process
-// may find it intact.
+// AwaitLogCorruption waits until the open shared log turns out to be corrupt, and returns the
+// *LogCorruptionError. It returns nil if the context ends. It also returns nil if the log fails for another
+// reason, because a new process may find it intact.
 func (h *Host) AwaitLogCorruption(ctx context.Context) error {
 	if h.log == nil {
 		return nil

@@ -14,7 +14,7 @@
 //   - leadership.go: an elected replica gets a Leadership once its TermStart is applied.
 //   - batcher.go: the Leadership packs waiting records into one log entry.
 //   - loop.go: one goroutine steps the cores of all groups. Another writes their entries and
-//     votes with one sync (grouplog.go, logstore.go), while link.go sends their messages.
+//     votes with one sync (internal/raftlog), while internal/transport sends their messages.
 //   - apply.go: one goroutine per group applies committed entries and answers their proposers.
 //   - trim.go truncates the log, but keeps what backups and followers that are catching up
 //     still need. A follower that is behind the start of the log gets a copy of the shard
@@ -22,9 +22,9 @@
 //
 // # Splits
 //
-// [Host.SetSplits] has each replica of a shard prepare two halves of its file, and the leader
-// seal the shard (split.go). Every replica that applies the seal starts the children from its
-// halves, and [Host.Retire] deletes the parent (children.go).
+// [Host.SetSplits] has each replica of a shard copy its file into one for each child, and the leader
+// seal the shard (split.go). Every replica that applies the seal starts the children from those
+// files, and [Host.Retire] deletes the parent (children.go).
 //
 // # Invariants
 //
@@ -32,8 +32,8 @@
 //     written later. The log is never truncated beyond the index that the file has reached,
 //     so a crash costs only a replay.
 //   - A replica id (node, incarnation, generation) never votes after it has lost state. A
-//     replica whose data looks lost or damaged is quarantined: it answers nobody, and a
-//     replica with a new generation replaces it. Damage to the shared log or to the meta
+//     replica whose data looks lost or corrupt is quarantined: it answers nobody, and a
+//     replica with a new generation replaces it. Corruption of the shared log or to the meta
 //     replica affects the whole node: see [LogCorruptionError]. A data directory whose log or
 //     meta directory has disappeared is refused, because their disks may not be mounted.
 //   - A Leadership keeps the term of the log entry that carried its TermStart. Apply refuses

@@ -16,14 +16,14 @@ import (
 	"writ/sharding"
 )
 
-// Server names one replica of a group for all time.
+// Server identifies one replica of a group. No other replica ever gets the same name.
 type Server = sharding.Server
 
 // stopLimit bounds the wait for the goroutines of a healthy group. They end at once
 // unless a disk hangs.
 const stopLimit = 10 * time.Second
 
-// group is one Raft group of the node: what shards and the meta group share.
+// group is one Raft group on this node. It holds everything that shards and the meta group have in common.
 type group struct {
 	host      *Host
 	self      Server
@@ -34,39 +34,39 @@ type group struct {
 	machine   machine
 	committed *syncutil.Queue[applyTask]
 
-	// Of the loop's goroutine.
+	// Only the loop's goroutine uses these fields.
 	core    *consensus.Core
 	touched bool
-	ticks   uint64           // the last one that the core has got; 0 before its first step
-	sending map[Server]bool  // to whom a snapshot is on its way
-	refused map[Server]int64 // size of the last snapshot that a follower did not get
+	ticks   uint64           // the last tick that the core has received; 0 before its first step
+	sending map[Server]bool  // the followers to which a snapshot is being sent
+	refused map[Server]int64 // the size of the last snapshot that each follower failed to receive
 
-	// Written by the applier. Invariant: the state machine has got at least this far.
+	// The applier writes these fields. The state machine has always reached at least applied.
 	applied atomic.Uint64
 	members atomic.Pointer[consensus.Configuration]
 
-	receiving atomic.Pointer[reception] // nil: no snapshot is coming in
-	lowSpace  spaceWarning              // of room for one
+	receiving atomic.Pointer[reception] // the snapshot that is being received, or nil
+	lowSpace  spaceWarning              // set while there is no space to receive a snapshot
 
-	suspended  atomic.Bool            // it neither sends nor receives
-	hanging    atomic.Pointer[string] // what hangs, as the watchdog saw it last
-	ledFlush   bool                   // the watchdog's: it led when a flush was found to hang, and stays away
+	suspended  atomic.Bool            // set while the group neither sends nor receives
+	hanging    atomic.Pointer[string] // the hanging write that the watchdog last found
+	ledFlush   bool                   // used by the watchdog: the replica led when a flush began to hang, and stays suspended
 	flushes    flushWatch
-	leadership atomic.Pointer[Leadership] // the last one; the meta group has none
+	leadership atomic.Pointer[Leadership] // the latest leadership; the meta group has none
 
 	failure atomic.Pointer[error]
 	ctx     context.Context //nolint:containedctx // the group's life: ends when it stops or fails
 	cancel  context.CancelCauseFunc
-	// busy counts all who may touch the group's log or files. Nobody joins after the end
-	// of ctx (see enter), so once it is zero then, the replica may be opened again.
+	// busy counts the goroutines that may use the group's log or files. None can join after ctx has ended
+	// (see enter). Once ctx has ended and busy is zero, the replica may be reopened.
 	busy  sync.WaitGroup
-	ended atomic.Bool // it is so
+	ended atomic.Bool // set once ctx has ended and busy is zero
 
 	viewMu sync.Mutex
 	latest view
 }
 
-// view is the core's status at the end of a turn.
+// view is the core's status at the end of the loop's last turn.
 type view struct {
 	consensus.Status
 	contact time.Time     // when a leader was last heard
@@ -84,8 +84,8 @@ func (h *Host) newGroup(key raftlog.Key, m machine, logger *slog.Logger) *group 
 	return g
 }
 
-// start checks the log against the state machine, which stands at a snapshot, and joins
-// the loop. It must be called through syncutil.Isolate: a failing log ends the goroutine.
+// start checks the log against the state machine, which is at the given snapshot, and adds the group to the
+// loop. It must be called through syncutil.Isolate, because a failing log ends the goroutine.
 func (g *group) start(at consensus.Snapshot, bootstrap []Server) error {
 	if len(bootstrap) > 0 && g.log.Pristine() && at.Index == 0 {
 		g.log.Write(consensus.Bootstrap(bootstrap))
@@ -126,21 +126,21 @@ func (g *group) spawn(f func()) {
 	}
 }
 
-// do has the loop call f with the core, unless the group stops first.
+// do makes the loop call f with the core, unless the group stops first.
 func (g *group) do(f func(*consensus.Core)) {
 	l := g.host.loop
 	l.post(g.ctx, func() { l.step(g, f) })
 }
 
-// request is what was asked of a core, and its token there. A group that stops leaves its
-// requests unanswered.
+// request is a proposal or read that was passed to a core, which uses the pointer as its token. A group that
+// stops leaves its requests unanswered.
 type request struct {
 	done    chan struct{}
 	results []error // one for each record of an entry
 	err     error
 }
 
-// answer ends the request behind a token, if there is one.
+// answer completes the request that a token points to, if any.
 func answer(token any, results []error, err error) {
 	if r, ok := token.(*request); ok {
 		r.results, r.err = results, err
@@ -154,7 +154,7 @@ func (g *group) ask(f func(*consensus.Core, *request)) *request {
 	return r
 }
 
-// submit proposes an entry in a term; without one it is a linearizable read.
+// submit proposes an entry in a term. If entry is nil, it performs a linearizable read.
 func (g *group) submit(term uint64, entry []byte) *request {
 	return g.ask(func(c *consensus.Core, r *request) {
 		if entry == nil {
@@ -189,7 +189,7 @@ func (g *group) show(s consensus.Status, now time.Time) {
 	g.latest.Status = s
 }
 
-// view knows no leader once the group has stopped.
+// view returns the latest view. After the group has stopped, the view has no leader.
 func (g *group) view() view {
 	g.viewMu.Lock()
 	defer g.viewMu.Unlock()
@@ -200,7 +200,7 @@ func (g *group) view() view {
 	return v
 }
 
-// awaitRole waits for a role; not ok if the context or the group ends first.
+// awaitRole waits until the role satisfies wanted. It returns false if the context or the group ends first.
 func (g *group) awaitRole(ctx context.Context, wanted func(consensus.Role) bool) (role consensus.Role, ok bool) {
 	for ctx.Err() == nil && g.ctx.Err() == nil {
 		v := g.view()
@@ -216,7 +216,7 @@ func (g *group) awaitRole(ctx context.Context, wanted func(consensus.Role) bool)
 	return role, false
 }
 
-// watchLeader tells of the leader and the term, and of every change of them.
+// watchLeader calls tell with the current role, and again whenever the leader or the term changes.
 func (g *group) watchLeader(tell func(consensus.Role)) {
 	for last, ok := g.view().Role, true; ok; {
 		tell(last)
@@ -227,8 +227,7 @@ func (g *group) watchLeader(tell func(consensus.Role)) {
 	}
 }
 
-// caughtUp reports whether the replica has caught up with its leader, and if not what is
-// in the way.
+// caughtUp reports whether the replica has caught up with its leader, and if not, why.
 func (g *group) caughtUp() (ok bool, reason string) {
 	v, applied := g.view(), g.applied.Load()
 	switch on := g.receiving.Load(); {
@@ -246,7 +245,8 @@ func (g *group) caughtUp() (ok bool, reason string) {
 	return true, ""
 }
 
-// announceExit spares the followers the wait for a leader whose node stays connected.
+// announceExit tells the other members that this replica stops taking part. Its node stays connected, so
+// followers would otherwise wait for an election timeout.
 func (g *group) announceExit() {
 	var messages []transport.Envelope
 	for _, to := range g.members.Load().Without(g.self).All() {
@@ -255,7 +255,7 @@ func (g *group) announceExit() {
 	g.host.transport.Send(messages)
 }
 
-// fail marks the group failed, once, and takes it out of the cluster. It does not block.
+// fail marks the group as failed and stops it. It records only the first error, and does not block.
 func (g *group) fail(err error) {
 	if g.failure.CompareAndSwap(nil, &err) {
 		g.logger.Error("replica failed", slog.Any("error", err))
@@ -263,7 +263,7 @@ func (g *group) fail(err error) {
 	g.cancel(errFailed)
 }
 
-// stop ends the group and waits, for a bounded time, until nothing touches its data.
+// stop ends the group and waits, for a limited time, until nothing uses its data.
 func (g *group) stop() error {
 	g.viewMu.Lock() // see enter
 	g.cancel(errStopped)

@@ -19,7 +19,7 @@ import (
 	"writ/persistence/replica/internal/transport"
 )
 
-// Directories under Config.Dir, and the pattern of half-received files.
+// These are the directories under Config.Dir, and the name pattern of files that are being received.
 const (
 	logDir          = "log"
 	shardsDir       = "shards"
@@ -38,15 +38,15 @@ var ErrHeld = errors.New("this node holds a replica of the shard already")
 type Host struct {
 	config           Config
 	logger           *slog.Logger
-	log              *raftlog.Store      // nil if it is damaged
-	lost             *LogCorruptionError // why
+	log              *raftlog.Store      // nil if the log is corrupt
+	lost             *LogCorruptionError // set if the log is corrupt
 	flushSlot        chan struct{}
 	copySlot         chan struct{}   // one file is copied at a time
 	purges           chan func()     // see expireLogs
-	compactSlot      chan struct{}   // one is compacted
-	openedBefore     sync.Map        // of raftlog.Key; see quickOpen
-	splitPacer       *pace.Pacer     // of all splits
-	diskSpace        *diskSpace      // for files on their way
+	compactSlot      chan struct{}   // one file is compacted at a time
+	openedBefore     sync.Map        // the set of raftlog.Key that were opened; see quickOpen
+	splitPacer       *pace.Pacer     // throttles the copying of all splits
+	diskSpace        *diskSpace      // reserves space for files that are being copied or received
 	ctx              context.Context //nolint:containedctx // the host's life
 	cancel           context.CancelFunc
 	goroutine        sync.WaitGroup
@@ -58,13 +58,12 @@ type Host struct {
 	closed   bool
 	replicas map[uint32]*Replica
 	meta     *Meta
-	kept     []raftlog.Key // on disk since before this start
+	kept     []raftlog.Key // the replicas that were on disk before this start
 }
 
-// NewHost opens the node's log and starts listening. If the log is damaged,
-// NewHost still succeeds: every replica opened on the host is quarantined with
-// that reason, and OpenMeta returns the *LogCorruptionError. It fails if the
-// log belongs to another node, is open in another process, or cannot be read.
+// NewHost opens the node's log and starts listening. If the log is corrupt, NewHost still succeeds: every
+// replica opened on the host is quarantined with that reason, and OpenMeta returns the *LogCorruptionError.
+// It fails if the log belongs to another node, is open in another process, or cannot be read.
 func NewHost(c Config) (*Host, error) {
 	c = c.withDefaults()
 	if err := c.Validate(); err != nil {
@@ -122,7 +121,7 @@ func (h *Host) checkHeld() error {
 	return fmt.Errorf("data directory %s has held data, but its log (%s) is gone, and with it this node's votes and acknowledged entries: the disk may not be mounted; bring the directory %s back in its latest state, %s", h.config.Dir, dir, logDir, clearAdvice)
 }
 
-// prepareDir makes the directories and removes what was left half-received.
+// prepareDir creates the directories and removes leftover temporary files.
 func (h *Host) prepareDir() error {
 	if err := os.RemoveAll(h.tempDir()); err != nil {
 		return err
@@ -137,14 +136,12 @@ func (h *Host) prepareDir() error {
 
 func (h *Host) tempDir() string { return filepath.Join(h.config.Dir, tmpDir) }
 
-// Open opens a replica of a shard, or creates it if it has never existed. A
-// replica with damaged data is quarantined, and one written by a newer binary
-// is marked failed; in both cases Open returns nil and the reason is in the
-// replica's status. Any other failure is returned as an error, and Open can be
-// retried.
+// Open opens a replica of a shard, or creates it if it has never existed. A replica with corrupt data is
+// quarantined, and one written by a newer binary is marked as failed. In both cases Open returns nil, and the
+// replica's status has the reason. Any other failure is returned as an error, and Open can be retried.
 func (h *Host) Open(c ShardConfig) error { return h.open(c, nil) }
 
-// open is Open. With a half, a replica that has never existed begins with that file.
+// open implements Open. If from is set, a replica that has never existed starts with that file.
 func (h *Host) open(c ShardConfig, from *childFile) error {
 	if err := c.validate(h.server(c.Generation)); err != nil {
 		return fmt.Errorf("open shard %d: %w", c.Shard, err)
@@ -169,8 +166,7 @@ func (h *Host) open(c ShardConfig, from *childFile) error {
 	}
 	err = errors.Join(err, r.close())
 	if newer, ok := errors.AsType[*format.NewerError](err); ok {
-		// Nothing is damaged: the replica waits for the binary that can read
-		// it.
+		// The data is intact, so the replica waits for a binary that can read it.
 		r.failure.Store(&err)
 		r.setState(Failed, newer.Error())
 		logger.Error("replica not opened", slog.Any("error", newer))
@@ -213,7 +209,7 @@ func (h *Host) Reopen(c ShardConfig) error {
 	}
 	h.mu.Lock()
 	if !slices.Contains(h.kept, r.key) {
-		h.kept = append(h.kept, r.key) // the group may need its vote, should it not open
+		h.kept = append(h.kept, r.key) // if reopening fails, Kept must still report this voter
 	}
 	h.mu.Unlock()
 	h.forget(r)
@@ -241,8 +237,8 @@ func (h *Host) forget(r *Replica) {
 	}
 }
 
-// ActiveFormat is what this node may write: the active format of the cluster as far
-// as its replica of the meta group knows, which is never more than the cluster's.
+// ActiveFormat returns the format that this node may write. That is the active format in its replica of the
+// meta group, which may lag behind the cluster's but never exceeds it.
 func (h *Host) ActiveFormat() uint32 {
 	h.mu.Lock()
 	meta := h.meta
@@ -253,14 +249,14 @@ func (h *Host) ActiveFormat() uint32 {
 	return ActiveFormat(meta.State())
 }
 
-// Replica is the node's replica of a shard, nil if it has none.
+// Replica returns the node's replica of a shard, or nil if it has none.
 func (h *Host) Replica(shard uint32) *Replica {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.replicas[shard]
 }
 
-// Replicas are all replicas of the node, by shard.
+// Replicas returns all replicas of the node, ordered by shard.
 func (h *Host) Replicas() []*Replica {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -272,7 +268,7 @@ func (h *Host) Replicas() []*Replica {
 	return all
 }
 
-// groups are the groups that run.
+// groups returns the groups that are running.
 func (h *Host) groups() (running []*group) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -291,9 +287,9 @@ func (h *Host) server(generation uint64) Server {
 	return Server{Node: h.config.Node, Incarnation: h.config.Incarnation, Generation: generation}
 }
 
-// Kept returns the newest generation of a shard's replica in an epoch that was
-// in the log before this start and has not been dropped since, or 0. It may be
-// a voter that its group needs.
+// Kept returns the newest generation of a shard's replica, in an epoch, that was in the log before this start
+// and has not been dropped. It returns 0 if there is none. Such a replica may be a voter that its group
+// needs.
 func (h *Host) Kept(shard uint32, epoch uint64) (generation uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -305,8 +301,8 @@ func (h *Host) Kept(shard uint32, epoch uint64) (generation uint64) {
 	return generation
 }
 
-// Drop stops a replica and deletes its file, its log and its stable values. Its
-// generation cannot be opened again. It is nil if there is no replica.
+// Drop stops a replica and deletes its file, its log and its stable values. Its generation cannot be opened
+// again. Drop returns nil if there is no replica.
 func (h *Host) Drop(shard uint32) error {
 	r := h.Replica(shard)
 	if r == nil {
@@ -322,7 +318,7 @@ func (h *Host) Drop(shard uint32) error {
 	return nil
 }
 
-// Unclosed are the shards whose replicas have not been closed.
+// Unclosed returns the shards whose replicas have not been closed.
 func (h *Host) Unclosed() (shards []uint32) {
 	for _, r := range h.Replicas() {
 		if !r.closed.Load() {

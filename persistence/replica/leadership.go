@@ -31,16 +31,16 @@ var (
 type Leadership struct {
 	shard       uint32
 	epoch, term uint64
-	logTime     int64 // committed log time at began
+	logTime     int64 // the committed log time when the leadership began
 	began       time.Time
 	ctx         context.Context //nolint:containedctx // it is the leadership: see Context
 	end         context.CancelCauseFunc
-	format      func() uint32 // active format: what entries are written in
+	format      func() uint32 // returns the active format, in which entries are written
 	checkSeal   func() error  // persistence.Store.CheckSeal
 	batcher     *batcher
 }
 
-// newLeadership begins a leadership and the goroutines that carry its proposals.
+// newLeadership creates a leadership and starts the goroutines that carry its proposals.
 func newLeadership(ctx context.Context, shared *rounds, shard uint32, epoch, term uint64, logTime int64, active func() uint32, submit func(term uint64, entry []byte) *request) *Leadership {
 	l := &Leadership{shard: shard, epoch: epoch, term: term, logTime: logTime, format: active, began: time.Now(), checkSeal: func() error { return nil }}
 	l.ctx, l.end = context.WithCancelCause(ctx)
@@ -48,26 +48,26 @@ func newLeadership(ctx context.Context, shared *rounds, shard uint32, epoch, ter
 	return l
 }
 
-// Context is cancelled when leadership is lost; its cause says why.
+// Context returns a context that is cancelled when leadership is lost. Its cause says why.
 func (l *Leadership) Context() context.Context { return l.ctx }
 
-// Epoch and Term are the fencing token of everything done under the leadership.
+// Epoch returns the shard's epoch. Together with Term, it is the fencing token of everything done under this
+// leadership.
 func (l *Leadership) Epoch() uint64 { return l.epoch }
 
-// Term is the second half of the fencing token.
+// Term returns the Raft term of this leadership.
 func (l *Leadership) Term() uint64 { return l.term }
 
-// LogTime is the log time now, nanoseconds: the committed log time at the
-// beginning of the leadership plus what the monotonic clock has measured since.
+// LogTime returns the current log time in nanoseconds: the committed log time when the leadership began, plus
+// the monotonic time since then.
 func (l *Leadership) LogTime() int64 { return l.logTime + int64(time.Since(l.began)) }
 
-// Propose queues a record for the shard's next log entry; it fills in epoch and
-// term and keeps no reference to it. It never blocks.
+// Propose queues a record for the shard's next log entry, and never blocks. It sets the record's epoch and
+// term, and keeps no reference to it.
 //
-// done is called exactly once, in the order of Propose and Barrier calls, from
-// one goroutine of the leadership; it must not block. Its error is nil (committed and
-// applied), or an *entity.Error: NotExecuted and Overloaded (it never will be), or
-// OutcomeUnknown.
+// done is called exactly once, in the order of the Propose and Barrier calls, from one goroutine, and must
+// not block. Its error is nil if the record was committed and applied. NotExecuted and Overloaded mean that
+// it never will be, and OutcomeUnknown means that it may be.
 func (l *Leadership) Propose(rec *recordv1.Record, done func(error)) {
 	rec.Epoch = l.epoch
 	rec.Term = l.term
@@ -128,15 +128,15 @@ func (r *Replica) runLeaderships() {
 	}
 }
 
-// lead is the life of one leadership.
+// lead creates the Leadership for a term, and returns when it has ended.
 func (r *Replica) lead(term uint64) {
 	l := newLeadership(r.ctx, &r.host.loop.rounds, r.key.Shard, r.key.Epoch, term, r.store.Meta().GetLogTime(), r.host.ActiveFormat, r.submit)
 	l.checkSeal = r.store.CheckSeal
 	defer l.batcher.close()
 	defer l.end(errLost)
 	deposed := func(now consensus.Role) bool { return !now.Leads || now.Term != term }
-	// The view shows a later term before the applier gets an entry of it: so either this
-	// sees it, or supersede sees the leadership.
+	// Store the leadership before checking the term. The view shows a later term before the applier gets an
+	// entry of that term, so either this check sees the term or supersede sees the leadership.
 	r.leadership.Store(l)
 	if deposed(r.view().Role) {
 		return

@@ -16,24 +16,24 @@ import (
 	"writ/persistence/replica/internal/transport"
 )
 
-// inboxEvents bounds what waits for the loop, and what one turn takes.
+// inboxEvents limits the events that wait for the loop, and therefore the events of one turn.
 const inboxEvents = 1024
 
-// loop steps the cores of all groups of a node. Only its goroutine touches a core. It
-// hands work on through queues, so it waits for no write, peer or state machine; but it
-// does read entries that are no longer in memory.
+// loop drives the cores of all groups of a node. Only its goroutine uses a core. It passes work on through
+// queues, so it never waits for a write, a peer or a state machine. It does block to read entries that are no
+// longer in memory.
 type loop struct {
 	host   *Host
 	inbox  chan func()
 	writes *syncutil.Queue[groupWrite]
 	rounds rounds
 
-	// Of the loop's goroutine.
+	// Only the loop's goroutine uses these fields.
 	groups  map[uint32]*group
-	touched []*group // in this turn: those with group.touched set
+	touched []*group // the groups that were stepped in this turn
 	ticks   uint64
-	// active are the groups that need every tick. The others get several at once, so that an idle
-	// node does not pull hundreds of cores through the CPU's caches at each tick.
+	// active are the groups that need every tick. Idle groups get several ticks at once, so that an idle node
+	// does not load hundreds of cores into the CPU's caches at each tick.
 	active map[*group]struct{}
 }
 
@@ -43,7 +43,7 @@ type groupWrite struct {
 	consensus.Write
 }
 
-// post has the loop call f, unless the context ends first.
+// post makes the loop call f, unless the context ends first.
 func (l *loop) post(ctx context.Context, f func()) {
 	select {
 	case l.inbox <- f:
@@ -51,8 +51,8 @@ func (l *loop) post(ctx context.Context, f func()) {
 	}
 }
 
-// run takes turns until the host closes. Ticks that a starved process misses are not made
-// up for: it would blame its leaders for its own absence.
+// run processes events in turns until the host closes. It does not make up for ticks that a starved process
+// has missed, because followers would mistake their own pause for the silence of their leaders.
 func (l *loop) run() {
 	ticker := time.NewTicker(l.host.config.Timing.ElectionTimeout / consensus.SilenceTicks)
 	defer ticker.Stop()
@@ -99,7 +99,8 @@ func (l *loop) stepAll(f func(*consensus.Core)) {
 	}
 }
 
-// step gives a group's core the ticks that it has missed, and tells it something. A core that panics fails its replica alone.
+// step gives a group's core the ticks that it has missed, and then calls f with it. If the core panics, only
+// its replica fails.
 func (l *loop) step(g *group, f func(*consensus.Core)) {
 	if g.ctx.Err() != nil {
 		return
@@ -115,7 +116,7 @@ func (l *loop) step(g *group, f func(*consensus.Core)) {
 		f(g.core)
 		return nil
 	})
-	if errors.Is(err, consensus.ErrForgotten) { // nobody knows what else the shared log has lost
+	if errors.Is(err, consensus.ErrForgotten) { // the shared log may have lost entries of other groups too
 		l.host.log.Fail(fmt.Errorf("%w: shard %d: %w", raftlog.ErrCorrupt, g.key.Shard, errors.Unwrap(err)))
 	}
 	if err != nil {
@@ -123,7 +124,7 @@ func (l *loop) step(g *group, f func(*consensus.Core)) {
 	}
 }
 
-// receive takes messages from another node. The core refuses one for another generation.
+// receive passes messages from another node to their groups. A core ignores a message for another generation.
 func (l *loop) receive(messages []transport.Envelope) {
 	for _, m := range messages {
 		if g := l.groups[m.Shard]; g != nil && g.key.Epoch == m.Epoch && !g.suspended.Load() {
@@ -132,7 +133,8 @@ func (l *loop) receive(messages []transport.Envelope) {
 	}
 }
 
-// finishTurn hands on what the cores ask for.
+// finishTurn collects the output of the cores that were stepped, and passes it to the transport, the writer
+// and the appliers.
 func (l *loop) finishTurn() {
 	var messages []transport.Envelope
 	var writes []groupWrite
@@ -173,8 +175,8 @@ func (l *loop) finishTurn() {
 	l.writes.Put(writes...)
 }
 
-// runWriter writes for all groups. What arrives during one sync goes into the next. It
-// ends with the host, or with the log.
+// runWriter writes the log for all groups. Writes that arrive during one sync are combined into the next. It
+// ends when the host closes or the log fails.
 func (l *loop) runWriter() {
 	for writes := range l.writes.Batches(l.host.ctx) {
 		l.write(writes)
@@ -191,8 +193,8 @@ func (l *loop) runWriter() {
 	}
 }
 
-// write makes one synced batch. The writes of a stopped group are lost, as in a crash: its
-// log may belong to a successor by now, and its core hears of nothing any more.
+// write commits writes in one synced batch. It drops the writes of a stopped group, as a crash would, because
+// a successor may already own its log.
 func (l *loop) write(writes []groupWrite) {
 	b := l.host.log.NewBatch()
 	for _, w := range writes {

@@ -12,24 +12,25 @@ import (
 )
 
 const (
-	// quickOpenBytes is the size from which a shard file is not read in full before it serves.
-	// A smaller one takes milliseconds.
+	// quickOpenBytes is the size above which a shard file serves without being fully verified first.
+	// Verifying a smaller file takes only milliseconds.
 	quickOpenBytes = 8 << 20
-	// maintainInterval lies between two looks at what the shard files need.
+	// maintainInterval is the time between two checks for shard files that need maintenance.
 	maintainInterval = 5 * time.Second
-	// scrubInterval lies between two full checks of a file.
+	// scrubInterval is the time between two full verifications of a file.
 	scrubInterval = 6 * time.Hour
-	// packRetry follows a conversion that failed, for example for lack of space.
+	// packRetry is the pause after a failed conversion, for example for lack of space.
 	packRetry = time.Minute
-	// A scrub and a compaction wait so many times as long as they work.
+	// A scrub and a compaction pause for these multiples of the time that they work.
 	scrubThrottle   = 15
 	compactThrottle = 1
-	// maxThrottle bounds one wait, because closing a store waits for its scrub.
+	// maxThrottle limits one such pause, because closing a store waits for its scrub.
 	maxThrottle = 100 * time.Millisecond
 )
 
-// quickOpen is persistence.Config.QuickOpen for a replica that is being opened. One that is opened
-// again has failed, perhaps from damage, which only a full check turns into a quarantine.
+// quickOpen returns persistence.Config.QuickOpen for a replica that is being opened. It returns 0 for a
+// replica that is reopened after a failure, because only a full verification can show whether the file is
+// corrupt.
 func (h *Host) quickOpen(key raftlog.Key) int64 {
 	if _, again := h.openedBefore.LoadOrStore(key, true); again {
 		return 0
@@ -58,13 +59,15 @@ func (r *Replica) maintain(store *persistence.Store) {
 	if last := r.Checked(); !last.IsZero() && time.Since(last) < scrubInterval {
 		return
 	}
-	// Damage fails the store, which reports it. Any other error means that it is being closed.
+	// The error can be ignored: the store itself reports corruption, and any other error means that it is
+	// closing.
 	if store.Scrub(r.ctx, throttled(r.ctx, scrubThrottle)) == nil {
 		r.checked.Store(time.Now().UnixNano())
 	}
 }
 
-// Checked is when all of the shard file was last verified; zero if not since it was opened.
+// Checked returns when the whole shard file was last verified, or the zero time if that has not happened
+// since it was opened.
 func (r *Replica) Checked() time.Time {
 	if at := r.checked.Load(); at != 0 {
 		return time.Unix(0, at)
@@ -98,7 +101,7 @@ func (r *Replica) Compact(ctx context.Context) error {
 	return nil
 }
 
-// throttled waits a multiple of the time since it last returned.
+// throttled returns a function that pauses for a multiple of the time since it last returned.
 func throttled(ctx context.Context, multiple time.Duration) persistence.Pause {
 	resumed := time.Now()
 	return func() error {

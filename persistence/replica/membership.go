@@ -12,26 +12,25 @@ import (
 	"writ/persistence/consensus"
 )
 
-// errNotLeader is the answer of everything that only a leader can do. It carries
-// the believed leader and its term as details.
+// errNotLeader returns the error of an operation that only a leader can perform. Its details name the
+// presumed leader and its term.
 func (g *group) errNotLeader() error {
 	v := g.view()
 	e := entity.Errorf(entity.NotExecuted, "this node does not lead shard %d", g.key.Shard)
 	return e.With("leader", v.Leader.Node).With("term", fmt.Sprint(v.Term))
 }
 
-// Server is this replica's name in the group's configuration.
+// Server returns this replica's name in the group's configuration.
 func (g *group) Server() Server { return g.self }
 
-// Members are the servers of the last configuration that was applied here.
+// Members returns the servers of the last configuration that this replica has applied.
 func (g *group) Members() (voters, learners []Server) {
 	m := g.members.Load()
 	return slices.Clone(m.Voters), slices.Clone(m.Learners)
 }
 
-// AddLearner takes a replica into the group without a vote. Like Promote and Remove it
-// works on the leader only, changes nothing if it is so already, and fails if the
-// configuration changes at the same time.
+// AddLearner adds a replica to the group without a vote. Like Promote and Remove, it works only on the
+// leader, is idempotent, and fails if the configuration changes concurrently.
 func (g *group) AddLearner(ctx context.Context, s Server) error {
 	return g.change(ctx, "add learner "+s.String(), func(m consensus.Members) (consensus.Members, error) {
 		for _, present := range m.All() {
@@ -55,8 +54,9 @@ func (g *group) Promote(ctx context.Context, s Server) error {
 	})
 }
 
-// Remove takes a replica out of the group. The replica is not told, and lives until it
-// is dropped. A leader that is to remove itself hands over, and the next one must be asked.
+// Remove removes a replica from the group. That replica is not told, and keeps running until it is dropped.
+// If the leader is asked to remove itself, it transfers the leadership and returns an error, so that the
+// caller asks the next leader.
 func (g *group) Remove(ctx context.Context, s Server) error {
 	if s == g.self {
 		return cmp.Or(g.TransferLeadership(ctx, ""), g.errNotLeader())
@@ -64,8 +64,8 @@ func (g *group) Remove(ctx context.Context, s Server) error {
 	return g.change(ctx, "remove "+s.String(), func(m consensus.Members) (consensus.Members, error) { return m.Without(s), nil })
 }
 
-// change makes one membership change. The read before it makes sure that the applied
-// configuration is the latest.
+// change makes one membership change. It first performs a linearizable read, so that the applied
+// configuration is the latest one.
 func (g *group) change(ctx context.Context, what string, step func(consensus.Members) (consensus.Members, error)) error {
 	v := g.view()
 	if !v.Leads {
@@ -83,8 +83,7 @@ func (g *group) change(ctx context.Context, what string, step func(consensus.Mem
 	return wrap(what, err)
 }
 
-// TransferLeadership hands leadership to a node, or to the most up-to-date voter if to is
-// empty.
+// TransferLeadership transfers the leadership to a node, or to the most up-to-date voter if to is empty.
 func (g *group) TransferLeadership(ctx context.Context, to string) error {
 	if !g.view().Leads {
 		return g.errNotLeader()
@@ -99,7 +98,8 @@ func (g *group) TransferLeadership(ctx context.Context, to string) error {
 	})); err != nil {
 		return fmt.Errorf("transfer leadership of shard %d: %w", g.key.Shard, err)
 	}
-	// Until a leader is known: the caller may stop this node next, and its vote be needed.
+	// Wait until a new leader is known. The caller may stop this node next, and the election may need its
+	// vote.
 	ctx, cancel := context.WithTimeout(ctx, 2*g.timing.ElectionTimeout)
 	defer cancel()
 	g.awaitRole(ctx, func(r consensus.Role) bool { return !r.HandsOver && r.Leader.Node != "" })

@@ -26,8 +26,8 @@ import (
 // metaEpoch is the epoch of the meta group.
 const metaEpoch = 1
 
-// metaLogShare: the meta group's log may have this fraction of the bytes of a shard's. Every
-// node holds it, and replays it at a start.
+// metaLogShare limits the meta group's log to 1/metaLogShare of a shard's log. Every node stores that log and
+// replays it at each start.
 const metaLogShare = 8
 
 // MetaConfig says which replica of the meta group a host should open.
@@ -41,16 +41,16 @@ type MetaConfig struct {
 // changed by compare-and-set. It is safe for concurrent use.
 type Meta struct {
 	*group
-	dir     string // of the snapshots
+	dir     string // the directory of its snapshots
 	state   atomic.Pointer[metaState]
 	changed chan struct{}
 	saving  sync.Mutex    // one snapshot is written at a time
-	saved   atomic.Uint64 // the index of the newest; it only grows
+	saved   atomic.Uint64 // the index of the newest snapshot; it never decreases
 }
 
-// OpenMeta opens the node's replica of the meta group, or creates it if it has
-// never existed. Damage to it or to the log is a *LogCorruptionError: an incarnation has one
-// such replica in its life, and without it a node cannot do its part.
+// OpenMeta opens the node's replica of the meta group, or creates it if it has never existed. It returns a
+// *LogCorruptionError if that replica or the log is corrupt, because an incarnation has only one such replica
+// and the node cannot work without it.
 func (h *Host) OpenMeta(c MetaConfig) (*Meta, error) {
 	self := h.server(c.Generation)
 	if err := errors.Join(self.Validate(), validateBootstrap(c.Bootstrap, self)); err != nil {
@@ -111,8 +111,8 @@ func (m *Meta) open(bootstrap []Server) error {
 	return nil
 }
 
-// openDir looks for the replica's directory. Like a shard's file it must be there exactly
-// if the log remembers the replica.
+// openDir checks or creates the replica's directory. Like a shard's file, it must exist exactly if the log
+// has a record of the replica.
 func (m *Meta) openDir(dir string) error {
 	_, statErr := os.Stat(dir)
 	switch exists := !errors.Is(statErr, os.ErrNotExist); {
@@ -126,10 +126,9 @@ func (m *Meta) openDir(dir string) error {
 	return durable.MkdirAll(m.dir, 0o750)
 }
 
-// missing is what to say of a replica's directory that is not there though the
-// log remembers the replica. If there is nothing beside it either, it is not
-// damage: the directory above may be a disk that is not mounted, and its
-// content intact.
+// missing returns the error for a replica whose directory is gone although the log has a record of it. If the
+// parent directory is empty too, the error does not count as corruption, because the parent may be a disk
+// that is not mounted.
 func missing(dir string) error {
 	above := filepath.Dir(dir)
 	beside, err := os.ReadDir(above)
@@ -142,23 +141,23 @@ func missing(dir string) error {
 	return fmt.Errorf("the log remembers this node's replica of the meta group, but its directory %s is missing or empty: the disk may not be mounted; bring the directory back in its latest state, %s", above, clearAdvice)
 }
 
-// ActiveFormat is the active format of a state.
+// ActiveFormat returns the active format of a meta state.
 func ActiveFormat(s *nodev1.MetaState) uint32 { return max(s.GetActiveFormat(), format.Base) }
 
-// State is the content as applied here. It must not be changed.
+// State returns the state that this replica has applied. It must not be modified.
 func (m *Meta) State() *nodev1.MetaState { return m.state.Load().content }
 
-// Changed has a value after the state or the leader has changed: the latest wins.
-// It serves one reader.
+// Changed returns a channel that is signalled after the state or the leader has changed. Signals are
+// coalesced, and the channel is for one reader.
 func (m *Meta) Changed() <-chan struct{} { return m.changed }
 
-// Leader is the node believed to lead, "" for none.
+// Leader returns the node that is believed to lead, or "" if none is known.
 func (m *Meta) Leader() string { return m.view().Leader.Node }
 
-// IsLeader reports whether this node leads the group. Update finds out for sure.
+// IsLeader reports whether this node believes that it leads the group. Only a successful Update proves it.
 func (m *Meta) IsLeader() bool { return m.view().Leads }
 
-// AddVoter gives a server its vote, and takes it in before if it is not in yet.
+// AddVoter makes a server a voter, and first adds it as a learner if necessary.
 func (m *Meta) AddVoter(ctx context.Context, s Server) error {
 	if err := m.AddLearner(ctx, s); err != nil {
 		return err
@@ -166,7 +165,7 @@ func (m *Meta) AddVoter(ctx context.Context, s Server) error {
 	return m.Promote(ctx, s)
 }
 
-// Ready reports whether the replica takes part, and if not why.
+// Ready reports whether the replica is working and has caught up, and if not, why.
 func (m *Meta) Ready() (ok bool, reason string) {
 	if failure := m.failure.Load(); failure != nil {
 		return false, "failed: " + (*failure).Error()
@@ -177,10 +176,9 @@ func (m *Meta) Ready() (ok bool, reason string) {
 	return m.caughtUp()
 }
 
-// Update changes the state: fn is given a copy to change, which is committed if
-// nothing else has changed the state meanwhile; otherwise it is tried again until
-// the context ends. An error of fn ends it. On a node that does not lead, the
-// error is entity.NotExecuted with the detail "leader".
+// Update changes the state with a compare-and-set. It passes a copy of the state to fn, and commits the
+// result. If the state has changed meanwhile, it calls fn again, until the context ends or fn returns an
+// error. On a node that does not lead, it returns entity.NotExecuted with the detail "leader".
 func (m *Meta) Update(ctx context.Context, fn func(*nodev1.MetaState) error) error {
 	for {
 		done, err := m.tryUpdate(ctx, fn)
@@ -215,7 +213,7 @@ func (m *Meta) tryUpdate(ctx context.Context, fn func(*nodev1.MetaState) error) 
 		e, _ := answerTo(err)
 		return false, e
 	}
-	return len(r.results) == 0, nil // else metachange.ErrOutdated
+	return len(r.results) == 0, nil // the only possible result is metachange.ErrOutdated
 }
 
 // metaShard is the shard number of the meta group in keys and messages.

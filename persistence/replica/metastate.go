@@ -29,11 +29,11 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// The meta group's state machine applies each command whose base version is
-// the state's. It lives in memory.
+// The meta group's state machine is held in memory. It applies a command only if the command's base version
+// is the current version.
 var _ machine = (*Meta)(nil)
 
-// metaState is the state as of one entry. Nobody changes it.
+// metaState is the immutable state after one entry.
 type metaState struct {
 	consensus.Snapshot
 	content *nodev1.MetaState
@@ -56,11 +56,11 @@ func (m *Meta) apply(e consensus.Entry) (results []error, err error) {
 
 func (m *Meta) set(s *metaState) {
 	m.state.Store(s)
-	m.applied.Store(s.Index) // whoever is woken may ask whether the replica is ready
+	m.applied.Store(s.Index) // before the signal, because its reader may ask whether the replica is ready
 	syncutil.Signal(m.changed)
 }
 
-// formatOf refuses a state in whose cluster this program has no place.
+// formatOf returns an error if the state's active format is newer than this binary supports.
 func formatOf(s *nodev1.MetaState) error {
 	return format.Check("what this cluster writes", s.GetActiveFormat())
 }
@@ -99,7 +99,7 @@ func (m *Meta) install(path string, at consensus.Snapshot) error {
 // A snapshot of the meta group is a directory named TERM-INDEX-MILLISECONDS with two files.
 // This is a disk format.
 const (
-	metaSnapshots = 2 // that are kept
+	metaSnapshots = 2 // the number of snapshots that are kept
 	stateFile     = "state.bin"
 	headerFile    = "meta.json"
 	unfinished    = ".tmp"
@@ -110,14 +110,14 @@ type metaHeader struct {
 	Index, Term        uint64
 	Configuration      consensus.StoredMembers
 	ConfigurationIndex uint64
-	CRC                []byte // of stateFile
+	CRC                []byte // the checksum of stateFile
 }
 
 func checksum(b []byte) []byte {
 	return binary.BigEndian.AppendUint64(nil, crc64.Checksum(b, crc64.MakeTable(crc64.ECMA)))
 }
 
-// save writes a snapshot, unless there is one as new, and removes old ones.
+// save writes a snapshot, unless an equally new one exists, and removes old snapshots.
 func (m *Meta) save(s *metaState) error {
 	m.saving.Lock()
 	defer m.saving.Unlock()
@@ -159,7 +159,7 @@ func writeSynced(path string, content []byte) error {
 	return errors.Join(err, f.Sync(), f.Close())
 }
 
-// listSnapshots gives the directories of all snapshots, the newest first.
+// listSnapshots returns the directories of all snapshots, the newest first.
 func (m *Meta) listSnapshots() (dirs []string, err error) {
 	entries, err := os.ReadDir(m.dir)
 	indexes := map[string]uint64{}
@@ -172,10 +172,9 @@ func (m *Meta) listSnapshots() (dirs []string, err error) {
 	return slices.SortedFunc(maps.Keys(indexes), func(a, b string) int { return cmp.Compare(indexes[b], indexes[a]) }), err
 }
 
-// newestSnapshot is the newest that is whole, or the empty state. A damaged one
-// does no harm if the log reaches back to the one before, which the start finds
-// out. One that cannot be read for another reason is not passed over: it may be
-// intact.
+// newestSnapshot returns the newest intact snapshot, or the empty state. It skips a corrupt snapshot, which
+// is harmless if the log reaches back to the previous one; start checks that. It fails for a snapshot that is
+// unreadable for another reason, because that one may be intact.
 func (m *Meta) newestSnapshot() (*metaState, error) {
 	dirs, err := m.listSnapshots()
 	for _, dir := range dirs {
@@ -207,7 +206,7 @@ func (m *Meta) readSnapshot(dir string) (*metaState, error) {
 	return &metaState{consensus.Snapshot{Index: header.Index, Term: header.Term, Configuration: configuration}, content}, err
 }
 
-// readState reads a file with a state, and checks its sum unless that is nil.
+// readState reads a state file, and verifies its checksum unless sum is nil.
 func (m *Meta) readState(path string, sum []byte) (*nodev1.MetaState, error) {
 	encoded, err := os.ReadFile(path)
 	if err != nil {

@@ -14,8 +14,8 @@ import (
 	"writ/persistence/replica/internal/syncutil"
 )
 
-// ErrDropped says that a replica of this generation was dropped here: whoever asks
-// for it has not seen the newest placement yet.
+// ErrDropped means that this generation of the replica was dropped on this node. The caller's placement is
+// out of date.
 var ErrDropped = errors.New("this replica was dropped: a new one needs a new generation")
 
 // begin opens the replica unless it has been closed already.
@@ -31,9 +31,8 @@ func (r *Replica) begin() error {
 	return syncutil.Isolate(r.open)
 }
 
-// open reads the replica's log and file, checks them against each other, and
-// joins the loop. It must be called through syncutil.Isolate: a failing log store ends the
-// goroutine.
+// open reads the replica's log and file, checks them against each other, and adds the replica to the loop. It
+// must be called through syncutil.Isolate, because a failing log ends the goroutine.
 func (r *Replica) open() error {
 	r.log = r.host.log.Log(r.key, r.timing.LogBytes)
 	if err := r.openStore(); err != nil {
@@ -49,7 +48,7 @@ func (r *Replica) open() error {
 	if r.store.Verified() {
 		r.checked.Store(time.Now().UnixNano())
 	}
-	r.opened.Store(r.store) // before anybody is told of a leadership
+	r.opened.Store(r.store) // before any callback announces a leadership
 	r.splitter.noticeSeal()
 	r.spawn(r.runLeaderships)
 	r.spawn(func() {
@@ -82,7 +81,7 @@ func (r *Replica) openStore() error {
 	case exists:
 		config.QuickOpen = r.host.quickOpen(r.key)
 		if created {
-			config.QuickOpen = 1 // commands are waiting, and the halving has verified it
+			config.QuickOpen = 1 // commands are waiting, and the split has just verified the file
 		}
 		r.store, err = persistence.Open(config)
 		return wrap("open", err)
@@ -93,9 +92,8 @@ func (r *Replica) openStore() error {
 	return wrap("create", err)
 }
 
-// drop deletes a stopped replica. Its log goes first, together with the mark that
-// keeps its generation from ever being opened again; the next start removes a
-// file that a crash has left behind.
+// drop deletes a stopped replica. It first deletes the log, and in the same write marks the generation as
+// dropped. If a crash leaves the file behind, the next start removes it.
 func (h *Host) drop(key raftlog.Key) error {
 	if h.log != nil {
 		err := syncutil.Isolate(func() error {
@@ -106,7 +104,7 @@ func (h *Host) drop(key raftlog.Key) error {
 			return fmt.Errorf("delete log: %w", err)
 		}
 	}
-	// Whatever becomes of the file: it is not opened again, and its successor may be.
+	// Forget the replica even if its file cannot be deleted, so that its successor can be opened.
 	h.openedBefore.Delete(key)
 	h.mu.Lock()
 	h.kept = slices.DeleteFunc(h.kept, func(k raftlog.Key) bool { return k == key })
@@ -114,7 +112,7 @@ func (h *Host) drop(key raftlog.Key) error {
 	return wrap("delete shard file", removeIfThere(h.shardPath(key)))
 }
 
-// finishDrops removes the files of dropped replicas, and notes the others.
+// finishDrops removes leftover files of dropped replicas, and records the other replicas in h.kept.
 func (h *Host) finishDrops(log *raftlog.Store) error {
 	kept, dropped := log.Replicas()
 	h.kept = append(h.kept, kept...)

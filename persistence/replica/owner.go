@@ -10,22 +10,20 @@ import (
 const (
 	// stableOwner names the value that says whose log this is.
 	stableOwner = "writ/owner"
-	// takenOver ends that value. A program with the first replication protocol finds an
-	// owner that is not its own, refuses the directory and prints this. It is a disk format:
-	// if one word changes, the data directories of earlier releases no longer open.
+	// takenOver is the suffix of the owner value. A binary with the first replication protocol sees a foreign
+	// owner, refuses the directory and prints this text. The text is a disk format: if one word changes, the
+	// data directories of earlier releases no longer open.
 	takenOver = " under a newer version of the program (replication protocol 2: start that version, or restore the copies of all data folders from before the upgrade)"
 	// takeOverBytes is the disk space that a log needs for the first elections.
 	takeOverBytes = raftlog.MemTableBytes
 )
 
-// checkOwner refuses the log of another node, incarnation or cluster: their votes
-// and acknowledgements are not this node's, and the numbers of replicas are alike
-// everywhere. It returns what makes the log this program's, to be called when it has
-// passed all checks.
+// checkOwner refuses a log that belongs to another node, incarnation or cluster, whose votes and
+// acknowledgements are not this node's. It returns a function that records this node as the owner, which the
+// caller must call after all other checks have passed.
 //
-// A log of the first replication protocol is taken over by that one write. Entries,
-// votes, configurations and snapshots are stored as they were and mean what they meant,
-// so for Raft the upgrade is a restart of all nodes, in whatever state each of them was.
+// That one write also converts a log of the first replication protocol. The stored entries, votes and
+// snapshots keep their meaning, so for Raft the upgrade is only a restart of all nodes.
 func (h *Host) checkOwner(log *raftlog.Store, dir string) (claim func(), err error) {
 	self := fmt.Sprintf("node %s, incarnation %s, of cluster %s", h.config.Node, h.config.Incarnation, h.config.ClusterID)
 	l := log.NodeValues()

@@ -15,13 +15,12 @@ import (
 	"writ/sharding"
 )
 
-// State is what a replica is doing.
+// State is the lifecycle state of a replica.
 type State string
 
-// The states of a replica. A quarantined one answers nobody until it is dropped; a
-// failed one answers nobody until it is opened again.
-// Suspended is a serving replica whose disk hangs: it does not lead until its disk
-// answers.
+// These are the states of a replica. A quarantined replica answers nobody until it is dropped, and a failed
+// one until it is reopened. A suspended replica's disk is hanging, and it does not lead until the disk
+// responds.
 const (
 	Opening     State = "opening"
 	Serving     State = "serving"
@@ -36,12 +35,12 @@ type ShardConfig struct {
 	Range      sharding.Range
 	Epoch      uint64
 	Generation uint64
-	// GenerationWidth is the width of a key generation in a new shard file; it
-	// must be the same on all replicas of the shard. 0: StoreConfig's.
+	// GenerationWidth is the width of a key generation in a new shard file. It must be the same on all
+	// replicas of the shard, and defaults to the value in StoreConfig.
 	GenerationWidth time.Duration
-	// Bootstrap is the shard's first configuration; it counts only if this replica
-	// has never taken part in anything. All replicas of a new shard get the same
-	// list, in the same order. Empty for a replica that will be added.
+	// Bootstrap is the shard's first configuration. It is used only if this replica has never voted or stored
+	// an entry. All replicas of a new shard must get the same list in the same order. It is empty for a
+	// replica that joins an existing group.
 	Bootstrap []Server
 }
 
@@ -80,15 +79,15 @@ func validateBootstrap(servers []Server, self Server) error {
 type Replica struct {
 	*group
 	config     ShardConfig
-	life       sync.Mutex         // open and close exclude each other
-	store      *persistence.Store // of open and of the group's goroutines
+	life       sync.Mutex         // serializes open and close
+	store      *persistence.Store // used only by open and by the group's goroutines
 	opened     atomic.Pointer[persistence.Store]
 	copies     *copies
 	splitter   *splitter
-	childFile  *childFile   // what it is born from, if it is a child; else nil
+	childFile  *childFile   // the file that a child of a split starts from, or nil
 	checked    atomic.Int64 // see Checked
-	packFailed time.Time    // of the host's maintenance
-	closing    func() error // once
+	packFailed time.Time    // when a conversion last failed; used only by runMaintenance
+	closing    func() error // runs closeNow once
 	closed     atomic.Bool  // closing has returned, perhaps before the group has ended
 
 	mu     sync.Mutex
@@ -99,8 +98,8 @@ type Replica struct {
 // Status describes a replica at one moment.
 type Status struct {
 	State  State
-	Reason string // of Suspended, Quarantined and Failed
-	// Leader is the node that this replica believes to lead, "" for none.
+	Reason string // why the replica is Suspended, Quarantined or Failed
+	// Leader is the node that this replica believes to be the leader, or "".
 	Leader       string
 	Epoch        uint64
 	Term         uint64
@@ -108,15 +107,15 @@ type Status struct {
 	CommitIndex  uint64
 	LastLogIndex uint64
 	Generation   uint64
-	// Voters and Learners of the committed configuration.
+	// Voters and Learners are the members of the committed configuration.
 	Voters, Learners []Server
 	// Format is the newest format of the entries that were applied.
 	Format uint32
-	// Contact is when the leader was last heard from; on the leader: now.
+	// Contact is when the leader was last heard from. On the leader, it is the current time.
 	Contact time.Time
 }
 
-// Status is this replica's view of itself and its group.
+// Status returns this replica's view of itself and its group.
 func (r *Replica) Status() Status {
 	s := Status{Epoch: r.config.Epoch, Generation: r.config.Generation}
 	s.State, s.Reason = r.currentState()
@@ -138,7 +137,7 @@ func (r *Replica) Status() Status {
 	return s
 }
 
-// FileBytes is the size of the shard file, 0 if there is none.
+// FileBytes returns the size of the shard file, or 0 if there is none.
 func (r *Replica) FileBytes() int64 {
 	info, err := os.Stat(r.path())
 	if err != nil {
@@ -147,14 +146,14 @@ func (r *Replica) FileBytes() int64 {
 	return info.Size()
 }
 
-// Shard is the number of the shard.
+// Shard returns the number of the shard.
 func (r *Replica) Shard() uint32 { return r.config.Shard }
 
-// Store is the shard's data, nil while the replica is opening or quarantined. On a
-// follower it may be behind.
+// Store returns the shard's data, or nil while the replica is opening or quarantined. On a follower the data
+// may be stale.
 func (r *Replica) Store() *persistence.Store { return r.opened.Load() }
 
-// Leadership is the current leadership, nil if this replica has none.
+// Leadership returns the current leadership, or nil if this replica does not lead.
 func (r *Replica) Leadership() *Leadership {
 	if l := r.leadership.Load(); l != nil && l.ctx.Err() == nil {
 		return l
@@ -189,7 +188,7 @@ func (r *Replica) Ready() (ok bool, reason string) {
 	return false, "learner: " + reason
 }
 
-// path is the shard file. Each replica generation has its own.
+// path returns the path of the shard file. Each replica generation has its own file.
 func (r *Replica) path() string { return r.host.shardPath(r.key) }
 
 func (h *Host) shardPath(key raftlog.Key) string {
@@ -226,8 +225,7 @@ func (r *Replica) fail(err error) {
 	r.group.fail(err)
 }
 
-// setState changes the state, unless it is final. A failed replica can still turn
-// out to be damaged.
+// setState changes the state. Quarantined is final, and Failed can only change to Quarantined.
 func (r *Replica) setState(s State, reason string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -242,7 +240,7 @@ func (r *Replica) currentState() (State, string) {
 	return r.state, r.reason
 }
 
-// close stops the replica and flushes its store. Further calls return the same.
+// close stops the replica and flushes its store. Further calls return the same result.
 func (r *Replica) close() error { return r.closing() }
 
 func (r *Replica) closeNow() error {
@@ -250,7 +248,7 @@ func (r *Replica) closeNow() error {
 	r.cancel(errStopped)
 	r.life.Lock()
 	defer r.life.Unlock()
-	err := r.stop() // the leadership has answered everything
+	err := r.stop() // this waits until the leadership has answered all proposals
 	r.copies.close()
 	if r.store != nil {
 		err = errors.Join(err, r.store.Close())

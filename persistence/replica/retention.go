@@ -11,22 +11,21 @@ import (
 	"writ/persistence/replica/internal/syncutil"
 )
 
-// This file bounds how long data stays in the log. Trimming by count and size leaves the
-// entries of a quiet shard there for good, and pebble keeps trimmed entries in its files until
-// it happens to rewrite them.
+// This file limits how long data stays in the log. Trimming by count and size would keep the entries of a
+// quiet shard forever, and pebble keeps trimmed entries in its files until it happens to rewrite them.
 
 const (
 	// DefaultLogRetention lets a daily backup still find the previous day's entries.
 	DefaultLogRetention = 48 * time.Hour
-	// purgeWait is how long followers and log archiving get to catch up. It outlasts the
-	// longest interval between two restore points.
+	// purgeWait is how long a purge waits for followers and log archiving to catch up. It exceeds the longest
+	// interval between two restore points.
 	purgeWait = 70 * time.Second
 	purgePoll = 20 * time.Millisecond
 )
 
-// expireLogs removes entries that are older than LogRetention. Each shard has one mark, and
-// once that is half the retention old, the entries before it go and a new mark is set. It also
-// runs the purges that are asked for.
+// expireLogs removes entries that are older than LogRetention. Each shard stores one mark: its last index at
+// some time. When the mark is half the retention old, the entries before it are removed and a new mark is
+// set. expireLogs also runs the purges that PurgeLog requests.
 func (h *Host) expireLogs() {
 	period := h.config.LogRetention / 2
 	tick := time.NewTicker(min(period/4, time.Minute))
@@ -51,7 +50,7 @@ func (h *Host) expireLogs() {
 	}
 }
 
-// eachServing calls do for one replica after another, and keeps each from closing meanwhile.
+// eachServing calls do for each serving replica in turn, and keeps that replica from closing meanwhile.
 func (h *Host) eachServing(do func(*Replica)) {
 	for _, r := range h.Replicas() {
 		if state, _ := r.currentState(); state == Serving && r.enter() {
@@ -64,7 +63,7 @@ func (h *Host) eachServing(do func(*Replica)) {
 	}
 }
 
-// expire reports whether the shard's mark was due and its entries are gone.
+// expire removes the entries before the shard's age mark if the mark is due, and reports whether it did.
 func (r *Replica) expire(period time.Duration) bool {
 	index, at := r.log.AgeMark()
 	age := time.Since(time.Unix(0, at))
@@ -73,13 +72,13 @@ func (r *Replica) expire(period time.Duration) bool {
 	}
 	due := at != 0 && age > 0
 	if due && !r.dropBefore(index, time.Second) {
-		return false // a follower or a backup needs them: next time
+		return false // a follower or a backup still needs them, so try again later
 	}
 	r.log.SetAgeMark(time.Now())
 	return due
 }
 
-// dropBefore trims the log to an index, and waits for a while until that is written.
+// dropBefore trims the log to an index, and waits up to wait until the trim is written.
 func (r *Replica) dropBefore(index uint64, wait time.Duration) (dropped bool) {
 	ctx, cancel := context.WithTimeout(r.ctx, wait)
 	defer cancel()
@@ -93,9 +92,9 @@ func (r *Replica) dropBefore(index uint64, wait time.Duration) (dropped bool) {
 	return true
 }
 
-// PurgeLog removes every shard's applied entries but the last, from the log and from its files,
-// along with cached copies of shard files. It fails if a follower or a backup still needs some
-// entries after a wait.
+// PurgeLog removes all applied entries except the last one from every shard's log, and from the log's files.
+// It also deletes cached copies of shard files. It fails if, after a wait, a follower or a backup still needs
+// some entries.
 func (h *Host) PurgeLog(ctx context.Context) error {
 	if h.log == nil {
 		return h.lost
@@ -105,7 +104,7 @@ func (h *Host) PurgeLog(ctx context.Context) error {
 	defer context.AfterFunc(h.ctx, cancel)()
 	done := make(chan error, 1)
 	select {
-	case h.purges <- func() { done <- h.purge(ctx) }: // Close waits for that goroutine
+	case h.purges <- func() { done <- h.purge(ctx) }: // it runs in expireLogs, which Close waits for
 		return <-done
 	case <-ctx.Done():
 		return ctx.Err()

@@ -31,15 +31,16 @@ type rollbackDetector struct {
 	mu      sync.Mutex
 	stamps  stamps
 	synced  uint64          // the newest stamp that is on disk
-	stamped time.Time       // when this process made its last one
+	stamped time.Time       // when this process created its last stamp
 	unsaved bool            // stamps has changed since it was staged
-	cleared map[string]bool // peers whose memory of this node was compared
+	cleared map[string]bool // the peers whose record of this node's stamp has been checked
 }
 
 // stamps is stored as JSON under stableStamps. This is a disk format.
 type stamps struct {
 	Last uint64
-	// Breaks are the last stamp of a process and the first of the next: none lies between.
+	// Breaks holds the gaps between processes, each as the last stamp of one process and the first of the
+	// next. No valid stamp lies inside a gap.
 	Breaks [][2]uint64
 	Peers  map[string]peerStamp
 }
@@ -51,10 +52,10 @@ type peerStamp struct {
 
 const (
 	stableStamps = "writ/stamps"
-	// stampShard marks an envelope that has the sender's and the receiver's stamp in the
-	// place of their generations.
+	// stampShard marks an envelope that carries the sender's and the receiver's stamp in its generation
+	// fields.
 	stampShard = metaShard - 1
-	// stampInterval is the interval between two stamps, unless the node votes.
+	// stampInterval is the minimum time between two stamps. A vote always gets a new stamp.
 	stampInterval = 100 * time.Millisecond
 	maxBreaks     = 16
 )
@@ -84,7 +85,8 @@ func (w *rollbackDetector) stage(b raftlog.Batch, votes bool) (last uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	s := &w.stamps
-	// A stamp tells that the format is active sooner than the meta group does after a start.
+	// An existing stamp proves that the format is active, even before the meta group has caught up after a
+	// start.
 	if (votes || time.Since(w.stamped) >= stampInterval) && (s.Last > 0 || w.host.ActiveFormat() >= format.Backups) {
 		now := time.Now()
 		next := max(s.Last+1, uint64(max(now.UnixMilli(), 0)))
@@ -101,18 +103,18 @@ func (w *rollbackDetector) stage(b raftlog.Batch, votes bool) (last uint64) {
 	return s.Last
 }
 
-// stampsSent is what a connection has said so far.
+// stampsSent records what was last sent on one connection.
 type stampsSent struct {
 	opened bool
 	stamp  uint64
 }
 
-// announce returns an envelope with the stamps, if a connection has not said them yet.
+// announce returns an envelope with the current stamps, or false if the connection has already sent them.
 func (w *rollbackDetector) announce(to Server, before *stampsSent) (e transport.Envelope, ok bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	now := stampsSent{opened: true}
-	if w.cleared[to.Node] { // else a copy would overwrite the memory that convicts it
+	if w.cleared[to.Node] { // otherwise an older copy could overwrite the peer's evidence against it
 		now.stamp = w.synced
 	}
 	peer := w.stamps.Peers[to.Node]
@@ -128,7 +130,8 @@ func (w *rollbackDetector) announce(to Server, before *stampsSent) (e transport.
 	}}, true
 }
 
-// observe takes in an envelope if it has stamps. After an error the log has failed.
+// observe checks and records the stamps in an envelope, if it has any. If it returns an error, it has also
+// failed the log.
 func (w *rollbackDetector) observe(e transport.Envelope) error {
 	if e.Shard != stampShard || w.host == nil || w.host.log == nil {
 		return nil

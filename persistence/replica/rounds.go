@@ -7,33 +7,32 @@ import (
 )
 
 const (
-	// roundRecords is how many records in flight make a node busy. Below that nothing
-	// waits: a lone command would only lose time behind the event of the one before.
+	// roundRecords is the number of records in flight at which a node counts as busy. Below it no entry waits
+	// for a round, because that would only delay a single command.
 	roundRecords = 4
-	// maxRoundWait bounds what a slow shard, or one without a majority, costs the others.
+	// maxRoundWait limits how long a slow shard, or one without a majority, can delay the others.
 	maxRoundWait = 10 * time.Millisecond
 )
 
-// rounds is group commit across the shards that a node leads. On a busy node they propose
-// together, when the entries before are answered, and so share one sync on each node and
-// one packet to each peer. Each at its own pace, they would share next to none. Only speed
-// rests on it. The zero value is ready for use.
+// rounds implements group commit across the shards that a node leads. On a busy node, the shards propose
+// their entries together once the previous entries are answered. They then share one sync on each node and
+// one packet to each peer. Rounds affect only performance. The zero value is ready for use.
 type rounds struct {
 	mu sync.Mutex
 	// Invariant: next is set only while current has entries in flight.
 	current, next *round
 }
 
-// round is entries that are proposed together.
+// round is a set of entries that are proposed together.
 type round struct {
-	entries int // not answered yet
-	records int // of those that are made
+	entries int // the entries that are not answered yet
+	records int // the records in those entries
 	begun   chan struct{}
 	overdue *time.Timer
 }
 
-// join waits until an entry may be proposed, and only then takes its records. The batch
-// must be passed to answered.
+// join waits until an entry may be proposed, and then calls take to collect its records. The caller must
+// later pass the batch to answered.
 func (r *rounds) join(take func() *batch) *batch {
 	r.mu.Lock()
 	if r.current == nil {
@@ -58,7 +57,7 @@ func (r *rounds) join(take func() *batch) *batch {
 	r.mu.Unlock()
 	if waits {
 		<-own.begun
-		runtime.Gosched() // entities that can run add their records first
+		runtime.Gosched() // let runnable entities add their records first
 	}
 	b := take()
 	r.mu.Lock()
@@ -84,7 +83,7 @@ func (r *rounds) busy() bool {
 	return r.current != nil && r.current.records >= roundRecords
 }
 
-// begin needs r.mu.
+// begin starts the next round. The caller holds r.mu.
 func (r *rounds) begin() {
 	r.current, r.next = r.next, nil
 	r.current.overdue.Stop()

@@ -19,8 +19,8 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// End is the last entry that a replica has. Of two replicas, the one with the later end has
-// all committed entries that the other one has: elections rest on the same rule.
+// End is the position of a replica's last entry. As in a Raft election, the replica with the later end has
+// all committed entries that the other one has.
 type End struct{ Term, Index uint64 }
 
 // After reports whether e is later than another end.
@@ -28,13 +28,13 @@ func (e End) After(other End) bool {
 	return cmp.Or(cmp.Compare(e.Term, other.Term), cmp.Compare(e.Index, other.Index)) > 0
 }
 
-// Remains is what a node's directory holds.
+// Remains is the data that [Salvage] has recovered from a node's directory.
 type Remains struct {
 	// Meta is nil if it cannot be read.
 	Meta    *nodev1.MetaState
 	MetaEnd End
 	Shards  []ShardRemains
-	// Damage says what could not be used, and why.
+	// Damage lists the files that could not be used, with the reasons.
 	Damage []string
 }
 
@@ -43,26 +43,28 @@ type ShardRemains struct {
 	Shard uint32
 	File  string
 	End   End
-	// Uncommitted are the applied commits that may never have been committed, in the log's order.
+	// Uncommitted lists, in log order, the commits that were applied but may never have been committed.
 	Uncommitted []Uncommitted
 }
 
-// Uncommitted is a commit of one entity. Key is nil unless it was a command's or a timer's.
+// Uncommitted describes one such commit. Key is nil unless a command or a timer caused it.
 type Uncommitted struct {
 	Entity *recordv1.Ref
 	Key    *recordv1.Key
 	Events int
 }
 
-// Salvage reads the directory of a node that does not run, and changes nothing in it: it works
-// on copies in an empty directory. Logs are applied to their ends: an entry beyond the known
-// commit index may be one that a client has had its answer to. It may also be one that the lost
-// majority has replaced, so it is listed, and its events are marked.
+// Salvage recovers the data in the directory of a stopped node. It changes nothing there, and works on copies
+// in the empty directory work.
+//
+// It applies each log to its end, because an entry beyond the known commit index may have been acknowledged
+// to a client. The lost majority may also have replaced such an entry, so Salvage lists it and marks its
+// events.
 func Salvage(ctx context.Context, dir, work, clusterID string, metaGeneration uint64) (r *Remains, err error) {
 	r = &Remains{}
 	h := idleHost(Config{Dir: dir, ClusterID: clusterID})
-	// Only damage is skipped. Data that is unreadable because of a full disk or
-	// missing permissions may be intact.
+	// Skip only corrupt data. Data that is unreadable because of a full disk or missing permissions may be
+	// intact.
 	note := func(what string, err error) error {
 		if raftlog.IsCorruptAtOpen(err) {
 			r.Damage, err = append(r.Damage, fmt.Sprintf("%s: %v", what, err)), nil
@@ -77,7 +79,7 @@ func Salvage(ctx context.Context, dir, work, clusterID string, metaGeneration ui
 		return nil, err
 	}
 	if h.log != nil {
-		defer func() { _ = h.log.Close() }() // of a copy
+		defer func() { _ = h.log.Close() }() // the log is only a copy, so the error does not matter
 	}
 	if err := note(filepath.Join(dir, metaDir), h.salvageMeta(r, metaGeneration)); err != nil {
 		return nil, err
@@ -111,7 +113,8 @@ func (h *Host) salvageMeta(r *Remains, generation uint64) error {
 	return err
 }
 
-// salvageShard keeps a file whose log is damaged, as far as it has got.
+// salvageShard copies a shard file and applies its log. If the log is corrupt, it keeps the file with the
+// entries applied so far.
 func (h *Host) salvageShard(r *Remains, path, to string) error {
 	if err := duplicate(path, to); err != nil {
 		return err
@@ -139,17 +142,18 @@ func (h *Host) salvageShard(r *Remains, path, to string) error {
 	if err := store.Close(); err != nil {
 		return err
 	}
-	if found.End.Index > 0 { // else it is a learner that was never filled
+	if found.End.Index > 0 { // otherwise it is a learner that never received data
 		r.Shards = append(r.Shards, found)
 	}
 	return err
 }
 
-// applyUncommitted applies an entry with its rows marked, and lists the commits that take effect.
+// applyUncommitted applies an entry with its events marked as salvaged, and lists the commits that take
+// effect.
 func (s *ShardRemains) applyUncommitted(store persistence.Orphan, e consensus.Entry) error {
 	entry := &recordv1.Entry{}
 	if proto.Unmarshal(e.Data, entry) != nil {
-		_, err := store.Apply(e.Index, e.Term, e.Data) // it tells damage from a newer format
+		_, err := store.Apply(e.Index, e.Term, e.Data) // Apply distinguishes corruption from a newer format
 		return err
 	}
 	for _, record := range entry.GetRecords() {
@@ -173,7 +177,8 @@ func (s *ShardRemains) applyUncommitted(store persistence.Orphan, e consensus.En
 	return err
 }
 
-// commandKey is the key of the command that made a commit. A timer holds it if the reply was deferred.
+// commandKey returns the key of the command that caused a commit. If the reply was deferred, the key is
+// stored in a timer.
 func commandKey(commit *recordv1.Commit) *recordv1.Key {
 	for _, m := range commit.GetMutations() {
 		timer := &recordv1.Timer{}
@@ -184,7 +189,7 @@ func commandKey(commit *recordv1.Commit) *recordv1.Key {
 	return commit.GetKey()
 }
 
-// replay applies what a group's log has beyond a snapshot.
+// replay applies the entries of a group's log that follow a snapshot.
 func (h *Host) replay(key raftlog.Key, at consensus.Snapshot, apply func(e consensus.Entry, committed bool) error) (End, error) {
 	end := End{at.Term, at.Index}
 	if h.log == nil {

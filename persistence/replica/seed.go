@@ -15,19 +15,19 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// idleHost is a host that runs nothing, for work on a directory whose node does not run.
+// idleHost returns a host without goroutines, for working on the directory of a stopped node.
 func idleHost(c Config) *Host { return &Host{config: c, logger: slog.New(slog.DiscardHandler)} }
 
-// idleMeta is its replica of the meta group.
+// idleMeta returns a replica of the meta group that does not run, for an idle host.
 func (h *Host) idleMeta(generation uint64) *Meta {
 	m := &Meta{dir: filepath.Join(h.config.Dir, metaDir, strconv.FormatUint(generation, 10), "snapshots")}
 	m.group = h.newGroup(raftlog.Key{Shard: metaShard, Epoch: metaEpoch, Generation: generation}, m, h.logger)
 	return m
 }
 
-// Seed makes an empty directory that of the only node of a cluster, as if every group had
-// just installed a snapshot. self is the node's replica of the meta group, and state places
-// every shard on it. The files, in the order of the placement, are moved into the directory.
+// Seed initializes an empty directory for the only node of a cluster, as if every group had just installed a
+// snapshot. self is the node's replica of the meta group, and state must place every shard on that node. Seed
+// moves the shard files, given in the order of the placement, into the directory.
 func Seed(dir string, self Server, state *nodev1.MetaState, files []string) error {
 	h := idleHost(Config{Dir: dir, Node: self.Node, Incarnation: self.Incarnation, ClusterID: state.GetClusterId()})
 	if err := h.prepareDir(); err != nil {

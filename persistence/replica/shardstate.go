@@ -12,7 +12,7 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// A shard's state machine is its store, and its snapshot the shard file itself.
+// A shard's state machine is its store, and its snapshot is the shard file itself.
 var _ machine = (*Replica)(nil)
 
 func (r *Replica) apply(e consensus.Entry) (results []error, err error) {
@@ -26,7 +26,8 @@ func (r *Replica) apply(e consensus.Entry) (results []error, err error) {
 	}
 	if unflushed := r.store.UnflushedBytes(); err == nil && unflushed > r.host.config.UnflushedMax {
 		if !r.view().Leads {
-			// Admission slows a leader's clients down, but nothing else slows a replay.
+			// Wait for the flush. Admission control slows a leader's clients, but nothing else slows a
+			// follower's replay.
 			return results, r.persist()
 		}
 		err = fmt.Errorf("%d bytes are applied but not in the shard file: the disk does not keep up", unflushed)
@@ -45,7 +46,7 @@ func (r *Replica) snapshot() (transport.SnapshotHeader, io.ReadCloser, error) { 
 
 func (r *Replica) size() int64 { return r.FileBytes() }
 
-// verify looks whether a file is whole, of this cluster and shard, and the announced one.
+// verify checks that a file is intact, belongs to this cluster and shard, and is the announced snapshot.
 func (r *Replica) verify(path string, announced transport.SnapshotHeader) error {
 	meta, err := persistence.Verify(path, r.storeConfig())
 	if err != nil {
@@ -63,7 +64,7 @@ func (r *Replica) install(path string, _ consensus.Snapshot) error {
 	return r.store.Replace(path)
 }
 
-// snapshotOf says what a shard file stands for.
+// snapshotOf returns the index, term and configuration of a shard file.
 func snapshotOf(meta *recordv1.ShardMeta) (consensus.Snapshot, error) {
 	c, err := consensus.DecodeConfiguration(meta.GetConfigurationIndex(), meta.GetConfiguration())
 	if err != nil {

@@ -45,12 +45,13 @@ func (g *group) beginSending(to Server, term uint64) {
 	})
 }
 
-// sendSnapshot returns the size of a snapshot that the follower did not get, or 0. Given
-// such a size, it asks before it makes another copy, which costs a pass over the whole file.
+// sendSnapshot sends a snapshot to a follower. If the transfer fails, it returns the snapshot's size, which
+// the caller passes as refused next time. It then first asks whether the follower has that much space,
+// because making a copy reads the whole file.
 func (g *group) sendSnapshot(to Server, term uint64, refused int64) (int64, error) {
 	ctx, cancel := context.WithCancel(g.ctx)
 	defer cancel()
-	go func() { // the next leader sends its own
+	go func() { // stop when the term changes, because the next leader sends its own snapshot
 		g.awaitRole(ctx, func(r consensus.Role) bool { return r.Term != term })
 		cancel()
 	}()
@@ -95,11 +96,11 @@ func (p peerHandler) ReceiveSnapshot(o *transport.Incoming) error {
 	return fmt.Errorf("node %s serves no replica of shard %d", h.config.Node, o.Shard)
 }
 
-// receive stores a snapshot, checks it and offers it to the core. The replica goes on
-// voting while it comes in.
+// receive stores a snapshot, verifies it and offers it to the core. The replica keeps voting during the
+// transfer.
 func (g *group) receive(o *transport.Incoming) (err error) {
 	on := &reception{size: o.Head.Size}
-	if g.key.Shard != metaShard { // that one is small, and a node with a full disk needs it too
+	if g.key.Shard != metaShard { // the meta state is small, and a node with a full disk needs it too
 		on.reserved, err = g.host.diskSpace.reserve(on.size)
 		g.lowSpace.note(g.logger, err)
 		if err != nil {
@@ -124,7 +125,7 @@ func (g *group) receive(o *transport.Incoming) (err error) {
 		err = g.machine.verify(path, o.Head)
 	}
 	if raftlog.IsNewer(err) {
-		g.machine.fail(err) // the next attempt would end like this one
+		g.machine.fail(err) // a retry would fail in the same way
 	}
 	if err != nil {
 		return err

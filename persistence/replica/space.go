@@ -74,7 +74,7 @@ func (s *spaceWarning) note(logger *slog.Logger, err error) {
 	}
 }
 
-// why is the reason, "" for none.
+// why returns the reason, or "" if there is enough space.
 func (s *spaceWarning) why() string {
 	if reason := s.reason.Load(); reason != nil {
 		return *reason
@@ -82,5 +82,5 @@ func (s *spaceWarning) why() string {
 	return ""
 }
 
-// over is called when the file is not needed any more.
+// over clears the warning when the file is no longer needed.
 func (s *spaceWarning) over() { s.reason.Store(nil) }

@@ -18,29 +18,30 @@ import (
 )
 
 const (
-	// splitCopyShare is the part of one CPU that halving may use while the node is busy.
+	// splitCopyShare is the share of one CPU that copying for a split may use while the node is busy.
 	splitCopyShare = 0.125
-	// What is not flushed at the seal is written while commands wait. So a replica flushes often
-	// once its halves are ready, and more often when the seal is near.
+	// Commands wait while a replica writes the data that is still unflushed at the seal. A replica therefore
+	// flushes often once the children's files are ready, and more often when the seal is near.
 	readyFlush   = 250 * time.Millisecond
 	sealingFlush = 25 * time.Millisecond
-	// sealNotice is the time that a leader leaves its followers to learn that the seal is near.
+	// sealNotice is how long a leader waits before sealing, so that its followers can learn that the seal is
+	// near.
 	sealNotice = 100 * time.Millisecond
-	// A step that has failed is repeated after a pause, which doubles within these bounds.
+	// A failed step is retried after a pause that doubles from minSplitRetry to maxSplitRetry.
 	minSplitRetry = 20 * time.Millisecond
 	maxSplitRetry = 5 * time.Second
 )
 
 var errSplitCancelled = errors.New("the split was cancelled")
 
-// Split is a split that the cluster has ordered.
+// Split describes a running split.
 type Split struct {
 	Parent uint32
 	Epoch  uint64
 	// Children are in the order of their ranges.
 	Children [2]Child
-	// Seal says that the split can no longer be cancelled. The leader seals the shard as soon as
-	// its own halves are ready.
+	// Seal is set once the split can no longer be cancelled. The leader then seals the shard as soon as its
+	// own copies are ready.
 	Seal bool
 }
 
@@ -48,7 +49,7 @@ type Split struct {
 type Child struct {
 	Shard uint32
 	Range sharding.Range
-	// Members are its first voters.
+	// Members are the child's first voters.
 	Members []Server
 }
 
@@ -59,17 +60,18 @@ func (s *Split) children() (children [2]persistence.Child) {
 	return children
 }
 
-// SplitPhase is how far one replica has come in the split of its shard.
+// SplitPhase is one replica's progress in the split of its shard.
 type SplitPhase string
 
-// The phases, in their order. A replica that loses its halves before the seal copies them again.
+// These are the phases, in order. A replica that loses the children's files before the seal copies them
+// again.
 const (
 	NotSplitting SplitPhase = ""
 	SplitCopying SplitPhase = "copying"
 	SplitReady   SplitPhase = "ready"
 	SplitSealed  SplitPhase = "sealed"
-	// SplitCreated: this node's replicas of the children exist.
-	SplitCreated SplitPhase = "born"
+	// SplitCreated means that this node's replicas of the children exist.
+	SplitCreated SplitPhase = "created"
 )
 
 // SplitStatus describes a replica's part in the split of its shard.
@@ -77,21 +79,20 @@ type SplitStatus struct {
 	Phase SplitPhase
 	// Percent estimates how much of the file is copied.
 	Percent uint32
-	// Problem is why the last attempt has failed, "" if it has not. The replica keeps trying.
+	// Problem is why the last attempt failed, or "". The replica keeps retrying.
 	Problem string
 }
 
-// SplitStatus is this replica's part in the split of its shard.
+// SplitStatus returns this replica's progress in the split of its shard.
 func (r *Replica) SplitStatus() SplitStatus {
 	r.splitter.mu.Lock()
 	defer r.splitter.mu.Unlock()
 	return r.splitter.status
 }
 
-// SetSplits tells the host all splits that are ordered and not finished. It can be repeated at any
-// time, and waits for no copy. A split that is no longer listed is cancelled, unless its shard is
-// sealed. SetSplits also opens the children that were born here before a restart; until a split is
-// finished, nobody else may open them.
+// SetSplits gives the host the list of all running splits. It is idempotent and does not wait for any copy. A
+// split that is no longer listed is cancelled, unless its shard is sealed. SetSplits also reopens the
+// children that were created here before a restart; nothing else may open them until the split has finished.
 func (h *Host) SetSplits(splits []Split) error {
 	var errs []error
 	wanted := make(map[uint32]*Split, len(splits))
@@ -111,7 +112,8 @@ func (h *Host) SetSplits(splits []Split) error {
 	return errors.Join(errs...)
 }
 
-// validate matters because a seal cannot be taken back: children without members would lose the shard.
+// validate checks the children's members. A seal cannot be undone, so children without members would lose the
+// shard's data.
 func (s *Split) validate() error {
 	for _, c := range s.Children {
 		if len(c.Members) == 0 {
@@ -124,7 +126,7 @@ func (s *Split) validate() error {
 	return nil
 }
 
-// changes counts what the node has applied.
+// changes returns the total number of changes that the node's shards have applied.
 func (h *Host) changes() (n uint64) {
 	for _, r := range h.Replicas() {
 		if store := r.Store(); store != nil {
@@ -134,8 +136,8 @@ func (h *Host) changes() (n uint64) {
 	return n
 }
 
-// splitter takes one replica through a split. Its goroutine runs only while there is one. It keeps
-// nothing that a restart would miss: the halves are a cache, and the seal is in the store.
+// splitter takes one replica through a split. Its goroutine runs only during a split. It needs no durable
+// state of its own: the children's files can be copied again, and the seal is in the store.
 type splitter struct {
 	replica *Replica
 	wake    chan struct{}
@@ -145,13 +147,13 @@ type splitter struct {
 
 	mu      sync.Mutex
 	wanted  *Split
-	sealAt  time.Time // from when a leader may propose the seal
+	sealAt  time.Time // the earliest time at which a leader may propose the seal
 	running bool
 	status  SplitStatus
-	// retiring is since when only a backup keeps the replica.
+	// retiring is when Retire first found that a backup still needs the replica.
 	retiring time.Time
 
-	childFiles *persistence.Halving // of the goroutine; nil unless they are ready
+	childFiles *persistence.Halving // used only by the goroutine; nil until the files are ready
 }
 
 func newSplitter(r *Replica) *splitter {
@@ -172,7 +174,7 @@ func (s *splitter) want(split *Split) {
 	s.start()
 }
 
-// noticeSeal ends the leadership and starts the birth, if the store has just been sealed.
+// noticeSeal ends the leadership and starts creating the children, if the store has just been sealed.
 func (s *splitter) noticeSeal() {
 	r := s.replica
 	if r.store.Seal() == nil || s.unsealed.Err() != nil {
@@ -187,7 +189,7 @@ func (s *splitter) noticeSeal() {
 	s.start()
 }
 
-// start has the goroutine look at what is to do. The caller holds mu.
+// start wakes the goroutine, and starts it if necessary. The caller holds mu.
 func (s *splitter) start() {
 	syncutil.Signal(s.wake)
 	if !s.running && s.status.Phase != SplitCreated {
@@ -247,7 +249,7 @@ func (s *splitter) ends() bool {
 	return !s.running
 }
 
-// step does the next piece of work, and says how long to rest after it.
+// step does the next piece of work, and returns how long to pause after it.
 func (s *splitter) step() (rest time.Duration, err error) {
 	wanted, sealAt := s.order()
 	switch seal := s.replica.store.Seal(); {
@@ -280,7 +282,7 @@ func (s *splitter) discard() {
 	}
 }
 
-// flush brings the halves up to date. They are lost if that fails.
+// flush brings the children's files up to date. If that fails, they must be copied again.
 func (s *splitter) flush() error {
 	err := s.childFiles.Sync()
 	if err != nil {
@@ -294,7 +296,8 @@ func (s *splitter) childPath(child uint32) string {
 	return filepath.Join(s.replica.host.tempDir(), fmt.Sprintf("half-%d-%d.db", child, s.replica.key.Generation))
 }
 
-// prepare copies the halves. It gives way to commands until the seal, when they wait for it.
+// prepare copies the shard into the children's files. It throttles itself until the seal, and then runs at
+// full speed, because commands are waiting for it.
 func (s *splitter) prepare(children [2]persistence.Child) error {
 	r := s.replica
 	_, live := r.store.FileBytes()
@@ -316,7 +319,7 @@ func (s *splitter) prepare(children [2]persistence.Child) error {
 		reserved.use(min(written, live) - (live - reserved.left))
 		_, grown := r.store.FileBytes()
 		s.report(func(st *SplitStatus) { st.Percent = max(st.Percent, uint32(99*min(written, grown)/max(grown, 1))) })
-		_ = r.host.splitPacer.Throttle(s.unsealed, time.Since(resumed)) // it fails at the seal
+		_ = r.host.splitPacer.Throttle(s.unsealed, time.Since(resumed)) // after the seal it returns an error without pausing
 		resumed = time.Now()
 		if wanted, _ := s.order(); wanted == nil && r.store.Seal() == nil {
 			return errSplitCancelled
@@ -329,8 +332,8 @@ func (s *splitter) prepare(children [2]persistence.Child) error {
 	return nil
 }
 
-// seal proposes the seal. If leadership is lost meanwhile, Raft decides, and the next leader tries
-// again if it must.
+// seal proposes the seal. If leadership is lost meanwhile, the seal may or may not commit, and the next
+// leader proposes it again if necessary.
 func (s *splitter) seal(l *Leadership, wanted *Split) error {
 	r := s.replica
 	defer r.host.config.BeforeSeal(l.ctx, r.key.Shard)()
@@ -340,7 +343,7 @@ func (s *splitter) seal(l *Leadership, wanted *Split) error {
 	if err := r.host.config.splitPoint(fault.BeforeSeal); err != nil {
 		return err
 	}
-	r.do((*consensus.Core).BeEager) // else followers would hear of the commit with the next heartbeat
+	r.do((*consensus.Core).BeEager) // otherwise followers would learn of the commit only with the next heartbeat
 	result := make(chan error, 1)
 	l.Propose(&recordv1.Record{Body: &recordv1.Record_Seal{Seal: persistence.SealOf(wanted.children())}}, func(err error) { result <- err })
 	select {

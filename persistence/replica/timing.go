@@ -11,35 +11,35 @@ import (
 // Timing holds every timeout and bound of a node's groups. The relations between
 // them matter more than the values: see [Timing.Validate].
 type Timing struct {
-	// ElectionTimeout is how long a follower waits without hearing from its leader before
-	// it stands for election; the wait is drawn from 1 to 1.4 times
-	// this value. Leaders send ten heartbeats in this time, and two or three at rest.
+	// ElectionTimeout is how long a follower waits without hearing from its leader before it starts an
+	// election. The actual wait is random, from 1 to 1.4 times this value. In this time a leader sends ten
+	// heartbeats, or two or three if its group is idle.
 	ElectionTimeout time.Duration
 	// RPC is how long a peer may be silent, or take to receive one chunk,
 	// before its connection is closed.
 	RPC time.Duration
-	// Dial bounds connection and handshake.
+	// Dial limits connecting and the handshake.
 	Dial time.Duration
-	// Stall is how long one write to the log may take before this node's replicas
-	// leave their groups until it has ended.
+	// Stall is how long one write to the log may take. After that, this node's replicas are suspended until
+	// the write ends.
 	Stall time.Duration
-	// FlushStall is how long one flush of a shard file may take before the shard's
-	// leader leaves its group until it has ended. It may be long, since the log holds everything.
+	// FlushStall is how long one flush of a shard file may take. After that, the shard's leader is suspended
+	// until the flush ends. It can be long, because the log already holds the data.
 	FlushStall time.Duration
 
 	// TrailingLogs is the number of entries kept for slow followers.
 	TrailingLogs uint64
-	// SnapshotThreshold is the number of new entries after which a log is
-	// trimmed, looked at every SnapshotInterval to twice that.
+	// SnapshotThreshold is the number of new entries after which a log is trimmed. It is checked at random
+	// intervals of one to two times SnapshotInterval.
 	SnapshotThreshold uint64
 	SnapshotInterval  time.Duration
-	// LogBytes is the size of a group's log after which it is trimmed to about
-	// half of it, whatever TrailingLogs says.
+	// LogBytes is the size above which a group's log is trimmed to about half that size, regardless of
+	// TrailingLogs.
 	LogBytes int64
 }
 
-// DefaultTiming gives a takeover within three seconds of a silent leader and no
-// needless elections on a busy two-core machine.
+// DefaultTiming returns timeouts that replace a silent leader within three seconds, and cause no needless
+// elections on a busy two-core machine.
 func DefaultTiming() Timing {
 	return Timing{
 		ElectionTimeout:   800 * time.Millisecond,

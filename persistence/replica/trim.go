@@ -10,10 +10,11 @@ import (
 	"writ/persistence/consensus"
 )
 
-// boundPause follows a trim by bytes: a pinned log stays oversized for a while.
+// boundPause is the pause after trimming an oversized log. A pinned log stays oversized, and would otherwise
+// be trimmed continuously.
 const boundPause = time.Second
 
-// runTrimmer keeps the log within its number of entries and its bytes.
+// runTrimmer keeps the log within its limits on entries and bytes.
 func (g *group) runTrimmer() {
 	for trimmed := g.machine.floor(); ; {
 		select {
@@ -31,16 +32,16 @@ func (g *group) runTrimmer() {
 	}
 }
 
-// spread is a random time of about one to two intervals. It ends at one of a few moments in each
-// interval, so that the groups of an idle node wake it together.
+// spread returns a random duration of about one to two intervals. It ends at one of a few fixed moments per
+// interval, so that the groups of an idle node wake up together.
 func spread(interval time.Duration) time.Duration {
 	const moments = 4
 	now := time.Now()
 	return now.Add(interval + interval/moments + rand.N(interval-interval/moments)).Truncate(interval / moments).Sub(now)
 }
 
-// trim gives up all but so many entries. It makes the state machine durable first if that
-// lets more of them go.
+// trim removes all but the newest keep entries, except those that are still needed. It first flushes the
+// state machine if that allows removing more.
 func (g *group) trim(keep uint64) {
 	followers, limit := uint64(0), g.log.CatchUpLimit(g.machine.size())
 	if g.await(g.ctx, g.ask(func(c *consensus.Core, r *request) {

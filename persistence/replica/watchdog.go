@@ -9,8 +9,7 @@ import (
 	"writ/internal/util/pause"
 )
 
-// watchLog fails all replicas when the shared log fails, and takes replicas out of
-// their groups while a write hangs.
+// watchLog fails all replicas when the shared log fails, and suspends replicas while a write hangs.
 func (h *Host) watchLog() {
 	ticker := time.NewTicker(h.config.Timing.Stall / 8)
 	defer ticker.Stop()
@@ -39,7 +38,7 @@ func (h *Host) watchGroups(slept time.Duration, appendingFor func() time.Duratio
 		}
 	}
 	groups, flushes, log := h.groups(), 0, appendingFor()
-	for _, r := range h.Replicas() { // failed ones too: their flushes hold slots
+	for _, r := range h.Replicas() { // include failed replicas, whose flushes still hold slots
 		if writing, _ := r.flushes.age(); writing > h.config.Timing.FlushStall {
 			flushes++
 		}
@@ -124,7 +123,7 @@ func (g *group) flushHangsFor(stuck bool) time.Duration {
 	return writing
 }
 
-// hangs says what hangs, "" for nothing.
+// hangs describes the write that is hanging, or returns "".
 func (g *group) hangs() string {
 	if why := g.hanging.Load(); why != nil {
 		return *why
@@ -132,9 +131,8 @@ func (g *group) hangs() string {
 	return ""
 }
 
-// flushWatch records when the current flush of a replica's file started waiting
-// for its slot, and when it started writing. Times are nanoseconds since born,
-// or 0 if not applicable.
+// flushWatch records when the current flush of a replica's file started waiting for its slot, and when it
+// started writing. Times are nanoseconds since started, or 0 if not applicable.
 type flushWatch struct {
 	started          time.Time
 	waiting, writing atomic.Int64
@@ -149,7 +147,7 @@ func (f *flushWatch) begin() {
 	f.writing.Store(f.now())
 }
 
-// age is how long it has been writing, or waiting for its slot, so far.
+// age returns how long the current flush has been writing, or waiting for its slot.
 func (f *flushWatch) age() (writing, waiting time.Duration) {
 	since := func(began int64) time.Duration {
 		if began == 0 {

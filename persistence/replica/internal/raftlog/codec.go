@@ -8,15 +8,14 @@ import (
 	"writ/persistence/consensus"
 )
 
-// Keys of the shared log store: shard u32, epoch u64, generation u64, class u8,
-// then the index (u64) of a log entry or the name of a stable value. All numbers
-// are big-endian, so that a group's entries are neighbours in index order. This
-// is a disk format.
+// A key in the store consists of the shard (u32), epoch (u64), generation (u64) and class (u8), followed by
+// the index (u64) of a log entry or the name of a stable value. All numbers are big-endian, so that a group's
+// entries are adjacent and in index order. This is a disk format.
 const (
 	prefixLen   = 4 + 8 + 8
 	classStable = 1
 	classLog    = 2
-	classEnd    = 3 // above every class: the end of a group's keys
+	classEnd    = 3 // greater than every class, so it marks the end of a group's keys
 	logKeyLen   = prefixLen + 1 + 8
 )
 
@@ -36,7 +35,7 @@ func (g Key) prefix() []byte {
 	return binary.BigEndian.AppendUint64(b, g.Generation)
 }
 
-// begin and end enclose all keys of the group.
+// begin and end return the bounds of the group's key range.
 func (g Key) begin() []byte { return append(g.prefix(), 0) }
 func (g Key) end() []byte   { return append(g.prefix(), classEnd) }
 
@@ -48,7 +47,7 @@ func (g Key) log(index uint64) []byte {
 	return binary.BigEndian.AppendUint64(append(g.prefix(), classLog), index)
 }
 
-// groupOf reads the group back from a key.
+// groupOf returns the group that a database key belongs to.
 func groupOf(key []byte) (Key, bool) {
 	if len(key) < prefixLen+1 {
 		return Key{}, false
@@ -60,8 +59,8 @@ func groupOf(key []byte) (Key, bool) {
 	}, true
 }
 
-// Values of log entries: format u8, kind u8, term u64, eight bytes that mean nothing, a
-// zero byte, data.
+// The value of a log entry consists of the format (u8), kind (u8), term (u64), eight unused bytes, a zero
+// byte, and the data.
 const (
 	entryFormat      = 1
 	entryHeaderBytes = 1 + 1 + 8 + 8 + 1
@@ -77,7 +76,7 @@ func appendEntry(b []byte, e consensus.Entry) []byte {
 	return append(append(b, header[:]...), e.Data...)
 }
 
-// parseEntry reads a value, of which the entry's data is a part.
+// parseEntry decodes the value of an entry. The entry's data aliases value.
 func parseEntry(value []byte, index uint64) (e consensus.Entry, err error) {
 	if len(value) > 0 {
 		if err := format.Check("the log entry", uint32(value[0])); err != nil {

@@ -14,22 +14,20 @@ import (
 	"writ/persistence/replica/internal/syncutil"
 )
 
-// ErrCorrupt marks damage that pebble does not mark.
+// ErrCorrupt marks corruption that pebble itself does not detect.
 var ErrCorrupt = errors.New("damaged")
 
-// IsCorrupt reports whether an error of the log store means that it read
-// something other than what was written. If in doubt it returns false, because
-// mistaking a healthy log for a damaged one costs a replica of every shard.
+// IsCorrupt reports whether an error means that the store read something other than what was written. If in
+// doubt it returns false, because mistaking a healthy log for a corrupt one costs a replica of every shard.
 func IsCorrupt(err error) bool {
 	if _, transient := errors.AsType[syscall.Errno](err); transient || errors.Is(err, os.ErrNotExist) {
-		return false // the system cannot read it now, or the directory was moved away
+		return false // the file is unreadable for now, or the directory was moved away
 	}
 	return pebble.IsCorruptionError(err) || errors.Is(err, ErrCorrupt) || errors.Is(err, errEntry)
 }
 
-// IsCorruptAtOpen is like corrupt, for errors from opening the log and the meta group
-// in an existing directory. There, a missing file, a missing manifest and a
-// panic in the libraries also count as damage.
+// IsCorruptAtOpen is like IsCorrupt, for errors from opening the log and the meta group in an existing
+// directory. There, a missing file, a missing manifest and a panic in a library also count as corruption.
 func IsCorruptAtOpen(err error) bool {
 	if err == nil || errors.Is(err, errLocked) || IsNewer(err) {
 		return false
@@ -43,11 +41,10 @@ func IsCorruptAtOpen(err error) bool {
 	_, corrupt := QuarantineReason(err)
 	_, recovered := errors.AsType[*syncutil.PanicError](err)
 	return corrupt || recovered || IsCorrupt(err) || errors.Is(err, pebble.ErrDBNotPristine) ||
-		strings.Contains(err.Error(), "object size mismatch") // pebble has no name for a table that is cut off
+		strings.Contains(err.Error(), "object size mismatch") // pebble has no error value for a truncated table
 }
 
-// quarantineError is the finding that a replica's memory is not what it should be. It
-// must not serve and must not vote.
+// quarantineError reports that a replica's stored state is inconsistent, so it must neither serve nor vote.
 type quarantineError struct{ reason string }
 
 func (q *quarantineError) Error() string { return q.reason }
@@ -57,7 +54,7 @@ func Quarantinef(text string, args ...any) error {
 	return &quarantineError{fmt.Sprintf(text, args...)}
 }
 
-// QuarantineReason reports whether an error speaks of damage, and why.
+// QuarantineReason reports whether an error means that a replica's data is corrupt, and returns the reason.
 func QuarantineReason(err error) (reason string, ok bool) {
 	var q *quarantineError
 	var d *persistence.Damage

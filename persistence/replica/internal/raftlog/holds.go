@@ -5,18 +5,18 @@ import (
 	"time"
 )
 
-// maxHeldLogs is how many times its usual bytes a log may take for backups. One that lives but
-// gets nowhere must not fill the disk.
+// maxHeldLogs is how many times its usual size a log may grow for the sake of backups. A backup that renews
+// its hold but makes no progress must not fill the disk.
 const maxHeldLogs = 4
 
-// Hold is what one backup still has to read.
+// Hold retains the entries that one backup still has to read, until it expires.
 type Hold struct {
 	first uint64
 	until time.Time
 }
 
-// HoldsForChild is what a new child keeps from its first entry on: the backups that follow this
-// log will follow the child's, but have not heard of it yet.
+// HoldsForChild returns the holds that a new child inherits, from its first entry on. The backups that follow
+// this log will also need the child's log, but do not know of the child yet.
 func (l *Log) HoldsForChild(first uint64) map[string]Hold {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -27,6 +27,8 @@ func (l *Log) HoldsForChild(first uint64) map[string]Hold {
 	return inherited
 }
 
+// Keep retains the entries from first on for a time, and replaces the holder's previous hold. A first of 0
+// releases the hold.
 func (l *Log) Keep(holder string, first uint64, life time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -38,7 +40,7 @@ func (l *Log) Keep(holder string, first uint64, life time.Duration) {
 	maps.DeleteFunc(l.kept, func(_ string, k Hold) bool { return k.first == 0 || now.After(k.until) })
 }
 
-// firstHeld lowers an index to what backups need. The caller holds mu.
+// firstHeld returns the lower of index and the first entry that a backup needs. The caller holds mu.
 func (l *Log) firstHeld(index uint64) uint64 {
 	for _, k := range l.kept {
 		if time.Now().Before(k.until) && k.first >= l.first && k.first >= l.sizes.before(maxHeldLogs*l.limit) {
@@ -48,7 +50,7 @@ func (l *Log) firstHeld(index uint64) uint64 {
 	return index
 }
 
-// Keeps reports whether a backup still needs an entry up to an index.
+// Keeps reports whether a backup still needs an entry at or below an index.
 func (l *Log) Keeps(index uint64) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -15,14 +15,13 @@ import (
 	"writ/persistence/replica/internal/syncutil"
 )
 
-// Log is one replica's entries and stable values in the shared log store. The
-// node's writer changes the entries, or the applier while it installs a snapshot, never
-// both at once. A failure of the store ends the calling goroutine (see Store), except
-// in read.
+// Log holds one replica's entries and stable values in the shared store. Either the node's writer changes the
+// entries, or the applier while it installs a snapshot, but never both at once. A failure of the store ends
+// the calling goroutine (see [Store]), except in Read.
 type Log struct {
 	node *Store
 	key  Key
-	// oversize is told when the log has more than limit bytes; 0: no limit.
+	// oversize is signalled when the log exceeds limit bytes. A limit of 0 disables this.
 	limit    int64
 	oversize chan struct{}
 
@@ -31,10 +30,10 @@ type Log struct {
 	// committed. Both are 0 in an empty log.
 	first, last uint64
 	sizes       logSizes
-	// pinned is the lowest index that a snapshot on its way needs, until the given time.
+	// pinned is the lowest index that the receiver of a snapshot needs. It applies until pinnedUntil.
 	pinned      uint64
 	pinnedUntil time.Time
-	kept        map[string]Hold // for backups, by holder
+	kept        map[string]Hold // the holds of backups, by holder
 }
 
 // Log opens one replica's log. A limit other than 0 is the size above which [Log.Oversize] is signalled.
@@ -74,9 +73,8 @@ func (l *Log) Bounds() (first, last uint64) {
 	return l.first, l.last
 }
 
-// Scan shows the entries of [from, to) until visit has enough; their data is valid during
-// the call only. Its errors concern this replica alone: an entry that is missing, or of a
-// format to come.
+// Scan calls visit for the entries in [from, to) until it returns false. An entry's data is valid only during
+// the call. The errors of Scan affect only this replica: an entry is missing, or has a newer format.
 func (l *Log) Scan(from, to uint64, visit func(consensus.Entry) (more bool)) (own error) {
 	l.node.must("read log", func() error {
 		it, err := l.node.db.NewIter(&pebble.IterOptions{LowerBound: l.key.log(from), UpperBound: l.key.log(to)})
@@ -103,7 +101,7 @@ func (l *Log) Scan(from, to uint64, visit func(consensus.Entry) (more bool)) (ow
 	return own
 }
 
-// Load reads the whole log at a start, and checks it against the state machine.
+// Load reads the whole log at startup, and checks it against the state machine's snapshot.
 func (l *Log) Load(at consensus.Snapshot) (*consensus.Stored, error) {
 	if minIndex := l.number(stableEmptied); at.Index < minIndex {
 		return nil, Quarantinef("the shard file ends at index %d, but a snapshot up to index %d was installed: the newer file is lost", at.Index, minIndex)
@@ -129,8 +127,7 @@ func (l *Log) Load(at consensus.Snapshot) (*consensus.Stored, error) {
 	return stored, nil
 }
 
-// Read implements consensus.Config.Read. A hole in the meta group's log is a loss of the
-// whole node's memory.
+// Read implements consensus.Config.Read. A missing entry in the meta group's log fails the whole store.
 func (l *Log) Read(from, to uint64, bytes int) (entries []consensus.Entry, err error) {
 	err = syncutil.Isolate(func() error {
 		return l.Scan(from, to, func(e consensus.Entry) bool {
@@ -145,7 +142,7 @@ func (l *Log) Read(from, to uint64, bytes int) (entries []consensus.Entry, err e
 	return entries, err
 }
 
-// Write makes one write durable by itself.
+// Write commits one write in a batch of its own.
 func (l *Log) Write(w consensus.Write) {
 	b := l.node.db.NewBatch()
 	l.stage(b, w)
@@ -189,8 +186,8 @@ func (l *Log) stage(b *pebble.Batch, w consensus.Write) {
 	}
 }
 
-// Reset removes all entries, behind the installation of a snapshot at an index. From then
-// on no other file may be ahead of the log.
+// Reset removes all entries after a snapshot at an index has been installed. From then on, only that snapshot
+// may be ahead of the log.
 func (l *Log) Reset(index uint64) {
 	b := l.node.db.NewBatch()
 	l.setNumber(b, stableInstalled, index)

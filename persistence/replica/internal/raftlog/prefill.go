@@ -7,19 +7,17 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// How far ahead of its end a write-ahead log is filled with zeros. While a step is
-// written, about one append in a thousand takes some milliseconds longer.
+// These constants set how far ahead of its end a write-ahead log is filled with zeros. While a step is being
+// written, about one append in a thousand takes a few milliseconds longer.
 const (
 	prefillStep  = 1 << 20
-	minPrefill   = prefillStep / 2 // with less than this ahead the next step begins
-	prefillChunk = 64 << 10        // written at once: no append waits for more than this
+	minPrefill   = prefillStep / 2 // the next step begins when less than this is left
+	prefillChunk = 64 << 10        // the size of one write, which is the most that an append waits for
 )
 
-// prefillFS fills the write-ahead logs that it creates with zeros ahead of their end.
-// If an append makes the file longer, or is the first to write to reserved blocks,
-// its sync also waits for the file system's journal; the sync of an overwrite does
-// not, and takes about half as long. pebble reuses old logs for the same reason, but
-// has none to reuse when it starts.
+// prefillFS fills the write-ahead logs that it creates with zeros ahead of their end. Syncing an append that
+// extends the file also waits for the file system's journal. Syncing an overwrite does not, and takes about
+// half as long. pebble reuses old logs for the same reason, but has none to reuse when it starts.
 type prefillFS struct{ vfs.FS }
 
 // Create implements vfs.FS.
@@ -54,22 +52,21 @@ func (a prefillFS) ahead(f vfs.File, name string, category vfs.DiskWriteCategory
 	return &prefillFile{File: f, filled: size, open: func() (vfs.File, error) { return a.OpenReadWrite(name, category) }}
 }
 
-// prefillFile is a write-ahead log that is written from its beginning on. At most one
-// goroutine at a time fills it, through a file descriptor of its own: the kernel
-// reports a failed write once per descriptor, and the log's own sync must be the one
-// to see it. Errors of the filling are ignored: without it the log is only slower.
+// prefillFile is a write-ahead log that is written sequentially. One goroutine at a time fills it through a
+// separate file descriptor. The kernel reports a failed write once per descriptor, so the log's own sync
+// still sees it. Errors of the filling are ignored, because they only make the log slower.
 type prefillFile struct {
 	vfs.File
 	open func() (vfs.File, error)
 
 	mu      sync.Mutex // held during every write, so that zeros never overwrite what is appended
-	end     int64      // of what has been appended
+	end     int64      // the end of the appended data
 	filled  int64      // the file is written up to here
 	filling bool
 	closed  bool
 }
 
-// Preallocate implements vfs.File. It does nothing: filling replaces it.
+// Preallocate implements vfs.File. It does nothing, because the filling replaces it.
 func (f *prefillFile) Preallocate(int64, int64) error { return nil }
 
 // Write implements vfs.File.
@@ -86,8 +83,7 @@ func (f *prefillFile) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// Close implements vfs.File. It also ends the filling: pebble may reuse the file
-// under another name.
+// Close implements vfs.File. It also ends the filling, because pebble may reuse the file under another name.
 func (f *prefillFile) Close() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -95,8 +91,7 @@ func (f *prefillFile) Close() error {
 	return f.File.Close()
 }
 
-// fill writes one step of zeros and syncs it, so that appends need not. After a
-// failure there are no further steps.
+// fill writes and syncs one step of zeros. After a failure, no further step is written.
 func (f *prefillFile) fill() {
 	file := f.reopen()
 	if file == nil {
@@ -118,8 +113,8 @@ func (f *prefillFile) fill() {
 	f.filling = false
 }
 
-// reopen opens the log a second time, while it surely still has its name, since
-// opening would create a missing file. It returns nil if there is nothing to fill.
+// reopen opens a second descriptor for the log, or returns nil if that is not possible. It holds the lock so
+// that the file cannot be renamed meanwhile, because opening a missing name would create a file.
 func (f *prefillFile) reopen() vfs.File {
 	f.mu.Lock()
 	defer f.mu.Unlock()

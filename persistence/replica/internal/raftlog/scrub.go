@@ -25,7 +25,7 @@ type scrubbing struct {
 	dir    string
 }
 
-// Scrub rewrites the store's files without what has been deleted.
+// Scrub rewrites the store's files, so that they no longer contain deleted data.
 func (l *Store) Scrub(ctx context.Context) error {
 	l.scrubbing.active.Store(true)
 	defer l.scrubbing.active.Store(false)

@@ -12,28 +12,29 @@ import (
 	"writ/sharding"
 )
 
-// Names of stable values. A vote counts if its term is the current one.
+// These are the names of the stable values, which a replica stores besides its entries. A stored vote counts
+// only if its term is the current one.
 const (
 	stableTerm     = "CurrentTerm"
 	stableVoteTerm = "LastVoteTerm"
 	stableVoteFor  = "LastVoteCand"
-	// stableCreated stands from before the replica's file exists: a file without it
-	// has lost its log, and with it the votes of this replica.
+	// stableCreated is written before the replica's file is created. A file without this mark has lost its
+	// log, and with it the replica's votes.
 	stableCreated = "writ/born"
-	// stableInstalled is the index of the last snapshot file that was swapped in,
-	// written before it is: it explains a file that is ahead of its log.
+	// stableInstalled is the index of the last snapshot file that was installed. It is written before the
+	// file is swapped in, and explains why that file is ahead of the log.
 	stableInstalled = "writ/installed"
-	// stableReplaced is the index of the snapshot file whose place the installed one
-	// takes, 0 for none: until the swap is done that one, too, may be ahead of its log.
+	// stableReplaced is the index of an earlier snapshot file that is being replaced, or 0. Until the swap is
+	// complete, that file may also be ahead of the log.
 	stableReplaced = "writ/replaced"
-	// stableEmptied is the index of the last snapshot for which the log was emptied:
-	// nothing else tells its loss from a replica that has never had anything.
+	// stableEmptied is the index of the last snapshot for which the log was emptied. Without it, a replica
+	// that has lost that snapshot would look like a new one.
 	stableEmptied = "writ/emptied"
 	// stableCommitted is the commit index as of the last append. Only Salvage reads it.
 	stableCommitted = "writ/committed"
-	// stableSeeded is the term with which a split has begun the log of a child.
+	// stableSeeded is the term in which a split created the log of a child.
 	stableSeeded = "writ/seeded"
-	// stableDropped stays for ever when a replica has been deleted.
+	// stableDropped marks a deleted replica, and is never removed.
 	stableDropped = "writ/dropped"
 	// stableAgeIndex is the log's last index at the time stableAgeTime, in Unix nanoseconds.
 	stableAgeIndex = "writ/age-index"
@@ -48,8 +49,8 @@ func (l *Log) setVote(b *pebble.Batch, v consensus.Vote) {
 	}
 }
 
-// vote reads term and vote. One whose candidate cannot be read was given all the same,
-// and nobody else gets it.
+// vote reads the term and the vote. A vote whose candidate is unreadable still counts as given, so that the
+// replica cannot vote twice in that term.
 func (l *Log) vote() consensus.Vote {
 	voted := l.number(stableVoteTerm)
 	v := consensus.Vote{Term: max(l.number(stableTerm), voted)}
@@ -93,11 +94,10 @@ func (l *Log) number(name string) uint64 {
 	return binary.BigEndian.Uint64(value)
 }
 
-// Installing notes, before it is swapped in, the index of a snapshot file that takes
-// the place of a file at another index.
+// Installing records that a snapshot file at index is about to replace the file at replaced.
 func (l *Log) Installing(index, replaced uint64) {
 	if !l.Installed(replaced) {
-		replaced = 0 // its log reaches as far as it does
+		replaced = 0 // the log already covers that file
 	}
 	b := l.node.db.NewBatch()
 	l.setNumber(b, stableInstalled, index)
@@ -105,13 +105,12 @@ func (l *Log) Installing(index, replaced uint64) {
 	l.node.commit(b)
 }
 
-// Installed reports whether a file at an index is a snapshot that was swapped in: it
-// may be ahead of its log.
+// Installed reports whether the file at an index is an installed snapshot, which may be ahead of the log.
 func (l *Log) Installed(index uint64) bool {
 	return index > 0 && (l.LastInstalled() == index || l.number(stableReplaced) == index)
 }
 
-// Pristine reports whether the group has never taken part in anything.
+// Pristine reports whether the replica has never stored a term or an entry.
 func (l *Log) Pristine() bool {
 	_, last := l.Bounds()
 	return l.number(stableTerm) == 0 && last == 0
@@ -125,7 +124,7 @@ func (l *Log) set(b *pebble.Batch, name string, value []byte) {
 	l.node.must("set stable value", func() error { return b.Set(l.key.stable([]byte(name)), value, nil) })
 }
 
-// Seed begins a log behind a snapshot.
+// Seed initializes the log of a child, whose file is at the given index and term.
 func (l *Log) Seed(index, term uint64) {
 	b := l.node.db.NewBatch()
 	l.set(b, stableCreated, []byte{1})
@@ -135,14 +134,15 @@ func (l *Log) Seed(index, term uint64) {
 	l.node.commit(b)
 }
 
-// OnlySeeded reports whether nothing has happened since seed. Every vote and every entry belongs
-// to a later term.
+// OnlySeeded reports whether nothing has been written since Seed. It compares terms, because every vote and
+// entry belongs to a later term than the seed.
 func (l *Log) OnlySeeded() bool {
 	term := l.number(stableSeeded)
 	return term > 0 && l.vote().Term == term
 }
 
-// Lags describes how the log is behind its replica's file, or returns "".
+// Lags describes how the log is behind a replica's file with the given index and term, or returns "" if it is
+// not.
 func (l *Log) Lags(index, term uint64) string {
 	_, last := l.Bounds()
 	current := l.number(stableTerm)

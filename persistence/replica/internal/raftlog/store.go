@@ -19,20 +19,20 @@ import (
 	"writ/persistence/replica/internal/syncutil"
 )
 
-// Memory of the shared log store. Entries live for seconds: what is trimmed while
-// it is still in the memtable never costs a write to a table.
+// These constants size the store. Most entries live only for seconds, and an entry that is trimmed while it
+// is in the memtable is never written to a table.
 const (
 	MemTableBytes = 16 << 20
 	logCacheBytes = 8 << 20
-	// An entry lives until its shard's next flush, which may be half a minute away. Compactions
-	// that come sooner only copy it. This threshold starts one after eight memtables, and all
-	// live entries fit into one level below them.
+	// An entry lives until its shard's next flush, which may be half a minute away, so an earlier compaction
+	// would only copy it. This threshold starts a compaction after eight memtables, and logBaseBytes lets all
+	// live entries fit into one level.
 	logCompactionThreshold = 16
 	logBaseBytes           = 1 << 30
 	logFormat              = pebble.FormatValueSeparation // the newest stable format of pebble 2.1
 	// FailedCloseTimeout limits the wait for a store that has failed.
 	FailedCloseTimeout = 2 * time.Second
-	// slowDisk is how long a write or sync takes before it is warned of.
+	// slowDisk is the duration of a write or sync that causes a warning.
 	slowDisk = 5 * time.Second
 )
 
@@ -41,42 +41,37 @@ type FS = vfs.FS
 
 var errLogClosed = errors.New("the shared log is closed")
 
-// Store is the log store that all groups of a node share. It is safe for
-// concurrent use.
+// Store is the log store that all groups of a node share. It is safe for concurrent use. Its first failure is
+// final: every goroutine that uses it from then on is ended (see die).
 //
-// Damage in the write-ahead log is told from the torn end that a crash leaves by
-// marks behind it that say how far it was synced. pebble leaves full blocks of 32 KiB
-// out of that count, so with large entries most of the newest file, which has up to
-// MemTableBytes, is not covered. Damage there makes the log end early, which is
-// noticed only if a shard file has got further (see checkEnd).
-//
-// Its first failure is final: every goroutine that meets it, then or later, ends
-// (see die), because pebble cannot carry on after one.
+// pebble tells corruption in the write-ahead log from the torn end of a crash by later marks that record how
+// far the log was synced. Those marks leave out full 32 KiB blocks, so with large entries they miss most of
+// the newest file. Corruption there silently truncates the log, which package replica detects only if a shard
+// file is ahead of it.
 type Store struct {
 	db      *pebble.DB
 	lock    *pebble.Lock
-	timer   io.Closer // of what times the disk
+	timer   io.Closer // stops the monitor of slow disk operations
 	logger  *slog.Logger
-	started time.Time // clock of appends
+	started time.Time // the origin of the times in appending
 	failure atomic.Pointer[error]
 	failing sync.Once
 	failed  chan struct{} // closed by the first failure
-	close   func() error  // once
+	close   func() error  // runs closeNow once
 
 	scrubbing scrubbing
 
-	// One commit at a time, so that the watchdog sees each: appending is when it began,
-	// since born, and 0 if there is none.
+	// committing serializes commits, so that the watchdog can time each one. appending is when the current
+	// commit began, relative to started, or 0 if there is none.
 	committing sync.Mutex
 	appending  atomic.Int64
 }
 
-// errLocked says that another process, or another host in this one, has the log
-// open.
+// errLocked means that another process, or another host in this process, has the log open.
 var errLocked = errors.New("the log is in use")
 
-// Open opens the log store in dir, or creates it. Whatever pebble does
-// about a damaged store, panic and exit included, comes back as an error.
+// Open opens the log store in dir, or creates it. It returns an error for a corrupt store, even where pebble
+// would panic or exit.
 func Open(dir string, fs vfs.FS, logger *slog.Logger) (*Store, error) {
 	if fs == nil {
 		fs = vfs.Default
@@ -95,7 +90,7 @@ func Open(dir string, fs vfs.FS, logger *slog.Logger) (*Store, error) {
 	l.scrubbing.fs, l.scrubbing.dir = fs, dir
 	cache := pebble.NewCache(logCacheBytes)
 	defer cache.Unref()
-	// pebble itself times only a file system of its own choice.
+	// pebble monitors only its default file system, so add the monitor to this one.
 	fs, l.timer = vfs.WithDiskHealthChecks(prefillFS{scrubFS{fs, &l.scrubbing}}, slowDisk, nil, func(info vfs.DiskSlowInfo) {
 		logger.Warn("shared log: slow disk, unless the process was paused", slog.String("info", info.String()))
 	})
@@ -132,8 +127,7 @@ func Open(dir string, fs vfs.FS, logger *slog.Logger) (*Store, error) {
 	return l, nil
 }
 
-// checkManifest refuses an empty list of tables: pebble would take the store for a
-// new one, and delete the tables.
+// checkManifest refuses an empty manifest. pebble would treat the store as new, and delete its tables.
 func checkManifest(dir string, fs vfs.FS) error {
 	found, err := pebble.Peek(dir, fs)
 	if err != nil || !found.Exists {
@@ -146,8 +140,7 @@ func checkManifest(dir string, fs vfs.FS) error {
 	return nil
 }
 
-// Exists reports whether there is a log store in dir, even a damaged one: opening
-// it tells.
+// Exists reports whether dir holds a log store, even a corrupt one.
 func Exists(dir string, fs vfs.FS) bool {
 	if fs == nil {
 		fs = vfs.Default
@@ -159,9 +152,8 @@ func Exists(dir string, fs vfs.FS) bool {
 	return found.Exists
 }
 
-// HasFiles reports whether dir holds parts of a log store, though they may not
-// make one: a store whose markers are gone is damaged, an empty directory is that of a
-// disk which is not there.
+// HasFiles reports whether dir holds any file of a log store. This distinguishes a store that has lost its
+// marker files, which is corrupt, from the empty directory of a disk that is not mounted.
 func HasFiles(dir string) bool {
 	for _, pattern := range []string{"MANIFEST-*", "*.sst", "*.log"} {
 		if found, err := filepath.Glob(filepath.Join(dir, pattern)); err == nil && len(found) > 0 {
@@ -186,7 +178,7 @@ func (l *Store) commit(b *pebble.Batch) {
 	})
 }
 
-// AppendingFor is how long the commit in progress has taken so far.
+// AppendingFor returns how long the commit in progress has taken so far, or 0.
 func (l *Store) AppendingFor() time.Duration {
 	began := l.appending.Load()
 	if began == 0 {
@@ -195,8 +187,8 @@ func (l *Store) AppendingFor() time.Duration {
 	return time.Since(l.started) - time.Duration(began)
 }
 
-// must runs an operation on the store. If it fails in any way the store has
-// failed, and the calling goroutine ends here.
+// must runs an operation on the store. If the operation fails or panics, must fails the store and ends the
+// calling goroutine.
 func (l *Store) must(what string, operation func() error) {
 	if l.failure.Load() != nil {
 		runtime.Goexit()
@@ -206,8 +198,7 @@ func (l *Store) must(what string, operation func() error) {
 	}
 }
 
-// die marks the store failed and ends the calling goroutine. Its deferred calls
-// run; pebble never sees the error.
+// die fails the store and ends the calling goroutine, whose deferred calls still run.
 func (l *Store) die(err error) {
 	l.Fail(err)
 	runtime.Goexit()
@@ -274,8 +265,7 @@ func (l *Store) groups() (found []Key) {
 	return found
 }
 
-// Drop removes everything of a group, entries and stable values, and leaves the
-// mark that says so.
+// Drop deletes a group's entries and stable values, and marks the group as dropped.
 func (l *Store) Drop(g Key) {
 	b := l.db.NewBatch()
 	l.must("drop", func() error {
@@ -284,8 +274,8 @@ func (l *Store) Drop(g Key) {
 	l.commit(b)
 }
 
-// closeNow closes the store. After a failure it waits for a bounded time only:
-// goroutines may hang inside pebble for good.
+// closeNow closes the store. After a failure it waits only for a limited time, because goroutines may be
+// stuck inside pebble.
 func (l *Store) closeNow() error {
 	healthy := false
 	l.failing.Do(func() {
@@ -302,8 +292,8 @@ func (l *Store) closeNow() error {
 	return errors.Join(*l.failure.Load(), syncutil.Within(FailedCloseTimeout, shut))
 }
 
-// failedPause slows down pebble, which retries at once and forever after
-// damage. An abandoned store would otherwise use a whole CPU.
+// failedPause slows down pebble's background work, which retries immediately and forever after corruption. A
+// failed store would otherwise use a whole CPU.
 const failedPause = 100 * time.Millisecond
 
 func (l *Store) events() *pebble.EventListener {
@@ -321,8 +311,8 @@ func (l *Store) events() *pebble.EventListener {
 	}
 }
 
-// pebbleLogger keeps pebble from ending the process. Where pebble would exit, the
-// store is failed and the goroutine ended.
+// pebbleLogger keeps pebble from exiting the process. On a fatal error, it fails the store and ends only the
+// calling goroutine.
 type pebbleLogger struct{ log *Store }
 
 func (p pebbleLogger) Infof(format string, args ...any) {}

@@ -7,21 +7,22 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// MinTrailing is the smallest number of entries that a log keeps. A follower that is
-// Lags by a moment should not need a whole file.
+// MinTrailing is the minimum number of entries that a log keeps, so that a follower which lags briefly does
+// not need a snapshot.
 const MinTrailing = 64
 
-// CatchUpLimit is the index behind which a follower is cheaper to serve with a snapshot of
-// the given size than from the log. A follower whose link is faster than the writes is
-// never that far behind when it has installed a snapshot, so one is enough.
+// CatchUpLimit returns the index below which it is cheaper to send a follower a snapshot of the given size
+// than the log. If a follower's link is faster than the writes, it is above this index after installing a
+// snapshot, so it needs only one.
 func (l *Log) CatchUpLimit(snapshotBytes int64) uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.sizes.before(snapshotBytes + maxHeldLogs*l.limit)
 }
 
-// FirstNeeded is where a log of so many entries begins, or earlier: a restart needs what
-// lies above floor, and the receiver of a snapshot what lies above that.
+// FirstNeeded returns the first index that must stay when the log is trimmed to keep entries. The result is
+// lower if a restart needs the entries from floor on, or if a snapshot's receiver or a backup needs earlier
+// ones.
 func (l *Log) FirstNeeded(keep, floor uint64) uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -33,29 +34,27 @@ func (l *Log) FirstNeeded(keep, floor uint64) uint64 {
 	return l.firstHeld(index)
 }
 
-// EntriesIn is the number of newest entries that have about so many bytes, MinTrailing at least.
+// EntriesIn returns how many of the newest entries add up to about the given size, but at least MinTrailing.
 func (l *Log) EntriesIn(bytes int64) uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return max(l.last-min(l.last, l.sizes.before(bytes)), MinTrailing)
 }
 
-// Pin keeps the entries from index on until a time. It takes the place of the pin
-// before.
+// Pin retains the entries from index on until a time. It replaces the previous pin.
 func (l *Log) Pin(index uint64, until time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.pinned, l.pinnedUntil = index, until
 }
 
-// logSizes remembers roughly how many bytes of a log lie above an index.
+// logSizes tracks the approximate size of a log above each index.
 type logSizes struct {
 	total int64
 	marks []sizeMark // ascending
 }
 
-// sizeMark says that the entries up to index, and above the mark before, have
-// that many bytes.
+// sizeMark holds the total size of the entries after the previous mark, up to index.
 type sizeMark struct {
 	index uint64
 	bytes int64
@@ -73,7 +72,7 @@ func (s *logSizes) add(last uint64, bytes int64) {
 	s.marks = append(s.marks, sizeMark{last, bytes})
 }
 
-// before is the highest index with at least keep bytes above it, 0 if none.
+// before returns the highest index that has at least keep bytes above it, or 0 if there is none.
 func (s *logSizes) before(keep int64) uint64 {
 	above := int64(0)
 	for _, mark := range slices.Backward(s.marks) {
@@ -95,7 +94,8 @@ func (s *logSizes) cut(index uint64) {
 	s.marks = append(s.marks[:0:0], s.marks[n:]...)
 }
 
-// HoldsBefore asks the store itself: the bounds move before a trim is committed.
+// HoldsBefore reports whether the store still has an entry below index. It reads the store, because Bounds
+// changes before a trim is committed.
 func (l *Log) HoldsBefore(index uint64) (holds bool) {
 	l.node.must("find log", func() error {
 		it, err := l.node.db.NewIter(&pebble.IterOptions{LowerBound: l.key.log(0), UpperBound: l.key.log(index)})

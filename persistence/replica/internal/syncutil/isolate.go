@@ -6,8 +6,7 @@ import (
 	"time"
 )
 
-// PanicError is a panic that was caught in pebble or a core, which panic on
-// invalid data.
+// PanicError is a panic that [Recover] has caught. pebble and the Raft core panic on invalid data.
 type PanicError struct{ cause any }
 
 func (p *PanicError) Error() string { return fmt.Sprintf("panic: %v", p.cause) }
@@ -18,8 +17,7 @@ func (p *PanicError) Unwrap() error {
 	return err
 }
 
-// Recover runs pebble or a core, and turns a panic into a
-// *panicked: while the log is opened that is damage.
+// Recover calls f, and returns a panic in it as a *PanicError.
 func Recover(f func() error) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -29,12 +27,13 @@ func Recover(f func() error) (err error) {
 	return f()
 }
 
-// ErrEnded is the result of an operation whose goroutine ended in it.
+// ErrEnded is the result of an operation whose goroutine was ended with runtime.Goexit, which a failed log
+// store does.
 var ErrEnded = errors.New("the log store has failed")
 
-// Isolate runs f in a goroutine of its own and waits for it, so that neither a
-// panic nor a Goexit inside f reaches the caller. The panic is a plain error: it may
-// be a mistake of this program, which says nothing of the data.
+// Isolate runs f in its own goroutine and waits for it, so that neither a panic nor a Goexit in f reaches the
+// caller. It returns a panic as a plain error, not a *PanicError, because the cause may be a bug and not
+// corrupt data.
 func Isolate(f func() error) error {
 	result := make(chan error, 1)
 	go func() {
@@ -53,7 +52,7 @@ func Isolate(f func() error) error {
 	return err
 }
 
-// Within runs f and gives up waiting for it after a time.
+// Within runs f, and returns an error if it has not finished within limit.
 func Within(limit time.Duration, f func() error) error {
 	done := make(chan error, 1)
 	go func() { done <- f() }()

@@ -5,7 +5,8 @@ import (
 	"sync"
 )
 
-// Queue carries work to one goroutine and never blocks the sender. Its users bound it.
+// Queue passes work to one goroutine and never blocks the sender. It is unbounded, so its users must limit
+// what they add.
 type Queue[T any] struct {
 	wake  chan struct{}
 	mu    sync.Mutex
@@ -25,7 +26,7 @@ func (q *Queue[T]) Put(items ...T) {
 	}
 }
 
-// Batches yields all that waits, again and again until the context ends.
+// Batches repeatedly yields all queued items, until the context ends.
 func (q *Queue[T]) Batches(ctx context.Context) func(yield func([]T) bool) {
 	return func(yield func([]T) bool) {
 		for ctx.Err() == nil {
@@ -44,7 +45,7 @@ func (q *Queue[T]) Batches(ctx context.Context) func(yield func([]T) bool) {
 	}
 }
 
-// Signal leaves a sign in a channel of capacity 1.
+// Signal sends on a channel of capacity 1, unless a signal is already pending.
 func Signal(c chan<- struct{}) {
 	select {
 	case c <- struct{}{}:

@@ -13,14 +13,14 @@ import (
 )
 
 const (
-	// acceptPause is the pause after the listener has given an error.
+	// acceptPause is the pause after the listener has returned an error.
 	acceptPause = 50 * time.Millisecond
 	// warnPause is the minimum interval between two warnings of the same
 	// failure with one node.
 	warnPause = 10 * time.Second
 )
 
-// Accept takes connections until the listener is closed.
+// Accept serves incoming connections until the listener is closed.
 func (t *Transport) Accept() {
 	for {
 		switch conn, err := t.config.Listener.Accept(); {
@@ -35,7 +35,7 @@ func (t *Transport) Accept() {
 	}
 }
 
-// serve checks one connection and reads it to its end.
+// serve performs the handshake on one connection, and then reads it until it ends.
 func (t *Transport) serve(conn net.Conn) {
 	ctx, cancel := context.WithCancel(t.ctx)
 	defer cancel()
@@ -84,7 +84,7 @@ func (t *Transport) dial(ctx context.Context, to sharding.Server, purpose byte) 
 	return idleTimeoutConn{conn, t.config.IdleTimeout}, sendHello(conn, hello{t.config.ClusterID, t.config.Self, to, purpose, t.config.Format()}, deadline)
 }
 
-// Warn logs a failure with a node, if there is one, at a limited rate.
+// Warn logs an error that concerns a node, at a limited rate. It does nothing if err is nil.
 func (t *Transport) Warn(what, node string, err error) {
 	if err == nil || t.ctx.Err() != nil {
 		return
@@ -95,8 +95,7 @@ func (t *Transport) Warn(what, node string, err error) {
 	}
 }
 
-// idleTimeoutConn lets its peer be slow, but not silent: each read and write
-// gets a new deadline.
+// idleTimeoutConn gives each read and write a new deadline, so that a peer may be slow but not silent.
 type idleTimeoutConn struct {
 	net.Conn
 	timeout time.Duration
@@ -104,14 +103,14 @@ type idleTimeoutConn struct {
 
 // Read implements io.Reader.
 func (c idleTimeoutConn) Read(b []byte) (int, error) {
-	_ = c.SetReadDeadline(time.Now().Add(c.timeout)) // if it fails, so does what follows
+	_ = c.SetReadDeadline(time.Now().Add(c.timeout)) // if this fails, the read fails too
 	return c.Conn.Read(b)
 }
 
 // Write implements io.Writer.
 func (c idleTimeoutConn) Write(b []byte) (n int, err error) {
 	for written := 0; n < len(b) && err == nil; n += written {
-		_ = c.SetWriteDeadline(time.Now().Add(c.timeout)) // as above
+		_ = c.SetWriteDeadline(time.Now().Add(c.timeout)) // if this fails, the write fails too
 		written, err = c.Conn.Write(b[n:min(n+chunkBytes, len(b))])
 	}
 	return n, err

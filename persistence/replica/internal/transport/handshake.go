@@ -20,33 +20,33 @@ import (
 //	hello:  magic u32, format u16, length u16, then the cluster, node and
 //	        incarnation of the dialer, those of the acceptor (each uvarint
 //	        length + bytes), purpose u8
-//	answer: magic u32, format u16, length u16, then a text: empty = welcome,
-//	        else why not
+//	answer: magic u32, format u16, length u16, then a text that is empty
+//	        if the connection is accepted, and otherwise the reason
 //
-// The format of a hello is the active one as the dialer knows it: it holds for how
-// messages are framed until the connection ends. An answer is of the first format,
-// so that every program can read why it is refused.
+// A hello carries the active format as the dialer knows it, which determines the framing
+// of messages on that connection. An answer always has the first format, so that every
+// version can read why it is refused.
 const (
 	wireMagic        = 0x57524946
 	frameHeaderBytes = 8
 	maxFrameBytes    = 2048
 )
 
-// What a connection is for.
+// These values say what a connection carries.
 const (
-	forMessages byte = 1 // see links
-	forSnapshot byte = 2 // see offer
+	forMessages byte = 1 // see messages.go
+	forSnapshot byte = 2 // see snapshot.go
 )
 
-// hello says who wants to speak to whom.
+// hello is the dialer's first frame. It names the cluster and both nodes.
 type hello struct {
 	cluster  string
 	from, to sharding.Server // without generations
 	purpose  byte
-	format   uint32 // stands in the frame's head
+	format   uint32 // sent in the frame's header
 }
 
-// refusalError is the acceptor's answer when it does not take the connection.
+// refusalError is the acceptor's reason for refusing a connection.
 type refusalError struct{ reason string }
 
 func (r *refusalError) Error() string { return "connection refused by the peer: " + r.reason }
@@ -72,7 +72,7 @@ func parseHello(b []byte) (h hello, err error) {
 			return hello{}, errHello
 		}
 		*s, b = string(b[size:size+int(n)]), b[size+int(n):]
-		if node, _, older := strings.Cut(h.from.Node, "#"); older { // protocol 1 names a replica here
+		if node, _, older := strings.Cut(h.from.Node, "#"); older { // the first replication protocol sends a replica's name here
 			return hello{from: sharding.Server{Node: node}}, errOlderPeer
 		}
 	}
@@ -121,7 +121,7 @@ func readFrame(r io.Reader) ([]byte, error) {
 	return body, nil
 }
 
-// sendHello is the dialer's side. The error is a *refusal if the peer answered no.
+// sendHello performs the dialer's side of the handshake. It returns a *refusalError if the peer refuses.
 func sendHello(conn net.Conn, h hello, deadline time.Time) error {
 	if err := conn.SetDeadline(deadline); err != nil {
 		return err
@@ -147,7 +147,8 @@ func writeAnswer(w io.Writer, refused error) error {
 	return writeFrame(w, format.Base, nil)
 }
 
-// receive is the acceptor's side: check names the reason to refuse, if any.
+// receive performs the acceptor's side of the handshake. If check returns an error, receive sends it as the
+// refusal.
 func receive(conn net.Conn, check func(hello) error, deadline time.Time) (hello, error) {
 	if err := conn.SetDeadline(deadline); err != nil {
 		return hello{}, err
@@ -156,7 +157,7 @@ func receive(conn net.Conn, check func(hello) error, deadline time.Time) (hello,
 	body, err := readFrame(conn)
 	var newer *format.NewerError
 	if err != nil && !errors.As(err, &newer) {
-		return hello{}, err // whoever sent this would not understand an answer
+		return hello{}, err // the sender does not speak this protocol, so do not answer
 	}
 	if err == nil {
 		h, err = parseHello(body)

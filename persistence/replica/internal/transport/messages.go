@@ -17,18 +17,18 @@ import (
 )
 
 const (
-	// chunkBytes is what a peer must take within IdleTimeout.
+	// chunkBytes is the amount of data that a peer must accept within IdleTimeout.
 	chunkBytes = 64 << 10
-	// redialPause follows a connection that could not be made. It does not grow: a node
-	// that returns may be needed for a majority at once.
+	// redialPause is the pause after a failed dial. It does not grow, because a node that returns may be
+	// needed for a majority at once.
 	redialPause = 20 * time.Millisecond
 	// maxKeptBuffer is the largest read buffer that a connection keeps between packets.
 	maxKeptBuffer = 4 << 20
 )
 
-// Envelope is a message and its group. On the wire it is a packet of shard, epoch and the
-// generations of sender and receiver (uvarints), then the message. The handshake has
-// named the nodes.
+// Envelope is a Raft message with the group that it belongs to. On the wire it is a packet that holds the
+// shard, the epoch and the generations of sender and receiver as uvarints, followed by the message. The nodes
+// are known from the handshake.
 type Envelope struct {
 	Shard uint32
 	Epoch uint64
@@ -58,7 +58,7 @@ func parseEnvelope(b []byte, peer hello) (e Envelope, err error) {
 	return e, err
 }
 
-// appendPacket appends a length (u32) and so many bytes.
+// appendPacket appends a packet: a length (u32), followed by the bytes that body appends.
 func appendPacket(b []byte, body func([]byte) []byte) []byte {
 	at := len(b)
 	b = body(append(b, 0, 0, 0, 0))
@@ -66,7 +66,8 @@ func appendPacket(b []byte, body func([]byte) []byte) []byte {
 	return b
 }
 
-// readPacket takes memory for what comes, not for what is announced.
+// readPacket reads one packet. It allocates memory only as data arrives, so a false length cannot exhaust
+// memory.
 func readPacket(r io.Reader, into *bytes.Buffer) error {
 	into.Reset()
 	_, err := io.CopyN(into, r, 4)
@@ -81,7 +82,7 @@ type route struct {
 	appends           bool
 }
 
-// Send never blocks.
+// Send queues messages for their nodes. It never blocks.
 func (t *Transport) Send(messages []Envelope) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -97,7 +98,7 @@ func (t *Transport) Send(messages []Envelope) {
 	}
 }
 
-// carry lives as long as one connection.
+// carry opens one connection, and writes the queued messages to it until it fails.
 func (t *Transport) carry(to route, q *syncutil.Queue[Envelope]) {
 	ctx, cancel := context.WithCancel(t.ctx)
 	defer func() {
@@ -114,7 +115,7 @@ func (t *Transport) carry(to route, q *syncutil.Queue[Envelope]) {
 		return
 	}
 	go func() {
-		_, _ = io.Copy(io.Discard, conn) // until the peer closes, or its pulse stops
+		_, _ = io.Copy(io.Discard, conn) // returns when the peer closes the connection or stops sending keepalives
 		cancel()
 	}()
 	kept := make([]byte, 0, 2*chunkBytes)
@@ -136,8 +137,8 @@ func (t *Transport) carry(to route, q *syncutil.Queue[Envelope]) {
 	}
 }
 
-// receive hands the messages of a connection to the loop. The end of a node's last
-// connection is what makes takeover after the death of a process quick.
+// receive passes the messages of a connection to the handler. When a node's last connection ends, it reports
+// the node as lost.
 func (t *Transport) receive(ctx context.Context, conn net.Conn, peer hello) error {
 	node := peer.from.Node
 	t.count(node, 1)
@@ -146,11 +147,11 @@ func (t *Transport) receive(ctx context.Context, conn net.Conn, peer hello) erro
 			t.config.Handler.Lost(node)
 		}
 	}()
-	// Without this pulse the sender would not notice a dead connection: small messages
-	// fill no buffer, and TCP tries for minutes.
+	// Send keepalives, so that the sender notices a dead connection. Its small messages would not fill a
+	// buffer, and TCP retries for minutes.
 	go func() {
 		for pause.For(ctx, t.config.IdleTimeout/4) {
-			_, _ = conn.Write([]byte{0}) // if it fails, so does the reading
+			_, _ = conn.Write([]byte{0}) // if this fails, the read below fails too
 		}
 	}()
 	r := bufio.NewReaderSize(conn, chunkBytes)
@@ -177,7 +178,7 @@ func (t *Transport) receive(ctx context.Context, conn net.Conn, peer hello) erro
 	}
 }
 
-// hasPacket reports whether one can be read without waiting.
+// hasPacket reports whether a whole packet is buffered, so that reading it does not block.
 func hasPacket(r *bufio.Reader) bool {
 	b, _ := r.Peek(r.Buffered())
 	return len(b) >= 4 && uint32(len(b)-4) >= binary.BigEndian.Uint32(b)

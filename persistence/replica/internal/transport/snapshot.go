@@ -18,24 +18,24 @@ import (
 // content follows; and the receiver answers again when it has installed it or
 // does not need it. This is a wire format.
 
-// verifyBytes is how much of a file its receiver must check and install per IdleTimeout.
+// verifyBytes is the amount of a file that its receiver must verify and install per IdleTimeout.
 const verifyBytes = 4 << 20
 
 // SnapshotHeader describes the content of a snapshot.
 type SnapshotHeader struct {
 	consensus.Snapshot
 	Size int64
-	CRC  []byte // of the meta state; a shard file has its sums inside
+	CRC  []byte // the checksum of the meta state; a shard file contains its own checksums
 }
 
-// Offer announces a snapshot, as a packet of JSON.
+// Offer announces a snapshot. It is sent as a packet of JSON.
 type Offer struct {
 	Shard             uint32
 	Epoch, LeaderTerm uint64
 	From, To          sharding.Server
 	Head              SnapshotHeader
-	// DryRun only asks whether a snapshot of this size would be taken. A receiver that does
-	// not know the field answers alike, and then finds the connection closed.
+	// DryRun only asks whether a snapshot of this size would be accepted. An older receiver ignores the
+	// field, gives the same answer, and then finds the connection closed.
 	DryRun bool `json:",omitempty"`
 }
 
