@@ -51,6 +51,8 @@ var (
 // and moves the place. They are those of a kind, or with an id that one.
 func (s *Store) Changes(of entity.Ref, at *ChangePlace, visit Visitor) (step Step, err error) {
 	kind := codec.KindKey(of.Tenant, of.Kind)
+	changed := func(e Selected) bool { return e.Changed < at.Next || visit(e) }
+	listAll := false
 	err = s.read(func(v *shardfile.View) error {
 		now := codec.ChangeNumber(s.machine.Header)
 		switch {
@@ -60,7 +62,6 @@ func (s *Store) Changes(of entity.Ref, at *ChangePlace, visit Visitor) (step Ste
 			return ErrBehind
 		}
 		at.Seen = now
-		changed := func(e Selected) bool { return e.Changed < at.Next || visit(e) }
 		switch n := s.machine.Stats.Kind(kind); {
 		case n == nil:
 		case of.ID != "":
@@ -72,13 +73,21 @@ func (s *Store) Changes(of entity.Ref, at *ChangePlace, visit Visitor) (step Ste
 				changed(e)
 			}
 		case at.Then != 0 || at.Next < s.recent.first:
-			return step.allChanged(v, kind, at, changed)
+			listAll = true
+			return nil
 		default:
 			return step.recentlyChanged(v, &s.recent, []byte(kind), at, visit)
 		}
 		at.Next = now + 1
 		return nil
 	})
+	if err != nil || !listAll {
+		return step, err
+	}
+	err = s.readDetached(func(*shardfile.View) error {
+		at.Seen = codec.ChangeNumber(s.machine.Header)
+		return nil
+	}, func(v *shardfile.View) error { return step.allChanged(v, kind, at, changed) }, codec.StateBucket)
 	return step, err
 }
 
@@ -104,7 +113,7 @@ func (st *Step) recentlyChanged(v *shardfile.View, r *recent, kind []byte, at *C
 		if !bytes.HasPrefix(raw, kind) {
 			continue
 		}
-		st.More = !wantsMore || st.Looked == maxStepPairs
+		st.More = !wantsMore || stepFull(v, st.Looked)
 		if st.More {
 			at.Next = number
 			return nil

@@ -173,6 +173,39 @@ func (c *contents) readLocked(access func(*shardfile.View) error) error {
 	return c.withView(access)
 }
 
+// detach returns a view that does not change, and that needs no lock. It can read only the given
+// buckets. Unless locked is nil, detach calls it at the same moment, with mu held. The caller must close
+// the view soon, because closing the file waits for it.
+func (c *contents) detach(locked func(*shardfile.View) error, buckets ...codec.Bucket) (*shardfile.View, error) {
+	c.mu.Lock() // not RLock, because a snapshot modifies the level
+	defer c.mu.Unlock()
+	if c.state.closed {
+		return nil, ErrClosed
+	}
+	err := c.checkReadable()
+	if err == nil && locked != nil {
+		err = c.withView(locked)
+	}
+	if err != nil {
+		return nil, err
+	}
+	v := shardfile.NewView(c.file, c.active.SnapshotOf(buckets...), c.frozen)
+	return v, v.Pin()
+}
+
+// readDetached runs a short read on a view from detach. It costs more than read, but does not block
+// Apply while it waits for the disk, so it suits reads of data that may not be cached.
+func (c *contents) readDetached(locked, access func(*shardfile.View) error, buckets ...codec.Bucket) error {
+	v, err := c.detach(locked, buckets...)
+	if err == nil {
+		err = shardfile.Guard(c.cfg.Path, func() error {
+			defer v.Close()
+			return access(v)
+		})
+	}
+	return c.failIfCorrupt(err)
+}
+
 // scan is a long read in progress. Close and Replace wait for it.
 type scan struct {
 	*shardfile.Scan

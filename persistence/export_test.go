@@ -217,3 +217,35 @@ func (s *Store) OpenReads() int {
 	defer s.mu.RUnlock()
 	return s.file.DB().Stats().OpenTxN
 }
+
+// LimitGrowth lets every commit fail that needs the file to grow by more than the given size.
+func (s *Store) LimitGrowth(bytes int64) {
+	total, _ := s.FileBytes()
+	s.file.DB().MaxSize = int(total + bytes)
+}
+
+// FileWrites returns the number of the file's commits, and the size of the pages that they have
+// written since it was opened.
+func (s *Store) FileWrites() (commits int, bytes int64) {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	stats := s.file.DB().Stats()
+	_ = s.file.DB().View(func(tx *bolt.Tx) error {
+		commits = tx.ID()
+		return nil
+	})
+	return commits, stats.TxStats.GetPageAlloc()
+}
+
+// AwaitSweep waits until the file holds no garbage.
+func (s *Store) AwaitSweep() {
+	for {
+		s.mu.RLock()
+		garbage, updated := s.file.HasGarbage() && s.usable() == nil, s.updated
+		s.mu.RUnlock()
+		if !garbage {
+			return
+		}
+		<-updated
+	}
+}

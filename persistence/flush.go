@@ -6,6 +6,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/internal/fault"
+	"writ/internal/format"
 	"writ/persistence/internal/memtable"
 	"writ/persistence/internal/shardfile"
 )
@@ -42,8 +43,15 @@ func (f *flusher) run() {
 	// An idle store stops its ticker, because a node may have hundreds of stores, and each would wake
 	// it at a different moment.
 	var changed <-chan struct{} // not nil while the ticker is stopped
+	var sweep <-chan time.Time  // not nil while a sweep is scheduled
 	for {
+		if sweep == nil && f.file.HasGarbage() && f.healthy() {
+			sweep = time.After(sweepPause)
+		}
 		select {
+		case <-sweep:
+			sweep = nil
+			f.sweep(0)
 		case <-tick.C:
 			if !f.dirty() {
 				tick.Stop()
@@ -97,9 +105,24 @@ const (
 	maxIntervals  = 20
 	intervalBytes = 256 << 10
 	maxReplay     = 24 << 20
-	// maxFlushCost is the heap that a flush may use per byte of Config.FlushBytes.
-	maxFlushCost = 6
 )
+
+// These constants bound the memory of flushes, relative to Config.FlushBytes.
+const (
+	// dirtyFactor gives the size of the pages that one transaction may change, between minDirty and
+	// maxDirty. The transaction needs about twice that much heap.
+	dirtyFactor = 3
+	minDirty    = 4 << 20
+	maxDirty    = 64 << 20
+	// minOldDirty replaces minDirty before format 5. See full.
+	minOldDirty = 16 << 20
+	// backlogFactor gives the unflushed data at which a store is backlogged, but at least minBacklog.
+	backlogFactor = 2
+	minBacklog    = 4 << 20
+)
+
+// sweepPause is the delay before each step that deletes garbage from the file.
+const sweepPause = 50 * time.Millisecond
 
 // postponed records how often the next flush was postponed, and how many records it had the last time.
 type postponed struct{ times, records int }
@@ -118,8 +141,22 @@ func (f *flusher) postpone(p *postponed) bool {
 
 // full reports whether the active level must be flushed without delay. The caller holds mu.
 func (f *flusher) full() bool {
-	heap := float64(f.active.Bytes()) * max(1, f.state.flushCost/maxFlushCost)
-	return f.state.records >= f.cfg.FlushRecords || f.state.logged >= maxReplay || heap >= float64(f.cfg.FlushBytes())
+	bytes := f.active.Bytes()
+	// Version 0.3.0 cannot undo a flush of several transactions that a crash has interrupted. While a
+	// rollback is possible, flush early enough to need only one, judging by the previous flush.
+	if f.machine.Header.Format < format.Chunks && float64(bytes)*f.state.flushCost >= float64(f.maxDirty()) {
+		return true
+	}
+	return f.state.records >= f.cfg.FlushRecords || f.state.logged >= maxReplay || bytes >= f.cfg.FlushBytes()
+}
+
+// maxDirty returns the size of the pages that one transaction may change. The caller holds mu.
+func (f *flusher) maxDirty() int64 {
+	floor := int64(minDirty)
+	if f.machine.Header.Format < format.Chunks {
+		floor = minOldDirty
+	}
+	return max(floor, dirtyFactor*min(f.cfg.FlushBytes(), maxDirty/dirtyFactor))
 }
 
 // noteChange records that there is something to flush. The caller holds mu.
@@ -155,12 +192,27 @@ func (f *flusher) flush() {
 
 // flushNow writes a batch even if it is empty. An error fails the store.
 func (f *flusher) flushNow() {
+	f.mu.RLock()
+	expired := f.machine.Header.ExpiredGeneration
+	f.mu.RUnlock()
+	// An error is left to the write, which reads the same pages.
+	_ = shardfile.Guard(f.cfg.Path, func() error {
+		f.file.PrepareExpiry(expired)
+		return nil
+	})
+	if b := f.write(); b != nil {
+		f.sweep(b.Level.Bytes())
+	}
+}
+
+// write takes a flush slot, and writes the active level. It returns nil if the store has failed.
+func (f *flusher) write() *shardfile.Batch {
 	f.cfg.FlushDue()
 	release := f.takeSlot()
 	defer release()
 	b, at := f.freeze()
 	if b == nil {
-		return
+		return nil
 	}
 	ended := f.cfg.Flushing()
 	var file *shardfile.File
@@ -169,7 +221,7 @@ func (f *flusher) flushNow() {
 			file, err = f.file.Write(b)
 		}
 		if err == nil && file.Packed() {
-			err = file.ManageCache(f.file, b.Level, f.cfg.CacheBytes())
+			file.EvictOutcomes(f.file, f.cfg.CacheBytes())
 		}
 		return err
 	})
@@ -184,7 +236,36 @@ func (f *flusher) flushNow() {
 	}
 	if err != nil {
 		f.failAndReport(err)
+		return nil
 	}
+	return b
+}
+
+// sweep deletes some of the file's garbage, if it has any. That reads cold pages, so it holds neither
+// mu nor a flush slot. LevelBytes is the size of the level that was just flushed, or 0.
+func (f *flusher) sweep(levelBytes int64) {
+	if !f.file.HasGarbage() || !f.healthy() {
+		return
+	}
+	var file *shardfile.File
+	if err := shardfile.Guard(f.cfg.Path, func() (err error) {
+		file, err = f.file.Sweep(levelBytes)
+		return err
+	}); err != nil {
+		f.failAndReport(err)
+		return
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.file = file
+	f.notify()
+}
+
+// healthy reports whether the store accepts changes.
+func (f *flusher) healthy() bool {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	return f.usable() == nil
 }
 
 // takeSlot waits for one of the node's flush slots. A store that is being closed does not wait. Nor
@@ -211,6 +292,7 @@ func (f *flusher) freeze() (*shardfile.Batch, position) {
 	}
 	b := &shardfile.Batch{
 		Level:       f.active,
+		MaxDirty:    f.maxDirty(),
 		Header:      proto.CloneOf(f.machine.Header),
 		Generations: f.machine.Generations.Headers(),
 		Stats:       f.machine.Stats.TakeChanges(f.copying != nil && !f.copying.Started()),

@@ -84,14 +84,17 @@ func (s *Store) MarksOf(destination entity.Ref, limit int) ([]MarkState, error) 
 // lanes are the first of those that any of the buckets names.
 func (s *contents) lanes(prefix string, at LaneName, limit int, in ...codec.Bucket) (list []LaneState, err error) {
 	for _, b := range in {
-		if err := s.walk(b, prefix, at.Source, at.Destination, limit, func(v *shardfile.View, source, destination entity.Ref, value []byte) error {
-			if b != codec.LanesBucket {
+		if err := s.walk(b, prefix, at.Source, at.Destination, limit, func(v *shardfile.View, source, destination entity.Ref, c *shardfile.Cursor) error {
+			var value []byte
+			if b == codec.LanesBucket {
+				value = c.Value()
+			} else {
 				value = v.Get(codec.LanesBucket, codec.LaneKey(source, destination)).Value
 			}
 			lane := &recordv1.Lane{}
 			list = append(list, LaneState{LaneName{source, destination}, lane})
 			return proto.Unmarshal(value, lane)
-		}); err != nil {
+		}, codec.LanesBucket); err != nil {
 			return nil, err
 		}
 	}
@@ -105,17 +108,17 @@ func (s *contents) lanes(prefix string, at LaneName, limit int, in ...codec.Buck
 }
 
 func (s *contents) marks(prefix string, at LaneName, limit int) (list []MarkState, err error) {
-	err = s.walk(codec.AppliedBucket, prefix, at.Destination, at.Source, limit, func(_ *shardfile.View, destination, source entity.Ref, value []byte) error {
+	err = s.walk(codec.AppliedBucket, prefix, at.Destination, at.Source, limit, func(_ *shardfile.View, destination, source entity.Ref, c *shardfile.Cursor) error {
 		mark := &recordv1.Applied{}
 		list = append(list, MarkState{LaneName{source, destination}, mark})
-		return proto.Unmarshal(value, mark)
+		return proto.Unmarshal(c.Value(), mark)
 	})
 	return list, err
 }
 
 // walk visits the lanes that a bucket's keys begin with, after a position: each once, and as
 // it is at its step.
-func (s *contents) walk(b codec.Bucket, prefix string, first, second entity.Ref, limit int, visit func(v *shardfile.View, first, second entity.Ref, value []byte) error) error {
+func (s *contents) walk(b codec.Bucket, prefix string, first, second entity.Ref, limit int, visit func(v *shardfile.View, first, second entity.Ref, c *shardfile.Cursor) error, also ...codec.Bucket) error {
 	from := ""
 	if second != (entity.Ref{}) {
 		from = codec.PrefixEnd(codec.LaneKey(first, second))
@@ -132,8 +135,8 @@ func (s *contents) walk(b codec.Bucket, prefix string, first, second entity.Ref,
 		if err != nil {
 			return "", err
 		}
-		return codec.PrefixEnd(codec.LaneKey(first, second)), visit(v, first, second, c.Value())
-	})
+		return codec.PrefixEnd(codec.LaneKey(first, second)), visit(v, first, second, c)
+	}, also...)
 }
 
 // OldestRow is the earliest acceptance time among the first rows of all lanes that
@@ -142,14 +145,14 @@ func (s *contents) walk(b codec.Bucket, prefix string, first, second entity.Ref,
 func (s *Store) OldestRow(ctx context.Context) (acceptedAt int64, err error) {
 	err = s.inSteps(codec.OutboxBucket, "", "", func(v *shardfile.View, c *shardfile.Cursor) (string, error) {
 		lane := c.Key()[:len(c.Key())-codec.NumberSize]
-		active, err := activeLane(v, lane)
+		active := activeLane(v, lane)
 		for event := (wire.Scanner{Rest: c.Value()}); active && event.Next(); {
 			if at := int64(event.Varint); event.Number == codec.EventAcceptedAtField && (acceptedAt == 0 || at < acceptedAt) {
 				acceptedAt = at
 			}
 		}
-		return codec.PrefixEnd(lane), cmp.Or(err, ctx.Err())
-	})
+		return codec.PrefixEnd(lane), ctx.Err()
+	}, codec.ParkedBucket)
 	return acceptedAt, err
 }
 

@@ -4,52 +4,18 @@ package persistence_test
 
 import (
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"os"
-	"regexp"
-	"strconv"
-	"strings"
+	"sync/atomic"
 	"testing"
 
 	"golang.org/x/sys/unix"
 	"google.golang.org/protobuf/proto"
 
+	"writ/internal/format"
 	recordv1 "writ/proto/writ/record/v1"
 )
-
-// mappedBytes is how much of a file this process has read through its memory map.
-func mappedBytes(t *testing.T, path string) int {
-	t.Helper()
-	maps, err := os.ReadFile("/proc/self/smaps")
-	if err != nil {
-		t.Skip(err)
-	}
-	found := regexp.MustCompile(`(?s)` + regexp.QuoteMeta(path) + `\n.*?\nRss: +(\d+) kB`).FindSubmatch(maps)
-	if found == nil {
-		t.Fatalf("%s is not mapped", path)
-	}
-	kB, _ := strconv.Atoi(string(found[1]))
-	return kB << 10
-}
-
-// The kernel keeps a page in a full page cache only if it has seen it used.
-func TestFlushTouchesTheBlocksItWrites(t *testing.T) {
-	t.Parallel()
-	const entities, stateBytes = 2000, 500
-	cfg := config(t)
-	s := newShard(t, create(t, cfg))
-	var records []*recordv1.Record
-	for i := range entities {
-		r := s.command(ref(fmt.Sprint(i)), "key")
-		r.GetCommit().Mutations[0].Value = payload(strings.Repeat("x", stateBytes))
-		records = append(records, r)
-	}
-	s.must(records...)
-	flush(t, s.Store)
-	if mapped := mappedBytes(t, cfg.Path); mapped < entities*stateBytes {
-		t.Errorf("the flush has touched %d bytes of the file, but the states take %d", mapped, entities*stateBytes)
-	}
-}
 
 // cachedShare is the part of a file's pages that can be read without waiting for the disk.
 func cachedShare(t *testing.T, path string) float64 {
@@ -100,6 +66,88 @@ func TestOutcomesOfALargeFileLeaveThePageCache(t *testing.T) {
 			if err != nil || !proto.Equal(got.GetOutcome().GetReply(), want.GetOutcome().GetReply()) {
 				t.Fatalf("key %s: %v, %v", want.GetKey().GetKey(), got, err)
 			}
+		}
+	}
+}
+
+// reopenCold opens the store again without a full check, and with none of its file in the page cache.
+func (d *docs) reopenCold() {
+	d.tb.Helper()
+	var fs unix.Statfs_t
+	if err := unix.Statfs(d.cfg.Path, &fs); err != nil || fs.Type != unix.EXT4_SUPER_MAGIC {
+		d.tb.Skip("SKIP: file systems other than ext4 may ignore the advice")
+	}
+	noError(d.tb, d.Close())
+	f, err := os.Open(d.cfg.Path)
+	noError(d.tb, err)
+	noError(d.tb, errors.Join(unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED), f.Close()))
+	d.cfg.QuickOpen = 1
+	d.reopen()
+}
+
+func TestScrubLeavesThePageCacheAlone(t *testing.T) {
+	t.Parallel()
+	d := newDocs(t, config(t), format.Chunks)
+	for range 5000 {
+		d.putState(d.uuid(), 1000)
+	}
+	flush(t, d.Store)
+	d.reopenCold()
+	noError(t, d.Scrub(t.Context(), noPause))
+	share := cachedShare(t, d.cfg.Path)
+	t.Logf("%.3f of the file is cached after the scrub", share)
+	if share > 0.5 {
+		t.Error("the scrub has filled the page cache")
+	}
+}
+
+func majorFaults() int64 {
+	var usage unix.Rusage
+	_ = unix.Getrusage(unix.RUSAGE_SELF, &usage)
+	return int64(usage.Majflt) //nolint:unconvert // 32 bits on some systems
+}
+
+// The pages of expired keys are not read while a flush holds its slot. The test is not parallel,
+// because it counts the page faults of the whole process.
+func TestExpiryReadsNoColdPagesInAFlush(t *testing.T) {
+	const keys, replyBytes, maxFaults = 8000, 2000, 200
+	for _, f := range []uint32{format.Blocks, format.Chunks} {
+		var worst atomic.Int64
+		cfg := config(t)
+		cfg.Flushing = func() func() {
+			before := majorFaults()
+			return func() { worst.Store(max(worst.Load(), majorFaults()-before)) }
+		}
+		d := newDocs(t, cfg, f)
+		d.logTime = 1
+		for i := range keys {
+			r, c := d.commit(ref("a"))
+			d.key(c, fmt.Sprint(i))
+			c.Outcome.Reply.Data = d.bytes(replyBytes)
+			d.must(r)
+		}
+		flush(t, d.Store)
+		d.reopenCold()
+		_, before := d.FileBytes()
+		commits, _ := d.FileWrites()
+		worst.Store(0)
+		faults := majorFaults()
+		d.logTime = 2 * window
+		d.must(d.expire(uint64(d.logTime / int64(width))))
+		flush(t, d.Store)
+		if f == format.Chunks { // a restart in the middle of the sweep
+			noError(t, d.Close())
+			d.cfg.QuickOpen = 0
+			d.reopen()
+		}
+		d.AwaitSweep()
+		now, _ := d.FileWrites()
+		t.Logf("format %d: %d major faults in %d commits, %d of them in the flush", f, majorFaults()-faults, now-commits, worst.Load())
+		if worst.Load() > maxFaults || f == format.Chunks && now-commits < keys*replyBytes/(8<<20) {
+			t.Error("the generation was not deleted in small steps outside of the flush")
+		}
+		if _, after := d.FileBytes(); after > before/100 {
+			t.Errorf("format %d: %d of %d bytes are left", f, after, before)
 		}
 	}
 }

@@ -73,7 +73,7 @@ func (s *Store) QueuedLanes(source, destination entity.Ref, limit int, yield fun
 // Peers are the first entities to which an entity has lanes, and from which it has marks.
 func (s *Store) Peers(ref entity.Ref, limit int) (destinations, sources []entity.Ref, err error) {
 	peers := func(b codec.Bucket) (list []entity.Ref) {
-		err = errors.Join(err, s.walk(b, string(codec.AppendRef(nil, ref)), ref, entity.Ref{}, limit, func(_ *shardfile.View, _, peer entity.Ref, _ []byte) error {
+		err = errors.Join(err, s.walk(b, string(codec.AppendRef(nil, ref)), ref, entity.Ref{}, limit, func(_ *shardfile.View, _, peer entity.Ref, _ *shardfile.Cursor) error {
 			list = append(list, peer)
 			return nil
 		}))

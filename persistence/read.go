@@ -61,29 +61,44 @@ func (s *Store) Key(ref entity.Ref, commandType string, key []byte) (*recordv1.K
 	return r, nil
 }
 
-// maxStepPairs is the number of pairs that a longer read visits before it lets
-// Apply in.
-const maxStepPairs = 256
+// One step of a longer read ends after maxStepPairs pairs, or once it has read maxStepBytes from the file.
+const (
+	maxStepPairs = 256
+	maxStepBytes = 1 << 20
+)
 
-// inSteps visits pairs of a bucket from a key on, in short reads, so that it keeps
-// nobody waiting however many there are. It sees each pair as it is at its step.
-// The visitor returns the key to go on at; "" ends the walk.
-func (s *contents) inSteps(b codec.Bucket, prefix, from string, visit func(*shardfile.View, *shardfile.Cursor) (next string, err error)) error {
-	for more := true; more; {
-		err := s.read(func(v *shardfile.View) (err error) {
-			c := v.Cursor(b, prefix)
-			more = c.Seek(from)
-			for n := 0; more && n < maxStepPairs && err == nil; n++ {
-				from, err = visit(v, c)
-				more = from != "" && c.Seek(from)
-			}
-			return err
-		})
-		if err != nil {
-			return err
+// stepFull reports whether a step that has visited the given number of pairs must end.
+func stepFull(v *shardfile.View, pairs int) bool {
+	return pairs >= maxStepPairs || pairs > 0 && v.BytesRead() >= maxStepBytes
+}
+
+// stepVisitor receives a cursor at one pair. It returns the key from which to continue, or "" to stop.
+type stepVisitor func(*shardfile.View, *shardfile.Cursor) (next string, err error)
+
+// inSteps visits the pairs of a bucket that begin with a prefix, from a key on. It takes a new view for
+// each step, so pairs may change between steps. The visitor may also read the buckets in also.
+//
+// A walk through a whole bucket or through tables may meet many cold pages, so its steps are detached.
+// Other prefixes select a few pairs that are in use, for which taking the lock is cheaper.
+func (c *contents) inSteps(b codec.Bucket, prefix, from string, visit stepVisitor, also ...codec.Bucket) (err error) {
+	more := true
+	step := func(v *shardfile.View) (err error) {
+		at := v.Cursor(b, prefix)
+		more = at.Seek(from)
+		for n := 0; more && !stepFull(v, n) && err == nil; n++ {
+			from, err = visit(v, at)
+			more = from != "" && at.Seek(from)
+		}
+		return err
+	}
+	for more && err == nil {
+		if prefix == "" || b == codec.TablesBucket {
+			err = c.readDetached(nil, step, append([]codec.Bucket{b}, also...)...)
+		} else {
+			err = c.read(step)
 		}
 	}
-	return nil
+	return err
 }
 
 // Rows are a lane's unconfirmed rows in order, from a lane sequence on: at most
@@ -133,27 +148,21 @@ func (s *Store) PendingSources(after entity.Ref, limit int) ([]entity.Ref, error
 			return "", err
 		}
 		lane := codec.LaneKey(source, destination)
-		active, err := activeLane(v, lane)
-		if !active {
-			return codec.PrefixEnd(lane), err
+		if !activeLane(v, lane) {
+			return codec.PrefixEnd(lane), nil
 		}
 		sources = append(sources, source)
-		return codec.PrefixEnd(string(codec.AppendRef(nil, source))), err
-	})
+		return codec.PrefixEnd(string(codec.AppendRef(nil, source))), nil
+	}, codec.ParkedBucket)
 	if err != nil {
 		return nil, err
 	}
 	return sources, nil
 }
 
-func activeLane(v *shardfile.View, key string) (bool, error) {
-	f := v.Get(codec.LanesBucket, key)
-	if !f.Exists() {
-		return false, nil
-	}
-	lane, err := codec.ParseLane(f.Value)
-	return lane.Status == recordv1.Lane_ACTIVE, err
-}
+// activeLane reports whether an existing lane is neither parked nor paused. It reads the parked bucket,
+// which is much smaller than the lanes bucket.
+func activeLane(v *shardfile.View, key string) bool { return !v.Get(codec.ParkedBucket, key).Exists() }
 
 // IndexStats counts the entities of one tenant and kind in a shard.
 type IndexStats = indexstats.Counts

@@ -85,22 +85,32 @@ type Step struct {
 // only counts, and all of a kind at once.
 func (s *Store) Select(sel Selection, after Place, visit Visitor) (step Step, err error) {
 	kind := codec.KindKey(sel.Tenant, sel.Kind)
-	err = s.read(func(v *shardfile.View) error {
+	list := false
+	count := func(*shardfile.View) error {
 		switch n := s.machine.Stats.Kind(kind); {
 		case n == nil:
-			return nil
 		case sel.Index.Name != "":
-			step.Unindexed, step.Failed = n.Live-n.Indexed[sel.Index], n.Failed[sel.Index]
-			return step.byIndex(v, kind, sel, after, visit)
+			list, step.Unindexed, step.Failed = true, n.Live-n.Indexed[sel.Index], n.Failed[sel.Index]
 		case visit == nil && sel.Prefix == "" && after == Place{}:
 			step.Count = int(n.Live)
 			if sel.Deleted {
 				step.Count += int(n.Deleted)
 			}
-			return nil
+		default:
+			list = true
+		}
+		return nil
+	}
+	if err = s.read(count); err != nil || !list {
+		return step, err
+	}
+	// Count again, so that the counts and the entities are from the same moment.
+	err = s.readDetached(count, func(v *shardfile.View) error {
+		if sel.Index.Name != "" {
+			return step.byIndex(v, kind, sel, after, visit)
 		}
 		return step.byID(v, kind, sel, after.ID, visit)
-	})
+	}, codec.StateBucket, codec.IndexesBucket)
 	return step, err
 }
 
@@ -110,7 +120,7 @@ func (st *Step) byID(v *shardfile.View, kind string, sel Selection, after string
 		from = codec.PrefixEnd(string(codec.AppendPart([]byte(kind), after)))
 	}
 	st.More = c.Seek(from)
-	for wantsMore := true; st.More && wantsMore && st.Looked < maxStepPairs; st.Looked++ {
+	for wantsMore := true; st.More && wantsMore && !stepFull(v, st.Looked); st.Looked++ {
 		id, subkey, err := codec.CutPart(c.Key()[len(kind):])
 		if err != nil {
 			return err
@@ -154,7 +164,7 @@ func (st *Step) byIndex(v *shardfile.View, kind string, sel Selection, after Pla
 		if sel.To != "" && value >= sel.To {
 			break
 		}
-		st.More = !wantsMore || st.Looked == maxStepPairs
+		st.More = !wantsMore || stepFull(v, st.Looked)
 		if st.More {
 			break
 		}

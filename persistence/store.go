@@ -143,6 +143,12 @@ func (s *Store) Close() error {
 // An error means that the entry cannot be decoded or the file cannot be read. No part of the entry
 // will reach the file, and the replica must stop.
 func (s *Store) Apply(index, term uint64, entry []byte) (results []error, err error) {
+	invalid := s.machine.Decode(entry)
+	if invalid == nil {
+		for name := range s.machine.Deletions {
+			s.prefetchTables(name)
+		}
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err := s.usable(); err != nil {
@@ -152,8 +158,10 @@ func (s *Store) Apply(index, term uint64, entry []byte) (results []error, err er
 		return make([]error, logentry.CountRecords(entry)), nil
 	}
 	if err := s.withView(func(v *shardfile.View) error {
-		results, err = s.machine.Apply(v, index, term, entry)
-		return err
+		if invalid == nil {
+			results = s.machine.Apply(v, index, term)
+		}
+		return invalid
 	}); err != nil {
 		s.fail(err)
 		return nil, fmt.Errorf("apply entry %d: %w", index, err)
@@ -228,12 +236,21 @@ func (s *Store) UnflushedBytes() int64 {
 	return s.active.Bytes() + s.frozen.Bytes()
 }
 
+// Backlogged reports whether the unflushed data has grown well beyond [Config.FlushBytes]. A caller
+// that can delay Apply, such as a replay, should then wait for a flush.
+func (s *Store) Backlogged() bool {
+	return s.UnflushedBytes()/backlogFactor > max(s.cfg.FlushBytes(), minBacklog/backlogFactor)
+}
+
 // MemoryBytes estimates the heap that the store uses: unflushed data, the buffers of a running flush,
 // and the filters of idempotency keys.
 func (s *Store) MemoryBytes() int64 {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	n := s.active.Bytes() + s.file.Keys().FilterBytes() + int64(float64(s.frozen.Bytes())*(1+s.state.flushCost))
+	n := s.active.Bytes() + s.file.Keys().FilterBytes() + s.frozen.Bytes()
+	if s.frozen != nil {
+		n += min(int64(float64(s.frozen.Bytes())*s.state.flushCost), 2*s.flusher.maxDirty())
+	}
 	if !s.file.Packed() {
 		n += int64(s.machine.Header.Counters.KeysLive) * keyindex.BloomBytesPerKey
 	}

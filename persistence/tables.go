@@ -1,6 +1,7 @@
 package persistence
 
 import (
+	"bytes"
 	"context"
 	"sync"
 
@@ -47,40 +48,60 @@ func (s *Store) CountEntries(ref entity.Ref, limit int) (n int, err error) {
 	return n, err
 }
 
-// PinEntity is an entity's record and its tables at one moment, while Apply goes on. The
-// tables can be read until ctx ends, which must be soon: until then the file cannot be
-// mapped again or closed. The release does not wait for the reader, which may be a handler
-// that hangs.
-func (s *Store) PinEntity(ctx context.Context, ref entity.Ref) (*recordv1.EntityRecord, entity.Entries, error) {
-	c, err := s.beginScan(ctx)
+// prefetchTables reads the pages of an entity's tables without holding the lock. Deleting the entity
+// visits all its entries under the lock, and must not wait for the disk there.
+func (c *contents) prefetchTables(name string) {
+	v, err := c.detach(nil, codec.TablesBucket)
 	if err != nil {
+		return // Apply meets the same problem, and reports it
+	}
+	defer v.Close()
+	_ = shardfile.Guard(c.cfg.Path, func() error {
+		at := v.Cursor(codec.TablesBucket, name)
+		for ok := at.First(); ok; {
+			ok = at.Next()
+		}
+		return nil
+	})
+}
+
+// PinEntity returns an entity's record and its tables as of one moment, while Apply continues. The tables
+// can be read until ctx ends, which must be soon, because the file cannot be reopened or closed until
+// then. They are released even if the reader, such as a handler that hangs, never returns.
+func (s *Store) PinEntity(ctx context.Context, ref entity.Ref) (*recordv1.EntityRecord, entity.Entries, error) {
+	s.scans.RLock()
+	var record []byte
+	v, err := s.detach(func(v *shardfile.View) error {
+		record = bytes.Clone(v.Get(codec.StateBucket, codec.StateKey(ref)).Value)
+		return nil
+	}, codec.TablesBucket)
+	if err != nil {
+		s.scans.RUnlock()
 		return nil, nil, s.failIfCorrupt(err)
 	}
-	if err := s.checkReadable(); err != nil {
-		c.close()
-		return nil, nil, err
-	}
-	p := &pinnedEntity{store: s, ref: ref, scan: c}
+	p := &pinnedTables{store: s, ref: ref, view: v}
 	context.AfterFunc(ctx, func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		p.ended = context.Cause(ctx)
-		c.close()
+		v.Close()
+		s.scans.RUnlock()
 	})
 	rec := &recordv1.EntityRecord{}
-	return rec, p, s.failIfCorrupt(p.read(func() error { return proto.Unmarshal(c.Get(codec.StateBucket, codec.StateKey(ref)).Value, rec) }))
+	return rec, p, proto.Unmarshal(record, rec)
 }
 
-type pinnedEntity struct {
+// pinnedTables reads the tables of one entity from a detached view.
+type pinnedTables struct {
 	store *Store
 	ref   entity.Ref
 
 	mu    sync.Mutex
-	scan  *scan
+	view  *shardfile.View
 	ended error
 }
 
-func (p *pinnedEntity) read(access func() error) error {
+func (p *pinnedTables) read(access func() error) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.ended != nil {
@@ -89,9 +110,9 @@ func (p *pinnedEntity) read(access func() error) error {
 	return shardfile.Guard(p.store.cfg.Path, access)
 }
 
-func (p *pinnedEntity) First(from, to string) (e *entity.Entry, err error) {
+func (p *pinnedTables) First(from, to string) (e *entity.Entry, err error) {
 	err = p.read(func() (err error) {
-		e, err = firstEntry(&p.scan.View, p.ref, from, to)
+		e, err = firstEntry(p.view, p.ref, from, to)
 		return err
 	})
 	return e, p.store.failIfCorrupt(err)

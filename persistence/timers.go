@@ -58,7 +58,7 @@ func (s *Store) TimersAfter(of entity.Ref, after string, limit int, yield func(p
 	if after != "" {
 		from = after + "\x00"
 	}
-	return s.read(func(v *shardfile.View) error {
+	return s.readDetached(nil, func(v *shardfile.View) error {
 		n := 0
 		counted := func(position string, ref entity.Ref, name string, t *recordv1.Timer) {
 			n++
@@ -71,7 +71,7 @@ func (s *Store) TimersAfter(of entity.Ref, after string, limit int, yield func(p
 			}
 		}
 		return nil
-	})
+	}, codec.TimersBucket)
 }
 
 // DueTimers yields timers that are to be tried at or before a time, earliest

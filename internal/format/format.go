@@ -62,6 +62,9 @@ const (
 	KeyHorizons uint32 = 5
 	// LastUse is the first format in which an entity that expires when idle records its last use.
 	LastUse uint32 = 5
+	// Chunks is the first format whose shard files store large values in chunks, and keep garbage that is
+	// deleted in steps.
+	Chunks uint32 = 5
 
 	// current is the format of this version.
 	current uint32 = 5

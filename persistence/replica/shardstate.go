@@ -24,12 +24,12 @@ func (r *Replica) apply(e consensus.Entry) (results []error, err error) {
 		r.store.SetConfiguration(e.Index, e.Data)
 	case consensus.KindEmpty:
 	}
-	if unflushed := r.store.UnflushedBytes(); err == nil && unflushed > r.host.config.UnflushedMax {
-		if !r.view().Leads {
-			// Wait for the flush. Admission control slows a leader's clients, but nothing else slows a
-			// follower's replay.
-			return results, r.persist()
-		}
+	switch unflushed, limit := r.store.UnflushedBytes(), r.host.config.UnflushedMax; {
+	case err != nil:
+	case (unflushed > limit || r.store.Backlogged()) && !r.view().Leads:
+		// Admission slows a leader's clients down, but nothing else keeps a replay within the memory budget.
+		err = r.persist()
+	case unflushed > limit:
 		err = fmt.Errorf("%d bytes are applied but not in the shard file: the disk does not keep up", unflushed)
 	}
 	return results, err

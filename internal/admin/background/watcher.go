@@ -34,10 +34,19 @@ type Watcher struct {
 	judge    *guarantee.Judge
 	// oldest holds, for each shard that this node leads, when its oldest undelivered event was accepted.
 	oldest atomic.Pointer[map[uint32]time.Time]
+	// nextSearch is the earliest time at which findOldestEvents reads the outboxes again.
+	nextSearch time.Time
 }
 
 // watchEvery is the time between two evaluations.
 const watchEvery = time.Second
+
+// The search for the oldest events reads one event per waiting lane. With many lanes it runs less often than
+// once per second: after a search, it pauses searchThrottle times as long, but at most maxSearchPause.
+const (
+	searchThrottle = 20
+	maxSearchPause = time.Minute
+)
 
 // NewWatcher returns a watcher. Call Run to keep its view current.
 func NewWatcher(n WatcherConfig) *Watcher {
@@ -88,7 +97,8 @@ func (w *Watcher) findOldestEvents(ctx context.Context) {
 	if p == nil {
 		return
 	}
-	oldest := map[uint32]time.Time{}
+	oldest, previous, began := map[uint32]time.Time{}, w.OldestEvents(), time.Now()
+	paused := began.Before(w.nextSearch)
 	for _, r := range p.Host.Replicas() {
 		store := r.Store()
 		if r.Leadership() == nil || store == nil {
@@ -96,6 +106,10 @@ func (w *Watcher) findOldestEvents(ctx context.Context) {
 		}
 		if store.Meta().GetCounters().GetRowsPending() == 0 {
 			oldest[r.Shard()] = time.Time{}
+			continue
+		}
+		if at, ok := previous[r.Shard()]; ok && paused {
+			oldest[r.Shard()] = at
 			continue
 		}
 		at, err := store.OldestRow(ctx)
@@ -108,6 +122,9 @@ func (w *Watcher) findOldestEvents(ctx context.Context) {
 		}
 	}
 	w.oldest.Store(&oldest)
+	if !paused {
+		w.nextSearch = began.Add(min(searchThrottle*time.Since(began), maxSearchPause))
+	}
 }
 
 // observe collects the facts from which the preconditions are evaluated.

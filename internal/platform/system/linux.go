@@ -26,6 +26,9 @@ func SyncData(f *os.File) error { return syscall.Fdatasync(int(f.Fd())) }
 // page cache. It turns readahead off for f.
 func ReadUncached(f *os.File, b []byte, at int64) (int, error) {
 	fd := int(f.Fd())
+	// Advice may be ignored. This must precede the probe, which would otherwise start readahead. Later
+	// pages would then look cached, and never be dropped.
+	_ = unix.Fadvise(fd, 0, 0, unix.FADV_RANDOM)
 	cached, err := unix.Preadv2(fd, [][]byte{b}, at, unix.RWF_NOWAIT)
 	if err != nil { // nothing is cached, or the file system cannot tell
 		cached = 0
@@ -33,9 +36,8 @@ func ReadUncached(f *os.File, b []byte, at int64) (int, error) {
 	if cached == len(b) {
 		return cached, nil
 	}
-	// Advice may be ignored. Pages that a process has mapped stay in any case.
-	_ = unix.Fadvise(fd, 0, 0, unix.FADV_RANDOM)
 	n, err := f.ReadAt(b[cached:], at+int64(cached))
+	// Pages that a process has mapped stay in any case.
 	_ = unix.Fadvise(fd, at+int64(cached), int64(len(b)-cached), unix.FADV_DONTNEED)
 	return cached + n, err
 }

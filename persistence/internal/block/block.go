@@ -12,6 +12,7 @@
 //	shared prefix, shared suffix, size of the rest, size of the value (uvarints), rest, value
 //
 // Neighboring keys differ in a few bytes of one id, so a lane or a mark takes about a dozen bytes.
+// Large values are stored outside of their blocks (chunks.go).
 //
 // Like bbolt, the readers of this package panic if the file is corrupt. Callers must recover.
 package block
@@ -22,7 +23,7 @@ import (
 	"hash/crc32"
 	"slices"
 
-	bolt "go.etcd.io/bbolt"
+	"writ/persistence/internal/boltcheck"
 )
 
 const (
@@ -56,7 +57,7 @@ func checksum(seed uint32, key, body []byte) uint32 {
 }
 
 // PutSummed stores the concatenation of the parts under a key, preceded by a checksum.
-func PutSummed(to *bolt.Bucket, seed uint32, key []byte, parts ...[]byte) error {
+func PutSummed(to *boltcheck.Bucket, seed uint32, key []byte, parts ...[]byte) error {
 	size := crcSize
 	for _, part := range parts {
 		size += len(part)
@@ -81,15 +82,19 @@ func Verify(seed uint32, key, value []byte) ([]byte, error) {
 }
 
 // appendPair appends a pair, encoding its key as the difference from the previous key.
-func appendPair(to, previous, key, value []byte) []byte {
+func appendPair(to, previous, key, value []byte, chunked bool) []byte {
 	prefix, suffix := commonPrefix(previous, key), 0
 	limit := min(len(previous), len(key)) - prefix
 	for suffix < limit && previous[len(previous)-1-suffix] == key[len(key)-1-suffix] {
 		suffix++
 	}
 	rest := key[prefix : len(key)-suffix]
-	for _, n := range [...]int{prefix, suffix, len(rest), len(value)} {
-		to = binary.AppendUvarint(to, uint64(n))
+	size := uint64(len(value))
+	if chunked {
+		size += referenceFlag
+	}
+	for _, n := range [...]uint64{uint64(prefix), uint64(suffix), uint64(len(rest)), size} {
+		to = binary.AppendUvarint(to, n)
 	}
 	return append(append(to, rest...), value...)
 }
@@ -108,6 +113,7 @@ func commonPrefix(a, b []byte) (n int) {
 // reader iterates over the pairs of one block. Each step overwrites key.
 type reader struct {
 	key, value []byte
+	chunked    bool // value is an encoded Reference
 	rest       []byte
 	err        error
 }
@@ -138,12 +144,14 @@ func (r *reader) next() bool {
 			continue
 		}
 		v, n := binary.Uvarint(b)
-		if n <= 0 || v > bolt.MaxValueSize {
+		if n <= 0 || v >= 2*referenceFlag {
 			r.err = ErrMalformed
 			return false
 		}
 		sizes[i], b = v, b[n:]
 	}
+	r.chunked = sizes[3] >= referenceFlag
+	sizes[3] %= referenceFlag
 	if sizes[0]+sizes[1] > uint64(len(r.key)) || sizes[2]+sizes[3] > uint64(len(b)) {
 		r.err = ErrMalformed
 		return false

@@ -13,6 +13,7 @@ import (
 	"github.com/tidwall/btree"
 	bolt "go.etcd.io/bbolt"
 
+	"writ/persistence/internal/boltcheck"
 	"writ/persistence/internal/memtable"
 )
 
@@ -29,19 +30,30 @@ func TestBlocksAgainstAMap(t *testing.T) {
 			random, want := rand.New(rand.NewPCG(seed, 1)), map[string][]byte{}
 			for round := range 60 {
 				changes := randomChanges(random, want, round/15%2 == 1, round == 29)
-				if err := db.Update(func(tx *bolt.Tx) (err error) {
-					to, err := tx.CreateBucketIfNotExists([]byte("b"))
-					if err == nil && round == 0 {
-						err = Create(to, 1)
+				change := changes.Iter()
+				for more, created := change.First(), round == 0; more || created; created = false {
+					if err := db.Update(func(tx *bolt.Tx) error {
+						root := boltcheck.Root(tx)
+						to, err := root.Writable([]byte("b"))
+						if err == nil && created {
+							err = Create(to, 1)
+						}
+						if err == nil && more {
+							w := Writer{Chunks: NewChunkWriter(root), MaxDirty: 1 << (12 + 2*seed)}
+							more, err = w.Write(to, 1, created, &change)
+						}
+						return err
+					}); err != nil {
+						t.Fatal(err)
 					}
-					if err == nil {
-						err = new(Writer).Write(to, 1, changes)
-					}
+				}
+				if err := db.Update(func(tx *bolt.Tx) error {
+					_, err := Sweep(boltcheck.Root(tx), random.Uint64N(100))
 					return err
 				}); err != nil {
 					t.Fatal(err)
 				}
-				if err := db.View(func(tx *bolt.Tx) error { return compareBlocks(tx.Bucket([]byte("b")), random, want) }); err != nil {
+				if err := db.View(func(tx *bolt.Tx) error { return compareBlocks(tx, random, want) }); err != nil {
 					t.Fatalf("round %d: %v", round, err)
 				}
 			}
@@ -78,29 +90,44 @@ func randomChanges(random *rand.Rand, model map[string][]byte, shrinking, all bo
 	return changes
 }
 
-func compareBlocks(in *bolt.Bucket, random *rand.Rand, want map[string][]byte) error {
-	var chain Chain
+func compareBlocks(tx *bolt.Tx, random *rand.Rand, want map[string][]byte) error {
+	root := boltcheck.Root(tx)
+	checker := NewChecker(root)
+	for name, check := range map[string]func(key, stored []byte) error{ChunksName: checker.Chunk, GarbageName: checker.Garbage} {
+		if in := tx.Bucket([]byte(name)); in != nil {
+			if err := in.ForEach(check); err != nil {
+				return err
+			}
+		}
+	}
 	var keys []string
 	blocks := 0
-	if err := in.ForEach(func(bound, stored []byte) error {
+	if err := tx.Bucket([]byte("b")).ForEach(func(bound, stored []byte) error {
 		blocks++
-		return chain.Read(1, bound, stored, func(key, _ []byte) { keys = append(keys, string(key)) })
+		return checker.Block(1, bound, stored, func(key, _ []byte) { keys = append(keys, string(key)) })
 	}); err != nil {
 		return err
 	}
-	if !chain.Complete() || !slices.Equal(keys, slices.Sorted(maps.Keys(want))) || blocks > len(keys)+1 {
+	if checker.Finish() != nil || !checker.Complete(1) || !slices.Equal(keys, slices.Sorted(maps.Keys(want))) || blocks > len(keys)+1 {
 		return fmt.Errorf("%d keys in %d blocks, want %d keys", len(keys), blocks, len(want))
 	}
-	c := NewCursor(in, 1)
+	var c Cursor
+	c.Reset(root.Bucket([]byte("b")), 1)
+	load := func(value []byte) []byte {
+		if value != nil && c.Chunked() {
+			return ParseReference(value).Load(root.Bucket([]byte(ChunksName)))
+		}
+		return value
+	}
 	for range 200 {
 		key := randomKey(random)
-		if got := c.Get([]byte(key)); !bytes.Equal(got, want[key]) || (got == nil) != (want[key] == nil) {
+		if got := load(c.Get([]byte(key))); !bytes.Equal(got, want[key]) || (got == nil) != (want[key] == nil) {
 			return fmt.Errorf("%q is %x, want %x", key, got, want[key])
 		}
 		at, _ := slices.BinarySearch(keys, key)
 		got, value := c.Seek([]byte(key))
 		for _, next := range keys[at:min(at+20, len(keys))] {
-			if string(got) != next || !bytes.Equal(value, want[next]) {
+			if string(got) != next || !bytes.Equal(load(value), want[next]) {
 				return fmt.Errorf("after %q comes %q, want %q", key, got, next)
 			}
 			got, value = c.Next()
@@ -114,7 +141,7 @@ func compareBlocks(in *bolt.Bucket, random *rand.Rand, want map[string][]byte) e
 
 // FuzzBlock: decoding ends without a panic, even if a checksum has matched by chance.
 func FuzzBlock(f *testing.F) {
-	f.Add(appendPair(appendPair(nil, []byte("bound"), []byte("a"), nil), []byte("a"), []byte("ab"), []byte("value")))
+	f.Add(appendPair(appendPair(nil, []byte("bound"), []byte("a"), nil, false), []byte("a"), []byte("ab"), []byte("value"), false))
 	f.Fuzz(func(t *testing.T, body []byte) {
 		pairs := 0
 		for r := (reader{key: []byte("bound"), rest: body}); r.next(); {

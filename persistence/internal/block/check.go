@@ -2,33 +2,92 @@ package block
 
 import (
 	"bytes"
+	"encoding/binary"
 	"errors"
+
+	"github.com/cespare/xxhash/v2"
+
+	"writ/persistence/internal/boltcheck"
+	"writ/persistence/internal/codec"
 )
 
-// Chain checks all blocks of one bucket: together they must cover every key, and each must hold only
-// keys of its own range. The zero value is ready for the first block.
-type Chain struct{ bound []byte }
+// Checker verifies the blocks and chunks of a whole file.
+type Checker struct {
+	chunks *boltcheck.Bucket
+	// bounds holds the bound of the last block that was read, by seed.
+	bounds map[uint32][]byte
+	// unclaimed is a checksum over the numbers of all chunks, minus the same checksum over those that
+	// references and garbage entries name. It ends at 0 if each chunk has exactly one owner.
+	unclaimed uint64
+	digest    xxhash.Digest
+}
 
-// Read checks the next block of the bucket, and calls visit for each of its pairs.
-func (c *Chain) Read(seed uint32, bound, stored []byte, visit func(key, value []byte)) error {
+// NewChecker returns a Checker for the file with the given root bucket.
+func NewChecker(root *boltcheck.Bucket) *Checker {
+	return &Checker{chunks: root.Bucket([]byte(ChunksName)), bounds: map[uint32][]byte{}}
+}
+
+// Block checks the next block of a bucket, and calls visit for each of its pairs. The blocks must cover
+// all keys without a gap, and each must hold only keys of its own range.
+func (c *Checker) Block(seed uint32, bound, stored []byte, visit func(key, value []byte)) error {
 	var r reader
 	if err := r.open(seed, bound, stored); err != nil {
 		return err
 	}
-	if !bytes.Equal(r.key, c.bound) {
+	last := c.bounds[seed]
+	if !bytes.Equal(r.key, last) {
 		return ErrMissing
 	}
-	last := c.bound
 	for first := true; r.next(); first = false {
 		if order := bytes.Compare(r.key, last); order < 0 || order == 0 && !first || bytes.Compare(r.key, bound) >= 0 {
 			return errors.New("keys of a block are out of order")
 		}
 		last = append(last[:0], r.key...)
-		visit(r.key, r.value)
+		value := r.value
+		if r.chunked {
+			ref := ParseReference(value)
+			value = ref.Load(c.chunks)
+			if ref.Hash != codec.PairHash(&c.digest, codec.Bucket(seed), string(r.key), value) {
+				return errors.New("the chunks of a value do not match its hash")
+			}
+			c.claim(ref.first, ref.Chunks())
+		}
+		visit(r.key, value)
 	}
-	c.bound = append(last[:0], bound...)
+	c.bounds[seed] = append(last[:0], bound...)
 	return r.err
 }
 
-// Complete reports whether Read has seen the bucket's last block.
-func (c *Chain) Complete() bool { return string(c.bound) == lastBound }
+func (c *Checker) claim(first, count uint64) {
+	var key [codec.NumberSize]byte
+	for n := range count {
+		c.unclaimed -= xxhash.Sum64(codec.AppendNumber(key[:0], first+n))
+	}
+}
+
+// Chunk checks a pair of the chunks bucket.
+func (c *Checker) Chunk(key, stored []byte) error {
+	c.unclaimed += xxhash.Sum64(key)
+	_, err := Verify(chunkSeed, key, stored)
+	return err
+}
+
+// Garbage checks a pair of the garbage bucket.
+func (c *Checker) Garbage(key, stored []byte) error {
+	count, err := parseGarbage(key, stored)
+	if err == nil {
+		c.claim(binary.BigEndian.Uint64(key)-count, count)
+	}
+	return err
+}
+
+// Complete reports whether Block has seen the last block of the bucket with the given seed.
+func (c *Checker) Complete(seed uint32) bool { return string(c.bounds[seed]) == lastBound }
+
+// Finish returns an error unless every chunk belongs to exactly one value or garbage entry.
+func (c *Checker) Finish() error {
+	if c.unclaimed != 0 {
+		return errors.New("the chunks do not match the values that refer to them")
+	}
+	return nil
+}

@@ -3,33 +3,31 @@ package block
 import (
 	"bytes"
 
-	bolt "go.etcd.io/bbolt"
-
+	"writ/persistence/internal/boltcheck"
 	"writ/persistence/internal/codec"
 )
 
 // Cursor iterates over the pairs in a bucket of blocks, like a bbolt cursor over plain pairs. A key
 // that it returns is valid until the next move.
 type Cursor struct {
-	blocks *bolt.Cursor
+	blocks boltcheck.Cursor
 	seed   uint32
 	bound  []byte
 	block  reader
+	read   int
 }
 
-// NewCursor returns a cursor over a bucket that was written with the given seed.
-func NewCursor(in *bolt.Bucket, seed uint32) *Cursor { return &Cursor{blocks: in.Cursor(), seed: seed} }
+// Reset points the cursor at a bucket that was written with the given seed. It keeps the cursor's buffer.
+func (c *Cursor) Reset(in *boltcheck.Bucket, seed uint32) { c.blocks, c.seed = in.Cursor(), seed }
 
-// Reset points the cursor at another bucket, and keeps its buffer. A nil bucket detaches it.
-func (c *Cursor) Reset(in *bolt.Bucket, seed uint32) {
-	c.blocks, c.seed = nil, seed
-	if in != nil {
-		c.blocks = in.Cursor()
-	}
+// Chunked reports whether the value that the cursor has returned last is an encoded [Reference].
+func (c *Cursor) Chunked() bool { return c.block.chunked }
+
+// TakeBytesRead returns the size of the blocks that the cursor has verified since the last call.
+func (c *Cursor) TakeBytesRead() (n int) {
+	n, c.read = c.read, 0
+	return n
 }
-
-// Attached reports whether the cursor has a bucket.
-func (c *Cursor) Attached() bool { return c.blocks != nil }
 
 // find opens the block whose range contains a key.
 func (c *Cursor) find(key []byte) {
@@ -41,7 +39,7 @@ func (c *Cursor) find(key []byte) {
 	if bytes.Compare(c.block.key, key) > 0 || bytes.Compare(key, bound) >= 0 {
 		panic(ErrMissing)
 	}
-	c.bound = bound
+	c.bound, c.read = bound, c.read+len(stored)
 }
 
 // follow opens the next block, and checks that it begins where the current one ends.
@@ -50,7 +48,7 @@ func (c *Cursor) follow(bound, stored []byte) {
 	if !bytes.Equal(c.block.key, c.bound) {
 		panic(ErrMissing)
 	}
-	c.bound = bound
+	c.bound, c.read = bound, c.read+len(stored)
 }
 
 // step moves to the next pair of the open block.

@@ -1,9 +1,12 @@
 package block
 
 import (
-	"github.com/tidwall/btree"
-	bolt "go.etcd.io/bbolt"
+	"cmp"
 
+	"github.com/tidwall/btree"
+
+	"writ/persistence/internal/boltcheck"
+	"writ/persistence/internal/codec"
 	"writ/persistence/internal/memtable"
 )
 
@@ -14,40 +17,60 @@ func (b *builder) begin(low []byte) {
 	b.low, b.last, b.pairs = append(b.low[:0], low...), append(b.last[:0], low...), b.pairs[:0]
 }
 
-func (b *builder) add(key, value []byte) {
-	b.pairs = appendPair(b.pairs, b.last, key, value)
+func (b *builder) add(key, value []byte, chunked bool) {
+	b.pairs = appendPair(b.pairs, b.last, key, value, chunked)
 	b.last = append(b.last[:0], key...)
 }
 
 // Create turns an empty bbolt bucket into a bucket of blocks, by writing its last block.
-func Create(in *bolt.Bucket, seed uint32) error {
+func Create(in *boltcheck.Bucket, seed uint32) error {
 	return (&Writer{to: in, seed: seed}).put(&builder{}, []byte(lastBound))
 }
 
-// Writer changes buckets of blocks. The zero value is ready for use, and reuses its buffers.
+// Changes is an iterator over the changes to a bucket. An item without a value deletes its key.
+type Changes = btree.MapIter[string, *memtable.Item]
+
+// Writer changes buckets of blocks. It reuses its buffers between calls.
 type Writer struct {
+	// Chunks stores large values. If it is nil, all values are stored in their blocks. Otherwise the
+	// seed must be the bucket's number.
+	Chunks *ChunkWriter
 	// Replaced, if not nil, is called for each stored pair that is overwritten or deleted.
 	Replaced func(key, value []byte)
+	// MaxDirty is the size of a transaction at which Write stops early.
+	MaxDirty int64
 
-	to           *bolt.Bucket
-	seed         uint32
-	merged, part builder
-	key, low     []byte
+	to                  *boltcheck.Bucket
+	seed                uint32
+	from                Cursor
+	merged, part        builder
+	key, low, reference []byte
 }
 
-// Write merges changes into the blocks that contain their keys. An item without a value deletes its key.
-func (w *Writer) Write(to *bolt.Bucket, seed uint32, changes *btree.Map[string, *memtable.Item]) error {
+// Write merges changes into the blocks that contain their keys, beginning with the change at which the
+// iterator is positioned. Created must be true if this transaction has called Create for the bucket.
+//
+// Write returns true if it has stopped at MaxDirty, after at least one change. The bucket is valid
+// then, and the caller must continue in a new transaction.
+func (w *Writer) Write(to *boltcheck.Bucket, seed uint32, created bool, change *Changes) (more bool, err error) {
 	w.to, w.seed = to, seed
-	from := Cursor{blocks: to.Cursor(), seed: seed}
-	change := changes.Iter()
+	from := &w.from
+	from.Reset(to, seed)
 	var joined [][]byte
-	for more := change.First(); more; {
-		w.key = append(w.key[:0], change.Key()...)
-		from.find(w.key)
+	for more = true; more; {
+		if created { // reads do not see the empty block that Create has written
+			from.block, from.bound = reader{}, []byte(lastBound)
+		} else {
+			w.key = append(w.key[:0], change.Key()...)
+			from.find(w.key)
+		}
 		w.merged.begin(from.block.key)
 		for joined = joined[:0]; ; {
-			more = w.merge(&from, &change, more)
-			if len(w.merged.pairs) >= minBlock || string(from.bound) == lastBound {
+			if more, err = w.merge(change, more); err != nil {
+				return false, err
+			}
+			// A full transaction may have left out changes that sort before the merged pairs.
+			if n := len(w.merged.pairs); n >= minBlock || string(from.bound) == lastBound || n > 0 && more && w.full() {
 				break
 			}
 			bound, stored := from.blocks.Next()
@@ -57,42 +80,78 @@ func (w *Writer) Write(to *bolt.Bucket, seed uint32, changes *btree.Map[string, 
 			joined = append(joined, from.bound)
 			from.follow(bound, stored)
 		}
+		stop := w.full()
 		for _, bound := range joined {
 			if err := w.to.Delete(bound); err != nil {
-				return err
+				return false, err
 			}
 		}
-		if err := w.split(from.bound); err != nil {
-			return err
+		if err := w.split(from.bound); err != nil || stop {
+			return more, err
 		}
 	}
-	return nil
+	return false, nil
 }
 
-// merge adds the pairs of the open block, and the changes within its range, to w.merged. It reports
-// whether changes are left.
-func (w *Writer) merge(from *Cursor, change *btree.MapIter[string, *memtable.Item], more bool) bool {
+// full reports whether the transaction reaches MaxDirty once the merged pairs are stored.
+func (w *Writer) full() bool { return w.to.DirtyBytes()+int64(len(w.merged.pairs)) >= w.MaxDirty }
+
+// merge adds the pairs of the open block, and the changes within its range, to w.merged. It leaves
+// changes out only if the transaction is full. It reports whether any changes are left.
+func (w *Writer) merge(change *Changes, more bool) (_ bool, err error) {
+	from, old := &w.from, &w.from.block
 	stored := from.step()
-	for ; more && change.Key() < string(from.bound); more = change.Next() {
+	for more && change.Key() < string(from.bound) {
 		key := change.Key()
-		for ; stored && string(from.block.key) < key; stored = from.step() {
-			w.merged.add(from.block.key, from.block.value)
+		for ; stored && string(old.key) < key; stored = from.step() {
+			err = cmp.Or(err, w.add(old.key, old.value, old.chunked))
 		}
-		if stored && string(from.block.key) == key {
-			if w.Replaced != nil {
-				w.Replaced(from.block.key, from.block.value)
-			}
+		if stored && string(old.key) == key {
+			err = cmp.Or(err, w.remove(old))
 			stored = from.step()
 		}
 		if value := change.Value().Value; value != nil {
 			w.key = append(w.key[:0], key...)
-			w.merged.add(w.key, value)
+			err = cmp.Or(err, w.add(w.key, value, false))
+		}
+		more = change.Next()
+		if w.full() {
+			break
 		}
 	}
 	for ; stored; stored = from.step() {
-		w.merged.add(from.block.key, from.block.value)
+		err = cmp.Or(err, w.add(old.key, old.value, old.chunked))
 	}
-	return more
+	return more, err
+}
+
+// add appends a pair to w.merged, and moves its value into chunks if it is large.
+func (w *Writer) add(key, value []byte, chunked bool) error {
+	if w.Chunks != nil && len(value) > maxInline {
+		ref, err := w.Chunks.store(codec.Bucket(w.seed), key, value)
+		if err != nil {
+			return err
+		}
+		w.reference = ref.append(w.reference[:0])
+		value, chunked = w.reference, true
+	}
+	w.merged.add(key, value, chunked)
+	return nil
+}
+
+// remove accounts for a stored pair that is overwritten or deleted.
+func (w *Writer) remove(old *reader) error {
+	if !old.chunked {
+		if w.Replaced != nil {
+			w.Replaced(old.key, old.value)
+		}
+		return nil
+	}
+	ref := ParseReference(old.value)
+	if w.Replaced != nil {
+		w.Replaced(old.key, ref.Load(w.Chunks.root.Bucket([]byte(ChunksName))))
+	}
+	return w.Chunks.discard(ref)
 }
 
 // split stores the merged pairs as blocks of about equal size.
@@ -112,12 +171,12 @@ func (w *Writer) split(bound []byte) error {
 			}
 			part.begin(shortest)
 		}
-		part.add(r.key, r.value)
+		part.add(r.key, r.value, r.chunked)
 	}
 	return w.put(part, bound)
 }
 
 func (w *Writer) put(b *builder, bound []byte) error {
-	w.low = appendPair(w.low[:0], bound, b.low, nil)
+	w.low = appendPair(w.low[:0], bound, b.low, nil, false)
 	return PutSummed(w.to, w.seed, bound, w.low, b.pairs)
 }

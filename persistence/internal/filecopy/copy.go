@@ -120,7 +120,7 @@ func (c *Copy) Result() *shardfile.File { return c.targets[0].file }
 
 // Mirror writes to the targets those changes of a flushed batch that lie before the copy's position.
 func (c *Copy) Mirror(flushed *shardfile.Batch) error {
-	c.last = &shardfile.Batch{Header: flushed.Header, Generations: flushed.Generations}
+	c.last = &shardfile.Batch{Header: flushed.Header, Generations: flushed.Generations, MaxDirty: flushed.MaxDirty}
 	b := *flushed
 	b.Level = memtable.NewLevel()
 	for _, in := range codec.Buckets {
@@ -132,7 +132,13 @@ func (c *Copy) Mirror(flushed *shardfile.Batch) error {
 			return copied
 		})
 	}
-	return c.write(&b)
+	err := c.write(&b)
+	for _, t := range c.targets {
+		if err == nil && t.file.HasGarbage() {
+			err = t.update(func() (*shardfile.File, error) { return t.file.Sweep(b.Level.Bytes()) })
+		}
+	}
+	return err
 }
 
 // Step copies the next pairs from the source. After the last step, it verifies that the targets add
@@ -165,15 +171,22 @@ func (c *Copy) write(b *shardfile.Batch) error {
 	}
 	levels, header := c.divide(b.Level), packedHeader(b.Header)
 	return c.inBoth(func(i int, t *target) error {
-		return t.write(&shardfile.Batch{Level: levels[i], Header: header, Generations: b.Generations, NoSync: b.NoSync})
+		return t.write(&shardfile.Batch{
+			Level: levels[i], Header: header, Generations: b.Generations, MaxDirty: b.MaxDirty / 2, NoSync: b.NoSync,
+		})
 	})
 }
 
 func (t *target) write(b *shardfile.Batch) error {
 	t.tally.addLevel(b.Level)
 	b.Replaced = t.tally.remove
+	return t.update(func() (*shardfile.File, error) { return t.file.Write(b) })
+}
+
+// update runs a write to the target, and keeps the file's new state.
+func (t *target) update(write func() (*shardfile.File, error)) error {
 	return t.guard(func() error {
-		file, err := t.file.Write(b)
+		file, err := write()
 		if err == nil {
 			t.file = file
 		}

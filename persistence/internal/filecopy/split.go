@@ -30,6 +30,7 @@ func (c *Copy) FinishSplit(source *shardfile.File, last *shardfile.Batch, childr
 		return nil
 	})
 	if err == nil {
+		last.MaxDirty = c.last.MaxDirty
 		last.NoSync = true // the headers are written next, and their sync covers this write
 		err = c.write(last)
 	}

@@ -4,8 +4,8 @@ import (
 	"bytes"
 	"slices"
 
-	bolt "go.etcd.io/bbolt"
-
+	"writ/persistence/internal/block"
+	"writ/persistence/internal/boltcheck"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/memtable"
 	recordv1 "writ/proto/writ/record/v1"
@@ -36,12 +36,12 @@ func (x *Index) Header(acceptedLast int64) *recordv1.Generation {
 }
 
 // ReadBlock visits the keys in block n of the generation's outcomes.
-func (x *Index) ReadBlock(idem *bolt.Bucket, n uint32, visit Visitor) {
+func (x *Index) ReadBlock(idem *boltcheck.Bucket, n uint32, visit Visitor) {
 	partsOf(idem, x.Generation).outcomes(n, visit)
 }
 
 // StoredBlocks returns the blocks of outcomes with from ≤ number < to, as slices of bbolt's memory map.
-func (x *Index) StoredBlocks(idem *bolt.Bucket, from, to uint32) (blocks [][]byte) {
+func (x *Index) StoredBlocks(idem *boltcheck.Bucket, from, to uint32) (blocks [][]byte) {
 	c, end := partsOf(idem, x.Generation).bucket.Cursor(), partKey(outcomePart, 0, to)
 	for key, b := c.Seek(partKey(outcomePart, 0, from)); key != nil && bytes.Compare(key, end) < 0; key, b = c.Next() {
 		blocks = append(blocks, b)
@@ -51,7 +51,7 @@ func (x *Index) StoredBlocks(idem *bolt.Bucket, from, to uint32) (blocks [][]byt
 
 // KeysOf visits the KeyRecords of the entity with the given encoded name, newest block first. It
 // returns false if the visitor has stopped the iteration.
-func (x *Index) KeysOf(idem *bolt.Bucket, name []byte, visit func(record []byte) bool) bool {
+func (x *Index) KeysOf(idem *boltcheck.Bucket, name []byte, visit func(record []byte) bool) bool {
 	first, p, more := entityHash(name), partsOf(idem, x.Generation), true
 	last := first | (1<<32 - 1)
 	for _, r := range slices.Backward(x.runs) {
@@ -75,13 +75,16 @@ func (x *Index) KeysOf(idem *bolt.Bucket, name []byte, visit func(record []byte)
 
 // write appends the level's keys of this generation and adds a run for them. If there are no new
 // keys, it merges the runs from the given position on.
-func (x *Index) write(idem *bolt.Bucket, level *memtable.Level, from int) (err error) {
+func (x *Index) write(idem *boltcheck.Bucket, level *memtable.Level, from int) (err error) {
 	prefix := codec.AppendNumber(nil, x.Generation)
 	w := outcomeWriter{parts: parts{seed: partSeed(x.Generation)}, index: x}
-	if w.bucket, err = idem.CreateBucketIfNotExists(prefix); err != nil {
+	if x.Blocks > 0 && idem.Bucket(prefix) == nil {
+		panic(block.ErrMissing)
+	}
+	if w.bucket, err = idem.Writable(prefix); err != nil {
 		return err
 	}
-	w.bucket.FillPercent = 1
+	w.bucket.SetFill(1)
 	for _, id := range x.merged {
 		if err := w.deleteRun(id); err != nil {
 			return err

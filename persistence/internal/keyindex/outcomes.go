@@ -5,9 +5,9 @@ import (
 	"encoding/binary"
 
 	"github.com/klauspost/compress/s2"
-	bolt "go.etcd.io/bbolt"
 
 	"writ/persistence/internal/block"
+	"writ/persistence/internal/boltcheck"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/memtable"
 	"writ/persistence/internal/wire"
@@ -38,11 +38,11 @@ func partSeed(generation uint64) uint32 { return uint32(generation)<<8 | uint32(
 
 // parts reads and writes the bucket of one generation.
 type parts struct {
-	bucket *bolt.Bucket
+	bucket *boltcheck.Bucket
 	seed   uint32
 }
 
-func partsOf(idem *bolt.Bucket, generation uint64) parts {
+func partsOf(idem *boltcheck.Bucket, generation uint64) parts {
 	bucket := idem.Bucket(codec.AppendNumber(nil, generation))
 	if bucket == nil {
 		panic(block.ErrMissing)
@@ -128,17 +128,13 @@ func (w *outcomeWriter) endBlock() error {
 
 // deleteRun removes all parts of a run.
 func (p parts) deleteRun(id uint32) error {
-	var keys [][]byte // collected first, because a deletion invalidates the cursor
 	c := p.bucket.Cursor()
 	for _, part := range []byte{filterPart, secondFilterPart, fencesPart, segmentPart} {
 		first := partKey(part, id, 0)
 		for key, _ := c.Seek(first); bytes.HasPrefix(key, first[:5]); key, _ = c.Next() {
-			keys = append(keys, key)
-		}
-	}
-	for _, key := range keys {
-		if err := p.bucket.Delete(key); err != nil {
-			return err
+			if err := p.bucket.Delete(key); err != nil {
+				return err
+			}
 		}
 	}
 	return nil

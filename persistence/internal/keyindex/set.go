@@ -5,8 +5,7 @@ import (
 	"slices"
 	"sync/atomic"
 
-	bolt "go.etcd.io/bbolt"
-
+	"writ/persistence/internal/boltcheck"
 	"writ/persistence/internal/memtable"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -34,7 +33,7 @@ func (s *Set) Empty() *Set { return &Set{filters: s.filters} }
 
 // Load adds a stored generation to a Set that is not in use yet. Generations must be added in
 // ascending order.
-func (s *Set) Load(idem *bolt.Bucket, generation uint64, header *recordv1.Generation) {
+func (s *Set) Load(idem *boltcheck.Bucket, generation uint64, header *recordv1.Generation) {
 	x := &Index{Generation: generation, Keys: header.Keys, Hash: header.Hash, Blocks: header.Blocks, merged: header.Merged}
 	p := partsOf(idem, generation)
 	for _, id := range header.Runs {
@@ -63,7 +62,7 @@ func (s *Set) Index(generation uint64) *Index {
 // Write appends a level's idempotency keys to their generations, and merges runs. Generations up to
 // and including expired are left out. It returns the Set that is valid after the commit, and the
 // indexes whose headers the caller must store.
-func (s *Set) Write(idem *bolt.Bucket, level *memtable.Level, expired uint64) (next *Set, changed []*Index, err error) {
+func (s *Set) Write(idem *boltcheck.Bucket, level *memtable.Level, expired uint64) (next *Set, changed []*Index, err error) {
 	next = s.Empty()
 	next.indexes = slices.DeleteFunc(slices.Clone(s.indexes), func(x *Index) bool { return x.Generation <= expired })
 	for _, n := range level.Generations() {
@@ -113,7 +112,7 @@ func (s *Set) TrimFilters() {
 }
 
 // filter returns the filter of segment n of a run, and caches it if the limit allows.
-func (s *Set) filter(idem func() *bolt.Bucket, x *Index, r *run, n int) ribbon {
+func (s *Set) filter(idem func() *boltcheck.Bucket, x *Index, r *run, n int) ribbon {
 	if cached := r.filters[n].Load(); cached != nil {
 		return cached[:filterSize(min(segmentEntries, r.entries-n*segmentEntries))]
 	}
@@ -138,7 +137,7 @@ type candidate struct {
 
 // Find returns the encoded KeyRecord of a tuple, or nil. It ignores generations before oldest. It calls
 // idem for the file's idem bucket only if the filters in memory cannot rule the key out.
-func (s *Set) Find(idem func() *bolt.Bucket, oldest uint64, tuple []byte) []byte {
+func (s *Set) Find(idem func() *boltcheck.Bucket, oldest uint64, tuple []byte) []byte {
 	hash := KeyHash(tuple)
 	miss := &s.misses[hash%uint64(len(s.misses))]
 	if hash != 0 && miss.Load() == hash {

@@ -70,15 +70,21 @@ func (sm *Machine) mutate(m *logentry.Mutation) {
 		sm.key = codec.AppendPart(name, m.Subkey)
 	}
 	key := string(sm.key)
-	old := sm.view.Get(m.Bucket, key)
+	var old shardfile.Found
 	if m.Bucket == codec.TimersBucket {
+		old = sm.view.Get(m.Bucket, key)
 		sm.indexTimer(key, old.Value, m.Value)
+	} else {
+		old = sm.view.Probe(m.Bucket, key)
 	}
-	if m.Delete {
-		sm.delete(m.Bucket, key, old)
+	if !m.Delete {
+		sm.put(m.Bucket, key, codec.Clone(m.Value), old)
 		return
 	}
-	sm.put(m.Bucket, key, codec.Clone(m.Value), old)
+	sm.delete(m.Bucket, key, old)
+	if m.Bucket == codec.TablesBucket && old.Exists() {
+		sm.view.NoteGap(key[:len(name)], key)
+	}
 }
 
 // putKey remembers an idempotency key and its outcome in its generation.
@@ -114,7 +120,10 @@ func (sm *Machine) dropTables() {
 		keys = append(keys, c.Key())
 	}
 	for _, key := range keys {
-		sm.delete(codec.TablesBucket, key, v.Get(codec.TablesBucket, key))
+		sm.delete(codec.TablesBucket, key, v.Probe(codec.TablesBucket, key))
+	}
+	if len(keys) > 0 {
+		v.NoteGap(string(sm.plan.name), keys[0])
 	}
 }
 

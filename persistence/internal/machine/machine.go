@@ -49,13 +49,22 @@ type Machine struct {
 // New returns a Machine without a Summary.
 func New(hooks Hooks) *Machine { return &Machine{hooks: hooks, digest: xxhash.New()} }
 
-// Apply decodes one log entry and writes its effects to the view. It returns one result per record: nil
-// if the record took effect, or the reason why it was refused. An error means that the entry cannot be
-// decoded. Apply panics if the file is corrupt.
-func (sm *Machine) Apply(v *shardfile.View, index, term uint64, entry []byte) ([]error, error) {
-	if err := sm.entry.Decode(entry); err != nil {
-		return nil, err
+// Decode reads the next entry. It does not use the content, so the caller needs no lock. The entry's
+// bytes must not change until Apply has returned.
+func (sm *Machine) Decode(entry []byte) error { return sm.entry.Decode(entry) }
+
+// Deletions yields the encoded names of the entities that the decoded entry asks to delete.
+func (sm *Machine) Deletions(yield func(name string) bool) {
+	for i := range sm.entry.Records {
+		if c := &sm.entry.Records[i].Commit; c.Tombstone && !yield(string(codec.AppendName(nil, c.Entity))) {
+			return
+		}
 	}
+}
+
+// Apply writes the effects of the decoded entry to the view. It returns one result per record: nil if
+// the record took effect, or the reason why it was refused. It panics if the file is corrupt.
+func (sm *Machine) Apply(v *shardfile.View, index, term uint64) []error {
 	sm.view = v
 	header := sm.Header
 	sealed := header.Seal != nil
@@ -74,7 +83,7 @@ func (sm *Machine) Apply(v *shardfile.View, index, term uint64, entry []byte) ([
 		results[i] = sm.applyRecord(&sm.entry.Records[i], index, term)
 	}
 	header.Index, header.Term = index, term
-	return results, nil
+	return results
 }
 
 func (sm *Machine) applyRecord(r *logentry.Record, index, term uint64) error {

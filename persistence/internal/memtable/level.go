@@ -17,6 +17,7 @@ type Item struct {
 	// Fresh is true if no older level and no file holds the key. Deleting such a key leaves nothing
 	// to write, which matters because most events are acknowledged before they reach the file.
 	Fresh bool
+	epoch uint32 // the memtable's epoch when the item was stored
 }
 
 // Level holds the writes of one flush interval, for all buckets. A store writes to its active level
@@ -25,7 +26,7 @@ type Level struct {
 	memtables   [codec.BucketCount + 1]memtable // indexed by bucket
 	generations []uint64
 	bytes       int64
-	shared      bool // a snapshot uses the same items
+	gaps        gaps
 	slabs       slabs
 }
 
@@ -46,7 +47,7 @@ func (l *Level) Bytes() int64 {
 	if l == nil {
 		return 0
 	}
-	return l.bytes
+	return l.bytes + l.gaps.bytes
 }
 
 // Generations returns the generations of the level's idempotency keys. A nil level has none.
@@ -75,6 +76,7 @@ func (l *Level) Set(b codec.Bucket, key string, it *Item) *Item {
 
 // Put is like Set, but first copies the pair into the level's slabs, unless the bucket is transient.
 func (l *Level) Put(b codec.Bucket, key string, it Item) (stored, old *Item) {
+	it.epoch = l.memtables[b].epoch
 	if transient(b) {
 		stored = new(it)
 	} else {
@@ -110,8 +112,8 @@ func (l *Level) Sorted(b codec.Bucket) *btree.Map[string, *Item] { return l.memt
 // Change gives a new value to an item that Get has returned. Unless a snapshot shares the item, it is
 // changed in place, which saves a second lookup.
 func (l *Level) Change(b codec.Bucket, key string, it *Item, value []byte, hash uint64) {
-	if l.shared {
-		l.Set(b, key, &Item{Value: value, Hash: hash, Fresh: it.Fresh})
+	if it.epoch != l.memtables[b].epoch {
+		l.Put(b, key, Item{Value: value, Hash: hash, Fresh: it.Fresh})
 		return
 	}
 	if !transient(b) {
@@ -135,13 +137,26 @@ func (l *Level) Forget(b codec.Bucket, key string) {
 	}
 }
 
-// Snapshot returns a read-only, copy-on-write copy of the level. The caller must exclude all other
-// use of the level during the call.
-func (l *Level) Snapshot() *Level {
+// Snapshot returns a read-only, copy-on-write copy of the level in constant time. The copy sorts a bucket
+// when it is first read. The caller must exclude all other use of the level during the call.
+func (l *Level) Snapshot() *Level { return l.snapshot(codec.Buckets[:]) }
+
+// SnapshotOf is like Snapshot for short reads, which must use only the given buckets. It first sorts
+// the new writes to those buckets, so that repeated snapshots do not repeat that work.
+func (l *Level) SnapshotOf(buckets ...codec.Bucket) *Level {
+	for _, b := range buckets {
+		l.Sorted(b)
+	}
+	return l.snapshot(buckets)
+}
+
+func (l *Level) snapshot(buckets []codec.Bucket) *Level {
 	c := &Level{generations: slices.Clip(l.generations)}
-	l.shared = true
-	for _, b := range codec.Buckets {
+	for _, b := range buckets {
 		l.memtables[b].copyTo(&c.memtables[b])
+		if b == codec.TablesBucket {
+			c.gaps.ends = *l.gaps.ends.Copy()
+		}
 	}
 	return c
 }

@@ -23,6 +23,8 @@ type memtable struct {
 	// latest maps the hash of a key to the last write with that hash, counted from 1. It holds no
 	// pointers, so the garbage collector does not look through it.
 	latest map[uint64]int32
+	// epoch counts the snapshots. An item from an earlier epoch may be shared, and must not change.
+	epoch uint32
 
 	mu     sync.Mutex // of readers that sort
 	tree   *btree.Map[string, *Item]
@@ -106,5 +108,6 @@ func (m *memtable) sorted() *btree.Map[string, *Item] {
 
 // copyTo makes a read-only snapshot in constant time. It counts as a write.
 func (m *memtable) copyTo(snapshot *memtable) {
+	m.epoch++
 	snapshot.tree, snapshot.writes, snapshot.inTree = m.tree.Copy(), m.writes, m.inTree
 }

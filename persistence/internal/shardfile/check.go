@@ -31,6 +31,8 @@ type checker struct {
 	packed            bool
 	verified          bool  // the whole file was read
 	length            int64 // of the file
+	// rewound is set if the file has an unfinished write. It shows the file without that write.
+	rewound *boltcheck.File
 	// unexpected describes an invalid entry of the meta bucket. It is reported only once the format is
 	// known, because a newer format may have more entries.
 	unexpected error
@@ -38,10 +40,9 @@ type checker struct {
 	digest     xxhash.Digest
 
 	// The remaining fields are used for packed files only.
-	chains     [codec.BucketCount + 1]block.Chain
-	statsChain block.Chain
-	statsHash  uint64 // sum of the hashes of the pairs in the stats bucket
-	runs       map[uint64]*keyindex.Checker
+	blocks    *block.Checker
+	statsHash uint64 // sum of the hashes of the pairs in the stats bucket
+	runs      map[uint64]*keyindex.Checker
 }
 
 func newChecker(length int64) *checker {
@@ -67,8 +68,8 @@ func checkFile(f *os.File, path string, options Options) (*checker, error) {
 
 // check verifies the structure of every page, the checksums, the bucket hashes and the identity of a
 // shard file. For a plain file it also builds the Bloom filters. If options.QuickOpen applies, it reads
-// only the headers and the list of free pages. The error is a *CorruptionError, unless a newer binary
-// has written the file.
+// only the headers, the branch pages and the list of free pages. The error is a *CorruptionError, unless
+// a newer binary has written the file.
 func check(f io.ReaderAt, length int64, path string, options Options) (*checker, error) {
 	c := newChecker(length)
 	var broken error
@@ -96,10 +97,14 @@ func check(f io.ReaderAt, length int64, path string, options Options) (*checker,
 }
 
 func (c *checker) readFile(f io.ReaderAt, quick bool) error {
-	pages, err := boltcheck.Open(f, c.length)
+	pages, rewound, err := openPages(f, c.length)
 	if err != nil {
 		return err
 	}
+	if rewound {
+		c.rewound = pages
+	}
+	c.blocks = block.NewChecker(pages.Root())
 	err = pages.Walk(metaName, func(path []string, key, value []byte) error {
 		if quick && c.packed && path[0] != metaName {
 			return errEnough
@@ -109,6 +114,9 @@ func (c *checker) readFile(f io.ReaderAt, quick bool) error {
 	c.verified = err == nil
 	if c.verified || errors.Is(err, errEnough) {
 		err = c.finish()
+	}
+	if err == nil && !c.verified {
+		err = pages.WalkBranches(codec.BucketNames[codec.IdemBucket])
 	}
 	if err == nil {
 		err = pages.CheckFreelist()
@@ -127,13 +135,17 @@ func (c *checker) pair(path []string, key, value []byte) error {
 	b := codec.Bucket(slices.Index(codec.BucketNames[:], path[0]))
 	switch {
 	case c.packed && path[0] == statsName:
-		return c.statsChain.Read(statsSeed, key, value, func(key, value []byte) {
+		return c.blocks.Block(statsSeed, key, value, func(key, value []byte) {
 			c.statsHash += codec.PairHash(&c.digest, codec.MetaBucket, string(key), value)
 		})
+	case c.packed && path[0] == block.ChunksName:
+		return c.blocks.Chunk(key, value)
+	case c.packed && path[0] == block.GarbageName:
+		return c.blocks.Garbage(key, value)
 	case b < 0:
 		return errors.New("no such bucket in this format")
 	case b != codec.IdemBucket && c.packed:
-		return c.chains[b].Read(uint32(b), key, value, func(key, value []byte) { c.count(b, key, value) })
+		return c.blocks.Block(uint32(b), key, value, func(key, value []byte) { c.count(b, key, value) })
 	case b != codec.IdemBucket:
 		c.count(b, key, value)
 		return nil
@@ -146,6 +158,9 @@ func (c *checker) pair(path []string, key, value []byte) error {
 // generationPair checks one pair in the bucket of key generation n.
 func (c *checker) generationPair(n uint64, key, value []byte) error {
 	header := c.generationHeaders[n]
+	if header == nil && c.packed && c.Header.Format >= format.Chunks && n <= c.Header.ExpiredGeneration {
+		return nil // garbage that waits for Sweep
+	}
 	if header == nil {
 		return fmt.Errorf("generation %d has no header", n)
 	}
@@ -243,7 +258,7 @@ func (c *checker) finish() error {
 // finishPacked checks the parts of a packed file that the bucket hashes do not cover.
 func (c *checker) finishPacked() error {
 	for _, b := range codec.Buckets {
-		if b != codec.IdemBucket && !c.chains[b].Complete() {
+		if b != codec.IdemBucket && !c.blocks.Complete(uint32(b)) {
 			return fmt.Errorf("bucket %s: %w", codec.BucketNames[b], block.ErrMissing)
 		}
 	}
@@ -259,10 +274,10 @@ func (c *checker) finishPacked() error {
 		}
 		return true
 	})
-	if !c.statsChain.Complete() || counted != c.statsHash {
+	if !c.blocks.Complete(statsSeed) || counted != c.statsHash {
 		return errors.New("the statistics do not match the entities")
 	}
-	return nil
+	return c.blocks.Finish()
 }
 
 // trustHeaders takes the generations from their headers, after checking that none is missing.

@@ -19,15 +19,18 @@ type Cursor struct {
 	// over deleted keys beyond the range of interest.
 	End string
 
+	view   *View
 	prefix string
 	levels [2]levelCursor // newest first
 	file   fileCursor     // nil if the file has nothing to contribute
+	blocks *block.Cursor  // the same as file if the file is packed; otherwise nil
 	strip  int            // length of the key prefix that the file stores as the name of a nested bucket
 
 	fileKey, fileValue []byte
 
-	key   string
-	value []byte
+	key     string
+	value   []byte
+	chunked bool // value is a reference that has not been loaded yet
 }
 
 // fileCursor iterates over a bucket of the file. A key is valid until the next move.
@@ -40,19 +43,24 @@ type fileCursor interface {
 // levelCursor is a position in a level's tree.
 type levelCursor struct {
 	iter btree.MapIter[string, *memtable.Item]
+	// gaps is the level, if the cursor is in the tables bucket.
+	gaps *memtable.Level
 	used bool // the level has pairs in this bucket
 	ok   bool // false after the last pair
 }
 
 // Cursor returns a cursor that is not positioned yet.
 func (v *View) Cursor(b codec.Bucket, prefix string) *Cursor {
-	c := &Cursor{prefix: prefix}
+	c := &Cursor{view: v, prefix: prefix}
 	for i, l := range []*memtable.Level{v.active, v.frozen} {
 		if l == nil {
 			continue
 		}
 		if tree := l.Sorted(b); tree.Len() > 0 {
 			c.levels[i] = levelCursor{iter: tree.Iter(), used: true}
+			if b == codec.TablesBucket {
+				c.levels[i].gaps = l
+			}
 		}
 	}
 	if v.file.empty || v.file.packed && b == codec.IdemBucket {
@@ -60,16 +68,16 @@ func (v *View) Cursor(b codec.Bucket, prefix string) *Cursor {
 	}
 	in := v.bucket(b)
 	if v.file.packed {
-		c.file = block.NewCursor(in, uint32(b))
+		c.blocks = &block.Cursor{}
+		c.blocks.Reset(in, uint32(b))
+		c.file = c.blocks
 		return c
 	}
 	if b == codec.IdemBucket {
 		c.strip = codec.NumberSize
 		in = in.Bucket([]byte(prefix[:codec.NumberSize]))
 	}
-	if in != nil {
-		c.file = in.Cursor()
-	}
+	c.file = new(in.Cursor())
 	return c
 }
 
@@ -77,14 +85,25 @@ func (v *View) Cursor(b codec.Bucket, prefix string) *Cursor {
 func (c *Cursor) Key() string { return c.key }
 
 // Value returns the value of the current pair. It is valid as long as the view is.
-func (c *Cursor) Value() []byte { return c.value }
+func (c *Cursor) Value() []byte {
+	if c.chunked {
+		c.value, c.chunked = c.view.load(c.value), false
+	}
+	return c.value
+}
 
 // Seek moves to the first pair at or after a key, and reports whether there is one.
 func (c *Cursor) Seek(key string) bool {
 	if key < c.prefix {
 		key = c.prefix
 	}
-	for i := range c.levels {
+	c.seekFrom(0, key)
+	return c.settle()
+}
+
+// seekFrom positions the given level, the older levels and the file.
+func (c *Cursor) seekFrom(level int, key string) {
+	for i := level; i < len(c.levels); i++ {
 		if l := &c.levels[i]; l.used {
 			l.ok = l.iter.Seek(key)
 		}
@@ -96,7 +115,6 @@ func (c *Cursor) Seek(key string) bool {
 			c.fileKey, c.fileValue = c.file.Seek([]byte(part))
 		}
 	}
-	return c.settle()
 }
 
 // First moves to the first pair, and reports whether there is one.
@@ -107,7 +125,7 @@ func (c *Cursor) SeekPast(prefix string) bool {
 	if key := codec.PrefixEnd(prefix); key != "" {
 		return c.Seek(key)
 	}
-	c.key, c.value = "", nil
+	c.key, c.value, c.chunked = "", nil, false
 	return false
 }
 
@@ -133,6 +151,9 @@ func (c *Cursor) skip(key string) {
 // skips deleted keys.
 func (c *Cursor) settle() bool {
 	for {
+		if c.blocks != nil {
+			c.view.read += c.blocks.TakeBytesRead()
+		}
 		at := -1 // the source of the smallest key: a level, or 2 for the file
 		key := ""
 		for i := range c.levels {
@@ -149,10 +170,10 @@ func (c *Cursor) settle() bool {
 			at, key = 2, c.prefix[:c.strip]+string(c.fileKey)
 		}
 		if at < 0 || c.End != "" && key >= c.End {
-			c.key, c.value = "", nil
+			c.key, c.value, c.chunked = "", nil, false
 			return false
 		}
-		c.key, c.value = key, c.fileValue
+		c.key, c.value, c.chunked = key, c.fileValue, at == 2 && c.blocks != nil && c.blocks.Chunked()
 		if at < 2 {
 			// Callers keep parts of the key, and those must not keep the level's slab in memory.
 			c.key, c.value = strings.Clone(key), c.levels[at].iter.Value().Value
@@ -160,6 +181,17 @@ func (c *Cursor) settle() bool {
 		if c.value != nil {
 			return true
 		}
-		c.skip(key)
+		c.skipDeleted(at, key)
 	}
+}
+
+// skipDeleted moves past a key that a level has deleted, and past the whole empty range around it.
+func (c *Cursor) skipDeleted(level int, key string) {
+	if level < len(c.levels) && c.levels[level].gaps != nil {
+		if end, ok := c.levels[level].gaps.GapEnd(key); ok {
+			c.seekFrom(level, end) // a newer level may have entries in the range
+			return
+		}
+	}
+	c.skip(key)
 }

@@ -67,6 +67,12 @@ type File struct {
 	empty bool
 	keys  *keyindex.Set
 	views *viewPool
+	// format and expired are the Format and the ExpiredGeneration of the file's header.
+	format  uint32
+	expired uint64
+	// garbage is true if the file holds expired keys or discarded chunks. See sweep.go.
+	garbage   bool
+	savepoint *savepointLock
 	// written is the size of the pages that the last flush wrote.
 	written int64
 }
@@ -144,7 +150,7 @@ var errInUse = errors.New("file is in use by another process")
 // Every commit is synced, because an unsynced bbolt file can be corrupt after a power failure, and the
 // Raft log could not repair that.
 func openBolt(path string, check func(*os.File) error) (*File, error) {
-	f := &File{path: path, MapSize: mapFor(path), closing: make(chan struct{}), views: &viewPool{}}
+	f := &File{path: path, MapSize: mapFor(path), closing: make(chan struct{}), views: &viewPool{}, savepoint: &savepointLock{}}
 	options := &bolt.Options{
 		Timeout: lockTimeout,
 		// Each write decides whether to store the list of free pages. Without it, Open scans the file.
@@ -190,12 +196,14 @@ func (f *File) Reopen() (*File, error) {
 	if err := f.Close(); err != nil {
 		return nil, err
 	}
-	next, err := openBolt(f.path, noCheck)
+	opened, err := openBolt(f.path, noCheck)
 	if err != nil {
 		return nil, err
 	}
-	next.packed, next.empty, next.keys, next.written = f.packed, f.empty, f.keys, f.written
-	return next, nil
+	next := *f
+	next.db, next.raw, next.MapSize = opened.db, opened.raw, opened.MapSize
+	next.closing, next.views = opened.closing, opened.views
+	return &next, nil
 }
 
 // openChecked opens, locks and checks a file. bbolt takes the same lock again afterwards.
@@ -249,7 +257,7 @@ func Create(path string, header *recordv1.ShardMeta) error {
 				return err
 			}
 		}
-		return putHeader(tx, header)
+		return putHeader(boltcheck.Root(tx), header)
 	})
 	if err = errors.Join(err, db.Close()); err != nil {
 		return err
@@ -274,8 +282,9 @@ func (f *File) CreateTarget(path string) (*File, error) {
 	return target, nil
 }
 
-func bucketIn(tx *bolt.Tx, b codec.Bucket) *bolt.Bucket {
-	return tx.Bucket([]byte(codec.BucketNames[b]))
+// bucketIn returns a read-only top-level bucket, or nil.
+func bucketIn(root *boltcheck.Bucket, b codec.Bucket) *boltcheck.Bucket {
+	return root.Bucket([]byte(codec.BucketNames[b]))
 }
 
 // Path returns the file's current path.

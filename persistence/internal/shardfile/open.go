@@ -70,21 +70,24 @@ type Opened struct {
 	Verified bool
 }
 
-// Open locks a file, checks it, and opens it for writing. If the file itself is at fault, the error is
-// a *CorruptionError, or a *format.NewerError.
+// Open locks a file, checks it, undoes an unfinished write, and opens the file for writing. If the file
+// itself is at fault, the error is a *CorruptionError or a *format.NewerError.
 func Open(path string, options Options) (*Opened, error) {
 	var c *checker
 	file, err := openBolt(path, func(f *os.File) (err error) {
-		c, err = checkFile(f, path, options)
+		if c, err = checkFile(f, path, options); err == nil && c.rewound != nil {
+			err = c.rewound.StoreRewind(f)
+		}
 		return err
 	})
 	if err != nil {
 		return nil, err
 	}
 	file.packed, file.empty = c.packed, !c.packed && isEmpty(c.Header)
+	file.format, file.expired = c.Header.Format, c.Header.ExpiredGeneration
 	file.keys = keyindex.NewSet(options.FilterBytes)
 	if c.packed {
-		err = Guard(path, func() error { return file.db.View(func(tx *bolt.Tx) error { return file.load(tx, c) }) })
+		err = Guard(path, func() error { return file.db.View(func(tx *bolt.Tx) error { return file.load(boltcheck.Root(tx), c) }) })
 	}
 	if err != nil {
 		return nil, errors.Join(err, file.Close())
@@ -93,11 +96,13 @@ func Open(path string, options Options) (*Opened, error) {
 }
 
 // load reads the key indexes and the statistics of a packed file.
-func (f *File) load(tx *bolt.Tx, c *checker) error {
+func (f *File) load(root *boltcheck.Bucket, c *checker) error {
 	for _, g := range c.Generations {
-		f.keys.Load(bucketIn(tx, codec.IdemBucket), g.Number, c.generationHeaders[g.Number])
+		f.keys.Load(bucketIn(root, codec.IdemBucket), g.Number, c.generationHeaders[g.Number])
 	}
-	stats := block.NewCursor(tx.Bucket([]byte(statsName)), statsSeed)
+	f.garbage = block.HasGarbage(root) || len(expiredGenerations(root, f.expired)) > 0
+	var stats block.Cursor
+	stats.Reset(root.Bucket([]byte(statsName)), statsSeed)
 	for key, value := stats.First(); key != nil; key, value = stats.Next() {
 		codec.Must(c.Stats.Load(key, value))
 	}
@@ -130,7 +135,7 @@ func Peek(path string) (*recordv1.ShardMeta, error) {
 	c := newChecker(0)
 	if err == nil {
 		err = Guard(path, func() error {
-			pages, err := boltcheck.Open(f, info.Size())
+			pages, _, err := openPages(f, info.Size())
 			if err != nil {
 				return err
 			}

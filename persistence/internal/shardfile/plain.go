@@ -1,79 +1,76 @@
 package shardfile
 
 import (
-	bolt "go.etcd.io/bbolt"
-
+	"writ/persistence/internal/block"
+	"writ/persistence/internal/boltcheck"
 	"writ/persistence/internal/codec"
-	"writ/persistence/internal/memtable"
 )
 
 // Formats 1 to 3 store each pair as a plain bbolt pair without a checksum, and each idempotency key
 // under its tuple. A store keeps writing this layout as long as its cluster can be rolled back to a
 // version that needs it. Afterwards a compaction packs the file.
 
-func (t transaction) writePlainBuckets() error {
+func (w *writer) writePlainBuckets() error {
 	for _, b := range codec.Buckets {
-		if b == codec.IdemBucket || t.Level.Sorted(b).Len() == 0 {
+		if b == codec.IdemBucket {
 			continue
 		}
-		to, err := t.tx.CreateBucketIfNotExists([]byte(codec.BucketNames[b]))
-		if err != nil {
-			return err
-		}
-		if b == codec.OutboxBucket {
-			to.FillPercent = ascendingFill
-		}
-		t.Level.Sorted(b).Scan(func(key string, it *memtable.Item) bool {
-			if it.Value == nil {
-				err = to.Delete([]byte(key))
-			} else {
-				err = to.Put([]byte(key), it.Value)
+		if err := w.writePlain(b, func(to *boltcheck.Bucket, key string, value []byte) error {
+			if b == codec.OutboxBucket {
+				to.SetFill(ascendingFill)
 			}
-			return err == nil
-		})
-		if err != nil {
+			if value == nil {
+				return to.Delete([]byte(key))
+			}
+			return to.Put([]byte(key), value)
+		}); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// writePlainKeys writes the new idempotency keys, and the headers of their generations.
-func (t transaction) writePlainKeys() (err error) {
-	var to *bolt.Bucket
-	current := ""
-	t.Level.Sorted(codec.IdemBucket).Scan(func(key string, it *memtable.Item) bool {
-		generation, n := key[:codec.NumberSize], codec.ReadNumber(key)
-		if n <= t.Header.ExpiredGeneration {
-			return true // the key has expired before its flush
-		}
-		if generation != current {
-			current = generation
-			if err = putSummed(t.tx, generationKey(n), t.Generations[n]); err != nil {
-				return false
+// writePlain calls put for each change to a bucket, in as many transactions as necessary.
+func (w *writer) writePlain(b codec.Bucket, put func(to *boltcheck.Bucket, key string, value []byte) error) error {
+	limit := w.maxDirty()
+	return w.inSteps(b, func(to *boltcheck.Bucket, change *block.Changes) (bool, error) {
+		for {
+			if err := put(to, change.Key(), change.Value().Value); err != nil {
+				return false, err
 			}
-			if to, err = bucketIn(t.tx, codec.IdemBucket).CreateBucketIfNotExists([]byte(generation)); err != nil {
-				return false
+			if more := change.Next(); !more || to.DirtyBytes() >= limit {
+				return more, nil
 			}
 		}
-		err = to.Put([]byte(key[codec.NumberSize:]), it.Value)
-		return err == nil
 	})
-	return err
+}
+
+// writePlainKeys writes the new idempotency keys, and the headers of their generations.
+func (w *writer) writePlainKeys() error {
+	var parent, to *boltcheck.Bucket // the idem bucket of the current transaction, and a generation in it
+	current := ""
+	return w.writePlain(codec.IdemBucket, func(idem *boltcheck.Bucket, key string, value []byte) (err error) {
+		generation, n := key[:codec.NumberSize], codec.ReadNumber(key)
+		if n <= w.Header.ExpiredGeneration {
+			return nil // the key has expired before its flush
+		}
+		if generation != current || idem != parent {
+			current, parent = generation, idem
+			if err = putSummed(w.root, generationKey(n), w.Generations[n]); err == nil {
+				to, err = idem.Writable([]byte(generation))
+			}
+			if err != nil {
+				return err
+			}
+		}
+		return to.Put([]byte(key[codec.NumberSize:]), value)
+	})
 }
 
 // plainValue looks a key up in a plain file.
 func (v *View) plainValue(b codec.Bucket, key []byte) []byte {
-	in := v.bucket(b)
-	if in == nil && b >= codec.TablesBucket {
-		return nil // these buckets are created by their first write
+	if b == codec.IdemBucket {
+		return v.idem().Bucket(key[:codec.NumberSize]).Get(key[codec.NumberSize:])
 	}
-	if b != codec.IdemBucket {
-		return in.Get(key)
-	}
-	in = in.Bucket(key[:codec.NumberSize])
-	if in == nil {
-		return nil
-	}
-	return in.Get(key[codec.NumberSize:])
+	return v.bucket(b).Get(key)
 }

@@ -46,10 +46,7 @@ func NewScan(f *File, active, frozen *memtable.Level, summary *Summary, stopped 
 		s.Numbers = append(s.Numbers, g.Number)
 	}
 	// Begin the transaction now, so that the file is not newer than the levels.
-	return s, Guard(f.path, func() error {
-		s.open()
-		return nil
-	})
+	return s, s.Pin()
 }
 
 // Step must be called for every pair that a scan reads. It returns an error if the scan should end.
@@ -97,7 +94,7 @@ func (s *Scan) PinnedShare() float64 {
 // CheckFile makes a full check of the file as the scan sees it, except for its identity. It calls
 // pause, unless that is nil, between reads. It does not fill the page cache.
 func (s *Scan) CheckFile(pause func() error) error {
-	f, err := s.pin(pause)
+	f, err := s.pinFile(pause)
 	if err != nil {
 		return err
 	}
@@ -110,7 +107,7 @@ const copyChunk = 16 << 20
 
 // CopyFile copies the bytes of the file, as the scan sees it, to another file. The caller must sync it.
 func (s *Scan) CopyFile(to *os.File) error {
-	from, err := s.pin(nil)
+	from, err := s.pinFile(nil)
 	if err != nil {
 		return err
 	}
@@ -147,7 +144,10 @@ type pinnedFile struct {
 	stopped error
 }
 
-func (s *Scan) pin(pause func() error) (*pinnedFile, error) {
+func (s *Scan) pinFile(pause func() error) (*pinnedFile, error) {
+	if err := s.checkNoSavepoint(); err != nil {
+		return nil, err
+	}
 	f := &pinnedFile{scan: s, size: s.tx.Size(), pause: pause, metas: make([]byte, 0, 2*s.file.db.Info().PageSize)}
 	if _, err := s.tx.WriteTo(f); len(f.metas) < cap(f.metas) {
 		return nil, err

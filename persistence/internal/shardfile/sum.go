@@ -10,6 +10,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 	"google.golang.org/protobuf/proto"
 
+	"writ/persistence/internal/boltcheck"
 	"writ/persistence/internal/codec"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -30,21 +31,25 @@ const (
 	sumSize = len(sumTag) + 8
 )
 
-func putHeader(tx *bolt.Tx, header *recordv1.ShardMeta) error {
-	return putSummed(tx, []byte(headerKey), header)
+func putHeader(root *boltcheck.Bucket, header *recordv1.ShardMeta) error {
+	return putSummed(root, []byte(headerKey), header)
 }
 
 func generationKey(n uint64) []byte { return codec.AppendNumber([]byte(generationPrefix), n) }
 
 // putSummed writes an entry of the meta bucket.
-func putSummed(tx *bolt.Tx, key []byte, entry proto.Message) error {
+func putSummed(root *boltcheck.Bucket, key []byte, entry proto.Message) error {
 	value, err := proto.MarshalOptions{Deterministic: true}.MarshalAppend(make([]byte, sumSize), entry)
 	if err != nil {
 		return err
 	}
 	copy(value, sumTag)
 	binary.LittleEndian.PutUint64(value[len(sumTag):], entrySum(string(key), value[sumSize:]))
-	return bucketIn(tx, codec.MetaBucket).Put(key, value)
+	meta, err := root.Writable([]byte(metaName))
+	if err != nil {
+		return err
+	}
+	return meta.Put(key, value)
 }
 
 // readSummed verifies and decodes an entry of the meta bucket. The caller should prefix the error
@@ -76,16 +81,16 @@ func RewriteHeaders(path string, change func(*recordv1.ShardMeta, map[uint64]*re
 		return err
 	}
 	err = db.Update(func(tx *bolt.Tx) error {
-		c := newChecker(0)
-		err := bucketIn(tx, codec.MetaBucket).ForEach(func(key, value []byte) error { return c.meta(string(key), value) })
+		c, root := newChecker(0), boltcheck.Root(tx)
+		err := tx.Bucket([]byte(metaName)).ForEach(func(key, value []byte) error { return c.meta(string(key), value) })
 		if err != nil {
 			return err
 		}
 		change(c.Header, c.generationHeaders)
 		for n, header := range c.generationHeaders {
-			err = errors.Join(err, putSummed(tx, generationKey(n), header))
+			err = errors.Join(err, putSummed(root, generationKey(n), header))
 		}
-		return errors.Join(err, putHeader(tx, c.Header))
+		return errors.Join(err, putHeader(root, c.Header))
 	})
 	return errors.Join(err, db.Close())
 }

@@ -7,6 +7,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"writ/persistence/internal/block"
+	"writ/persistence/internal/boltcheck"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/keyindex"
 	"writ/persistence/internal/memtable"
@@ -19,10 +20,13 @@ type View struct {
 	active, frozen *memtable.Level
 	file           *File
 	tx             *bolt.Tx
-	buckets        [codec.BucketCount + 1]*bolt.Bucket
-	// key and blocks are reused by every lookup in the file.
+	root           *boltcheck.Bucket
+	buckets        [codec.BucketCount + 1]*boltcheck.Bucket
+	// read counts the bytes that were read from blocks and chunks.
+	read int
+	// key and blocks are reused by every lookup in the file, for their buffers.
 	key    []byte
-	blocks [codec.BucketCount + 1]block.Cursor
+	blocks block.Cursor
 }
 
 // NewView returns a view that the caller must close. Both levels may be nil.
@@ -39,13 +43,8 @@ func (v *View) Close() {
 		return
 	}
 	_ = v.tx.Rollback() // fails only if the transaction has ended
-	v.tx = nil
-	for b, in := range v.buckets {
-		if in != nil {
-			v.buckets[b] = nil
-			v.blocks[b].Reset(nil, 0)
-		}
-	}
+	v.tx, v.root = nil, nil
+	clear(v.buckets[:])
 }
 
 // open begins the read transaction, which pins the file's pages until Close.
@@ -56,18 +55,38 @@ func (v *View) open() {
 	tx, err := v.file.db.Begin(false)
 	codec.Must(err)
 	v.tx = tx
+	v.root = boltcheck.Root(tx)
 }
 
+// Pin begins the view's read transaction at once, so that later writes to the file do not affect it.
+func (v *View) Pin() error {
+	err := Guard(v.file.path, func() error {
+		v.open()
+		return nil
+	})
+	if err != nil {
+		v.Close()
+	}
+	return err
+}
+
+// BytesRead returns how much the view has read from the blocks and chunks of a packed file.
+func (v *View) BytesRead() int { return v.read }
+
 // bucket returns a bucket of the file, and begins the read transaction if necessary.
-func (v *View) bucket(b codec.Bucket) *bolt.Bucket {
+func (v *View) bucket(b codec.Bucket) *boltcheck.Bucket {
 	if v.buckets[b] == nil {
 		v.open()
-		v.buckets[b] = bucketIn(v.tx, b)
+		v.buckets[b] = bucketIn(v.root, b)
+		// In a plain file, the buckets of later formats are created by their first write.
+		if v.buckets[b] == nil && (v.file.packed || b < codec.TablesBucket) {
+			panic(block.ErrMissing)
+		}
 	}
 	return v.buckets[b]
 }
 
-func (v *View) idem() *bolt.Bucket { return v.bucket(codec.IdemBucket) }
+func (v *View) idem() *boltcheck.Bucket { return v.bucket(codec.IdemBucket) }
 
 // origin says where a lookup found its key.
 type origin uint8
@@ -84,6 +103,9 @@ type Found struct {
 	Value  []byte // nil if the key does not exist or is deleted
 	origin origin
 	item   *memtable.Item // set if a level has the key
+	// chunked is true if the file stores the value in chunks. Hash is then the hash of the pair.
+	chunked bool
+	hash    uint64
 }
 
 // Exists reports whether the key has a value.
@@ -96,42 +118,68 @@ func (f Found) Hash(d *xxhash.Digest, b codec.Bucket, key string) uint64 {
 		return 0
 	case f.item != nil:
 		return f.item.Hash
+	case f.chunked:
+		return f.hash
 	}
 	return codec.PairHash(d, b, key, f.Value)
 }
 
 // Get looks a key up, starting with the newest level.
 func (v *View) Get(b codec.Bucket, key string) Found {
-	if it, ok := v.active.Get(b, key); ok {
-		return Found{it.Value, inActive, it}
+	f := v.Probe(b, key)
+	if f.chunked {
+		f.Value = v.load(f.Value)
 	}
-	if it, ok := v.frozen.Get(b, key); ok {
-		return Found{it.Value, inFrozen, it}
-	}
-	if value := v.fromFile(b, key); value != nil {
-		return Found{value, inFile, nil}
-	}
-	return Found{}
+	return f
 }
 
-func (v *View) fromFile(b codec.Bucket, key string) []byte {
+// Probe is like Get for a caller that only overwrites or deletes the key, and must not use the value.
+// It does not read the chunks of a large value.
+func (v *View) Probe(b codec.Bucket, key string) Found {
+	if it, ok := v.active.Get(b, key); ok {
+		return Found{Value: it.Value, origin: inActive, item: it}
+	}
+	if it, ok := v.frozen.Get(b, key); ok {
+		return Found{Value: it.Value, origin: inFrozen, item: it}
+	}
+	f := v.fromFile(b, key)
+	if f.Exists() {
+		f.origin = inFile
+	}
+	return f
+}
+
+func (v *View) fromFile(b codec.Bucket, key string) Found {
 	v.key = append(v.key[:0], key...)
 	switch {
 	case v.file.empty:
-		return nil
+		return Found{}
 	case !v.file.packed:
-		return v.plainValue(b, v.key)
+		return Found{Value: v.plainValue(b, v.key)}
 	}
-	c := &v.blocks[b]
-	if !c.Attached() {
-		c.Reset(v.bucket(b), uint32(b))
+	c := &v.blocks
+	c.Reset(v.bucket(b), uint32(b))
+	value := c.Get(v.key)
+	v.read += c.TakeBytesRead()
+	if value == nil || !c.Chunked() {
+		return Found{Value: value}
 	}
-	return c.Get(v.key)
+	return Found{Value: value, chunked: true, hash: block.ParseReference(value).Hash}
+}
+
+// load reads the value that an encoded block.Reference refers to.
+func (v *View) load(reference []byte) []byte {
+	value := block.ParseReference(reference).Load(v.root.Bucket([]byte(block.ChunksName)))
+	v.read += len(value)
+	return value
 }
 
 // Put writes a pair with the given hash to the active level. Old must be the result of Get for the
 // key, or the zero value if the caller knows that the key does not exist.
 func (v *View) Put(b codec.Bucket, key string, value []byte, hash uint64, old Found) {
+	if b == codec.TablesBucket && !old.Exists() {
+		v.active.CutGap(key)
+	}
 	if old.origin == inActive {
 		v.active.Change(b, key, old.item, value, hash)
 		return
@@ -152,6 +200,18 @@ func (v *View) Delete(b codec.Bucket, key string, old Found) {
 		v.active.Forget(b, key)
 	default:
 		v.active.Change(b, key, old.item, nil, 0)
+	}
+}
+
+// NoteGap must be called after table entries of one entity were deleted, with the first of their keys.
+// It records how far the empty range from there on extends, so that cursors can jump over it.
+func (v *View) NoteGap(entity, key string) {
+	end := codec.PrefixEnd(entity)
+	if c := v.Cursor(codec.TablesBucket, entity); c.Seek(key) {
+		end = c.Key()
+	}
+	if key < end {
+		v.active.AddGap(key, end)
 	}
 }
 
@@ -215,7 +275,7 @@ func (f *File) Borrow(active, frozen *memtable.Level) (v *View) {
 	if v == nil {
 		v = &View{}
 	}
-	v.active, v.frozen, v.file = active, frozen, f
+	v.active, v.frozen, v.file, v.read = active, frozen, f, 0
 	return v
 }
 

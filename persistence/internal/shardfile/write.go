@@ -2,6 +2,7 @@ package shardfile
 
 import (
 	"bytes"
+	"math"
 	"slices"
 
 	"github.com/tidwall/btree"
@@ -10,13 +11,14 @@ import (
 	"writ/internal/fault"
 	"writ/internal/format"
 	"writ/persistence/internal/block"
+	"writ/persistence/internal/boltcheck"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/keyindex"
 	"writ/persistence/internal/memtable"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// Batch is the input of one write transaction: a level, and the headers that are valid after it.
+// Batch is the input of one write: a level, and the headers that are valid after it.
 type Batch struct {
 	Level  *memtable.Level
 	Header *recordv1.ShardMeta
@@ -24,6 +26,9 @@ type Batch struct {
 	Generations map[uint64]*recordv1.Generation
 	// Stats holds the changes to the stats bucket. It may be nil.
 	Stats *btree.Map[string, *memtable.Item]
+	// MaxDirty limits the pages that one transaction changes. A larger batch takes several transactions
+	// (savepoint.go). A transaction needs about twice that much memory.
+	MaxDirty int64
 
 	// The remaining fields are for writes to the target of a copy.
 
@@ -37,143 +42,227 @@ type Batch struct {
 	NoSync bool
 }
 
-// transaction writes one batch.
-type transaction struct {
+// writer changes a file, in one transaction or in several.
+type writer struct {
 	*Batch
-	tx   *bolt.Tx
-	file *File // the state of the file after the commit
+	file *File // the state of the file after the write
+
+	tx     *bolt.Tx
+	root   *boltcheck.Bucket
+	chunks *block.ChunkWriter // nil if the format has no chunks
+	// created is true during the transaction that turns an empty file into a packed one.
+	created bool
+	// saved is a read transaction that keeps the pages of the savepoint from being reused, or nil.
+	saved *bolt.Tx
 }
 
-// Write stores a batch in one synced transaction, and returns the file's new state.
+// Write stores a batch atomically, syncs it, and returns the file's new state.
 func (f *File) Write(b *Batch) (*File, error) {
-	f.views.drain()
-	next := *f
-	next.views = &viewPool{}
+	w := f.newWriter(b)
+	next := w.file
 	next.packed = f.packed || f.empty && b.Header.Format >= format.Blocks
 	next.empty = !next.packed && isEmpty(b.Header)
-	f.db.NoFreelistSync, f.db.NoSync = !next.packed, b.NoSync
-	tx, err := f.db.Begin(true)
-	if err != nil {
-		return nil, err
-	}
-	defer func() { _ = tx.Rollback() }() // returns ErrTxClosed after a commit
-	t := transaction{b, tx, &next}
-	steps := []func() error{t.dropGenerations, t.writePlainKeys, t.writePlainBuckets}
+	next.format, next.expired, next.written = b.Header.Format, b.Header.ExpiredGeneration, 0
+	steps := []func() error{w.writePlainBuckets, w.writePlainKeys, w.dropGenerations, w.writeHeader}
 	if next.packed {
-		steps = []func() error{t.dropGenerations, t.writeBuckets, t.writeKeys}
+		steps = []func() error{w.writeBuckets, w.writeKeys, w.dropGenerations, w.writeHeader}
 	}
 	if next.packed && !f.packed {
-		steps = slices.Insert(steps, 0, t.beginPacked)
+		steps = slices.Insert(steps, 0, w.beginPacked)
 	}
-	for _, step := range steps {
-		if err := step(); err != nil {
-			return nil, err
-		}
-	}
-	if err := putHeader(tx, b.Header); err != nil {
-		return nil, err
-	}
-	if err := tx.Commit(); err != nil {
-		return nil, err
-	}
-	stats := tx.Stats()
-	next.written = stats.GetPageAlloc()
-	return &next, nil
+	return w.run(steps...)
 }
 
 // WriteHeader replaces the header of a file that no reader uses yet.
 func (f *File) WriteHeader(header *recordv1.ShardMeta) error {
-	f.db.NoFreelistSync = !f.packed
+	w := f.newWriter(&Batch{Header: header})
 	return Guard(f.path, func() error {
-		return f.db.Update(func(tx *bolt.Tx) error { return putHeader(tx, header) })
+		_, err := w.run(w.writeHeader)
+		return err
 	})
 }
 
+func (f *File) newWriter(b *Batch) *writer {
+	f.views.drain()
+	next := *f
+	next.views = &viewPool{}
+	return &writer{Batch: b, file: &next}
+}
+
+// run begins a transaction, runs the steps, and commits.
+func (w *writer) run(steps ...func() error) (*File, error) {
+	db := w.file.db
+	db.NoFreelistSync, db.NoSync = !w.file.packed, w.NoSync
+	if err := w.begin(); err != nil {
+		return nil, err
+	}
+	committed := false
+	defer func() {
+		_ = w.tx.Rollback() // returns ErrTxClosed after a commit
+		w.releaseSavepoint(committed)
+	}()
+	for _, step := range append(steps, w.dropSavepoint, w.commit) {
+		if err := step(); err != nil {
+			return nil, err
+		}
+	}
+	committed = true
+	return w.file, nil
+}
+
+func (w *writer) begin() error {
+	tx, err := w.file.db.Begin(true)
+	if err != nil {
+		return err
+	}
+	w.tx, w.root, w.created = tx, boltcheck.Root(tx), false
+	if w.file.sweeps() {
+		w.chunks = block.NewChunkWriter(w.root)
+	}
+	return nil
+}
+
+func (w *writer) commit() error {
+	w.file.garbage = w.file.garbage || w.chunks.Discarded()
+	if err := w.tx.Commit(); err != nil {
+		return err
+	}
+	stats := w.tx.Stats()
+	w.file.written += stats.GetPageAlloc()
+	return nil
+}
+
+// bucket returns a writable top-level bucket, and creates it if necessary.
+func (w *writer) bucket(b codec.Bucket) (*boltcheck.Bucket, error) {
+	return w.root.Writable([]byte(codec.BucketNames[b]))
+}
+
+func (w *writer) writeHeader() error { return putHeader(w.root, w.Header) }
+
 // beginPacked turns an empty file into a packed one.
-func (t transaction) beginPacked() error {
-	for b, name := range codec.BucketNames {
-		to, err := t.tx.CreateBucketIfNotExists([]byte(name))
-		if err == nil && codec.Bucket(b) != codec.MetaBucket && codec.Bucket(b) != codec.IdemBucket {
+func (w *writer) beginPacked() error {
+	w.created = true
+	for _, b := range codec.Buckets {
+		to, err := w.bucket(b)
+		if err == nil && b != codec.IdemBucket {
 			err = block.Create(to, uint32(b))
 		}
 		if err != nil {
 			return err
 		}
 	}
-	to, err := t.tx.CreateBucket([]byte(statsName))
+	to, err := w.root.Writable([]byte(statsName))
 	if err == nil {
 		err = block.Create(to, statsSeed)
 	}
 	if err != nil {
 		return err
 	}
-	return putSummed(t.tx, []byte(packedKey), &recordv1.Note{})
+	return putSummed(w.root, []byte(packedKey), &recordv1.Note{})
 }
 
 // writeBuckets writes the changes to all buckets of blocks.
-func (t transaction) writeBuckets() error {
-	var w block.Writer
+func (w *writer) writeBuckets() error {
+	blocks := block.Writer{MaxDirty: w.maxDirty()}
 	for _, b := range codec.Buckets {
 		if b == codec.IdemBucket {
 			continue
 		}
-		to := bucketIn(t.tx, b)
-		if t.Replaced != nil {
-			to.FillPercent = ascendingFill
-			w.Replaced = func(key, value []byte) { t.Replaced(b, key, value) }
+		if w.Replaced != nil {
+			blocks.Replaced = func(key, value []byte) { w.Replaced(b, key, value) }
 		}
-		if err := w.Write(to, uint32(b), t.Level.Sorted(b)); err != nil {
+		if err := w.inSteps(b, func(to *boltcheck.Bucket, change *block.Changes) (bool, error) {
+			if w.Replaced != nil {
+				to.SetFill(ascendingFill)
+			}
+			blocks.Chunks = w.chunks
+			return blocks.Write(to, uint32(b), w.created, change)
+		}); err != nil {
 			return err
 		}
 	}
-	if t.Stats == nil {
+	if w.Stats == nil || w.Stats.Len() == 0 {
 		return nil
 	}
-	w.Replaced = nil
-	return w.Write(t.tx.Bucket([]byte(statsName)), statsSeed, t.Stats)
+	to, err := w.root.Writable([]byte(statsName))
+	if change := w.Stats.Iter(); err == nil && change.First() {
+		_, err = (&block.Writer{MaxDirty: math.MaxInt64}).Write(to, statsSeed, w.created, &change)
+	}
+	return err
+}
+
+// inSteps passes the changes of one bucket to write. As long as write reports that changes are left, it
+// commits the transaction and calls write again.
+func (w *writer) inSteps(b codec.Bucket, write func(*boltcheck.Bucket, *block.Changes) (more bool, _ error)) error {
+	change := w.Level.Sorted(b).Iter()
+	for more := change.First(); more; {
+		to, err := w.bucket(b)
+		if err == nil {
+			more, err = write(to, &change)
+		}
+		if err == nil && more {
+			err = w.commitStep()
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // writeKeys appends the new idempotency keys, and updates the headers of their generations.
-func (t transaction) writeKeys() error {
-	keys, changed, err := t.file.keys.Write(bucketIn(t.tx, codec.IdemBucket), t.Level, t.Header.ExpiredGeneration)
+func (w *writer) writeKeys() error {
+	idem, err := w.bucket(codec.IdemBucket)
 	if err != nil {
 		return err
 	}
-	t.file.keys = keys
-	if t.Final != nil {
-		t.Final(keys)
+	keys, changed, err := w.file.keys.Write(idem, w.Level, w.Header.ExpiredGeneration)
+	if err != nil {
+		return err
+	}
+	w.file.keys = keys
+	if w.Final != nil {
+		w.Final(keys)
 		changed = keys.All()
 	}
 	for _, x := range changed {
-		header := x.Header(t.Generations[x.Generation].GetAcceptedLast())
-		if err := putSummed(t.tx, generationKey(x.Generation), header); err != nil {
+		header := x.Header(w.Generations[x.Generation].GetAcceptedLast())
+		if err := putSummed(w.root, generationKey(x.Generation), header); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// dropGenerations deletes the buckets and headers of the expired generations.
-func (t transaction) dropGenerations() error {
-	idem, meta := bucketIn(t.tx, codec.IdemBucket), bucketIn(t.tx, codec.MetaBucket)
-	limit := codec.AppendNumber(nil, t.Header.ExpiredGeneration)
-	var names [][]byte // collected first, because a deletion invalidates the cursor
-	c := idem.Cursor()
-	for key, _ := c.First(); key != nil && bytes.Compare(key, limit) <= 0; key, _ = c.Next() {
-		names = append(names, bytes.Clone(key))
+// dropGenerations deletes the headers of the expired generations. It also deletes their buckets, unless
+// the format leaves that to Sweep.
+func (w *writer) dropGenerations() error {
+	names := expiredGenerations(w.root, w.Header.ExpiredGeneration)
+	if len(names) == 0 {
+		return nil
 	}
-	if len(names) > 0 {
-		if err := fault.Point(fault.Expiry); err != nil {
-			return err
+	if err := fault.Point(fault.Expiry); err != nil {
+		return err
+	}
+	idem, err := w.bucket(codec.IdemBucket)
+	if err != nil {
+		return err
+	}
+	meta, err := w.bucket(codec.MetaBucket)
+	for i := 0; i < len(names) && err == nil; i++ {
+		if err = meta.Delete(generationKey(codec.ReadNumber(string(names[i])))); err == nil && !w.file.sweeps() {
+			err = idem.DeleteBucket(names[i])
 		}
 	}
-	for _, name := range names {
-		if err := idem.DeleteBucket(name); err != nil {
-			return err
-		}
-		if err := meta.Delete(generationKey(codec.ReadNumber(string(name)))); err != nil {
-			return err
-		}
+	w.file.garbage = w.file.sweeps()
+	return err
+}
+
+// expiredGenerations returns the names of the buckets of all generations up to and including expired.
+func expiredGenerations(root *boltcheck.Bucket, expired uint64) (names [][]byte) {
+	c, limit := bucketIn(root, codec.IdemBucket).Cursor(), codec.AppendNumber(nil, expired)
+	for name, _ := c.First(); name != nil && bytes.Compare(name, limit) <= 0; name, _ = c.Next() {
+		names = append(names, name)
 	}
-	return nil
+	return names
 }

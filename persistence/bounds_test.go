@@ -1,0 +1,272 @@
+package persistence_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"runtime"
+	"strconv"
+	"sync"
+	"testing"
+	"time"
+
+	"writ/actors/entity"
+	"writ/internal/format"
+	"writ/persistence"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// withLargeNeighbors returns a store whose next flush writes small entries between 40 MB of large ones.
+func withLargeNeighbors(t *testing.T, cfg persistence.Config, f uint32) (d *docs, last []byte) {
+	t.Helper()
+	cfg.FlushBytes = func() int64 { return 1 << 20 }
+	d = newDocs(t, cfg, f)
+	for range 4 {
+		d.fillTable("a", 100, 100_000, func(int) string { return d.uuid() })
+		flush(t, d.Store)
+	}
+	changes := map[string][]byte{}
+	for range 1500 {
+		changes[d.uuid()] = d.bytes(10)
+	}
+	noError(t, d.Close()) // a replay knows nothing about the cost of earlier flushes
+	d.cfg.QuickOpen = 1
+	d.reopen()
+	return d, encodeAs(t, f, 0, d.entries("a", changes))
+}
+
+// A transaction holds the pages that it writes in memory. Their size must not depend on the neighbors.
+func TestSmallWritesBetweenLargeValues(t *testing.T) {
+	t.Parallel()
+	for f, limit := range map[uint32]int64{format.Tables: 16 << 20, format.Blocks: 16 << 20, format.Chunks: 1 << 20} {
+		t.Run(fmt.Sprint("format", f), func(t *testing.T) {
+			cfg, flushing := config(t), make(chan struct{}, 1)
+			cfg.Flushing = func() func() {
+				select {
+				case flushing <- struct{}{}:
+				default:
+				}
+				return func() {}
+			}
+			d, entry := withLargeNeighbors(t, cfg, f)
+			<-flushing
+			before, _ := d.FileWrites()
+			_, err := d.Apply(d.index+1, 1, entry)
+			noError(t, err)
+			var flushed sync.WaitGroup
+			flushed.Go(func() { _ = d.WaitFlushed(t.Context(), d.index+1) })
+			// A snapshot that begins in the middle of the flush is still complete.
+			<-flushing
+			for commits := before; commits == before; commits, _ = d.FileWrites() {
+				<-time.After(time.Millisecond) // nothing signals the commits within a flush
+			}
+			_, header, err := d.CopyFile(t.TempDir())
+			flushed.Wait()
+			if err != nil || header.Index != d.index+1 {
+				t.Errorf("the snapshot is at index %d of %d: %v", header.GetIndex(), d.index+1, err)
+			}
+			commits, written := d.FileWrites()
+			t.Logf("%d kB in %d transactions", written>>10, commits-before)
+			if written/int64(commits-before) > limit {
+				t.Errorf("want at most %d kB in each", limit>>10)
+			}
+		})
+	}
+}
+
+func TestInterruptedFlushIsUndone(t *testing.T) {
+	t.Parallel()
+	for _, f := range []uint32{format.Tables, format.Blocks} {
+		t.Run(fmt.Sprint("format", f), func(t *testing.T) {
+			cfg := config(t)
+			cfg.OnFailure = nil
+			d, entry := withLargeNeighbors(t, cfg, f)
+			_, want := d.StateHash()
+			before, _ := d.FileWrites()
+			total, live := d.FileBytes()
+			d.LimitGrowth(max(0, 26<<20-(total-live)))
+			_, err := d.Apply(d.index+1, 1, entry)
+			noError(t, err)
+			err = d.WaitFlushed(t.Context(), d.index+1)
+			if commits, _ := d.FileWrites(); !errors.Is(err, persistence.ErrFailed) || commits == before {
+				t.Fatalf("the flush has returned %v after %d commits", err, commits-before)
+			}
+			if _, _, err := d.CopyFile(t.TempDir()); err == nil {
+				t.Error("a partial flush was copied")
+			}
+			_ = d.Close()
+			if header, err := persistence.Peek(cfg.Path); err != nil || header.Index != d.index || header.Format != f {
+				t.Errorf("the header is %v: %v", header, err)
+			}
+			d.cfg.QuickOpen = 0
+			d.reopen()
+			if index, hash := d.StateHash(); index != d.index || !bytes.Equal(hash, want) {
+				t.Errorf("opened at index %d, want %d with the old content", index, d.index)
+			}
+			_, err = d.Apply(d.index+1, 1, entry)
+			noError(t, errors.Join(err, d.Close()))
+			if header, err := persistence.Verify(cfg.Path, cfg); err != nil || header.Index != d.index+1 || header.Format != f {
+				t.Errorf("after the replay, the header is %v: %v", header, err)
+			}
+		})
+	}
+}
+
+func TestReplayIsToldOfItsBacklog(t *testing.T) {
+	t.Parallel()
+	cfg := config(t)
+	cfg.FlushBytes = func() int64 { return 3 << 20 }
+	d := newDocs(t, cfg, format.Chunks)
+	release := d.HoldFlush()
+	defer release()
+	for i := range 8 {
+		if d.Backlogged() != (i >= 6) {
+			t.Errorf("with %d MiB unflushed, Backlogged is %t", i, d.Backlogged())
+		}
+		d.putState(fmt.Sprint(i), 1<<20)
+	}
+}
+
+// A step of a listing is limited in bytes, and Apply does not wait for it.
+func TestListingOfLargeStates(t *testing.T) {
+	t.Parallel()
+	for _, f := range []uint32{format.Blocks, format.Chunks} {
+		const entities, size = 40, 100_000
+		d := newDocs(t, config(t), f)
+		for range entities {
+			d.putState(d.uuid(), size)
+		}
+		flush(t, d.Store)
+		listed := 0
+		for step := (persistence.Step{More: true}); step.More; listed += step.Count {
+			var err error
+			step, err = d.Select(persistence.Selection{Tenant: "acme", Kind: "account"}, step.Last, func(persistence.Selected) bool {
+				d.must(d.command(entity.Ref{Tenant: "acme", Kind: "other", ID: "a"}, ""))
+				return true
+			})
+			if err != nil || step.Looked*size > 1200_000 {
+				t.Fatalf("format %d: one step has read %d states: %v", f, step.Looked, err)
+			}
+		}
+		if listed != entities {
+			t.Errorf("format %d: %d entities were listed", f, listed)
+		}
+	}
+}
+
+// Deleting an entity neither reads the large values of its table, nor deletes them in one transaction.
+func TestDeletionOfALargeTable(t *testing.T) {
+	d := newDocs(t, config(t), format.Chunks)
+	d.fillTable("a", 100, 100_000, strconv.Itoa)
+	flush(t, d.Store)
+	before, _ := d.FileWrites()
+	r, c := d.commit(ref("a"))
+	c.Mutations, c.Tombstone = nil, true
+	if n := allocatedBytes(func() { d.must(r) }); n > 1<<20 {
+		t.Errorf("Apply has allocated %d bytes", n)
+	}
+	flush(t, d.Store)
+	d.AwaitSweep()
+	commits, _ := d.FileWrites()
+	if _, live := d.FileBytes(); commits-before < 10 || live > 100<<10 {
+		t.Errorf("%d commits have left %d bytes", commits-before, live)
+	}
+}
+
+// allocatedBytes measures the whole process, so the tests that call it must not be parallel.
+func allocatedBytes(work func()) uint64 {
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	work()
+	runtime.ReadMemStats(&after)
+	return after.TotalAlloc - before.TotalAlloc
+}
+
+// tableQuery returns a query of a table in a shard with the given number of unflushed commands.
+func tableQuery(tb testing.TB, unflushed int) func() {
+	tb.Helper()
+	d := newDocs(tb, config(tb), format.Chunks)
+	d.fillTable("table", 1, 10, strconv.Itoa)
+	flush(tb, d.Store)
+	for range unflushed {
+		r := d.entries(d.uuid(), map[string][]byte{"k": {1}})
+		r.GetCommit().Mutations = append(r.GetCommit().Mutations, &recordv1.Mutation{Bucket: recordv1.Bucket_STATE, Value: payload("s")})
+		d.must(r)
+	}
+	query := func() {
+		ctx, cancel := context.WithCancel(tb.Context())
+		defer cancel()
+		_, entries, err := d.PinEntity(ctx, ref("table"))
+		noError(tb, err)
+		if e, err := entries.First("0", "1"); e == nil {
+			tb.Fatal("the entry is missing:", err)
+		}
+	}
+	query() // the first one sorts the new writes, as the flush would
+	return query
+}
+
+// queuePop returns a function that takes the first entry from a flushed table of the given length.
+func queuePop(tb testing.TB, length int) (d *docs, pop func()) {
+	tb.Helper()
+	d = newDocs(tb, config(tb), format.Chunks)
+	d.fillTable("queue", length, 50, func(i int) string { return fmt.Sprintf("q%09d", i) })
+	flush(tb, d.Store)
+	return d, func() {
+		e, err := d.FirstEntry(ref("queue"), "q", "r")
+		noError(tb, err)
+		d.must(d.entries("queue", map[string][]byte{e.Key: nil}))
+	}
+}
+
+func repeat(n int, work func()) func() {
+	return func() {
+		for range n {
+			work()
+		}
+	}
+}
+
+// Both sorting the unflushed writes and skipping a deleted entry allocate, so allocations show their cost.
+func TestTableReadsIgnoreUnflushedData(t *testing.T) {
+	idle, busy := allocatedBytes(repeat(100, tableQuery(t, 0))), allocatedBytes(repeat(100, tableQuery(t, 5000)))
+	if busy > 2*idle {
+		t.Errorf("queries allocate %d bytes on a busy shard, and %d on an idle one", busy, idle)
+	}
+	_, pop := queuePop(t, 4000)
+	first := allocatedBytes(repeat(500, pop))
+	repeat(3000, pop)()
+	if last := allocatedBytes(repeat(500, pop)); last > first*3/2 {
+		t.Errorf("the last pops allocate %d bytes, and the first ones %d", last, first)
+	}
+}
+
+func BenchmarkTableQuery(b *testing.B) {
+	for _, unflushed := range []int{0, 20_000} {
+		b.Run(fmt.Sprint("unflushed=", unflushed), func(b *testing.B) {
+			query := tableQuery(b, unflushed)
+			for b.Loop() {
+				query()
+			}
+		})
+	}
+}
+
+// BenchmarkQueuePop measures a thousand pops, after a number of others since the last flush.
+func BenchmarkQueuePop(b *testing.B) {
+	for _, popped := range []int{0, 7000} {
+		b.Run(fmt.Sprint("popped=", popped), func(b *testing.B) {
+			for b.Loop() {
+				b.StopTimer()
+				d, pop := queuePop(b, 10_000)
+				repeat(popped, pop)()
+				b.StartTimer()
+				repeat(1000, pop)()
+				b.StopTimer()
+				noError(b, d.Close())
+				b.StartTimer()
+			}
+		})
+	}
+}

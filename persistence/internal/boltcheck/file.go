@@ -1,0 +1,341 @@
+package boltcheck
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"math"
+	"slices"
+)
+
+const (
+	// maxBucketDepth allows for the generations inside the idem bucket.
+	maxBucketDepth = 2
+	// A walk reads sibling pages with one call if they are at most maxGap pages apart, up to maxWindow
+	// pages at a time. The file may have readahead turned off.
+	maxGap    = 8
+	maxWindow = 64
+	// noFreelist in a meta means that bbolt finds the free pages by scanning the file.
+	noFreelist = math.MaxUint64
+)
+
+// File checks a bbolt file through ordinary reads. Its methods return most problems as errors, but may
+// also panic on a corrupt page.
+type File struct {
+	file io.ReaderAt
+	meta *meta
+	// used has a bit for every page that the current walk has reached. Unread has one for each leaf that
+	// WalkBranches has not read, so that its overflow pages are unknown.
+	used, unread bitset
+	// window holds the pages from windowStart on that were read ahead.
+	window      []byte
+	windowStart uint64
+}
+
+type bitset []uint64
+
+func (s bitset) has(i uint64) bool { return s[i/64]&(1<<(i%64)) != 0 }
+func (s bitset) set(i uint64)      { s[i/64] |= 1 << (i % 64) }
+
+// Visitor receives the pairs of a file, bucket by bucket and in key order. The path holds the names of
+// the buckets that contain the pair.
+type Visitor func(path []string, key, value []byte) error
+
+// Open finds the file's last transaction, and checks that the file is long enough for it.
+func Open(file io.ReaderAt, length int64) (*File, error) {
+	if length == 0 {
+		return nil, errors.New("has no content")
+	}
+	m := lastMeta(file, length)
+	if m == nil {
+		return nil, errors.New("is not a store: no valid meta page")
+	}
+	if m.high() < 2 || m.high() > uint64(length)/m.pageSize() {
+		return nil, fmt.Errorf("is truncated: %d bytes long, should be at least %d", length, m.high()*m.pageSize())
+	}
+	return &File{file: file, meta: m}, nil
+}
+
+// Root returns the root bucket, for lookups by key.
+func (f *File) Root() *Bucket {
+	own := &File{file: f.file, meta: f.meta} // lookups must not replace the window of a walk
+	return &Bucket{tx: &Tx{file: own, pageSize: f.meta.pageSize(), high: f.meta.high()}, root: f.meta.root()}
+}
+
+func (f *File) beginWalk() {
+	f.used, f.unread = make(bitset, f.meta.high()/64+1), make(bitset, f.meta.high()/64+1)
+}
+
+// Walk checks every page that is in use, and visits all pairs. It begins with the top-level bucket
+// named first, and continues with the others in the order of their names.
+func (f *File) Walk(first string, visit Visitor) error {
+	f.beginWalk()
+	headers := map[string][]byte{}
+	w := walk{file: f, leaf: func(p page) error {
+		for i := range p.count() {
+			key, value := p.pair(i)
+			if p.elementFlags(i) != elementBucket {
+				return fmt.Errorf("pair %q outside of all buckets", key)
+			}
+			headers[string(key)] = value
+		}
+		return nil
+	}}
+	if err := w.page(f.meta.root(), nil, 0); err != nil {
+		return err
+	}
+	names := slices.Sorted(maps.Keys(headers))
+	if i := slices.Index(names, first); i > 0 {
+		names = slices.Insert(slices.Delete(names, i, i+1), 0, first)
+	}
+	for _, name := range names {
+		if err := f.walkBucket([]string{name}, headers[name], visit, nil); err != nil {
+			return fmt.Errorf("bucket %q: %w", name, err)
+		}
+	}
+	return nil
+}
+
+// WalkBranches checks the branch pages of all buckets, and notes which pages they refer to. It reads
+// only the first leaf of each bucket, except in the top-level bucket named nested, which holds further
+// buckets. Afterwards CheckFreelist is as reliable as after Walk.
+func (f *File) WalkBranches(nested string) error {
+	f.beginWalk()
+	skipLeaves := func(path []string) bool { return len(path) > 1 || path[0] != nested }
+	w := walk{file: f, leaf: f.leafVisitor(nil, func([]string, []byte, []byte) error { return nil }, skipLeaves)}
+	return w.page(f.meta.root(), nil, 0)
+}
+
+// walkBucket walks a bucket and those inside it. SkipLeaves may be nil.
+func (f *File) walkBucket(path []string, header []byte, visit Visitor, skipLeaves func(path []string) bool) error {
+	if len(path) > maxBucketDepth {
+		return errors.New("buckets are nested too deeply")
+	}
+	root, inline, err := bucketRoot(header)
+	if err != nil {
+		return err
+	}
+	w := walk{file: f, leaf: f.leafVisitor(path, visit, skipLeaves), skipLeaves: skipLeaves != nil && skipLeaves(path)}
+	if inline == nil {
+		return w.page(root, nil, 0)
+	}
+	if err := inline.checkLayout(f.meta.pageSize()); err != nil {
+		return err
+	}
+	return w.leaf(inline)
+}
+
+// leafVisitor returns a function that visits the pairs of a leaf, and walks the buckets in it.
+func (f *File) leafVisitor(path []string, visit Visitor, skipLeaves func(path []string) bool) func(page) error {
+	return func(p page) (err error) {
+		for i := 0; i < p.count() && err == nil; i++ {
+			key, value := p.pair(i)
+			if p.elementFlags(i) == elementBucket {
+				err = f.walkBucket(append(slices.Clip(path), string(key)), value, visit, skipLeaves)
+			} else {
+				err = visit(path, key, value)
+			}
+		}
+		return err
+	}
+}
+
+// walk traverses the tree of one bucket.
+type walk struct {
+	file       *File
+	leaf       func(page) error
+	skipLeaves bool   // read only the first leaf
+	leafDepth  int    // depth of the leaves; 0 until the first one is read
+	last       []byte // the last key of the previous leaf
+}
+
+// page walks the subtree of a page. First is the key that its parent names, or nil for the root.
+func (w *walk) page(id uint64, first []byte, depth int) error {
+	if depth > maxTreeDepth {
+		return errTooDeep
+	}
+	p, err := w.file.claim(id)
+	if err != nil {
+		return err
+	}
+	if err := cmp.Or(p.checkLayout(w.file.meta.pageSize()), p.checkNode(nil)); err != nil {
+		return err
+	}
+	if err := p.checkNode(first); err != nil {
+		return err
+	}
+	if !p.isLeaf() {
+		return w.branch(p, depth)
+	}
+	if p.count() > 0 {
+		if bytes.Compare(p.key(0), w.last) <= 0 {
+			return fmt.Errorf("page %d: %w", id, errOrder)
+		}
+		w.leafDepth, w.last = depth, append(w.last[:0], p.key(p.count()-1)...)
+	}
+	if err := w.leaf(p); err != nil {
+		return fmt.Errorf("page %d: %w", id, err)
+	}
+	return nil
+}
+
+func (w *walk) branch(p page, depth int) (err error) {
+	for i := 0; i < p.count() && err == nil; i++ {
+		if w.skipLeaves && w.leafDepth == depth+1 {
+			if err = w.file.use(p.child(i)); err == nil {
+				w.file.unread.set(p.child(i))
+			}
+			continue
+		}
+		if !w.skipLeaves {
+			w.file.readAhead(p, i, maxWindow)
+		}
+		err = w.page(p.child(i), p.key(i), depth+1)
+	}
+	return err
+}
+
+// readAhead reads child i of a branch together with the following children that lie close after it,
+// up to the given number of pages.
+func (f *File) readAhead(p page, i int, pages uint64) {
+	size, first := f.meta.pageSize(), p.child(i)
+	if first-f.windowStart < uint64(len(f.window))/size {
+		return
+	}
+	last := first
+	for i++; i < p.count() && p.child(i)-last <= maxGap && p.child(i)-first < pages; i++ {
+		last = p.child(i)
+	}
+	if first < last && last < f.meta.high() {
+		f.window, f.windowStart = make([]byte, (last+1-first)*size), first
+		if _, err := f.file.ReadAt(f.window, int64(first*size)); err != nil {
+			f.window = nil // reading the page itself will report the error
+		}
+	}
+}
+
+// readPages returns n pages from id on.
+func (f *File) readPages(id, n uint64) (page, error) {
+	size := f.meta.pageSize()
+	if at := id - f.windowStart; id >= f.windowStart && (at+n)*size <= uint64(len(f.window)) {
+		return f.window[at*size : (at+n)*size : (at+n)*size], nil
+	}
+	p := make(page, n*size)
+	if _, err := f.file.ReadAt(p, int64(id*size)); err != nil {
+		return nil, fmt.Errorf("page %d: %w", id, err)
+	}
+	return p, nil
+}
+
+// readFirst returns a page without its overflow pages, after checking its header.
+func (f *File) readFirst(id uint64) (page, error) {
+	if id < 2 || id >= f.meta.high() {
+		return nil, fmt.Errorf("page %d does not exist", id)
+	}
+	p, err := f.readPages(id, 1)
+	if err != nil {
+		return nil, err
+	}
+	return p, p.checkHeader(id, f.meta.high())
+}
+
+// readRest returns the whole page that begins with p. It first compares the number of overflow pages
+// with the page's last element, so that a corrupt number cannot cause a huge allocation.
+func (f *File) readRest(p page) (page, error) {
+	if p.overflow() == 0 {
+		return p, nil
+	}
+	need := uint64(pageHeaderSize + p.count()*ElementSize)
+	switch {
+	case p.flags() == pageFreelist:
+		need = pageHeaderSize + 8*f.meta.high()
+	case p.count() > 0 && need <= uint64(len(p)):
+		at, keySize, valueSize := p.locate(p.count() - 1)
+		need = at + keySize + valueSize
+	default: // the last element is on a later page; an upper bound is enough
+		need *= 1 << 10
+	}
+	if p.overflow() > need/f.meta.pageSize()+1 {
+		return nil, fmt.Errorf("page %d has too many overflow pages", p.id())
+	}
+	return f.readPages(p.id(), 1+p.overflow())
+}
+
+// use marks a page as reached by the current walk.
+func (f *File) use(id uint64) error {
+	switch {
+	case id < 2 || id >= f.meta.high():
+		return fmt.Errorf("page %d does not exist", id)
+	case f.used.has(id):
+		return fmt.Errorf("page %d is used twice", id)
+	}
+	f.used.set(id)
+	return nil
+}
+
+// claim reads a page with its overflow pages, and marks them as reached.
+func (f *File) claim(id uint64) (page, error) {
+	p, err := f.readFirst(id)
+	for i := id; err == nil && i <= id+p.overflow(); i++ {
+		err = f.use(i)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return f.readRest(p)
+}
+
+// FreelistPages returns the number of pages that a stored list of free pages takes. The list may be one
+// page longer, because bbolt sizes it before it takes the list's own pages from it.
+func FreelistPages(free, pageSize int64) int64 { return (pageHeaderSize+8*free)/pageSize + 1 }
+
+// CheckFreelist checks that the stored list of free pages names no page that is in use, because bbolt
+// would overwrite it. Walk or WalkBranches must have succeeded before.
+func (f *File) CheckFreelist() error {
+	if f.meta.freelist() == noFreelist {
+		return nil
+	}
+	p, err := f.claim(f.meta.freelist())
+	if err != nil {
+		return fmt.Errorf("list of free pages: %w", err)
+	}
+	count, ids := uint64(p.count()), p[pageHeaderSize:]
+	if count == math.MaxUint16 { // the real count precedes the ids
+		count, ids = order.Uint64(ids), ids[8:]
+	}
+	if p.flags() != pageFreelist || count > uint64(len(ids)/8) {
+		return errors.New("list of free pages is invalid")
+	}
+	last := uint64(1)
+	for i := range count {
+		id := order.Uint64(ids[8*i:])
+		if id <= last || id >= f.meta.high() || f.used.has(id) {
+			return fmt.Errorf("page %d is wrongly listed as free", id)
+		}
+		if err := f.checkNotOverflow(id, last); err != nil {
+			return err
+		}
+		last = id
+	}
+	return nil
+}
+
+// checkNotOverflow checks that a free page is not an overflow page of an unread leaf. Such a leaf would
+// begin after the previous free page.
+func (f *File) checkNotOverflow(id, previousFree uint64) error {
+	leaf := id - 1
+	for leaf > previousFree && !f.used.has(leaf) {
+		leaf--
+	}
+	if !f.unread.has(leaf) {
+		return nil
+	}
+	p, err := f.readFirst(leaf)
+	if err == nil && leaf+p.overflow() >= id {
+		err = fmt.Errorf("page %d is listed as free, but belongs to page %d", id, leaf)
+	}
+	return err
+}

@@ -1,0 +1,90 @@
+package boltcheck
+
+import (
+	"bytes"
+	"errors"
+	"hash/fnv"
+	"io"
+	"os"
+)
+
+const (
+	metaSize = 64
+	// metaSum is the offset of a meta's checksum, which covers all bytes before it.
+	metaSum = 56
+
+	boltMagic   = 0xED0CDAED
+	boltVersion = 2
+)
+
+// meta is the content of a meta page, which describes the file after one transaction.
+type meta [metaSize]byte
+
+func (m *meta) pageSize() uint64    { return uint64(order.Uint32(m[8:])) }
+func (m *meta) root() uint64        { return order.Uint64(m[16:]) }
+func (m *meta) freelist() uint64    { return order.Uint64(m[32:]) }
+func (m *meta) transaction() uint64 { return order.Uint64(m[48:]) }
+
+// high returns the number of pages in use. Any page from there on is not part of the file.
+func (m *meta) high() uint64 { return order.Uint64(m[40:]) }
+
+func (m *meta) sum() uint64 {
+	sum := fnv.New64a()
+	_, _ = sum.Write(m[:metaSum]) // never fails
+	return sum.Sum64()
+}
+
+func (m *meta) valid() bool {
+	size := m.pageSize()
+	return order.Uint32(m[:]) == boltMagic && order.Uint32(m[4:]) == boltVersion && order.Uint64(m[metaSum:]) == m.sum() &&
+		size >= 1<<10 && size <= 1<<16 && size&(size-1) == 0
+}
+
+// readMeta returns the meta of the page at an offset, or nil if it is not valid.
+func readMeta(file io.ReaderAt, at uint64) *meta {
+	var m meta
+	if _, err := file.ReadAt(m[:], int64(at)+pageHeaderSize); err != nil || !m.valid() {
+		return nil
+	}
+	return &m
+}
+
+// lastMeta returns the newer of the two metas, or nil if neither is valid. The second one's offset is
+// the page size. If the first one is torn, all page sizes are tried.
+func lastMeta(file io.ReaderAt, length int64) *meta {
+	first := readMeta(file, 0)
+	for size := uint64(1 << 10); size <= 1<<16 && 2*size <= uint64(length); size <<= 1 {
+		if first != nil && size != first.pageSize() {
+			continue
+		}
+		second := readMeta(file, size)
+		if second != nil && second.pageSize() == size && (first == nil || second.transaction() > first.transaction()) {
+			return second
+		}
+	}
+	return first
+}
+
+// Savepoint returns a description of the file's current state, for [File.Rewind].
+func (f *File) Savepoint() []byte { return bytes.Clone(f.meta[:]) }
+
+// Rewind makes f read an earlier state of the file. That state's pages must not have been reused. The
+// file itself does not change until [File.StoreRewind].
+func (f *File) Rewind(savepoint []byte) error {
+	var m meta
+	if copy(m[:], savepoint) != metaSize || !m.valid() || m.pageSize() != f.meta.pageSize() || m.high() > f.meta.high() {
+		return errors.New("the savepoint of an unfinished write is invalid")
+	}
+	order.PutUint64(m[48:], f.meta.transaction()+1)
+	order.PutUint64(m[metaSum:], m.sum())
+	f.meta = &m
+	return nil
+}
+
+// StoreRewind makes the result of Rewind durable. Like a commit, it overwrites the older meta page.
+func (f *File) StoreRewind(to *os.File) error {
+	if _, err := to.WriteAt(f.meta[:], int64(f.meta.transaction()%2*f.meta.pageSize())+pageHeaderSize); err != nil {
+		return err
+	}
+	return to.Sync()
+}

@@ -1,0 +1,253 @@
+package boltcheck
+
+import (
+	"bytes"
+	"fmt"
+	"unsafe"
+
+	bolt "go.etcd.io/bbolt"
+
+	"writ/persistence/internal/codec"
+)
+
+// maxCachedBranches limits the branch pages that a Tx keeps if it reads through a File.
+const maxCachedBranches = 256
+
+// Tx reads the trees of a file as they were when a bbolt transaction began. It does not see the
+// transaction's own writes. Its buckets and cursors panic if they meet a corrupt page.
+type Tx struct {
+	pageSize, high uint64
+	// The pages come either from bbolt's memory map, or from file.
+	mapped   []byte
+	file     *File
+	branches map[uint64]page
+
+	// validated holds the pages that were checked in full. It is nil in a read-only transaction.
+	validated map[uint64]bool
+	dirty     int64
+	// prepared is the leaf that validateForDelete has handled last.
+	prepared uint64
+}
+
+// Root returns the root bucket of a bbolt transaction. It is writable if the transaction is. Buckets,
+// keys and values are valid until the transaction begins to commit or is rolled back.
+func Root(tx *bolt.Tx) *Bucket {
+	info, root := tx.DB().Info(), tx.Cursor().Bucket()
+	t := &Tx{pageSize: uint64(info.PageSize), high: uint64(tx.Size()) / uint64(info.PageSize)}
+	t.mapped = unsafe.Slice((*byte)(unsafe.Add(nil, info.Data)), tx.Size())
+	b := &Bucket{tx: t, root: uint64(root.RootPage())}
+	if tx.Writable() {
+		t.validated, b.writable = map[uint64]bool{}, root
+	}
+	return b
+}
+
+// node returns a branch or leaf. First is the key that its parent names, or nil for a root.
+func (t *Tx) node(id uint64, first []byte) page {
+	p := t.page(id)
+	codec.Must(p.checkNode(first))
+	if t.validated != nil && !t.validated[id] {
+		codec.Must(p.checkLayout(t.pageSize))
+		t.validated[id] = true
+		t.dirty += int64(len(p))
+	}
+	return p
+}
+
+func (t *Tx) page(id uint64) page {
+	if t.file != nil {
+		return t.read(id)
+	}
+	if id < 2 || id >= t.high {
+		panic(fmt.Errorf("page %d does not exist", id))
+	}
+	p := page(t.mapped[id*t.pageSize:])
+	codec.Must(p.checkHeader(id, t.high))
+	size := (1 + p.overflow()) * t.pageSize
+	return p[:size:size]
+}
+
+func (t *Tx) read(id uint64) page {
+	if p := t.branches[id]; p != nil {
+		return p
+	}
+	p, err := t.file.readFirst(id)
+	codec.Must(err)
+	p, err = t.file.readRest(p)
+	codec.Must(err)
+	if !p.isLeaf() {
+		if t.branches == nil || len(t.branches) == maxCachedBranches {
+			t.branches = map[uint64]page{}
+		}
+		t.branches[id] = bytes.Clone(p) // p may be part of a larger window
+	}
+	return p
+}
+
+// Bucket is a bbolt bucket. A nil Bucket can be read, and is empty.
+type Bucket struct {
+	tx *Tx
+	// A bucket has either a root page or an inline page. One that was just created has neither.
+	root     uint64
+	inline   page
+	writable *bolt.Bucket // nil if the bucket is read-only
+}
+
+// Bucket returns a read-only bucket inside b, or nil if there is none with that name.
+func (b *Bucket) Bucket(name []byte) *Bucket {
+	header := b.Get(name)
+	if header == nil {
+		return nil
+	}
+	root, inline, err := bucketRoot(header)
+	codec.Must(err)
+	return &Bucket{tx: b.tx, root: root, inline: inline}
+}
+
+// Get returns the value of a key, or nil.
+func (b *Bucket) Get(key []byte) []byte {
+	c := Cursor{bucket: b}
+	if !c.descend(key) {
+		return nil
+	}
+	_, value := c.current()
+	return value
+}
+
+// Cursor returns a cursor that is not positioned yet.
+func (b *Bucket) Cursor() Cursor { return Cursor{bucket: b} }
+
+// rootPage returns nil if the bucket has no page.
+func (b *Bucket) rootPage() page {
+	switch {
+	case b == nil:
+		return nil
+	case b.root == 0:
+		return b.inline
+	}
+	return b.tx.node(b.root, nil)
+}
+
+// Cursor iterates over the pairs of a bucket. Its methods return a nil key after the last pair.
+type Cursor struct {
+	bucket *Bucket
+	// path holds the pages from the root to the current leaf. Real trees are a few levels deep. Only
+	// keys close to the maximum size, of which a branch holds two, can need deep.
+	path  [6]step
+	deep  []step
+	depth int
+	// Ahead is the number of bytes that the caller is about to read. A cursor that reads through a File
+	// then fetches adjacent pages together.
+	Ahead uint64
+}
+
+// step is a page on a cursor's path, and the element that the path continues with.
+type step struct {
+	page  page
+	index int
+}
+
+func (c *Cursor) at(level int) *step {
+	if level < len(c.path) {
+		return &c.path[level]
+	}
+	return &c.deep[level-len(c.path)]
+}
+
+func (c *Cursor) push(p page, index int) {
+	if c.depth == maxTreeDepth {
+		panic(errTooDeep)
+	}
+	if c.depth == len(c.path)+len(c.deep) {
+		c.deep = append(c.deep, step{})
+	}
+	*c.at(c.depth) = step{p, index}
+	c.depth++
+}
+
+// child returns child i of a branch.
+func (c *Cursor) child(p page, i int) page {
+	t := c.bucket.tx
+	if t.file != nil && c.Ahead > 0 && t.branches[p.child(i)] == nil {
+		t.file.readAhead(p, i, min(c.Ahead/t.pageSize+2, maxWindow))
+	}
+	return t.node(p.child(i), p.key(i))
+}
+
+// descend moves to the leaf in which bbolt would store a key, and reports whether the key exists.
+func (c *Cursor) descend(key []byte) bool {
+	c.depth = 0
+	for p := c.bucket.rootPage(); p != nil; {
+		i, found := p.search(key)
+		if p.isLeaf() {
+			c.push(p, i)
+			return found
+		}
+		if !found && i > 0 {
+			i--
+		}
+		c.push(p, i)
+		p = c.child(p, i)
+	}
+	return false
+}
+
+// current returns the pair at the cursor's position. At the end of a leaf, it first moves to the next one.
+func (c *Cursor) current() (key, value []byte) {
+	for c.depth > 0 {
+		switch s := c.at(c.depth - 1); {
+		case s.index >= s.page.count():
+			c.depth--
+			if c.depth > 0 {
+				c.at(c.depth-1).index++
+			}
+		case s.page.isLeaf():
+			return s.page.pair(s.index)
+		default:
+			c.push(c.child(s.page, s.index), 0)
+		}
+	}
+	return nil, nil
+}
+
+// First moves to the first pair.
+func (c *Cursor) First() (key, value []byte) { return c.Seek(nil) }
+
+// Seek moves to the first pair at or after a key.
+func (c *Cursor) Seek(from []byte) (key, value []byte) {
+	c.descend(from)
+	return c.current()
+}
+
+// Next moves to the next pair.
+func (c *Cursor) Next() (key, value []byte) {
+	if c.depth > 0 {
+		c.at(c.depth-1).index++
+	}
+	return c.current()
+}
+
+// Last returns the bucket's last pair.
+func (b *Bucket) Last() (key, value []byte) {
+	p := b.rootPage()
+	if p == nil || p.count() == 0 {
+		return nil, nil
+	}
+	p = b.tx.edgeLeaf(p, true)
+	return p.pair(p.count() - 1)
+}
+
+// edgeLeaf returns the first or the last leaf below a page.
+func (t *Tx) edgeLeaf(p page, last bool) page {
+	for depth := 0; !p.isLeaf(); depth++ {
+		if depth == maxTreeDepth {
+			panic(errTooDeep)
+		}
+		i := 0
+		if last {
+			i = p.count() - 1
+		}
+		p = t.node(p.child(i), p.key(i))
+	}
+	return p
+}

@@ -1,0 +1,75 @@
+package boltcheck
+
+import "writ/persistence/internal/codec"
+
+// Writable returns a writable bucket inside the writable bucket b, and creates it if necessary.
+func (b *Bucket) Writable(name []byte) (*Bucket, error) {
+	child := b.Bucket(name) // this validates the path to it
+	if child == nil {
+		child = &Bucket{tx: b.tx}
+	}
+	if child.inline != nil {
+		codec.Must(child.inline.checkLayout(b.tx.pageSize))
+	}
+	var err error
+	child.writable, err = b.writable.CreateBucketIfNotExists(name)
+	return child, err
+}
+
+// SetFill sets how full bbolt leaves the bucket's pages when it splits them.
+func (b *Bucket) SetFill(share float64) { b.writable.FillPercent = share }
+
+// Put stores a pair. The value must not change until the transaction ends.
+func (b *Bucket) Put(key, value []byte) error {
+	c := Cursor{bucket: b}
+	c.descend(key)
+	b.tx.dirty += int64(ElementSize + len(key) + len(value))
+	return b.writable.Put(key, value)
+}
+
+// Delete removes a pair, if it exists.
+func (b *Bucket) Delete(key []byte) error {
+	b.validateForDelete(key)
+	return b.writable.Delete(key)
+}
+
+// DeleteBucket removes a bucket inside b, which must not contain further buckets. It reads every leaf.
+func (b *Bucket) DeleteBucket(name []byte) error {
+	b.validateForDelete(name)
+	b.Bucket(name).ReadAll()
+	return b.writable.DeleteBucket(name)
+}
+
+// ReadAll validates every branch and leaf of the bucket. That also brings the pages which DeleteBucket
+// needs into the page cache.
+func (b *Bucket) ReadAll() {
+	c := b.Cursor()
+	for key, _ := c.First(); key != nil; key, _ = c.Next() {
+		if leaf := c.at(c.depth - 1); leaf.index == 0 {
+			codec.Must(leaf.page.checkLayout(b.tx.pageSize))
+		}
+	}
+}
+
+// validateForDelete validates the path to a key, and the neighbors of each page on it. After a deletion,
+// bbolt may merge those pages with their neighbors.
+func (b *Bucket) validateForDelete(key []byte) {
+	c := Cursor{bucket: b}
+	c.descend(key)
+	if c.depth < 2 || b.tx.prepared == c.at(c.depth-1).page.id() {
+		return
+	}
+	for level := range c.depth - 1 {
+		s := c.at(level)
+		for _, i := range [...]int{s.index - 1, s.index + 1} {
+			if i >= 0 && i < s.page.count() {
+				b.tx.edgeLeaf(b.tx.node(s.page.child(i), s.page.key(i)), i < s.index)
+			}
+		}
+	}
+	b.tx.prepared = c.at(c.depth - 1).page.id()
+}
+
+// DirtyBytes estimates the size of the pages that the commit of b's transaction will hold in memory. It
+// counts the new pairs and every page that the transaction has visited.
+func (b *Bucket) DirtyBytes() int64 { return b.tx.dirty }

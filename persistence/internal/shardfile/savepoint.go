@@ -1,0 +1,132 @@
+package shardfile
+
+import (
+	"errors"
+	"io"
+	"math"
+	"sync"
+
+	"writ/internal/format"
+	"writ/persistence/internal/block"
+	"writ/persistence/internal/boltcheck"
+	"writ/persistence/internal/codec"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// bbolt holds all pages that a transaction changes in memory until the commit. Their size depends on the
+// neighbors of the changed keys, and can be many times that of the batch. A write therefore commits
+// whenever it reaches Batch.MaxDirty, and continues in a new transaction.
+//
+// Such a write is still atomic. Its first transaction stores a savepoint, which describes the file
+// before the write, and its last transaction deletes the savepoint. In between, a read transaction keeps
+// the old pages from being reused. If a crash interrupts the write, the next open returns to the
+// savepoint, and the log is replayed as after any other crash. Readers are not affected, because the
+// frozen level hides every key that the write changes.
+const (
+	// savepointKey is the key of the savepoint in the meta bucket.
+	savepointKey  = "savepoint"
+	savepointSeed = 1<<7 + 3
+)
+
+var errUnfinished = errors.New("a write to the shard file has failed and is unfinished")
+
+// savepointLock is held while a file has a savepoint. All states of an open file share it.
+type savepointLock struct {
+	sync.Mutex
+	failed bool // the write has failed, so the savepoint stays until the file is opened again
+}
+
+// maxDirty returns the size at which a transaction ends.
+func (w *writer) maxDirty() int64 {
+	// Remapping the file would wait forever for the savepoint's read transaction. The map has enough space
+	// except on 32-bit systems, and for a plain file that has grown by many GiB since it was opened.
+	if w.MaxDirty == 0 || 2*(w.tx.Size()+w.Level.Bytes()) > int64(w.file.MapSize) {
+		return math.MaxInt64
+	}
+	return w.MaxDirty
+}
+
+// commitStep commits a part of the batch, and begins the next transaction.
+func (w *writer) commitStep() error {
+	if w.saved == nil {
+		if err := w.putSavepoint(); err != nil {
+			return err
+		}
+	}
+	if err := w.commit(); err != nil {
+		return err
+	}
+	return w.begin()
+}
+
+func (w *writer) putSavepoint() error {
+	before, err := boltcheck.Open(w.file.raw, w.tx.Size())
+	if err != nil {
+		return err
+	}
+	meta, err := w.bucket(codec.MetaBucket)
+	if err != nil {
+		return err
+	}
+	if w.saved, err = w.file.db.Begin(false); err != nil {
+		return err
+	}
+	w.file.savepoint.Lock()
+	// Until the write ends, the header names a format that knows savepoints. An older binary then asks
+	// for a newer one, instead of serving the partial content or discarding the file as corrupt.
+	return errors.Join(
+		block.PutSummed(meta, savepointSeed, []byte(savepointKey), before.Savepoint()),
+		putHeader(w.root, &recordv1.ShardMeta{Format: max(format.Chunks, w.Header.Format)}))
+}
+
+// dropSavepoint deletes the savepoint, if there is one, in the write's last transaction.
+func (w *writer) dropSavepoint() error {
+	if w.saved == nil {
+		return nil
+	}
+	meta, err := w.bucket(codec.MetaBucket)
+	if err != nil {
+		return err
+	}
+	return meta.Delete([]byte(savepointKey))
+}
+
+// releaseSavepoint lets later writes reuse the savepoint's pages. After a failure there are no later writes.
+func (w *writer) releaseSavepoint(committed bool) {
+	if w.saved != nil {
+		_ = w.saved.Rollback() // fails only if the transaction has ended
+		w.file.savepoint.failed = !committed
+		w.file.savepoint.Unlock()
+	}
+}
+
+// checkNoSavepoint returns nil if the scan sees the file between two writes. Otherwise it waits for the
+// end of the write, and returns ErrReopened so that the scan starts again.
+func (s *Scan) checkNoSavepoint() error {
+	if s.bucket(codec.MetaBucket).Get([]byte(savepointKey)) == nil {
+		return nil
+	}
+	s.file.savepoint.Lock()
+	defer s.file.savepoint.Unlock()
+	if s.file.savepoint.failed {
+		return errUnfinished
+	}
+	return ErrReopened
+}
+
+// openPages opens a file for checking. If the file has a savepoint, the result shows the file as of that
+// savepoint, and rewound is true.
+func openPages(f io.ReaderAt, length int64) (pages *boltcheck.File, rewound bool, err error) {
+	if pages, err = boltcheck.Open(f, length); err != nil {
+		return nil, false, err
+	}
+	stored := bucketIn(pages.Root(), codec.MetaBucket).Get([]byte(savepointKey))
+	if stored == nil {
+		return pages, false, nil
+	}
+	savepoint, err := block.Verify(savepointSeed, []byte(savepointKey), stored)
+	if err != nil {
+		return nil, false, err
+	}
+	return pages, true, pages.Rewind(savepoint)
+}

@@ -1,0 +1,84 @@
+package shardfile
+
+import (
+	"writ/internal/format"
+	"writ/persistence/internal/block"
+	"writ/persistence/internal/codec"
+)
+
+// bbolt reads every page that it frees, and those of expired keys and old values are rarely cached. From
+// format 5 on, a write therefore leaves them in the file as garbage, and Sweep deletes them in small steps.
+const (
+	// sweepParts is the number of pairs of an expired generation that one step deletes. Each costs at
+	// most one page read, and most are outcome blocks of up to 16 KiB.
+	sweepParts = 300
+	// minSweepChunks is the number of chunks that a step deletes, unless the caller asks for more.
+	minSweepChunks = 1024
+)
+
+// sweeps reports whether the file's format has chunks and garbage.
+func (f *File) sweeps() bool { return f.packed && f.format >= format.Chunks }
+
+// HasGarbage reports whether Sweep has work to do.
+func (f *File) HasGarbage() bool { return f.garbage }
+
+// Sweep deletes a limited amount of garbage in one transaction, and returns the file's new state. It
+// does not change the content. After a write, the caller passes the size of the written level, so that
+// old values are deleted at least as fast as new ones arrive.
+func (f *File) Sweep(levelBytes int64) (*File, error) {
+	w := f.newWriter(&Batch{})
+	next, err := w.run(func() error {
+		moreKeys, err := w.sweepGenerations()
+		if err != nil {
+			return err
+		}
+		// A value of just over two chunks takes three, so allow for twice the level's size.
+		moreChunks, err := block.Sweep(w.root, uint64(max(minSweepChunks, 2*levelBytes/block.ChunkSize)))
+		w.file.garbage = moreKeys || moreChunks
+		return err
+	})
+	if err == nil {
+		next.written = f.written
+	}
+	return next, err
+}
+
+// sweepGenerations deletes the oldest expired generation, or a part of it. It reports whether more is left.
+func (w *writer) sweepGenerations() (more bool, err error) {
+	names := expiredGenerations(w.root, w.file.expired)
+	if len(names) == 0 {
+		return false, nil
+	}
+	idem, err := w.bucket(codec.IdemBucket)
+	if err != nil {
+		return false, err
+	}
+	c := idem.Bucket(names[0]).Cursor()
+	key, _ := c.First()
+	var keys [][]byte
+	for ; key != nil && len(keys) < sweepParts; key, _ = c.Next() {
+		keys = append(keys, key)
+	}
+	if key == nil {
+		return len(names) > 1, idem.DeleteBucket(names[0])
+	}
+	parts, err := idem.Writable(names[0])
+	for i := 0; i < len(keys) && err == nil; i++ {
+		err = parts.Delete(keys[i])
+	}
+	return true, err
+}
+
+// PrepareExpiry reads the pages that the next write needs in order to delete the generations up to and
+// including expired. In formats without Sweep, that lets the caller wait for the disk before the write.
+func (f *File) PrepareExpiry(expired uint64) {
+	if f.sweeps() || f.empty || expired <= f.expired {
+		return
+	}
+	v := NewView(f, nil, nil)
+	defer v.Close()
+	idem := v.idem()
+	for _, name := range expiredGenerations(v.root, expired) {
+		idem.Bucket(name).ReadAll()
+	}
+}
