@@ -109,27 +109,45 @@ func violated(invariant, format string, args ...any) error {
 	return &violation{invariant, fmt.Sprintf(format, args...)}
 }
 
-// report prints the violations in err. Any other error means that a healthy cluster failed a request.
-func (w *world) report(err error) {
-	if joined, ok := err.(interface{ Unwrap() []error }); ok { //nolint:errorlint // only the outermost error is split
-		for _, each := range joined.Unwrap() {
-			w.report(each)
+// violationsIn splits a joined error. An error that is not a violation means that a healthy cluster
+// has failed a request.
+func violationsIn(err error) (all []*violation) {
+	switch err := err.(type) { //nolint:errorlint // a wrapped error is one error
+	case nil:
+	case *violation:
+		all = append(all, err)
+	case interface{ Unwrap() []error }:
+		for _, each := range err.Unwrap() {
+			all = append(all, violationsIn(each)...)
 		}
-		return
+	default:
+		all = append(all, &violation{"ready means that it works", err.Error()})
 	}
-	if err == nil {
-		return
-	}
-	v, ok := errors.AsType[*violation](err)
-	if !ok {
-		v = &violation{"ready means that it works", err.Error()}
-	}
+	return all
+}
+
+// report prints the violations in err whose invariants have not been reported yet.
+func (w *world) report(err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if !w.reported[v.invariant] {
-		w.reported[v.invariant] = true
-		w.printf(violationMark, "%v", v)
+	for _, v := range violationsIn(err) {
+		if !w.reported[v.invariant] {
+			w.reported[v.invariant] = true
+			w.printf(violationMark, "%v", v)
+		}
 	}
+}
+
+// unreported removes from err the violations whose invariants have been reported.
+func (w *world) unreported(err error) (rest error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, v := range violationsIn(err) {
+		if !w.reported[v.invariant] {
+			rest = errors.Join(rest, v)
+		}
+	}
+	return rest
 }
 
 // must reports an error after which the run cannot continue, and ends the driver.
@@ -245,7 +263,7 @@ func (w *world) settle() {
 		for _, f := range w.features {
 			errs = append(errs, f.check(w))
 		}
-		return errors.Join(errs...)
+		return w.unreported(errors.Join(errs...))
 	}))
 	w.report(w.eventually(10*time.Second, func() error {
 		if out := w.writ("audit", "--deep", "--wait", "2s"); out.status != 0 {
