@@ -190,9 +190,13 @@ func (p *payments) check(w *world) error {
 			want = slices.Repeat([]v1.Receipt_Status{v1.Receipt_STATUS_PAID}, int(booked))
 		}
 		waitsInLane := len(got) == 0 && p.processor.behavior(q.cause) == answerUnreadably
-		if !slices.Equal(got, want) && !waitsInLane {
-			errs = append(errs, violated("a handler gets the receiver's answer", "%v is booked %d times, and has the answers %v", q, booked, got))
-		} else {
+		wrong := violated("a handler gets the receiver's answer", "%v is booked %d times, and has the answers %v", q, booked, got)
+		switch {
+		case slices.Contains(got, v1.Receipt_STATUS_UNSPECIFIED):
+			w.report(wrong)
+		case !slices.Equal(got, want) && !waitsInLane:
+			errs = append(errs, wrong)
+		default:
 			p.verified[q] = booked > 0 || p.processor.behavior(q.cause) == decline
 		}
 	}

@@ -22,20 +22,22 @@ const (
 )
 
 // totals is a read model of the accounts' journals. Deploys add it, raise and lower its revision,
-// keep or drop the older revisions, and give the newest revision a bug.
+// keep or drop the previous revision, and give the newest revision a bug.
 type totals struct {
 	defaults
 	accounts  *accounts
 	revision  option[uint32]
 	dropOlder option[bool]
 	buggy     option[bool]
+
+	replayedAfter int // the number of deploys and restores before the latest replay
 }
 
 func newTotals(a *accounts) *totals {
 	return &totals{
 		accounts:  a,
 		revision:  option[uint32]{name: "read model revision", values: []uint32{0, 1, 2, 3, 4}, stays: true},
-		dropOlder: option[bool]{name: "drop the older revisions", values: []bool{false, true}},
+		dropOlder: option[bool]{name: "drop the previous revision", values: []bool{false, true}},
 		buggy:     option[bool]{name: "bug in the newest revision", values: []bool{false, true}},
 	}
 }
@@ -46,10 +48,12 @@ func (t *totals) options() []setting {
 
 // revisions returns the revisions that a release contains.
 func (t *totals) revisions(r release) (all []uint32) {
-	for revision := uint32(1); revision <= t.revision.of(r); revision++ {
-		if revision == t.revision.of(r) || !t.dropOlder.of(r) {
-			all = append(all, revision)
-		}
+	newest := t.revision.of(r)
+	if newest > 1 && !t.dropOlder.of(r) {
+		all = append(all, newest-1)
+	}
+	if newest > 0 {
+		all = append(all, newest)
 	}
 	return all
 }
@@ -129,10 +133,12 @@ func (*totals) recoveredApart(w *world, tenant string) bool {
 	})
 }
 
-// repair replays the parked lanes, as the manual advises after a deploy that fixes a fold.
+// repair replays the parked lanes once after each deploy or restore, as the manual advises after a fix.
 func (t *totals) repair(w *world) {
-	if t.revision.of(w.release()) > 0 && slices.ContainsFunc(w.deploysSince(w.start), func(d deploy) bool { return t.buggy.of(d.release) }) {
-		w.writ("lanes", "replay", "--destination", string(totalKind), "--reason", foldBug, "--yes")
+	changes := len(w.deploysSince(w.start)) + w.generation
+	if t.revision.of(w.release()) > 0 && changes > t.replayedAfter && w.healthySince(time.Now()) &&
+		w.writ("lanes", "replay", "--destination", string(totalKind), "--reason", foldBug, "--yes").status == 0 {
+		t.replayedAfter = changes
 	}
 }
 
