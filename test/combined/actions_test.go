@@ -34,6 +34,8 @@ func allActions() []action {
 		{"split a shard", 2, 1, split},
 		{"move a shard", 1, 3, move},
 		{"compact", 1, 1, compact},
+		{"drain a node", 1, 3, drain},
+		{"pause delivery", 1, 1, pauseDelivery},
 		{"back up", 1, 1, backUp},
 		{"restore", 1, 1, restore},
 		{"force a recovery", 1, 3, forceRecovery},
@@ -126,7 +128,7 @@ func stepClock(w *world, r *rand.Rand) {
 
 func deployChange(w *world, r *rand.Rand) {
 	next := w.release()
-	for range 1 + r.IntN(3) {
+	for range 1 + r.IntN(4) {
 		s := pick(r, w.settings()...)
 		next = next.with(s.name, (next[s.name]+1+r.IntN(len(s.values)-1))%len(s.values))
 	}
@@ -166,6 +168,9 @@ func (w *world) deploy(r *rand.Rand, next release) {
 		if len(w.nodes) == 1 {
 			end = w.begin(w.outageKind())
 		}
+		if len(w.nodes) > 1 {
+			w.awaitSafeStop(m)
+		}
 		w.stopNode(m)
 		w.pass(between(r, 0, 3*time.Second))
 		m.release = next
@@ -176,6 +181,35 @@ func (w *world) deploy(r *rand.Rand, next release) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	previous.to = time.Now()
+}
+
+// awaitSafeStop waits until the cluster says that it can do without a node.
+func (w *world) awaitSafeStop(m *machine) {
+	const statusUsage = 2 // of a binary that lacks the subcommand
+	w.must(w.eventually(time.Second, func() error {
+		if out := w.writ("cluster", "can-stop", m.name); out.status != 0 && out.status != statusUsage {
+			return violated("a deploy can proceed", "%v", out)
+		}
+		return nil
+	}))
+}
+
+// toggle runs a subcommand, and after a while the one that undoes it.
+func (w *world) toggle(duration time.Duration, do, undo string) {
+	w.describe("writ %s, for %v", do, duration)
+	w.writ(strings.Fields(do)...) // the cluster may refuse it
+	w.pass(duration)
+	w.must(w.eventually(time.Second, func() error { return w.writ(strings.Fields(undo)...).err() }))
+}
+
+func drain(w *world, r *rand.Rand) {
+	name := pick(r, w.nodes...).name
+	w.toggle(faultDuration(r), "cluster drain --wait 0 "+name, "cluster drain --undo "+name)
+}
+
+func pauseDelivery(w *world, r *rand.Rand) {
+	command := pick(r, "sinks %s "+sinkName, "sources %s "+sourceName, "lanes %s --destination account --yes")
+	w.toggle(faultDuration(r), fmt.Sprintf(command, "pause"), fmt.Sprintf(command, "resume"))
 }
 
 func changeContract(w *world, r *rand.Rand) {

@@ -55,6 +55,7 @@ func (a *approvals) clients(w *world) []func(*user) {
 		for range pick(u.Rand, 1, 2, 3, 4*len(w.nodes)+2) {
 			cause := w.newCause("request")
 			q := newRequest(desk, cause, &v1.Request{Cause: cause}, deskWindow)
+			q.patient = true
 			a.requests = append(a.requests, q)
 			waiting.Go(func() { w.submit(q, callTimeout-time.Second) })
 		}

@@ -26,6 +26,8 @@ type request struct {
 	// window is the shortest idempotency window that the entity's kind ever has.
 	window    time.Duration
 	ifVersion *uint64
+	// patient means that one attempt may take as long as the whole call, as for an HTTP caller.
+	patient bool
 
 	issuedAt   time.Time
 	answeredAt time.Time // of the last attempt
@@ -54,7 +56,11 @@ func (w *world) submit(q *request, timeout time.Duration) {
 	ctx, cancel := w.as(q.Tenant, timeout)
 	defer cancel()
 	began := time.Now()
-	out, err := w.client.Submit(ctx, q.Kind, q.ID, q.cause, q.command, client.SubmitOptions{IssuedAt: q.issuedAt, IfVersion: q.ifVersion})
+	sender := w.client
+	if q.patient {
+		sender = w.patientClient
+	}
+	out, err := sender.Submit(ctx, q.Kind, q.ID, q.cause, q.command, client.SubmitOptions{IssuedAt: q.issuedAt, IfVersion: q.ifVersion})
 	rejected, isRejected := errors.AsType[*client.RejectedError](err)
 	failure, _ := errors.AsType[*client.Error](err)
 	switch {

@@ -85,6 +85,8 @@ func (w *world) setUp(size int) {
 	var err error
 	w.client, err = client.New(client.Config{Addresses: w.addresses(grpcPort), Token: clientToken})
 	w.must(err)
+	w.patientClient, err = client.New(client.Config{Addresses: w.addresses(grpcPort), Token: clientToken, AttemptTimeout: callTimeout})
+	w.must(err)
 	for _, f := range w.features {
 		f.setUp(w)
 	}

@@ -6,7 +6,6 @@ import (
 
 	"writ/actors/entity"
 	v1 "writ/proto/writ/combined/v1"
-	nodev1 "writ/proto/writ/node/v1"
 	"writ/test/check"
 )
 
@@ -86,15 +85,10 @@ func (*meters) read(w *world, id string) (*v1.Meter, error) {
 	return meter, err
 }
 
-// repair resets the timers that are listed as problems.
+// repair resets the timers that are listed as too far ahead.
 func (*meters) repair(w *world) {
-	if !w.ever(clockWrong) {
-		return
-	}
-	problems, _ := list[nodev1.TimerInfo](w, "timers", "list", "--problems", "--kind", string(meterKind)) // the next repair lists them again
-	for _, timer := range problems {
-		w.count("timers reset")
-		w.writ("timers", "reset", "--entity", string(meterKind)+"/"+timer.GetEntity().GetId(), "--name", timer.GetName())
+	if w.ever(clockWrong) {
+		w.writ("timers", "reset", "--all")
 	}
 }
 

@@ -31,7 +31,7 @@ func newPlan(seed uint64) plan {
 	var enabled []action
 	for round := 0; len(enabled) == 0; round++ {
 		for _, a := range allActions() {
-			if p.nodes >= a.minNodes && random(seed, a.name, round).IntN(5) < 2 {
+			if p.nodes >= a.minNodes && random(seed, a.name, round).IntN(2) == 0 {
 				enabled = append(enabled, slices.Repeat([]action{a}, a.weight)...)
 			}
 		}

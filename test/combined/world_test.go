@@ -34,6 +34,8 @@ type world struct {
 	network  *network
 	client   *client.Client
 	features []feature
+	// patientClient does not give up on a node that takes long to answer.
+	patientClient *client.Client
 
 	// Only the driver uses these fields.
 	nodes       []*machine
