@@ -179,7 +179,7 @@ linters:
           files:
             - "**/connectors/**"
             - "!$test"
-          allow: [writ/connectors$, writ/connectors/, writ/internal/format$, writ/internal/util/]
+          allow: [writ/connectors$, writ/connectors/, writ/internal/format$, writ/internal/platform/socket$, writ/internal/util/]
           deny: *other-layers
         sink: # Decisions about outgoing calls, without actors or log.
           list-mode: strict
@@ -421,6 +421,7 @@ linters:
             - "**/test/readmodel/*.go"
             - "**/test/sdk/*.go"
             - "**/test/servers/*.go"
+            - "**/test/combined/*.go"
             - "**/test/sim/*.go"
             - "**/test/sources/*.go"
             - "!$test"
@@ -445,7 +446,7 @@ linters:
           deny: [{pkg: go.etcd.io/bbolt, desc: only persistence}]
         memberlist-in-membership:
           list-mode: lax
-          files: [$all, "!**/sharding/membership/*.go"]
+          files: [$all, "!**/sharding/membership/*.go", "!**/test/combined/*_test.go"]
           deny: [{pkg: github.com/hashicorp/memberlist, desc: only sharding/membership}]
         protoactor-in-actors:
           list-mode: lax

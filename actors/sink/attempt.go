@@ -68,10 +68,10 @@ func (a *Attempt) send(ctx context.Context) (results []connectors.Result) {
 	one := func(o connectors.Outcome, reason any) []connectors.Result {
 		return []connectors.Result{o.Because("%v", reason)}
 	}
-	if !k.inUse.TryRLock() {
+	if !k.inUse.Enter() {
 		return one(connectors.Trouble, "the sink has just changed")
 	}
-	defer k.inUse.RUnlock()
+	defer k.inUse.Leave()
 	for _, row := range a.rows[1:] {
 		e, err := k.event(row)
 		if err != nil {

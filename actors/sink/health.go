@@ -122,10 +122,10 @@ func (s *Set) Check(ctx context.Context, name string) error {
 }
 
 func (k *sink) check(ctx context.Context) (err error) {
-	if !k.inUse.TryRLock() {
+	if !k.inUse.Enter() {
 		return errChanged
 	}
-	defer k.inUse.RUnlock()
+	defer k.inUse.Leave()
 	defer func() {
 		if p := recover(); p != nil { // a probe has no caller that would recover
 			err = fmt.Errorf("the connector panicked: %v", p)

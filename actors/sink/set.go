@@ -12,6 +12,7 @@ import (
 	"writ/actors/entity"
 	"writ/connectors"
 	"writ/internal/format"
+	"writ/internal/util/longlock"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -66,8 +67,8 @@ type sink struct {
 	throttle throttle
 	breaker  breaker
 	health   health
-	// inUse is read-locked during calls. It is write-locked permanently when the revision is replaced.
-	inUse sync.RWMutex
+	// inUse admits calls. It is closed when the revision is replaced.
+	inUse longlock.Gate
 }
 
 // NewSet returns a set that opens its connectors on first use. The caller must call Close.
@@ -126,7 +127,7 @@ func (s *Set) replace(v *view) {
 	for name, k := range s.latest.Swap(v).sinks {
 		if v.sinks[name] != k && k.broken == nil {
 			s.closing.Go(func() {
-				k.inUse.Lock()
+				k.inUse.Close()
 				k.out.Close()
 			})
 		}

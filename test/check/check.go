@@ -11,17 +11,17 @@ import (
 	accountv1 "writ/proto/writ/account/v1"
 )
 
-// findingsMax bounds what a checker lists.
-const findingsMax = 20
+// maxFindings limits the number of findings that a checker lists.
+const maxFindings = 20
 
-// findings collects what is wrong; it keeps the first ones and counts the rest.
+// findings collects violations. It keeps the first maxFindings and counts the rest.
 type findings struct {
 	errs []error
 	more int
 }
 
 func (f *findings) add(format string, args ...any) {
-	if len(f.errs) == findingsMax {
+	if len(f.errs) == maxFindings {
 		f.more++
 		return
 	}
@@ -35,9 +35,8 @@ func (f *findings) err() error {
 	return errors.Join(f.errs...)
 }
 
-// Replays compares the history with the answers that the same commands got
-// when they were all sent once more: each must be a replay, equal to the first
-// answer. Call it before Resolve changes the history.
+// Replays checks that sending each command once more replayed its first answer. again holds those second
+// answers, by key. Call it before [History.Resolve] changes the history.
 func Replays(ops []Op, again map[string]Answer) error {
 	var f findings
 	for _, op := range ops {
@@ -54,7 +53,7 @@ func Replays(ops []Op, again map[string]Answer) error {
 		case second.Verdict != Executed && second.Verdict != Rejected:
 			f.add("key %q has no outcome: %v %s: %s", op.Key, second.Code, second.Reason, second.Text)
 		case first.Verdict == Unknown:
-			// Both are fine: it had executed, or it did now.
+			// Either answer is right: the first call executed the command, or the second one did.
 		case !second.Replayed:
 			f.add("key %q (%v on %s) was executed again: first %+v, then %+v", op.Key, op.Action, op.Account, first, second)
 		case !first.Same(second):
@@ -64,8 +63,8 @@ func Replays(ops []Op, again map[string]Answer) error {
 	return f.err()
 }
 
-// Versions checks that no two commands of one entity were decided at the
-// same version: each was decided once, one after the other.
+// Versions checks that no two commands of one entity were decided at the same version, which shows that the
+// entity decided them one at a time.
 func Versions(ops []Op) error {
 	type place struct {
 		account string
@@ -96,7 +95,7 @@ type register struct {
 	version uint64
 }
 
-// step says whether an operation may take effect on s now, and what it leaves.
+// step reports whether an operation can take effect on s, and returns the resulting state.
 func step(s register, op Op) (bool, register) {
 	next := s
 	a := op.Answer
@@ -115,11 +114,11 @@ func step(s register, op Op) (bool, register) {
 		next.version = a.Version
 		return next.amount >= 0 && a.Version > s.version && a.Balance.Amount == next.amount, next
 	case Rejected:
-		// Only an overdraft is against the rules here.
+		// The model rejects a command only for an overdraft.
 		return next.amount < 0 && a.Version > s.version, register{amount: s.amount, version: a.Version}
 	case Unknown:
-		// It may take effect here. That it never does is the same as doing so
-		// after everything else, which its open end allows.
+		// The operation may take effect here. If it never took effect, the checker can place it after all
+		// others, because it has no end time.
 		if next.amount < 0 {
 			return true, s
 		}
@@ -199,10 +198,9 @@ func Expected(ops []Op) (map[string]int64, error) {
 	return balances, f.err()
 }
 
-// Conservation compares the stored balances and the statement with what
-// was executed, once all events have arrived: each account holds exactly what
-// its commands and incoming transfers say, nothing is in flight, and the
-// statement has every posting once.
+// Conservation compares the stored balances and the statement with the executed commands. Call it after all
+// events have arrived. Each balance must equal the sum of its account's commands and incoming transfers, no
+// transfer may be in flight, and the statement must contain every posting once.
 func Conservation(ops []Op, stored map[string]Balance, statement *accountv1.Statement) error {
 	expected, err := Expected(ops)
 	if err != nil {

@@ -10,26 +10,27 @@ import (
 // Told is what one call has learned of a key whose command defers its reply.
 type Told int
 
-// What a call can be told. A call that learns nothing is not recorded.
+// These are the possible results of a call. A call that learns nothing is not recorded.
 const (
-	// NeverSeen: a lookup has not found the key.
+	// NeverSeen means that a lookup did not find the key.
 	NeverSeen Told = iota + 1
-	// Undecided: a lookup has found the key without an outcome.
+	// Undecided means that a lookup found the key without an outcome.
 	Undecided
-	// Begun: the command is committed, and its reply was pending.
+	// Begun means that the command was committed and its reply was pending.
 	Begun
-	// Ended: the outcome, of a handler.
+	// Ended means that the call got an outcome that a handler produced.
 	Ended
-	// TimedOut: the outcome, of the deadline.
+	// TimedOut means that the call got the outcome that the reply's deadline produced.
 	TimedOut
 )
 
-// Glimpse is one call for such a key.
+// Glimpse records one call for a key whose command defers its reply.
 type Glimpse struct {
 	Key          string
 	Call, Return time.Duration
 	Told         Told
-	// Earliest is the time of the key's first call, plus the time for which its reply is deferred.
+	// Earliest is the earliest possible deadline: the time of the key's first call, plus the time for which
+	// the reply is deferred.
 	Earliest time.Duration
 	// Answer is set for Ended and TimedOut.
 	Answer Answer
@@ -37,7 +38,7 @@ type Glimpse struct {
 
 func (g Glimpse) final() bool { return g.Told == Ended || g.Told == TimedOut }
 
-// Steps counts how often the two halves of a deferred command have taken effect in its entity.
+// Steps counts how often an entity has begun a deferred command, and how often a handler has completed it.
 type Steps struct{ Began, Completed int }
 
 // Deferred is the history of commands that defer their replies. Its zero value is empty, and it is
@@ -57,10 +58,10 @@ func (d *Deferred) Add(g Glimpse) {
 	d.byKey[g.Key] = append(d.byKey[g.Key], g)
 }
 
-// Check compares the calls of each key with each other, and with the steps that the entities have
-// stored. Every key must have been sent until it had an outcome, and none may be forgotten yet. A
-// key only moves on, from never seen over pending to one outcome; its command began once; a
-// handler completed it once, unless it timed out; and it did not time out early.
+// Check compares the calls of each key with each other, and with the steps that the entities have stored.
+// Call it after every key has an outcome and before any key has expired. It checks that a key only advances
+// from never seen to pending to a single outcome, that its command began once, that a handler completed it
+// once unless it timed out, and that it did not time out early.
 func (d *Deferred) Check(stored map[string]Steps) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -1,20 +1,15 @@
-// Package check judges what clients of a cluster saw. Whoever runs the clients,
-// against processes (test/chaos) or in a simulated world (test/sim), records their
-// operations in a [History]; the checkers compare it with itself and with what is
-// stored:
+// Package check verifies what the clients of a cluster have observed. A test records the clients'
+// operations in a [History], whether it runs processes (test/chaos) or a simulation (test/sim). The
+// checkers compare the operations with each other and with the stored data:
 //
-//   - [Replays]: each key was executed once and replays verbatim;
-//   - [Versions]: no version of an entity was decided twice;
-//   - [Linearizable]: an order of each register's operations explains every
-//     answer (porcupine);
-//   - [LinearizableTransfers]: the same of accounts with transfers between them,
-//     whose events come unseen;
-//   - [Order]: each consumer took what its sources numbered once and in order;
-//   - [Projection]: a read model folds each entry once, through all its rebuilds;
-//   - [Deferred.Check]: a command that deferred its reply began once and ended once,
-//     and nobody was told otherwise while it was pending;
-//   - [Conservation]: every balance is what was executed, the statement has
-//     every posting once.
+//   - [Replays] checks that each key was executed once, and that retries get the same answer.
+//   - [Versions] checks that no version of an entity was decided twice.
+//   - [Linearizable] checks that one order of an account's operations explains every answer.
+//   - [LinearizableTransfers] does the same for accounts with transfers between them.
+//   - [Order] checks that each consumer received the events of each source once and in order.
+//   - [Projection] checks that a read model folds each entry once, through all its rebuilds.
+//   - [Deferred.Check] checks that a command with a deferred reply began once and ended once.
+//   - [Conservation] checks that the balances and the statement match the executed commands.
 //
-// The package knows nothing of the program but the messages of its example domain.
+// The package depends only on the messages of the example accounts, not on Writ's implementation.
 package check

@@ -11,14 +11,14 @@ import (
 	accountv1 "writ/proto/writ/account/v1"
 )
 
-// Currency is the only one in use: with one Currency and small amounts no
-// credit is ever refused, and every balance can be computed.
+// Currency is the only currency that the tests use. With one currency and small amounts, no credit is ever
+// refused, so every balance can be computed.
 const Currency = "EUR"
 
 // Action is what an operation asks for.
 type Action int
 
-// Actions.
+// These are the actions that a client can request.
 const (
 	Deposit Action = iota + 1
 	Withdraw
@@ -43,15 +43,15 @@ func (a Action) String() string {
 // Verdict is what a client knows of its operation.
 type Verdict int
 
-// Verdicts.
+// These are the possible verdicts.
 const (
-	// Unknown: no definite answer has come.
+	// Unknown means that no definite answer has arrived.
 	Unknown Verdict = iota
-	// Executed: it took effect.
+	// Executed means that the operation took effect.
 	Executed
-	// Rejected by rule: decided, without effect.
+	// Rejected means that a business rule rejected the operation. It is decided and has no effect.
 	Rejected
-	// Refused: an error that the same call will always get.
+	// Refused means that the call failed with a definite error, and was not executed.
 	Refused
 )
 
@@ -66,8 +66,8 @@ func BalanceOf(b *accountv1.Balance) Balance {
 	return Balance{Amount: b.GetAmountMinor(), InFlight: b.GetInFlightMinor(), Pending: b.GetPendingTransfers()}
 }
 
-// Answer is the outcome of an operation. All but the last two fields are the
-// outcome itself, the same for every copy of the command.
+// Answer is the outcome of an operation. All fields except Replayed and Calls must be the same for every
+// retry of the command.
 type Answer struct {
 	Verdict Verdict
 	Code    codes.Code
@@ -89,9 +89,8 @@ func (a Answer) Same(b Answer) bool {
 	return a == b
 }
 
-// Op is one operation of one client, from its first call to its first definite
-// answer: within that time it took effect, if it did. Times count from the
-// beginning of the history.
+// Op is one operation of one client, from its first call to its first definite answer. If it took effect, it
+// did so between Call and Return, which count from the start of the history.
 type Op struct {
 	Client       int
 	Action       Action
@@ -102,7 +101,7 @@ type Op struct {
 	Answer       Answer
 }
 
-// Command is the operation's message; nil for a read.
+// Command returns the operation's message, or nil for a read.
 func (o Op) Command() proto.Message {
 	switch o.Action {
 	case Deposit:
@@ -116,7 +115,7 @@ func (o Op) Command() proto.Message {
 	return nil
 }
 
-// History is what all clients saw. It is safe for concurrent use.
+// History records the operations of all clients. It is safe for concurrent use.
 type History struct {
 	start time.Time
 	mu    sync.Mutex
@@ -148,8 +147,8 @@ func (h *History) Ops() []Op {
 	return ops
 }
 
-// Resolve replaces unknown answers by what a later copy of the same command
-// learned; the operation then ended with that copy.
+// Resolve replaces each unknown answer with the answer to a later retry of the same command, and sets that
+// operation's Return to at.
 func (h *History) Resolve(later map[string]Answer, at time.Duration) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -161,11 +160,10 @@ func (h *History) Resolve(later map[string]Answer, at time.Duration) {
 	}
 }
 
-// Tally counts a history.
+// Tally holds the counts of a history's operations by verdict.
 type Tally struct {
 	Ops, Executed, Rejected, Refused, Unknown int
-	// Replays are answers that came from an earlier copy; Retries are calls
-	// beyond the first.
+	// Replays counts the answers that were replayed. Retries counts the calls after each operation's first.
 	Replays, Retries int
 }
 

@@ -8,9 +8,8 @@ import (
 	"strings"
 )
 
-// Heard is a sequence of numbers as a consumer took them, written in runs of
-// neighbours: "1-57 59 58 60-71". Nothing of the sequence is lost in it, and one
-// that is right stays short.
+// Heard is a sequence of numbers in the order in which a consumer received them. Consecutive numbers are
+// written as ranges, such as "1-57 59 58 60-71", so a correct sequence stays short.
 type Heard string
 
 // Add appends a number.
@@ -29,7 +28,7 @@ func (h Heard) Add(n int64) Heard {
 	return Heard(strings.TrimPrefix(fmt.Sprintf("%s %d", h, n), " "))
 }
 
-// Whole is the sequence 1 to n; nothing for 0.
+// Whole returns the sequence 1 to n, which is empty if n is 0.
 func Whole(n int64) Heard {
 	switch n {
 	case 0:
@@ -40,11 +39,11 @@ func Whole(n int64) Heard {
 	return Heard(fmt.Sprintf("1-%d", n))
 }
 
-// Lane is one source's way to one destination.
+// Lane identifies the events from one source to one destination.
 type Lane struct{ Source, Destination string }
 
-// Order compares what each source has told, numbered 1, 2, 3 … by lane, with what
-// its destination heard: every number once and in order.
+// Order checks that each destination received the numbers 1 to n once and in order. told has n for each lane,
+// and heard has the numbers that arrived.
 func Order(told map[Lane]int64, heard map[Lane]Heard) error {
 	var f findings
 	lanes := map[Lane]int64{}

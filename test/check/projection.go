@@ -7,27 +7,26 @@ import (
 	"time"
 )
 
-// Folded is what one read of a read model's entity has returned. Each journal goes to one
-// entity as a whole, and its entries are numbered from 1.
+// Folded is the result of one read of a read model's entity. All entries of a journal go to the same entity,
+// and are numbered from 1.
 type Folded struct {
 	Entity     string
 	Begin, End time.Time
-	// Revisions are those whose functions have touched the state.
+	// Revisions lists the revisions whose functions have changed the state.
 	Revisions []uint32
-	// Entries are by journal, in the order in which they were folded.
+	// Entries has the entry numbers of each journal, in the order in which they were folded.
 	Entries map[string]Heard
 }
 
 // Rebuilds is the history of a read model through its revisions.
 type Rebuilds struct {
-	// Entity says where each journal goes, and Length how long it is at the end.
+	// Entity maps each journal to the entity into which it is folded. Length has each journal's final length.
 	Entity map[string]string
 	Length map[string]int64
-	// Before has, for a revision, the length that each journal was known to have before any node
-	// ran that revision.
+	// Before has, for each revision, the known length of each journal before any node ran that revision.
 	Before map[uint32]map[string]int64
 	Reads  []Folded
-	// Final has a read of each entity at rest, when Revision must serve.
+	// Final has one read of each entity after all work has finished. Revision must be serving by then.
 	Final    []Folded
 	Revision uint32
 }
@@ -80,7 +79,7 @@ func (h Rebuilds) checkPrefixes(f *findings, read Folded) {
 	}
 }
 
-// revision is 0 for an empty entity.
+// revision returns the revision that produced the state, or 0 for an empty entity.
 func (r Folded) revision() uint32 {
 	if len(r.Revisions) == 0 {
 		return 0
@@ -88,7 +87,8 @@ func (r Folded) revision() uint32 {
 	return r.Revisions[0]
 }
 
-// precedes reports whether the read lacks something that the other one has.
+// precedes reports whether the read has a lower revision than the other one, or the same revision with fewer
+// entries.
 func (r Folded) precedes(other Folded) bool {
 	if order := cmp.Compare(r.revision(), other.revision()); order != 0 {
 		return order < 0

@@ -9,14 +9,13 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// LinearizableTransfers checks the history of each given account, transfers
-// included. What happens to an account is what its clients order, and two kinds of
-// events that no client sees: the credit of a transfer to it, and the word that a
-// transfer of its own has arrived. They come at an unknown time after the transfer
-// was ordered, those of one lane in order. Everything that happens raises the version
-// by one, so the answers say how many events came between two commands, and what they
-// must add up to. There must be an order of all of it that explains every answer and
-// agrees with real time. Every operation must have a known outcome.
+// LinearizableTransfers checks that the history of each given account, including its transfers, is
+// linearizable. Every operation must have a known outcome.
+//
+// Besides its clients' commands, an account handles two events that no client sees: the credit of an incoming
+// transfer, and the acknowledgement of an outgoing one. They arrive at an unknown time after the transfer was
+// requested, and in order within each lane. Every command and event increases the version by one, so the
+// answers show how many events were applied between two commands, and what they must add up to.
 func LinearizableTransfers(ops []Op, accounts []string, limit time.Duration) error {
 	var f findings
 	var transfers []Op
@@ -32,10 +31,10 @@ func LinearizableTransfers(ops []Op, accounts []string, limit time.Duration) err
 	if err := f.err(); err != nil {
 		return err
 	}
-	// A lane has the order of its source's versions.
+	// The events of a lane are ordered by the versions of their source.
 	slices.SortStableFunc(transfers, func(a, b Op) int { return cmp.Compare(a.Answer.Version, b.Answer.Version) })
 	for _, name := range accounts {
-		l := newLife(name, ops, transfers)
+		l := newAccountHistory(name, ops, transfers)
 		events := len(l.history) - l.operations
 		switch porcupine.CheckOperationsTimeout(l.model(), l.history, limit) {
 		case porcupine.Ok:
@@ -48,35 +47,35 @@ func LinearizableTransfers(ops []Op, accounts []string, limit time.Duration) err
 	return f.err()
 }
 
-// life is the history of one account, its events included.
-type life struct {
+// accountHistory holds the operations and events of one account.
+type accountHistory struct {
 	history    []porcupine.Operation
 	operations int
-	// decided are the versions that clients' commands have.
+	// decided holds the versions at which clients' commands were decided.
 	decided map[uint64]bool
-	// known is what the answers say of the account at a version, and at are those
-	// versions in order. Without it the search would place events first and learn
-	// at the next command only that they do not add up.
+	// known has the balance at each version for which an answer reveals it, and at lists those versions in
+	// order. They prune the search, which would otherwise try events first and notice only at the next
+	// command that they do not add up.
 	known map[uint64]Balance
 	at    []uint64
 }
 
-// moment is an account at a version. done counts the events that have come, by lane.
-type moment struct {
+// accountState is an account at one version. done counts the applied events of each lane.
+type accountState struct {
 	balance Balance
 	version uint64
 	done    string
 }
 
-// happening is an event of a transfer, the place-th of its lane.
-type happening struct {
+// transferEvent is the credit or the acknowledgement of a transfer. place is its position in its lane.
+type transferEvent struct {
 	transfer    Op
 	credit      bool
 	lane, place int
 }
 
-func newLife(name string, ops, transfers []Op) *life {
-	l := &life{decided: map[uint64]bool{}, known: map[uint64]Balance{}}
+func newAccountHistory(name string, ops, transfers []Op) *accountHistory {
+	l := &accountHistory{decided: map[uint64]bool{}, known: map[uint64]Balance{}}
 	var end time.Duration
 	for _, op := range ops {
 		end = max(end, op.Return)
@@ -102,7 +101,7 @@ func newLife(name string, ops, transfers []Op) *life {
 			lanes[on] = len(lanes)
 		}
 		l.history = append(l.history, porcupine.Operation{
-			Input: happening{transfer, on.credit, lanes[on], count[on]}, Call: int64(transfer.Call), Return: int64(end + 1),
+			Input: transferEvent{transfer, on.credit, lanes[on], count[on]}, Call: int64(transfer.Call), Return: int64(end + 1),
 		})
 		count[on]++
 	}
@@ -117,8 +116,8 @@ func newLife(name string, ops, transfers []Op) *life {
 	return l
 }
 
-// learn keeps what an answer says of the account, behind the operation and before.
-func (l *life) learn(op Op) {
+// learn records the balances before and after an operation, as far as its answer reveals them.
+func (l *accountHistory) learn(op Op) {
 	a := op.Answer
 	if op.Action != Read {
 		l.decided[a.Version] = true
@@ -145,13 +144,13 @@ func (l *life) learn(op Op) {
 	}
 }
 
-func (l *life) model() porcupine.Model {
+func (l *accountHistory) model() porcupine.Model {
 	return porcupine.Model{
-		Init: func() any { return moment{} },
+		Init: func() any { return accountState{} },
 		Step: func(state, input, _ any) (bool, any) {
-			m := state.(moment)
-			if e, ok := input.(happening); ok {
-				ok, next := l.happens(m, e)
+			m := state.(accountState)
+			if e, ok := input.(transferEvent); ok {
+				ok, next := l.applyEvent(m, e)
 				return ok, next
 			}
 			ok, next := decide(m, input.(Op))
@@ -160,9 +159,8 @@ func (l *life) model() porcupine.Model {
 	}
 }
 
-// decide says whether an operation of a client may take effect now, and what it
-// leaves.
-func decide(m moment, op Op) (bool, moment) {
+// decide reports whether a client's operation can take effect in state m, and returns the resulting state.
+func decide(m accountState, op Op) (bool, accountState) {
 	next, a := m, op.Answer
 	switch op.Action {
 	case Read:
@@ -178,15 +176,15 @@ func decide(m moment, op Op) (bool, moment) {
 	}
 	next.version++
 	overdrawn := next.balance.Amount < 0
-	if a.Verdict == Rejected { // only an overdraft is against the rules here
+	if a.Verdict == Rejected { // The model rejects a command only for an overdraft.
 		next.balance = m.balance
 		return overdrawn && a.Version == next.version, next
 	}
 	return !overdrawn && a.Version == next.version && a.Balance == next.balance, next
 }
 
-// happens says whether an event may come now, and what it leaves.
-func (l *life) happens(m moment, e happening) (bool, moment) {
+// applyEvent reports whether an event can be applied in state m, and returns the resulting state.
+func (l *accountHistory) applyEvent(m accountState, e transferEvent) (bool, accountState) {
 	next := m
 	next.version++
 	if l.decided[next.version] {
@@ -206,12 +204,12 @@ func (l *life) happens(m moment, e happening) (bool, moment) {
 		next.balance.Pending--
 		next.balance.InFlight -= e.transfer.Amount
 	}
-	return l.leadsOn(next), next
+	return l.canReachNext(next), next
 }
 
-// leadsOn reports whether events alone can bring the account from here to what is
-// known of it next: credits only add, arrivals only take.
-func (l *life) leadsOn(m moment) bool {
+// canReachNext reports whether events alone can lead from m to the next known balance. Credits only increase
+// the amount, and acknowledgements only decrease what is in flight.
+func (l *accountHistory) canReachNext(m accountState) bool {
 	i, _ := slices.BinarySearch(l.at, m.version)
 	if i == len(l.at) {
 		return true
@@ -222,15 +220,15 @@ func (l *life) leadsOn(m moment) bool {
 	}
 	for v := m.version + 1; v <= version; v++ {
 		if l.decided[v] {
-			return true // a rejected command lies between: it is no event
+			return true // a rejected command lies in between, so the versions do not count only events
 		}
 	}
 	return m.balance.Amount <= want.Amount && m.balance.InFlight >= want.InFlight &&
 		m.balance.Pending >= want.Pending && m.balance.Pending-want.Pending <= version-m.version
 }
 
-// advance counts the event at a place of a lane; it is false for any place but the
-// next. The counts are kept as text, so that two moments can be compared.
+// advance counts the event at a position of a lane, and returns false unless that is the lane's next
+// position. The counts are encoded as a string, so that states are comparable.
 func advance(done string, lane, place int) (string, bool) {
 	const width = 4
 	counts := []byte(done)

@@ -1,9 +1,11 @@
 package combined
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -199,7 +201,7 @@ func (a *accounts) check(w *world) error {
 		errs = append(errs, a.checkJournal(w, ref, postings[ref]))
 	}
 	for _, tenant := range tenants() {
-		errs = append(errs, a.checkIndex(w, tenant))
+		errs = append(errs, a.checkIndex(w, tenant), a.checkExport(w, tenant, effects))
 	}
 	return errors.Join(errs...)
 }
@@ -254,6 +256,35 @@ func (a *accounts) checkIndex(w *world, tenant string) error {
 	slices.Sort(got)
 	if !slices.Equal(got, want) {
 		return violated("an index equals the states", "tenant %s has %v, and its index has %v", tenant, want, got)
+	}
+	return nil
+}
+
+// checkExport requires that "writ export" has each entry of the tables of effects exactly once.
+func (*accounts) checkExport(w *world, tenant string, effects map[entity.Ref]map[string]*v1.Effect) error {
+	out := w.writ("export", "--tenant", tenant, "--kind", string(accountKind), "--tables")
+	if out.status == statusUsage {
+		return nil
+	}
+	var got, want []string
+	for line := range strings.Lines(out.stdout) {
+		var entry struct{ ID, Key string }
+		if err := json.Unmarshal([]byte(line), &entry); err != nil {
+			return fmt.Errorf("the export has the line %q: %w", line, err)
+		}
+		got = append(got, entry.ID+" "+entry.Key)
+	}
+	for ref, table := range effects {
+		for key := range table {
+			if ref.Tenant == tenant {
+				want = append(want, ref.ID+" "+key)
+			}
+		}
+	}
+	slices.Sort(got)
+	slices.Sort(want)
+	if out.status != 0 || !slices.Equal(got, want) {
+		return violated("an export equals the data", "tenant %s has %d entries, and its export has %d: %s", tenant, len(want), len(got), out.stderr)
 	}
 	return nil
 }

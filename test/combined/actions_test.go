@@ -113,17 +113,20 @@ func stepClock(w *world, r *rand.Rand) {
 	m, duration := pick(r, w.nodes...), faultDuration(r)
 	step := pick(r, 3*time.Second, 10*time.Minute, 24*time.Hour, 365*24*time.Hour) * pick[time.Duration](r, 1, 1, -1)
 	w.describe("the clock of %s is off by %v for %v", m.name, step, duration)
+	overlaps := w.was(clockWrong, time.Now().Add(-time.Minute), time.Now())
 	m.clockError.Add(int64(step))
-	kind, wrong := faulty|clockWrong, 0
-	for _, each := range w.nodes {
-		if each.clockError.Load() != 0 {
-			wrong++
-		}
+	if overlaps { // together, the steps can last long enough to be accepted
+		w.noteWrongClocks()
 	}
-	if 2*wrong >= len(w.nodes) {
-		kind |= majorityClockWrong
+	w.inject(faulty|clockWrong, duration, func() { m.clockError.Add(-int64(step)) })
+}
+
+// noteWrongClocks records that the nodes may believe a wrong clock, unless most clocks are right.
+func (w *world) noteWrongClocks() {
+	right := slices.DeleteFunc(slices.Clone(w.nodes), func(m *machine) bool { return m.clockError.Load() != 0 })
+	if 2*len(right) <= len(w.nodes) {
+		w.begin(clockBelieved)()
 	}
-	w.inject(kind, duration, func() { m.clockError.Add(-int64(step)) })
 }
 
 func deployChange(w *world, r *rand.Rand) {
@@ -185,7 +188,6 @@ func (w *world) deploy(r *rand.Rand, next release) {
 
 // awaitSafeStop waits until the cluster says that it can do without a node.
 func (w *world) awaitSafeStop(m *machine) {
-	const statusUsage = 2 // of a binary that lacks the subcommand
 	w.must(w.eventually(time.Second, func() error {
 		if out := w.writ("cluster", "can-stop", m.name); out.status != 0 && out.status != statusUsage {
 			return violated("a deploy can proceed", "%v", out)

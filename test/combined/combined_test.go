@@ -182,7 +182,7 @@ func watchVirtualTime(seconds *atomic.Int64) {
 		}
 		stacks, deadlocked := busyGoroutines()
 		if deadlocked || system.ProcessorTime()-cpuAtLast > maxCPU {
-			fmt.Fprintf(os.Stdout, "%svirtual time advances: these goroutines prevent it\n%s\n", violationMark, strings.Join(stacks, "\n\n"))
+			_, _ = fmt.Fprintf(os.Stdout, "%svirtual time advances: these goroutines prevent it\n%s\n", violationMark, strings.Join(stacks, "\n\n"))
 			os.Exit(0)
 		}
 	}

@@ -75,11 +75,11 @@ func (*meters) read(w *world, id string) (*v1.Meter, error) {
 	meter, _, err := get(w, meterKind, "default", id)
 	w.checkFinal("a read", err)
 	for timer, due := range meter.GetLastDue() {
-		if early := time.Until(time.Unix(0, due)); early > clockTolerance && !w.ever(majorityClockWrong) {
+		if early := time.Until(time.Unix(0, due)); early > clockTolerance && !w.ever(clockBelieved) {
 			w.report(violated("no timer fires early", "the timer %s of %s has fired %v early", timer, id, early))
 		}
 	}
-	if meter.GetRepeated() > 0 && !w.ever(majorityClockWrong) {
+	if meter.GetRepeated() > 0 && !w.ever(clockBelieved) {
 		w.report(violated("a timer fires once", "%s has {%v}", id, meter))
 	}
 	return meter, err

@@ -16,6 +16,10 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
+// statusUsage is the exit status of a binary that lacks a subcommand. The checks allow for it, so that
+// the test can also show the faults of an earlier version.
+const statusUsage = 2
+
 // output is the result of a subcommand.
 type output struct {
 	args           []string

@@ -21,8 +21,8 @@ const (
 	faulty periodKind = 1 << iota
 	// clockWrong means that the clock of at least one node is wrong.
 	clockWrong
-	// majorityClockWrong means that the nodes with a right clock are not a majority.
-	majorityClockWrong
+	// clockBelieved means that the nodes had no way to tell that a clock was wrong.
+	clockBelieved
 	// logDiscarded means that Raft log entries may be gone from all replicas.
 	logDiscarded
 	// rolledBack covers the time from a restore's cut to its resume. Commands of that time may be lost.

@@ -90,7 +90,7 @@ func run(ctx context.Context, p plan, dir string) {
 
 func (w *world) printf(mark, format string, args ...any) {
 	text := strings.ReplaceAll(strings.TrimSpace(fmt.Sprintf(format, args...)), "\n", " | ")
-	fmt.Fprintf(os.Stdout, "%s%s [%v]\n", mark, text, time.Since(w.start).Round(time.Millisecond))
+	_, _ = fmt.Fprintf(os.Stdout, "%s%s [%v]\n", mark, text, time.Since(w.start).Round(time.Millisecond))
 }
 
 // describe adds a line to the list of actions that a failure prints.

@@ -16,22 +16,23 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// Counts are what an audit has counted in all shards.
+// Counts holds the totals of an audit over all shards.
 type Counts struct {
-	// Effects are the commands that were decided under a key, those of timers too.
+	// Effects is the number of commands that were decided under a key, including the commands of timers.
 	Effects uint64
-	// Applied are the events that have arrived.
+	// Applied is the number of events that their destinations have applied.
 	Applied uint64
 }
 
-// Quiesce waits until every event has arrived. A parked lane ends the test, with its reason.
+// Quiesce waits until every event has been applied. If a lane is parked, the test fails with the lane's
+// reason.
 func (c *Cluster) Quiesce() {
 	c.tb.Helper()
 	c.quiesced()
 }
 
-// Audit quiesces and recounts. The test fails unless each key has one effect, no event is lost
-// or made up, and the replicas on all running nodes are equal.
+// Audit waits for all events and then audits the cluster. The test fails unless each key has one effect, the
+// applied events match the emitted ones, and the replicas on all running nodes are equal.
 func (c *Cluster) Audit() Counts {
 	c.tb.Helper()
 	report := c.quiesced()
@@ -44,7 +45,8 @@ func (c *Cluster) Audit() Counts {
 	return Counts{Effects: report.Effects, Applied: report.Applied}
 }
 
-// Leader names the running node that leads an entity of the tenant "default": the one to kill.
+// Leader returns the name of the running node that leads an entity of the tenant "default". Kill that node to
+// test a failover.
 func (c *Cluster) Leader(of entity.Address) (name string) {
 	c.tb.Helper()
 	c.eventually(func(ctx context.Context, admin nodev1.AdminServiceClient) error {
@@ -65,8 +67,8 @@ func (c *Cluster) Leader(of entity.Address) (name string) {
 	return name
 }
 
-// quiesced audits until two rounds agree: an idle shard may have sent an event to one that was
-// counted before it.
+// quiesced repeats the audit until two rounds agree. One round is not enough, because a shard may have sent
+// an event to another shard after that one was counted.
 func (c *Cluster) quiesced() (report *adminclient.AuditReport) {
 	c.tb.Helper()
 	c.eventually(func(ctx context.Context, admin nodev1.AdminServiceClient) (err error) {
@@ -107,7 +109,8 @@ func (c *Cluster) drained(ctx context.Context, admin nodev1.AdminServiceClient) 
 	return cmp.Or(err, waiting)
 }
 
-// eventually asks a running node until it works. Operators' calls have no stream to wait on.
+// eventually calls try with the admin client of a running node until it succeeds. It polls because the admin
+// API has no stream to wait on.
 func (c *Cluster) eventually(try func(context.Context, nodev1.AdminServiceClient) error) {
 	c.tb.Helper()
 	running := c.running()

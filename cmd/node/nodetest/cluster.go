@@ -17,13 +17,13 @@ import (
 	"writ/cmd/node/node"
 )
 
-// Cluster is the nodes n1, n2, … of one test, and ends with it. Call its methods from the
-// test's goroutine; its client may be used from any.
+// Cluster is a cluster with the nodes n1, n2, … that stops when its test ends. Call its methods from the
+// test's goroutine. Its client may be used from any goroutine.
 type Cluster struct {
 	tb      testing.TB
 	name    string
 	dir     string
-	secrets string // the nodes' directory of them
+	secrets string // the directory from which the nodes read secrets
 	names   []string
 	members map[string]*member
 	kinds   func() []entity.Definer
@@ -33,18 +33,18 @@ type Cluster struct {
 
 type member struct {
 	log     *slog.Logger
-	running atomic.Pointer[node.Node] // nil: killed
+	running atomic.Pointer[node.Node] // nil while the node is killed
 }
 
-// Start starts a cluster of four shards and waits until it serves. At each start of a node,
-// kinds is called and changes may alter its configuration. The cluster's own calls have
-// neither token nor TLS.
+// Start starts a cluster with four shards and waits until it serves. Each time a node starts, kinds is
+// called, and the functions in changes can alter the node's configuration. The methods of Cluster use neither
+// a token nor TLS.
 func Start(tb testing.TB, size int, kinds func() []entity.Definer, changes ...func(*node.Config)) *Cluster {
 	tb.Helper()
 	if size < 1 {
 		tb.Fatalf("a cluster of %d nodes: it needs one, and three to outlive a kill", size)
 	}
-	// A name of its own: the port of a killed node may go to another test's.
+	// The cluster's name is unique, because another test may reuse the port of a killed node.
 	c := &Cluster{tb: tb, name: "test-" + client.NewKey(), dir: tb.TempDir(), members: map[string]*member{}, kinds: kinds, changes: changes}
 	c.secrets = filepath.Join(c.dir, "secrets")
 	for i := range size {
@@ -64,7 +64,8 @@ func (c *Cluster) must(err error) {
 	}
 }
 
-// connect makes a client that finds each node under its first address, whatever port it has now.
+// connect creates the client. It knows each node by the address of its first start, and dials the node's
+// current port instead.
 func (c *Cluster) connect() {
 	c.tb.Helper()
 	var first []string
@@ -84,16 +85,16 @@ func (c *Cluster) connect() {
 	c.tb.Cleanup(func() { _ = c.client.Close() }) // the code under test may have closed it
 }
 
-// Client is the client of production. It knows all nodes, also after their restarts.
+// Client returns a regular Go client for the cluster. It reaches all nodes, also after they restart.
 func (c *Cluster) Client() *client.Client { return c.client }
 
-// Addresses are where a running node listens. A restart changes them.
+// Addresses returns the addresses on which a running node listens. A restart changes them.
 func (c *Cluster) Addresses(name string) node.Addresses {
 	c.tb.Helper()
 	return c.Node(name).Addresses()
 }
 
-// Node is a running node. A restart replaces it.
+// Node returns a running node. A restart replaces it with a new one.
 func (c *Cluster) Node(name string) *node.Node {
 	c.tb.Helper()
 	return c.member(name, true).running.Load()
@@ -117,15 +118,15 @@ func (c *Cluster) running() []string {
 	return slices.DeleteFunc(slices.Clone(c.names), func(name string) bool { return c.members[name].running.Load() == nil })
 }
 
-// Kill ends a node without any hand-over: its calls break off, and the others must notice and
-// elect. Its files stay whole, as after the end of a process, not as after a power cut.
+// Kill stops a node abruptly. Its calls fail, and the other nodes must detect the failure and elect new
+// leaders. Its files stay intact, as after a process crash; it does not simulate a power cut.
 func (c *Cluster) Kill(name string) {
 	c.tb.Helper()
 	c.must(c.member(name, true).running.Swap(nil).Kill())
 }
 
-// Restart starts killed nodes with their data, and waits until they serve. Name enough of them
-// for a majority.
+// Restart starts killed nodes with their data, and waits until they serve. Together with the running nodes,
+// they must be a majority.
 func (c *Cluster) Restart(names ...string) {
 	c.tb.Helper()
 	for _, name := range names {

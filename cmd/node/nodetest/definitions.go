@@ -20,8 +20,8 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// SetSecret gives all nodes the secret that definitions call "secret:NAME". Call it before the
-// secret is first used: a node reads a secret at most once a second.
+// SetSecret gives all nodes the secret that definitions refer to as "secret:NAME". Call it before the secret
+// is first used, because a node rereads a secret at most once per second.
 func (c *Cluster) SetSecret(name, value string) {
 	c.tb.Helper()
 	c.must(os.MkdirAll(c.secrets, 0o700))
@@ -61,7 +61,7 @@ func (c *Cluster) define(class nodev1.Definition_Class, file string) map[string]
 	return texts
 }
 
-// unlessInvalid ends the test at an error that no retry would change.
+// unlessInvalid fails the test if err says that the request is invalid, and otherwise returns err.
 func (c *Cluster) unlessInvalid(err error) error {
 	c.tb.Helper()
 	if status.Code(err) == codes.InvalidArgument {
@@ -71,10 +71,10 @@ func (c *Cluster) unlessInvalid(err error) error {
 }
 
 // Webhook signs a webhook with the source's secret and posts it to a running node. headers are
-// further ones, as "Name: value". As a sender would, it retries after status 429 and 5xx.
+// additional headers, as "Name: value". As a sender would, it retries after status 429 and 5xx.
 //
 // The error is nil if the webhook is executed, was executed before, or is ignored. If the handler
-// rejects the command, it is an *entity.Rejection with only the reason: a sender is told no more.
+// rejects the command, it is an *entity.Rejection with only the reason, because a sender gets no details.
 func (c *Cluster) Webhook(name, id, body string, headers ...string) (outcome error) {
 	c.tb.Helper()
 	c.eventually(func(ctx context.Context, admin nodev1.AdminServiceClient) error {

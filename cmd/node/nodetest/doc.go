@@ -8,5 +8,5 @@
 //	c.Restart("n2")
 //	c.Audit()
 //
-// Time is real here, and a start takes seconds. Package entitytest is for the many quick tests.
+// The nodes run in real time, and a start takes seconds. For quick tests, use package entitytest.
 package nodetest

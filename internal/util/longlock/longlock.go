@@ -43,3 +43,31 @@ func OnceValue[T any](f func() T) func() T {
 		return once()
 	}
 }
+
+// Gate admits any number of users until it is closed. Its zero value is open.
+type Gate struct {
+	mu     sync.Mutex
+	closed bool
+	users  sync.WaitGroup
+}
+
+// Enter admits a user, who must call Leave. It returns false if the gate is closed.
+func (g *Gate) Enter() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if !g.closed {
+		g.users.Add(1)
+	}
+	return !g.closed
+}
+
+// Leave ends a use that Enter has admitted.
+func (g *Gate) Leave() { g.users.Done() }
+
+// Close refuses further users, and waits until the current ones have left.
+func (g *Gate) Close() {
+	g.mu.Lock()
+	g.closed = true
+	g.mu.Unlock()
+	g.users.Wait()
+}

@@ -28,3 +28,18 @@ func TestTimePassesWhileCallersWait(t *testing.T) {
 		callers.Wait()
 	})
 }
+
+func TestCloseWaitsForUsers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var gate longlock.Gate
+		if !gate.Enter() {
+			t.Fatal("a new gate is closed")
+		}
+		start := time.Now()
+		time.AfterFunc(time.Hour, gate.Leave)
+		gate.Close()
+		if waited := time.Since(start); waited != time.Hour || gate.Enter() {
+			t.Errorf("Close waited %v, want an hour, and the gate must then be closed", waited)
+		}
+	})
+}
