@@ -92,9 +92,16 @@ func TestWindowEdge(t *testing.T) {
 		}
 	}
 	for name, e := range map[string]edge{
-		"nothing":                   {},
-		"leadership moved":          {between: func(c *testCluster, _ *clocks) { c.moveLead(c.leader("brief", "a")) }},
-		"clock of the leader ahead": {before: off(2 * time.Hour)},
+		"nothing":          {},
+		"leadership moved": {between: func(c *testCluster, _ *clocks) { c.moveLead(c.leader("brief", "a")) }},
+		"clock of the leader ahead": {
+			before: off(2 * time.Hour),
+			retried: func(wrong *clocks, times int) {
+				if times == 40 { // after the window; a leader with a wrong clock forgets no keys
+					wrong.set(nil)
+				}
+			},
+		},
 		"clock of the leader stepped": {
 			before: off(2 * time.Hour), between: off(-time.Hour),
 			retried: func(wrong *clocks, times int) {
