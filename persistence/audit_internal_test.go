@@ -57,7 +57,7 @@ func validStore(tb testing.TB) *Store {
 func TestAuditFinds(t *testing.T) {
 	t.Parallel()
 	a, b, x, y := entity.Ref{Tenant: "t", Kind: "k", ID: "a"}, entity.Ref{Tenant: "t", Kind: "k", ID: "b"}, entity.Ref{Tenant: "t", Kind: "k", ID: "x"}, entity.Ref{Tenant: "t", Kind: "k", ID: "y"}
-	rowOf := func(from entity.Ref, n uint64) string {
+	eventOf := func(from entity.Ref, n uint64) string {
 		return string(codec.AppendNumber([]byte(codec.LaneKey(from, x)), n))
 	}
 	set := func(b codec.Bucket, key string, value []byte) func(*Store) {
@@ -68,12 +68,12 @@ func TestAuditFinds(t *testing.T) {
 		tamper func(*Store)
 		want   string
 	}{
-		{"a row is missing", set(codec.OutboxBucket, rowOf(a, 2), nil), "found row 3 where row 2 should be"},
-		{"the last row is missing", set(codec.OutboxBucket, rowOf(a, 3), nil), "2 rows are in the outbox, should be 3"},
-		{"a row too many", set(codec.OutboxBucket, rowOf(a, 4), []byte{}), "4 rows are in the outbox"},
-		{"a row of no lane", set(codec.OutboxBucket, rowOf(y, 1), []byte{}), "is in no lane"},
-		{"a row before all lanes", set(codec.OutboxBucket, "\x00", []byte{}), "is in no lane"},
-		{"an outbox that differs", set(codec.OutboxBucket, rowOf(a, 2), []byte{1}), "bucket outbox"},
+		{"an event is missing", set(codec.OutboxBucket, eventOf(a, 2), nil), "found event 3 where event 2 should be"},
+		{"the last event is missing", set(codec.OutboxBucket, eventOf(a, 3), nil), "2 events are in the outbox, should be 3"},
+		{"an event too many", set(codec.OutboxBucket, eventOf(a, 4), []byte{}), "4 events are in the outbox"},
+		{"an event of no lane", set(codec.OutboxBucket, eventOf(y, 1), []byte{}), "is in no lane"},
+		{"an event before all lanes", set(codec.OutboxBucket, "\x00", []byte{}), "is in no lane"},
+		{"an outbox that differs", set(codec.OutboxBucket, eventOf(a, 2), []byte{1}), "bucket outbox"},
 		{"an entity that differs", set(codec.StateBucket, codec.StateKey(a), codec.Entity{Version: 1, Sequence: 3, Decided: 1, Deleted: true}.Encode()), "bucket state"},
 		{"an effect too many", set(codec.StateBucket, codec.StateKey(a), codec.Entity{Version: 1, Sequence: 3, Decided: 2}.Encode()), "commands decided: counted 3, the counters say 2"},
 		{"a version too many", set(codec.StateBucket, codec.StateKey(a), codec.Entity{Version: 2, Sequence: 3, Decided: 1}.Encode()), "commits: counted 3"},
@@ -84,9 +84,9 @@ func TestAuditFinds(t *testing.T) {
 			key := codec.AppendPart(codec.AppendPart(codec.AppendRef(nil, a), ""), "a")
 			s.active.Set(codec.IdemBucket, codec.IdemKey(1, key), &memtable.Item{})
 		}, "generation 1 holds 1 keys"},
-		{"a lane confirmed too far", set(codec.LanesBucket, codec.LaneKey(a, x), codec.Lane{Numbered: 3, Acked: 1, Status: 1}.Encode()), "rows confirmed: counted 1"},
-		{"a lane skipped", set(codec.LanesBucket, codec.LaneKey(a, x), codec.Lane{Numbered: 3, Skipped: 1, Status: 1}.Encode()), "rows skipped: counted 1"},
-		{"a lane numbered too far", set(codec.LanesBucket, codec.LaneKey(a, x), codec.Lane{Numbered: 4, Status: 1}.Encode()), "rows numbered: counted 7"},
+		{"a lane confirmed too far", set(codec.LanesBucket, codec.LaneKey(a, x), codec.Lane{Numbered: 3, Acked: 1, Status: 1}.Encode()), "events acknowledged: counted 1"},
+		{"a lane skipped", set(codec.LanesBucket, codec.LaneKey(a, x), codec.Lane{Numbered: 3, Skipped: 1, Status: 1}.Encode()), "events skipped: counted 1"},
+		{"a lane numbered too far", set(codec.LanesBucket, codec.LaneKey(a, x), codec.Lane{Numbered: 4, Status: 1}.Encode()), "events numbered: counted 7"},
 		{"a parked lane that says it is active", set(codec.LanesBucket, codec.LaneKey(a, x), codec.Lane{Numbered: 3}.Encode()), "is ACTIVE, listed as stopped: true"},
 		{"a lane that cannot be read", set(codec.LanesBucket, codec.LaneKey(a, x), []byte{0xff}), "cannot be read"},
 		{"a parked lane not listed", set(codec.ParkedBucket, codec.LaneKey(a, x), nil), "is PARKED, listed as stopped: false"},
@@ -95,7 +95,7 @@ func TestAuditFinds(t *testing.T) {
 		{"a mark that cannot be read", set(codec.AppliedBucket, codec.LaneKey(a, y), []byte{0xff}), "cannot be read"},
 		{"a timer from nowhere", set(codec.TimersBucket, "t", []byte{}), "bucket timers"},
 		{"keys expired from nowhere", func(s *Store) { s.machine.Header.Counters.KeysExpired++ }, "effects beside keys live and expired: counted 2, the counters say 3"},
-		{"rows pending", func(s *Store) { s.machine.Header.Counters.RowsPending-- }, "rows in the outbox: counted 6, the counters say 5"},
+		{"events pending", func(s *Store) { s.machine.Header.Counters.RowsPending-- }, "events in the outbox: counted 6, the counters say 5"},
 		{"lanes parked", func(s *Store) { s.machine.Header.Counters.LanesParked-- }, "lanes parked: counted 1, the counters say 0"},
 		{"a hash", func(s *Store) { s.machine.Header.Hashes[0]++ }, "bucket state"},
 	}

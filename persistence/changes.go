@@ -10,45 +10,46 @@ import (
 	"writ/persistence/internal/shardfile"
 )
 
-// ChangeNumber is the number of the last change that was applied. It is the same on every
-// replica at the same index.
+// ChangeNumber returns the number of the last applied change. It is the same on every replica at the same
+// index.
 func (s *Store) ChangeNumber() uint64 {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return codec.ChangeNumber(s.machine.Header)
 }
 
-// ChangePlace says how far the changes of a shard are told. It holds on every replica, and in
-// the shard's descendants.
+// ChangePlace is a watcher's position in the changes of a shard. It is valid on every replica, and in the
+// shard's descendants.
 type ChangePlace struct {
 	Epoch uint64
-	// Next is the first change that is not told. With 0, not even the entities are that
-	// were written before records had change numbers.
+	// Next is the first change that has not been reported. With 0, entities that were written before records
+	// had change numbers are still to be reported too.
 	Next uint64
-	// While all entities of the kind are looked at, ID is the last one, and Then is what Next
-	// will be at the end. What changes meanwhile may be told twice.
+	// ID and Then are set while Changes lists all entities of the kind. ID is the last listed entity, and
+	// Then becomes Next when the listing ends. An entity that changes meanwhile may be reported twice.
 	ID   string
 	Then uint64
-	// Seen is the last change of the replica that has told.
+	// Seen is the last change number of the replica that reported most recently.
 	Seen uint64
 }
 
-// ChangePlace is the place behind all that was applied.
+// ChangePlace returns the position after all applied changes.
 func (s *Store) ChangePlace() ChangePlace {
 	n := s.ChangeNumber()
 	return ChangePlace{Epoch: s.cfg.Epoch, Next: n + 1, Seen: n}
 }
 
-// Why a store cannot go on from a place.
+// Changes returns these errors if it cannot continue from a position.
 var (
-	// ErrBehind says that this replica could tell older states than were told.
+	// ErrBehind reports that this replica lags behind the one that reported before, so it could report older
+	// states.
 	ErrBehind = errors.New("the replica has not reached this position yet")
-	// ErrRestored says that the shard has another history now, in which the numbers repeat.
+	// ErrRestored reports that the shard was restored from a backup, so its change numbers may repeat.
 	ErrRestored = errors.New("the shard was restored since")
 )
 
-// Changes visits the next few entities that have changed behind a place, each as it is now,
-// and moves the place. They are those of a kind, or with an id that one.
+// Changes visits the next few entities that have changed after a position, each in its current state, and
+// advances the position. It covers all entities of a kind, or one entity if the reference has an id.
 func (s *Store) Changes(of entity.Ref, at *ChangePlace, visit Visitor) (step Step, err error) {
 	kind := codec.KindKey(of.Tenant, of.Kind)
 	changed := func(e Selected) bool { return e.Changed < at.Next || visit(e) }
@@ -91,7 +92,8 @@ func (s *Store) Changes(of entity.Ref, at *ChangePlace, visit Visitor) (step Ste
 	return step, err
 }
 
-// allChanged serves a place that is older than what is remembered.
+// allChanged lists all entities of a kind. It serves a position that is older than the recent changes in
+// memory.
 func (st *Step) allChanged(v *shardfile.View, kind string, at *ChangePlace, changed Visitor) error {
 	if at.Then == 0 {
 		at.Then = at.Seen + 1
@@ -120,12 +122,12 @@ func (st *Step) recentlyChanged(v *shardfile.View, r *recent, kind []byte, at *C
 		}
 		st.Looked++
 		key := string(raw)
-		id, _, _ := codec.CutPart(key[len(kind):]) // Apply has made the key
+		id, _, _ := codec.CutPart(key[len(kind):]) // cannot fail, because Apply has built the key
 		e, ok, err := selected(Place{ID: id}, v.Get(codec.StateBucket, key).Value)
 		if err != nil {
 			return err
 		}
-		if ok && e.Changed == number { // else its turn comes later
+		if ok && e.Changed == number { // otherwise a later change reports the entity
 			wantsMore = visit(e)
 		}
 	}
@@ -133,9 +135,9 @@ func (st *Step) recentlyChanged(v *shardfile.View, r *recent, kind []byte, at *C
 	return nil
 }
 
-// AwaitChange waits until Changes may have more to tell behind a place at which it had no
-// more, or until the context ends. It moves the place over the changes of others: they
-// would push it out of what is remembered.
+// AwaitChange waits until Changes may have more to report after a position, or until ctx ends. Call it after
+// Changes has returned no more. It advances the position past the changes of other entities, so that the
+// position stays within the recent changes in memory.
 func (s *Store) AwaitChange(ctx context.Context, of entity.Ref, at *ChangePlace) {
 	key := codec.KindKey(of.Tenant, of.Kind)
 	if of.ID != "" {

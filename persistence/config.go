@@ -10,54 +10,52 @@ import (
 	"writ/sharding"
 )
 
-// Config names a shard's file and says what must be in it.
+// Config names a shard's file and its expected identity, and tunes the store.
 type Config struct {
-	// Path of the shard file.
+	// Path is the path of the shard file.
 	Path string
-	// Identity: checked against the file at every open.
+	// The next five fields are the replica's identity. Open compares them with the file's header.
 	ClusterID  string
 	Shard      uint32
 	Range      sharding.Range
 	Epoch      uint64
 	Generation uint64
-	// GenerationWidth is the log time covered by one generation of idempotency
-	// keys. Create fixes it for the shard; Open takes it from the file.
+	// GenerationWidth is the log time that one generation of idempotency keys covers. Create stores it in the
+	// file, and Open ignores this field.
 	GenerationWidth time.Duration
-	// QuickOpen lets Open check only the heads of a packed file of at least that many bytes.
-	// The caller must then run [Store.Scrub]. With 0, every file is checked in full.
+	// QuickOpen is the size from which Open checks only the headers, branch pages and free list of a packed
+	// file. The caller must then run [Store.Scrub]. With 0, every file is checked in full.
 	QuickOpen int64
-	// FlushInterval lies between two flushes, up to twenty times under load; 1 s if 0.
-	// FlushRecords is the number of records after which a flush
-	// begins at once; 40,000 if 0.
+	// FlushInterval is the time between two flushes, 1 s by default. Under load, a flush may be postponed by
+	// up to twenty intervals. FlushRecords is the number of unflushed records at which a flush begins at
+	// once, 40,000 by default.
 	FlushInterval time.Duration
 	FlushRecords  int
-	// FlushBytes is the size of unflushed data at which a flush begins at once. The flush
-	// itself holds up to six times as much while it runs. FilterBytes is how much of the
-	// filters of idempotency keys stays in memory; the rest is read from the file. CacheBytes is
-	// the size of the file above which new outcomes are dropped from the page cache. All three
-	// are called often, and may change at any time. Nil: no limit.
+	// FlushBytes is the size of unflushed data at which a flush begins at once. It also limits the pages that
+	// a flush holds in memory, to three times as much (but see minDirty).
+	// FilterBytes limits the key filters in memory. The others are read from the file.
+	// CacheBytes is the file size above which new outcomes are dropped from the page cache.
+	// All three are called often, and their results may change at any time. Nil means no limit.
 	FlushBytes, FilterBytes, CacheBytes func() int64
-	// FlushSlot staggers the flushes of a node's stores: a flush begins when a
-	// value could be sent, and takes one out when it ends. Nil: no stagger.
+	// FlushSlot is a semaphore that limits the concurrent flushes of a node's stores. A flush sends a value
+	// before it begins, and receives one when it ends. Nil means no limit.
 	FlushSlot chan struct{}
-	// FlushDue is called when a flush begins to wait for its slot. It must return
-	// soon. May be nil.
+	// FlushDue, if not nil, is called when a flush begins to wait for its slot. It must not block.
 	FlushDue func()
-	// Flushing is called when a flush begins to write, and what it returns when
-	// the flush has ended. Both must return soon. May be nil.
+	// Flushing, if not nil, is called when a flush begins to write. The function that it returns is called
+	// when the write has ended. Neither may block.
 	Flushing func() (ended func())
-	// OnFailure is called once, when the file cannot be written or a read finds it
-	// damaged, by whoever finds out. The replica must then be shut down. It must return
-	// soon and not call Close.
+	// OnFailure is called once if the file cannot be written or is found to be corrupt, from the goroutine
+	// that noticed. The caller must then shut the replica down. OnFailure must not block or call Close.
 	OnFailure func(error)
-	// Logger is silent if nil.
+	// Logger receives the store's log messages. If it is nil, they are discarded.
 	Logger *slog.Logger
 
-	// orphan lets a sealed store be read: see [Orphan].
+	// orphan allows reads of a sealed store. See [Orphan].
 	orphan bool
 }
 
-// withDefaults fills what was left open.
+// withDefaults fills in the fields that are not set.
 func (c Config) withDefaults() Config {
 	if c.FlushInterval == 0 {
 		c.FlushInterval = time.Second
@@ -90,7 +88,7 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// Validate names everything that is wrong with the configuration.
+// Validate returns an error that lists every invalid field.
 func (c Config) Validate() error {
 	var errs []error
 	if c.Path == "" {

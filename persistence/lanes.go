@@ -15,8 +15,7 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// LaneName is the name of a lane or of an applied mark. As a position, the zero value
-// stands before all.
+// LaneName identifies a lane or its applied mark. As a position in a listing, the zero value is the start.
 type LaneName struct{ Source, Destination entity.Ref }
 
 // LaneState is a lane with its name.
@@ -31,27 +30,30 @@ type MarkState struct {
 	Mark *recordv1.Applied
 }
 
-// Which says which lanes a walk is for. Its cost depends on how many those are, not on how
-// many were ever opened.
+// Which selects the lanes of a listing. The cost of a listing depends only on the number of selected lanes.
 type Which int
 
 const (
-	// EveryLane that was ever opened.
+	// EveryLane selects all stored lanes.
 	EveryLane Which = iota
-	// StandingLanes are parked or paused.
+	// StandingLanes selects the lanes that are parked or paused.
 	StandingLanes
-	// OpenLanes hold rows, or stand.
+	// OpenLanes selects the lanes that have unacknowledged events, or are parked or paused.
 	OpenLanes
 )
 
-// LanesOf are at most limit lanes in the order of (source, destination), after a position.
+// LanesOf returns up to limit lanes after a position, ordered by source and destination.
 func (s *Store) LanesOf(which Which, at LaneName, limit int) ([]LaneState, error) {
-	in := [][]codec.Bucket{EveryLane: {codec.LanesBucket}, StandingLanes: {codec.ParkedBucket}, OpenLanes: {codec.ParkedBucket, codec.OutboxBucket}}
+	in := [][]codec.Bucket{
+		EveryLane:     {codec.LanesBucket},
+		StandingLanes: {codec.ParkedBucket},
+		OpenLanes:     {codec.ParkedBucket, codec.OutboxBucket},
+	}
 	return s.lanes("", at, limit, in[which]...)
 }
 
-// LanesFrom is LanesOf for one source: every lane, or those in which rows wait. With no
-// destination the position stands before all lanes of its source.
+// LanesFrom is like LanesOf for the source of the given position. If waiting is true, it returns only lanes
+// with unacknowledged events. A position without a destination is the start of the source's lanes.
 func (s *Store) LanesFrom(at LaneName, waiting bool, limit int) ([]LaneState, error) {
 	in := codec.LanesBucket
 	if waiting {
@@ -60,7 +62,7 @@ func (s *Store) LanesFrom(at LaneName, waiting bool, limit int) ([]LaneState, er
 	return s.lanes(string(codec.AppendRef(nil, at.Source)), at, limit, in)
 }
 
-// WaitingLanes are the lanes of a source in which rows wait, by destination.
+// WaitingLanes returns the lanes of a source that have unacknowledged events, by destination.
 func (s *Store) WaitingLanes(source entity.Ref) (map[entity.Ref]*recordv1.Lane, error) {
 	list, err := s.LanesFrom(LaneName{Source: source}, true, math.MaxInt)
 	lanes := make(map[entity.Ref]*recordv1.Lane, len(list))
@@ -70,31 +72,25 @@ func (s *Store) WaitingLanes(source entity.Ref) (map[entity.Ref]*recordv1.Lane, 
 	return lanes, err
 }
 
-// MarksAfter are at most limit applied marks in the order of (destination, source), after a
-// position.
+// MarksAfter returns up to limit applied marks after a position, ordered by destination and source.
 func (s *Store) MarksAfter(at LaneName, limit int) ([]MarkState, error) {
 	return s.marks("", at, limit)
 }
 
-// MarksOf are the first applied marks of one destination.
+// MarksOf returns the first applied marks of one destination, up to limit.
 func (s *Store) MarksOf(destination entity.Ref, limit int) ([]MarkState, error) {
 	return s.marks(string(codec.AppendRef(nil, destination)), LaneName{}, limit)
 }
 
-// lanes are the first of those that any of the buckets names.
-func (s *contents) lanes(prefix string, at LaneName, limit int, in ...codec.Bucket) (list []LaneState, err error) {
+// lanes returns the first lanes after a position that have a key in any of the given buckets.
+func (c *contents) lanes(prefix string, at LaneName, limit int, in ...codec.Bucket) (list []LaneState, err error) {
 	for _, b := range in {
-		if err := s.walk(b, prefix, at.Source, at.Destination, limit, func(v *shardfile.View, source, destination entity.Ref, c *shardfile.Cursor) error {
-			var value []byte
-			if b == codec.LanesBucket {
-				value = c.Value()
-			} else {
-				value = v.Get(codec.LanesBucket, codec.LaneKey(source, destination)).Value
-			}
+		visit := func(v *shardfile.View, source, destination entity.Ref, _ *shardfile.Cursor) error {
 			lane := &recordv1.Lane{}
 			list = append(list, LaneState{LaneName{source, destination}, lane})
-			return proto.Unmarshal(value, lane)
-		}, codec.LanesBucket); err != nil {
+			return proto.Unmarshal(v.Get(codec.LanesBucket, codec.LaneKey(source, destination)).Value, lane)
+		}
+		if err := c.walk(b, prefix, at.Source, at.Destination, limit, visit, codec.LanesBucket); err != nil {
 			return nil, err
 		}
 	}
@@ -107,41 +103,46 @@ func (s *contents) lanes(prefix string, at LaneName, limit int, in ...codec.Buck
 	return list[:min(len(list), max(limit, 0))], nil
 }
 
-func (s *contents) marks(prefix string, at LaneName, limit int) (list []MarkState, err error) {
-	err = s.walk(codec.AppliedBucket, prefix, at.Destination, at.Source, limit, func(_ *shardfile.View, destination, source entity.Ref, c *shardfile.Cursor) error {
+func (c *contents) marks(prefix string, at LaneName, limit int) (list []MarkState, err error) {
+	visit := func(_ *shardfile.View, destination, source entity.Ref, pair *shardfile.Cursor) error {
 		mark := &recordv1.Applied{}
 		list = append(list, MarkState{LaneName{source, destination}, mark})
-		return proto.Unmarshal(c.Value(), mark)
-	})
+		return proto.Unmarshal(pair.Value(), mark)
+	}
+	err = c.walk(codec.AppliedBucket, prefix, at.Destination, at.Source, limit, visit)
 	return list, err
 }
 
-// walk visits the lanes that a bucket's keys begin with, after a position: each once, and as
-// it is at its step.
-func (s *contents) walk(b codec.Bucket, prefix string, first, second entity.Ref, limit int, visit func(v *shardfile.View, first, second entity.Ref, c *shardfile.Cursor) error, also ...codec.Bucket) error {
+// laneVisitor receives the two entities with which a key begins, and a cursor at that key.
+type laneVisitor func(v *shardfile.View, first, second entity.Ref, at *shardfile.Cursor) error
+
+// walk visits each lane that has keys in a bucket once, after the position (first, second). Lanes may
+// change between the steps of the walk. The visitor may also read the buckets in also.
+func (c *contents) walk(
+	b codec.Bucket, prefix string, first, second entity.Ref, limit int, visit laneVisitor, also ...codec.Bucket,
+) error {
 	from := ""
 	if second != (entity.Ref{}) {
 		from = codec.PrefixEnd(codec.LaneKey(first, second))
 		if from == "" {
-			return nil // there is no key behind it
+			return nil // no key follows the position
 		}
 	}
-	return s.inSteps(b, prefix, from, func(v *shardfile.View, c *shardfile.Cursor) (next string, err error) {
+	return c.inSteps(b, prefix, from, func(v *shardfile.View, at *shardfile.Cursor) (next string, err error) {
 		limit--
 		if limit < 0 {
 			return "", nil
 		}
-		first, second, _, err := codec.CutLane(c.Key())
+		first, second, _, err := codec.CutLane(at.Key())
 		if err != nil {
 			return "", err
 		}
-		return codec.PrefixEnd(codec.LaneKey(first, second)), visit(v, first, second, c)
+		return codec.PrefixEnd(codec.LaneKey(first, second)), visit(v, first, second, at)
 	}, also...)
 }
 
-// OldestRow is the earliest acceptance time among the first rows of all lanes that
-// are active, Unix nanoseconds; 0 if no row waits. It reads one row per lane. It is called
-// often, so it takes no snapshot, which would have Apply copy all that it then changes.
+// OldestRow returns the earliest acceptance time of any waiting event in an active lane, in Unix nanoseconds,
+// or 0 if there is none. It reads the first event of each such lane, in steps that do not block Apply.
 func (s *Store) OldestRow(ctx context.Context) (acceptedAt int64, err error) {
 	err = s.inSteps(codec.OutboxBucket, "", "", func(v *shardfile.View, c *shardfile.Cursor) (string, error) {
 		lane := c.Key()[:len(c.Key())-codec.NumberSize]
@@ -156,7 +157,7 @@ func (s *Store) OldestRow(ctx context.Context) (acceptedAt int64, err error) {
 	return acceptedAt, err
 }
 
-// Lane is one lane, nil if it was never opened.
+// Lane returns one lane, or nil if it does not exist.
 func (s *Store) Lane(source, destination entity.Ref) (*recordv1.Lane, error) {
 	lane := &recordv1.Lane{}
 	if ok, err := s.value(codec.LanesBucket, codec.LaneKey(source, destination), lane); !ok {

@@ -11,7 +11,7 @@ import (
 	"writ/sharding"
 )
 
-// readPurge is a short read of the bucket purge. It costs nothing in a shard that has none.
+// readPurge runs a short read of the purge bucket. It does nothing if that bucket is empty.
 func (s *Store) readPurge(access func(*shardfile.View) error) error {
 	if !s.UsesPurge() {
 		return nil
@@ -19,14 +19,14 @@ func (s *Store) readPurge(access func(*shardfile.View) error) error {
 	return s.read(access)
 }
 
-// UsesPurge reports whether the shard has purged anything, or has anything queued.
+// UsesPurge reports whether the shard has purged anything, or has queued anything for a purge.
 func (s *Store) UsesPurge() bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return codec.HashOf(s.machine.Header, codec.PurgeBucket) != 0
 }
 
-// SequenceFloor is the event sequence from which an entity without a record continues.
+// SequenceFloor returns the event sequence from which a new entity with the given name continues.
 func (s *Store) SequenceFloor(ref entity.Ref) (floor uint64, err error) {
 	err = s.readPurge(func(v *shardfile.View) error {
 		floor = v.SequenceFloor(codec.StateKey(ref))
@@ -35,7 +35,7 @@ func (s *Store) SequenceFloor(ref entity.Ref) (floor uint64, err error) {
 	return floor, err
 }
 
-// PurgedEvents is the number of events whose applied marks were removed.
+// PurgedEvents returns the number of applied events whose marks were removed.
 func (s *Store) PurgedEvents() (n uint64, err error) {
 	err = s.readPurge(func(v *shardfile.View) error {
 		n = v.PurgeTotals().Applied
@@ -44,7 +44,7 @@ func (s *Store) PurgedEvents() (n uint64, err error) {
 	return n, err
 }
 
-// DueEntities are the first entities that are due for expiry or removal at a log time.
+// DueEntities returns up to limit entities that are due for expiry or removal at the given log time.
 func (s *Store) DueEntities(logTime int64, limit int) (refs []entity.Ref, err error) {
 	err = s.inSteps(codec.PurgeBucket, codec.PurgeDue, "", func(_ *shardfile.View, c *shardfile.Cursor) (string, error) {
 		if key := c.Key()[len(codec.PurgeDue):]; len(refs) < limit && int64(codec.ReadNumber(key)) <= logTime {
@@ -57,9 +57,10 @@ func (s *Store) DueEntities(logTime int64, limit int) (refs []entity.Ref, err er
 	return refs, err
 }
 
-// QueuedLanes yields lanes that are closing or should be closed, after a position.
+// QueuedLanes yields up to limit lanes after a position that are closing or should be closed.
 func (s *Store) QueuedLanes(source, destination entity.Ref, limit int, yield func(source, destination entity.Ref)) error {
-	return s.inSteps(codec.PurgeBucket, codec.PurgeLane, codec.PurgeLane+codec.LaneKey(source, destination)+"\x00", func(_ *shardfile.View, c *shardfile.Cursor) (string, error) {
+	from := codec.PurgeLane + codec.LaneKey(source, destination) + "\x00"
+	return s.inSteps(codec.PurgeBucket, codec.PurgeLane, from, func(_ *shardfile.View, c *shardfile.Cursor) (string, error) {
 		limit--
 		if limit < 0 {
 			return "", nil
@@ -70,20 +71,23 @@ func (s *Store) QueuedLanes(source, destination entity.Ref, limit int, yield fun
 	})
 }
 
-// Peers are the first entities to which an entity has lanes, and from which it has marks.
+// Peers returns the destinations of an entity's lanes and the sources of its applied marks, up to limit of
+// each.
 func (s *Store) Peers(ref entity.Ref, limit int) (destinations, sources []entity.Ref, err error) {
 	peers := func(b codec.Bucket) (list []entity.Ref) {
-		err = errors.Join(err, s.walk(b, string(codec.AppendRef(nil, ref)), ref, entity.Ref{}, limit, func(_ *shardfile.View, _, peer entity.Ref, _ *shardfile.Cursor) error {
+		visit := func(_ *shardfile.View, _, peer entity.Ref, _ *shardfile.Cursor) error {
 			list = append(list, peer)
 			return nil
-		}))
+		}
+		err = errors.Join(err, s.walk(b, string(codec.AppendRef(nil, ref)), ref, entity.Ref{}, limit, visit))
 		return list
 	}
 	destinations, sources = peers(codec.LanesBucket), peers(codec.AppliedBucket)
 	return destinations, sources, err
 }
 
-// Fence is the stamp below which a delivery from a source must not begin a lane; nil if there is none.
+// Fence returns the lowest stamp with which a delivery from a source may begin a new lane, or nil if any
+// stamp may.
 func (s *Store) Fence(source entity.Ref) (fence []byte, err error) {
 	err = s.readPurge(func(v *shardfile.View) error {
 		if stamp := v.FenceAt(sharding.Hash(source)); string(stamp) != codec.NoFence {
@@ -94,10 +98,12 @@ func (s *Store) Fence(source entity.Ref) (fence []byte, err error) {
 	return fence, err
 }
 
-// KeyHorizon tells which commands of a kind may have had their keys forgotten. Each result is the latest
-// acceptance time among some of the forgotten keys, in Unix nanoseconds, or 0. dated and undated cover the
-// kind's commands with and without issued_at, and include the allowance for a client's clock. shared
-// does not include it, and covers the keys of all kinds that were stored before format 5.
+// KeyHorizon tells which commands of a kind may have lost their idempotency keys to expiry. Each result is
+// the latest acceptance time of a group of expired keys in Unix nanoseconds, or 0.
+//
+// Dated and undated cover the kind's commands with and without issued_at, and include the allowance for a
+// client's clock. Shared covers the keys of all kinds that were stored before format 5, and does not include
+// that allowance.
 func (s *Store) KeyHorizon(kind string) (dated, undated, shared int64) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -149,7 +155,7 @@ func (s *Store) ScanDue(
 		ref, subkey, err := codec.CutRef(strings.Clone(c.Key()))
 		if err == nil && !wanted(ref.Kind) {
 			kind, _ := codec.CutKind(c.Key())
-			return kind + "\xff\xff", nil // after the length of any id
+			return kind + "\xff\xff", nil // sorts after every id of this kind
 		}
 		if err != nil || subkey != "\x00" {
 			return c.Key() + "\x00", err

@@ -10,9 +10,9 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// value looks one value up and decodes it into to; it is false if there is none.
-func (s *contents) value(b codec.Bucket, key string, to proto.Message) (ok bool, err error) {
-	err = s.read(func(v *shardfile.View) error {
+// value looks a key up and decodes its value into to. It returns false if the key does not exist.
+func (c *contents) value(b codec.Bucket, key string, to proto.Message) (ok bool, err error) {
+	err = c.read(func(v *shardfile.View) error {
 		f := v.Get(b, key)
 		ok = f.Exists()
 		if !ok {
@@ -23,7 +23,7 @@ func (s *contents) value(b codec.Bucket, key string, to proto.Message) (ok bool,
 	return ok && err == nil, err
 }
 
-// Entity is an entity's record, nil if the entity has none.
+// Entity returns an entity's record, or nil if it has none.
 func (s *Store) Entity(ref entity.Ref) (*recordv1.EntityRecord, error) {
 	r := &recordv1.EntityRecord{}
 	if ok, err := s.value(codec.StateBucket, codec.StateKey(ref), r); !ok {
@@ -32,8 +32,7 @@ func (s *Store) Entity(ref entity.Ref) (*recordv1.EntityRecord, error) {
 	return r, nil
 }
 
-// Applied is how far destination has applied the lane from source, nil if
-// nothing of it.
+// Applied returns how far a destination has applied the events from a source, or nil if it has applied none.
 func (s *Store) Applied(destination, source entity.Ref) (*recordv1.Applied, error) {
 	a := &recordv1.Applied{}
 	if ok, err := s.value(codec.AppliedBucket, codec.LaneKey(destination, source), a); !ok {
@@ -42,8 +41,7 @@ func (s *Store) Applied(destination, source entity.Ref) (*recordv1.Applied, erro
 	return a, nil
 }
 
-// Key is what is remembered under an idempotency key of an entity, nil if
-// nothing is.
+// Key returns the stored record of an entity's idempotency key, or nil if there is none.
 func (s *Store) Key(ref entity.Ref, commandType string, key []byte) (*recordv1.KeyRecord, error) {
 	tuple := codec.AppendPart(codec.AppendPart(codec.AppendRef(make([]byte, 0, codec.KeyCapacity), ref), commandType), key)
 	var r *recordv1.KeyRecord
@@ -101,9 +99,9 @@ func (c *contents) inSteps(b codec.Bucket, prefix, from string, visit stepVisito
 	return err
 }
 
-// Rows are a lane's unconfirmed rows in order, from a lane sequence on: at most
-// maxRows, and as many as fit into maxBytes of encoded rows, but at least one. A
-// limit of 0 or less is none.
+// Rows returns a lane's unacknowledged events in order, starting at a lane sequence. It returns at most
+// maxEvents events with at most maxBytes in total, but always the first one. A limit of 0 or less means no
+// limit.
 func (s *Store) Rows(source, destination entity.Ref, from uint64, maxEvents, maxBytes int) ([]*recordv1.Row, error) {
 	var events []*recordv1.Row
 	lane := codec.LaneKey(source, destination)
@@ -129,10 +127,9 @@ func (s *Store) Rows(source, destination entity.Ref, from uint64, maxEvents, max
 	return events, nil
 }
 
-// PendingSources are sources that have unconfirmed rows in lanes that are
-// active: at most limit of them, in the order of their keys, after the given
-// one. The zero Ref stands before all. Its cost depends on the lanes that hold rows
-// now, not on those that ever did.
+// PendingSources returns up to limit entities that have unacknowledged events in active lanes. They are in
+// key order, after the given entity, or from the start if that is the zero Ref. The cost depends only on the
+// lanes that currently have events.
 func (s *Store) PendingSources(after entity.Ref, limit int) ([]entity.Ref, error) {
 	from := ""
 	if after != (entity.Ref{}) {

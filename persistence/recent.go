@@ -8,17 +8,18 @@ import (
 	"writ/persistence/internal/codec"
 )
 
-// recent is which entities have changed lately, and who waits for the next change. It only
-// saves work: the records carry their change numbers, and tell the same to who reads them all.
+// recent remembers which entities have changed lately, and who is waiting for the next change. It is only a
+// cache: each entity's record holds its change number, so a listing of all entities gives the same result.
 type recent struct {
-	// first is the change number from which on nothing is missing.
+	// first is the lowest change number from which the lists are complete.
 	first        uint64
 	older, newer changeList
-	// waits are by the key of an entity's record, or by what those of a kind begin with.
+	// waits is indexed by the key of an entity's record, or by a codec.KindKey.
 	waits map[string]*changeWait
 }
 
-// changeList holds no pointers, so the garbage collector does not look through it.
+// changeList is a list of changes. Its elements hold no pointers, so the garbage collector does not scan
+// them.
 type changeList struct {
 	changes []change
 	keys    []byte
@@ -26,19 +27,19 @@ type changeList struct {
 
 type change struct {
 	number   uint64
-	from, to uint32 // in keys
+	from, to uint32 // position of the entity's key in changeList.keys
 }
 
-// recentBytes of keys fill one list: some thousand changes.
+// recentBytes is the size of the keys in a full list, which is enough for a few thousand changes.
 const recentBytes = 96 << 10
 
 type changeWait struct {
 	changed chan struct{}
 	waiters int
-	number  uint64 // of the change that has ended it, if one has
+	number  uint64 // number of the change that has ended the wait, or 0
 }
 
-// reset begins again behind a change number.
+// reset wakes all waiters and forgets all changes up to and including the given number.
 func (r *recent) reset(number uint64) {
 	r.wakeAll()
 	*r = recent{first: number + 1, waits: map[string]*changeWait{}}
@@ -59,7 +60,7 @@ func (r *recent) add(number uint64, key string) {
 	}
 }
 
-// from yields the numbers and keys of the changes from a number on.
+// from yields the number and key of each change from the given number on.
 func (r *recent) from(number uint64) iter.Seq2[uint64, []byte] {
 	return func(yield func(uint64, []byte) bool) {
 		for _, l := range [...]changeList{r.older, r.newer} {
@@ -87,7 +88,7 @@ func (r *recent) wakeAll() {
 	}
 }
 
-// mayHave is false if no key with the prefix has changed from a number on.
+// mayHave returns false only if no key with the prefix has changed from the given number on.
 func (r *recent) mayHave(prefix []byte, number uint64) bool {
 	for _, key := range r.from(number) {
 		if bytes.HasPrefix(key, prefix) {
@@ -105,7 +106,7 @@ func (r *recent) join(key string) *changeWait {
 	return r.waits[key]
 }
 
-// leave reports whether the wait was still on.
+// leave removes a waiter. It returns false if the wait had already ended.
 func (r *recent) leave(key string, w *changeWait) bool {
 	if r.waits[key] != w {
 		return false

@@ -18,21 +18,22 @@ import (
 // Index names a secondary index of a kind.
 type Index = codec.Index
 
-// Selection says which entities of a kind are meant.
+// Selection selects entities of one tenant and kind.
 type Selection struct {
 	Tenant, Kind string
-	// Prefix is what their ids begin with.
+	// Prefix selects the ids that begin with it.
 	Prefix string
-	// With an Index their value is at least From, and less than To unless that is empty.
+	// If Index is set, it selects the entities with From ≤ value < To in that index. An empty To means no
+	// upper limit.
 	Index    Index
 	From, To string
 	Deleted  bool
 }
 
-// Place is where an entity stands in a selection. The zero value stands before all.
+// Place is an entity's position in a selection. The zero value is the start.
 type Place struct{ Value, ID string }
 
-// Compare is the order of the keys: by value, by the length of the id, and by id.
+// Compare orders places as their keys are ordered: by value, then by the length of the id, then by id.
 func (p Place) Compare(q Place) int {
 	if len(p.ID) == len(q.ID) {
 		return cmp.Or(strings.Compare(p.Value, q.Value), strings.Compare(p.ID, q.ID))
@@ -42,47 +43,47 @@ func (p Place) Compare(q Place) int {
 		bytes.Compare(binary.AppendUvarint(a[:0], uint64(len(p.ID))), binary.AppendUvarint(b[:0], uint64(len(q.ID)))))
 }
 
-// Selected is an entity in the hands of a [Visitor].
+// Selected describes the entity that a [Visitor] receives.
 type Selected struct {
 	Place
 	Version uint64
 	Deleted bool
-	// Indexed is an encoded Indexed.
+	// Indexed holds the entity's index values, as an encoded Indexed message.
 	Indexed []byte
 	state   []byte
-	// Changed is the shard's change number when the state was written.
+	// Changed is the shard's change number at the last write of the state.
 	Changed uint64
 }
 
-// State is the name of the state's message, and its bytes.
+// State returns the full name of the state's message type, and its encoded bytes.
 func (e Selected) State() (message, data []byte) {
 	return wire.BytesField(e.state, 1), wire.BytesField(e.state, 3)
 }
 
-// Visitor receives an entity and returns whether it wants another. Apply waits
-// meanwhile, and the bytes are the store's: it copies what it needs and does no
-// more.
+// Visitor receives an entity and returns whether it wants another. It may block Apply, so it must return
+// quickly. It must copy any bytes that it keeps.
 type Visitor func(Selected) bool
 
-// selected reads an entity's record. It is false for one that has never had a state.
+// selected decodes an entity's record. It returns false if the entity has never had a state.
 func selected(at Place, record []byte) (Selected, bool, error) {
 	v, err := codec.ParseEntity(record)
 	return Selected{at, v.Version, v.Deleted, v.Indexed, v.State, v.Changed}, err == nil && (v.Deleted || v.State != nil), err
 }
 
-// Step is what one short read has found.
+// Step is the result of one step of a listing.
 type Step struct {
-	// Last is where the next step goes on, if there is More.
+	// Last is the position from which the next step continues, if More is true.
 	Last Place
 	More bool
-	// Looked at are so many entities, of which Count were meant.
+	// Looked is the number of entities that the step has examined, and Count the number that matched.
 	Looked, Count int
-	// Unindexed entities are missing in the selection's index, those that Failed among them.
+	// Unindexed counts the entities that are missing from the selection's index. Failed counts those among
+	// them for which the index function has failed.
 	Unindexed, Failed int64
 }
 
-// Select visits the next few entities of a selection behind a place. Without a visitor it
-// only counts, and all of a kind at once.
+// Select visits the next few entities of a selection after a position. With a nil visitor it only counts
+// them. It counts a whole kind in a single step.
 func (s *Store) Select(sel Selection, after Place, visit Visitor) (step Step, err error) {
 	kind := codec.KindKey(sel.Tenant, sel.Kind)
 	list := false
@@ -127,7 +128,7 @@ func (st *Step) byID(v *shardfile.View, kind string, sel Selection, after string
 		}
 		st.Last.ID = id
 		if !strings.HasPrefix(id, sel.Prefix) {
-			// The ids of one length stand together, and among them those with the prefix.
+			// Ids are ordered by length first. Within one length, those with the prefix are adjacent.
 			length := c.Key()[:len(c.Key())-len(id)-len(subkey)]
 			if len(id) >= len(sel.Prefix) && id < sel.Prefix {
 				st.More = c.Seek(length + sel.Prefix)
@@ -189,9 +190,11 @@ func (st *Step) byIndex(v *shardfile.View, kind string, sel Selection, after Pla
 	return nil
 }
 
-// KeysOf yields the encoded Keys of an entity with the versions that they have led to, until
-// yield is false. yield copies what it keeps. Keys that will be forgotten last come first, but
-// within a generation they are in no order of time: after each one, enough may end the walk.
+// KeysOf yields an entity's idempotency keys as encoded Key messages, each with the version that its command
+// produced, until yield returns false. Yield must copy any bytes that it keeps.
+//
+// The generation that expires last comes first, and keys within a generation are unordered. After each
+// generation, KeysOf stops if enough returns true.
 func (s *Store) KeysOf(ref entity.Ref, yield func(version uint64, key []byte) bool, enough func() bool) error {
 	name := codec.AppendRef(nil, ref)
 	visit := func(record []byte) bool { return yield(codec.VersionOfKey(record), wire.BytesField(record, 1)) }

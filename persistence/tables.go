@@ -13,7 +13,7 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// FirstEntry is the first entry of an entity's tables in from ≤ key < to, nil if there is none.
+// FirstEntry returns the first entry of an entity's tables with from ≤ key < to, or nil.
 func (s *Store) FirstEntry(ref entity.Ref, from, to string) (e *entity.Entry, err error) {
 	err = s.read(func(v *shardfile.View) (err error) {
 		e, err = firstEntry(v, ref, from, to)
@@ -36,9 +36,10 @@ func firstEntry(v *shardfile.View, ref entity.Ref, from, to string) (*entity.Ent
 	return &entity.Entry{Key: c.Key()[len(prefix):], Type: p.GetType(), Data: p.GetData()}, nil
 }
 
-// CountEntries counts the entries of an entity's tables, up to most.
+// CountEntries counts the entries of an entity's tables, up to limit.
 func (s *Store) CountEntries(ref entity.Ref, limit int) (n int, err error) {
-	err = s.inSteps(codec.TablesBucket, string(codec.AppendRef(nil, ref)), "", func(_ *shardfile.View, c *shardfile.Cursor) (string, error) {
+	name := string(codec.AppendRef(nil, ref))
+	err = s.inSteps(codec.TablesBucket, name, "", func(_ *shardfile.View, c *shardfile.Cursor) (string, error) {
 		n++
 		if n >= limit {
 			return "", nil

@@ -11,7 +11,7 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// Timer is a timer of an entity, nil if there is none of the name.
+// Timer returns an entity's timer with the given name, or nil.
 func (s *Store) Timer(ref entity.Ref, name string) (*recordv1.Timer, error) {
 	p := &recordv1.Payload{}
 	if ok, err := s.value(codec.TimersBucket, string(codec.AppendPart(codec.AppendRef(nil, ref), name)), p); !ok {
@@ -20,7 +20,7 @@ func (s *Store) Timer(ref entity.Ref, name string) (*recordv1.Timer, error) {
 	return timerIn(p)
 }
 
-// timerIn is the timer in a payload, nil if it is something else.
+// timerIn decodes the timer in a payload. It returns nil if the payload has another type.
 func timerIn(p *recordv1.Payload) (*recordv1.Timer, error) {
 	if p.GetType() != codec.TimerType {
 		return nil, nil
@@ -29,7 +29,7 @@ func timerIn(p *recordv1.Payload) (*recordv1.Timer, error) {
 	return t, proto.Unmarshal(p.GetData(), t)
 }
 
-// TimerNames are the names of an entity's timers, in order: at most limit of them.
+// TimerNames returns the names of an entity's first timers in key order, up to limit.
 func (s *Store) TimerNames(ref entity.Ref, limit int) (names []string, err error) {
 	prefix := string(codec.AppendRef(nil, ref))
 	err = s.read(func(v *shardfile.View) error {
@@ -46,11 +46,13 @@ func (s *Store) TimerNames(ref entity.Ref, limit int) (names []string, err error
 	return names, err
 }
 
-// TimersAfter yields the timers of one entity, or with the zero Ref of all, in the
-// order of entity and name, after a position, "" for the start: at most limit of
-// them.
-func (s *Store) TimersAfter(of entity.Ref, after string, limit int, yield func(position string, ref entity.Ref, name string, t *recordv1.Timer)) error {
-	prefix, from := "", codec.PrefixEnd(codec.TimerDuePrefix) // the index of times comes first
+// TimersAfter yields up to limit timers after a position, ordered by entity and name. The position "" is the
+// start. It covers one entity, or all entities if of is the zero Ref.
+func (s *Store) TimersAfter(
+	of entity.Ref, after string, limit int,
+	yield func(position string, ref entity.Ref, name string, t *recordv1.Timer),
+) error {
+	prefix, from := "", codec.PrefixEnd(codec.TimerDuePrefix) // skip the index of due times, which sorts first
 	if of != (entity.Ref{}) {
 		prefix = string(codec.AppendRef(nil, of))
 		from = prefix
@@ -74,10 +76,13 @@ func (s *Store) TimersAfter(of entity.Ref, after string, limit int, yield func(p
 	}, codec.TimersBucket)
 }
 
-// DueTimers yields timers that are to be tried at or before a time, earliest
-// first, after a position, "" for the start: at most limit of them. Where fewer
-// are left, next is the time of the first later one; 0 if there is none.
-func (s *Store) DueTimers(after string, until int64, limit int, yield func(position string, ref entity.Ref, name string, t *recordv1.Timer)) (next int64, err error) {
+// DueTimers yields up to limit timers whose next attempt is at or before until, earliest first. It begins
+// after a position, where "" is the start. If it has yielded all of them, next is the time of the first later
+// timer, or 0 if there is none.
+func (s *Store) DueTimers(
+	after string, until int64, limit int,
+	yield func(position string, ref entity.Ref, name string, t *recordv1.Timer),
+) (next int64, err error) {
 	err = s.read(func(v *shardfile.View) error {
 		c := v.Cursor(codec.TimersBucket, codec.TimerDuePrefix)
 		ok, n := c.First(), 0
@@ -106,7 +111,7 @@ func (s *Store) DueTimers(after string, until int64, limit int, yield func(posit
 	return next, err
 }
 
-// yieldTimer yields the timer of a pair, unless the pair is something else.
+// yieldTimer decodes a pair of the timers bucket and yields it, if it holds a timer.
 func yieldTimer(position, key string, value []byte, yield func(string, entity.Ref, string, *recordv1.Timer)) error {
 	ref, rest, err := codec.CutRef(key)
 	if err != nil {
@@ -128,15 +133,15 @@ func yieldTimer(position, key string, value []byte, yield func(string, entity.Re
 	return nil
 }
 
-// ReplyTimers are the names of the timers that hold an entity's pending replies. The leader has
-// bounded their number.
+// ReplyTimers returns the names of the timers that hold an entity's deferred replies. The leader limits their
+// number.
 func (s *Store) ReplyTimers(ref entity.Ref) (names []string, err error) {
-	// Timers are ordered by the length of their names first, so these stand together.
-	header := binary.AppendUvarint(codec.AppendRef(nil, ref), uint64(entity.ReplyTimerLength))
+	// Timers are ordered by the length of their names first, so these timers are adjacent.
+	name := binary.AppendUvarint(codec.AppendRef(nil, ref), uint64(entity.ReplyTimerLength))
 	err = s.read(func(v *shardfile.View) error {
-		c := v.Cursor(codec.TimersBucket, string(header)+entity.ReplyPrefix)
+		c := v.Cursor(codec.TimersBucket, string(name)+entity.ReplyPrefix)
 		for ok := c.First(); ok; ok = c.Next() {
-			names = append(names, c.Key()[len(header):])
+			names = append(names, c.Key()[len(name):])
 		}
 		return nil
 	})

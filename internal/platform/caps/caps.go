@@ -7,37 +7,38 @@ import (
 	"time"
 )
 
-const lookEvery = 250 * time.Millisecond
+const checkEvery = 250 * time.Millisecond
 
-// Cap watches one resource. It is reached at Max bytes, and until an eighth of them is free
-// again: else a node at its cap would change its answer with every look.
+// Cap limits the use of one resource. It is reached when the use rises to Max bytes, and stays reached until
+// an eighth of them is free again. Without that margin, a node at its cap would alternate between accepting
+// and refusing commands.
 type Cap struct {
-	// Name is the flag that sets it.
+	// Name is the flag that sets the cap.
 	Name string
-	// Max is 0 if there is no cap.
+	// Max is the cap in bytes, or 0 if there is none.
 	Max uint64
-	// Measure gives the bytes in use. It is told whether the cap is reached.
+	// Measure returns the bytes in use. Its argument tells whether the cap is currently reached.
 	Measure func(reached bool) uint64
 
 	used    atomic.Uint64
 	reached atomic.Bool
 }
 
-// Reached costs one atomic read.
+// Reached reports whether the cap is reached. It costs one atomic read.
 func (c *Cap) Reached() bool { return c.reached.Load() }
 
-// Used is what the last look found.
+// Used returns the result of the last measurement.
 func (c *Cap) Used() uint64 { return c.used.Load() }
 
-// Run watches until the context ends; without a cap it returns at once.
+// Run measures the resource periodically until ctx ends. It returns at once if there is no cap.
 func (c *Cap) Run(ctx context.Context, log *slog.Logger) {
 	if c.Max == 0 {
 		return
 	}
-	tick := time.NewTicker(lookEvery)
+	tick := time.NewTicker(checkEvery)
 	defer tick.Stop()
 	for {
-		c.look(log)
+		c.check(log)
 		select {
 		case <-ctx.Done():
 			return
@@ -46,7 +47,7 @@ func (c *Cap) Run(ctx context.Context, log *slog.Logger) {
 	}
 }
 
-func (c *Cap) look(log *slog.Logger) {
+func (c *Cap) check(log *slog.Logger) {
 	was := c.Reached()
 	used := c.Measure(was)
 	c.used.Store(used)

@@ -15,31 +15,31 @@ import (
 	"writ/internal/platform/system"
 )
 
-// A disk that fills up is dealt with long before it is full: a store that cannot
-// write is lost to its group until the process is restarted.
+// A node reacts long before its disk is full, because a store that cannot write stays out of its Raft group
+// until the process is restarted.
 const (
-	// freeMinDefault is the free space below which a node takes no commands.
+	// freeMinDefault is the default free space below which a node refuses commands.
 	freeMinDefault = 256 << 20
-	// ballastShare of the free space wanted lies in a file that is removed then,
-	// so that what is in flight can still be written.
+	// ballastShare divides the minimum free space to give the size of the ballast file. That file is deleted
+	// when the disk is low, so that work in flight can still be written.
 	ballastShare = 4
-	// CheckEvery is how often a disk is looked at.
+	// CheckEvery is the interval between two checks of the free space.
 	CheckEvery = 500 * time.Millisecond
 )
 
-// Guard watches the free space of the data directory, parts of which may be disks of
-// their own. It is safe for concurrent use.
+// Guard monitors the free space of the data directory, whose subdirectories may be on separate disks. It is
+// safe for concurrent use.
 type Guard struct {
 	dir       string
 	freeMin   uint64
 	log       *slog.Logger
 	low       atomic.Bool
-	directory atomic.Value // string: the fullest one; set before low
-	// onLow is called when the disk has become low: leaderships should go, now.
+	directory atomic.Value // a string that names the fullest directory; set before low
+	// onLow is called when the disk becomes low on space. The node should then transfer its leaderships.
 	onLow func()
 }
 
-// NewGuard makes a guard that wants freeMin bytes free; 0 stands for the default.
+// NewGuard returns a Guard that requires freeMin bytes of free space. With 0, it uses the default.
 func NewGuard(dir string, freeMin uint64, log *slog.Logger, onLow func()) *Guard {
 	if freeMin == 0 {
 		freeMin = freeMinDefault
@@ -49,12 +49,12 @@ func NewGuard(dir string, freeMin uint64, log *slog.Logger, onLow func()) *Guard
 
 func (g *Guard) ballast() string { return filepath.Join(g.dir, "ballast") }
 
-// Run watches until the context ends.
+// Run checks the free space periodically until ctx ends.
 func (g *Guard) Run(ctx context.Context) {
 	tick := time.NewTicker(CheckEvery)
 	defer tick.Stop()
 	for {
-		g.look()
+		g.check()
 		select {
 		case <-ctx.Done():
 			return
@@ -63,11 +63,11 @@ func (g *Guard) Run(ctx context.Context) {
 	}
 }
 
-// Fullest finds the disk with the least free space among those that commands fill.
+// Fullest returns the directory with the least free space among those that commands write to.
 func (g *Guard) Fullest() (directory string, free, total uint64, err error) {
 	directory = "the data directory"
 	free, total, err = system.Space(g.dir)
-	for _, part := range []string{"log", "shards"} { // not there before the cluster forms
+	for _, part := range []string{"log", "shards"} { // these do not exist before the cluster has formed
 		if f, t, err := system.Space(filepath.Join(g.dir, part)); err == nil && f < free {
 			directory, free, total = part+"/ in the data directory", f, t
 		}
@@ -75,9 +75,9 @@ func (g *Guard) Fullest() (directory string, free, total uint64, err error) {
 	return directory, free, total, err
 }
 
-// look compares the free space with the watermark. A disk that was low must gain
-// some more than that before it counts as good again.
-func (g *Guard) look() {
+// check compares the free space with the minimum. A disk that is low must reach 1.5 times the minimum before
+// it counts as healthy again.
+func (g *Guard) check() {
 	directory, free, _, err := g.Fullest()
 	if err != nil {
 		g.log.Warn("free space is not known", slog.Any("error", err))
@@ -88,8 +88,8 @@ func (g *Guard) look() {
 	switch {
 	case free < g.freeMin && !was:
 		g.low.Store(true)
-		g.log.Error("the disk is nearly full: no commands are taken, leaderships are handed over",
-			slog.String("folder", directory), slog.Uint64("free", free), slog.Uint64("wanted", g.freeMin))
+		g.log.Error("the disk is nearly full: commands are refused, and leaderships are transferred",
+			slog.String("directory", directory), slog.Uint64("free", free), slog.Uint64("wanted", g.freeMin))
 		if err := os.Remove(g.ballast()); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			g.log.Warn("ballast not released", slog.Any("error", err))
 		}
@@ -98,15 +98,15 @@ func (g *Guard) look() {
 		g.low.Store(false)
 		g.log.Info("the disk has free space again", slog.Uint64("free", free))
 	case !was && free > 2*g.freeMin:
-		g.load()
+		g.createBallast()
 	}
 }
 
-// load puts the ballast in place, in real blocks.
-func (g *Guard) load() {
+// createBallast creates the ballast file, and allocates disk blocks for it.
+func (g *Guard) createBallast() {
 	f, err := os.OpenFile(g.ballast(), os.O_CREATE|os.O_EXCL|os.O_RDWR, 0o600)
 	if err != nil {
-		return // it is there
+		return // the file exists already, or the next check tries again
 	}
 	err = system.Allocate(f, int64(g.freeMin/ballastShare))
 	if err = errors.Join(err, f.Close()); err != nil {
@@ -115,7 +115,7 @@ func (g *Guard) load() {
 	}
 }
 
-// Reason says why the disk keeps the node from serving, "" if it does not.
+// Reason explains why the node refuses commands for lack of disk space. It returns "" if there is enough.
 func (g *Guard) Reason() string {
 	if !g.low.Load() {
 		return ""
@@ -123,7 +123,8 @@ func (g *Guard) Reason() string {
 	return fmt.Sprintf("less than %d MiB are free on the data disk: free some space for %s", g.freeMin>>20, g.directory.Load())
 }
 
-// CheckSpace refuses shard files on their way that would take what must stay free.
+// CheckSpace returns an error if writing shard files of the given size would leave less than the minimum free
+// space.
 func (g *Guard) CheckSpace(bytes int64) error {
 	free, _, err := system.Space(g.dir)
 	if err != nil {
@@ -131,13 +132,13 @@ func (g *Guard) CheckSpace(bytes int64) error {
 	}
 	if need := uint64(max(bytes, 0)); free < g.freeMin || free-g.freeMin < need {
 		const mib = 1 << 20
-		return fmt.Errorf("shard files on their way need %d MiB, and of the %d MiB free on the data disk %d MiB must stay free (--free-min-mb): free some space",
+		return fmt.Errorf("new shard files need %d MiB, and of the %d MiB free on the data disk %d MiB must stay free (--free-min-mb): free some space",
 			(need+mib-1)/mib, free/mib, g.freeMin/mib)
 	}
 	return nil
 }
 
-// Admit refuses commands while the disk is low.
+// Admit returns an OVERLOADED error while the disk is low on space.
 func (g *Guard) Admit() error {
 	if reason := g.Reason(); reason != "" {
 		return entity.Errorf(entity.Overloaded, "%s", reason).With("limit", "disk").Retry(time.Second)

@@ -23,7 +23,7 @@ func TestDiskGuardStopsAdmissionBeforeTheDiskIsFull(t *testing.T) {
 	}
 	handedOver := 0
 	g := NewGuard(dir, 1<<20, slog.New(slog.DiscardHandler), func() { handedOver++ })
-	g.look()
+	g.check()
 	if err := g.Admit(); err != nil || g.Reason() != "" {
 		t.Errorf("with %d bytes free: %v", free, err)
 	}
@@ -32,8 +32,8 @@ func TestDiskGuardStopsAdmissionBeforeTheDiskIsFull(t *testing.T) {
 	}
 
 	g.freeMin = free * 2 // as if the disk had filled up
-	g.look()
-	g.look()
+	g.check()
+	g.check()
 	if entity.ReasonOf(g.Admit()) != entity.Overloaded || handedOver != 1 {
 		t.Errorf("on a low disk: %v, handed over %d times; want OVERLOADED, once", g.Admit(), handedOver)
 	}
@@ -42,7 +42,7 @@ func TestDiskGuardStopsAdmissionBeforeTheDiskIsFull(t *testing.T) {
 	}
 
 	g.freeMin = 1 << 20 // room was made
-	g.look()
+	g.check()
 	if err := g.Admit(); err != nil {
 		t.Errorf("after room was made: %v", err)
 	}
@@ -85,7 +85,7 @@ func TestDiskOfTheLogIsWatched(t *testing.T) {
 		t.Fatal(err)
 	}
 	g := NewGuard(dir, much/4*3, slog.New(slog.DiscardHandler), func() {})
-	g.look()
+	g.check()
 	if err := g.Admit(); entity.ReasonOf(err) != entity.Overloaded || !strings.Contains(err.Error(), "log/") {
 		t.Errorf("got %v, want a refusal that names the log", err)
 	}

@@ -12,12 +12,12 @@ import (
 	"writ/internal/platform/system"
 )
 
-// probeBlock is the size of one probing write, bytes.
+// probeBlock is the size of each write of a probe, in bytes.
 const probeBlock = 4096
 
-// Probe measures writing and fdatasync-ing 4 KiB in dir: what one durable
-// acknowledgement costs at least. It pauses before each sample, and returns the
-// median and the 99th percentile. It ends with its caller: a stop waits for it.
+// Probe measures how long it takes to write and fdatasync 4 KiB in dir, which is the minimum latency of a
+// durable acknowledgement. It pauses before each sample, and returns the median and the 99th percentile. It
+// stops early when ctx ends, so that it does not delay a shutdown.
 func Probe(ctx context.Context, dir string, samples int, pause time.Duration) (p50, p99 time.Duration, err error) {
 	f, err := os.CreateTemp(dir, "probe-*")
 	if err != nil {

@@ -9,8 +9,7 @@ import (
 	"path/filepath"
 )
 
-// MkdirAll creates a directory and those above it that are missing, and syncs the
-// parent of each that it creates.
+// MkdirAll is like os.MkdirAll, but also syncs the parent of each directory that it creates.
 func MkdirAll(path string, mode fs.FileMode) error {
 	path = filepath.Clean(path)
 	if info, err := os.Stat(path); err == nil && info.IsDir() {
@@ -28,7 +27,7 @@ func MkdirAll(path string, mode fs.FileMode) error {
 	return SyncDir(parent)
 }
 
-// SyncDir makes what was created, renamed or removed in the directory durable.
+// SyncDir makes the creation, renaming and removal of a directory's entries durable.
 func SyncDir(dir string) error {
 	d, err := os.Open(dir)
 	if err != nil {
@@ -55,7 +54,7 @@ func Replace(path string, mode fs.FileMode, fill func(io.Writer) error) error {
 		err = os.Rename(f.Name(), path)
 	}
 	if err != nil {
-		_ = os.Remove(f.Name()) // the next call overwrites it otherwise
+		_ = os.Remove(f.Name()) // if this fails, the next call overwrites the file
 		return err
 	}
 	return SyncDir(filepath.Dir(path))

@@ -9,60 +9,61 @@ import (
 	"time"
 )
 
-// Shares of the budget, as divisors. Together with the Raft log's buffers and running flushes
-// they fill about the target.
+// These divisors give each cache's share of the budget. Together with the Raft log's buffers and running
+// flushes, the caches fill about targetPercent of it.
 const (
 	idleShare      = 16
 	unflushedShare = 5
 	filterShare    = 5
 )
 
-// Sizes of the live heap, in percent of the budget. The rest is room for garbage: with less,
-// the collector would run all the time.
+// These thresholds for the live heap are in percent of the budget. The rest is left for garbage, because the
+// collector would otherwise run constantly.
 const (
-	targetPercent    = 60 // above it the caches shrink
-	exhaustedPercent = 75 // above it they are given up at once
-	refusePercent    = 80 // above it commands are refused, unless giving them up has helped
+	targetPercent    = 60 // above it, the caches shrink
+	exhaustedPercent = 75 // above it, the caches are emptied at once
+	refusePercent    = 80 // above it, commands are refused if emptying the caches has not helped
 )
 
 const (
-	// full is the scale of caches that are not shrunk. They grow back by one for each measurement.
+	// full is the scale of caches at their full size. After shrinking, the scale grows by one with each
+	// measurement.
 	full = 64
-	// shedTime is how long evictions and flushes get to free memory before commands are refused.
+	// shedTime is the time that evictions and flushes get to free memory before commands are refused.
 	shedTime = 3 * time.Second
-	// staleAfter is the age at which a high measurement is repeated by a forced collection:
-	// a process that has stopped allocating makes none by itself.
+	// staleAfter is the age at which a high measurement is repeated with a forced collection. A process that
+	// has stopped allocating does not collect by itself.
 	staleAfter = time.Second
 )
 
-// Budget divides a memory budget among a node's caches. It does not add up what each part
-// believes that it holds: it measures the live heap, which includes work in flight, the Raft log,
-// handlers' own data and other nodes of the process, and scales the caches to fit beside them.
+// Budget divides a memory budget among a node's caches. It measures the live heap instead of adding up
+// estimates, and scales the caches to fit. The measurement therefore includes work in flight, the Raft log,
+// the handlers' own data, and other nodes in the same process.
 //
-// Measure belongs to one goroutine; the other methods may be called from any.
+// Measure must be called from one goroutine. The other methods are safe for concurrent use.
 type Budget struct {
-	bytes  uint64 // 0: none
+	bytes  uint64 // 0 if there is no budget
 	log    *slog.Logger
 	shrunk atomic.Int64 // full minus the scale of the caches
 
-	cycle     uint64    // the collection that was last acted on
-	collected time.Time // when it was seen
+	cycle     uint64    // number of the last collection that was acted on
+	collected time.Time // when that collection was noticed
 	nextForce time.Time
-	exhausted time.Time // since when the caches have been given up; zero: they have not
+	exhausted time.Time // when the caches were emptied; zero if they are in use
 	warned    time.Time
 }
 
-// NewBudget makes a budget of so many bytes. With 0 it bounds nothing.
+// NewBudget returns a budget of the given size. With 0, it limits nothing.
 func NewBudget(bytes uint64, log *slog.Logger) *Budget { return &Budget{bytes: bytes, log: log} }
 
-// IdleBytes is the memory for idle entities.
+// IdleBytes returns the memory that idle entities may use.
 func (b *Budget) IdleBytes() int64 { return b.scaled(idleShare) }
 
-// UnflushedBytes is the memory for what all stores have not yet written to their files.
+// UnflushedBytes returns the memory that the unflushed data of all stores may use.
 func (b *Budget) UnflushedBytes() int64 { return b.scaled(unflushedShare) }
 
-// FilterBytes is the memory for the filters of idempotency keys. They are expensive to read
-// again, so they shrink last.
+// FilterBytes returns the memory that the filters of idempotency keys may use. They are expensive to reload,
+// so they shrink last.
 func (b *Budget) FilterBytes() int64 {
 	switch {
 	case b.bytes == 0:
@@ -73,8 +74,9 @@ func (b *Budget) FilterBytes() int64 {
 	return int64(b.bytes / filterShare)
 }
 
-// CacheBytes is the page cache that the shard files can count on. It is not part of the budget:
-// the default budget leaves as much again, which the files share with the Raft log.
+// CacheBytes returns how much page cache the shard files can expect. The page cache is not part of the
+// budget. The default budget leaves the same amount again for it, which the shard files share with the Raft
+// log.
 func (b *Budget) CacheBytes() int64 {
 	if b.bytes == 0 {
 		return math.MaxInt64
@@ -89,13 +91,13 @@ func (b *Budget) scaled(share uint64) int64 {
 	return int64(b.bytes/share/full) * (full - b.shrunk.Load())
 }
 
-// Pressure is how far the caches have shrunk, from 0 to 1.
+// Pressure returns how far the caches have shrunk, from 0 (not at all) to 1 (emptied).
 func (b *Budget) Pressure() float64 { return float64(b.shrunk.Load()) / full }
 
-// Exhausted reports that nothing is left for caches.
+// Exhausted reports whether no memory is left for caches.
 func (b *Budget) Exhausted() bool { return b.shrunk.Load() == full }
 
-// Live is the size of the live heap at the last collection, and of the stacks.
+// Live returns the size of the live heap at the last collection, plus that of the stacks.
 func (b *Budget) Live() int64 {
 	live, _ := sample()
 	return int64(live)
@@ -107,14 +109,14 @@ func sample() (live, cycle uint64) {
 	return samples[0].Value.Uint64() + samples[1].Value.Uint64(), samples[2].Value.Uint64()
 }
 
-// Measure adjusts the caches and returns what counts against the budget. Call it a few times
-// per second.
+// Measure adjusts the caches, and returns the usage to compare with the budget. Call it a few times per
+// second.
 func (b *Budget) Measure() uint64 {
 	now := time.Now()
 	live, cycle := sample()
 	if cycle == b.cycle && live > b.percent(targetPercent) && now.Sub(b.collected) >= staleAfter && now.After(b.nextForce) {
 		runtime.GC()
-		b.nextForce = now.Add(10 * time.Since(now)) // a tenth of the time at most
+		b.nextForce = now.Add(10 * time.Since(now)) // spend at most a tenth of the time on forced collections
 		live, cycle = sample()
 	}
 	return b.adjust(now, live, cycle)
@@ -146,7 +148,7 @@ func (b *Budget) adjust(now time.Time, live, cycle uint64) (used uint64) {
 	}
 	used = live * 100 / refusePercent
 	if live < b.bytes && (scale > 0 || b.collected.Sub(b.exhausted) < shedTime) {
-		return min(used, b.bytes-1) // it may be caches that fill the heap
+		return min(used, b.bytes-1) // do not refuse commands while shrinking the caches may still help
 	}
 	return used
 }

@@ -1,7 +1,7 @@
-// Package heap keeps a node within its memory budget.
+// Package heap keeps a node within its memory budget. [SetLimit] derives the budget and passes it to Go's
+// garbage collector. [Budget] divides it among the caches, and shrinks them when the live heap grows.
 //
-// [SetLimit] derives the budget and gives it to Go's collector. [Budget] divides it among the
-// caches, and shrinks them when the live heap grows. [SetFloor] spends what is left on rarer
-// collections: by default Go collects whenever the heap has doubled, and a node that holds
-// tens of megabytes and allocates hundreds per second would spend a fifth of its time on that.
+// [SetFloor] uses spare memory to collect less often. By default Go collects whenever the heap has doubled. A
+// node that holds tens of megabytes and allocates hundreds per second would spend a fifth of its time on
+// that.
 package heap

@@ -11,20 +11,20 @@ import (
 )
 
 const (
-	// share is the part of the process's memory that the floor may take.
+	// share divides the process's memory limit to give the highest floor.
 	share = 4
-	// goPercent and goMinimum are Go's own GOGC and its least heap, which it scales by GOGC.
+	// goPercent is Go's default GOGC, and goMinimum is its minimum heap size at that setting.
 	goPercent = 100
 	goMinimum = 4 << 20
-	// maxHeadroom bounds the garbage that is tolerated beyond what Go would.
+	// maxHeadroom limits the garbage that goal allows on top of the live heap.
 	maxHeadroom = 512 << 20
 )
 
 var once sync.Once //nolint:gochecknoglobals // a process has one collector
 
-// SetFloor has the heap collected no sooner than at floor bytes, or at a quarter of what
-// GOMEMLIMIT, the cgroup or the machine allows if that is less. With a floor of 0, or
-// GOGC in the environment, it does nothing. Only the first call of a process counts.
+// SetFloor delays garbage collection until the heap reaches floor bytes. It lowers the floor to a quarter of
+// GOMEMLIMIT, of the cgroup's limit, or of the machine's memory, if one of those is smaller. It does nothing
+// if floor is 0 or GOGC is set. Only the first call in a process has an effect.
 func SetFloor(floor uint64) {
 	once.Do(func() {
 		if floor > 0 && os.Getenv("GOGC") == "" {
@@ -33,7 +33,7 @@ func SetFloor(floor uint64) {
 	})
 }
 
-// within lowers the floor to its share of each limit that there is.
+// within lowers the floor to its share of each limit that is set.
 func within(floor uint64, limits ...memlimit.Provider) uint64 {
 	for _, limit := range limits {
 		if bytes, err := limit(); err == nil {
@@ -43,19 +43,20 @@ func within(floor uint64, limits ...memlimit.Provider) uint64 {
 	return floor
 }
 
-// keep aims the next collection at its goal, and does so again after each one: a
-// percentage that suits a small heap would multiply a large one.
+// keep sets the GC percentage so that the next collection starts at the goal. It repeats that after each
+// collection, because a percentage that suits a small heap would let a large one grow too much.
 func keep(floor uint64) {
 	samples := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/stack:bytes"}, {Name: "/gc/scan/globals:bytes"}}
 	metrics.Read(samples)
 	live := samples[0].Value.Uint64()
 	limit, _ := goLimit()
 	debug.SetGCPercent(percent(goal(floor, live, limit), live, samples[1].Value.Uint64()+samples[2].Value.Uint64()))
-	runtime.AddCleanup(new(*byte), keep, floor) // a pointer, since tiny objects without one are freed in groups
+	runtime.AddCleanup(new(*byte), keep, floor) // the object holds a pointer, because tiny objects without one are freed in batches
 }
 
-// goal is the heap size at which to collect: four times the live heap, as far as that is cheap.
-// It stays clear of the limit, near which Go returns pages to the system only to fault them in again.
+// goal returns the heap size at which to collect: four times the live heap, within maxHeadroom. It stays a
+// quarter below the memory limit, because near the limit Go keeps returning pages to the system and faulting
+// them in again.
 func goal(floor, live, limit uint64) uint64 {
 	return max(floor, min(live+min(3*live, maxHeadroom), limit-limit/4))
 }

@@ -7,22 +7,23 @@ import (
 	"github.com/KimMachineGun/automemlimit/memlimit"
 )
 
-// MinBudget leaves room beside the buffers of the Raft log, which a node never frees.
+// MinBudget is the smallest memory budget. It leaves space beside the Raft log's buffers, which a node never
+// frees.
 const MinBudget = 128 << 20
 
-// Limit is a memory budget with its origin.
+// Limit is a memory budget and its origin.
 type Limit struct {
 	Bytes uint64
-	// Source names what decided it, for the log.
+	// Source describes where the budget came from, for the log.
 	Source string
 }
 
-// SetLimit decides the memory budget of the process and has Go's collector keep under it.
-// requested is the operator's choice, or 0. Call it before [SetFloor].
+// SetLimit derives the memory budget of the process, and sets it as the garbage collector's memory limit.
+// Requested is the operator's setting, or 0. Call SetLimit before [SetFloor].
 func SetLimit(requested uint64) Limit {
 	now, _ := goLimit()
 	l := derive(requested, now, orNone(memlimit.FromCgroup), orNone(memlimit.FromSystem))
-	if MinBudget <= l.Bytes && l.Bytes < now { // a node refuses to start with less
+	if MinBudget <= l.Bytes && l.Bytes < now { // a node refuses to start with a smaller budget
 		debug.SetMemoryLimit(int64(l.Bytes))
 	}
 	return l
@@ -36,7 +37,7 @@ func orNone(limit memlimit.Provider) uint64 {
 	return bytes
 }
 
-// derive chooses a budget. Each argument is 0, or math.MaxInt64 for Go's, if it is not set.
+// derive chooses a budget. An argument that is not set is 0, except that goLimit may also be math.MaxInt64.
 func derive(requested, goLimit, container, machine uint64) Limit {
 	const unknownMemory = 4 << 30
 	total, of := machine, "the machine's memory"
@@ -50,13 +51,13 @@ func derive(requested, goLimit, container, machine uint64) Limit {
 	if goLimit > 0 && goLimit < math.MaxInt64 && (requested == 0 || goLimit < requested) {
 		l = Limit{max(goLimit, MinBudget), "GOMEMLIMIT"}
 	}
-	// The page cache of the shard files counts against a container's limit too, and a node
-	// whose files are not cached reads the disk for every command.
+	// Leave memory for the page cache, which also counts against a container's limit. A node whose shard
+	// files are not cached reads the disk for every command.
 	if l.Bytes == 0 {
 		return Limit{max(total/2, MinBudget), "half of " + of}
 	}
-	if most := max(total-total/4, MinBudget); l.Bytes > most && (machine > 0 || container > 0) {
-		return Limit{most, "three quarters of " + of + ", which is less than " + l.Source}
+	if highest := max(total-total/4, MinBudget); l.Bytes > highest && (machine > 0 || container > 0) {
+		return Limit{highest, "three quarters of " + of + ", which is less than " + l.Source}
 	}
 	return l
 }

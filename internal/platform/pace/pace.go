@@ -7,35 +7,36 @@ import (
 )
 
 const (
-	// busyRate is the number of changes a second from which on a node is busy.
+	// busyRate is the number of changes per second from which a node counts as busy.
 	busyRate = 500
-	// lookEvery is the least time between two measures of that rate, and staleAfter the time
-	// after which one says nothing of the present.
-	lookEvery  = 100 * time.Millisecond
-	staleAfter = 5 * time.Second
-	// maxRest bounds one rest, so that many workers get slow but not out of time.
+	// measureEvery is the minimum time between two measurements of that rate. A measurement over more than
+	// staleAfter is ignored, because it says little about the current load.
+	measureEvery = 100 * time.Millisecond
+	staleAfter   = 5 * time.Second
+	// maxRest limits a single wait, so that many workers slow down without reaching their timeouts.
 	maxRest = time.Second
 )
 
-// Pacer shares out time among its workers. It is safe for concurrent use.
+// Pacer limits the CPU time of a group of background workers. It is safe for concurrent use.
 type Pacer struct {
 	share   float64
 	changes func() uint64
 
-	mu      sync.Mutex
-	free    time.Time // when the work so far is paid for
-	looked  time.Time
-	counted uint64
-	busy    bool
+	mu       sync.Mutex
+	free     time.Time // when the waits for all work so far end
+	measured time.Time
+	counted  uint64
+	busy     bool
 }
 
-// New makes a pacer whose workers together get a share of one processor while the node is
-// busy, and else all they want. changes counts what the node has applied.
+// New returns a Pacer that limits its workers to the given share of one CPU while the node is busy. It does
+// not limit them otherwise. Changes must return the number of changes that the node has applied.
 func New(share float64, changes func() uint64) *Pacer {
 	return &Pacer{share: share, changes: changes}
 }
 
-// Throttle waits as long as some milliseconds of work call for. The error is the context's.
+// Throttle is called by a worker after a few milliseconds of work, and waits long enough to keep the workers
+// within their share. It returns ctx.Err().
 func (p *Pacer) Throttle(ctx context.Context, worked time.Duration) error {
 	if rest := p.charge(worked); rest > 0 {
 		select {
@@ -50,10 +51,10 @@ func (p *Pacer) charge(worked time.Duration) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := time.Now()
-	if since := now.Sub(p.looked); since >= lookEvery {
-		n := p.changes() // it falls when a replica leaves
+	if since := now.Sub(p.measured); since >= measureEvery {
+		n := p.changes() // this count falls when a replica is removed
 		p.busy = since < staleAfter && n > p.counted && float64(n-p.counted) >= busyRate*since.Seconds()
-		p.looked, p.counted = now, n
+		p.measured, p.counted = now, n
 	}
 	if !p.busy {
 		return 0

@@ -10,20 +10,20 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Allocate gives the first size bytes of a file real blocks, and keeps what they hold.
+// Allocate reserves disk blocks for the first size bytes of a file, without changing their content.
 func Allocate(f *os.File, size int64) error {
 	err := syscall.Fallocate(int(f.Fd()), 0, 0, size)
-	if errors.Is(err, errors.ErrUnsupported) { // by the file system
+	if errors.Is(err, errors.ErrUnsupported) { // the file system lacks fallocate
 		return fill(f, size)
 	}
 	return err
 }
 
-// SyncData makes what was written to a file durable.
+// SyncData makes the data that was written to a file durable.
 func SyncData(f *os.File) error { return syscall.Fdatasync(int(f.Fd())) }
 
-// ReadUncached is f.ReadAt, except that what it has to fetch from the disk does not stay in the
-// page cache. It turns readahead off for f.
+// ReadUncached is like f.ReadAt, but the pages that it fetches from the disk do not stay in the page cache.
+// It turns readahead off for f.
 func ReadUncached(f *os.File, b []byte, at int64) (int, error) {
 	fd := int(f.Fd())
 	// Advice may be ignored. This must precede the probe, which would otherwise start readahead. Later
@@ -42,13 +42,12 @@ func ReadUncached(f *os.File, b []byte, at int64) (int, error) {
 	return cached + n, err
 }
 
-// Evict advises the kernel to drop the pages that hold a part of a synced file from the page cache.
-// Mapping is the address at which this process has mapped the file. Reads are not affected, except
-// that they go to the disk.
+// Evict advises the kernel to drop a range of a synced file from the page cache. Mapping is the address at
+// which this process has mapped the file. Later reads of the range go to the disk.
 func Evict(f *os.File, mapping uintptr, at, size int64) {
 	page := int64(os.Getpagesize())
 	at, size = at-at%page, (at%page+size+page-1)/page*page
-	// The first call covers the pages that were read through the mapping, the second the others.
+	// The first call drops the pages that were read through the mapping, and the second one drops the others.
 	_, _, _ = unix.Syscall(unix.SYS_MADVISE, mapping+uintptr(at), uintptr(size), unix.MADV_PAGEOUT)
 	_ = unix.Fadvise(int(f.Fd()), at, size, unix.FADV_DONTNEED)
 }

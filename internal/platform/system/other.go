@@ -12,20 +12,20 @@ import (
 
 var errNoNodes = errors.New("nodes run on Linux and macOS, not on " + runtime.GOOS + ": here are the Go client and the commands that talk to a cluster")
 
-// Check says why nodes cannot run on this system.
+// Check returns an error, because nodes cannot run on this system.
 func Check() error { return errNoNodes }
 
-// TryLock fails.
+// TryLock always fails on this system.
 func TryLock(*os.File) (bool, error) { return false, errNoNodes }
 
-// Space fails.
+// Space always fails on this system.
 func Space(string) (free, total uint64, err error) { return 0, 0, errNoNodes }
 
-// Map fails.
+// Map always fails on this system.
 func Map(*os.File, int) ([]byte, error) { return nil, errNoNodes }
 
-// ProcessorTime is not known.
+// ProcessorTime returns 0, because the CPU time is unknown on this system.
 func ProcessorTime() time.Duration { return 0 }
 
-// OpenFilesMax is not known.
+// OpenFilesMax returns a large number, because the limit is unknown on this system.
 func OpenFilesMax() int { return math.MaxInt32 }

@@ -4,17 +4,17 @@ package system
 
 import "os"
 
-// Allocate gives the first size bytes of a file real blocks, and keeps what they hold.
+// Allocate reserves disk blocks for the first size bytes of a file, without changing their content.
 func Allocate(f *os.File, size int64) error { return fill(f, size) }
 
-// SyncData makes what was written to a file durable. On macOS it takes the F_FULLFSYNC
-// that Sync asks for: after an fsync alone it may still be in the disk's cache.
+// SyncData makes the data that was written to a file durable. On macOS, f.Sync uses F_FULLFSYNC, which is
+// necessary because fsync alone may leave the data in the disk's cache.
 func SyncData(f *os.File) error { return f.Sync() }
 
-// ReadUncached is f.ReadAt: there is no portable way around the page cache.
+// ReadUncached calls f.ReadAt, because there is no portable way to bypass the page cache.
 func ReadUncached(f *os.File, b []byte, at int64) (int, error) { return f.ReadAt(b, at) }
 
-// Evict does nothing.
+// Evict does nothing, because there is no portable way to drop pages from the page cache.
 func Evict(*os.File, uintptr, int64, int64) {}
 
 // SyncAndEvict makes a file durable.

@@ -6,8 +6,8 @@ import (
 	"os"
 )
 
-// fill writes the first size bytes of a file as they are, which takes blocks for holes
-// and for what is beyond the end.
+// fill rewrites the first size bytes of a file with their current content. That allocates disk blocks for
+// holes and beyond the end of the file.
 func fill(f *os.File, size int64) error {
 	block := make([]byte, min(size, 1<<20))
 	for at := int64(0); at < size; at += int64(len(block)) {

@@ -11,11 +11,11 @@ import (
 	"time"
 )
 
-// Check says why nodes cannot run on this system, nil if they can.
+// Check returns nil, because nodes can run on this system.
 func Check() error { return nil }
 
-// TryLock takes a file for this process, if no other one has it. The system gives it
-// back when the process ends.
+// TryLock takes an exclusive lock on a file, and returns false if another process holds it. The lock is
+// released when the file is closed or the process exits.
 func TryLock(f *os.File) (bool, error) {
 	err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
 	if errors.Is(err, syscall.EWOULDBLOCK) {
@@ -24,8 +24,8 @@ func TryLock(f *os.File) (bool, error) {
 	return err == nil, err
 }
 
-// Space is the space on the disk that holds a directory, bytes. free is what this process
-// may use.
+// Space returns the size in bytes of the file system that holds a directory, and how much of it this process
+// can still use.
 func Space(dir string) (free, total uint64, err error) {
 	var st syscall.Statfs_t
 	if err := syscall.Statfs(dir, &st); err != nil {
@@ -34,20 +34,20 @@ func Space(dir string) (free, total uint64, err error) {
 	return uint64(st.Bavail) * uint64(st.Bsize), st.Blocks * uint64(st.Bsize), nil //nolint:unconvert // other systems have other types
 }
 
-// Map maps the first size bytes of a file into memory, shared with the system: what is
-// written there outlives the process.
+// Map maps the first size bytes of a file into memory. The mapping is shared, so writes to it survive a crash
+// of the process.
 func Map(f *os.File, size int) ([]byte, error) {
 	return syscall.Mmap(int(f.Fd()), 0, size, syscall.PROT_READ|syscall.PROT_WRITE, syscall.MAP_SHARED)
 }
 
-// ProcessorTime is what this process has used, in its own code and in the kernel.
+// ProcessorTime returns the user and system CPU time that this process has used.
 func ProcessorTime() time.Duration {
 	var usage syscall.Rusage
 	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &usage) // fails only for wrong arguments
 	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
 }
 
-// OpenFilesMax is how many files and connections this process may have open.
+// OpenFilesMax returns how many files and connections this process may have open.
 func OpenFilesMax() int {
 	var limit syscall.Rlimit
 	if syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit) != nil {

@@ -14,11 +14,11 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// maxFindings bounds the findings of one audit; it says so when there are more.
+// maxFindings limits the findings of one audit. A last finding then gives the number of omitted ones.
 const maxFindings = 100
 
-// Report is what a recount of one shard at one index found. All numbers come from
-// the buckets, unless said otherwise.
+// Report is the result of recounting one shard at one index. Unless noted, all numbers are counted from the
+// buckets.
 type Report struct {
 	Index uint64
 	Term  uint64
@@ -26,15 +26,16 @@ type Report struct {
 	Hash []byte
 
 	Entities uint64
-	// Purged entities are gone. The sums below include what they and their lanes had counted.
+	// Purged is the number of purged entities. The sums below include the counters of those entities and
+	// their lanes.
 	Purged   uint64
 	KeysLive uint64
-	// KeysExpired is from the counters: expired keys are gone.
+	// KeysExpired is taken from the header, because expired keys cannot be counted.
 	KeysExpired uint64
 	// Effects is the sum of the entities' decided commands. In a consistent
 	// shard it is KeysLive + KeysExpired.
 	Effects uint64
-	// Of all lanes: rows given a number, confirmed, skipped, and rows in the outbox.
+	// These fields count the events of all lanes: numbered, acknowledged, skipped, and waiting in the outbox.
 	Numbered  uint64
 	Confirmed uint64
 	Skipped   uint64
@@ -43,25 +44,25 @@ type Report struct {
 	Parked uint64
 	// Applied is the sum of the applied lane sequences.
 	Applied uint64
-	// Findings describe the inconsistencies; empty if there are none.
+	// Findings describes each inconsistency.
 	Findings []string
-	// Differences from replicas that became leaders, as they were noticed since the
-	// store was opened. Such a replica may have been fixed since.
+	// Differences describes each time since the store was opened that a new leader's state hash differed from
+	// this replica's. The other replica may have been repaired since.
 	Differences []string
 }
 
-// auditor counts one view.
+// auditor recounts the content of one scan.
 type auditor struct {
 	*shardfile.Scan
 	*Report
 	hashes   [codec.BucketCount + 1]uint64
 	digest   *xxhash.Digest
 	versions uint64
-	indexed  uint64 // the hash that the bucket indexes should have
-	due      uint64 // and the purge queue
+	indexed  uint64 // expected hash of the indexes bucket
+	due      uint64 // expected hash of the queue of due entities in the purge bucket
 	epochs   uint64 // highest epoch of an applied mark
 	source   entity.Ref
-	sourceN  uint64 // rows numbered by source
+	sourceN  uint64 // events that the lanes of source have numbered
 	omitted  int    // findings beyond the limit
 
 	repliesCounted, replyTimers uint64
@@ -81,7 +82,9 @@ func Run(scan *shardfile.Scan) (*Report, error) {
 }
 
 func (a *auditor) count() error {
-	for _, part := range []func() error{a.entities, a.keys, a.lanes, a.marks, a.parked, a.timers, a.replies, a.tables, a.indexes, a.purges} {
+	for _, part := range []func() error{
+		a.entities, a.keys, a.lanes, a.marks, a.parked, a.timers, a.replies, a.tables, a.indexes, a.purges,
+	} {
 		if err := part(); err != nil {
 			return err
 		}
@@ -98,7 +101,7 @@ func (a *auditor) find(format string, args ...any) {
 	a.Findings = append(a.Findings, fmt.Sprintf(format, args...))
 }
 
-// every visits a bucket and hashes it on the way.
+// every visits the pairs of a bucket that begin with a prefix, and adds them to the bucket's hash.
 func (a *auditor) every(b codec.Bucket, prefix string, visit func(key string, value []byte) error) error {
 	return a.Each(b, prefix, func(key string, value []byte) error {
 		a.hashes[b] += codec.PairHash(a.digest, b, key, value)
@@ -147,15 +150,15 @@ func (a *auditor) keys() error {
 		}
 		hash = a.hashes[codec.IdemBucket] - hash
 		if keys != header.Keys || hash != header.Hash {
-			a.find("generation %d holds %d keys with hash %016x, its head says %d, %016x", n, keys, hash, header.Keys, header.Hash)
+			a.find("generation %d holds %d keys with hash %016x, its header says %d, %016x", n, keys, hash, header.Keys, header.Hash)
 		}
 		a.KeysLive += keys
 	}
 	return nil
 }
 
-// lanes walks the lanes and, beside them, the outbox: both are in the order of
-// the lanes' keys.
+// lanes checks each lane against its events. It reads the lanes and the outbox together, because both are
+// ordered by the lane's key.
 func (a *auditor) lanes() error {
 	events := a.Cursor(codec.OutboxBucket, "")
 	more := events.First()
@@ -176,12 +179,12 @@ func (a *auditor) lanes() error {
 			}
 			a.event(events)
 			if got := codec.ReadNumber(events.Key()[len(key):]); len(events.Key()) != len(key)+codec.NumberSize || got != next {
-				a.find("lane %q: found row %d where row %d should be", key, got, next)
+				a.find("lane %q: found event %d where event %d should be", key, got, next)
 			}
 			next++
 		}
 		if next != lane.Numbered+1 {
-			a.find("lane %q: %d rows are in the outbox, should be %d", key, next-lane.Acked-1, lane.Pending())
+			a.find("lane %q: %d events are in the outbox, should be %d", key, next-lane.Acked-1, lane.Pending())
 		}
 		a.Numbered += lane.Numbered
 		a.Confirmed += lane.Acked
@@ -215,17 +218,17 @@ func (a *auditor) event(c *shardfile.Cursor) {
 
 func (a *auditor) strayEvent(c *shardfile.Cursor) {
 	a.event(c)
-	a.find("row %q is in no lane", c.Key())
+	a.find("event %q is in no lane", c.Key())
 }
 
-// addSource adds up the lanes of one source, which stand together, and compares
-// the sum with the source's own counter.
+// addSource sums the lanes of one source, which are adjacent. When the next source begins, it compares the
+// sum with the event sequence in the previous source's record.
 func (a *auditor) addSource(source entity.Ref, numbered uint64) {
 	if source != a.source {
 		if a.source != (entity.Ref{}) {
 			v := codec.Entity{}
 			if f := a.Get(codec.StateBucket, codec.StateKey(a.source)); f.Exists() {
-				v, _ = codec.ParseEntity(f.Value) // entities has found it
+				v, _ = codec.ParseEntity(f.Value) // a.entities has reported any error
 			}
 			if v.Sequence-v.Retired != a.sourceN {
 				a.find("entity %v has emitted %d events, its lanes have numbered %d", a.source, v.Sequence-v.Retired, a.sourceN)
@@ -262,35 +265,36 @@ func (a *auditor) tables() error {
 	return a.every(codec.TablesBucket, "", func(string, []byte) error { return nil })
 }
 
-// conclude compares the recount with the head.
+// conclude compares the recount with the counters and hashes in the header.
 func (a *auditor) conclude() {
 	n := a.Header.Counters
 	for _, c := range []struct {
-		what         string
-		counted, say uint64
+		what            string
+		counted, stored uint64
 	}{
 		{"commands decided", a.Effects, n.Decided},
 		{"commits", a.versions, n.Changes},
 		{"live keys", a.KeysLive, n.KeysLive},
 		{"effects beside keys live and expired", a.Effects, n.KeysLive + n.KeysExpired},
-		{"rows numbered", a.Numbered, n.Numbered},
-		{"rows confirmed", a.Confirmed, n.Confirmed},
-		{"rows skipped", a.Skipped, n.Skipped},
-		{"rows in the outbox", a.Pending, n.RowsPending},
+		{"events numbered", a.Numbered, n.Numbered},
+		{"events acknowledged", a.Confirmed, n.Confirmed},
+		{"events skipped", a.Skipped, n.Skipped},
+		{"events in the outbox", a.Pending, n.RowsPending},
 		{"lanes parked", a.Parked, n.LanesParked},
 	} {
-		if c.counted != c.say {
-			a.find("%s: counted %d, the counters say %d", c.what, c.counted, c.say)
+		if c.counted != c.stored {
+			a.find("%s: counted %d, the counters say %d", c.what, c.counted, c.stored)
 		}
 	}
-	// A restored source repeats numbers in a higher epoch: then more events were
-	// applied than the last numbers say.
+	// A restored source repeats lane sequences in a higher epoch. The counter can then exceed the sum of the
+	// marks.
 	if a.Applied > n.Applied || (a.epochs <= 1 && a.Applied != n.Applied) {
 		a.find("events applied: counted %d, the counters say %d", a.Applied, n.Applied)
 	}
 	for _, b := range codec.Buckets {
 		if a.hashes[b] != codec.HashOf(a.Header, b) {
-			a.find("bucket %s: the hash of its content is %016x, the head says %016x", codec.BucketNames[b], a.hashes[b], codec.HashOf(a.Header, b))
+			a.find("bucket %s: the hash of its content is %016x, the header says %016x",
+				codec.BucketNames[b], a.hashes[b], codec.HashOf(a.Header, b))
 		}
 	}
 	if a.omitted > 0 {
@@ -298,8 +302,8 @@ func (a *auditor) conclude() {
 	}
 }
 
-// expectIndexed notes the pairs that an entity should have. Hashes add up, so the recount
-// compares all of them without a lookup.
+// expectIndexed adds an entity's index keys to the expected hash. Comparing that sum with the indexes bucket
+// checks all keys without a lookup.
 func (a *auditor) expectIndexed(key string, indexed []byte) {
 	for _, key := range codec.IndexKeys(key, indexed) {
 		a.indexed += codec.PairHash(a.digest, codec.IndexesBucket, key, []byte(codec.Present))
@@ -314,7 +318,7 @@ func (a *auditor) indexes() error {
 	return err
 }
 
-// purges adds what was removed to the recount, and compares the queue with the entities.
+// purges adds the totals of purged records to the recount, and checks the queue of due entities.
 func (a *auditor) purges() error {
 	due := uint64(0)
 	err := a.every(codec.PurgeBucket, "", func(key string, value []byte) error {
@@ -331,12 +335,12 @@ func (a *auditor) purges() error {
 	a.Numbered, a.Confirmed, a.Skipped = a.Numbered+t.Numbered, a.Confirmed+t.Numbered, a.Skipped+t.Skipped
 	a.Applied += t.Applied
 	if t.Applied > 0 {
-		a.epochs = max(a.epochs, a.Header.Epoch) // that of a removed mark is not known
+		a.epochs = max(a.epochs, a.Header.Epoch) // the epoch of a removed mark is unknown
 	}
 	return err
 }
 
-// replies compares the entities' counts with the timers.
+// replies compares the number of deferred replies in the entities' records with the timers that hold them.
 func (a *auditor) replies() error {
 	if a.repliesCounted != a.replyTimers {
 		a.find("pending replies: %d timers hold one, the entities count %d", a.replyTimers, a.repliesCounted)
@@ -344,7 +348,7 @@ func (a *auditor) replies() error {
 	return nil
 }
 
-// timers compares each timer with the index, and the index with the timers.
+// timers checks that each timer is in the index of due times, and that the index holds nothing else.
 func (a *auditor) timers() error {
 	return a.every(codec.TimersBucket, "", func(key string, value []byte) error {
 		if !codec.IsTimerDue(key, value) {

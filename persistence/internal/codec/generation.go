@@ -2,7 +2,7 @@ package codec
 
 import "math"
 
-// GenerationOf is the generation of a key that expires at the given log time.
+// GenerationOf returns the generation of a key that expires at the given log time.
 func GenerationOf(expiresAt, width int64) uint64 {
 	if expiresAt <= 0 {
 		return 0
@@ -14,7 +14,7 @@ func GenerationOf(expiresAt, width int64) uint64 {
 	return n
 }
 
-// GenerationEnd is the log time at which a generation has passed.
+// GenerationEnd returns the log time at which generation n ends.
 func GenerationEnd(n uint64, width int64) int64 {
 	if n > uint64(math.MaxInt64/width) {
 		return math.MaxInt64

@@ -8,12 +8,12 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// The state hash of a bucket is the sum of the hashes of its pairs, modulo 2^64:
-// it follows every change at the cost of one hash, does not depend on the order
-// of changes, and can be computed from scratch. It finds replicas that differ;
-// it does not resist someone who looks for collisions.
+// The hash of a bucket is the sum of the hashes of its pairs, modulo 2^64. It can be updated with one hash
+// per change, does not depend on the order of changes, and can be recomputed from the content. It detects
+// replicas that differ by accident, but is not collision-resistant.
 
-// PairHash is the hash of one pair. The key's length keeps key and value apart.
+// PairHash returns the hash of one pair. It includes the key's length, so that the boundary between key and
+// value matters.
 func PairHash(d *xxhash.Digest, b Bucket, key string, value []byte) uint64 {
 	var header [1 + binary.MaxVarintLen64]byte
 	header[0] = byte(b)
@@ -25,9 +25,8 @@ func PairHash(d *xxhash.Digest, b Bucket, key string, value []byte) uint64 {
 	return d.Sum64()
 }
 
-// ContentHash is the hash of everything that replicas must agree on: all of the
-// meta but the replica's generation, Raft's index and term, and its
-// configuration.
+// ContentHash returns the state hash, which covers everything that replicas must agree on. That is the whole
+// header except for the replica generation and the Raft index, term and configuration.
 func ContentHash(m *recordv1.ShardMeta) uint64 {
 	b := make([]byte, 0, 384)
 	b = binary.AppendUvarint(b, uint64(m.Format))
@@ -45,7 +44,7 @@ func ContentHash(m *recordv1.ShardMeta) uint64 {
 	for _, h := range m.Hashes {
 		b = binary.LittleEndian.AppendUint64(b, h)
 	}
-	if m.ChangeOffset != 0 || m.Seal != nil { // others hash as they do in older versions
+	if m.ChangeOffset != 0 || m.Seal != nil { // other headers must hash as they do in older versions
 		b = binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(b, m.ChangeOffset), m.Seal.GetIndex())
 	}
 	for _, h := range m.KeyHorizons {
@@ -63,9 +62,10 @@ func ContentHash(m *recordv1.ShardMeta) uint64 {
 	return xxhash.Sum64(b)
 }
 
-// HashBytes is how a hash travels.
+// HashBytes encodes a hash for messages.
 func HashBytes(h uint64) []byte { return binary.BigEndian.AppendUint64(nil, h) }
 
+// ChangeNumber returns the number of a shard's last change. Children continue their parent's numbers.
 func ChangeNumber(header *recordv1.ShardMeta) uint64 {
 	return header.Counters.Changes + header.ChangeOffset
 }

@@ -9,24 +9,23 @@ import (
 	"writ/persistence/internal/wire"
 )
 
-// Index functions are user code, so the leader runs them. Their values travel with the
-// state and are kept in the entity's record; Apply keeps a pair for each in the bucket
-// indexes.
+// Index functions are user code, so only the leader runs them. It sends their values with the state, and they
+// are stored in the entity's record. Apply keeps one pair per value in the indexes bucket.
 
-// Index names an index of a kind. Values of another revision are those of another index.
+// Index names a secondary index of a kind. Each revision is a separate index.
 type Index struct {
 	Name     string
 	Revision uint32
 }
 
-// IndexValue is an IndexValue.
+// IndexValue is an entity's value in one index, decoded from a recordv1.IndexValue.
 type IndexValue struct {
 	Index
 	Value  string
 	Failed bool
 }
 
-// ParseIndexed reads an Indexed.
+// ParseIndexed decodes and validates an Indexed message.
 func ParseIndexed(b []byte) (values []IndexValue, err error) {
 	all := wire.Scanner{Rest: b}
 	for all.Next() {
@@ -60,24 +59,25 @@ func ParseIndexed(b []byte) (values []IndexValue, err error) {
 	return values, all.Err
 }
 
-// In a key a value has an end mark instead of a length, so that values stand in the order
-// of their bytes.
+// Within a key, an index value ends with ValueEnd instead of beginning with its length, so that keys sort by
+// the value's bytes. ValueZero replaces each zero byte in the value.
 const (
 	ValueEnd  = "\x00\x00"
 	ValueZero = "\x00\xff"
 )
 
+// ValueKey encodes an index value for use in a key.
 func ValueKey(value string) string { return strings.ReplaceAll(value, "\x00", ValueZero) + ValueEnd }
 
-// Prefix is what all keys of the index begin with, given that of the kind.
+// Prefix returns the prefix of all keys of the index, given the KindKey.
 func (i Index) Prefix(kind string) string {
 	return string(binary.AppendUvarint(AppendPart([]byte(kind), i.Name), uint64(i.Revision)))
 }
 
-// IndexKeys are the keys that an entity has in the bucket indexes. Each ends as the key of
-// its record does.
+// IndexKeys returns an entity's keys in the indexes bucket, given the key of its record and its encoded index
+// values. Each of them ends with the same bytes as the key of the record.
 func IndexKeys(key string, indexed []byte) (keys []string) {
-	values, _ := ParseIndexed(indexed) // checkIndexed has let them in
+	values, _ := ParseIndexed(indexed) // validated by Apply
 	for _, v := range values {
 		if v.Value != "" {
 			kind, rest := CutKind(key)
@@ -87,5 +87,5 @@ func IndexKeys(key string, indexed []byte) (keys []string) {
 	return keys
 }
 
-// Present is the value of every pair in the bucket indexes.
+// Present is the value of pairs that carry all their information in the key, as in the indexes bucket.
 const Present = "\x01"

@@ -14,24 +14,26 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// Keys are tuples of byte strings, each preceded by its length as a uvarint, so
-// that no two tuples have the same key and every entity's keys stand together.
-// The tenant comes first.
+// Bucket identifies one of the sorted maps that make up a shard's content.
 //
-//	state, timers   tenant kind id subkey
-//	timers          also 0, time, the timer's key: the index of times (timers.go)
-//	idem            generation, then tenant kind id type key
-//	lanes, parked   tenant kind id of the source, of the destination
-//	outbox          the lane's key, then the lane sequence
-//	applied         tenant kind id of the destination, of the source
-//	tables          tenant kind id, then the subkey without a length
-//	indexes         tenant kind index, revision, value, id (index.go)
+// Keys are tuples of byte strings, each preceded by its length as a uvarint. Different tuples therefore
+// have different keys, and the keys of one entity are adjacent. An entity's name is its tenant, kind and
+// id. The same encoding of the name is hashed to find the entity's shard.
+//
+//	state, timers   name, subkey
+//	timers          also the index of due times (timers.go)
+//	idem            generation, name, command type, idempotency key
+//	lanes, parked   name of the source, name of the destination
+//	outbox          key of the lane, lane sequence
+//	applied         name of the destination, name of the source
+//	tables          name, then the entry's key without a length
+//	indexes         tenant, kind, index, revision, value, id (index.go)
 //	purge           see purge.go
 //
-// Generations and sequences are 8 bytes, big endian: in order of their value.
-// The encoding of an entity is also what its shard hash is computed over.
+// Generations and sequences are 8 bytes in big-endian order, so that they sort by value.
 type Bucket = recordv1.Bucket
 
+// These are the numbers of the buckets.
 const (
 	// MetaBucket holds the headers. It has no hash.
 	MetaBucket Bucket = 0
@@ -48,30 +50,36 @@ const (
 	PurgeBucket   = recordv1.Bucket_PURGE
 )
 
-// Buckets are the buckets with content, in the order of the hashes in the meta.
+// Buckets lists the buckets with content, in the order of their hashes in the header.
 //
 //nolint:gochecknoglobals // a constant
-var Buckets = [...]Bucket{StateBucket, IdemBucket, OutboxBucket, AppliedBucket, LanesBucket, TimersBucket, ParkedBucket, TablesBucket, IndexesBucket, PurgeBucket}
+//nolint:gochecknoglobals // a constant
+var Buckets = [...]Bucket{
+	StateBucket, IdemBucket, OutboxBucket, AppliedBucket, LanesBucket,
+	TimersBucket, ParkedBucket, TablesBucket, IndexesBucket, PurgeBucket,
+}
 
 const (
+	// BucketCount is the number of buckets with content.
 	BucketCount = len(Buckets)
-	// NumberSize is the length of a generation or sequence within a key.
+	// NumberSize is the size of a generation or a sequence within a key.
 	NumberSize = 8
-	// KeyCapacity is enough for most keys, which are then put together on the stack.
+	// KeyCapacity is a buffer size that fits most keys, so that they can be built on the stack.
 	KeyCapacity = 192
-	// MaxKeySize is bbolt's limit: a longer key is refused by Apply, since the
-	// flush could not write it.
+	// MaxKeySize is bbolt's limit. Apply refuses a longer key, because a flush could not write it.
 	MaxKeySize = bolt.MaxKeySize
 )
 
-// BucketNames are the names in the file, by number of the bucket. The bucket
-// meta holds the head and the heads of the key generations.
+// BucketNames holds the name of each bucket in the file, by number.
 //
 //nolint:gochecknoglobals // a constant
-var BucketNames = [BucketCount + 1]string{"meta", "state", "idem", "outbox", "applied", "lanes", "timers", "parked", "tables", "indexes", "purge"}
+//nolint:gochecknoglobals // a constant
+var BucketNames = [BucketCount + 1]string{
+	"meta", "state", "idem", "outbox", "applied", "lanes", "timers", "parked", "tables", "indexes", "purge",
+}
 
-// BucketsOf are the buckets of a format. The head has a hash for these alone, so that it is
-// what an older program makes. Those of later formats appear in a plain file with their first pair.
+// BucketsOf returns the buckets that exist in a format. The header has hashes only for these, so that it
+// equals the header that an older version would write.
 func BucketsOf(f uint32) []Bucket {
 	if f < format.Catalog {
 		return Buckets[:ParkedBucket]
@@ -82,7 +90,8 @@ func BucketsOf(f uint32) []Bucket {
 	return Buckets[:]
 }
 
-// HashOf is the hash that a head has of a bucket: that of nothing, if it has none.
+// HashOf returns a bucket's hash from a header. If the format has no such bucket, it returns 0, the hash of
+// an empty one.
 func HashOf(header *recordv1.ShardMeta, b Bucket) uint64 {
 	if int(b) > len(header.Hashes) {
 		return 0
@@ -92,55 +101,60 @@ func HashOf(header *recordv1.ShardMeta, b Bucket) uint64 {
 
 var errKey = errors.New("key is not a tuple")
 
-// Name is an entity's name as it stands in a record: views, not copies.
+// Name is an entity's name in a decoded log entry. Its slices point into the entry.
 type Name struct{ Tenant, Kind, ID []byte }
 
+// Ref returns a copy of the name.
 func (n Name) Ref() entity.Ref {
 	return entity.Ref{Tenant: string(n.Tenant), Kind: string(n.Kind), ID: string(n.ID)}
 }
 
+// Equal reports whether both names are the same.
 func (n Name) Equal(o Name) bool {
 	return string(n.ID) == string(o.ID) && string(n.Kind) == string(o.Kind) && string(n.Tenant) == string(o.Tenant)
 }
 
+// AppendPart appends one part of a tuple, preceded by its length.
 func AppendPart[S string | []byte](key []byte, part S) []byte {
 	key = binary.AppendUvarint(key, uint64(len(part)))
 	return append(key, part...)
 }
 
+// AppendName appends an entity's name to a key.
 func AppendName(key []byte, n Name) []byte {
 	key = AppendPart(key, n.Tenant)
 	key = AppendPart(key, n.Kind)
 	return AppendPart(key, n.ID)
 }
 
+// AppendRef is like AppendName for an entity.Ref.
 func AppendRef(key []byte, ref entity.Ref) []byte {
 	key = AppendPart(key, ref.Tenant)
 	key = AppendPart(key, ref.Kind)
 	return AppendPart(key, ref.ID)
 }
 
+// AppendNumber appends a generation or a sequence to a key.
 func AppendNumber(key []byte, n uint64) []byte { return binary.BigEndian.AppendUint64(key, n) }
 
-// ReadNumber reads a generation or sequence.
+// ReadNumber decodes the generation or sequence at the start of b.
 func ReadNumber(b string) uint64 {
 	var buf [NumberSize]byte
 	copy(buf[:], b)
 	return binary.BigEndian.Uint64(buf[:])
 }
 
-// StateKey is the key of an entity's record: sub-key "".
+// StateKey returns the key of an entity's record, which has an empty subkey.
 func StateKey(ref entity.Ref) string {
 	return string(AppendPart(AppendRef(make([]byte, 0, KeyCapacity), ref), ""))
 }
 
-// LaneKey is the key of a lane (source, destination) or of an applied mark
-// (destination, source).
+// LaneKey returns the key of a lane (source, destination) or of an applied mark (destination, source).
 func LaneKey(first, second entity.Ref) string {
 	return string(AppendRef(AppendRef(make([]byte, 0, KeyCapacity), first), second))
 }
 
-// CutRef takes an entity off the front of a key.
+// CutRef decodes the entity name at the start of a key, and returns the rest.
 func CutRef(key string) (ref entity.Ref, rest string, err error) {
 	for _, part := range []*string{&ref.Tenant, &ref.Kind, &ref.ID} {
 		if *part, key, err = CutPart(key); err != nil {
@@ -150,7 +164,7 @@ func CutRef(key string) (ref entity.Ref, rest string, err error) {
 	return ref, key, nil
 }
 
-// CutLane takes two entities off the front of a key.
+// CutLane decodes the two entity names at the start of a key, and returns the rest.
 func CutLane(key string) (first, second entity.Ref, rest string, err error) {
 	if first, rest, err = CutRef(key); err != nil {
 		return entity.Ref{}, entity.Ref{}, "", err
@@ -161,6 +175,7 @@ func CutLane(key string) (first, second entity.Ref, rest string, err error) {
 	return first, second, rest, nil
 }
 
+// CutPart decodes the first part of a tuple, and returns the rest.
 func CutPart(key string) (part, rest string, err error) {
 	var size uint64
 	for i := 0; i < len(key) && i < binary.MaxVarintLen64; i++ {
@@ -176,7 +191,7 @@ func CutPart(key string) (part, rest string, err error) {
 	return "", "", errKey
 }
 
-// PrefixEnd is the smallest key after all keys with the prefix; "" if there is none.
+// PrefixEnd returns the smallest key after all keys with the prefix, or "" if there is none.
 func PrefixEnd(prefix string) string {
 	b := []byte(prefix)
 	for i := len(b) - 1; i >= 0; i-- {
@@ -188,19 +203,20 @@ func PrefixEnd(prefix string) string {
 	return ""
 }
 
+// IdemKey returns the key of an idempotency key's tuple in the idem bucket.
 func IdemKey(generation uint64, tuple []byte) string {
 	key := AppendNumber(make([]byte, 0, NumberSize+len(tuple)), generation)
 	return string(append(key, tuple...))
 }
 
-// CutKind cuts the key of an entity's record behind tenant and kind.
+// CutKind splits a key after its tenant and kind.
 func CutKind(key string) (kind, rest string) {
-	_, rest, _ = CutPart(key) // what is no tuple has no rest
+	_, rest, _ = CutPart(key) // an invalid key yields an empty rest
 	_, rest, _ = CutPart(rest)
 	return key[:len(key)-len(rest)], rest
 }
 
-// NameSize is the size of the entity's name with which a tuple begins.
+// NameSize returns the size of the encoded entity name at the start of a tuple.
 func NameSize(tuple []byte) (size int) {
 	for range 3 {
 		part, n := binary.Uvarint(tuple[size:])
@@ -209,6 +225,7 @@ func NameSize(tuple []byte) (size int) {
 	return size
 }
 
+// KindKey returns the prefix of the keys of all entities with the given tenant and kind.
 func KindKey(tenant, kind string) string { return string(AppendPart(AppendPart(nil, tenant), kind)) }
 
 // IsEntityKey reports whether a key of the state bucket is that of an entity's record.

@@ -7,9 +7,9 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// OwnerOf is the hash of the entity that a pair belongs to, and follows in a split. It is false for
-// the few pairs that belong to the whole shard. Only the key counts, because a deleted pair has no
-// value. A key begins with its entity's name, unless it has a case here.
+// OwnerOf returns the hash of the entity that a pair belongs to, which decides the child that gets the pair
+// in a split. It returns false for the few pairs that belong to the whole shard. It uses only the key,
+// because a deleted pair has no value. Any key that does not begin with its entity's name needs a case here.
 func OwnerOf(b Bucket, key string) (hash uint64, owned bool) {
 	switch {
 	case b == IdemBucket:
@@ -27,7 +27,7 @@ func OwnerOf(b Bucket, key string) (hash uint64, owned bool) {
 	return xxhash.Sum64String(key[:len(key)-len(rest)]), err == nil
 }
 
-// indexedEntity is the key of the record that a key of the bucket indexes names.
+// indexedEntity returns the key of the entity record that a key of the indexes bucket refers to.
 func indexedEntity(key string) string {
 	kind, rest := CutKind(key)
 	_, rest, _ = CutPart(rest)

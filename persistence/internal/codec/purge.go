@@ -2,40 +2,43 @@ package codec
 
 import "encoding/binary"
 
-// Fences are a step function over the hashes of sources. The pair under a hash holds the fence for
-// all hashes up to it that no earlier pair covers. A fence is raised for the range of the shard
-// that took it, so it stays valid when either side splits, and needs no shard map.
+// Fences form a step function over the hashes of source entities. The pair under a hash holds the fence for
+// all hashes after the previous pair, up to and including its own. A fence is raised for the whole range of
+// the source's shard, so it stays valid when either shard splits, and needs no shard map.
 
-// NoFence is the value of a step without a fence. It is lower than every stamp.
+// NoFence is the value of a step without a fence. It sorts before every stamp.
 const NoFence = "\x00"
 
+// FenceKey returns the key of the step that ends at a hash.
 func FenceKey(hash uint64) string { return string(AppendNumber([]byte(PurgeFence), hash)) }
 
-// The bucket purge holds the work that is left to remove deleted entities, and the little that
-// must outlive them. Package actors drives that work (actors/purge.go). A key begins with a tag.
+// The purge bucket holds the pending work for removing deleted entities, and the few facts that must outlive
+// them. The runtime in package actors drives that work. Each key begins with one of these tags.
 const (
-	// PurgeDue, a log time and an entity's name: the leader looks at the entity at that time.
+	// PurgeDue is followed by a log time and the key of an entity, which the leader examines at that time.
 	PurgeDue = "d"
-	// PurgeLane and a lane's key: the lane is closing, or its destination has asked for that.
+	// PurgeLane is followed by the key of a lane that is closing, or whose destination has asked to close it.
 	PurgeLane = "l"
-	// PurgeFence and a hash: the stamp below which a delivery may be a late copy for a mark that
-	// was removed. See fences.go.
+	// PurgeFence is followed by a hash. A delivery with a stamp below the value may be a late duplicate for a
+	// lane whose mark was removed.
 	PurgeFence = "f"
-	// PurgeFloor, a tenant and a kind: the highest event sequence of a removed entity. New
-	// entities continue from there, so that an id that is used again does not repeat event ids.
+	// PurgeFloor is followed by a tenant and a kind. The value is the highest event sequence of any purged
+	// entity. New entities continue from there, so that a reused id does not repeat event ids.
 	PurgeFloor = "s"
-	// PurgeTotalsKey: what removed records had counted, which the audit adds to its recount.
+	// PurgeTotalsKey is the key of the PurgeTotals.
 	PurgeTotalsKey = "t"
 )
 
-// PurgeTotals are the totals of what was removed.
+// PurgeTotals sums the counters of all purged entities, lanes and marks. The audit adds them to its recount.
 type PurgeTotals struct{ Entities, Versions, Decided, Numbered, Skipped, Applied uint64 }
 
+// Encode returns the totals as they are stored.
 func (p PurgeTotals) Encode() []byte {
-	value, _ := binary.Append(nil, binary.BigEndian, p) // its size is fixed
+	value, _ := binary.Append(nil, binary.BigEndian, p) // cannot fail for a fixed-size value
 	return value
 }
 
+// PurgeDueKey returns an entity's key in the purge queue.
 func PurgeDueKey(due int64, stateKey string) string {
 	return string(AppendNumber([]byte(PurgeDue), uint64(due))) + stateKey
 }

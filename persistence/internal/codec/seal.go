@@ -9,14 +9,14 @@ import (
 type Child struct {
 	Shard uint32
 	Range sharding.Range
-	// Configuration is its first Raft configuration.
+	// Configuration is the child's first Raft configuration.
 	Configuration []byte
-	// Path and Generation are those of one replica's file. A seal does not hold them.
+	// Path and Generation identify one replica's file. They are not part of the seal.
 	Path       string
 	Generation uint64
 }
 
-// SealOf is the record that ends a shard in favor of two children.
+// SealOf returns the record that ends a shard and names its two children.
 func SealOf(children [2]Child) *recordv1.Seal {
 	seal := &recordv1.Seal{}
 	for _, c := range children {
@@ -27,15 +27,16 @@ func SealOf(children [2]Child) *recordv1.Seal {
 	return seal
 }
 
-// ChildrenOf reads a seal that Apply has accepted.
+// ChildrenOf returns the children that a seal names. The seal must have at most two.
 func ChildrenOf(seal *recordv1.Seal) (children [2]Child) {
 	for i, c := range seal.GetChildren() {
-		children[i] = Child{Shard: c.Shard, Range: sharding.Range{First: c.RangeFirst, Last: c.RangeLast}, Configuration: c.Configuration}
+		own := sharding.Range{First: c.RangeFirst, Last: c.RangeLast}
+		children[i] = Child{Shard: c.Shard, Range: own, Configuration: c.Configuration}
 	}
 	return children
 }
 
-// RangeOf holds the hashes of the entities in a shard file.
+// RangeOf returns the range of entity hashes that a shard file covers.
 func RangeOf(header *recordv1.ShardMeta) sharding.Range {
 	return sharding.Range{First: header.GetRangeFirst(), Last: header.GetRangeLast()}
 }

@@ -7,35 +7,34 @@ import (
 	"writ/persistence/internal/wire"
 )
 
-// IsReplyKey reports whether a key of the bucket timers is that of a pending reply.
+// IsReplyKey reports whether a key of the timers bucket belongs to a deferred reply.
 func IsReplyKey(key string) bool {
 	_, rest, _ := CutRef(key)
 	name, _, _ := CutPart(rest)
 	return entity.IsReplyTimer(name)
 }
 
-// The bucket timers holds, beside each timer, a pair that stands where the timer
-// is due: a zero byte, the time of its next try, the timer's own key. A tenant has
-// a name, so no timer's key begins with a zero byte. Apply keeps the two together,
-// and a leader finds what is due next without reading the rest.
+// The timers bucket also holds an index of due times, so that a leader finds the next timers without reading
+// the others. An index key consists of TimerDuePrefix, the time of the timer's next attempt, and the timer's
+// own key. No timer's key begins with a zero byte, because tenant names are not empty.
 const (
 	TimerDuePrefix = "\x00"
-	// TimerType is the type of the payloads that are timers. Others have no time.
+	// TimerType is the payload type of timers. Payloads of other types are not indexed.
 	TimerType = "writ.record.v1.Timer"
-	// timerNext is the number of the field next of a Timer.
+	// timerNext is the field number of Timer.next.
 	timerNext = 3
 )
 
-// TimerDueValue is the value of every pair of the index: shorter than any timer.
+// TimerDueValue returns the value of every pair in the index of due times. It is shorter than any timer.
 func TimerDueValue() []byte { return []byte{1} }
 
-// IsTimerDue reports whether a pair of the bucket is of the index.
+// IsTimerDue reports whether a pair of the timers bucket belongs to the index of due times.
 func IsTimerDue(key string, value []byte) bool {
 	return len(key) > 1+NumberSize && key[:1] == TimerDuePrefix && len(value) == 1
 }
 
-// TimerDueKey is the key of a timer in the index; ok is false for what is no timer, and
-// for a timer that waits for no time.
+// TimerDueKey returns a timer's key in the index of due times. It returns false if the pair is not a timer,
+// or if the timer has no next attempt.
 func TimerDueKey(key string, value []byte) (due string, ok bool) {
 	if value == nil || len(key) == 0 || key[:1] == TimerDuePrefix {
 		return "", false
@@ -48,7 +47,7 @@ func TimerDueKey(key string, value []byte) (due string, ok bool) {
 	return string(append(AppendNumber(b, uint64(next)), key...)), true
 }
 
-// nextOf is when an encoded Payload, if it is a timer, is tried next; 0 if never.
+// nextOf returns the time of the next attempt of the timer in an encoded Payload, or 0 if there is none.
 func nextOf(payload []byte) int64 {
 	if string(wire.BytesField(payload, 1)) != TimerType {
 		return 0

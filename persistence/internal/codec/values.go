@@ -7,12 +7,11 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// Values are encoded here by hand, field by field in ascending order and without
-// zeros, so that their bytes, which the state hash is computed over, are the
-// same for every version of the protobuf library. What a record brings along
-// (states, outcomes, rows) is stored as it came.
+// Values are encoded by hand, with fields in ascending order and zeros omitted. The state hash covers their
+// bytes, which therefore must not depend on the version of the protobuf library. States, outcomes and events
+// are stored exactly as the log entry has them.
 
-// Entity is an EntityRecord whose state stays encoded.
+// Entity is a decoded recordv1.EntityRecord, whose state stays encoded.
 type Entity struct {
 	Version, Sequence, Decided uint64
 	State                      []byte // encoded Payload; nil if unset
@@ -25,6 +24,7 @@ type Entity struct {
 	Replies                    uint64
 }
 
+// ParseEntity decodes an entity's record. The result's slices point into b.
 func ParseEntity(b []byte) (v Entity, err error) {
 	s := wire.Scanner{Rest: b}
 	for s.Next() {
@@ -60,6 +60,7 @@ func ParseEntity(b []byte) (v Entity, err error) {
 	return v, s.Err
 }
 
+// Encode returns the record as it is stored.
 func (v Entity) Encode() []byte {
 	b := make([]byte, 0, len(v.State)+len(v.Indexed)+32)
 	b = wire.AppendUint(b, 1, v.Version)
@@ -77,7 +78,7 @@ func (v Entity) Encode() []byte {
 	return wire.AppendUint(wire.AppendUint(b, 11, uint64(v.UsedAt)), 40, v.Replies)
 }
 
-// Lane is a Lane.
+// Lane is a decoded recordv1.Lane, the source's side of a lane.
 type Lane struct {
 	Numbered, Acked, Skipped uint64
 	Status                   recordv1.Lane_Status
@@ -86,9 +87,10 @@ type Lane struct {
 	Closing                  bool
 }
 
-// Pending is the number of rows in the outbox.
+// Pending returns the number of the lane's events in the outbox.
 func (v Lane) Pending() uint64 { return v.Numbered - v.Acked }
 
+// ParseLane decodes a value of the lanes bucket.
 func ParseLane(b []byte) (v Lane, err error) {
 	s := wire.Scanner{Rest: b}
 	for s.Next() {
@@ -114,6 +116,7 @@ func ParseLane(b []byte) (v Lane, err error) {
 	return v, s.Err
 }
 
+// Encode returns the lane as it is stored.
 func (v Lane) Encode() []byte {
 	b := make([]byte, 0, len(v.Reason)+32)
 	b = wire.AppendUint(b, 1, v.Numbered)
@@ -126,12 +129,13 @@ func (v Lane) Encode() []byte {
 	return wire.AppendUint(wire.AppendUint(b, 6, v.Attempts), 7, protowire.EncodeBool(v.Closing))
 }
 
-// Mark is an Applied.
+// Mark is a decoded recordv1.Applied, which records how far a destination has applied a lane.
 type Mark struct {
 	Epoch, Sequence, Skipped uint64
 	Opened                   []byte
 }
 
+// ParseMark decodes a value of the applied bucket.
 func ParseMark(b []byte) (v Mark, err error) {
 	s := wire.Scanner{Rest: b}
 	for s.Next() {
@@ -151,6 +155,7 @@ func ParseMark(b []byte) (v Mark, err error) {
 	return v, s.Err
 }
 
+// Encode returns the mark as it is stored.
 func (v Mark) Encode() []byte {
 	b := wire.AppendUint(make([]byte, 0, 16), 1, v.Epoch)
 	b = wire.AppendUint(wire.AppendUint(b, 2, v.Sequence), 3, v.Skipped)
@@ -160,7 +165,7 @@ func (v Mark) Encode() []byte {
 	return b
 }
 
-// EncodeKeyRecord makes a KeyRecord of an encoded Key and Outcome.
+// EncodeKeyRecord builds a KeyRecord from an encoded Key and an encoded Outcome.
 func EncodeKeyRecord(key, outcome []byte) []byte {
 	b := make([]byte, 0, len(key)+len(outcome)+12)
 	b = wire.AppendBytes(b, 1, key)
@@ -170,8 +175,7 @@ func EncodeKeyRecord(key, outcome []byte) []byte {
 	return b
 }
 
-// EncodeParked makes the value of the bucket parked: where and why a lane
-// stands.
+// EncodeParked returns a value for the parked bucket: the sequence at which a lane has stopped, and why.
 func EncodeParked(sequence uint64, reason []byte) []byte {
 	b := wire.AppendUint(nil, 1, sequence)
 	if len(reason) > 0 {
@@ -183,8 +187,7 @@ func EncodeParked(sequence uint64, reason []byte) []byte {
 	return b
 }
 
-// WithoutPayload is a row as it was, but for its event: what stands in the place
-// of a skipped row.
+// WithoutPayload returns an encoded Row without its event field. The result replaces a skipped event.
 func WithoutPayload(event []byte) ([]byte, error) {
 	kept := make([]byte, 0, len(event))
 	s := wire.Scanner{Rest: event}
@@ -196,26 +199,27 @@ func WithoutPayload(event []byte) ([]byte, error) {
 	return kept, s.Err
 }
 
-// Clone copies bytes out of the entry. It is never nil: nil means deleted.
+// Clone copies bytes. Unlike bytes.Clone it never returns nil, because a nil value marks a deleted key.
 func Clone(b []byte) []byte { return append(make([]byte, 0, len(b)), b...) }
 
-// Must panics as bbolt does on a damaged page. guard turns both into a *Damage.
+// Must panics if err is not nil. Readers of a shard file report corruption this way, as bbolt does, and
+// shardfile.Guard turns the panic into an error.
 func Must(err error) {
 	if err != nil {
 		panic(err)
 	}
 }
 
-// Numbers of Row.event and Row.accepted_at.
+// These are the field numbers of Row.event and Row.accepted_at.
 const (
 	eventPayloadField    protowire.Number = 6
 	EventAcceptedAtField protowire.Number = 7
 )
 
-// IsLedger reports whether this is a sink's entity.
+// IsLedger reports whether the entity belongs to a sink.
 func (v Entity) IsLedger() bool { return string(wire.BytesField(v.State, 1)) == "writ.sink.v1.Ledger" }
 
-// VersionOfKey reads outcome.version of a KeyRecord.
+// VersionOfKey returns outcome.version of an encoded KeyRecord.
 func VersionOfKey(record []byte) uint64 {
 	s := wire.Scanner{Rest: wire.BytesField(record, 2)}
 	for s.Next() {

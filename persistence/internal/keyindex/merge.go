@@ -9,25 +9,26 @@ import (
 	"writ/internal/fault"
 )
 
-// maxRun bounds the entries of a merged run, and so the memory of a flush: 32 MiB.
+// maxRun limits the entries of a merged run, and with it the memory of a merge. Such a run has 32 MiB.
 const maxRun = 1 << 21
 
-// mergePolicy says when the newest runs of a generation become one: if there are enough of
-// them, and the oldest is no larger than a multiple of the others together. The multiple
-// bounds how often an entry is written again.
+// mergePolicy decides when the newest runs of a generation are merged. There must be at least the given
+// number of runs, and the oldest of them must be at most multiple times as large as the others together. The
+// multiple limits how often an entry is rewritten.
 type mergePolicy struct {
 	runs     int
 	multiple float64
 }
 
-// growing merges four runs of about the same size.
+// growing returns the policy for a generation that receives keys. It merges four runs of about the same size.
 func growing() mergePolicy { return mergePolicy{runs: 4, multiple: 0.5} }
 
-// finished leaves a generation that gets no more keys with one run, so that a lookup tests one
-// filter per generation however many keys the window holds.
+// finished returns the policy for a generation that receives no more keys. It leaves one run, so that a
+// lookup tests only one filter per generation.
 func finished() mergePolicy { return mergePolicy{runs: 2, multiple: 32} }
 
-// from is the first run to be merged with the later ones and with new entries.
+// from returns the position of the first run to merge with all later ones and the new entries. It returns
+// len(runs) if no merge is due.
 func (p mergePolicy) from(runs []*run, entries int) int {
 	from, count := len(runs), min(entries, 1)
 	for i, r := range slices.Backward(runs) {
@@ -43,7 +44,8 @@ func (p mergePolicy) from(runs []*run, entries int) int {
 	return from
 }
 
-// addRun writes a run of new entries and of the runs from a position on, which it replaces.
+// addRun merges new entries with the runs from the given position on, and writes the result as a run that
+// replaces them.
 func (x *Index) addRun(p parts, entries []runEntry, from int) error {
 	w := runWriter{parts: p, run: &run{}}
 	if n := len(x.runs); n > 0 {

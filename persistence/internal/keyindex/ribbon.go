@@ -16,9 +16,11 @@ const (
 	filterColumns = 13
 	bandRows      = 64
 	bandBytes     = filterColumns * 8
-	// bandEntries leaves spare rows. With fewer, crowded bands pass every hash.
+	// bandEntries is the number of hashes per band. It leaves spare rows, because an overfull band passes
+	// every hash.
 	bandEntries = 60
-	// maxBands are those of a full segment. No selection begins in the last band.
+	// maxBands is the number of bands of a full segment. There is one extra band, in which no selection
+	// begins.
 	maxBands = segmentEntries/bandEntries + 1
 )
 
@@ -26,10 +28,10 @@ type ribbon []byte
 
 func filterSize(entries int) int { return ((entries+bandEntries-1)/bandEntries + 1) * bandBytes }
 
-// probe is the rows that a hash selects in any filter.
+// probe describes the rows that a hash selects. It is independent of the filter's size.
 type probe struct {
-	place uint64 // of the first row, as a fraction of 2^32
-	rows  uint64 // a bit for it and each following one
+	place uint64 // position of the first row, as a fraction of 2^32
+	rows  uint64 // one bit for the first row and each following one
 }
 
 func probeOf(hash uint64) probe {
@@ -53,41 +55,41 @@ func (p probe) firstRow(f ribbon) uint64 {
 // newRibbon solves the equations of a segment's hashes by Gaussian elimination.
 func newRibbon(s segment, probeOf func(hash uint64) probe) ribbon {
 	f := make(ribbon, filterSize(s.len()))
-	var equations [maxBands * bandRows]uint64 // by their first row
+	var equations [maxBands * bandRows]uint64 // indexed by their first row
 	for i := range s.len() {
 		p := probeOf(s.at(i).hash)
-		first, events := p.firstRow(f), p.rows
-		for events != 0 && equations[first] != 0 {
-			events ^= equations[first]
-			if events != 0 {
-				skip := bits.TrailingZeros64(events)
-				first, events = first+uint64(skip), events>>skip
+		first, rows := p.firstRow(f), p.rows
+		for rows != 0 && equations[first] != 0 {
+			rows ^= equations[first]
+			if rows != 0 {
+				skip := bits.TrailingZeros64(rows)
+				first, rows = first+uint64(skip), rows>>skip
 			}
 		}
-		if events != 0 { // otherwise the other equations imply this one
-			equations[first] = events
+		if rows != 0 { // otherwise the other equations imply this one
+			equations[first] = rows
 		}
 	}
 	var columns [filterColumns]uint64 // the 64 rows that were solved last
-	for event := len(f)/bandBytes*bandRows - 1; event >= 0; event-- {
-		equation, free := equations[event], uint64(0)
+	for row := len(f)/bandBytes*bandRows - 1; row >= 0; row-- {
+		equation, free := equations[row], uint64(0)
 		if equation == 0 { // any value will do, but zeros would pass every hash
-			free = mix(uint64(event) + 1)
+			free = mix(uint64(row) + 1)
 		}
 		for c, later := range &columns {
 			later <<= 1
 			columns[c] = later | (uint64(bits.OnesCount64(later&equation))^free>>c)&1
 		}
-		if event%bandRows == 0 {
+		if row%bandRows == 0 {
 			for c, word := range &columns {
-				binary.LittleEndian.PutUint64(f[event/bandRows*bandBytes+8*c:], word)
+				binary.LittleEndian.PutUint64(f[row/bandRows*bandBytes+8*c:], word)
 			}
 		}
 	}
 	return f
 }
 
-// mayHold is true for every hash of the filter's segment.
+// mayHold returns true for every hash of the filter's segment, and rarely for any other.
 func (f ribbon) mayHold(p probe) bool {
 	first := p.firstRow(f)
 	bands := (*[2 * bandBytes]byte)(f[first/bandRows*bandBytes:])

@@ -15,9 +15,10 @@ import (
 	"writ/sharding"
 )
 
-// Body is the kind of a record: the number of its field in Record.
+// Body is the type of a record, as the number of its field in recordv1.Record.
 type Body protowire.Number
 
+// These are the types of records.
 const (
 	BodyTermStart  Body = 3
 	BodyCommit     Body = 4
@@ -30,14 +31,15 @@ const (
 	BodySeal       Body = 50
 )
 
-// Entry is a decoded log entry. Its slices are views into the entry's bytes, and
-// are used again for the next entry.
+// Entry is a decoded log entry. Its byte slices point into the encoded entry, and Decode reuses its lists.
+// The types of its records mirror the messages of the same names in record.proto.
 type Entry struct {
 	Format  uint32
 	LogTime int64
 	Records []Record
 }
 
+// Record is one operation of an entry. Body tells which of the following fields is set.
 type Record struct {
 	Epoch, Term uint64
 	Body        Body
@@ -46,17 +48,19 @@ type Record struct {
 	Lane        LaneUpdate
 	Reindex     Reindex
 	Purge       Purge
-	Through     uint64 // of an Expire
-	Audit       []byte // of a Checkpoint
+	Through     uint64 // set in an Expire
+	Audit       []byte // set in a Checkpoint
 	Seal        []byte // an encoded Seal
 }
 
+// TermStart is the first record of a leader. It carries the leader's state hash at an index.
 type TermStart struct {
 	Node  []byte
 	Index uint64
 	Hash  []byte
 }
 
+// Commit holds the effects of a command, or of incoming events, on one entity.
 type Commit struct {
 	Entity          codec.Name
 	BaseVersion     uint64
@@ -68,35 +72,39 @@ type Commit struct {
 	Events          []Event
 	Marks           []Mark
 	Tombstone       bool
-	FurtherVersions uint64 // versions
+	FurtherVersions uint64
 
 	PurgeAt, ExpireAt int64
 	SequenceFloor     uint64
 	Undated           bool
 }
 
+// Mutation writes or deletes an entity's state, one of its timers, or one of its table entries.
 type Mutation struct {
 	Bucket  codec.Bucket
-	Entity  *codec.Name // nil: the record's
+	Entity  *codec.Name // nil means the commit's own entity
 	Subkey  []byte
 	Delete  bool
 	Value   []byte
-	Present bool // value is set
+	Present bool // true if Value is set, even if it is empty
 	Indexed []byte
 }
 
+// Key is an idempotency key. Raw holds the whole encoded message.
 type Key struct {
 	CommandType, Key      []byte
 	AcceptedAt, ExpiresAt int64
 	Raw                   []byte
 }
 
+// Event is an outgoing event, decoded from a recordv1.Row. Raw holds the whole encoded message.
 type Event struct {
 	Source, Destination           codec.Name
 	Epoch, Sequence, LaneSequence uint64
 	Raw                           []byte
 }
 
+// Mark records that a commit applies one incoming event.
 type Mark struct {
 	Source              codec.Name
 	Epoch, LaneSequence uint64
@@ -104,24 +112,25 @@ type Mark struct {
 	Opened              []byte
 }
 
+// LaneUpdate changes the source's side of a lane.
 type LaneUpdate struct {
 	Source, Destination codec.Name
-	Change              protowire.Number // field of LaneUpdate; 0 if unset
-	Sequence            uint64           // of confirm, skip, attempt, park
-	Count               uint64           // of attempt
+	Change              protowire.Number // number of the field that is set; 0 if none is
+	Sequence            uint64           // set in an ack, a skip, an attempt and a park
+	Count               uint64           // set in an attempt
 	Reason              []byte
 	Resume              bool
 }
 
-// Decode reads an entry. Records that make no sense are left to Apply, which
-// refuses them; what cannot be read at all is an error.
+// Decode decodes an entry. It returns an error only if the encoding is invalid or unknown. Validating the
+// records is left to the state machine.
 func (e *Entry) Decode(b []byte) error {
 	e.Format, e.LogTime, e.Records = 0, 0, e.Records[:0]
 	s := wire.Scanner{Rest: b}
 	for s.Next() {
 		switch s.Number {
 		case 1:
-			// First of all: of a newer format nothing else can be judged.
+			// Check the format first, because a newer one may have unknown fields.
 			e.Format = uint32(min(s.Uint(), math.MaxUint32))
 			if err := format.Check("the entry", e.Format); err != nil {
 				return err
@@ -150,7 +159,7 @@ func (e *Entry) Decode(b []byte) error {
 	return nil
 }
 
-// grow adds a record, using the slices of an earlier one again.
+// grow appends an empty record, and reuses the slices of an earlier one.
 func (e *Entry) grow() *Record {
 	if n := len(e.Records); n < cap(e.Records) {
 		e.Records = e.Records[:n+1]
@@ -163,7 +172,7 @@ func (e *Entry) grow() *Record {
 	return r
 }
 
-// CountRecords is the number of records in an entry that will be skipped.
+// CountRecords counts the records of an entry without decoding them.
 func CountRecords(b []byte) int {
 	n := 0
 	s := wire.Scanner{Rest: b}
@@ -216,7 +225,7 @@ func (r *Record) decodeBody(b []byte) error {
 	case BodySeal:
 		r.Seal = b
 		return nil
-	case BodyExpire, BodyCheckpoint, BodyNote: // one field each
+	case BodyExpire, BodyCheckpoint, BodyNote: // these have one field each, decoded below
 	}
 	s := wire.Scanner{Rest: b}
 	for s.Next() {
@@ -336,9 +345,9 @@ func (k *Key) decode(b []byte) error {
 		case 2:
 			k.Key = s.Bytes()
 		case 3:
-			s.Uint() // fingerprint algorithm: the leader's business
+			s.Uint() // the fingerprint algorithm, which only the leader uses
 		case 4:
-			s.Bytes() // fingerprint
+			s.Bytes() // the fingerprint
 		case 5:
 			k.AcceptedAt = int64(s.Uint())
 		case 6:
@@ -350,7 +359,7 @@ func (k *Key) decode(b []byte) error {
 	return s.Err
 }
 
-// decode reads what Apply checks; the rest of the row is stored as it came.
+// decode reads the fields that the state machine validates, and keeps the whole message in Raw.
 func (r *Event) decode(b []byte) error {
 	r.Raw = b
 	s := wire.Scanner{Rest: b}
@@ -417,7 +426,7 @@ func decodeName(b []byte) (n codec.Name, err error) {
 	return n, s.Err
 }
 
-// Fields of LaneUpdate.
+// These are the numbers of the fields in LaneUpdate that select a change.
 const (
 	LaneAck     protowire.Number = 3
 	LaneAttempt protowire.Number = 4
@@ -458,7 +467,7 @@ func (l *LaneUpdate) decode(b []byte) error {
 	return s.Err
 }
 
-// decodeChange reads an Attempt, a Park or a Pause.
+// decodeChange decodes an Attempt, a Park or a Pause.
 func (l *LaneUpdate) decodeChange(b []byte) error {
 	s := wire.Scanner{Rest: b}
 	for s.Next() {
@@ -478,10 +487,9 @@ func (l *LaneUpdate) decodeChange(b []byte) error {
 	return s.Err
 }
 
-// ChangesContent reports whether an entry holds a record that can change content. A
-// TermStart, a checkpoint or a note does not, so it must not move the log time either:
-// elections, restarts and reads leave the content as it is. Log time may be late
-// by the idle time before a restart; it is never early.
+// ChangesContent reports whether the entry has a record that can change content. Only such an entry advances
+// the log time, so elections, restarts and audits leave the content unchanged. Log time may therefore lag by
+// the idle time before a restart, but it is never ahead.
 func (e *Entry) ChangesContent() bool {
 	for i := range e.Records {
 		if b := e.Records[i].Body; b != BodyTermStart && b != BodyCheckpoint && b != BodyNote {
@@ -491,7 +499,7 @@ func (e *Entry) ChangesContent() bool {
 	return false
 }
 
-// Reindex is a Reindex.
+// Reindex replaces the index values of an entity.
 type Reindex struct {
 	Entity  codec.Name
 	Changed uint64
@@ -515,7 +523,7 @@ func (r *Reindex) decode(b []byte) (err error) {
 	return errors.Join(err, s.Err)
 }
 
-// Purge is a Purge.
+// Purge is one step in the removal of an entity, a lane or a mark.
 type Purge struct {
 	Step          recordv1.Purge_Step
 	Entity, Other codec.Name
@@ -552,11 +560,11 @@ func (p *Purge) decode(b []byte) (err error) {
 	return errors.Join(err, s.Err)
 }
 
-// A command whose reply is deferred has no stored key yet. A timer of its entity stands for it,
-// named after the key, and the commit that completes the reply replaces the timer by the key. The
-// entity's record counts these timers, so that an entity without any pays for no lookup.
+// A command whose reply is deferred has no stored key yet. Instead, its entity has a timer that is named
+// after the key. The commit that completes the reply deletes the timer and stores the key. The entity's
+// record counts these timers, which saves a lookup for entities that have none.
 
-// Completion is a key that a commit stores for an earlier command.
+// Completion holds the key and outcome of an earlier command, whose deferred reply a commit completes.
 type Completion struct {
 	Key     Key
 	Outcome []byte

@@ -7,7 +7,7 @@ import (
 	"writ/persistence/internal/shardfile"
 )
 
-// commit carries out a checked commit as it stands in the plan.
+// commit applies a commit that has passed its checks, using the plan that they have filled.
 func (sm *Machine) commit(c *logentry.Commit) {
 	p, n := &sm.plan, sm.Header.Counters
 	v := p.value
@@ -46,7 +46,8 @@ func (sm *Machine) commit(c *logentry.Commit) {
 	sm.putEntity(v)
 	for i := range c.Events {
 		event := &c.Events[i]
-		// No row has this number: even one of a removed lane between the same entities is deleted.
+		// No lookup is needed. The key is new, because even a removed lane between the same entities left no
+		// events.
 		sm.put(codec.OutboxBucket, sm.eventKey(p.lanes[p.laneOf[i]].key, event.LaneSequence), codec.Clone(event.Raw), shardfile.Found{})
 	}
 	for i := range p.lanes {
@@ -61,11 +62,11 @@ func (sm *Machine) commit(c *logentry.Commit) {
 	n.Applied += uint64(len(c.Marks))
 }
 
-// mutate changes a value beside the entity's own state.
+// mutate applies a mutation of a timer, a table entry, or a subkey of the state.
 func (sm *Machine) mutate(m *logentry.Mutation) {
 	name := append(sm.key[:0], sm.plan.name...)
 	if m.Bucket == codec.TablesBucket {
-		sm.key = append(name, m.Subkey...) // a length would spoil the order of ranges
+		sm.key = append(name, m.Subkey...) // without a length, so that entries sort by their keys
 	} else {
 		sm.key = codec.AppendPart(name, m.Subkey)
 	}
@@ -87,7 +88,7 @@ func (sm *Machine) mutate(m *logentry.Mutation) {
 	}
 }
 
-// putKey remembers an idempotency key and its outcome in its generation.
+// putKey stores an idempotency key and its outcome in the planned generation.
 func (sm *Machine) putKey(c *logentry.Commit) {
 	p := &sm.plan
 	sm.raiseHorizon(&c.Key, c.Undated)
@@ -104,17 +105,16 @@ func (sm *Machine) putKey(c *logentry.Commit) {
 	}
 }
 
-// eventKey is the key of a row in the outbox.
+// eventKey returns the key of an event in the outbox.
 func (sm *Machine) eventKey(lane string, sequence uint64) string {
 	sm.key = codec.AppendNumber(append(sm.key[:0], lane...), sequence)
 	return string(sm.key)
 }
 
-// dropTables removes all entries of the entity whose tombstone is applied. The leader has
-// bounded their number.
+// dropTables deletes all table entries of the planned entity. The leader has limited their number.
 func (sm *Machine) dropTables() {
 	v := sm.view
-	var keys []string // first: a cursor does not survive a change of its level
+	var keys []string // collected first, because a write invalidates the cursor
 	c := v.Cursor(codec.TablesBucket, string(sm.plan.name))
 	for ok := c.First(); ok; ok = c.Next() {
 		keys = append(keys, c.Key())
@@ -127,7 +127,7 @@ func (sm *Machine) dropTables() {
 	}
 }
 
-// indexTimer keeps the index of times beside a timer that changes; nil is absent.
+// indexTimer updates the index of due times for a timer that changes from old to now. Nil means no timer.
 func (sm *Machine) indexTimer(key string, old, now []byte) {
 	before, had := codec.TimerDueKey(key, old)
 	after, has := codec.TimerDueKey(key, now)

@@ -6,10 +6,9 @@ import (
 	"writ/persistence/internal/codec"
 )
 
-// expire forgets all idempotency keys up to and including a generation. Log time
-// must have passed the generation's end: then each of its keys has been
-// remembered for at least its window, since log time may run late but never
-// early. The next flush drops the generations' buckets from the file.
+// expire forgets all idempotency keys up to and including a generation, which must have ended in log time.
+// Log time is never ahead of real time, so each key has then been kept for at least its window. The keys are
+// deleted from the file after the next flush.
 func (sm *Machine) expire(through uint64) error {
 	m := sm.Header
 	if through <= m.ExpiredGeneration {

@@ -7,7 +7,7 @@ import (
 	"writ/sharding"
 )
 
-// raiseFence makes the fence at least a stamp for all hashes of a range.
+// raiseFence raises the fence to at least the given stamp for all hashes in a range.
 func (sm *Machine) raiseFence(sources sharding.Range, stamp []byte) {
 	v := sm.view
 	endStep := func(hash uint64) {
@@ -19,7 +19,7 @@ func (sm *Machine) raiseFence(sources sharding.Range, stamp []byte) {
 		endStep(sources.First - 1)
 	}
 	endStep(sources.Last)
-	var lower []string // first: a cursor does not survive a change of its level
+	var lower []string // collected first, because a write invalidates the cursor
 	c, last := v.Cursor(codec.PurgeBucket, codec.PurgeFence), codec.FenceKey(sources.Last)
 	for ok := c.Seek(codec.FenceKey(sources.First)); ok && c.Key() <= last; ok = c.Next() {
 		if bytes.Compare(c.Value(), stamp) < 0 {

@@ -23,7 +23,7 @@ const (
 	timerCommands = "timer "
 )
 
-// raiseHorizon notes the key in the plan, before it is added to its generation.
+// raiseHorizon records the planned key in its kind's horizon. Call it before the key is stored.
 func (sm *Machine) raiseHorizon(key *logentry.Key, undated bool) {
 	if sm.Header.Format < format.KeyHorizons {
 		return
@@ -55,7 +55,7 @@ func (sm *Machine) sharedHorizon() *recordv1.KeyHorizon {
 
 // horizonOfPlan finds or adds the horizon of the kind of the entity in the plan.
 func (sm *Machine) horizonOfPlan(undated bool) *recordv1.KeyHorizon {
-	_, rest, _ := codec.CutPart(sm.plan.key) // the plan has encoded the key itself
+	_, rest, _ := codec.CutPart(sm.plan.key) // cannot fail, because planEntity has built the key
 	kind, _, _ := codec.CutPart(rest)
 	kind = strings.ToValidUTF8(kind, "?") // otherwise the header could not be encoded
 	for _, h := range sm.Header.KeyHorizons {

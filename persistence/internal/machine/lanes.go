@@ -6,8 +6,7 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// updateLane changes the sending side of a lane. It does not raise the source's
-// version.
+// updateLane changes the source's side of a lane, without raising the source's version.
 //
 // A lane is ACTIVE, PARKED or PAUSED:
 //
@@ -15,7 +14,7 @@ import (
 //	PAUSED → PARKED (park), ACTIVE (resume)
 //	PARKED → ACTIVE (resume)
 //
-// Confirmations, attempts and skips are taken in any of them and change none.
+// Acks, attempts and skips are accepted in every status, and do not change it.
 func (sm *Machine) updateLane(u *logentry.LaneUpdate) error {
 	sm.key = codec.AppendName(sm.key[:0], u.Source)
 	if err := sm.checkOwner(sm.key, u.Source); err != nil {
@@ -67,10 +66,10 @@ func (sm *Machine) changeLane(u *logentry.LaneUpdate, key string, lane *codec.La
 	return nil
 }
 
-// ack removes the rows that the destination has applied.
+// ack deletes the events that the destination has acknowledged.
 func (sm *Machine) ack(key string, lane *codec.Lane, through uint64) error {
 	if through > lane.Numbered {
-		return refuse("lane", "confirmed is %d, but the lane's last row is %d", through, lane.Numbered)
+		return refuse("lane", "confirmed is %d, but the lane's last event is %d", through, lane.Numbered)
 	}
 	if through <= lane.Acked {
 		return nil
@@ -82,17 +81,17 @@ func (sm *Machine) ack(key string, lane *codec.Lane, through uint64) error {
 	events := through - lane.Acked
 	lane.Acked, lane.Attempts = through, 0
 	if lane.Status == recordv1.Lane_ACTIVE {
-		lane.Reason = nil // it was the refused row's
+		lane.Reason = nil // the reason belonged to an event that is now deleted
 	}
 	sm.Header.Counters.Confirmed += events
 	sm.Header.Counters.RowsPending -= events
 	return nil
 }
 
-// attempt counts a refused delivery of the first row.
+// attempt records a refused delivery of the lane's first event.
 func attempt(lane *codec.Lane, u *logentry.LaneUpdate) error {
 	if u.Sequence != lane.Acked+1 || u.Sequence > lane.Numbered {
-		return refuse("lane", "row %d is not the first of the lane", u.Sequence)
+		return refuse("lane", "event %d is not the first of the lane", u.Sequence)
 	}
 	if u.Count <= lane.Attempts {
 		return refuse("lane", "attempt %d after %d", u.Count, lane.Attempts)
@@ -104,21 +103,21 @@ func attempt(lane *codec.Lane, u *logentry.LaneUpdate) error {
 	return nil
 }
 
-// skip takes the event out of the first row. The row stays and keeps its number:
-// its destination marks it applied without a handler, so the lane has no gap.
+// skip removes the payload of the lane's first event. The event keeps its sequence, and the destination marks
+// it as applied without running a handler, so the lane has no gap.
 func (sm *Machine) skip(key string, lane *codec.Lane, sequence uint64) error {
 	event := sm.eventKey(key, sequence)
 	old := sm.view.Get(codec.OutboxBucket, event)
 	if sequence != lane.Acked+1 || !old.Exists() {
-		return refuse("lane", "row %d is not the first of the lane", sequence)
+		return refuse("lane", "event %d is not the first of the lane", sequence)
 	}
 	kept, err := codec.WithoutPayload(old.Value)
 	if err != nil {
-		panic(err) // damage: a value that this code did not write
+		panic(err) // the file is corrupt
 	}
 	lane.Attempts = 0
 	if len(kept) == len(old.Value) {
-		return nil // skipped before
+		return nil // already skipped
 	}
 	sm.put(codec.OutboxBucket, event, kept, old)
 	lane.Skipped++
@@ -126,7 +125,7 @@ func (sm *Machine) skip(key string, lane *codec.Lane, sequence uint64) error {
 	return nil
 }
 
-// indexLane keeps the bucket parked, which lists the lanes that stand still.
+// indexLane updates the parked bucket, which lists the lanes that are parked or paused.
 func (sm *Machine) indexLane(key string, before, now *codec.Lane) {
 	if before.Status == now.Status && string(before.Reason) == string(now.Reason) {
 		return

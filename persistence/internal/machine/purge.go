@@ -16,7 +16,7 @@ func (sm *Machine) countPurged(add func(*codec.PurgeTotals)) {
 	sm.setPurge(codec.PurgeTotalsKey, totals.Encode())
 }
 
-// setPurge writes a pair of the bucket purge; nil deletes it.
+// setPurge writes a pair of the purge bucket. A nil value deletes it.
 func (sm *Machine) setPurge(key string, value []byte) {
 	if old := sm.view.Get(codec.PurgeBucket, key); value == nil {
 		sm.delete(codec.PurgeBucket, key, old)
@@ -25,7 +25,7 @@ func (sm *Machine) setPurge(key string, value []byte) {
 	}
 }
 
-// moveDue keeps the queue in step with the record of the entity in the plan.
+// moveDue moves the planned entity to a new time in the purge queue. The time 0 removes it from the queue.
 func (sm *Machine) moveDue(due int64) {
 	p := &sm.plan
 	if due == p.value.Due {
@@ -39,8 +39,8 @@ func (sm *Machine) moveDue(due int64) {
 	}
 }
 
-// dueAfter is when the leader looks at an entity after a commit. One without a state is due when
-// the keys of that commit's time are forgotten.
+// dueAfter returns the log time at which the leader must examine an entity after a commit, or 0. An entity
+// without a state is due once the keys from the time of that commit have expired.
 func (sm *Machine) dueAfter(c *logentry.Commit, v codec.Entity) int64 {
 	if v.State != nil {
 		return max(0, c.ExpireAt)
@@ -64,7 +64,7 @@ func (sm *Machine) purge(r *logentry.Purge) error {
 		return err
 	}
 	p := &sm.plan
-	lane := string(codec.AppendName(bytes.Clone(p.name), r.Other)) // or a mark: both begin with the own entity
+	lane := string(codec.AppendName(bytes.Clone(p.name), r.Other)) // also the key of the entity's mark for Other
 	if len(lane)+2*codec.NumberSize > codec.MaxKeySize || r.Due < 0 {
 		return refuse("size", "the names are too long, or the time is negative")
 	}
@@ -91,7 +91,7 @@ func (sm *Machine) purge(r *logentry.Purge) error {
 		}
 		v := p.value
 		if r.Due == 0 && v.IsLedger() && !sm.view.Cursor(codec.AppliedBucket, string(p.name)).First() {
-			return nil // its last mark has gone since the leader looked, so nothing would queue it again
+			return nil // its last mark was removed after the leader decided, so nothing would queue it again
 		}
 		v.Due = r.Due
 		sm.recordUse(&v)
@@ -102,8 +102,8 @@ func (sm *Machine) purge(r *logentry.Purge) error {
 	return refuse("record", "the record does not say what to do")
 }
 
-// closeLane stops a lane from taking rows, if it has delivered exactly so many and holds none.
-// Any other lane leaves the queue: its destination will ask again.
+// closeLane stops a lane from accepting events, if it is empty and has delivered exactly acked events.
+// Otherwise it removes the lane from the queue, and the destination asks again later.
 func (sm *Machine) closeLane(key string, acked uint64) {
 	old, lane := sm.lane(key)
 	switch {
@@ -117,7 +117,8 @@ func (sm *Machine) closeLane(key string, acked uint64) {
 	}
 }
 
-// removeMark forgets how far a closing lane was applied. The fence takes its place.
+// removeMark deletes the applied mark of a closing lane, and raises a fence that refuses late duplicates
+// instead.
 func (sm *Machine) removeMark(key string, r *logentry.Purge) error {
 	old := sm.view.Get(codec.AppliedBucket, key)
 	mark, err := codec.ParseMark(old.Value)
@@ -126,7 +127,7 @@ func (sm *Machine) removeMark(key string, r *logentry.Purge) error {
 	case !old.Exists():
 		return nil
 	case bytes.Compare(mark.Opened, r.Fence) >= 0:
-		return nil // a late copy of this request: the mark is that of a newer lane
+		return nil // a late duplicate of the request; the mark belongs to a newer lane
 	case mark.Sequence != r.Number:
 		return refuse("applied", "the lane has confirmed %d events, applied are %d", r.Number, mark.Sequence)
 	case !r.Sources.Contains(sharding.Hash(r.Other.Ref())):
@@ -135,7 +136,7 @@ func (sm *Machine) removeMark(key string, r *logentry.Purge) error {
 	sm.delete(codec.AppliedBucket, key, old)
 	sm.raiseFence(r.Sources, r.Fence)
 	sm.countPurged(func(t *codec.PurgeTotals) { t.Applied += mark.Sequence })
-	if v := sm.plan.value; v.IsLedger() { // a sink's entity goes after its last mark
+	if v := sm.plan.value; v.IsLedger() { // a sink's entity is removed after its last mark
 		v.Closed, v.Due = v.Closed+mark.Sequence, r.Due
 		sm.putEntity(v)
 	}
@@ -156,7 +157,7 @@ func (sm *Machine) removeLane(key string) error {
 	return nil
 }
 
-// ownsMore reports whether the entity in the plan has anything stored beside its record and its keys.
+// ownsMore reports whether the planned entity has any lanes, marks, timers or table entries.
 func (sm *Machine) ownsMore() bool {
 	for _, b := range [...]codec.Bucket{codec.LanesBucket, codec.AppliedBucket, codec.TimersBucket, codec.TablesBucket} {
 		if sm.view.Cursor(b, string(sm.plan.name)).First() {

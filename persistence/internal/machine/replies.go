@@ -7,7 +7,7 @@ import (
 	"writ/persistence/internal/logentry"
 )
 
-// checkReplies: a key is pending or stored, never both, and only a pending one is completed.
+// checkReplies checks that a commit stores no key whose reply is pending, and completes only pending replies.
 func (sm *Machine) checkReplies(c *logentry.Commit) error {
 	p := &sm.plan
 	if c.HasKey && p.value.Replies > 0 && sm.hasTimer(replyTimer(&c.Key)) {
@@ -42,13 +42,14 @@ func replyTimer(k *logentry.Key) string {
 	return entity.ReplyTimer(string(k.CommandType), string(k.Key))
 }
 
-// hasTimer looks for a timer of the entity in the plan.
+// hasTimer reports whether the planned entity has a timer with the given name.
 func (sm *Machine) hasTimer(name string) bool {
 	sm.key = codec.AppendPart(append(sm.key[:0], sm.plan.name...), name)
 	return sm.view.Get(codec.TimersBucket, string(sm.key)).Exists()
 }
 
-// countReply keeps the entity's count. It is called before the mutation of a timer is carried out.
+// countReply updates the entity's count of pending replies for a timer mutation. It must be called before the
+// mutation is applied.
 func (sm *Machine) countReply(v *codec.Entity, m *logentry.Mutation) {
 	if len(m.Subkey) != entity.ReplyTimerLength || !entity.IsReplyTimer(string(m.Subkey)) {
 		return
@@ -61,7 +62,8 @@ func (sm *Machine) countReply(v *codec.Entity, m *logentry.Mutation) {
 	}
 }
 
-// putCompleted stores the completed keys. It overwrites the plan of the commit's own key.
+// putCompleted stores the keys of the completed replies. It overwrites the plan of the commit's own key, so
+// that key must be stored first.
 func (sm *Machine) putCompleted(c *logentry.Commit, v *codec.Entity) {
 	p, n := &sm.plan, sm.Header.Counters
 	for i := range c.Completed {

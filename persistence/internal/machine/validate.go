@@ -9,20 +9,20 @@ import (
 	"writ/persistence/internal/shardfile"
 )
 
-// plan is what a commit will change, worked out by its checks so that nothing is
-// looked up twice. The zero plan is ready for use; it is used again.
+// plan holds what the checks of a record have looked up and computed, so that applying the record needs no
+// second lookup. It is reused for every record.
 type plan struct {
-	name       []byte // the entity's name, encoded: the prefix of its keys
-	key        string // of the entity's record
+	name       []byte // the entity's encoded name, which is the prefix of its keys
+	key        string // key of the entity's record
 	old        shardfile.Found
 	value      codec.Entity
-	tuple      []byte // of the idempotency key
+	tuple      []byte // tuple of the idempotency key
 	generation uint64
 	completed  []keyPlan
 	lanes      []lanePlan
-	laneOf     []int // by row: its lane
+	laneOf     []int // position in lanes of each event's lane
 	marks      []markPlan
-	index      map[string]int // lanes or marks by key
+	index      map[string]int // position in lanes or marks, by key
 }
 
 type keyPlan struct {
@@ -42,8 +42,8 @@ type markPlan struct {
 	value codec.Mark
 }
 
-// check decides whether a commit takes effect, and fills the plan. The order of
-// the checks is fixed: it decides which refusal a record gets.
+// check decides whether a commit takes effect, and fills the plan. The order of the checks must not change,
+// because it decides which refusal a record gets.
 func (sm *Machine) check(c *logentry.Commit) error {
 	if err := sm.checkEntity(c); err != nil {
 		return err
@@ -65,8 +65,8 @@ func (sm *Machine) check(c *logentry.Commit) error {
 	return sm.checkMutations(c)
 }
 
-// checkEntity: the entity is this shard's, and at the version that the decision
-// was made on.
+// checkEntity checks that the entity belongs to this shard, and is at the version on which the commit is
+// based.
 func (sm *Machine) checkEntity(c *logentry.Commit) error {
 	if err := sm.planEntity(c.Entity); err != nil {
 		return err
@@ -74,7 +74,8 @@ func (sm *Machine) checkEntity(c *logentry.Commit) error {
 	if version := sm.plan.value.Version; c.BaseVersion != version {
 		return refuse("version", "entity is at version %d, the record is based on %d", version, c.BaseVersion)
 	}
-	if (c.PurgeAt != 0 || c.ExpireAt != 0) && (sm.Header.Format < format.Purge || len(sm.plan.key)+2*codec.NumberSize > codec.MaxKeySize) {
+	if (c.PurgeAt != 0 || c.ExpireAt != 0) &&
+		(sm.Header.Format < format.Purge || len(sm.plan.key)+2*codec.NumberSize > codec.MaxKeySize) {
 		return refuse("record", "the entity cannot be queued for a purge")
 	}
 	if p := &sm.plan; c.SequenceFloor > 0 {
@@ -86,7 +87,7 @@ func (sm *Machine) checkEntity(c *logentry.Commit) error {
 	return nil
 }
 
-// planEntity begins the plan with the record of an entity of this shard.
+// planEntity starts a new plan by loading an entity's record. It refuses an entity of another shard.
 func (sm *Machine) planEntity(n codec.Name) error {
 	p := &sm.plan
 	p.name = codec.AppendName(p.name[:0], n)
@@ -101,25 +102,25 @@ func (sm *Machine) planEntity(n codec.Name) error {
 	if p.old.Exists() {
 		var err error
 		if p.value, err = codec.ParseEntity(p.old.Value); err != nil {
-			panic(err) // damage: a value that this code did not write
+			panic(err) // the file is corrupt
 		}
 	}
 	return nil
 }
 
-// checkOwner: an entity with the encoded name belongs to this shard.
+// checkOwner checks that the entity with the given encoded name belongs to this shard.
 func (sm *Machine) checkOwner(encoded []byte, n codec.Name) error {
 	if len(n.Kind) == 0 {
 		return refuse("record", "the record names no entity")
 	}
-	if !codec.RangeOf(sm.Header).Contains(xxhash.Sum64(encoded)) { // what sharding.Hash computes
+	if !codec.RangeOf(sm.Header).Contains(xxhash.Sum64(encoded)) { // equals sharding.Hash
 		return refuse("range", "entity %v belongs to another shard", n.Ref())
 	}
 	return nil
 }
 
-// checkKey: the idempotency key has never been accepted, as far as is
-// remembered, and will be remembered.
+// checkKey checks that the commit's idempotency key is not stored yet, and that its generation has not
+// expired.
 func (sm *Machine) checkKey(c *logentry.Commit) error {
 	p := &sm.plan
 	if c.Outcome == nil {
@@ -135,12 +136,14 @@ func (sm *Machine) checkKey(c *logentry.Commit) error {
 	}
 	p.generation = codec.GenerationOf(c.Key.ExpiresAt, sm.Header.GenerationWidth)
 	if p.generation <= sm.Header.ExpiredGeneration {
-		return refuse("expired", "the idempotency key expires in generation %d, forgotten are all up to %d", p.generation, sm.Header.ExpiredGeneration)
+		return refuse("expired", "the idempotency key expires in generation %d, forgotten are all up to %d",
+			p.generation, sm.Header.ExpiredGeneration)
 	}
 	return nil
 }
 
-// checkEvents: rows continue the entity's sequence and their lanes' without a gap.
+// checkEvents checks that the commit's events continue the sequences of the entity and of their lanes without
+// a gap.
 func (sm *Machine) checkEvents(c *logentry.Commit) error {
 	p := &sm.plan
 	p.lanes, p.laneOf = p.lanes[:0], p.laneOf[:0]
@@ -152,11 +155,11 @@ func (sm *Machine) checkEvents(c *logentry.Commit) error {
 		event := &c.Events[i]
 		switch {
 		case !event.Source.Equal(c.Entity) || event.Epoch != sm.Header.Epoch:
-			return refuse("lane", "row %d comes from %v, epoch %d", i, event.Source.Ref(), event.Epoch)
+			return refuse("lane", "event %d comes from %v, epoch %d", i, event.Source.Ref(), event.Epoch)
 		case event.Sequence != p.value.Sequence+1+uint64(i):
-			return refuse("lane", "row %d has sequence %d, the entity's last is %d", i, event.Sequence, p.value.Sequence+uint64(i))
+			return refuse("lane", "event %d has sequence %d, the entity's last is %d", i, event.Sequence, p.value.Sequence+uint64(i))
 		case len(event.Destination.Kind) == 0 || string(event.Destination.Tenant) != string(c.Entity.Tenant):
-			return refuse("lane", "row %d goes to %v", i, event.Destination.Ref())
+			return refuse("lane", "event %d goes to %v", i, event.Destination.Ref())
 		}
 		at, err := sm.planLane(event.Destination)
 		if err != nil {
@@ -164,10 +167,10 @@ func (sm *Machine) checkEvents(c *logentry.Commit) error {
 		}
 		lane := &p.lanes[at].value
 		if lane.Closing {
-			return refuse("lane", "row %d goes into a lane that is closing", i)
+			return refuse("lane", "event %d goes into a lane that is closing", i)
 		}
 		if event.LaneSequence != lane.Numbered+1 {
-			return refuse("lane", "row %d has lane sequence %d, the lane's last is %d", i, event.LaneSequence, lane.Numbered)
+			return refuse("lane", "event %d has lane sequence %d, the lane's last is %d", i, event.LaneSequence, lane.Numbered)
 		}
 		lane.Numbered++
 		p.laneOf = append(p.laneOf, at)
@@ -175,7 +178,7 @@ func (sm *Machine) checkEvents(c *logentry.Commit) error {
 	return nil
 }
 
-// planLane finds the lane to a destination in the plan, loaded if it is new.
+// planLane returns the position in the plan of the lane to a destination. It loads the lane if necessary.
 func (sm *Machine) planLane(destination codec.Name) (int, error) {
 	p := &sm.plan
 	key := codec.AppendName(append(sm.key[:0], p.name...), destination)
@@ -193,7 +196,7 @@ func (sm *Machine) planLane(destination codec.Name) (int, error) {
 	return len(p.lanes) - 1, nil
 }
 
-// lane looks a lane up.
+// lane looks a lane up. It returns the zero Lane if there is none.
 func (sm *Machine) lane(key string) (shardfile.Found, codec.Lane) {
 	old := sm.view.Get(codec.LanesBucket, key)
 	if !old.Exists() {
@@ -201,14 +204,14 @@ func (sm *Machine) lane(key string) (shardfile.Found, codec.Lane) {
 	}
 	value, err := codec.ParseLane(old.Value)
 	if err != nil {
-		panic(err) // damage: a value that this code did not write
+		panic(err) // the file is corrupt
 	}
 	return old, value
 }
 
-// checkMarks: events are applied once and in the order of their lane. A source
-// whose shard was restored counts on from where its backup stood, in a higher
-// epoch: its numbers may repeat, but must not leave a gap.
+// checkMarks checks that the commit applies each event once and in the order of its lane. A source that was
+// restored from a backup continues in a higher epoch. Its sequences may then repeat, but must not leave a
+// gap.
 func (sm *Machine) checkMarks(c *logentry.Commit) error {
 	p := &sm.plan
 	p.marks = p.marks[:0]
@@ -233,7 +236,8 @@ func (sm *Machine) checkMarks(c *logentry.Commit) error {
 		fits := m.LaneSequence == next && m.Epoch >= last.Epoch
 		restored := m.Epoch > last.Epoch && m.LaneSequence >= 1 && m.LaneSequence < next
 		if !fits && !restored {
-			return refuse("applied", "mark %d has epoch %d, lane sequence %d; applied is epoch %d, %d", i, m.Epoch, m.LaneSequence, last.Epoch, last.Sequence)
+			return refuse("applied", "mark %d has epoch %d, lane sequence %d; applied is epoch %d, %d",
+				i, m.Epoch, m.LaneSequence, last.Epoch, last.Sequence)
 		}
 		if last.Sequence == 0 {
 			last.Opened = m.Opened
@@ -242,7 +246,7 @@ func (sm *Machine) checkMarks(c *logentry.Commit) error {
 		switch {
 		case m.Skipped:
 			last.Skipped = m.LaneSequence
-		case m.LaneSequence <= last.Skipped: // a restored source has used the number again
+		case m.LaneSequence <= last.Skipped: // a restored source has reused the sequence
 			last.Skipped = 0
 		}
 	}
@@ -264,7 +268,7 @@ func (sm *Machine) planMark(source codec.Name) (int, error) {
 	if m.old.Exists() {
 		var err error
 		if m.value, err = codec.ParseMark(m.old.Value); err != nil {
-			panic(err) // damage: a value that this code did not write
+			panic(err) // the file is corrupt
 		}
 	}
 	p.index[m.key] = len(p.marks)
@@ -272,12 +276,13 @@ func (sm *Machine) planMark(source codec.Name) (int, error) {
 	return len(p.marks) - 1, nil
 }
 
-// checkMutations: a record changes its own entity's state, timers and tables.
+// checkMutations checks that the commit changes only the state, timers and tables of its own entity.
 func (sm *Machine) checkMutations(c *logentry.Commit) error {
 	for i := range c.Mutations {
 		m := &c.Mutations[i]
 		switch {
-		case m.Bucket != codec.StateBucket && m.Bucket != codec.TimersBucket && (m.Bucket != codec.TablesBucket || sm.Header.Format < format.Tables):
+		case m.Bucket != codec.StateBucket && m.Bucket != codec.TimersBucket &&
+			(m.Bucket != codec.TablesBucket || sm.Header.Format < format.Tables):
 			return refuse("mutation", "mutation %d is for bucket %d", i, m.Bucket)
 		case m.Entity != nil && !m.Entity.Equal(c.Entity):
 			return refuse("mutation", "mutation %d is for %v", i, m.Entity.Ref())
@@ -294,7 +299,7 @@ func (sm *Machine) checkMutations(c *logentry.Commit) error {
 	return nil
 }
 
-// reset empties the index.
+// reset empties the plan's index.
 func (p *plan) reset() {
 	if p.index == nil {
 		p.index = make(map[string]int)

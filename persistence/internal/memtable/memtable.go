@@ -10,38 +10,38 @@ import (
 	"github.com/tidwall/btree"
 )
 
-// memtable holds a level's pairs of one bucket. Most buckets are only read by key until the flush,
-// and each step down a large tree is a cache miss. So writes are appended to a list with a hash
-// index, and enter the tree when a reader needs their order.
+// memtable holds a level's pairs of one bucket. Most buckets are only read by key until the flush, and each
+// step down a large tree costs a CPU cache miss. Writes are therefore appended to a list with a hash index,
+// and are sorted into the tree only when a reader needs their order.
 //
 // Readers may run concurrently with each other, but not with a writer.
 type memtable struct {
-	// hashed is false if everything goes through the tree: in a bucket that is scanned all the
-	// time, and in a snapshot.
+	// hashed is false if all reads go through the tree. That is the case in a snapshot, and in a bucket that
+	// is scanned constantly.
 	hashed bool
 	writes []keyedItem // oldest first; snapshots share them
-	// latest maps the hash of a key to the last write with that hash, counted from 1. It holds no
-	// pointers, so the garbage collector does not look through it.
+	// latest maps the hash of a key to the position in writes, counted from 1, of the last write with that
+	// hash. It holds no pointers, so the garbage collector does not scan it.
 	latest map[uint64]int32
 	// epoch counts the snapshots. An item from an earlier epoch may be shared, and must not change.
 	epoch uint32
 
-	mu     sync.Mutex // of readers that sort
+	mu     sync.Mutex // held by readers while they sort
 	tree   *btree.Map[string, *Item]
-	inTree int // the number of writes that the tree has taken
+	inTree int // number of writes that are in the tree
 }
 
 // keyedItem is one write. A nil item removes the key.
 type keyedItem struct {
 	key      string
 	item     *Item
-	previous int32 // the write before it with the same hash; 0: none
+	previous int32 // position of the previous write with the same hash, or 0
 }
 
 // indexSeed keeps clients from choosing keys that collide. No result depends on it.
 var indexSeed = maphash.MakeSeed() //nolint:gochecknoglobals // a constant of the process
 
-// get returns nil if the key is not there.
+// get returns the item under a key, or nil.
 func (m *memtable) get(key string) *Item {
 	if m.hashed {
 		return m.find(key, m.latest[maphash.String(indexSeed, key)])
@@ -50,7 +50,7 @@ func (m *memtable) get(key string) *Item {
 	return it
 }
 
-// find follows the writes of one hash backwards.
+// find searches the chain of writes with one hash for a key, newest first.
 func (m *memtable) find(key string, from int32) *Item {
 	for ; from > 0; from = m.writes[from-1].previous {
 		if w := &m.writes[from-1]; w.key == key {
@@ -106,7 +106,8 @@ func (m *memtable) sorted() *btree.Map[string, *Item] {
 	return m.tree
 }
 
-// copyTo makes a read-only snapshot in constant time. It counts as a write.
+// copyTo makes a read-only snapshot in constant time. Like a write, it must not run concurrently with
+// readers.
 func (m *memtable) copyTo(snapshot *memtable) {
 	m.epoch++
 	snapshot.tree, snapshot.writes, snapshot.inTree = m.tree.Copy(), m.writes, m.inTree

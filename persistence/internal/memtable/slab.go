@@ -2,27 +2,27 @@ package memtable
 
 import "strings"
 
-// slabs allocate a level's keys, values and items in large pieces. They all live until the flush,
-// through many garbage collections, and as separate objects they would be most of the collector's
-// work. Nothing in a slab is freed or overwritten before the level is dropped.
+// slabs allocates a level's keys, values and items from large buffers. They all live until the flush, and as
+// separate objects they would cause most of the garbage collector's work. Nothing in a slab is freed or
+// overwritten before the level is dropped.
 type slabs struct {
 	keys   strings.Builder
 	values []byte
 	items  []Item
-	// taken is the bytes of all keys and values so far. Slabs grow with it, so that a quiet shard
+	// taken is the total size of the keys and values so far. New slabs grow with it, so that a quiet shard
 	// needs little memory.
 	taken int
 }
 
 const (
-	// maxInSlab is the size above which a key or value is allocated by itself.
+	// maxInSlab is the size above which a key or value is not copied into a slab.
 	maxInSlab = 512
 	maxSlab   = 32 << 10
 )
 
 func (s *slabs) nextSize() int { return min(max(s.taken/4, maxInSlab), maxSlab) }
 
-// key returns an equal string.
+// key copies a key into a slab, unless it is large.
 func (s *slabs) key(key string) string {
 	if len(key) > maxInSlab {
 		return key
@@ -36,7 +36,7 @@ func (s *slabs) key(key string) string {
 	return s.keys.String()[s.keys.Len()-len(key):]
 }
 
-// value returns equal bytes. The result is not nil unless value is.
+// value copies a value into a slab, unless it is large or empty. The result is nil only if value is.
 func (s *slabs) value(value []byte) []byte {
 	if len(value) == 0 || len(value) > maxInSlab {
 		return value

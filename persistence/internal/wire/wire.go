@@ -10,24 +10,23 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
+// ErrTwice reports that a singular field, or a second field of a oneof, occurs in a message again.
 var ErrTwice = errors.New("field occurs twice")
 
-// Scanner walks the fields of one encoded message without decoding what Apply
-// does not need. It is strict: a field of the wrong type, a single field that
-// occurs twice and a field that is not known are errors, because acting on less
-// than the writer meant would make replicas differ.
+// Scanner iterates over the fields of one encoded message. Its accessors are strict: a wrong wire type, a
+// repeated singular field or an unknown field sets Err. Ignoring such a field could make replicas differ.
 type Scanner struct {
 	Rest     []byte
 	Number   protowire.Number
 	wireType protowire.Type
-	Varint   uint64 // of a varint
-	data     []byte // of a length-delimited field
+	Varint   uint64 // value of a varint field
+	data     []byte // content of a length-delimited field
 	Raw      []byte // the whole field, tag included
 	seen     uint64
 	Err      error
 }
 
-// Next moves to the next field. It is false at the end and after an error.
+// Next moves to the next field. It returns false at the end and after an error.
 func (s *Scanner) Next() bool {
 	if s.Err != nil || len(s.Rest) == 0 {
 		return false
@@ -55,23 +54,23 @@ func (s *Scanner) Next() bool {
 	return true
 }
 
-// Uint is the value of a single varint field.
+// Uint returns the value of a singular varint field.
 func (s *Scanner) Uint() uint64 {
 	s.want(protowire.VarintType)
 	s.once()
 	return s.Varint
 }
 
-// Flag is the value of a single boolean field.
+// Flag returns the value of a singular boolean field.
 func (s *Scanner) Flag() bool { return s.Uint() != 0 }
 
-// Bytes is the content of a single length-delimited field.
+// Bytes returns the content of a singular length-delimited field.
 func (s *Scanner) Bytes() []byte {
 	s.once()
 	return s.Item()
 }
 
-// Item is the content of a repeated length-delimited field.
+// Item returns one element of a repeated length-delimited field.
 func (s *Scanner) Item() []byte {
 	s.want(protowire.BytesType)
 	if s.Err != nil {
@@ -80,7 +79,7 @@ func (s *Scanner) Item() []byte {
 	return s.data
 }
 
-// Unknown refuses the current field.
+// Unknown sets Err to report that the current field is not known.
 func (s *Scanner) Unknown() { s.fail(fmt.Errorf("field %d is not known", s.Number)) }
 
 func (s *Scanner) want(wire protowire.Type) {
@@ -116,13 +115,12 @@ func AppendUint(b []byte, number protowire.Number, v uint64) []byte {
 	return protowire.AppendVarint(protowire.AppendTag(b, number, protowire.VarintType), v)
 }
 
-// AppendBytes appends a length-delimited field, empty or not.
+// AppendBytes appends a length-delimited field, even if it is empty.
 func AppendBytes(b []byte, number protowire.Number, v []byte) []byte {
 	return protowire.AppendBytes(protowire.AppendTag(b, number, protowire.BytesType), v)
 }
 
-// BytesField is the first field with a number among encoded fields, nil if there is
-// none.
+// BytesField returns the first length-delimited field of a message with the given number, or nil.
 func BytesField(b []byte, want protowire.Number) []byte {
 	for len(b) > 0 {
 		number, wire, n := protowire.ConsumeTag(b)
