@@ -14,10 +14,13 @@
 // # Memory and file
 //
 // The Raft log is the write-ahead log. Apply writes to the active level, which is in memory. The
-// flusher goroutine freezes that level, and writes it with its Raft index in one synced bbolt
-// transaction. Reads see the levels on top of the file. After a crash, the file is as the last flush
+// flusher goroutine freezes that level, and writes it to the file together with its Raft index,
+// atomically. Reads see the levels on top of the file. After a crash, the file is as the last flush
 // left it, and the log is replayed from the index in the file. Apply never waits for a flush, so the
 // caller must limit [Store.UnflushedBytes] when it admits commands.
+//
+// The memory of a flush is limited, and so is each step in which the flusher deletes expired keys and old
+// values from the file. Reads that may wait for the disk, such as listings, do not hold the store's lock.
 //
 // A snapshot is a copy of the file. Replicas may differ in the layout of their files, because the hashes
 // cover only the content. [Store.Compact] converts or shrinks a file while Apply continues.
@@ -29,7 +32,7 @@
 //
 // # Invariants
 //
-//   - Content and Raft index change together, in one transaction or by one rename.
+//   - Content and Raft index change together, in one atomic write or by one rename.
 //   - Every bucket hash and every counter equals what a recount finds. [Store.Audit] checks that.
 //   - The indexes bucket holds exactly the values that the entities' records name.
 //   - The outbox holds exactly those events of a lane that are numbered and not acknowledged.

@@ -4,6 +4,8 @@
 // bucket. From format 4 on the file is packed: pairs are stored in checksummed blocks (package block),
 // and idempotency keys in sorted runs (package keyindex). Older formats store plain pairs (plain.go).
 //
+// From format 5 on, the file also has buckets for the chunks of large values, and garbage (sweep.go).
+//
 // A [File] is an immutable handle to the file as of one flush, and [File.Write] returns the next one.
 // A [View] reads unflushed levels on top of a File, and a [Scan] keeps a view unchanged for a long read.
 // Reads panic if the file is corrupt, so they must run inside [Guard].
