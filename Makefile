@@ -11,6 +11,8 @@ GOLANGCI_LINT_VERSION      := v2.15.0
 GOTESTSUM_VERSION          := v1.13.0
 VERSITYGW_VERSION          := v1.8.0
 NATS_SERVER_VERSION        := v2.10.29
+HELM_VERSION               := v4.3.2
+GOVULNCHECK_VERSION        := v1.10.0
 BENCHSTAT_VERSION          := v0.0.0-20250813145418-2f7363a06fe1
 
 IMAGE    ?= writ:dev
@@ -73,6 +75,11 @@ tools-test:
 tools-servers:
 	$(call install,github.com/versity/versitygw/cmd/versitygw,$(VERSITYGW_VERSION))
 	$(call install,github.com/nats-io/nats-server/v2,$(NATS_SERVER_VERSION))
+
+# Helm takes minutes to build, so nothing in "make ci" needs it.
+.PHONY: tools-helm
+tools-helm:
+	$(call install,helm.sh/helm/v4/cmd/helm,$(HELM_VERSION))
 
 ## Code.
 
@@ -204,7 +211,7 @@ pages: build ## Type every command of README.md and docs as it stands there, PAG
 	WRIT_NODE='$(CURDIR)/dist/writ' go test -v -vet=off -count=1 -parallel=8 -timeout=20m -run '$(if $(PAGE),^TestPages$$/^$(PAGE)$$)' ./test/pages | grep -a --line-buffered -vE '^=== '
 
 .PHONY: ship
-ship: build ## Kubernetes manifests, systemd unit, packages and released modules
+ship: build tools-helm ## The Helm chart and its pods in Docker, the systemd unit, packages and released modules
 	WRIT_NODE='$(CURDIR)/dist/writ' go test -C test/ship -v -vet=off -count=1 -parallel=4 -timeout=30m . | grep -a --line-buffered -vE '^=== '
 
 # Tests that have a long form, which WRIT_LONG=1 runs.
@@ -326,6 +333,15 @@ nightly: tools $(if $(filter +chaos-beside faults +timing,$(nightly-stages)),too
 	  scripts/stages 2 $(nightly-stages)
 
 ## Shipping it: docs/operate/install.md.
+
+.PHONY: manifests
+manifests: tools-helm ## Generate deploy/kubernetes from the Helm chart
+	scripts/manifests bin/helm deploy/kubernetes
+
+.PHONY: vulncheck
+vulncheck: ## Look for known vulnerabilities in the code that the binary calls; needs the network, or VULNDB=file:///A/COPY
+	$(call install,golang.org/x/vuln/cmd/govulncheck,$(GOVULNCHECK_VERSION))
+	bin/govulncheck $(if $(VULNDB),-db '$(VULNDB)') ./cmd/node
 
 .PHONY: package
 package: build ## A Debian package, an archive, a Python wheel and an npm archive of the working tree, in dist/

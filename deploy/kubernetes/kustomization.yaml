@@ -1,20 +1,18 @@
-# Three nodes with TLS and tokens, and continuous backups. Name your image below, and create the
-# secrets first; docs/operate/security.md says how to make their files, and how to rotate them.
+# The Helm chart's default cluster, for use without Helm: three nodes with TLS and tokens, and
+# continuous backups. Create the Secrets as docs/operate/kubernetes.md describes, name your image
+# below, and run:
 #
-#   writ backup key backup.key >backup.pub
-#   kubectl create secret generic writ-tls --from-file=tls.crt --from-file=tls.key --from-file=ca.crt
-#   kubectl create secret generic writ-keys --from-file=gossip.key --from-file=tokens.json
-#   kubectl create secret generic writ-backup --from-file=backup.token --from-file=backup.key --from-file=backup.pub
-#   kubectl create secret generic writ-bucket --from-env-file=bucket.env
 #   kubectl apply -k deploy/kubernetes
 #
-# Keep a copy of backup.key outside this cluster: no backup can be read without it.
-# If sinks or sources need credentials, put them into a secret named writ-secrets, one file each.
-# The certificate needs the names writ-node, writ and *.writ-nodes, and any other that clients
-# use. In tokens.json the backup's token has {"name": "backup", "tenant": "default", "may": ["backup"]}.
-# bucket.env sets WRIT_BACKUPS=s3://BUCKET/PREFIX and the AWS_ variables of "writ backup create --help".
+# After a later change, also run deploy/kubernetes/rollout. Kubernetes does not replace the pods.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources: [nodes.yaml, network.yaml, backup.yaml]
 images:
   - {name: writ, newName: writ, newTag: dev}
+# After a restore, uncomment these lines, so that the nodes use the new claims.
+#patches:
+#  - target: {kind: StatefulSet}
+#    patch: |
+#      - {op: replace, path: /spec/volumeClaimTemplates/0/metadata/name, value: restored}
+#      - {op: replace, path: /spec/template/spec/containers/0/volumeMounts/0/name, value: restored}

@@ -1,4 +1,4 @@
-// Package ship tries what others get of Writ: manifests, packages and released modules. It is
-// a module of its own, so that the program does not depend on the types of Kubernetes.
-// Run it by "make ship".
+// Package ship tests what users install: the Helm chart, the manifests, the packages and the released
+// modules. It is a separate module, so that Writ does not depend on the Kubernetes API types.
+// Run it with "make ship".
 package ship

@@ -3,7 +3,8 @@ package ship_test
 import (
 	"fmt"
 	"os"
-	"path/filepath"
+	"os/exec"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -32,29 +33,52 @@ func decode(text string) (runtime.Object, error) {
 
 type manifests []runtime.Object
 
-func readManifests(t *testing.T) (all manifests) {
+// helm runs the binary that "make tools-helm" installs. Each of values is a "name=value" for --set.
+func helm(args []string, values ...string) (string, error) {
+	for _, value := range values {
+		args = append(args, "--set", value)
+	}
+	out, err := exec.Command(root+"/bin/helm", args...).CombinedOutput()
+	return string(out), err
+}
+
+func template(flags ...string) []string {
+	return append([]string{"template", "writ", root + "/deploy/helm/writ", "--kube-version", "1.35.0"}, flags...)
+}
+
+// render renders the chart as the release "writ", and decodes every object strictly.
+func render(t *testing.T, values ...string) (all manifests) {
 	t.Helper()
-	for _, dir := range []string{root + "/deploy/kubernetes", root + "/deploy/kubernetes/restore"} {
-		text, err := os.ReadFile(dir + "/kustomization.yaml")
-		check(t, err)
-		var listed struct{ Resources []string }
-		check(t, yaml.Unmarshal(text, &listed))
-		if files, _ := filepath.Glob(dir + "/*.yaml"); len(files) != len(listed.Resources)+1 {
-			t.Errorf("of %v only %v are applied", files, listed.Resources)
+	text, err := helm(template(), values...)
+	if err != nil {
+		t.Fatalf("%v: %s", err, text)
+	}
+	for document := range strings.SplitSeq(text, "\n---\n") {
+		object, err := decode(document)
+		if err != nil {
+			t.Fatalf("%v in\n%s", err, document)
 		}
-		for _, name := range listed.Resources {
-			text, err := os.ReadFile(filepath.Join(dir, name))
-			check(t, err)
-			for document := range strings.SplitSeq(string(text), "\n---\n") {
-				object, err := decode(document)
-				if err != nil {
-					t.Fatalf("%s: %v", name, err)
-				}
-				all = append(all, object)
-			}
-		}
+		all = append(all, object)
 	}
 	return all
+}
+
+// monitor holds the fields of a PodMonitor that the tests check.
+type monitor struct {
+	Spec struct {
+		PodMetricsEndpoints []struct {
+			Port      string
+			TLSConfig struct{ ServerName string }
+		}
+	}
+}
+
+func podMonitor(t *testing.T) (m monitor) {
+	t.Helper()
+	text, err := helm(template("--show-only", "templates/monitoring.yaml"), "monitoring.podMonitor=true")
+	check(t, err)
+	check(t, yaml.Unmarshal([]byte(text), &m))
+	return m
 }
 
 func find[T metav1.Object](t *testing.T, all manifests, name string) (none T) {
@@ -88,9 +112,79 @@ func TestDecodingIsStrict(t *testing.T) {
 	}
 }
 
+func TestChartLints(t *testing.T) {
+	t.Parallel()
+	sh := newShell(t)
+	sh.run(t, `cd "$TREE"; bin/helm lint --strict --kube-version 1.35.0 deploy/helm/writ; grep -x "appVersion: $(scripts/version)" deploy/helm/writ/Chart.yaml`)
+}
+
+func TestPlainManifestsAreCurrent(t *testing.T) {
+	t.Parallel()
+	newShell(t).run(t, `"$TREE/scripts/manifests" "$TREE/bin/helm" .
+		diff -r -x kustomization.yaml -x rollout . "$TREE/deploy/kubernetes" || { echo 'run "make manifests"'; exit 1; }`)
+}
+
+func TestChartTakesEveryValue(t *testing.T) {
+	t.Parallel()
+	all := render(t, "image.repository=registry.invalid/shop", "image.tag=v2", "image.pullSecrets[0].name=pull", "nodes=6", "clusterName=prod",
+		"extraArgs={--shards=24}", "extraEnv[0].name=GOGC,extraEnv[0].value=off", "resources.limits.memory=8Gi", "memoryMaxMB=4096",
+		"storage.size=3Ti,storage.className=fast,storage.claim=restored,storage.diskMaxMB=1048576", "serviceAccountName=role",
+		"scheduling.onePerMachine=false,scheduling.nodeSelector.pool=db,scheduling.tolerations[0].key=db",
+		"tls.secretName=my-tls,tokens.secretName=my-keys,connectors.secretName=my-connectors", "service.legacyHTTPPort=true",
+		"backups.schedule=30 2 * * *,backups.secretName=my-backup,backups.bucketSecretName=my-bucket", "monitoring.namespace=watch")
+	text, err := yaml.Marshal(all)
+	check(t, err)
+	for _, want := range []string{
+		"registry.invalid/shop:v2", "name: pull", "replicas: 6", "--cluster=prod", "--shards=24", "GOGC", "8Gi", "--memory-max-mb=4096",
+		"3Ti", "storageClassName: fast", "name: restored", "--disk-max-mb=1048576", "serviceAccountName: role", "pool: db", "key: db",
+		"my-tls", "my-keys", "my-connectors", "port: 7401", "--schedule=30 2 * * *", "my-backup", "my-bucket", "name: watch",
+	} {
+		if !strings.Contains(string(text), want) {
+			t.Errorf("the manifests lack %q", want)
+		}
+	}
+	for _, unwanted := range []string{"writ-tls", "writ-keys", "writ-bucket", "podAntiAffinity"} {
+		if strings.Contains(string(text), unwanted) {
+			t.Errorf("the manifests still have %q", unwanted)
+		}
+	}
+	if n := len(render(t, "backups.enabled=false", "networkPolicy.enabled=false")); n != 4 {
+		t.Errorf("without backups and the policy there are %d objects, want two Services, the budget and the StatefulSet", n)
+	}
+	// A restore stops the old cluster, and its claim outlives the next upgrade of the release.
+	restore := render(t, "restore.enabled=true", "storage.claim=restored", "networkPolicy.enabled=false")
+	if claim := find[*corev1.PersistentVolumeClaim](t, restore, "restored-writ-0"); len(restore) != 2 || claim.Annotations["helm.sh/resource-policy"] != "keep" {
+		t.Errorf("a restore has %d objects, and its claim has the annotations %v", len(restore), claim.Annotations)
+	}
+}
+
+func TestChartRefusesBadValues(t *testing.T) {
+	t.Parallel()
+	for value, want := range map[string]string{"nodes=2": "nodes", "storage.sise=1Gi": "sise", "restore.enabled=true": "storage.claim"} {
+		if out, err := helm(template(), value); err == nil || !strings.Contains(out, want) {
+			t.Errorf("%s: %v: %s", value, err, out)
+		}
+	}
+}
+
+func TestChartCarriesTheAlertRules(t *testing.T) {
+	t.Parallel()
+	file := root + "/deploy/prometheus/rules.yml"
+	source, err := os.ReadFile(file)
+	check(t, err)
+	text, err := helm(template("--show-only", "templates/monitoring.yaml", "--set-file", "monitoring.rules="+file))
+	check(t, err)
+	var want, got map[string]any
+	check(t, yaml.Unmarshal(source, &want))
+	check(t, yaml.Unmarshal([]byte(text), &got))
+	if got["kind"] != "PrometheusRule" || !reflect.DeepEqual(got["spec"], want) {
+		t.Errorf("the rules have changed on their way into\n%s", text)
+	}
+}
+
 func TestManifestsFitTogether(t *testing.T) {
 	t.Parallel()
-	all := readManifests(t)
+	all := render(t)
 	set, budget := find[*appsv1.StatefulSet](t, all, "writ").Spec, find[*policyv1.PodDisruptionBudget](t, all, "writ").Spec
 	inner, outer := find[*corev1.Service](t, all, set.ServiceName).Spec, find[*corev1.Service](t, all, "writ").Spec
 	node, job := set.Template.Spec.Containers[0], find[*appsv1.Deployment](t, all, "writ-backup").Spec.Template
@@ -101,7 +195,7 @@ func TestManifestsFitTogether(t *testing.T) {
 		}
 	}
 	for _, p := range append(inner.Ports, outer.Ports...) {
-		if got := port(t, node, p.TargetPort.StrVal); got != p.Port && p.TargetPort.StrVal != "http-api" || p.TargetPort.StrVal == "http" {
+		if got := port(t, node, p.TargetPort.StrVal); got != p.Port || p.Name != p.TargetPort.StrVal || p.Name == "http" {
 			t.Errorf("port %d of a service leads to %d", p.Port, got)
 		}
 	}
@@ -126,6 +220,10 @@ func TestManifestsFitTogether(t *testing.T) {
 	for rule, holds := range map[string]bool{
 		"only guarded ports are open":      slices.Equal(open, []string{"grpc", "http-api", "hooks"}),
 		"profiles are closed":              slices.Contains(node.Args, "--profiles=off"),
+		"only the rollout replaces pods":   set.UpdateStrategy.Type == appsv1.OnDeleteStatefulSetStrategyType,
+		"no claim is deleted by itself":    set.PersistentVolumeClaimRetentionPolicy == nil,
+		"a node has time to stop":          node.Lifecycle.PreStop.Sleep.Seconds+10 < *set.Template.Spec.TerminationGracePeriodSeconds,
+		"Prometheus scrapes the metrics":   port(t, node, podMonitor(t).Spec.PodMetricsEndpoints[0].Port) == 7401,
 		"nodes start at once":              set.PodManagementPolicy == appsv1.ParallelPodManagement,
 		"unready nodes find each other":    inner.ClusterIP == corev1.ClusterIPNone && inner.PublishNotReadyAddresses,
 		"clients reach ready nodes only":   !outer.PublishNotReadyAddresses,

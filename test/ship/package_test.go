@@ -1,8 +1,12 @@
 package ship_test
 
 import (
+	"cmp"
+	"debug/buildinfo"
+	"encoding/json"
 	"os/exec"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -12,6 +16,7 @@ func TestPackage(t *testing.T) {
 	t.Parallel()
 	need(t, "dpkg-deb")
 	sh := newShell(t)
+	sh.env = append(sh.env, "SOURCE_DATE_EPOCH=1700000000")
 	sh.run(t, `umask 077; "$TREE/scripts/package" "$PROGRAM" "with space" v1.0.0-rc.1; mv "with space"/* .`)
 	sh.run(t, `tar -xf *.tar.gz; writ_*/writ version; ls writ_*/proto/writ/v1`, "formats", "entity.proto")
 	sh.run(t, `dpkg --compare-versions "$(dpkg-deb -f *.deb Version)" lt 1.0.0; dpkg-deb -c *.deb | grep usr/bin/writ`, "-rwxr-xr-x root/root")
@@ -20,6 +25,25 @@ func TestPackage(t *testing.T) {
 			sed -E "s,=(/usr/bin/writ|/var/lib|/etc),=$HERE/root\1," root/usr/lib/systemd/system/$unit.service >$unit.service
 		done`)
 
+	t.Run("the same input gives the same bytes", func(t *testing.T) {
+		sh.run(t, `mkdir again; cd again; "$TREE/scripts/package" "$PROGRAM" . v1.0.0-rc.1; for file in *; do cmp $file ../$file; done`)
+	})
+	t.Run("the bill of materials lists every module", func(t *testing.T) {
+		var bom struct {
+			Components []struct{ Name, Version string }
+		}
+		check(t, json.Unmarshal([]byte(sh.run(t, `cat *.cdx.json`)), &bom))
+		build, err := buildinfo.ReadFile(program)
+		check(t, err)
+		want := []struct{ Name, Version string }{{"stdlib", strings.TrimPrefix(strings.Fields(build.GoVersion)[0], "go")}}
+		for _, module := range build.Deps {
+			module = cmp.Or(module.Replace, module)
+			want = append(want, struct{ Name, Version string }{module.Path, module.Version})
+		}
+		if !slices.Equal(bom.Components, want) {
+			t.Errorf("it lists %v, want %v", bom.Components, want)
+		}
+	})
 	t.Run("systemd accepts the unit", func(t *testing.T) {
 		need(t, "systemd-analyze")
 		// Of a misspelt key it only warns.

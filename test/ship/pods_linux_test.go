@@ -2,160 +2,130 @@ package ship_test
 
 import (
 	"fmt"
-	"os"
-	"os/exec"
-	"path/filepath"
-	"regexp"
-	"slices"
-	"strings"
+	"maps"
 	"testing"
 
 	appsv1 "k8s.io/api/apps/v1"
 	batchv1 "k8s.io/api/batch/v1"
-	corev1 "k8s.io/api/core/v1"
 )
 
-// pods runs the manifests' containers as processes. Secrets and claims are directories of the
-// shell, and each node's name stands for a loopback address.
-type pods struct {
-	*shell
-	all       manifests
-	set       *appsv1.StatefulSet
-	addresses map[string]string
+// createSecrets runs the manual's commands that create the Secrets, which become directories.
+func (k *kube) createSecrets(t *testing.T) {
+	t.Helper()
+	k.run(t, `echo WRIT_BACKUPS=/bucket/first >bucket.env
+		kubectl() { shift 5; secret=$1; shift; mkdir $secret; cp "${@#*=}" $secret; }
+		eval "$(sed -n '/^ *new="openssl/,/secret generic writ-bucket/p' "$TREE/docs/operate/kubernetes.md" | sed -n '/^ *[0-9]\. /d; /`+"```"+`/d; p')"
+		chmod -R a+rX .`)
+	k.env = append(k.env, "WRIT_CA=ca.crt", "WRIT_TOKEN_FILE=admin.token")
 }
 
-func (p *pods) directory(t *testing.T, v corev1.Volume) string {
+// writ runs a script whose writ commands reach the pod writ-1, as they would through a port forward.
+func (k *kube) writ(t *testing.T, script string, wanted ...string) string {
 	t.Helper()
-	switch {
-	case v.PersistentVolumeClaim != nil:
-		return filepath.Join(p.dir, find[*corev1.PersistentVolumeClaim](t, p.all, v.PersistentVolumeClaim.ClaimName).Name)
-	case v.Secret != nil && v.Secret.Items == nil:
-		return filepath.Join(p.dir, v.Secret.SecretName)
-	}
-	dir := t.TempDir()
-	if v.Secret != nil {
-		for _, item := range v.Secret.Items {
-			check(t, os.Symlink(filepath.Join(p.dir, v.Secret.SecretName, item.Key), filepath.Join(dir, item.Path)))
+	return k.run(t, `mkfifo port; kubectl port-forward pod/writ-1 :7400 >port 2>/dev/null & trap "kill $!" EXIT
+		exec 3<port; rm port; read -r _ _ WRIT_ADDR _ <&3; export WRIT_ADDR; `+script, wanted...)
+}
+
+func (k *kube) awaitReady(t *testing.T) {
+	t.Helper()
+	for name, p := range k.pods {
+		k.run(t, "writ health --wait 120s --http "+p.ip+":7401")
+		if c := k.container(); !k.probe(name, c.StartupProbe) || !k.probe(name, c.LivenessProbe) {
+			t.Fatalf("a probe of %s fails", name)
 		}
 	}
-	return dir
 }
 
-func (p *pods) command(t *testing.T, name string, spec corev1.PodSpec) *exec.Cmd {
-	t.Helper()
-	c, claim := spec.Containers[0], p.set.Spec.VolumeClaimTemplates[0].Name
-	directories := map[string]string{claim: filepath.Join(p.dir, claim+"-"+name)}
-	for _, v := range spec.Volumes {
-		directories[v.Name] = p.directory(t, v)
-	}
-	var pairs []string
-	for _, m := range c.VolumeMounts {
-		check(t, os.MkdirAll(directories[m.Name], 0o700))
-		pairs = append(pairs, "="+m.MountPath+"/", "="+directories[m.Name]+"/")
-	}
-	for pod, addr := range p.addresses {
-		pairs = append(pairs, pod+"."+p.set.Spec.ServiceName+":", addr+":")
-	}
-	fill := func(text string) string {
-		filled := strings.NewReplacer(pairs...).Replace(text)
-		if filled == text && strings.Contains(text, "=/") || regexp.MustCompile(`[a-z]:\d`).MatchString(filled) {
-			t.Fatalf("%s names a path on no volume, or a host that is no pod", text)
-		}
-		return filled
-	}
-	cmd := exec.Command(program)
-	cmd.Env = []string{"TMPDIR=" + filepath.Join(p.dir, "read-only")}
-	if dir, ok := directories["tmp"]; ok {
-		cmd.Env[0] = "TMPDIR=" + dir
-	}
-	for _, from := range c.EnvFrom {
-		cmd.Env = append(cmd.Env, p.run(t, "cat "+from.SecretRef.Name+"/*"))
-	}
-	for _, v := range c.Env {
-		if v.ValueFrom != nil {
-			v.Value = map[string]string{"metadata.name": name, "status.podIP": p.addresses[name]}[v.ValueFrom.FieldRef.FieldPath]
-		}
-		cmd.Env, pairs = append(cmd.Env, fill(v.Name+"="+v.Value)), append(pairs, "$("+v.Name+")", v.Value)
-	}
-	for _, arg := range c.Args {
-		cmd.Args = append(cmd.Args, fill(arg))
-	}
-	for _, port := range c.Ports { // those of the defaults or the environment, but not on all addresses
-		if !slices.Contains(cmd.Env, fmt.Sprintf("WRIT_%s=:%d", strings.ToUpper(strings.ReplaceAll(port.Name, "-", "_")), port.ContainerPort)) {
-			p.run(t, `"$PROGRAM" serve --help`, fmt.Sprintf(`--%s=":%d"`, port.Name, port.ContainerPort))
-		}
-		cmd.Args = append(cmd.Args, fmt.Sprintf("--%s=%s:%d", port.Name, p.addresses[name], port.ContainerPort))
-	}
-	return cmd
-}
-
-func (p *pods) probe(t *testing.T, name string, probe *corev1.Probe) string {
-	t.Helper()
-	return fmt.Sprintf("curl -sS --noproxy '*' --fail-with-body http://%s:%d%s", p.addresses[name],
-		port(t, p.set.Spec.Template.Spec.Containers[0], probe.HTTPGet.Port.StrVal), probe.HTTPGet.Path)
-}
-
-// start starts the nodes, and waits until their probes pass.
-func (p *pods) start(t *testing.T, fresh bool) (stops []func()) {
-	t.Helper()
-	const patiently = " --retry 90 --retry-delay 1 --retry-all-errors"
-	spec := p.set.Spec.Template.Spec
-	c := spec.Containers[0]
-	for name := range p.addresses {
-		stops = append(stops, serve(t, p.command(t, name, spec)))
-		p.run(t, p.probe(t, name, c.StartupProbe)+patiently)
-		p.run(t, p.probe(t, name, c.LivenessProbe))
-		if fresh && len(stops) == 1 {
-			p.run(t, "! "+p.probe(t, name, c.ReadinessProbe), "503")
-		}
-	}
-	for name := range p.addresses {
-		p.run(t, p.probe(t, name, c.ReadinessProbe)+patiently)
-	}
-	return stops
-}
-
-func (p *pods) job(t *testing.T, job batchv1.JobSpec) {
-	t.Helper()
-	cmd := p.command(t, "job", job.Template.Spec)
-	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("%v: %v: %s", cmd, err, out)
-	}
-}
-
-// The cluster forms, is backed up, loses all its volumes, and is restored.
+// One cluster of rendered pods goes through the procedures of docs/operate/kubernetes.md.
 func TestPodsRun(t *testing.T) {
 	t.Parallel()
 	need(t, "openssl", "curl")
-	p := &pods{shell: newShell(t), all: readManifests(t), addresses: map[string]string{}}
-	p.set = find[*appsv1.StatefulSet](t, p.all, "writ")
-	names := []string{"DNS:writ-node"}
-	for i := range *p.set.Spec.Replicas {
-		addr := ownAddress()
-		p.addresses[fmt.Sprintf("%s-%d", p.set.Name, i)], names = addr, append(names, "IP:"+addr)
+	k := newKube(t)
+	k.createSecrets(t)
+	nodes := func(values ...string) *appsv1.StatefulSet {
+		return find[*appsv1.StatefulSet](t, render(t, values...), "writ")
 	}
-	p.run(t, `new='openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes'
-		$new -subj /CN=ca -keyout ca.key -out ca.crt
-		$new -subj /CN=writ -keyout tls.key -out tls.crt -CA ca.crt -CAkey ca.key -addext basicConstraints=CA:FALSE -addext subjectAltName=`+strings.Join(names, ",")+`
-		"$PROGRAM" backup key backup.key >backup.pub
-		for file in gossip.key backup.token admin.token; do openssl rand -base64 32 >$file; done
-		echo "WRIT_BACKUPS=$HERE/bucket" >bucket.env
-		notes=$TREE/deploy/kubernetes/kustomization.yaml
-		printf '{"%s": %s, "%s": {"tenant": "default", "admin": true}}' $(<backup.token) "$(grep -o '{"name".*}' "$notes")" $(<admin.token) >tokens.json
-		sed -n 's/--from-[a-z-]*=//g; s/.*create secret generic//p' "$notes" | while read -r secret files; do mkdir $secret; cp $files $secret; done`)
-	p.env = append(p.env, "WRIT_CA=ca.crt", "WRIT_TOKEN_FILE=admin.token", "WRIT_ADDR="+p.addresses["writ-1"]+":7400")
+	step := func(name string, run func(t *testing.T)) {
+		if !t.Run(name, run) {
+			t.FailNow()
+		}
+	}
+	const rollout = `"$TREE/deploy/kubernetes/rollout" `
+	// A frozen pod stays down, because the controller replaces only pods that have ended.
+	freeze, thaw := "docker pause $ID-writ-0", "docker unpause $ID-writ-0"
 
-	stops := p.start(t, true)
-	p.run(t, deposit, "executed")
-	stopBackups := serve(t, p.command(t, "backups", find[*appsv1.Deployment](t, p.all, "writ-backup").Spec.Template.Spec))
-	p.run(t, awaitFile("bucket/*/point-*.json")+"; ls bucket/*", "point-")
-	stopBackups()
-	p.job(t, find[*batchv1.CronJob](t, p.all, "writ-verify").Spec.JobTemplate.Spec)
-	for _, stop := range stops {
-		stop()
-	}
-	p.run(t, "rm -r data-writ-*")
-	p.job(t, find[*batchv1.Job](t, p.all, "writ-restore").Spec)
-	p.start(t, false)
-	p.run(t, deposit, "replayed")
+	step("install", func(t *testing.T) {
+		k.apply(nodes())
+		k.awaitReady(t)
+		k.writ(t, deposit+"; writ cluster nodes", "executed", "zone-0", "zone-2")
+	})
+	step("Prometheus verifies the certificate", func(t *testing.T) {
+		name := podMonitor(t).Spec.PodMetricsEndpoints[0].TLSConfig.ServerName
+		k.run(t, fmt.Sprintf("curl -sSf --noproxy '*' --cacert ca.crt --resolve %s:7401:%s https://%[1]s:7401/metrics", name, k.pods["writ-0"].ip), "writ_build_info")
+	})
+	step("RollingUpdate loses the majority while a pod is down", func(t *testing.T) {
+		k.run(t, freeze)
+		set := nodes("extraArgs={--heap-floor-mb=64}")
+		set.Spec.UpdateStrategy = appsv1.StatefulSetUpdateStrategy{}
+		k.apply(set)
+		if k.minReady >= 2 {
+			t.Errorf("%d pods stayed ready, so the next step proves nothing", k.minReady)
+		}
+		k.run(t, thaw)
+		k.awaitReady(t)
+	})
+	step("the rollout keeps the majority while a pod is down", func(t *testing.T) {
+		k.run(t, freeze)
+		k.apply(nodes("extraArgs={--heap-floor-mb=32}"))
+		k.run(t, rollout+"shop writ", "writ-0 can stop", "writ-2 can stop", "writ-1 can stop", "all 3 pods")
+		if k.minReady < 2 {
+			t.Errorf("only %d pods stayed ready", k.minReady)
+		}
+	})
+	step("the rollout deletes nothing while an updated pod stays down", func(t *testing.T) {
+		k.apply(nodes("extraArgs={--heap-floor-mb=48}"))
+		k.run(t, "kubectl delete pod writ-0 --ignore-not-found")
+		k.awaitReady(t)
+		k.run(t, freeze)
+		before := maps.Clone(k.pods)
+		k.run(t, "! WAIT=1 "+rollout+"shop writ", "writ-0 is not ready")
+		if !maps.Equal(k.pods, before) {
+			t.Errorf("the pods were %v, and are %v", before, k.pods)
+		}
+		k.writ(t, deposit+"; ! writ cluster can-stop writ-2", "replayed", "cannot stop now")
+		k.run(t, thaw)
+		k.awaitReady(t)
+	})
+	step("the rollout can go by readiness alone", func(t *testing.T) {
+		k.apply(nodes())
+		k.run(t, rollout+"--readiness-only shop writ", "all 3 pods")
+		if k.minReady < 2 {
+			t.Errorf("only %d pods stayed ready", k.minReady)
+		}
+	})
+	step("scale up, down and up again", func(t *testing.T) {
+		k.apply(nodes("nodes=4"))
+		k.awaitReady(t)
+		k.writ(t, "writ cluster remove writ-3")
+		k.apply(nodes())
+		k.run(t, "docker volume rm $ID-data-writ-3")
+		k.apply(nodes("nodes=4"))
+		k.awaitReady(t)
+		k.writ(t, `writ cluster nodes | grep -E '^writ-3 +active +yes +zone-0'; `+deposit, "replayed")
+	})
+	step("back up and restore", func(t *testing.T) {
+		all := render(t)
+		k.start("backup", find[*appsv1.Deployment](t, all, "writ-backup").Spec.Template.Spec, "-d")
+		k.run(t, `for _ in {1..120}; do docker cp $ID-backup:/bucket - | tar -t | grep /point- && exit; sleep 1; done; exit 1`)
+		k.stop("backup")
+		k.start("verify", find[*batchv1.CronJob](t, all, "writ-verify").Spec.JobTemplate.Spec.Template.Spec)
+		for name := range k.pods {
+			k.stop(name)
+		}
+		job := find[*batchv1.Job](t, render(t, "restore.enabled=true", "storage.claim=restored"), "writ-restore")
+		k.start("restore", job.Spec.Template.Spec)
+		k.apply(nodes("storage.claim=restored"))
+		k.awaitReady(t)
+		k.writ(t, deposit+"; writ cluster resume; writ audit; docker volume inspect $ID-data-writ-0", "replayed", "OK")
+	})
 }

@@ -71,6 +71,7 @@ func TestWholeRelease(t *testing.T) {
 	}
 	t.Run("tag", func(t *testing.T) {
 		tagged(t).run(t, `cd writ; export REPOSITORY=writ-ship-$$; make release TAG=$TAG; cd dist/$TAG; sha256sum -c SHA256SUMS
+			git clone -q ../.. "$HERE/elsewhere"; make -C "$HERE/elsewhere" release TAG=$TAG; cmp SHA256SUMS "$HERE/elsewhere/dist/$TAG/SHA256SUMS"
 			if docker info >/dev/null 2>&1; then
 				trap 'docker rmi $REPOSITORY:${TAG#v}' EXIT
 				[ "$(docker run --rm $REPOSITORY:${TAG#v} version)" = "$(./writ version)" ]

@@ -1,0 +1,54 @@
+{{- define "writ.tlsSecret" }}{{ .Values.tls.secretName | default (print .Release.Name "-tls") }}{{ end }}
+{{- define "writ.backupSecret" }}{{ .Values.backups.secretName | default (print .Release.Name "-backup") }}{{ end }}
+{{- define "writ.bucketSecret" }}{{ .Values.backups.bucketSecretName | default (print .Release.Name "-bucket") }}{{ end }}
+
+{{- /* writ.nodeLabels selects the pods of the nodes. */}}
+{{- define "writ.nodeLabels" }}{app.kubernetes.io/name: {{ .Release.Name }}}{{ end }}
+
+{{- /* writ.firstNodes lists the three nodes that form the cluster. It takes the chart's context and a port. */}}
+{{- define "writ.firstNodes" }}
+{{- $name := (first .).Release.Name }}
+{{- range $i := until 3 }}{{ if $i }},{{ end }}{{ $name }}-{{ $i }}.{{ $name }}-nodes:{{ last $ }}{{ end }}
+{{- end }}
+
+{{- /* writ.pod is the part of a pod's spec that all pods share. It ends inside the only container. */}}
+{{- define "writ.pod" -}}
+{{- with .Values.serviceAccountName -}}
+serviceAccountName: {{ . }}
+{{ end -}}
+{{- with .Values.image.pullSecrets -}}
+imagePullSecrets: {{ toJson . }}
+{{ end -}}
+{{- with .Values.scheduling.nodeSelector -}}
+nodeSelector: {{ toJson . }}
+{{ end -}}
+{{- with .Values.scheduling.tolerations -}}
+tolerations: {{ toJson . }}
+{{ end -}}
+automountServiceAccountToken: false
+# Otherwise a Service named "writ" would add variables that begin with WRIT_.
+enableServiceLinks: false
+securityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+containers:
+  - name: writ
+    image: {{ print .Values.image.repository ":" .Values.image.tag | quote }}
+    securityContext:
+      allowPrivilegeEscalation: false
+      readOnlyRootFilesystem: true
+      capabilities: {drop: [ALL]}
+{{- end }}
+
+{{- define "writ.claimSpec" -}}
+accessModes: [ReadWriteOnce]
+{{- with .Values.storage.className }}
+storageClassName: {{ . }}
+{{- end }}
+resources:
+  requests: {storage: {{ .Values.storage.size }}}
+{{- end }}

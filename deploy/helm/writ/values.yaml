@@ -1,0 +1,90 @@
+# docs/operate/kubernetes.md explains how to install, upgrade, scale and restore a cluster.
+# All objects are named after the release. The defaults below assume the release name "writ".
+
+# No image is published. Build one with "make image", and push it to your registry.
+image:
+  repository: writ
+  tag: dev
+  pullSecrets: []
+
+# The number of nodes, at least 3. Before you lower it, run "writ cluster remove" for the last node.
+nodes: 3
+# The name that keeps the nodes of different clusters apart. The default is the release name.
+clusterName: ""
+# Further flags of "writ serve", such as --shards=16.
+extraArgs: []
+# Further environment variables of the nodes, in the format of a container's "env".
+extraEnv: []
+
+# There is no CPU limit, because a throttled node loses its leaderships.
+resources:
+  requests: {cpu: "1", memory: 2Gi}
+  limits: {memory: 2Gi}
+# The memory budget. Set it to half of the memory limit: the rest caches the shard files.
+memoryMaxMB: 1024
+
+storage:
+  # Kubernetes does not let you change size, className or claim in an existing StatefulSet.
+  size: 20Gi
+  className: ""
+  # The claims are named CLAIM-RELEASE-N. Choose a new name for each restore.
+  claim: data
+  # The cap on the content of the shard files. The volume must hold twice as much, plus 1 GB.
+  diskMaxMB: 9216
+
+scheduling:
+  # Two nodes on one machine would fail together. Turn this off only to try Writ on one machine.
+  onePerMachine: true
+  nodeSelector: {}
+  tolerations: []
+
+# The service account of all pods, for example one with an AWS role. The chart does not create it.
+serviceAccountName: ""
+
+# The chart creates no Secrets. An empty name stands for the default in the comment.
+tls:
+  # writ-tls, with tls.crt, tls.key and ca.crt
+  secretName: ""
+tokens:
+  # writ-keys, with tokens.json and gossip.key
+  secretName: ""
+connectors:
+  # writ-secrets, with one file for each credential of a sink or source. It need not exist.
+  secretName: ""
+
+service:
+  # Also publish the HTTP API on port 7401, as the manifests of Writ 0.3.0 did.
+  legacyHTTPPort: false
+
+networkPolicy:
+  enabled: true
+
+backups:
+  enabled: true
+  schedule: 6h
+  logEvery: 10s
+  keepFor: 48h
+  # The cron schedule of the job that verifies the latest backup.
+  verifySchedule: "17 4 * * *"
+  # writ-backup, with backup.token, backup.key and backup.pub
+  secretName: ""
+  # writ-bucket, with the variables WRIT_BACKUPS and AWS_*
+  bucketSecretName: ""
+  resources:
+    requests: {cpu: 250m, memory: 512Mi}
+
+monitoring:
+  # The namespace of your Prometheus. The network policy opens the metrics only to it.
+  namespace: monitoring
+  # Create a PodMonitor. This and "rules" need the Prometheus Operator.
+  podMonitor: false
+  # The content of a PrometheusRule: --set-file monitoring.rules=deploy/prometheus/rules.yml
+  rules: ""
+  # The labels by which your Prometheus selects both objects.
+  labels: {}
+
+restore:
+  # Stop the cluster, and restore a backup into the first claim named by storage.claim.
+  enabled: false
+  # Further flags of "writ backup restore", such as --at=2026-03-01T14:30:00Z.
+  extraArgs: []
