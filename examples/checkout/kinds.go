@@ -24,8 +24,8 @@ func placing() entity.Command[*checkoutv1.Order, *checkoutv1.Place, *checkoutv1.
 // replyTimeout is how long a customer waits for the result of the charge.
 const replyTimeout = 20 * time.Second
 
-// kinds are all of the shop's own code. It has no retry and no idempotency key: payments,
-// books, topic and mail are sinks, which sinks.json defines.
+// kinds defines the shop's kinds, which are all of its own code. They need no retries and no idempotency
+// keys, because they reach the external systems through the sinks in sinks.json.
 func kinds() []entity.Definer {
 	order := ordersKind.Kind()
 	placing().Handle(order, place)
@@ -43,7 +43,7 @@ func place(c *entity.Context, o *checkoutv1.Order, cmd *checkoutv1.Place) (*chec
 	if o.GetStatus() != checkoutv1.Order_STATUS_UNSPECIFIED {
 		return nil, c.Reject(entity.AlreadyExists, "PLACED", "this order has been placed")
 	}
-	// What could fail after the charge is looked at before it.
+	// Validate everything that could fail later, before the card is charged.
 	if _, err := mail.ParseAddress(cmd.GetEmail()); err != nil || cmd.GetAmountMinor() <= 0 || cmd.GetItem() == "" || len(cmd.GetItem()) > 64 {
 		return nil, c.Reject(entity.OutOfRange, "INCOMPLETE", "an order needs an item of up to 64 bytes, an amount above 0 and a mail address")
 	}
@@ -53,8 +53,8 @@ func place(c *entity.Context, o *checkoutv1.Order, cmd *checkoutv1.Place) (*chec
 	return o, c.ReplyLater(replyTimeout)
 }
 
-// reply answers the customer who still waits. A webhook does not follow from the command, so
-// Pending would not find it from there.
+// reply completes the customer's pending reply. It cannot use Pending, because a webhook is not caused by the
+// customer's command.
 func reply(c *entity.Context, o *checkoutv1.Order) {
 	for _, p := range placing().AllPending(c) {
 		p.Reply(o)
@@ -69,8 +69,8 @@ func callProcessor(c *entity.Context, o *checkoutv1.Order, path string, form url
 	})
 }
 
-// answered gets the processor's response once, however many attempts that took. Taken only means
-// that the request was accepted: the status in the body says whether the money has moved.
+// answered handles the processor's response. It runs once, however many attempts the call took. Taken means
+// only that the request was accepted; the status in the body says whether the payment succeeded.
 func answered(c *entity.Context, o *checkoutv1.Order, answer *sinkv1.Answer) error {
 	if c.Source().Kind != "payments" { // the other sinks answer, too
 		return nil
@@ -102,7 +102,7 @@ func paymentUpdated(c *entity.Context, o *checkoutv1.Order, update *checkoutv1.P
 	return o, nil
 }
 
-// advance moves the order on when its charge or refund has ended. The response and a webhook
+// advance moves the order to its next status when its charge or refund has ended. The response and a webhook
 // may both report that, in either order.
 func advance(c *entity.Context, o *checkoutv1.Order, refund bool, status string) {
 	if refund && o.GetStatus() != checkoutv1.Order_REFUNDING || !refund && o.GetStatus() != checkoutv1.Order_CHARGING {
@@ -136,7 +136,8 @@ func reserved(c *entity.Context, o *checkoutv1.Order, reservation *checkoutv1.Re
 	return nil
 }
 
-// finish tells the customer and three systems. The events commit with the order's new status, or not at all.
+// finish replies to the customer, and emits events to three external systems. The events commit atomically
+// with the order's new status.
 func finish(c *entity.Context, o *checkoutv1.Order, status checkoutv1.Order_Status, text string) {
 	o.Status = status
 	reply(c, o)

@@ -33,7 +33,7 @@ func main() {
 	demo(ctx, &t)
 }
 
-// terminal does for a person what testing.T does when the demo runs as a test.
+// terminal replaces testing.T when the demo runs from the command line.
 type terminal struct{ cleanups []func() }
 
 func (t *terminal) Helper()                          {}

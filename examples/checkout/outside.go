@@ -15,7 +15,7 @@ import (
 // processor is a card processor that loses its first answer to every request, after it has
 // moved the money. Only the idempotency key keeps it from moving the money again.
 type processor struct {
-	meanwhile func(order string) // is called between an effect and its answer
+	meanwhile func(order string) // called after the charge and before its response
 
 	mu       sync.Mutex
 	statuses map[string]int // by key
@@ -71,7 +71,7 @@ func (p *processor) sum() totals {
 	return p.totals
 }
 
-// mailbox is an SMTP server that keeps the Message-ID of each mail, and passes nothing on.
+// mailbox is an SMTP server that records the Message-ID of each mail, and delivers nothing.
 type mailbox struct {
 	mu  sync.Mutex
 	ids []string

@@ -46,7 +46,7 @@ type node struct {
 }
 
 func newStage(t audience) *stage {
-	// Below the range from which the system assigns ports, so that they stay free for a restart.
+	// Use ports below the system's ephemeral range, so that they are still free when a node restarts.
 	s := &stage{audience: t, lastPort: 10000 + rand.N(9000), nodes: map[string]*node{}}
 	var err error
 	s.self, err = os.Executable()

@@ -1,9 +1,9 @@
-// Command piggybank is a node with a kind of its own beside the example's: the
-// smallest complete program on Writ. It has all subcommands of node.
+// Command piggybank is the writ binary with one more kind, which makes it the
+// smallest complete program on Writ. It has all subcommands of writ.
 //
 //	go run ./examples/piggybank dev --dir data/piggy
 //	go run ./examples/piggybank submit --kind piggybank --id pig --key 1 \
-//		--command writ.account.v1.Deposit --json '{"amount_minor": 5, "currency": "EUR"}'
+//		--command Deposit --data '{"amount_minor": 5, "currency": "EUR"}'
 package main
 
 import (
@@ -17,7 +17,7 @@ import (
 
 func main() { cli.Main(append(account.Kinds(), PiggyBank())...) }
 
-// PiggyBank takes deposits, and tells the statement of each.
+// PiggyBank defines a kind that accepts deposits, and reports each one to the statement.
 func PiggyBank() entity.Definer {
 	k := entity.NewKind[*accountv1.Balance]("piggybank")
 	entity.Handle(k, func(c *entity.Context, s *accountv1.Balance, cmd *accountv1.Deposit) (*accountv1.Balance, error) {

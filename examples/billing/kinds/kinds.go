@@ -8,18 +8,18 @@ import (
 	v1 "writ/examples/billing/proto/billing/v1"
 )
 
-// Options are flags of serve and dev.
+// Options holds the settings that become flags of "writ serve" and "writ dev".
 type Options struct {
 	Month   time.Duration   `help:"Length of a month, for trials. Default: the calendar's."`
 	Dunning []time.Duration `default:"24h,72h,168h" help:"Delays before a declined card is charged again."`
 }
 
-// Kinds are the kinds of the program.
+// Kinds defines the kinds of the billing application.
 func (o Options) Kinds() []entity.Definer {
 	return []entity.Definer{plan(), o.subscription(), revenue()}
 }
 
-// The kinds, and the tables and index of a subscription.
+// These are the names of the kinds, and of a subscription's tables and index.
 const (
 	Plans         entity.Name[*v1.Plan]         = "plan"
 	Subscriptions entity.Name[*v1.Subscription] = "subscription" // by customer
@@ -29,7 +29,8 @@ const (
 	PastDue                                     = "past_due"     // by the time of the first decline
 )
 
-// What the kinds accept, keep and call.
+// These are the messages that the kinds accept, the journal that they keep, and the external systems that
+// they use.
 var (
 	DefinePlan  = entity.NewCommand[*v1.DefinePlan, *v1.Plan](Plans)
 	quoteWanted = entity.NewEvent[*v1.QuoteWanted](Plans)
@@ -65,7 +66,8 @@ func plan() entity.Definer {
 	return k
 }
 
-// revenue is a read model. To rebuild it after a fix, raise the revision and deploy.
+// revenue defines the read model of each day's revenue. To rebuild it after a fix, raise the revision and
+// deploy.
 func revenue() entity.Definer {
 	k := Days.Kind()
 	date := func(e entity.JournalEntry[*v1.Posting]) string { return e.Time.UTC().Format(time.DateOnly) }

@@ -14,7 +14,7 @@ import (
 func row(month uint32) string { return fmt.Sprintf("%010d", month) }
 
 func (o Options) subscription() entity.Definer {
-	k := Subscriptions.Kind(entity.Window(4 * 24 * time.Hour)) // longer than webhooks are repeated
+	k := Subscriptions.Kind(entity.Window(4 * 24 * time.Hour)) // longer than the processor retries a webhook
 	Postings.Keep(k)
 	entity.Index(k, PastDue, func(s *v1.Subscription) string {
 		if s.Status != v1.Status_PAST_DUE {
@@ -80,7 +80,7 @@ func (o Options) subscription() entity.Definer {
 // quoted completes Subscribe with the plan's answer.
 func (o Options) quoted(c *entity.Context, s *v1.Subscription, q *v1.Quote) error {
 	switch p := Subscribe.Pending(c); {
-	case p == nil: // the caller was told that the plan did not answer in time
+	case p == nil: // the reply has already timed out
 	case s.Status != v1.Status_NONE:
 		p.RejectWith(entity.Details{"plan": s.PlanId}, entity.AlreadyExists, "SUBSCRIBED", "%s has subscribed before", c.ID())
 	case q.Plan.GetCurrency() == "":
@@ -111,21 +111,22 @@ func end(c *entity.Context, s *v1.Subscription) {
 	c.CancelTimer("dun")
 }
 
-// invoice bills the month that begins, and the usage of the one before.
+// invoice creates the invoice for the new month, including the usage of the previous month.
 func invoice(c *entity.Context, s *v1.Subscription, begins time.Time) {
 	s.Invoiced++
 	invoices.Put(c, row(s.Invoiced), &v1.Invoice{Month: s.Invoiced, BeginsAt: timestamppb.New(begins), AmountMinor: s.Plan.MonthlyMinor + s.Units*s.Plan.UnitMinor})
 	s.Units = 0
-	if s.Paid+1 == s.Invoiced { // else the answer to an earlier charge leads here
+	if s.Paid+1 == s.Invoiced { // otherwise an earlier invoice is open, and is collected first
 		collect(c, s)
 	}
 }
 
-// collect charges the oldest open invoice. It has one charge or one "dun" timer at a time.
+// collect charges the oldest open invoice. At any time, that invoice has either one charge in progress or one
+// "dun" timer that will retry it.
 func collect(c *entity.Context, s *v1.Subscription) {
 	if in, open := invoices.Get(c, row(s.Paid+1)); open && s.Status != v1.Status_ENDED {
 		charge := &v1.Charge{Reference: fmt.Sprintf("%s/%d", c.ID(), in.Month), Card: s.Card, AmountMinor: in.AmountMinor, CurrencyCode: s.Plan.Currency}
-		Charges.EmitWithKey(c, c.ID(), charge, fmt.Sprintf("%s/%d", charge.Reference, s.Declines)) // the same after a restore
+		Charges.EmitWithKey(c, c.ID(), charge, fmt.Sprintf("%s/%d", charge.Reference, s.Declines)) // the key survives a restore
 	}
 }
 

@@ -24,7 +24,7 @@ type Processor struct {
 	taken map[string]int64
 }
 
-// Taken is the money that was taken, by reference.
+// Taken returns the amounts that were charged, by reference.
 func (p *Processor) Taken() map[string]int64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -27,8 +27,8 @@ func main() {
 	}
 }
 
-// visit needs no random keys: a key belongs to its entity and command, and an order is placed
-// and paid once.
+// visit acts as one customer. It needs no random idempotency keys, because a key is scoped to its entity and
+// command, and each order is placed and paid only once.
 func visit(ctx context.Context, c *client.Client, name string, say func(string)) error {
 	if _, _, err := client.Call(ctx, c, kinds.Count, "tea", name, &shopv1.Count{OnHand: 100}); err != nil {
 		return err

@@ -8,7 +8,7 @@ import (
 	shopv1 "writ/proto/writ/shop/v1"
 )
 
-// The kinds.
+// These are the names of the kinds.
 const (
 	Stocks entity.Name[*shopv1.Stock]  = "stock"
 	Orders entity.Name[*shopv1.Order]  = "order"
@@ -18,7 +18,7 @@ const (
 // SalesID is the id of the one entity of kind Sales.
 const SalesID = "all"
 
-// What callers may send.
+// These are the commands and queries that clients may send.
 var (
 	Count  = entity.NewCommand[*shopv1.Count, *shopv1.Stock](Stocks)
 	Place  = entity.NewCommand[*shopv1.Place, *shopv1.Order](Orders)
@@ -27,7 +27,7 @@ var (
 	Report = entity.NewQuery[*shopv1.Report, *shopv1.Totals](Sales)
 )
 
-// What the kinds tell each other.
+// These are the events that the kinds send to each other.
 var (
 	reserve     = entity.NewEvent[*shopv1.Reserve](Stocks)
 	release     = entity.NewEvent[*shopv1.Release](Stocks)
@@ -35,7 +35,7 @@ var (
 	ended       = entity.NewEvent[*shopv1.Totals](Sales)
 )
 
-// Shop holds the settings. Its tags make flags of them.
+// Shop holds the shop's settings. Its struct tags turn them into command-line flags.
 type Shop struct {
 	PayWithin time.Duration `default:"15m" help:"How long an order waits for its payment."`
 }

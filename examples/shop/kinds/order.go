@@ -10,7 +10,7 @@ import (
 	shopv1 "writ/proto/writ/shop/v1"
 )
 
-// Bounds of an order, so that its amount cannot overflow.
+// These limits keep an order's amount from overflowing.
 const (
 	maxLines    = 100
 	maxSku      = 64
@@ -43,7 +43,8 @@ func (s Shop) place(c *entity.Context, o *shopv1.Order, cmd *shopv1.Place) (*sho
 	return o, nil
 }
 
-// checkLines names every field that is wrong. The fixed command may have the same key.
+// checkLines reports every invalid field. Nothing is stored, so the caller may send the corrected command
+// with the same key.
 func checkLines(c *entity.Context, lines []*shopv1.Line) error {
 	if len(lines) == 0 || len(lines) > maxLines {
 		return c.Invalid("lines", "must be 1 to %d", maxLines)
@@ -85,7 +86,7 @@ func pay(c *entity.Context, o *shopv1.Order, cmd *shopv1.Pay) (*shopv1.Order, er
 	if err := checkOpen(c, o); err != nil {
 		return nil, err
 	}
-	if o.GetStatus() == shopv1.Order_RESERVING { // a rejection would be this key's answer for good
+	if o.GetStatus() == shopv1.Order_RESERVING { // a rejection would be stored as the key's final outcome
 		return nil, c.NotYet(50*time.Millisecond, "RESERVING", "the stock has not answered")
 	}
 	sale := &shopv1.Totals{Paid: 1}
@@ -117,7 +118,8 @@ func checkOpen(c *entity.Context, o *shopv1.Order) error {
 	return nil
 }
 
-// end releases every line, granted or not: a release follows its request in the same lane.
+// end closes the order, and releases the stock of every line. It also releases lines that have not been
+// granted yet, which is safe because the release follows the reservation in the same lane.
 func end(c *entity.Context, o *shopv1.Order, status shopv1.Order_Status, counts *shopv1.Totals) {
 	o.Status = status
 	c.CancelTimer("unpaid")

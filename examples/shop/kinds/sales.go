@@ -8,7 +8,7 @@ import (
 	shopv1 "writ/proto/writ/shop/v1"
 )
 
-// days are the closed days, by their dates.
+// days is the table of closed days, keyed by date.
 const days entity.Table[*shopv1.Totals] = "days"
 
 func sales() entity.Definer {
@@ -27,7 +27,7 @@ func closeDay(c *entity.Context, today *shopv1.Totals, _ *shopv1.CloseDay) (*sho
 	if c.Due().IsZero() {
 		return nil, c.Reject(entity.PermissionDenied, "SCHEDULE_ONLY", "a day closes by itself, at midnight UTC")
 	}
-	// By Due, not by Time: after an outage the timer is late.
+	// Use Due instead of Time, because the timer fires late after an outage.
 	days.Put(c, c.Due().AddDate(0, 0, -1).Format(time.DateOnly), today)
 	today.Reset()
 	return today, nil

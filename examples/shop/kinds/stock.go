@@ -7,7 +7,8 @@ import (
 	shopv1 "writ/proto/writ/shop/v1"
 )
 
-// reservations are kept by order. In the state, all of them would be written for each new one.
+// reservations is the table of reservations, keyed by order. If they were in the state, each new one would
+// rewrite all the others.
 const reservations entity.Table[*shopv1.Reserve] = "reservations"
 
 func stock() entity.Definer {

@@ -1,4 +1,4 @@
-// Command book books a seat, once for each key, however often it is run.
+// Command book books a seat. Running it again with the same key does not book a second one.
 package main
 
 import (
@@ -32,7 +32,7 @@ func book(ctx context.Context, show, guest, key string) error {
 		return err
 	}
 	defer cl.Close()
-	// Call retries with the same key, at other nodes too.
+	// Call retries with the same key, and tries other nodes if one fails.
 	reply, outcome, err := client.Call(ctx, cl, kinds.Book, show, key, &ticketsv1.Book{Guest: guest, Seats: 1})
 	if err != nil {
 		return err

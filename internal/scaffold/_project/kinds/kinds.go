@@ -1,4 +1,4 @@
-// Package kinds sells tickets: no seat twice, and each one reaches its guest.
+// Package kinds sells tickets. No seat is sold twice, and every ticket reaches its guest.
 package kinds
 
 import (
@@ -7,16 +7,16 @@ import (
 	ticketsv1 "example.com/PROJECT/proto/tickets/v1"
 )
 
-// All are the kinds that nodes and tests run.
+// All returns the kinds that the nodes and the tests run.
 func All() []entity.Definer { return []entity.Definer{show(), guest()} }
 
-// The kinds, with their states.
+// These are the names of the kinds, with their state types.
 const (
 	Shows  entity.Name[*ticketsv1.Show]  = "show"
 	Guests entity.Name[*ticketsv1.Guest] = "guest"
 )
 
-// What they take. The compiler checks handlers and callers against these.
+// These are the messages that the kinds accept. The compiler checks handlers and callers against them.
 var (
 	Offer  = entity.NewCommand[*ticketsv1.Offer, *ticketsv1.Show](Shows)
 	Book   = entity.NewCommand[*ticketsv1.Book, *ticketsv1.Show](Shows)
