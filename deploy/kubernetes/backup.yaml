@@ -1,5 +1,6 @@
-# Makes a backup every six hours and archives the log in between, so that any ten-second point
-# of the last 48 hours can be restored. It gets only the public half of the backup key.
+# "make manifests" generates this file from deploy/helm/writ. Change it with a kustomize patch.
+# This Deployment makes backups, and archives the log between them for point-in-time restore.
+# It gets only the public half of the backup key.
 apiVersion: apps/v1
 kind: Deployment
 metadata: {name: writ-backup}
@@ -13,7 +14,7 @@ spec:
       labels: {app.kubernetes.io/name: writ-backup}
     spec:
       automountServiceAccountToken: false
-      # Otherwise the service "writ" becomes variables that begin with WRIT_.
+      # Otherwise a Service named "writ" would add variables that begin with WRIT_.
       enableServiceLinks: false
       securityContext:
         runAsNonRoot: true
@@ -24,7 +25,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: writ
-          image: writ
+          image: "writ:dev"
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -35,7 +36,7 @@ spec:
             - --addr=writ-0.writ-nodes:7400,writ-1.writ-nodes:7400,writ-2.writ-nodes:7400
             - --ca=/etc/writ/tls/ca.crt
             - --key-file=/etc/writ/backup/backup.pub
-            - --schedule=6h
+            - "--schedule=6h"
             - --log-every=10s
             - --keep-for=48h
           env:
@@ -43,7 +44,9 @@ spec:
           envFrom:
             - secretRef: {name: writ-bucket}
           resources:
-            requests: {cpu: 250m, memory: 512Mi}
+            requests:
+              cpu: 250m
+              memory: 512Mi
           volumeMounts:
             - {name: secret, mountPath: /etc/writ/backup, readOnly: true}
             - {name: tmp, mountPath: /tmp}
@@ -56,7 +59,7 @@ spec:
         - {name: tmp, emptyDir: {}}
         - {name: ca, secret: {secretName: writ-tls, items: [{key: ca.crt, path: ca.crt}]}}
 ---
-# Checks once a day that the latest backup can be restored. Alert on failures of this job.
+# This job checks that the latest backup can be restored. Alert on its failures.
 # It needs the secret key, and unpacks all shards into /tmp, unencrypted.
 apiVersion: batch/v1
 kind: CronJob
@@ -67,12 +70,12 @@ spec:
   jobTemplate:
     spec:
       backoffLimit: 2
-      activeDeadlineSeconds: 10800 # one that hangs would keep all later ones from running
+      activeDeadlineSeconds: 10800 # a job that hangs would block all later ones
       template:
         spec:
           restartPolicy: Never
           automountServiceAccountToken: false
-          # Otherwise the service "writ" becomes variables that begin with WRIT_.
+          # Otherwise a Service named "writ" would add variables that begin with WRIT_.
           enableServiceLinks: false
           securityContext:
             runAsNonRoot: true
@@ -83,7 +86,7 @@ spec:
             seccompProfile: {type: RuntimeDefault}
           containers:
             - name: writ
-              image: writ
+              image: "writ:dev"
               securityContext:
                 allowPrivilegeEscalation: false
                 readOnlyRootFilesystem: true
@@ -95,7 +98,9 @@ spec:
               envFrom:
                 - secretRef: {name: writ-bucket}
               resources:
-                requests: {cpu: 250m, memory: 512Mi}
+                requests:
+                  cpu: 250m
+                  memory: 512Mi
               volumeMounts:
                 - {name: secret, mountPath: /etc/writ/backup, readOnly: true}
                 - {name: tmp, mountPath: /tmp}

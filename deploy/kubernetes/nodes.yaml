@@ -1,4 +1,14 @@
-# For nodes. None is ready alone, so they must find each other before they are.
+# "make manifests" generates this file from deploy/helm/writ. Change it with a kustomize patch.
+# A shard has three replicas, however many nodes there are.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata: {name: writ}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app.kubernetes.io/name: writ}
+---
+# This Service is for the nodes. None is ready alone, so they must find each other before they are.
 apiVersion: v1
 kind: Service
 metadata: {name: writ-nodes}
@@ -10,7 +20,8 @@ spec:
     - {name: grpc, port: 7400, targetPort: grpc}
     - {name: gossip, port: 7402, targetPort: gossip}
 ---
-# For clients: the nodes that are ready. It does not publish the metrics.
+# This Service is for clients. It leads to the nodes that are ready, and does not publish the metrics.
+# Its ports have the names and numbers of the container's, which the network policies of EKS require.
 apiVersion: v1
 kind: Service
 metadata: {name: writ}
@@ -18,26 +29,20 @@ spec:
   selector: {app.kubernetes.io/name: writ}
   ports:
     - {name: grpc, port: 7400, targetPort: grpc}
-    - {name: http, port: 7401, targetPort: http-api}
+    - {name: http-api, port: 7404, targetPort: http-api}
     - {name: hooks, port: 7405, targetPort: hooks}
----
-# A shard has three replicas, however many nodes there are.
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata: {name: writ}
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels: {app.kubernetes.io/name: writ}
+    - {name: http, port: 7401, targetPort: http-api} # for clients of 0.3.0; remove it when they use 7404
 ---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata: {name: writ}
 spec:
-  # Raise it freely. Before you lower it, remove the last node: see docs/operate/nodes.md.
+  # Before you change this, read docs/operate/kubernetes.md.
   replicas: 3
   serviceName: writ-nodes
   podManagementPolicy: Parallel
+  # RollingUpdate can delete a pod while another one is down. Use deploy/kubernetes/rollout instead.
+  updateStrategy: {type: OnDelete, rollingUpdate: null}
   minReadySeconds: 10
   selector:
     matchLabels: {app.kubernetes.io/name: writ}
@@ -47,7 +52,7 @@ spec:
       annotations: {prometheus.io/scrape: "true", prometheus.io/port: "7401", prometheus.io/scheme: https}
     spec:
       terminationGracePeriodSeconds: 30
-      # Two nodes on one machine would be lost together. Remove this to try it on one machine.
+      # Two nodes on one machine would fail together.
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
@@ -61,7 +66,7 @@ spec:
           labelSelector:
             matchLabels: {app.kubernetes.io/name: writ}
       automountServiceAccountToken: false
-      # Else the service "writ" becomes variables that begin with WRIT_.
+      # Otherwise a Service named "writ" would add variables that begin with WRIT_.
       enableServiceLinks: false
       securityContext:
         runAsNonRoot: true
@@ -72,7 +77,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: writ
-          image: writ
+          image: "writ:dev"
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -92,12 +97,14 @@ spec:
             - --tokens=/etc/writ/keys/tokens.json
             - --secrets=/etc/writ/secrets/
             - --profiles=off
-            - --memory-max-mb=1024 # the rest of the limit caches shard files
-            - --disk-max-mb=9216 # the rest of the volume is for the log and for files that travel
+            - --memory-max-mb=1024
+            - --disk-max-mb=9216
             - --log-format=json
           env:
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
+            # Kubernetes 1.35 and later copy this label from the machine. Without it, the node has no zone.
+            - {name: WRIT_ZONE, valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}}
             - {name: WRIT_HTTP_API, value: ":7404"}
             - {name: WRIT_HOOKS, value: ":7405"}
           ports:
@@ -107,7 +114,10 @@ spec:
             - {name: raft, containerPort: 7403}
             - {name: http-api, containerPort: 7404}
             - {name: hooks, containerPort: 7405}
-          # Plain HTTP answers these under TLS too. A node that waits for the others is alive.
+          # The node keeps serving until the Service has stopped routing to it.
+          lifecycle:
+            preStop: {sleep: {seconds: 5}}
+          # These paths answer plain HTTP under TLS too. A node that waits for the others is alive.
           startupProbe:
             httpGet: {port: http, path: /healthz}
             periodSeconds: 2
@@ -120,11 +130,13 @@ spec:
             httpGet: {port: http, path: /readyz}
             periodSeconds: 2
             timeoutSeconds: 2
-          # No limit on processors: a throttled node loses its leaderships.
           resources:
-            requests: {cpu: "1", memory: 2Gi}
-            limits: {memory: 2Gi}
-          # No subPath: a changed secret would not arrive.
+            limits:
+              memory: 2Gi
+            requests:
+              cpu: "1"
+              memory: 2Gi
+          # These mounts use no subPath, because a changed Secret would not reach it.
           volumeMounts:
             - {name: data, mountPath: /data}
             - {name: tls, mountPath: /etc/writ/tls, readOnly: true}

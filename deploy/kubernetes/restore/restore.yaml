@@ -1,7 +1,10 @@
-# The StatefulSet takes this claim over, by its name.
+# "make manifests" generates this file from deploy/helm/writ. Change it with a kustomize patch.
+# The StatefulSet later uses this claim for its first node, because of its name.
 apiVersion: v1
 kind: PersistentVolumeClaim
-metadata: {name: data-writ-0}
+metadata:
+  name: restored-writ-0
+  annotations: {helm.sh/resource-policy: keep}
 spec:
   accessModes: [ReadWriteOnce]
   resources:
@@ -16,7 +19,7 @@ spec:
     spec:
       restartPolicy: Never
       automountServiceAccountToken: false
-      # Else the service "writ" becomes variables that begin with WRIT_.
+      # Otherwise a Service named "writ" would add variables that begin with WRIT_.
       enableServiceLinks: false
       securityContext:
         runAsNonRoot: true
@@ -27,7 +30,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: writ
-          image: writ
+          image: "writ:dev"
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -41,7 +44,9 @@ spec:
           envFrom:
             - secretRef: {name: writ-bucket}
           resources:
-            requests: {cpu: 250m, memory: 512Mi}
+            requests:
+              cpu: 250m
+              memory: 512Mi
           volumeMounts:
             - {name: secret, mountPath: /etc/writ/backup, readOnly: true}
             - {name: tmp, mountPath: /tmp}
@@ -49,4 +54,4 @@ spec:
       volumes:
         - {name: secret, secret: {secretName: writ-backup}}
         - {name: tmp, emptyDir: {}}
-        - {name: data, persistentVolumeClaim: {claimName: data-writ-0}}
+        - {name: data, persistentVolumeClaim: {claimName: restored-writ-0}}
