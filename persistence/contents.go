@@ -173,10 +173,12 @@ func (c *contents) readLocked(access func(*shardfile.View) error) error {
 	return c.withView(access)
 }
 
-// detach returns a view that does not change, and that needs no lock. It can read only the given
-// buckets. Unless locked is nil, detach calls it at the same moment, with mu held. The caller must close
-// the view soon, because closing the file waits for it.
-func (c *contents) detach(locked func(*shardfile.View) error, buckets ...codec.Bucket) (*shardfile.View, error) {
+// detach returns a view that does not change and needs no lock, using the given snapshot of the active
+// level. Unless locked is nil, detach calls it at the same moment, with mu held. The caller must close the
+// view soon, because closing the file waits for it.
+func (c *contents) detach(
+	locked func(*shardfile.View) error, snapshot func(*memtable.Level) *memtable.Level,
+) (*shardfile.View, error) {
 	c.mu.Lock() // not RLock, because a snapshot modifies the level
 	defer c.mu.Unlock()
 	if c.state.closed {
@@ -189,14 +191,15 @@ func (c *contents) detach(locked func(*shardfile.View) error, buckets ...codec.B
 	if err != nil {
 		return nil, err
 	}
-	v := shardfile.NewView(c.file, c.active.SnapshotOf(buckets...), c.frozen)
+	v := shardfile.NewView(c.file, snapshot(c.active), c.frozen)
 	return v, v.Pin()
 }
 
 // readDetached runs a short read on a view from detach. It costs more than read, but does not block
-// Apply while it waits for the disk, so it suits reads of data that may not be cached.
+// Apply while it waits for the disk, so it suits reads of data that may not be cached. The caller
+// should name the buckets that it reads, because any other one is sorted again for each read.
 func (c *contents) readDetached(locked, access func(*shardfile.View) error, buckets ...codec.Bucket) error {
-	v, err := c.detach(locked, buckets...)
+	v, err := c.detach(locked, func(l *memtable.Level) *memtable.Level { return l.Snapshot(buckets...) })
 	if err == nil {
 		err = shardfile.Guard(c.cfg.Path, func() error {
 			defer v.Close()

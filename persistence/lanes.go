@@ -117,7 +117,7 @@ func (c *contents) marks(prefix string, at LaneName, limit int) (list []MarkStat
 type laneVisitor func(v *shardfile.View, first, second entity.Ref, at *shardfile.Cursor) error
 
 // walk visits each lane that has keys in a bucket once, after the position (first, second). Lanes may
-// change between the steps of the walk. The visitor may also read the buckets in also.
+// change between the steps of the walk. Also names other buckets that the visitor reads.
 func (c *contents) walk(
 	b codec.Bucket, prefix string, first, second entity.Ref, limit int, visit laneVisitor, also ...codec.Bucket,
 ) error {

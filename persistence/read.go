@@ -74,7 +74,7 @@ func stepFull(v *shardfile.View, pairs int) bool {
 type stepVisitor func(*shardfile.View, *shardfile.Cursor) (next string, err error)
 
 // inSteps visits the pairs of a bucket that begin with a prefix, from a key on. It takes a new view for
-// each step, so pairs may change between steps. The visitor may also read the buckets in also.
+// each step, so pairs may change between steps. Also names other buckets that the visitor reads.
 //
 // A walk through a whole bucket or through tables may meet many cold pages, so its steps are detached.
 // Other prefixes select a few pairs that are in use, for which taking the lock is cheaper.

@@ -9,6 +9,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/persistence/internal/codec"
+	"writ/persistence/internal/memtable"
 	"writ/persistence/internal/shardfile"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -52,7 +53,7 @@ func (s *Store) CountEntries(ref entity.Ref, limit int) (n int, err error) {
 // prefetchTables reads the pages of an entity's tables without holding the lock. Deleting the entity
 // visits all its entries under the lock, and must not wait for the disk there.
 func (c *contents) prefetchTables(name string) {
-	v, err := c.detach(nil, codec.TablesBucket)
+	v, err := c.detach(nil, (*memtable.Level).SnapshotTables)
 	if err != nil {
 		return // Apply meets the same problem, and reports it
 	}
@@ -75,7 +76,7 @@ func (s *Store) PinEntity(ctx context.Context, ref entity.Ref) (*recordv1.Entity
 	v, err := s.detach(func(v *shardfile.View) error {
 		record = bytes.Clone(v.Get(codec.StateBucket, codec.StateKey(ref)).Value)
 		return nil
-	}, codec.TablesBucket)
+	}, (*memtable.Level).SnapshotTables)
 	if err != nil {
 		s.scans.RUnlock()
 		return nil, nil, s.failIfCorrupt(err)

@@ -137,20 +137,25 @@ func (l *Level) Forget(b codec.Bucket, key string) {
 	}
 }
 
-// Snapshot returns a read-only, copy-on-write copy of the level in constant time. The copy sorts a bucket
-// when it is first read. The caller must exclude all other use of the level during the call.
-func (l *Level) Snapshot() *Level { return l.snapshot(codec.Buckets[:]) }
-
-// SnapshotOf is like Snapshot for short reads, which must use only the given buckets. It first sorts
-// the new writes to those buckets, so that repeated snapshots do not repeat that work.
-func (l *Level) SnapshotOf(buckets ...codec.Bucket) *Level {
-	for _, b := range buckets {
+// Snapshot returns a read-only, copy-on-write copy of the level. The caller must exclude all other use of
+// the level during the call.
+//
+// It first sorts the new writes to the given buckets, so that repeated snapshots share that work. The copy
+// sorts any other bucket by itself if it is read.
+func (l *Level) Snapshot(sorted ...codec.Bucket) *Level {
+	for _, b := range sorted {
 		l.Sorted(b)
 	}
-	return l.snapshot(buckets)
+	return l.snapshot(codec.Buckets[:]...)
 }
 
-func (l *Level) snapshot(buckets []codec.Bucket) *Level {
+// SnapshotTables is a cheaper Snapshot for a reader that uses only the tables bucket.
+func (l *Level) SnapshotTables() *Level {
+	l.Sorted(codec.TablesBucket)
+	return l.snapshot(codec.TablesBucket)
+}
+
+func (l *Level) snapshot(buckets ...codec.Bucket) *Level {
 	c := &Level{generations: slices.Clip(l.generations)}
 	for _, b := range buckets {
 		l.memtables[b].copyTo(&c.memtables[b])
