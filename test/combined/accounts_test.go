@@ -262,7 +262,7 @@ func (a *accounts) checkIndex(w *world, tenant string) error {
 
 // checkExport requires that "writ export" has each entry of the tables of effects exactly once.
 func (*accounts) checkExport(w *world, tenant string, effects map[entity.Ref]map[string]*v1.Effect) error {
-	out := w.writ("export", "--tenant", tenant, "--kind", string(accountKind), "--tables")
+	out := w.writOf(w.release(), []string{"export", "--tenant", tenant, "--kind", string(accountKind), "--tables"}, w.connection()...)
 	if out.status == statusUsage {
 		return nil
 	}
