@@ -301,7 +301,7 @@ soak-short: build ## Three minutes of load on a million entities in a 512 MiB co
 #   little CPU time to keep its leaders.
 # - pages runs commands with their default timeouts.
 # - console: Chromium cancels its requests whenever Docker adds or removes a network interface.
-CI := chaos-beside lint -lint-sdk test-next -sim -model -check-generate -compat +test-slow faults mutants +pages +console +race
+CI := chaos-beside lint -lint-sdk test-next -sim -combined -model -check-generate -compat +test-slow faults mutants +pages +console +race
 
 .PHONY: ci
 ci: tools build ## Everything that must pass for each change
@@ -315,13 +315,13 @@ ci-rest: tools build ## "make ci" without "make test", after that has just run
 # - chaos-beside: more rounds, longer faults, and the cases in containers; they need both cores
 # - faults: all actions, and 100,000 events for each connector
 # - mutants: also checks that the simulation detects each mutant
-# - sim, fuzz: new seeds and inputs
+# - sim, combined, fuzz: new seeds and inputs
 # - ship: manifests, packages, a whole release, and a new project in containers
 # - portable: the code paths of macOS
 # - race: also the stores, the replicas and the slow tests
 # - timing, chaos-alone, backup-cost, long: limits on latency, pauses and CPU, on an idle machine
 # - soak-short: a node under load in a small container
-NIGHTLY := +chaos-beside faults mutants -sim -fuzz -ship -portable race +timing +chaos-alone +backup-cost +long +soak-short
+NIGHTLY := +chaos-beside faults mutants -sim -combined -fuzz -ship -portable race +timing +chaos-alone +backup-cost +long +soak-short
 nightly-names  = $(patsubst +%,%,$(patsubst -%,%,$(NIGHTLY)))
 nightly-stages = $(if $(STAGES),$(filter $(foreach s,$(STAGES),$(s) +$(s) -$(s)),$(NIGHTLY)),$(NIGHTLY))
 nightly-typos  = $(filter-out $(nightly-names),$(STAGES))
@@ -329,7 +329,7 @@ nightly-typos  = $(filter-out $(nightly-names),$(STAGES))
 .PHONY: nightly
 nightly: tools $(if $(filter +chaos-beside faults +timing,$(nightly-stages)),tools-servers) build ## Full-size runs, new seeds, fuzzing and timing; STAGES='sim fuzz' runs only those stages
 	$(if $(nightly-typos),$(error no nightly stage $(nightly-typos); the stages are: $(nightly-names)))
-	@WRIT_LONG=1 CHAOS_LONG=1 SIM_FIRST=$$(date +%s) SEEDS=5000 RACE='./actors/... ./persistence/... ./sharding/...' \
+	@WRIT_LONG=1 CHAOS_LONG=1 SIM_FIRST=$$(date +%s) SEEDS=5000 COMBINED_DURATION=20m RACE='./actors/... ./persistence/... ./sharding/...' \
 	  scripts/stages 2 $(nightly-stages)
 
 ## Shipping it: docs/operate/install.md.
