@@ -38,6 +38,8 @@ func TestEveryNumberOfTheConfigurationIsChecked(t *testing.T) {
 				walk(path+"."+v.Type().Field(i).Name, func(c *Config) reflect.Value { return at(c).Field(i) })
 			}
 			return
+		case path == "Config.ClockStepHold": // a negative value turns the hold off
+			return
 		case v.CanInt():
 			v.SetInt(-1)
 		case v.CanUint():

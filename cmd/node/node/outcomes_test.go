@@ -199,9 +199,9 @@ func TestOutcomeTable(t *testing.T) {
 		})
 	}
 	future := act("future", "ok", nil)
-	future.IssuedAt = timestamppb.New(time.Now().Add(time.Hour))
+	future.IssuedAt = timestamppb.New(time.Now().Add(7 * time.Hour)) // more than a quarter of the kind's window
 	if got := do(future); got.code != codes.InvalidArgument || got.reason != "INVALID" {
-		t.Errorf("issued in an hour: %v", got)
+		t.Errorf("issued in seven hours: %v", got)
 	}
 	// A key whose command failed in a way that stores nothing is free.
 	if got := do(act("panic", "ok", nil)); !got.first() {
