@@ -41,7 +41,7 @@ linters:
           files:
             - "**/actors/entity/*.go"
             - "!$test"
-          allow: [$gostd, google.golang.org/protobuf, writ/internal/util/cron$, writ/internal/commandjson$, writ/proto/writ/sink/v1$]
+          allow: [$gostd, google.golang.org/protobuf, writ/internal/util/cron$, writ/internal/commandjson$, writ/internal/entityext$, writ/proto/writ/sink/v1$]
           deny: [{pkg: net, desc: entity only declares types}]
         proto: # Generated code.
           list-mode: lax
@@ -61,6 +61,7 @@ linters:
             - "**/internal/clockwatch/*.go"
             - "**/internal/commandjson/*.go"
             - "**/internal/definitions/*.go"
+            - "**/internal/entityext/*.go"
             - "**/internal/fault/*.go"
             - "**/internal/format/*.go"
             - "**/internal/lineage/*.go"
@@ -81,6 +82,12 @@ linters:
             - "**/internal/journal/*.go"
             - "!$test"
           allow: [$gostd, writ/actors/entity$, writ/proto/writ/journal/v1$, google.golang.org/protobuf]
+        kindschema: # The description of a kind that nodes and "writ check" share.
+          list-mode: strict
+          files:
+            - "**/internal/admin/kindschema/*.go"
+            - "!$test"
+          allow: [$gostd, writ/actors/entity$, writ/internal/entityext$, writ/internal/journal$, writ/proto/, google.golang.org/protobuf]
         account: # The built-in example kinds.
           list-mode: strict
           files:
@@ -198,7 +205,7 @@ linters:
             - "**/actors/internal/**"
             - "!$test"
           allow: [
-            writ/actors/internal/,
+            writ/actors/internal/, writ/internal/entityext$,
             writ/actors/entity$, writ/actors/sink$, writ/internal/fault$, writ/internal/format$, writ/internal/lineage$,
             writ/internal/platform/, writ/internal/util/,
             writ/proto/, writ/sharding$,
@@ -247,7 +254,7 @@ linters:
           allow: [
             writ/actors/entity$, writ/internal/api/dial$, writ/internal/api/gateway$, writ/internal/api/mesh$, writ/internal/api/mux$,
             writ/internal/api/apilimits$, writ/internal/api/auth$, writ/internal/api/grpcerr$, writ/internal/api/header$,
-            writ/internal/api/admission$, writ/internal/api/route$,
+            writ/internal/api/admission$, writ/internal/api/route$, writ/internal/entityext$,
             writ/internal/catalogjson$, writ/internal/commandjson$, writ/internal/fault$, writ/internal/format$, writ/internal/lineage$,
             writ/internal/platform/, writ/internal/util/, writ/internal/security/tlsnet$,
             writ/proto/, writ/sharding$,
@@ -334,6 +341,7 @@ linters:
           allow: [
             writ/actors$, writ/actors/entity$, writ/actors/sink$, writ/actors/source$, writ/connectors$,
             writ/internal/admin/auditlog$, writ/internal/admin/guarantee$, writ/internal/api/, writ/internal/backup$,
+            writ/internal/admin/kindschema$, writ/internal/entityext$,
             writ/internal/backup/restore$, writ/internal/crashloop$, writ/internal/definitions$, writ/internal/fault$,
             writ/internal/format$, writ/internal/lineage$, writ/internal/localnode$, writ/internal/platform/,
             writ/internal/util/, writ/internal/security/,
@@ -347,6 +355,7 @@ linters:
           files:
             - "**/internal/admin/client/*.go"
             - "**/internal/admin/console/*.go"
+            - "**/internal/admin/deploycheck/*.go"
             - "**/internal/bench/*.go"
             - "**/internal/bulk/*.go"
             - "**/internal/exitcode/*.go"
@@ -356,7 +365,7 @@ linters:
             writ/actors/client$, writ/actors/entity$, writ/actors/sink$, writ/internal/admin/client$,
             writ/internal/api/dial$, writ/internal/api/gateway$, writ/internal/catalogjson$, writ/internal/commandjson$, writ/internal/fault$,
             writ/internal/api/apilimits$, writ/internal/api/auth$, writ/internal/api/grpcerr$, writ/internal/api/header$,
-            writ/internal/api/route$, writ/internal/journal$,
+            writ/internal/api/route$, writ/internal/journal$, writ/internal/admin/kindschema$, writ/internal/entityext$,
             writ/internal/format$, writ/internal/lineage$, writ/internal/platform/,
             writ/proto/,
             writ/internal/shardmap$, writ/internal/shardwalk$, writ/sharding$,

@@ -1,11 +1,14 @@
 package entity
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
 	"time"
 
 	"google.golang.org/protobuf/proto"
+
+	"writ/internal/entityext"
 )
 
 // Context gives a handler information about the current call and lets it emit
@@ -21,6 +24,7 @@ type Context struct {
 	timers  []TimerChange
 	stored  StoredReplies
 	deleted bool
+	contextPart
 	tables  Entries
 	entries changedEntries
 	failure error
@@ -109,6 +113,32 @@ func (c *Context) EmitWithKey(to Address, event proto.Message, key string) {
 	c.Emit(to, event)
 	e := &c.emitted[len(c.emitted)-1]
 	e.Key, e.Keyed = key, true
+}
+
+// Exists reports whether the entity had a state before this message. It is false for an id that has never been
+// used, whose messages were all rejected or ignored, or whose entity is deleted. Only the handlers of commands,
+// events and deadlines can call it: a query or a fold fails.
+func (c *Context) Exists() bool {
+	existence := *entityext.Of(c)
+	if existence == entityext.Unknown {
+		c.fail(errors.New("only the handlers of commands, events and deadlines can call Exists"))
+	}
+	return existence == entityext.Present
+}
+
+// Ignore returns the error with which an event's handler accepts the event without any effect:
+//
+//	if !c.Exists() {
+//		return c.Ignore() // a late answer to a deleted entity
+//	}
+//
+// The event counts as applied, so its lane goes on. The handler's changes, events and timers are dropped, and an
+// entity that does not exist is not created. If any other handler returns this error, it fails.
+func (c *Context) Ignore() error {
+	if c.source == (Ref{}) {
+		return errors.New(entityext.ErrIgnored.Error()) // the same text, in an error that counts as a failure
+	}
+	return entityext.ErrIgnored
 }
 
 // Delete deletes the entity. When the handler returns nil, the state, tables and

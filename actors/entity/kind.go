@@ -13,6 +13,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
+
+	"writ/internal/entityext"
 )
 
 // Kind is the definition of an entity kind whose state is the message S. Define
@@ -29,6 +31,7 @@ func NewKind[S proto.Message](name string, options ...KindOption) *Kind[S] {
 		commands: map[protoreflect.FullName]*Handler{},
 		events:   map[protoreflect.FullName]*Handler{},
 		queries:  map[protoreflect.FullName]*Handler{},
+		moved:    map[protoreflect.FullName]*Handler{},
 		upgrades: map[protoreflect.FullName]*Handler{},
 		schema:   1,
 	}}
@@ -73,6 +76,7 @@ func AtLeastOnce() HandleOption { return func(h *Handler) { h.AtLeastOnce = true
 // definitions. Calling it later panics.
 func Handle[S, C, R proto.Message](k *Kind[S], fn func(*Context, S, C) (R, error), options ...HandleOption) {
 	h := replying(fn)
+	entityext.Of(h).KeyName = string(h.name())
 	for _, o := range options {
 		if o == nil {
 			k.def.wrong("an option of command %s is nil", h.name())
@@ -82,6 +86,7 @@ func Handle[S, C, R proto.Message](k *Kind[S], fn func(*Context, S, C) (R, error
 	}
 	var reply R
 	k.def.add("command", k.def.commands, h, fn == nil, reply)
+	k.def.addFormerNames(h)
 }
 
 // On defines the handler of event E.
@@ -113,6 +118,13 @@ func replying[S, M, R proto.Message](fn func(*Context, S, M) (R, error)) *Handle
 	}}
 }
 
+// These aliases give unexported names to the embedded parts that only Writ's own packages can reach.
+type (
+	kindPart    = entityext.Part[entityext.Kind]
+	handlerPart = entityext.Part[entityext.Handler[*Handler]]
+	contextPart = entityext.Part[entityext.Existence]
+)
+
 // Handler is the untyped handler of one command, event or query. Applications do not use it directly.
 type Handler struct {
 	Type protoreflect.MessageType
@@ -123,6 +135,7 @@ type Handler struct {
 	sources     []string // the sources that may send a private command
 	routes      []sourceRoute
 	call        func(*Context, proto.Message, proto.Message) (proto.Message, error)
+	handlerPart
 }
 
 func (h *Handler) name() protoreflect.FullName {
@@ -142,6 +155,8 @@ func (h *Handler) Call(c *Context, state, message proto.Message) (proto.Message,
 // Definition is a kind without its Go types. It is immutable once registered and safe for concurrent use.
 // Applications define kinds through [Kind], and do not use it directly.
 type Definition struct {
+	kindPart
+
 	name     string
 	state    protoreflect.MessageType
 	commands map[protoreflect.FullName]*Handler
@@ -160,6 +175,7 @@ type Definition struct {
 	allowsGaps  bool
 
 	upgrades  map[protoreflect.FullName]*Handler // by the former state's message name
+	moved     map[protoreflect.FullName]*Handler // the commands, by their former names
 	schedules []Schedule
 
 	sinks   []sinkDeclaration
@@ -185,8 +201,13 @@ func (d *Definition) Schema() uint32 { return d.schema }
 // cluster's.
 func (d *Definition) Window() time.Duration { return d.window }
 
-// Command returns the handler of the command with the given full message name, or nil.
-func (d *Definition) Command(name string) *Handler { return d.commands[protoreflect.FullName(name)] }
+// Command returns the handler of the command with the given full message name or [FormerName], or nil.
+func (d *Definition) Command(name string) *Handler {
+	if h := d.commands[protoreflect.FullName(name)]; h != nil {
+		return h
+	}
+	return d.moved[protoreflect.FullName(name)]
+}
 
 // Event returns the handler of the event with the given full message name, or nil.
 func (d *Definition) Event(name string) *Handler {
@@ -292,7 +313,7 @@ func (d *Definition) check() []error {
 			}
 		}
 	}
-	return slices.Concat(errs, d.checkUpgrades(), d.checkSchedules(), d.problems)
+	return slices.Concat(errs, d.checkUpgrades(), d.checkFormerNames(), d.checkSchedules(), d.problems)
 }
 
 func validKindName(name string) bool {

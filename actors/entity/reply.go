@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"google.golang.org/protobuf/proto"
+
+	"writ/internal/entityext"
 )
 
 // MaxReplyDelay is the longest time that [Context.ReplyLater] accepts.
@@ -40,9 +42,9 @@ const PendingUntil = "pending_until"
 // caller and its retries wait until a later handler completes the reply, which it finds with
 // [Command.Pending] or [Command.AllPending].
 //
-// If the deadline passes or the entity is deleted first, no handler runs. The outcome is then the
-// reply that the handler returned beside ReplyLater, the fallback. If that was nil, it is the
-// rejection [ReplyTimeout] or [ReplyAbandoned].
+// If the deadline passes or the entity is deleted first, the outcome is the reply that the handler
+// returned beside ReplyLater, the fallback. If that was nil, it is the rejection [ReplyTimeout] or
+// [ReplyAbandoned]. To run code at the deadline, use [Command.OnDeadline].
 //
 // A client's command that is [AtLeastOnce] cannot be deferred, since a retry could not find it.
 func (c *Context) ReplyLater(within time.Duration) error {
@@ -72,6 +74,33 @@ func (Command[S, C, R]) Pending(c *Context) *Pending[C, R] {
 // AllPending returns the entity's deferred commands of this type, oldest first. Use it when the result does
 // not arrive through the command's own events, for example when it comes in a webhook.
 func (Command[S, C, R]) AllPending(c *Context) []*Pending[C, R] { return pending[C, R](c, true) }
+
+// OnDeadline defines the handler that runs when a deferred reply of the command reaches its deadline. Call it
+// after [Command.Handle]. The handler can change the state, emit events and complete the reply, all in one commit.
+// If it leaves the reply pending, the outcome is the fallback or [ReplyTimeout], as it is without a handler.
+//
+// It does not run if the reply is completed in time, or if the entity is deleted first. If it returns an error,
+// the reply stays pending, and its timer is retried and eventually parked like any other.
+func (d Command[S, C, R]) OnDeadline(k *Kind[S], fn func(*Context, S, *Pending[C, R]) error) {
+	var zero C
+	name := proto.MessageName(zero)
+	if k.def.registered.Load() {
+		panic(fmt.Sprintf("entity: the deadline of %s is defined after kind %q was registered: define all of a kind before NewRegistry", name, k.def.name))
+	}
+	d.belongs(k, zero)
+	switch command := k.def.commands[name]; {
+	case command == nil:
+		k.def.wrong("the deadline of %s is defined without the command: call Handle before OnDeadline", name)
+	case fn == nil:
+		k.def.wrong("the handler of the deadline of %s is nil", name)
+	case entityext.Of(command).Deadline != nil:
+		k.def.wrong("the deadline of %s is defined twice", name)
+	default:
+		entityext.Of(command).Deadline = &Handler{Type: command.Type, call: func(c *Context, s, _ proto.Message) (proto.Message, error) {
+			return nil, fn(c, s.(S), d.Pending(c))
+		}}
+	}
+}
 
 func pending[C, R proto.Message](c *Context, all bool) (list []*Pending[C, R]) {
 	if c.stored == nil {

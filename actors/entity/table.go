@@ -5,6 +5,9 @@ import (
 	"iter"
 
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"writ/internal/entityext"
 )
 
 // Table names entries that each entity keeps beside its state, ordered by the
@@ -18,9 +21,32 @@ import (
 //
 // A table name has the same format as a kind name. A key is up to 1024
 // arbitrary bytes. A table's message type must stay the same, although its
-// fields can change. No method returns an error: if one fails, the handler is
-// aborted and nothing is stored.
+// fields can change; [Table.Keep] lets "writ check" verify that. No method
+// returns an error: if one fails, the handler is aborted and nothing is stored.
 type Table[V proto.Message] string
+
+// Keep declares that a kind uses the table. A table also works without it, but "writ check" can compare only
+// a declared table's message type with the stored entries.
+func (t Table[V]) Keep(k Definer) {
+	d := k.Definition()
+	if d.registered.Load() {
+		panic(fmt.Sprintf("entity: table %q is declared after kind %q was registered: define all of a kind before NewRegistry", t, d.name))
+	}
+	var zero V
+	part, of := entityext.Of(d), messageType(zero)
+	switch {
+	case !validKindName(string(t)):
+		d.wrong("the name of table %q must be 1 to 64 letters, digits, '-', '_' or '.'", t)
+	case !linked(of):
+		d.wrong("the entries of table %q must be a generated message that is linked into the program", t)
+	case part.Tables[string(t)] != nil:
+		d.wrong("table %q is kept twice", t)
+	case part.Tables == nil:
+		part.Tables = map[string]protoreflect.MessageType{string(t): of}
+	default:
+		part.Tables[string(t)] = of
+	}
+}
 
 // Get returns a copy of the value under a key, or nil and false.
 func (t Table[V]) Get(c *Context, key string) (value V, ok bool) {

@@ -21,9 +21,12 @@ func execute(def *entity.Definition, c *entity.Context, state, event proto.Messa
 	}
 	name := string(carried.GetCommand().MessageName())
 	h := def.Command(name)
-	command, err := carried.GetCommand().UnmarshalNew()
-	if h == nil || err != nil {
+	if h == nil {
 		return c.Reject(entity.NotFound, "UNKNOWN_COMMAND", "this node does not know the command %s", name)
+	}
+	command := h.Type.New().Interface() // name may be a former name, whose message this binary lacks
+	if err := proto.Unmarshal(carried.GetCommand().GetValue(), command); err != nil {
+		return c.Reject(entity.NotFound, "UNKNOWN_COMMAND", "this node cannot decode the command %s", name)
 	}
 	if path, found := entity.DropReserved(command); found {
 		return c.Reject(entity.NotFound, "UNKNOWN_COMMAND", "this node does not know the field %s of %s", path, name)
@@ -33,7 +36,7 @@ func execute(def *entity.Definition, c *entity.Context, state, event proto.Messa
 		return c.Reject(entity.PermissionDenied, "PRIVATE_COMMAND", "source %s may not send the private command %s", from.Source, name)
 	}
 	c.SetCaller(&from)
-	err = c.Try(h, state, command)
+	err := c.Try(h, state, command)
 	intake := entity.To(intakeKind, c.Source().ID)
 	switch rejection, isRejection := errors.AsType[*entity.Rejection](err); {
 	case len(entity.Fields(err)) > 0:

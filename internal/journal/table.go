@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"fmt"
+	"math"
 
 	"google.golang.org/protobuf/proto"
 
@@ -80,6 +81,17 @@ func (r Reader) Header() (*journalv1.Header, error) {
 func (r Reader) entry(journal string, sequence uint64) (*journalv1.Entry, error) {
 	e := &journalv1.Entry{}
 	return e, r.read(entryKey(journal, sequence), e)
+}
+
+// OldestType returns the message type of a journal's oldest entry, or "" if the journal is empty.
+func (r Reader) OldestType(journal string) (string, error) {
+	stored, err := r(entryKey(journal, 0), entryKey(journal, math.MaxUint64))
+	if stored == nil || err != nil {
+		return "", err
+	}
+	e := &journalv1.Entry{}
+	err = proto.Unmarshal(stored.Data, e)
+	return e.GetType(), err
 }
 
 // under returns a reader that sees only the entries with a prefix, and strips that prefix from their keys.

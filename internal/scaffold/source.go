@@ -38,7 +38,7 @@ func findSource(location string) (source, error) {
 	if s, ok := clone(location); ok {
 		return s, nil
 	}
-	path, version, _ := strings.Cut(location, "@")
+	path, version, _ := strings.Cut(strings.TrimPrefix(location, "https://"), "@")
 	if !modulePath.MatchString(path) || !revision.MatchString(version) {
 		return source{}, fmt.Errorf("--writ %q is neither the directory of a clone of Writ nor a module with its version, such as example.com/team/writ.git@v0.1.0", location)
 	}

@@ -22,6 +22,7 @@ import (
 	"writ/actors/internal/nanos"
 	"writ/actors/internal/ports"
 	"writ/actors/internal/small"
+	"writ/internal/entityext"
 	"writ/internal/format"
 	"writ/internal/lineage"
 	"writ/internal/shardmap"
@@ -54,6 +55,9 @@ type submit struct {
 	caller      entity.Caller
 }
 
+// fingerprinted returns the command under the name of its keys, which differs from its own name if it has moved.
+func (s *submit) fingerprinted() proto.Message { return entityext.Renamed(s.command, s.id.commandType) }
+
 // keyID identifies an idempotency key within one entity.
 type keyID struct{ commandType, key string }
 
@@ -73,7 +77,7 @@ func (n *Node) OpenSubmit(c *admission.Call, req *nodev1.ForwardRequest, body *w
 		return entity.Errorf(entity.Invalid, "kind %q has no command %q", def.Name(), truncate.UTF8(name, 256))
 	}
 	s := &submit{
-		id: keyID{name, requestKey(body)}, handler: h, size: len(body.GetCommand().GetValue()),
+		id: keyID{entityext.Of(h).KeyName, requestKey(body)}, handler: h, size: len(body.GetCommand().GetValue()),
 		ifVersion: body.IfVersion, noWait: body.GetNoWait(), tag: body.GetTag(), trace: traceparent(req.GetTrace()),
 	}
 	s.caller = entity.Caller{Client: req.GetClient(), Source: req.GetSource()}
@@ -91,9 +95,9 @@ func (n *Node) OpenSubmit(c *admission.Call, req *nodev1.ForwardRequest, body *w
 		return err
 	}
 	if n.cfg.Format() >= format.Fingerprints {
-		s.fingerprint = entity.Fingerprints(s.command)
+		s.fingerprint = entity.Fingerprints(s.fingerprinted())
 	} else {
-		s.fingerprint = entity.Fingerprint(s.command)
+		s.fingerprint = entity.Fingerprint(s.fingerprinted())
 	}
 	c.Ref, c.Work = ref, s
 	return nil
@@ -224,7 +228,7 @@ func (cmds *commands) recall(c *admission.Call, s *submit, stored *recordv1.KeyR
 }
 
 func sameCommand(s *submit, key *recordv1.Key) bool {
-	return bytes.Equal(s.fingerprint, key.GetFingerprint()) || entity.SameCommand(s.command, key.GetFingerprint())
+	return bytes.Equal(s.fingerprint, key.GetFingerprint()) || entity.SameCommand(s.fingerprinted(), key.GetFingerprint())
 }
 
 func errKeyReused() *entity.Error {

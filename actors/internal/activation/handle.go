@@ -13,6 +13,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/internal/config"
+	"writ/internal/entityext"
 	"writ/internal/format"
 	"writ/internal/util/protoref"
 	"writ/internal/util/truncate"
@@ -33,6 +34,7 @@ type decision struct {
 	logged  []slog.Record
 	trace   string // set by compose
 	deleted bool
+	ignored bool // set if an event's handler has returned Context.Ignore
 	now     time.Time
 	fired   *firedTimer   // the timer that sent the message, if any
 	changes *timerChanges // set by compose
@@ -78,6 +80,10 @@ func (a *activation) run(
 	a.handlerName = string(message.ProtoReflect().Descriptor().FullName())
 	leave, running := a.cfg.Hands.Take(inFlightID), a.node.running.begin(a.shard, a.ref, a.handlerName)
 	ctx.SetTables(currentTables{a})
+	*entityext.Of(ctx) = entityext.Present
+	if a.purging.stateless {
+		*entityext.Of(ctx) = entityext.Absent
+	}
 	reply, err := a.call(h, ctx, d.state, message)
 	if err == nil && !ctx.Deleted() { // index functions are user code too, so they run before leave
 		d.indexed = a.indexed(d.state)
@@ -92,6 +98,10 @@ func (a *activation) run(
 			failure = a.handlerFailed("%v", failure)
 		}
 		return failure
+	}
+	if errors.Is(err, entityext.ErrIgnored) {
+		*d = decision{state: a.current.state, now: d.now, logged: ctx.Logged(), ignored: true}
+		return nil
 	}
 	if err != nil {
 		return a.checkHandlerError(err)

@@ -270,7 +270,7 @@ func (in *inbox) apply(s *inboundLane, event *recordv1.Row, span trace.Span) (*n
 		ctx := entity.NewContext(a.ref, protoref.Entity(event.GetSource()), a.cfg.Clock().UTC())
 		a.replies.offer(ctx, from.awaited)
 		err := a.run(d, h, ctx, message, inFlightID)
-		if err == nil {
+		if err == nil && !d.ignored {
 			commit, err = a.compose(d, from)
 		}
 		if mustWait(err) {

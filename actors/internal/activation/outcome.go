@@ -7,6 +7,7 @@ import (
 	"writ/actors/entity"
 	"writ/actors/internal/admission"
 	"writ/actors/internal/nanos"
+	"writ/internal/entityext"
 	"writ/internal/util/truncate"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -38,6 +39,7 @@ func (n *Node) OpenOutcome(c *admission.Call, tenant string, body *writv1.Outcom
 	case o.id.key == "" || len(o.id.key) > n.cfg.Limits.Key:
 		return n.badKey(o.id.key)
 	}
+	o.id.commandType = entityext.Of(h).KeyName
 	if o.issuedAt, err = issuedAt(body.GetIssuedAt()); err != nil {
 		return err
 	}

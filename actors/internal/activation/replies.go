@@ -18,6 +18,7 @@ import (
 	"writ/actors/internal/nanos"
 	"writ/actors/internal/ports"
 	"writ/actors/internal/timerqueue"
+	"writ/internal/entityext"
 	"writ/internal/fault"
 	"writ/internal/format"
 	"writ/internal/util/protoref"
@@ -98,8 +99,11 @@ func (r currentReplies) Find(all bool) (found []entity.StoredReply, err error) {
 		list, err = r.a.replies.awaited(r.awaited)
 	}
 	for _, p := range list {
-		found = append(found,
-			entity.StoredReply{Name: p.name, Type: p.timer.GetMessage().GetType(), Data: p.timer.GetMessage().GetData()})
+		command := p.timer.GetMessage().GetType()
+		if h := r.a.def.Command(command); h != nil { // the reply may be stored under a former name
+			command = string(h.Type.Descriptor().FullName())
+		}
+		found = append(found, entity.StoredReply{Name: p.name, Type: command, Data: p.timer.GetMessage().GetData()})
 	}
 	return found, err
 }
@@ -173,6 +177,11 @@ func (rs *replies) plan(d *decision, from origin) (*recordv1.Awaited, error) {
 			deferral = &d.replies[i]
 		}
 	}
+	if r := d.expiring(); r.timer != nil && !d.planned.completes(r.name) {
+		if err := rs.timeOut(d, r); err != nil {
+			return nil, err
+		}
+	}
 	if d.deleted {
 		if err := rs.abandon(d); err != nil {
 			return nil, err
@@ -240,6 +249,7 @@ func (rs *replies) planDeferral(d *decision, change *entity.ReplyChange, from or
 	if err != nil {
 		return nil, a.handlerFailed("its command: %v", err)
 	}
+	command.Type = entityext.Of(a.def.Command(command.GetType())).KeyName // a rolled back node knows this name too
 	if fallback {
 		if reply.Outcome.Reply, err = a.encodeReply(change.Reply); err != nil {
 			return nil, err
@@ -277,16 +287,20 @@ func (rs *replies) completeByHandler(d *decision, change entity.ReplyChange) err
 	if err != nil {
 		return a.timers.errUnread(err)
 	}
+	by := ReplyByHandler
+	if change.Name == d.expiring().name {
+		by = ReplyByDeadline
+	}
 	if change.Rejection == nil {
 		reply, err := a.encodeReply(change.Reply)
 		if err != nil {
 			return err
 		}
-		return rs.complete(d, namedReply{change.Name, timer}, ReplyByHandler, reply, nil)
+		return rs.complete(d, namedReply{change.Name, timer}, by, reply, nil)
 	}
 	err = a.checkHandlerError(change.Rejection)
 	if rejection, ok := errors.AsType[*entity.Rejection](err); ok {
-		return rs.complete(d, namedReply{change.Name, timer}, ReplyByHandler, nil, rejection)
+		return rs.complete(d, namedReply{change.Name, timer}, by, nil, rejection)
 	}
 	return err
 }
@@ -379,14 +393,11 @@ func addReplies(commit *recordv1.Commit, planned *replyChanges, changes *timerCh
 	return nil
 }
 
-// expire completes a reply at its deadline. No handler runs, so no handler can prevent that.
+// expire completes a reply at its deadline, for a command that has no deadline handler.
 func (rs *replies) expire(c *admission.Call, r namedReply, now time.Time) {
 	a := rs.a
 	d, commit, changes := &decision{state: a.current.state, now: now}, a.emptyCommit(), &timerChanges{}
-	err := rs.fallBack(d, r, ReplyByDeadline, &entity.Rejection{
-		Code: entity.FailedPrecondition, Reason: entity.ReplyTimeout,
-		Message: "the reply was not ready by its deadline; the work that the command began may still take effect",
-	})
+	err := rs.timeOut(d, r)
 	if err == nil && len(d.emitted) > 0 { // the only possible event is the report to a source
 		var event *recordv1.Row
 		if event, err = a.newEvent(d.emitted[0], 0, origin{acceptedAt: now.UnixNano(), hops: 1}); err == nil {

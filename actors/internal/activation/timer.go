@@ -394,8 +394,8 @@ func (t *timers) fire(c *admission.Call, f *timerqueue.Firing) {
 	fired := &firedTimer{name: f.Name, timer: timer}
 	err = fired.plan(now.UnixNano())
 	late := max(0, now.UnixNano()-fired.timer.GetDue()) // an operator can fire a timer before it is due
-	switch {
-	case timer.GetReply() != nil && a.def != nil:
+	switch deadline := a.deadlineHandler(timer); {
+	case timer.GetReply() != nil && a.def != nil && deadline == nil:
 		a.replies.expire(c, namedReply{f.Name, timer}, now)
 	case a.out.full() && late > int64(timerqueue.LateAfter):
 		t.postpone(c, fired, "the entity's outbox is full")
@@ -403,6 +403,8 @@ func (t *timers) fire(c *admission.Call, f *timerqueue.Firing) {
 		c.Refuse(a.out.errFull())
 	case err != nil:
 		t.awaitUpgrade(c, fired, now, late, err.Error())
+	case deadline != nil:
+		t.fireDeadline(c, deadline, fired, now, late)
 	case timer.GetDestination() != nil:
 		t.fireEvent(c, fired, now, late)
 	default:

@@ -6,10 +6,12 @@ import (
 
 	"github.com/alecthomas/kong"
 
+	"writ/actors/entity"
 	"writ/actors/sink"
 	"writ/actors/source"
 	"writ/connectors/all"
 	adminclient "writ/internal/admin/client"
+	"writ/internal/admin/deploycheck"
 	"writ/internal/util/plural"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -18,11 +20,12 @@ import (
 type checkCommand struct {
 	target `embed:""`
 	kong.Plugins
-	JSON bool `name:"json" help:"Print one JSON object with all changes."`
+	SkipCount bool `help:"Do not count the stored states, tables and journals, which takes a scan of all entities. Their types are then not checked."`
+	JSON      bool `name:"json" help:"Print one JSON object with all changes."`
 }
 
 // Run implements the subcommand.
-func (c *checkCommand) Run(ctx context.Context, kinds definers, std streams, admin nodev1.AdminServiceClient, types *adminclient.Types) error {
+func (c *checkCommand) Run(ctx context.Context, kinds definers, std streams, cluster *adminclient.Cluster) error {
 	registry, err := source.NewRegistry(kinds...)
 	if err == nil {
 		err = sink.CheckDeclarations(registry, all.Connectors())
@@ -30,10 +33,7 @@ func (c *checkCommand) Run(ctx context.Context, kinds definers, std streams, adm
 	if err != nil {
 		return fmt.Errorf("a node would not start: %w", err)
 	}
-	report, err := adminclient.CheckDeploy(ctx, admin, types, registry)
-	if err == nil {
-		err = checkDefinitions(ctx, admin, registry, report)
-	}
+	report, err := c.compare(ctx, cluster, registry)
 	if err != nil {
 		return err
 	}
@@ -53,14 +53,24 @@ func (c *checkCommand) Run(ctx context.Context, kinds definers, std streams, adm
 	} else {
 		_, err = fmt.Fprintf(std.out, "%s, %s.\n", plural.Count(breaking, "breaking change"), plural.Count(len(report.Changes)-breaking, "warning"))
 	}
-	switch {
-	case err != nil:
-		return err
-	case report.Partial:
-		fmt.Fprintf(std.err, "Only the first %d timers and waiting events of each shard were read, so more may be affected.\n", adminclient.MaxListed)
-	}
-	if breaking > 0 {
+	if err == nil && breaking > 0 {
 		return errSilent
 	}
-	return nil
+	return err
+}
+
+func (c *checkCommand) compare(ctx context.Context, cluster *adminclient.Cluster, registry *entity.Registry) (*deploycheck.Report, error) {
+	admin := cluster.Admin()
+	deployed, err := deploycheck.Read(ctx, admin, cluster.Types(ctx))
+	if err == nil && !c.SkipCount {
+		err = deployed.Count(ctx, nodev1.NewTenantServiceClient(cluster.Conn(adminclient.HasShards)))
+	}
+	if err != nil {
+		return nil, err
+	}
+	report, err := deployed.Compare(registry)
+	if err != nil {
+		return nil, err
+	}
+	return report, checkDefinitions(ctx, admin, registry, report)
 }

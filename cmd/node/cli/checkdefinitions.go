@@ -11,6 +11,7 @@ import (
 	"writ/actors/source"
 	"writ/connectors/all"
 	adminclient "writ/internal/admin/client"
+	"writ/internal/admin/deploycheck"
 	"writ/internal/admin/guarantee"
 	"writ/internal/definitions"
 	nodev1 "writ/proto/writ/node/v1"
@@ -18,7 +19,7 @@ import (
 
 // checkDefinitions adds to the report how a deploy of these kinds would affect the cluster's sinks and
 // sources.
-func checkDefinitions(ctx context.Context, admin nodev1.AdminServiceClient, registry *entity.Registry, report *adminclient.DeployReport) error {
+func checkDefinitions(ctx context.Context, admin nodev1.AdminServiceClient, registry *entity.Registry, report *deploycheck.Report) error {
 	status, err := admin.Status(ctx, &nodev1.StatusRequest{})
 	if err != nil {
 		return err
@@ -52,11 +53,11 @@ type definitionsDeploy struct {
 	class    definitions.Class
 	declared definitions.Declarations
 	state    *nodev1.MetaState
-	report   *adminclient.DeployReport
+	report   *deploycheck.Report
 }
 
 func (c definitionsDeploy) add(breaks bool, name, text string) {
-	c.report.Add(adminclient.SchemaChange{Breaks: breaks, Subject: definitions.Noun(c.of) + " " + name, Text: strings.TrimSuffix(text, ".")})
+	c.report.Add(deploycheck.Change{Breaks: breaks, Subject: definitions.Noun(c.of) + " " + name, Text: strings.TrimSuffix(text, ".")})
 }
 
 func (c definitionsDeploy) compare(deployed *nodev1.DefinitionInfo) {

@@ -22,6 +22,7 @@ import (
 type entitiesCommand struct {
 	List  entitiesListCommand  `cmd:"" help:"List the entities of a kind, by prefix or index."`
 	Count entitiesCountCommand `cmd:"" help:"Count the entities of a kind."`
+	Types entitiesTypesCommand `cmd:"" help:"Count the stored states, tables and journal entries of all tenants by message type."`
 	Show  entitiesShowCommand  `cmd:"" help:"Show one entity with its latest commands, its events and its timers."`
 	Watch entitiesWatchCommand `cmd:"" help:"Stream the changes to a kind, or to one entity."`
 }

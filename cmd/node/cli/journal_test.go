@@ -200,4 +200,15 @@ func TestCheckComparesKinds(t *testing.T) {
 		"BREAKS  kind diary: its state changes from google.protobuf.Int64Value to writ.v1.EntityRef",
 		`BREAKS  kind diary: the event of journal "pages" changes`,
 		"warning kind diary: it no longer takes command google.protobuf.Int64Value from clients")
+
+	entitytest.Call(t, o.Client(), readmodel.Write(), "j0", &readmodel.Count{Value: 3})
+	addr := "--addr=" + o.Addresses("n1").GRPC
+	call(t, "entities", "types", "--kind=diary", addr).says(t, 0, "states", "google.protobuf.Int64Value  1", "entries of journal pages")
+	call(t, "entities", "types", "--kind=dairy", addr).says(t, 2, "not registered")
+	if r := call(t, "entities", "watch", "--kind=dairy", "--json", addr); r.status == 0 || strings.Count(r.out, "\n") != 1 {
+		t.Errorf("the error of a watch is not one line: %v", r)
+	}
+	out.Reset()
+	err = run(t.Context(), []string{"check", addr}, []entity.Definer{k}, streams{&out, &out})
+	result{out: out.String(), status: exitcode.Of(err)}.says(t, 1, "Affects 1 state.", "Affects 3 journal entries.")
 }

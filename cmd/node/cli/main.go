@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -130,7 +131,11 @@ func (e embedder) run(ctx context.Context, args []string, std streams) error {
 		return err
 	}
 	v := exitcode.ResultOf(err)
-	if wantsObject(args) && !out.any {
+	switch {
+	case !wantsObject(args) || out.any:
+	case slices.Equal(args[:2], []string{"entities", "watch"}): // it promises one object per line
+		err = errors.Join(err, json.NewEncoder(out).Encode(v))
+	default:
 		err = errors.Join(err, printJSON(out, v))
 	}
 	return &exitcode.StatusError{Err: err, Status: v.Status}

@@ -12,7 +12,7 @@ import (
 type newCommand struct {
 	Name   string `arg:"" type:"path" help:"Directory for the project, new or empty. Its last element is the project's name."`
 	Module string `type:"word" placeholder:"PATH" help:"Path of the Go module. Default: example.com/NAME."`
-	Writ   string `type:"word" placeholder:"SOURCE" help:"Where the project imports Writ from: the directory of a clone, or HOST/PATH@VERSION. Default: the release that this binary was installed from, or the clone that contains it or the current directory."`
+	Writ   string `type:"word" placeholder:"SOURCE" help:"Where the project imports Writ from: the directory of a clone, or [https://]HOST/PATH@VERSION. Default: the release that this binary was installed from, or the clone that contains it or the current directory."`
 	NoTidy bool   `help:"Do not run \"go mod tidy\". It is needed only if Writ comes from a host, and downloads the project's dependencies."`
 	JSON   bool   `name:"json" help:"Print one JSON object."`
 }

@@ -81,6 +81,7 @@ func (n *Node) openAdmin() {
 func (n *Node) openTenants(web *admission.Connections) {
 	tenants := gateway.NewTenantService(gateway.TenantConfig{
 		Node: n.cfg.ID, Nodes: n.admin.KeysCluster().Names, Peers: n.peers, Catalog: n.lists, Stored: n.catalog.Usage,
+		CountStored: n.catalog.CountStored,
 		Connections: []*admission.Connections{n.server.Connections(), web},
 	})
 	nodev1.RegisterTenantServiceServer(n.server.Registrar(), tenants)

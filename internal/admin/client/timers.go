@@ -11,6 +11,9 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
+// MaxListed is the maximum number of timers, or of waiting events, that a node lists of one shard.
+const MaxListed = 100_000
+
 // Timers lists the timers of one shard.
 func Timers(ctx context.Context, admin nodev1.AdminServiceClient, req *nodev1.ListTimersRequest) (list []*nodev1.TimerInfo, err error) {
 	stream, err := admin.ListTimers(ctx, req)

@@ -49,6 +49,17 @@ func (m *Types) FindMessageByName(name protoreflect.FullName) (protoreflect.Mess
 	return m.remote(name)
 }
 
+// Deployed returns a message as a node's binary defines it, or nil if that binary lacks it.
+func (m *Types) Deployed(name protoreflect.FullName) (protoreflect.MessageDescriptor, error) {
+	t, err := m.remote(name)
+	if IsUnknownType(err) {
+		return nil, nil
+	} else if err != nil {
+		return nil, err
+	}
+	return t.Descriptor(), nil
+}
+
 // remote returns a message type as a node's binary defines it.
 func (m *Types) remote(name protoreflect.FullName) (protoreflect.MessageType, error) {
 	if mt, err := m.described.FindMessageByName(name); err == nil {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
+	"writ/internal/admin/kindschema"
 	"writ/internal/api/grpcerr"
 	"writ/internal/format"
 	"writ/internal/localnode"
@@ -44,7 +45,7 @@ func (a *admin) Status(ctx context.Context, req *nodev1.StatusRequest) (*nodev1.
 	res := &nodev1.StatusResponse{Node: n.ID, ClusterId: n.ClusterID(), Version: n.Version, Ready: readiness.Ready, FormatMax: format.Max, Kinds: n.Registry.Kinds()}
 	res.Process, res.ProcessorNanos = process, int64(system.ProcessorTime())
 	if req.GetSchemas() {
-		res.Schemas = kindSchemas(n.Registry)
+		res.Schemas = kindschema.All(n.Registry)
 	}
 	offsets := n.Clocks.Status().Peers
 	for _, m := range n.Gossip.Members() {

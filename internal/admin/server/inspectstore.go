@@ -4,11 +4,9 @@ import (
 	"cmp"
 	"slices"
 
-	"google.golang.org/protobuf/reflect/protoreflect"
-	"google.golang.org/protobuf/reflect/protoregistry"
-
 	"writ/actors/entity"
 	"writ/actors/sink"
+	"writ/internal/entityext"
 	"writ/internal/util/protoref"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
@@ -65,28 +63,37 @@ func Inspect(store *persistence.Store, def *entity.Definition, ref entity.Ref, r
 	return err
 }
 
-// findKey looks up an idempotency key. If the request names no command type, it tries all commands of the
-// kind.
-func findKey(store *persistence.Store, def *entity.Definition, ref entity.Ref, req *nodev1.InspectRequest) (found *recordv1.KeyRecord, err error) {
-	if req.GetCommandType() != "" || def == nil {
-		return store.Key(ref, req.GetCommandType(), req.GetKey())
+// keyNames returns the names under which the key of a request may be stored. If the request names no command
+// type, they are those of all commands of the kind.
+func keyNames(def *entity.Definition, req *nodev1.InspectRequest) []string {
+	names := []string{req.GetCommandType()}
+	if def == nil {
+		return names
 	}
-	protoregistry.GlobalTypes.RangeMessages(func(mt protoreflect.MessageType) bool {
-		if name := string(mt.Descriptor().FullName()); def.Command(name) != nil {
-			found, err = store.Key(ref, name, req.GetKey())
+	if req.GetCommandType() == "" {
+		names = def.Commands()
+	}
+	for i, name := range names {
+		if h := def.Command(name); h != nil {
+			names[i] = entityext.Of(h).KeyName
 		}
-		return found == nil && err == nil
-	})
-	return found, err
+	}
+	return names
+}
+
+// findKey looks up the idempotency key of a request.
+func findKey(store *persistence.Store, def *entity.Definition, ref entity.Ref, req *nodev1.InspectRequest) (*recordv1.KeyRecord, error) {
+	for _, name := range keyNames(def, req) {
+		if found, err := store.Key(ref, name, req.GetKey()); found != nil || err != nil {
+			return found, err
+		}
+	}
+	return nil, nil
 }
 
 // findPending is like findKey, but looks for the timer of a pending reply.
 func findPending(store *persistence.Store, def *entity.Definition, ref entity.Ref, req *nodev1.InspectRequest) (*recordv1.Timer, error) {
-	types := []string{req.GetCommandType()}
-	if req.GetCommandType() == "" && def != nil {
-		types = def.Commands()
-	}
-	for _, name := range types {
+	for _, name := range keyNames(def, req) {
 		if timer, err := store.Timer(ref, entity.ReplyTimer(name, string(req.GetKey()))); timer != nil || err != nil {
 			dropPayloads(timer)
 			return timer, err

@@ -164,6 +164,7 @@ var permissions = map[string]Permission{ //nolint:gochecknoglobals // a constant
 	nodev1.SecurityService_WhoAmI_FullMethodName:     Read,
 
 	nodev1.TenantService_ListTenants_FullMethodName: View,
+	nodev1.TenantService_CountStored_FullMethodName: View,
 	nodev1.TenantService_NodeLoad_FullMethodName:    Nodes,
 
 	nodev1.NodeService_Forward_FullMethodName:       Nodes,

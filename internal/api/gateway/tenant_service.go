@@ -30,6 +30,8 @@ type TenantConfig struct {
 	Connections []*admission.Connections
 	// Stored returns each tenant's storage in the whole cluster.
 	Stored func(context.Context) (map[string]*nodev1.TenantStorage, error)
+	// CountStored counts the whole cluster's data by kind and message type.
+	CountStored func(context.Context, *nodev1.CountStoredRequest) (*nodev1.CountStoredResponse, error)
 }
 
 // TenantService reports each tenant's storage and load to operators. It is safe for concurrent use.
@@ -70,6 +72,15 @@ func addLoad(all map[string]*nodev1.TenantLoad, tenant string, more *nodev1.Tena
 // NodeLoad implements TenantService.
 func (s *TenantService) NodeLoad(context.Context, *nodev1.NodeLoadRequest) (*nodev1.NodeLoadResponse, error) {
 	return &nodev1.NodeLoadResponse{Tenants: s.Load()}, nil
+}
+
+// CountStored implements TenantService.
+func (s *TenantService) CountStored(ctx context.Context, req *nodev1.CountStoredRequest) (*nodev1.CountStoredResponse, error) {
+	res, err := s.cfg.CountStored(ctx, req)
+	if err != nil {
+		return nil, s.cfg.Catalog.api.status(err)
+	}
+	return res, nil
 }
 
 // ListTenants implements TenantService.

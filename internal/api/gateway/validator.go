@@ -23,6 +23,7 @@ import (
 	"writ/internal/api/grpcerr"
 	"writ/internal/api/header"
 	"writ/internal/commandjson"
+	"writ/internal/entityext"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -105,12 +106,15 @@ func (f *validator) submit(ctx context.Context, from entity.Caller, req *writv1.
 	if err := issued(req.GetIssuedAt()); err != nil {
 		return nil, err
 	}
-	if key == req.GetIdempotencyKey() && len(req.GetIdempotencyKeyBytes()) == 0 {
+	command := req.GetCommand()
+	if part := entityext.Of(handler); len(part.FormerNames) > 0 { // the leader may know only the former name
+		command = &anypb.Any{TypeUrl: "type.googleapis.com/" + part.KeyName, Value: command.GetValue()}
+	} else if key == req.GetIdempotencyKey() && len(req.GetIdempotencyKeyBytes()) == 0 {
 		return req, nil
 	}
 	checked := &writv1.SubmitRequest{
 		Entity:    req.GetEntity(),
-		Command:   req.GetCommand(),
+		Command:   command,
 		IssuedAt:  req.GetIssuedAt(),
 		Tag:       req.GetTag(),
 		IfVersion: req.IfVersion,
@@ -181,7 +185,7 @@ func (f *validator) outcome(ctx context.Context, req *writv1.OutcomeRequest) (*w
 	if err := issued(req.GetIssuedAt()); err != nil {
 		return nil, err
 	}
-	checked := &writv1.OutcomeRequest{Entity: req.GetEntity(), CommandType: name, IssuedAt: req.GetIssuedAt()}
+	checked := &writv1.OutcomeRequest{Entity: req.GetEntity(), CommandType: entityext.Of(handler).KeyName, IssuedAt: req.GetIssuedAt()}
 	checked.IdempotencyKey, checked.IdempotencyKeyBytes = keyFields(key)
 	return checked, nil
 }

@@ -80,7 +80,7 @@ func (s *Service) searchUsage(ctx context.Context, store *persistence.Store, fro
 		found: map[string]*nodev1.TenantStorage{},
 	}
 	res := &nodev1.SearchUsage{Tenants: scan.found}
-	for _, kind := range scan.kindsLeft() {
+	for _, kind := range kindsFrom(store, scan.at) {
 		if kind.Tenant != scan.at.Tenant || kind.Kind != scan.at.Kind {
 			scan.at, scan.entry = kind, ""
 		}
@@ -96,12 +96,11 @@ func (s *Service) searchUsage(ctx context.Context, store *persistence.Store, fro
 	return &nodev1.SearchResponse{Usage: res}, s.throttle(ctx, &partialResult{scanned: scan.scanned * entryScanCost})
 }
 
-// kindsLeft returns the remaining pairs of tenant and kind, including the current one, in the same order on
-// every replica.
-func (s *usageScan) kindsLeft() (kinds []entity.Ref) {
+// kindsFrom returns the pairs of tenant and kind from that of at on, in the same order on every replica.
+func kindsFrom(store *persistence.Store, at entity.Ref) (kinds []entity.Ref) {
 	order := func(a, b entity.Ref) int { return cmp.Or(cmp.Compare(a.Tenant, b.Tenant), cmp.Compare(a.Kind, b.Kind)) }
-	for stats := range s.store.AllIndexStats {
-		if kind := (entity.Ref{Tenant: stats.Tenant, Kind: stats.Kind}); order(kind, s.at) >= 0 {
+	for stats := range store.AllIndexStats {
+		if kind := (entity.Ref{Tenant: stats.Tenant, Kind: stats.Kind}); order(kind, at) >= 0 {
 			kinds = append(kinds, kind)
 		}
 	}

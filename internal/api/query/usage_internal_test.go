@@ -35,6 +35,7 @@ func TestUsageCountsEverythingOnce(t *testing.T) {
 	leadership := &alone{Store: store}
 	leadership.format.Store(format.Catalog)
 	value, want := &recordv1.Payload{Type: "t", Data: []byte("123")}, map[string]*nodev1.TenantStorage{}
+	var withTables uint64
 	put := func(tenant, kind, id string, entries int, deleted bool) {
 		commit, sum := &recordv1.Commit{Entity: &recordv1.Ref{Tenant: tenant, Kind: kind, Id: id}, Tombstone: deleted}, storageOf(want, tenant)
 		sum.StateBytes += uint64(len(id))
@@ -44,6 +45,7 @@ func TestUsageCountsEverythingOnce(t *testing.T) {
 			sum.Entities, sum.StateBytes = sum.GetEntities()+1, sum.GetStateBytes()+3
 			commit.Mutations = []*recordv1.Mutation{{Bucket: recordv1.Bucket_STATE, Value: value}}
 		}
+		withTables += uint64(min(entries, 1))
 		for i := range entries {
 			key := fmt.Append(nil, "table\x00", i)
 			commit.Mutations = append(commit.Mutations, &recordv1.Mutation{Bucket: recordv1.Bucket_TABLES, Subkey: key, Value: value})
@@ -58,15 +60,26 @@ func TestUsageCountsEverythingOnce(t *testing.T) {
 	put("a table", "a", "x", maxScanned+10, false)
 	put("a table", "a", "y", 1, false)
 	pieces := 0
-	got, err := New(Config{
+	service := New(Config{
 		ClusterID: func() string { return "c" }, Map: func() sharding.Map { return sharding.Unsplit(1) }, Format: leadership.format.Load, Logger: slog.New(slog.DiscardHandler),
-		Replica: func(uint32) Replica { return Replica{Store: store} },
+		Replica: func(uint32) Replica { return Replica{Store: store, Leadership: leadership} },
 		Route: func(ctx context.Context, req *nodev1.SearchRequest, local Search) (*nodev1.SearchResponse, error) {
 			pieces++
 			return local(ctx, req)
 		},
-	}).Usage(t.Context())
+	})
+	got, err := service.Usage(t.Context())
 	if err != nil || pieces < 3 || !proto.Equal(&nodev1.SearchUsage{Tenants: got}, &nodev1.SearchUsage{Tenants: want}) {
 		t.Errorf("in %d pieces: %v, %v; want %v", pieces, got, err, want)
+	}
+
+	pieces = 0
+	stored, err := service.CountStored(t.Context(), &nodev1.CountStoredRequest{Kind: "a"})
+	wantStored := &nodev1.CountStoredResponse{Kinds: map[string]*nodev1.KindStorage{"a": {
+		States: map[string]uint64{"t": want["many"].GetEntities() - 1 + 2},
+		Tables: map[string]*nodev1.KindStorage_Table{"table": {Entities: map[string]uint64{"t": withTables}}},
+	}}}
+	if err != nil || pieces < 2 || !proto.Equal(stored, wantStored) {
+		t.Errorf("by type, in %d pieces: %v, %v; want %v", pieces, stored, err, wantStored)
 	}
 }

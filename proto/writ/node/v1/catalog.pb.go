@@ -39,6 +39,7 @@ type SearchRequest struct {
 	//	*SearchRequest_Show
 	//	*SearchRequest_Changes
 	//	*SearchRequest_Usage
+	//	*SearchRequest_Stored
 	//	*SearchRequest_Journal
 	//	*SearchRequest_Projection
 	Call          isSearchRequest_Call `protobuf_oneof:"call"`
@@ -147,6 +148,15 @@ func (x *SearchRequest) GetUsage() *UsagePlace {
 	return nil
 }
 
+func (x *SearchRequest) GetStored() *SearchStored {
+	if x != nil {
+		if x, ok := x.Call.(*SearchRequest_Stored); ok {
+			return x.Stored
+		}
+	}
+	return nil
+}
+
 func (x *SearchRequest) GetJournal() *v1.ReadJournalRequest {
 	if x != nil {
 		if x, ok := x.Call.(*SearchRequest_Journal); ok {
@@ -185,6 +195,10 @@ type SearchRequest_Usage struct {
 	Usage *UsagePlace `protobuf:"bytes,8,opt,name=usage,proto3,oneof"`
 }
 
+type SearchRequest_Stored struct {
+	Stored *SearchStored `protobuf:"bytes,9,opt,name=stored,proto3,oneof"`
+}
+
 type SearchRequest_Journal struct {
 	Journal *v1.ReadJournalRequest `protobuf:"bytes,30,opt,name=journal,proto3,oneof"`
 }
@@ -200,6 +214,8 @@ func (*SearchRequest_Show) isSearchRequest_Call() {}
 func (*SearchRequest_Changes) isSearchRequest_Call() {}
 
 func (*SearchRequest_Usage) isSearchRequest_Call() {}
+
+func (*SearchRequest_Stored) isSearchRequest_Call() {}
 
 func (*SearchRequest_Journal) isSearchRequest_Call() {}
 
@@ -330,6 +346,113 @@ func (x *SearchUsage) GetNext() *UsagePlace {
 	return nil
 }
 
+// SearchStored asks for the next part of a shard's count by message type.
+type SearchStored struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Request       *CountStoredRequest    `protobuf:"bytes,1,opt,name=request,proto3" json:"request,omitempty"`
+	After         *UsagePlace            `protobuf:"bytes,2,opt,name=after,proto3" json:"after,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SearchStored) Reset() {
+	*x = SearchStored{}
+	mi := &file_writ_node_v1_catalog_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SearchStored) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SearchStored) ProtoMessage() {}
+
+func (x *SearchStored) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_catalog_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SearchStored.ProtoReflect.Descriptor instead.
+func (*SearchStored) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_catalog_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *SearchStored) GetRequest() *CountStoredRequest {
+	if x != nil {
+		return x.Request
+	}
+	return nil
+}
+
+func (x *SearchStored) GetAfter() *UsagePlace {
+	if x != nil {
+		return x.After
+	}
+	return nil
+}
+
+// StoredPart is the count by message type in one part of a shard.
+type StoredPart struct {
+	state protoimpl.MessageState  `protogen:"open.v1"`
+	Kinds map[string]*KindStorage `protobuf:"bytes,1,rep,name=kinds,proto3" json:"kinds,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// Unset at the end.
+	Next          *UsagePlace `protobuf:"bytes,2,opt,name=next,proto3" json:"next,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StoredPart) Reset() {
+	*x = StoredPart{}
+	mi := &file_writ_node_v1_catalog_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StoredPart) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StoredPart) ProtoMessage() {}
+
+func (x *StoredPart) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_catalog_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StoredPart.ProtoReflect.Descriptor instead.
+func (*StoredPart) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_catalog_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *StoredPart) GetKinds() map[string]*KindStorage {
+	if x != nil {
+		return x.Kinds
+	}
+	return nil
+}
+
+func (x *StoredPart) GetNext() *UsagePlace {
+	if x != nil {
+		return x.Next
+	}
+	return nil
+}
+
 // SearchList asks for a shard's part of a page or of a count.
 type SearchList struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
@@ -347,7 +470,7 @@ type SearchList struct {
 
 func (x *SearchList) Reset() {
 	*x = SearchList{}
-	mi := &file_writ_node_v1_catalog_proto_msgTypes[3]
+	mi := &file_writ_node_v1_catalog_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -359,7 +482,7 @@ func (x *SearchList) String() string {
 func (*SearchList) ProtoMessage() {}
 
 func (x *SearchList) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_catalog_proto_msgTypes[3]
+	mi := &file_writ_node_v1_catalog_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -372,7 +495,7 @@ func (x *SearchList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SearchList.ProtoReflect.Descriptor instead.
 func (*SearchList) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_catalog_proto_rawDescGZIP(), []int{3}
+	return file_writ_node_v1_catalog_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *SearchList) GetSelection() *v1.Selection {
@@ -429,7 +552,7 @@ type ListPlace struct {
 
 func (x *ListPlace) Reset() {
 	*x = ListPlace{}
-	mi := &file_writ_node_v1_catalog_proto_msgTypes[4]
+	mi := &file_writ_node_v1_catalog_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -441,7 +564,7 @@ func (x *ListPlace) String() string {
 func (*ListPlace) ProtoMessage() {}
 
 func (x *ListPlace) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_catalog_proto_msgTypes[4]
+	mi := &file_writ_node_v1_catalog_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -454,7 +577,7 @@ func (x *ListPlace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPlace.ProtoReflect.Descriptor instead.
 func (*ListPlace) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_catalog_proto_rawDescGZIP(), []int{4}
+	return file_writ_node_v1_catalog_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ListPlace) GetValue() string {
@@ -488,7 +611,7 @@ type SearchChanges struct {
 
 func (x *SearchChanges) Reset() {
 	*x = SearchChanges{}
-	mi := &file_writ_node_v1_catalog_proto_msgTypes[5]
+	mi := &file_writ_node_v1_catalog_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -500,7 +623,7 @@ func (x *SearchChanges) String() string {
 func (*SearchChanges) ProtoMessage() {}
 
 func (x *SearchChanges) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_catalog_proto_msgTypes[5]
+	mi := &file_writ_node_v1_catalog_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -513,7 +636,7 @@ func (x *SearchChanges) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SearchChanges.ProtoReflect.Descriptor instead.
 func (*SearchChanges) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_catalog_proto_rawDescGZIP(), []int{5}
+	return file_writ_node_v1_catalog_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *SearchChanges) GetKind() string {
@@ -575,7 +698,7 @@ type ChangePlace struct {
 
 func (x *ChangePlace) Reset() {
 	*x = ChangePlace{}
-	mi := &file_writ_node_v1_catalog_proto_msgTypes[6]
+	mi := &file_writ_node_v1_catalog_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -587,7 +710,7 @@ func (x *ChangePlace) String() string {
 func (*ChangePlace) ProtoMessage() {}
 
 func (x *ChangePlace) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_catalog_proto_msgTypes[6]
+	mi := &file_writ_node_v1_catalog_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -600,7 +723,7 @@ func (x *ChangePlace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangePlace.ProtoReflect.Descriptor instead.
 func (*ChangePlace) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_catalog_proto_rawDescGZIP(), []int{6}
+	return file_writ_node_v1_catalog_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ChangePlace) GetEpoch() uint64 {
@@ -656,7 +779,7 @@ type ChangeCursor struct {
 
 func (x *ChangeCursor) Reset() {
 	*x = ChangeCursor{}
-	mi := &file_writ_node_v1_catalog_proto_msgTypes[7]
+	mi := &file_writ_node_v1_catalog_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -668,7 +791,7 @@ func (x *ChangeCursor) String() string {
 func (*ChangeCursor) ProtoMessage() {}
 
 func (x *ChangeCursor) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_catalog_proto_msgTypes[7]
+	mi := &file_writ_node_v1_catalog_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -681,7 +804,7 @@ func (x *ChangeCursor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeCursor.ProtoReflect.Descriptor instead.
 func (*ChangeCursor) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_catalog_proto_rawDescGZIP(), []int{7}
+	return file_writ_node_v1_catalog_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ChangeCursor) GetClusterId() string {
@@ -713,6 +836,7 @@ type SearchResponse struct {
 	Place         *ChangePlace            `protobuf:"bytes,8,opt,name=place,proto3" json:"place,omitempty"`
 	CaughtUp      bool                    `protobuf:"varint,9,opt,name=caught_up,json=caughtUp,proto3" json:"caught_up,omitempty"`
 	Usage         *SearchUsage            `protobuf:"bytes,10,opt,name=usage,proto3" json:"usage,omitempty"`
+	Stored        *StoredPart             `protobuf:"bytes,11,opt,name=stored,proto3" json:"stored,omitempty"`
 	Journal       *v1.ReadJournalResponse `protobuf:"bytes,30,opt,name=journal,proto3" json:"journal,omitempty"`
 	Projection    *ProjectionPart         `protobuf:"bytes,31,opt,name=projection,proto3" json:"projection,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -721,7 +845,7 @@ type SearchResponse struct {
 
 func (x *SearchResponse) Reset() {
 	*x = SearchResponse{}
-	mi := &file_writ_node_v1_catalog_proto_msgTypes[8]
+	mi := &file_writ_node_v1_catalog_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -733,7 +857,7 @@ func (x *SearchResponse) String() string {
 func (*SearchResponse) ProtoMessage() {}
 
 func (x *SearchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_catalog_proto_msgTypes[8]
+	mi := &file_writ_node_v1_catalog_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -746,7 +870,7 @@ func (x *SearchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SearchResponse.ProtoReflect.Descriptor instead.
 func (*SearchResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_catalog_proto_rawDescGZIP(), []int{8}
+	return file_writ_node_v1_catalog_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *SearchResponse) GetEntities() []*v1.Entity {
@@ -819,6 +943,13 @@ func (x *SearchResponse) GetUsage() *SearchUsage {
 	return nil
 }
 
+func (x *SearchResponse) GetStored() *StoredPart {
+	if x != nil {
+		return x.Stored
+	}
+	return nil
+}
+
 func (x *SearchResponse) GetJournal() *v1.ReadJournalResponse {
 	if x != nil {
 		return x.Journal
@@ -853,7 +984,7 @@ type ProjectionPart struct {
 
 func (x *ProjectionPart) Reset() {
 	*x = ProjectionPart{}
-	mi := &file_writ_node_v1_catalog_proto_msgTypes[9]
+	mi := &file_writ_node_v1_catalog_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -865,7 +996,7 @@ func (x *ProjectionPart) String() string {
 func (*ProjectionPart) ProtoMessage() {}
 
 func (x *ProjectionPart) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_catalog_proto_msgTypes[9]
+	mi := &file_writ_node_v1_catalog_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -878,7 +1009,7 @@ func (x *ProjectionPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProjectionPart.ProtoReflect.Descriptor instead.
 func (*ProjectionPart) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_catalog_proto_rawDescGZIP(), []int{9}
+	return file_writ_node_v1_catalog_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ProjectionPart) GetRevision() uint32 {
@@ -920,7 +1051,7 @@ var File_writ_node_v1_catalog_proto protoreflect.FileDescriptor
 
 const file_writ_node_v1_catalog_proto_rawDesc = "" +
 	"\n" +
-	"\x1awrit/node/v1/catalog.proto\x12\fwrit.node.v1\x1a\x1awrit/node/v1/tenants.proto\x1a\x15writ/v1/catalog.proto\"\xbd\x03\n" +
+	"\x1awrit/node/v1/catalog.proto\x12\fwrit.node.v1\x1a\x1awrit/node/v1/tenants.proto\x1a\x15writ/v1/catalog.proto\"\xf3\x03\n" +
 	"\rSearchRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x14\n" +
@@ -930,7 +1061,8 @@ const file_writ_node_v1_catalog_proto_rawDesc = "" +
 	"\x04list\x18\x05 \x01(\v2\x18.writ.node.v1.SearchListH\x00R\x04list\x12*\n" +
 	"\x04show\x18\x06 \x01(\v2\x14.writ.v1.ShowRequestH\x00R\x04show\x127\n" +
 	"\achanges\x18\a \x01(\v2\x1b.writ.node.v1.SearchChangesH\x00R\achanges\x120\n" +
-	"\x05usage\x18\b \x01(\v2\x18.writ.node.v1.UsagePlaceH\x00R\x05usage\x127\n" +
+	"\x05usage\x18\b \x01(\v2\x18.writ.node.v1.UsagePlaceH\x00R\x05usage\x124\n" +
+	"\x06stored\x18\t \x01(\v2\x1a.writ.node.v1.SearchStoredH\x00R\x06stored\x127\n" +
 	"\ajournal\x18\x1e \x01(\v2\x1b.writ.v1.ReadJournalRequestH\x00R\ajournal\x12?\n" +
 	"\n" +
 	"projection\x18\x1f \x01(\v2\x1d.writ.v1.GetProjectionRequestH\x00R\n" +
@@ -947,7 +1079,18 @@ const file_writ_node_v1_catalog_proto_rawDesc = "" +
 	"\x04next\x18\x02 \x01(\v2\x18.writ.node.v1.UsagePlaceR\x04next\x1aW\n" +
 	"\fTenantsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x121\n" +
-	"\x05value\x18\x02 \x01(\v2\x1b.writ.node.v1.TenantStorageR\x05value:\x028\x01\"\xcd\x01\n" +
+	"\x05value\x18\x02 \x01(\v2\x1b.writ.node.v1.TenantStorageR\x05value:\x028\x01\"z\n" +
+	"\fSearchStored\x12:\n" +
+	"\arequest\x18\x01 \x01(\v2 .writ.node.v1.CountStoredRequestR\arequest\x12.\n" +
+	"\x05after\x18\x02 \x01(\v2\x18.writ.node.v1.UsagePlaceR\x05after\"\xca\x01\n" +
+	"\n" +
+	"StoredPart\x129\n" +
+	"\x05kinds\x18\x01 \x03(\v2#.writ.node.v1.StoredPart.KindsEntryR\x05kinds\x12,\n" +
+	"\x04next\x18\x02 \x01(\v2\x18.writ.node.v1.UsagePlaceR\x04next\x1aS\n" +
+	"\n" +
+	"KindsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12/\n" +
+	"\x05value\x18\x02 \x01(\v2\x19.writ.node.v1.KindStorageR\x05value:\x028\x01\"\xcd\x01\n" +
 	"\n" +
 	"SearchList\x120\n" +
 	"\tselection\x18\x01 \x01(\v2\x12.writ.v1.SelectionR\tselection\x12\x1a\n" +
@@ -975,7 +1118,7 @@ const file_writ_node_v1_catalog_proto_rawDesc = "" +
 	"\fChangeCursor\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x121\n" +
-	"\x06shards\x18\x02 \x03(\v2\x19.writ.node.v1.ChangePlaceR\x06shards\"\xf3\x03\n" +
+	"\x06shards\x18\x02 \x03(\v2\x19.writ.node.v1.ChangePlaceR\x06shards\"\xa5\x04\n" +
 	"\x0eSearchResponse\x12+\n" +
 	"\bentities\x18\x01 \x03(\v2\x0f.writ.v1.EntityR\bentities\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\x04R\x05count\x12+\n" +
@@ -987,7 +1130,8 @@ const file_writ_node_v1_catalog_proto_rawDesc = "" +
 	"\x05place\x18\b \x01(\v2\x19.writ.node.v1.ChangePlaceR\x05place\x12\x1b\n" +
 	"\tcaught_up\x18\t \x01(\bR\bcaughtUp\x12/\n" +
 	"\x05usage\x18\n" +
-	" \x01(\v2\x19.writ.node.v1.SearchUsageR\x05usage\x126\n" +
+	" \x01(\v2\x19.writ.node.v1.SearchUsageR\x05usage\x120\n" +
+	"\x06stored\x18\v \x01(\v2\x18.writ.node.v1.StoredPartR\x06stored\x126\n" +
 	"\ajournal\x18\x1e \x01(\v2\x1c.writ.v1.ReadJournalResponseR\ajournal\x12<\n" +
 	"\n" +
 	"projection\x18\x1f \x01(\v2\x1c.writ.node.v1.ProjectionPartR\n" +
@@ -1015,56 +1159,68 @@ func file_writ_node_v1_catalog_proto_rawDescGZIP() []byte {
 	return file_writ_node_v1_catalog_proto_rawDescData
 }
 
-var file_writ_node_v1_catalog_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
+var file_writ_node_v1_catalog_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
 var file_writ_node_v1_catalog_proto_goTypes = []any{
 	(*SearchRequest)(nil),           // 0: writ.node.v1.SearchRequest
 	(*UsagePlace)(nil),              // 1: writ.node.v1.UsagePlace
 	(*SearchUsage)(nil),             // 2: writ.node.v1.SearchUsage
-	(*SearchList)(nil),              // 3: writ.node.v1.SearchList
-	(*ListPlace)(nil),               // 4: writ.node.v1.ListPlace
-	(*SearchChanges)(nil),           // 5: writ.node.v1.SearchChanges
-	(*ChangePlace)(nil),             // 6: writ.node.v1.ChangePlace
-	(*ChangeCursor)(nil),            // 7: writ.node.v1.ChangeCursor
-	(*SearchResponse)(nil),          // 8: writ.node.v1.SearchResponse
-	(*ProjectionPart)(nil),          // 9: writ.node.v1.ProjectionPart
-	nil,                             // 10: writ.node.v1.SearchUsage.TenantsEntry
-	nil,                             // 11: writ.node.v1.ProjectionPart.ShownEntry
-	(*v1.ShowRequest)(nil),          // 12: writ.v1.ShowRequest
-	(*v1.ReadJournalRequest)(nil),   // 13: writ.v1.ReadJournalRequest
-	(*v1.GetProjectionRequest)(nil), // 14: writ.v1.GetProjectionRequest
-	(*v1.Selection)(nil),            // 15: writ.v1.Selection
-	(*v1.Entity)(nil),               // 16: writ.v1.Entity
-	(*v1.ShowResponse)(nil),         // 17: writ.v1.ShowResponse
-	(*v1.ReadJournalResponse)(nil),  // 18: writ.v1.ReadJournalResponse
-	(*TenantStorage)(nil),           // 19: writ.node.v1.TenantStorage
+	(*SearchStored)(nil),            // 3: writ.node.v1.SearchStored
+	(*StoredPart)(nil),              // 4: writ.node.v1.StoredPart
+	(*SearchList)(nil),              // 5: writ.node.v1.SearchList
+	(*ListPlace)(nil),               // 6: writ.node.v1.ListPlace
+	(*SearchChanges)(nil),           // 7: writ.node.v1.SearchChanges
+	(*ChangePlace)(nil),             // 8: writ.node.v1.ChangePlace
+	(*ChangeCursor)(nil),            // 9: writ.node.v1.ChangeCursor
+	(*SearchResponse)(nil),          // 10: writ.node.v1.SearchResponse
+	(*ProjectionPart)(nil),          // 11: writ.node.v1.ProjectionPart
+	nil,                             // 12: writ.node.v1.SearchUsage.TenantsEntry
+	nil,                             // 13: writ.node.v1.StoredPart.KindsEntry
+	nil,                             // 14: writ.node.v1.ProjectionPart.ShownEntry
+	(*v1.ShowRequest)(nil),          // 15: writ.v1.ShowRequest
+	(*v1.ReadJournalRequest)(nil),   // 16: writ.v1.ReadJournalRequest
+	(*v1.GetProjectionRequest)(nil), // 17: writ.v1.GetProjectionRequest
+	(*CountStoredRequest)(nil),      // 18: writ.node.v1.CountStoredRequest
+	(*v1.Selection)(nil),            // 19: writ.v1.Selection
+	(*v1.Entity)(nil),               // 20: writ.v1.Entity
+	(*v1.ShowResponse)(nil),         // 21: writ.v1.ShowResponse
+	(*v1.ReadJournalResponse)(nil),  // 22: writ.v1.ReadJournalResponse
+	(*TenantStorage)(nil),           // 23: writ.node.v1.TenantStorage
+	(*KindStorage)(nil),             // 24: writ.node.v1.KindStorage
 }
 var file_writ_node_v1_catalog_proto_depIdxs = []int32{
-	3,  // 0: writ.node.v1.SearchRequest.list:type_name -> writ.node.v1.SearchList
-	12, // 1: writ.node.v1.SearchRequest.show:type_name -> writ.v1.ShowRequest
-	5,  // 2: writ.node.v1.SearchRequest.changes:type_name -> writ.node.v1.SearchChanges
+	5,  // 0: writ.node.v1.SearchRequest.list:type_name -> writ.node.v1.SearchList
+	15, // 1: writ.node.v1.SearchRequest.show:type_name -> writ.v1.ShowRequest
+	7,  // 2: writ.node.v1.SearchRequest.changes:type_name -> writ.node.v1.SearchChanges
 	1,  // 3: writ.node.v1.SearchRequest.usage:type_name -> writ.node.v1.UsagePlace
-	13, // 4: writ.node.v1.SearchRequest.journal:type_name -> writ.v1.ReadJournalRequest
-	14, // 5: writ.node.v1.SearchRequest.projection:type_name -> writ.v1.GetProjectionRequest
-	10, // 6: writ.node.v1.SearchUsage.tenants:type_name -> writ.node.v1.SearchUsage.TenantsEntry
-	1,  // 7: writ.node.v1.SearchUsage.next:type_name -> writ.node.v1.UsagePlace
-	15, // 8: writ.node.v1.SearchList.selection:type_name -> writ.v1.Selection
-	4,  // 9: writ.node.v1.SearchList.after:type_name -> writ.node.v1.ListPlace
-	6,  // 10: writ.node.v1.SearchChanges.place:type_name -> writ.node.v1.ChangePlace
-	6,  // 11: writ.node.v1.ChangeCursor.shards:type_name -> writ.node.v1.ChangePlace
-	16, // 12: writ.node.v1.SearchResponse.entities:type_name -> writ.v1.Entity
-	4,  // 13: writ.node.v1.SearchResponse.last:type_name -> writ.node.v1.ListPlace
-	17, // 14: writ.node.v1.SearchResponse.show:type_name -> writ.v1.ShowResponse
-	6,  // 15: writ.node.v1.SearchResponse.place:type_name -> writ.node.v1.ChangePlace
-	2,  // 16: writ.node.v1.SearchResponse.usage:type_name -> writ.node.v1.SearchUsage
-	18, // 17: writ.node.v1.SearchResponse.journal:type_name -> writ.v1.ReadJournalResponse
-	9,  // 18: writ.node.v1.SearchResponse.projection:type_name -> writ.node.v1.ProjectionPart
-	11, // 19: writ.node.v1.ProjectionPart.shown:type_name -> writ.node.v1.ProjectionPart.ShownEntry
-	19, // 20: writ.node.v1.SearchUsage.TenantsEntry.value:type_name -> writ.node.v1.TenantStorage
-	21, // [21:21] is the sub-list for method output_type
-	21, // [21:21] is the sub-list for method input_type
-	21, // [21:21] is the sub-list for extension type_name
-	21, // [21:21] is the sub-list for extension extendee
-	0,  // [0:21] is the sub-list for field type_name
+	3,  // 4: writ.node.v1.SearchRequest.stored:type_name -> writ.node.v1.SearchStored
+	16, // 5: writ.node.v1.SearchRequest.journal:type_name -> writ.v1.ReadJournalRequest
+	17, // 6: writ.node.v1.SearchRequest.projection:type_name -> writ.v1.GetProjectionRequest
+	12, // 7: writ.node.v1.SearchUsage.tenants:type_name -> writ.node.v1.SearchUsage.TenantsEntry
+	1,  // 8: writ.node.v1.SearchUsage.next:type_name -> writ.node.v1.UsagePlace
+	18, // 9: writ.node.v1.SearchStored.request:type_name -> writ.node.v1.CountStoredRequest
+	1,  // 10: writ.node.v1.SearchStored.after:type_name -> writ.node.v1.UsagePlace
+	13, // 11: writ.node.v1.StoredPart.kinds:type_name -> writ.node.v1.StoredPart.KindsEntry
+	1,  // 12: writ.node.v1.StoredPart.next:type_name -> writ.node.v1.UsagePlace
+	19, // 13: writ.node.v1.SearchList.selection:type_name -> writ.v1.Selection
+	6,  // 14: writ.node.v1.SearchList.after:type_name -> writ.node.v1.ListPlace
+	8,  // 15: writ.node.v1.SearchChanges.place:type_name -> writ.node.v1.ChangePlace
+	8,  // 16: writ.node.v1.ChangeCursor.shards:type_name -> writ.node.v1.ChangePlace
+	20, // 17: writ.node.v1.SearchResponse.entities:type_name -> writ.v1.Entity
+	6,  // 18: writ.node.v1.SearchResponse.last:type_name -> writ.node.v1.ListPlace
+	21, // 19: writ.node.v1.SearchResponse.show:type_name -> writ.v1.ShowResponse
+	8,  // 20: writ.node.v1.SearchResponse.place:type_name -> writ.node.v1.ChangePlace
+	2,  // 21: writ.node.v1.SearchResponse.usage:type_name -> writ.node.v1.SearchUsage
+	4,  // 22: writ.node.v1.SearchResponse.stored:type_name -> writ.node.v1.StoredPart
+	22, // 23: writ.node.v1.SearchResponse.journal:type_name -> writ.v1.ReadJournalResponse
+	11, // 24: writ.node.v1.SearchResponse.projection:type_name -> writ.node.v1.ProjectionPart
+	14, // 25: writ.node.v1.ProjectionPart.shown:type_name -> writ.node.v1.ProjectionPart.ShownEntry
+	23, // 26: writ.node.v1.SearchUsage.TenantsEntry.value:type_name -> writ.node.v1.TenantStorage
+	24, // 27: writ.node.v1.StoredPart.KindsEntry.value:type_name -> writ.node.v1.KindStorage
+	28, // [28:28] is the sub-list for method output_type
+	28, // [28:28] is the sub-list for method input_type
+	28, // [28:28] is the sub-list for extension type_name
+	28, // [28:28] is the sub-list for extension extendee
+	0,  // [0:28] is the sub-list for field type_name
 }
 
 func init() { file_writ_node_v1_catalog_proto_init() }
@@ -1078,6 +1234,7 @@ func file_writ_node_v1_catalog_proto_init() {
 		(*SearchRequest_Show)(nil),
 		(*SearchRequest_Changes)(nil),
 		(*SearchRequest_Usage)(nil),
+		(*SearchRequest_Stored)(nil),
 		(*SearchRequest_Journal)(nil),
 		(*SearchRequest_Projection)(nil),
 	}
@@ -1087,7 +1244,7 @@ func file_writ_node_v1_catalog_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_node_v1_catalog_proto_rawDesc), len(file_writ_node_v1_catalog_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   12,
+			NumMessages:   15,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

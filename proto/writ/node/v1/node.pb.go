@@ -267,7 +267,7 @@ func (x ChangeLaneRequest_Verb) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ChangeLaneRequest_Verb.Descriptor instead.
 func (ChangeLaneRequest_Verb) EnumDescriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{50, 0}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{51, 0}
 }
 
 type ChangeTimerRequest_Action int32
@@ -325,7 +325,7 @@ func (x ChangeTimerRequest_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ChangeTimerRequest_Action.Descriptor instead.
 func (ChangeTimerRequest_Action) EnumDescriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{55, 0}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{56, 0}
 }
 
 // ForwardRequest is one client call, checked by the gateway that accepted it.
@@ -2830,7 +2830,9 @@ type KindSchema struct {
 	Queries  map[string]string `protobuf:"bytes,4,rep,name=queries,proto3" json:"queries,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	Events   []string          `protobuf:"bytes,5,rep,name=events,proto3" json:"events,omitempty"`
 	// The event of each journal, by the journal's name.
-	Journals      map[string]string `protobuf:"bytes,6,rep,name=journals,proto3" json:"journals,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Journals map[string]string `protobuf:"bytes,6,rep,name=journals,proto3" json:"journals,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// Nodes up to version 0.3.0 send no options.
+	Options       *KindOptions `protobuf:"bytes,7,opt,name=options,proto3" json:"options,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2907,6 +2909,122 @@ func (x *KindSchema) GetJournals() map[string]string {
 	return nil
 }
 
+func (x *KindSchema) GetOptions() *KindOptions {
+	if x != nil {
+		return x.Options
+	}
+	return nil
+}
+
+// KindOptions holds the options of a kind that decide which data is kept.
+type KindOptions struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The kind's own idempotency window in nanoseconds; 0 if it has none.
+	Window int64 `protobuf:"varint,1,opt,name=window,proto3" json:"window,omitempty"`
+	// The value of ExpireIdle in nanoseconds; 0 if entities do not expire.
+	IdleExpiry    int64 `protobuf:"varint,2,opt,name=idle_expiry,json=idleExpiry,proto3" json:"idle_expiry,omitempty"`
+	PurgesDeleted bool  `protobuf:"varint,3,opt,name=purges_deleted,json=purgesDeleted,proto3" json:"purges_deleted,omitempty"`
+	// The retention of each journal, by the journal's name.
+	Retentions map[string]*KindOptions_Retention `protobuf:"bytes,4,rep,name=retentions,proto3" json:"retentions,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// The newest revision of a read model; 0 for other kinds.
+	Revision uint32 `protobuf:"varint,5,opt,name=revision,proto3" json:"revision,omitempty"`
+	// The journals that this revision folds, as "kind/journal", sorted.
+	Folds []string `protobuf:"bytes,6,rep,name=folds,proto3" json:"folds,omitempty"`
+	// For each command, including private ones: the name under which its keys are
+	// stored. It is empty if the command is AtLeastOnce.
+	KeyNames map[string]string `protobuf:"bytes,7,rep,name=key_names,json=keyNames,proto3" json:"key_names,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// The message of each declared table, by the table's name.
+	Tables        map[string]string `protobuf:"bytes,8,rep,name=tables,proto3" json:"tables,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KindOptions) Reset() {
+	*x = KindOptions{}
+	mi := &file_writ_node_v1_node_proto_msgTypes[32]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KindOptions) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KindOptions) ProtoMessage() {}
+
+func (x *KindOptions) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_node_proto_msgTypes[32]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KindOptions.ProtoReflect.Descriptor instead.
+func (*KindOptions) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{32}
+}
+
+func (x *KindOptions) GetWindow() int64 {
+	if x != nil {
+		return x.Window
+	}
+	return 0
+}
+
+func (x *KindOptions) GetIdleExpiry() int64 {
+	if x != nil {
+		return x.IdleExpiry
+	}
+	return 0
+}
+
+func (x *KindOptions) GetPurgesDeleted() bool {
+	if x != nil {
+		return x.PurgesDeleted
+	}
+	return false
+}
+
+func (x *KindOptions) GetRetentions() map[string]*KindOptions_Retention {
+	if x != nil {
+		return x.Retentions
+	}
+	return nil
+}
+
+func (x *KindOptions) GetRevision() uint32 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+func (x *KindOptions) GetFolds() []string {
+	if x != nil {
+		return x.Folds
+	}
+	return nil
+}
+
+func (x *KindOptions) GetKeyNames() map[string]string {
+	if x != nil {
+		return x.KeyNames
+	}
+	return nil
+}
+
+func (x *KindOptions) GetTables() map[string]string {
+	if x != nil {
+		return x.Tables
+	}
+	return nil
+}
+
 // StatusResponse is one node's view.
 type StatusResponse struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
@@ -2951,7 +3069,7 @@ type StatusResponse struct {
 
 func (x *StatusResponse) Reset() {
 	*x = StatusResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[32]
+	mi := &file_writ_node_v1_node_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2963,7 +3081,7 @@ func (x *StatusResponse) String() string {
 func (*StatusResponse) ProtoMessage() {}
 
 func (x *StatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[32]
+	mi := &file_writ_node_v1_node_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2976,7 +3094,7 @@ func (x *StatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusResponse.ProtoReflect.Descriptor instead.
 func (*StatusResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{32}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *StatusResponse) GetNode() string {
@@ -3165,7 +3283,7 @@ type ShardStatus struct {
 
 func (x *ShardStatus) Reset() {
 	*x = ShardStatus{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[33]
+	mi := &file_writ_node_v1_node_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3177,7 +3295,7 @@ func (x *ShardStatus) String() string {
 func (*ShardStatus) ProtoMessage() {}
 
 func (x *ShardStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[33]
+	mi := &file_writ_node_v1_node_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3190,7 +3308,7 @@ func (x *ShardStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardStatus.ProtoReflect.Descriptor instead.
 func (*ShardStatus) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{33}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ShardStatus) GetShard() uint32 {
@@ -3359,7 +3477,7 @@ type MemberStatus struct {
 
 func (x *MemberStatus) Reset() {
 	*x = MemberStatus{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[34]
+	mi := &file_writ_node_v1_node_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3371,7 +3489,7 @@ func (x *MemberStatus) String() string {
 func (*MemberStatus) ProtoMessage() {}
 
 func (x *MemberStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[34]
+	mi := &file_writ_node_v1_node_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3384,7 +3502,7 @@ func (x *MemberStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberStatus.ProtoReflect.Descriptor instead.
 func (*MemberStatus) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{34}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *MemberStatus) GetName() string {
@@ -3463,7 +3581,7 @@ type AuditShardRequest struct {
 
 func (x *AuditShardRequest) Reset() {
 	*x = AuditShardRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[35]
+	mi := &file_writ_node_v1_node_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3475,7 +3593,7 @@ func (x *AuditShardRequest) String() string {
 func (*AuditShardRequest) ProtoMessage() {}
 
 func (x *AuditShardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[35]
+	mi := &file_writ_node_v1_node_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3488,7 +3606,7 @@ func (x *AuditShardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditShardRequest.ProtoReflect.Descriptor instead.
 func (*AuditShardRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{35}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *AuditShardRequest) GetShard() uint32 {
@@ -3540,7 +3658,7 @@ type AuditShardResponse struct {
 
 func (x *AuditShardResponse) Reset() {
 	*x = AuditShardResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[36]
+	mi := &file_writ_node_v1_node_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3552,7 +3670,7 @@ func (x *AuditShardResponse) String() string {
 func (*AuditShardResponse) ProtoMessage() {}
 
 func (x *AuditShardResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[36]
+	mi := &file_writ_node_v1_node_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3565,7 +3683,7 @@ func (x *AuditShardResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditShardResponse.ProtoReflect.Descriptor instead.
 func (*AuditShardResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{36}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *AuditShardResponse) GetShard() uint32 {
@@ -3692,7 +3810,7 @@ type LaneComparison struct {
 
 func (x *LaneComparison) Reset() {
 	*x = LaneComparison{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[37]
+	mi := &file_writ_node_v1_node_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3704,7 +3822,7 @@ func (x *LaneComparison) String() string {
 func (*LaneComparison) ProtoMessage() {}
 
 func (x *LaneComparison) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[37]
+	mi := &file_writ_node_v1_node_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3717,7 +3835,7 @@ func (x *LaneComparison) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneComparison.ProtoReflect.Descriptor instead.
 func (*LaneComparison) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{37}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *LaneComparison) GetPhantoms() uint64 {
@@ -3783,7 +3901,7 @@ type ReplicaHash struct {
 
 func (x *ReplicaHash) Reset() {
 	*x = ReplicaHash{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[38]
+	mi := &file_writ_node_v1_node_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3795,7 +3913,7 @@ func (x *ReplicaHash) String() string {
 func (*ReplicaHash) ProtoMessage() {}
 
 func (x *ReplicaHash) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[38]
+	mi := &file_writ_node_v1_node_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3808,7 +3926,7 @@ func (x *ReplicaHash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaHash.ProtoReflect.Descriptor instead.
 func (*ReplicaHash) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{38}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ReplicaHash) GetNode() string {
@@ -3850,7 +3968,7 @@ type AuditLanesRequest struct {
 
 func (x *AuditLanesRequest) Reset() {
 	*x = AuditLanesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[39]
+	mi := &file_writ_node_v1_node_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3862,7 +3980,7 @@ func (x *AuditLanesRequest) String() string {
 func (*AuditLanesRequest) ProtoMessage() {}
 
 func (x *AuditLanesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[39]
+	mi := &file_writ_node_v1_node_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3875,7 +3993,7 @@ func (x *AuditLanesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditLanesRequest.ProtoReflect.Descriptor instead.
 func (*AuditLanesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{39}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *AuditLanesRequest) GetShard() uint32 {
@@ -3912,7 +4030,7 @@ type AuditLane struct {
 
 func (x *AuditLane) Reset() {
 	*x = AuditLane{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[40]
+	mi := &file_writ_node_v1_node_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3924,7 +4042,7 @@ func (x *AuditLane) String() string {
 func (*AuditLane) ProtoMessage() {}
 
 func (x *AuditLane) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[40]
+	mi := &file_writ_node_v1_node_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3937,7 +4055,7 @@ func (x *AuditLane) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditLane.ProtoReflect.Descriptor instead.
 func (*AuditLane) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{40}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *AuditLane) GetSource() *v11.Ref {
@@ -4008,7 +4126,7 @@ type DiskProbeRequest struct {
 
 func (x *DiskProbeRequest) Reset() {
 	*x = DiskProbeRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[41]
+	mi := &file_writ_node_v1_node_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4020,7 +4138,7 @@ func (x *DiskProbeRequest) String() string {
 func (*DiskProbeRequest) ProtoMessage() {}
 
 func (x *DiskProbeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[41]
+	mi := &file_writ_node_v1_node_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4033,7 +4151,7 @@ func (x *DiskProbeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskProbeRequest.ProtoReflect.Descriptor instead.
 func (*DiskProbeRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{41}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *DiskProbeRequest) GetSamples() uint32 {
@@ -4060,7 +4178,7 @@ type CompactReplicaRequest struct {
 
 func (x *CompactReplicaRequest) Reset() {
 	*x = CompactReplicaRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[42]
+	mi := &file_writ_node_v1_node_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4072,7 +4190,7 @@ func (x *CompactReplicaRequest) String() string {
 func (*CompactReplicaRequest) ProtoMessage() {}
 
 func (x *CompactReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[42]
+	mi := &file_writ_node_v1_node_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4085,7 +4203,7 @@ func (x *CompactReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompactReplicaRequest.ProtoReflect.Descriptor instead.
 func (*CompactReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{42}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *CompactReplicaRequest) GetShard() uint32 {
@@ -4113,7 +4231,7 @@ type CompactReplicaResponse struct {
 
 func (x *CompactReplicaResponse) Reset() {
 	*x = CompactReplicaResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[43]
+	mi := &file_writ_node_v1_node_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4125,7 +4243,7 @@ func (x *CompactReplicaResponse) String() string {
 func (*CompactReplicaResponse) ProtoMessage() {}
 
 func (x *CompactReplicaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[43]
+	mi := &file_writ_node_v1_node_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4138,7 +4256,7 @@ func (x *CompactReplicaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompactReplicaResponse.ProtoReflect.Descriptor instead.
 func (*CompactReplicaResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{43}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *CompactReplicaResponse) GetBytesBefore() int64 {
@@ -4166,7 +4284,7 @@ type DiskProbeResponse struct {
 
 func (x *DiskProbeResponse) Reset() {
 	*x = DiskProbeResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[44]
+	mi := &file_writ_node_v1_node_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4178,7 +4296,7 @@ func (x *DiskProbeResponse) String() string {
 func (*DiskProbeResponse) ProtoMessage() {}
 
 func (x *DiskProbeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[44]
+	mi := &file_writ_node_v1_node_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4191,7 +4309,7 @@ func (x *DiskProbeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskProbeResponse.ProtoReflect.Descriptor instead.
 func (*DiskProbeResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{44}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *DiskProbeResponse) GetFdatasyncP50() int64 {
@@ -4223,7 +4341,7 @@ type ListLanesRequest struct {
 
 func (x *ListLanesRequest) Reset() {
 	*x = ListLanesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[45]
+	mi := &file_writ_node_v1_node_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4235,7 +4353,7 @@ func (x *ListLanesRequest) String() string {
 func (*ListLanesRequest) ProtoMessage() {}
 
 func (x *ListLanesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[45]
+	mi := &file_writ_node_v1_node_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4248,7 +4366,7 @@ func (x *ListLanesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLanesRequest.ProtoReflect.Descriptor instead.
 func (*ListLanesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{45}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ListLanesRequest) GetShard() uint32 {
@@ -4302,7 +4420,7 @@ type LaneFilter struct {
 
 func (x *LaneFilter) Reset() {
 	*x = LaneFilter{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[46]
+	mi := &file_writ_node_v1_node_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4314,7 +4432,7 @@ func (x *LaneFilter) String() string {
 func (*LaneFilter) ProtoMessage() {}
 
 func (x *LaneFilter) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[46]
+	mi := &file_writ_node_v1_node_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4327,7 +4445,7 @@ func (x *LaneFilter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneFilter.ProtoReflect.Descriptor instead.
 func (*LaneFilter) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{46}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *LaneFilter) GetTenant() string {
@@ -4387,7 +4505,7 @@ type LaneInfo struct {
 
 func (x *LaneInfo) Reset() {
 	*x = LaneInfo{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[47]
+	mi := &file_writ_node_v1_node_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4399,7 +4517,7 @@ func (x *LaneInfo) String() string {
 func (*LaneInfo) ProtoMessage() {}
 
 func (x *LaneInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[47]
+	mi := &file_writ_node_v1_node_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4412,7 +4530,7 @@ func (x *LaneInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneInfo.ProtoReflect.Descriptor instead.
 func (*LaneInfo) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{47}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *LaneInfo) GetSource() *v11.Ref {
@@ -4456,7 +4574,7 @@ type ShowLaneRequest struct {
 
 func (x *ShowLaneRequest) Reset() {
 	*x = ShowLaneRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[48]
+	mi := &file_writ_node_v1_node_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4468,7 +4586,7 @@ func (x *ShowLaneRequest) String() string {
 func (*ShowLaneRequest) ProtoMessage() {}
 
 func (x *ShowLaneRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[48]
+	mi := &file_writ_node_v1_node_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4481,7 +4599,7 @@ func (x *ShowLaneRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowLaneRequest.ProtoReflect.Descriptor instead.
 func (*ShowLaneRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{48}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *ShowLaneRequest) GetLane() *LaneName {
@@ -4518,7 +4636,7 @@ type ShowLaneResponse struct {
 
 func (x *ShowLaneResponse) Reset() {
 	*x = ShowLaneResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[49]
+	mi := &file_writ_node_v1_node_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4530,7 +4648,7 @@ func (x *ShowLaneResponse) String() string {
 func (*ShowLaneResponse) ProtoMessage() {}
 
 func (x *ShowLaneResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[49]
+	mi := &file_writ_node_v1_node_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4543,7 +4661,7 @@ func (x *ShowLaneResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowLaneResponse.ProtoReflect.Descriptor instead.
 func (*ShowLaneResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{49}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ShowLaneResponse) GetLane() *LaneInfo {
@@ -4581,7 +4699,7 @@ type ChangeLaneRequest struct {
 
 func (x *ChangeLaneRequest) Reset() {
 	*x = ChangeLaneRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[50]
+	mi := &file_writ_node_v1_node_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4593,7 +4711,7 @@ func (x *ChangeLaneRequest) String() string {
 func (*ChangeLaneRequest) ProtoMessage() {}
 
 func (x *ChangeLaneRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[50]
+	mi := &file_writ_node_v1_node_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4606,7 +4724,7 @@ func (x *ChangeLaneRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeLaneRequest.ProtoReflect.Descriptor instead.
 func (*ChangeLaneRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{50}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ChangeLaneRequest) GetLane() *LaneName {
@@ -4647,7 +4765,7 @@ type ChangeLaneResponse struct {
 
 func (x *ChangeLaneResponse) Reset() {
 	*x = ChangeLaneResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[51]
+	mi := &file_writ_node_v1_node_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4659,7 +4777,7 @@ func (x *ChangeLaneResponse) String() string {
 func (*ChangeLaneResponse) ProtoMessage() {}
 
 func (x *ChangeLaneResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[51]
+	mi := &file_writ_node_v1_node_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4672,7 +4790,7 @@ func (x *ChangeLaneResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeLaneResponse.ProtoReflect.Descriptor instead.
 func (*ChangeLaneResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{51}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ChangeLaneResponse) GetLane() *LaneInfo {
@@ -4694,7 +4812,7 @@ type ListOutboxRequest struct {
 
 func (x *ListOutboxRequest) Reset() {
 	*x = ListOutboxRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[52]
+	mi := &file_writ_node_v1_node_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4706,7 +4824,7 @@ func (x *ListOutboxRequest) String() string {
 func (*ListOutboxRequest) ProtoMessage() {}
 
 func (x *ListOutboxRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[52]
+	mi := &file_writ_node_v1_node_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4719,7 +4837,7 @@ func (x *ListOutboxRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOutboxRequest.ProtoReflect.Descriptor instead.
 func (*ListOutboxRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{52}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *ListOutboxRequest) GetShard() uint32 {
@@ -4756,7 +4874,7 @@ type OutboxRow struct {
 
 func (x *OutboxRow) Reset() {
 	*x = OutboxRow{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[53]
+	mi := &file_writ_node_v1_node_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4768,7 +4886,7 @@ func (x *OutboxRow) String() string {
 func (*OutboxRow) ProtoMessage() {}
 
 func (x *OutboxRow) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[53]
+	mi := &file_writ_node_v1_node_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4781,7 +4899,7 @@ func (x *OutboxRow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutboxRow.ProtoReflect.Descriptor instead.
 func (*OutboxRow) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{53}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *OutboxRow) GetRow() *v11.Row {
@@ -4825,7 +4943,7 @@ type ListTimersRequest struct {
 
 func (x *ListTimersRequest) Reset() {
 	*x = ListTimersRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[54]
+	mi := &file_writ_node_v1_node_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4837,7 +4955,7 @@ func (x *ListTimersRequest) String() string {
 func (*ListTimersRequest) ProtoMessage() {}
 
 func (x *ListTimersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[54]
+	mi := &file_writ_node_v1_node_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4850,7 +4968,7 @@ func (x *ListTimersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTimersRequest.ProtoReflect.Descriptor instead.
 func (*ListTimersRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{54}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *ListTimersRequest) GetShard() uint32 {
@@ -4923,7 +5041,7 @@ type ChangeTimerRequest struct {
 
 func (x *ChangeTimerRequest) Reset() {
 	*x = ChangeTimerRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[55]
+	mi := &file_writ_node_v1_node_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4935,7 +5053,7 @@ func (x *ChangeTimerRequest) String() string {
 func (*ChangeTimerRequest) ProtoMessage() {}
 
 func (x *ChangeTimerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[55]
+	mi := &file_writ_node_v1_node_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4948,7 +5066,7 @@ func (x *ChangeTimerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeTimerRequest.ProtoReflect.Descriptor instead.
 func (*ChangeTimerRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{55}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ChangeTimerRequest) GetEntity() *v11.Ref {
@@ -4987,7 +5105,7 @@ type ChangeTimerResponse struct {
 
 func (x *ChangeTimerResponse) Reset() {
 	*x = ChangeTimerResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[56]
+	mi := &file_writ_node_v1_node_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4999,7 +5117,7 @@ func (x *ChangeTimerResponse) String() string {
 func (*ChangeTimerResponse) ProtoMessage() {}
 
 func (x *ChangeTimerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[56]
+	mi := &file_writ_node_v1_node_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5012,7 +5130,7 @@ func (x *ChangeTimerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeTimerResponse.ProtoReflect.Descriptor instead.
 func (*ChangeTimerResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{56}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{57}
 }
 
 type DeleteEntitiesRequest struct {
@@ -5027,7 +5145,7 @@ type DeleteEntitiesRequest struct {
 
 func (x *DeleteEntitiesRequest) Reset() {
 	*x = DeleteEntitiesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[57]
+	mi := &file_writ_node_v1_node_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5039,7 +5157,7 @@ func (x *DeleteEntitiesRequest) String() string {
 func (*DeleteEntitiesRequest) ProtoMessage() {}
 
 func (x *DeleteEntitiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[57]
+	mi := &file_writ_node_v1_node_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5052,7 +5170,7 @@ func (x *DeleteEntitiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteEntitiesRequest.ProtoReflect.Descriptor instead.
 func (*DeleteEntitiesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{57}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *DeleteEntitiesRequest) GetTenant() string {
@@ -5084,7 +5202,7 @@ type DeleteEntitiesResponse struct {
 
 func (x *DeleteEntitiesResponse) Reset() {
 	*x = DeleteEntitiesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[58]
+	mi := &file_writ_node_v1_node_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5096,7 +5214,7 @@ func (x *DeleteEntitiesResponse) String() string {
 func (*DeleteEntitiesResponse) ProtoMessage() {}
 
 func (x *DeleteEntitiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[58]
+	mi := &file_writ_node_v1_node_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5109,7 +5227,7 @@ func (x *DeleteEntitiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteEntitiesResponse.ProtoReflect.Descriptor instead.
 func (*DeleteEntitiesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{58}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{59}
 }
 
 // TimerInfo is a timer with its name.
@@ -5130,7 +5248,7 @@ type TimerInfo struct {
 
 func (x *TimerInfo) Reset() {
 	*x = TimerInfo{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[59]
+	mi := &file_writ_node_v1_node_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5142,7 +5260,7 @@ func (x *TimerInfo) String() string {
 func (*TimerInfo) ProtoMessage() {}
 
 func (x *TimerInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[59]
+	mi := &file_writ_node_v1_node_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5155,7 +5273,7 @@ func (x *TimerInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimerInfo.ProtoReflect.Descriptor instead.
 func (*TimerInfo) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{59}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *TimerInfo) GetEntity() *v11.Ref {
@@ -5210,7 +5328,7 @@ type ListCrashesRequest struct {
 
 func (x *ListCrashesRequest) Reset() {
 	*x = ListCrashesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[60]
+	mi := &file_writ_node_v1_node_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5222,7 +5340,7 @@ func (x *ListCrashesRequest) String() string {
 func (*ListCrashesRequest) ProtoMessage() {}
 
 func (x *ListCrashesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[60]
+	mi := &file_writ_node_v1_node_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5235,7 +5353,7 @@ func (x *ListCrashesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCrashesRequest.ProtoReflect.Descriptor instead.
 func (*ListCrashesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{60}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ListCrashesRequest) GetNode() string {
@@ -5262,7 +5380,7 @@ type Crash struct {
 
 func (x *Crash) Reset() {
 	*x = Crash{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[61]
+	mi := &file_writ_node_v1_node_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5274,7 +5392,7 @@ func (x *Crash) String() string {
 func (*Crash) ProtoMessage() {}
 
 func (x *Crash) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[61]
+	mi := &file_writ_node_v1_node_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5287,7 +5405,7 @@ func (x *Crash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Crash.ProtoReflect.Descriptor instead.
 func (*Crash) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{61}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Crash) GetWhat() string {
@@ -5335,7 +5453,7 @@ type ListCrashesResponse struct {
 
 func (x *ListCrashesResponse) Reset() {
 	*x = ListCrashesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[62]
+	mi := &file_writ_node_v1_node_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5347,7 +5465,7 @@ func (x *ListCrashesResponse) String() string {
 func (*ListCrashesResponse) ProtoMessage() {}
 
 func (x *ListCrashesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[62]
+	mi := &file_writ_node_v1_node_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5360,7 +5478,7 @@ func (x *ListCrashesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCrashesResponse.ProtoReflect.Descriptor instead.
 func (*ListCrashesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{62}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *ListCrashesResponse) GetNode() string {
@@ -5389,7 +5507,7 @@ type ForgetCrashesRequest struct {
 
 func (x *ForgetCrashesRequest) Reset() {
 	*x = ForgetCrashesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[63]
+	mi := &file_writ_node_v1_node_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5401,7 +5519,7 @@ func (x *ForgetCrashesRequest) String() string {
 func (*ForgetCrashesRequest) ProtoMessage() {}
 
 func (x *ForgetCrashesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[63]
+	mi := &file_writ_node_v1_node_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5414,7 +5532,7 @@ func (x *ForgetCrashesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetCrashesRequest.ProtoReflect.Descriptor instead.
 func (*ForgetCrashesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{63}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *ForgetCrashesRequest) GetNode() string {
@@ -5442,7 +5560,7 @@ type ForgetCrashesResponse struct {
 
 func (x *ForgetCrashesResponse) Reset() {
 	*x = ForgetCrashesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[64]
+	mi := &file_writ_node_v1_node_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5454,7 +5572,7 @@ func (x *ForgetCrashesResponse) String() string {
 func (*ForgetCrashesResponse) ProtoMessage() {}
 
 func (x *ForgetCrashesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[64]
+	mi := &file_writ_node_v1_node_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5467,7 +5585,7 @@ func (x *ForgetCrashesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetCrashesResponse.ProtoReflect.Descriptor instead.
 func (*ForgetCrashesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{64}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *ForgetCrashesResponse) GetNode() string {
@@ -5494,7 +5612,7 @@ type SetNodeStateRequest struct {
 
 func (x *SetNodeStateRequest) Reset() {
 	*x = SetNodeStateRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[65]
+	mi := &file_writ_node_v1_node_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5506,7 +5624,7 @@ func (x *SetNodeStateRequest) String() string {
 func (*SetNodeStateRequest) ProtoMessage() {}
 
 func (x *SetNodeStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[65]
+	mi := &file_writ_node_v1_node_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5519,7 +5637,7 @@ func (x *SetNodeStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNodeStateRequest.ProtoReflect.Descriptor instead.
 func (*SetNodeStateRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{65}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *SetNodeStateRequest) GetNode() string {
@@ -5546,7 +5664,7 @@ type SetNodeStateResponse struct {
 
 func (x *SetNodeStateResponse) Reset() {
 	*x = SetNodeStateResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[66]
+	mi := &file_writ_node_v1_node_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5558,7 +5676,7 @@ func (x *SetNodeStateResponse) String() string {
 func (*SetNodeStateResponse) ProtoMessage() {}
 
 func (x *SetNodeStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[66]
+	mi := &file_writ_node_v1_node_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5571,7 +5689,7 @@ func (x *SetNodeStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNodeStateResponse.ProtoReflect.Descriptor instead.
 func (*SetNodeStateResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{66}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *SetNodeStateResponse) GetVersion() uint64 {
@@ -5594,7 +5712,7 @@ type MoveShardRequest struct {
 
 func (x *MoveShardRequest) Reset() {
 	*x = MoveShardRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[67]
+	mi := &file_writ_node_v1_node_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5606,7 +5724,7 @@ func (x *MoveShardRequest) String() string {
 func (*MoveShardRequest) ProtoMessage() {}
 
 func (x *MoveShardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[67]
+	mi := &file_writ_node_v1_node_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5619,7 +5737,7 @@ func (x *MoveShardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShardRequest.ProtoReflect.Descriptor instead.
 func (*MoveShardRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{67}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *MoveShardRequest) GetShard() uint32 {
@@ -5653,7 +5771,7 @@ type MoveShardResponse struct {
 
 func (x *MoveShardResponse) Reset() {
 	*x = MoveShardResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[68]
+	mi := &file_writ_node_v1_node_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5665,7 +5783,7 @@ func (x *MoveShardResponse) String() string {
 func (*MoveShardResponse) ProtoMessage() {}
 
 func (x *MoveShardResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[68]
+	mi := &file_writ_node_v1_node_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5678,7 +5796,7 @@ func (x *MoveShardResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShardResponse.ProtoReflect.Descriptor instead.
 func (*MoveShardResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{68}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *MoveShardResponse) GetVersion() uint64 {
@@ -5696,7 +5814,7 @@ type UpgradeRequest struct {
 
 func (x *UpgradeRequest) Reset() {
 	*x = UpgradeRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[69]
+	mi := &file_writ_node_v1_node_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5708,7 +5826,7 @@ func (x *UpgradeRequest) String() string {
 func (*UpgradeRequest) ProtoMessage() {}
 
 func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[69]
+	mi := &file_writ_node_v1_node_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5721,7 +5839,7 @@ func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeRequest.ProtoReflect.Descriptor instead.
 func (*UpgradeRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{69}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{70}
 }
 
 // UpgradeResponse tells the active format before and after.
@@ -5735,7 +5853,7 @@ type UpgradeResponse struct {
 
 func (x *UpgradeResponse) Reset() {
 	*x = UpgradeResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[70]
+	mi := &file_writ_node_v1_node_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5747,7 +5865,7 @@ func (x *UpgradeResponse) String() string {
 func (*UpgradeResponse) ProtoMessage() {}
 
 func (x *UpgradeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[70]
+	mi := &file_writ_node_v1_node_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5760,7 +5878,7 @@ func (x *UpgradeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeResponse.ProtoReflect.Descriptor instead.
 func (*UpgradeResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{70}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *UpgradeResponse) GetFrom() uint32 {
@@ -5791,7 +5909,7 @@ type SetContractRequest struct {
 
 func (x *SetContractRequest) Reset() {
 	*x = SetContractRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[71]
+	mi := &file_writ_node_v1_node_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5803,7 +5921,7 @@ func (x *SetContractRequest) String() string {
 func (*SetContractRequest) ProtoMessage() {}
 
 func (x *SetContractRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[71]
+	mi := &file_writ_node_v1_node_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5816,7 +5934,7 @@ func (x *SetContractRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetContractRequest.ProtoReflect.Descriptor instead.
 func (*SetContractRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{71}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *SetContractRequest) GetWindow() int64 {
@@ -5850,7 +5968,7 @@ type SetContractResponse struct {
 
 func (x *SetContractResponse) Reset() {
 	*x = SetContractResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[72]
+	mi := &file_writ_node_v1_node_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5862,7 +5980,7 @@ func (x *SetContractResponse) String() string {
 func (*SetContractResponse) ProtoMessage() {}
 
 func (x *SetContractResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[72]
+	mi := &file_writ_node_v1_node_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5875,7 +5993,7 @@ func (x *SetContractResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetContractResponse.ProtoReflect.Descriptor instead.
 func (*SetContractResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{72}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *SetContractResponse) GetContract() *Contract {
@@ -5896,7 +6014,7 @@ type PauseDestinationRequest struct {
 
 func (x *PauseDestinationRequest) Reset() {
 	*x = PauseDestinationRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[73]
+	mi := &file_writ_node_v1_node_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5908,7 +6026,7 @@ func (x *PauseDestinationRequest) String() string {
 func (*PauseDestinationRequest) ProtoMessage() {}
 
 func (x *PauseDestinationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[73]
+	mi := &file_writ_node_v1_node_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5921,7 +6039,7 @@ func (x *PauseDestinationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseDestinationRequest.ProtoReflect.Descriptor instead.
 func (*PauseDestinationRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{73}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *PauseDestinationRequest) GetDestination() *PausedDestination {
@@ -5948,7 +6066,7 @@ type PauseDestinationResponse struct {
 
 func (x *PauseDestinationResponse) Reset() {
 	*x = PauseDestinationResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[74]
+	mi := &file_writ_node_v1_node_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5960,7 +6078,7 @@ func (x *PauseDestinationResponse) String() string {
 func (*PauseDestinationResponse) ProtoMessage() {}
 
 func (x *PauseDestinationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[74]
+	mi := &file_writ_node_v1_node_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5973,7 +6091,7 @@ func (x *PauseDestinationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseDestinationResponse.ProtoReflect.Descriptor instead.
 func (*PauseDestinationResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{74}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *PauseDestinationResponse) GetPaused() []*PausedDestination {
@@ -5994,7 +6112,7 @@ type LaneName struct {
 
 func (x *LaneName) Reset() {
 	*x = LaneName{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[75]
+	mi := &file_writ_node_v1_node_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6006,7 +6124,7 @@ func (x *LaneName) String() string {
 func (*LaneName) ProtoMessage() {}
 
 func (x *LaneName) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[75]
+	mi := &file_writ_node_v1_node_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6019,7 +6137,7 @@ func (x *LaneName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneName.ProtoReflect.Descriptor instead.
 func (*LaneName) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{75}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *LaneName) GetSource() *v11.Ref {
@@ -6049,7 +6167,7 @@ type LookupLanesRequest struct {
 
 func (x *LookupLanesRequest) Reset() {
 	*x = LookupLanesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[76]
+	mi := &file_writ_node_v1_node_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6061,7 +6179,7 @@ func (x *LookupLanesRequest) String() string {
 func (*LookupLanesRequest) ProtoMessage() {}
 
 func (x *LookupLanesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[76]
+	mi := &file_writ_node_v1_node_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6074,7 +6192,7 @@ func (x *LookupLanesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupLanesRequest.ProtoReflect.Descriptor instead.
 func (*LookupLanesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{76}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *LookupLanesRequest) GetClusterId() string {
@@ -6115,7 +6233,7 @@ type LookupLanesResponse struct {
 
 func (x *LookupLanesResponse) Reset() {
 	*x = LookupLanesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[77]
+	mi := &file_writ_node_v1_node_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6127,7 +6245,7 @@ func (x *LookupLanesResponse) String() string {
 func (*LookupLanesResponse) ProtoMessage() {}
 
 func (x *LookupLanesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[77]
+	mi := &file_writ_node_v1_node_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6140,7 +6258,7 @@ func (x *LookupLanesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupLanesResponse.ProtoReflect.Descriptor instead.
 func (*LookupLanesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{77}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *LookupLanesResponse) GetLanes() []*AuditLane {
@@ -6163,7 +6281,7 @@ type NoteCrashesRequest struct {
 
 func (x *NoteCrashesRequest) Reset() {
 	*x = NoteCrashesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[78]
+	mi := &file_writ_node_v1_node_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6175,7 +6293,7 @@ func (x *NoteCrashesRequest) String() string {
 func (*NoteCrashesRequest) ProtoMessage() {}
 
 func (x *NoteCrashesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[78]
+	mi := &file_writ_node_v1_node_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6188,7 +6306,7 @@ func (x *NoteCrashesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteCrashesRequest.ProtoReflect.Descriptor instead.
 func (*NoteCrashesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{78}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *NoteCrashesRequest) GetClusterId() string {
@@ -6222,7 +6340,7 @@ type NoteCrashesResponse struct {
 
 func (x *NoteCrashesResponse) Reset() {
 	*x = NoteCrashesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[79]
+	mi := &file_writ_node_v1_node_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6234,7 +6352,7 @@ func (x *NoteCrashesResponse) String() string {
 func (*NoteCrashesResponse) ProtoMessage() {}
 
 func (x *NoteCrashesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[79]
+	mi := &file_writ_node_v1_node_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6247,7 +6365,7 @@ func (x *NoteCrashesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteCrashesResponse.ProtoReflect.Descriptor instead.
 func (*NoteCrashesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{79}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *NoteCrashesResponse) GetVersion() uint64 {
@@ -6266,7 +6384,7 @@ type GuaranteeRequest struct {
 
 func (x *GuaranteeRequest) Reset() {
 	*x = GuaranteeRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[80]
+	mi := &file_writ_node_v1_node_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6278,7 +6396,7 @@ func (x *GuaranteeRequest) String() string {
 func (*GuaranteeRequest) ProtoMessage() {}
 
 func (x *GuaranteeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[80]
+	mi := &file_writ_node_v1_node_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6291,7 +6409,7 @@ func (x *GuaranteeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuaranteeRequest.ProtoReflect.Descriptor instead.
 func (*GuaranteeRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{80}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *GuaranteeRequest) GetClusterId() string {
@@ -6311,7 +6429,7 @@ type GuaranteeResponse struct {
 
 func (x *GuaranteeResponse) Reset() {
 	*x = GuaranteeResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[81]
+	mi := &file_writ_node_v1_node_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6323,7 +6441,7 @@ func (x *GuaranteeResponse) String() string {
 func (*GuaranteeResponse) ProtoMessage() {}
 
 func (x *GuaranteeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[81]
+	mi := &file_writ_node_v1_node_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6336,7 +6454,7 @@ func (x *GuaranteeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuaranteeResponse.ProtoReflect.Descriptor instead.
 func (*GuaranteeResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{81}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *GuaranteeResponse) GetGuarantee() *v1.Guarantee {
@@ -6355,7 +6473,7 @@ type AuditFindingsRequest struct {
 
 func (x *AuditFindingsRequest) Reset() {
 	*x = AuditFindingsRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[82]
+	mi := &file_writ_node_v1_node_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6367,7 +6485,7 @@ func (x *AuditFindingsRequest) String() string {
 func (*AuditFindingsRequest) ProtoMessage() {}
 
 func (x *AuditFindingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[82]
+	mi := &file_writ_node_v1_node_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6380,7 +6498,7 @@ func (x *AuditFindingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditFindingsRequest.ProtoReflect.Descriptor instead.
 func (*AuditFindingsRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{82}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *AuditFindingsRequest) GetShard() uint32 {
@@ -6409,7 +6527,7 @@ type AuditFindingsResponse struct {
 
 func (x *AuditFindingsResponse) Reset() {
 	*x = AuditFindingsResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[83]
+	mi := &file_writ_node_v1_node_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6421,7 +6539,7 @@ func (x *AuditFindingsResponse) String() string {
 func (*AuditFindingsResponse) ProtoMessage() {}
 
 func (x *AuditFindingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[83]
+	mi := &file_writ_node_v1_node_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6434,7 +6552,7 @@ func (x *AuditFindingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditFindingsResponse.ProtoReflect.Descriptor instead.
 func (*AuditFindingsResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{83}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *AuditFindingsResponse) GetShard() uint32 {
@@ -6507,7 +6625,7 @@ type InspectRequest struct {
 
 func (x *InspectRequest) Reset() {
 	*x = InspectRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[84]
+	mi := &file_writ_node_v1_node_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6519,7 +6637,7 @@ func (x *InspectRequest) String() string {
 func (*InspectRequest) ProtoMessage() {}
 
 func (x *InspectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[84]
+	mi := &file_writ_node_v1_node_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6532,7 +6650,7 @@ func (x *InspectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectRequest.ProtoReflect.Descriptor instead.
 func (*InspectRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{84}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *InspectRequest) GetEntity() *v11.Ref {
@@ -6599,7 +6717,7 @@ type InspectResponse struct {
 
 func (x *InspectResponse) Reset() {
 	*x = InspectResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[85]
+	mi := &file_writ_node_v1_node_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6611,7 +6729,7 @@ func (x *InspectResponse) String() string {
 func (*InspectResponse) ProtoMessage() {}
 
 func (x *InspectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[85]
+	mi := &file_writ_node_v1_node_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6624,7 +6742,7 @@ func (x *InspectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectResponse.ProtoReflect.Descriptor instead.
 func (*InspectResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{85}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *InspectResponse) GetShard() uint32 {
@@ -6744,7 +6862,7 @@ type InspectedLane struct {
 
 func (x *InspectedLane) Reset() {
 	*x = InspectedLane{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[86]
+	mi := &file_writ_node_v1_node_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6756,7 +6874,7 @@ func (x *InspectedLane) String() string {
 func (*InspectedLane) ProtoMessage() {}
 
 func (x *InspectedLane) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[86]
+	mi := &file_writ_node_v1_node_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6769,7 +6887,7 @@ func (x *InspectedLane) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectedLane.ProtoReflect.Descriptor instead.
 func (*InspectedLane) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{86}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *InspectedLane) GetDestination() *v11.Ref {
@@ -6802,7 +6920,7 @@ type PurgeLogRequest struct {
 
 func (x *PurgeLogRequest) Reset() {
 	*x = PurgeLogRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[87]
+	mi := &file_writ_node_v1_node_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6814,7 +6932,7 @@ func (x *PurgeLogRequest) String() string {
 func (*PurgeLogRequest) ProtoMessage() {}
 
 func (x *PurgeLogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[87]
+	mi := &file_writ_node_v1_node_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6827,7 +6945,7 @@ func (x *PurgeLogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeLogRequest.ProtoReflect.Descriptor instead.
 func (*PurgeLogRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{87}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *PurgeLogRequest) GetNode() string {
@@ -6845,7 +6963,7 @@ type PurgeLogResponse struct {
 
 func (x *PurgeLogResponse) Reset() {
 	*x = PurgeLogResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[88]
+	mi := &file_writ_node_v1_node_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6857,7 +6975,7 @@ func (x *PurgeLogResponse) String() string {
 func (*PurgeLogResponse) ProtoMessage() {}
 
 func (x *PurgeLogResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[88]
+	mi := &file_writ_node_v1_node_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6870,7 +6988,61 @@ func (x *PurgeLogResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeLogResponse.ProtoReflect.Descriptor instead.
 func (*PurgeLogResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{88}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{89}
+}
+
+// Retention limits a journal. 0 means no limit.
+type KindOptions_Retention struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// In nanoseconds.
+	MaxAge        int64  `protobuf:"varint,1,opt,name=max_age,json=maxAge,proto3" json:"max_age,omitempty"`
+	MaxEntries    uint64 `protobuf:"varint,2,opt,name=max_entries,json=maxEntries,proto3" json:"max_entries,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KindOptions_Retention) Reset() {
+	*x = KindOptions_Retention{}
+	mi := &file_writ_node_v1_node_proto_msgTypes[100]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KindOptions_Retention) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KindOptions_Retention) ProtoMessage() {}
+
+func (x *KindOptions_Retention) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_node_proto_msgTypes[100]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KindOptions_Retention.ProtoReflect.Descriptor instead.
+func (*KindOptions_Retention) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{32, 3}
+}
+
+func (x *KindOptions_Retention) GetMaxAge() int64 {
+	if x != nil {
+		return x.MaxAge
+	}
+	return 0
+}
+
+func (x *KindOptions_Retention) GetMaxEntries() uint64 {
+	if x != nil {
+		return x.MaxEntries
+	}
+	return 0
 }
 
 var File_writ_node_v1_node_proto protoreflect.FileDescriptor
@@ -7125,7 +7297,7 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\tStopCheck\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x19\n" +
 	"\bcan_stop\x18\x02 \x01(\bR\acanStop\x12\x18\n" +
-	"\areasons\x18\x03 \x03(\tR\areasons\"\xde\x03\n" +
+	"\areasons\x18\x03 \x03(\tR\areasons\"\x93\x04\n" +
 	"\n" +
 	"KindSchema\x12\x14\n" +
 	"\x05state\x18\x01 \x01(\tR\x05state\x12#\n" +
@@ -7133,7 +7305,8 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\bcommands\x18\x03 \x03(\v2&.writ.node.v1.KindSchema.CommandsEntryR\bcommands\x12?\n" +
 	"\aqueries\x18\x04 \x03(\v2%.writ.node.v1.KindSchema.QueriesEntryR\aqueries\x12\x16\n" +
 	"\x06events\x18\x05 \x03(\tR\x06events\x12B\n" +
-	"\bjournals\x18\x06 \x03(\v2&.writ.node.v1.KindSchema.JournalsEntryR\bjournals\x1a;\n" +
+	"\bjournals\x18\x06 \x03(\v2&.writ.node.v1.KindSchema.JournalsEntryR\bjournals\x123\n" +
+	"\aoptions\x18\a \x01(\v2\x19.writ.node.v1.KindOptionsR\aoptions\x1a;\n" +
 	"\rCommandsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +
@@ -7142,7 +7315,32 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a;\n" +
 	"\rJournalsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x97\a\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x92\x05\n" +
+	"\vKindOptions\x12\x16\n" +
+	"\x06window\x18\x01 \x01(\x03R\x06window\x12\x1f\n" +
+	"\vidle_expiry\x18\x02 \x01(\x03R\n" +
+	"idleExpiry\x12%\n" +
+	"\x0epurges_deleted\x18\x03 \x01(\bR\rpurgesDeleted\x12I\n" +
+	"\n" +
+	"retentions\x18\x04 \x03(\v2).writ.node.v1.KindOptions.RetentionsEntryR\n" +
+	"retentions\x12\x1a\n" +
+	"\brevision\x18\x05 \x01(\rR\brevision\x12\x14\n" +
+	"\x05folds\x18\x06 \x03(\tR\x05folds\x12D\n" +
+	"\tkey_names\x18\a \x03(\v2'.writ.node.v1.KindOptions.KeyNamesEntryR\bkeyNames\x12=\n" +
+	"\x06tables\x18\b \x03(\v2%.writ.node.v1.KindOptions.TablesEntryR\x06tables\x1ab\n" +
+	"\x0fRetentionsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x129\n" +
+	"\x05value\x18\x02 \x01(\v2#.writ.node.v1.KindOptions.RetentionR\x05value:\x028\x01\x1a;\n" +
+	"\rKeyNamesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a9\n" +
+	"\vTablesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1aE\n" +
+	"\tRetention\x12\x17\n" +
+	"\amax_age\x18\x01 \x01(\x03R\x06maxAge\x12\x1f\n" +
+	"\vmax_entries\x18\x02 \x01(\x04R\n" +
+	"maxEntries\"\x97\a\n" +
 	"\x0eStatusResponse\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x1d\n" +
 	"\n" +
@@ -7540,7 +7738,7 @@ func file_writ_node_v1_node_proto_rawDescGZIP() []byte {
 }
 
 var file_writ_node_v1_node_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_writ_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 100)
+var file_writ_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 105)
 var file_writ_node_v1_node_proto_goTypes = []any{
 	(Refusal_Kind)(0),                 // 0: writ.node.v1.Refusal.Kind
 	(Split_Phase)(0),                  // 1: writ.node.v1.Split.Phase
@@ -7579,303 +7777,313 @@ var file_writ_node_v1_node_proto_goTypes = []any{
 	(*StatusRequest)(nil),             // 34: writ.node.v1.StatusRequest
 	(*StopCheck)(nil),                 // 35: writ.node.v1.StopCheck
 	(*KindSchema)(nil),                // 36: writ.node.v1.KindSchema
-	(*StatusResponse)(nil),            // 37: writ.node.v1.StatusResponse
-	(*ShardStatus)(nil),               // 38: writ.node.v1.ShardStatus
-	(*MemberStatus)(nil),              // 39: writ.node.v1.MemberStatus
-	(*AuditShardRequest)(nil),         // 40: writ.node.v1.AuditShardRequest
-	(*AuditShardResponse)(nil),        // 41: writ.node.v1.AuditShardResponse
-	(*LaneComparison)(nil),            // 42: writ.node.v1.LaneComparison
-	(*ReplicaHash)(nil),               // 43: writ.node.v1.ReplicaHash
-	(*AuditLanesRequest)(nil),         // 44: writ.node.v1.AuditLanesRequest
-	(*AuditLane)(nil),                 // 45: writ.node.v1.AuditLane
-	(*DiskProbeRequest)(nil),          // 46: writ.node.v1.DiskProbeRequest
-	(*CompactReplicaRequest)(nil),     // 47: writ.node.v1.CompactReplicaRequest
-	(*CompactReplicaResponse)(nil),    // 48: writ.node.v1.CompactReplicaResponse
-	(*DiskProbeResponse)(nil),         // 49: writ.node.v1.DiskProbeResponse
-	(*ListLanesRequest)(nil),          // 50: writ.node.v1.ListLanesRequest
-	(*LaneFilter)(nil),                // 51: writ.node.v1.LaneFilter
-	(*LaneInfo)(nil),                  // 52: writ.node.v1.LaneInfo
-	(*ShowLaneRequest)(nil),           // 53: writ.node.v1.ShowLaneRequest
-	(*ShowLaneResponse)(nil),          // 54: writ.node.v1.ShowLaneResponse
-	(*ChangeLaneRequest)(nil),         // 55: writ.node.v1.ChangeLaneRequest
-	(*ChangeLaneResponse)(nil),        // 56: writ.node.v1.ChangeLaneResponse
-	(*ListOutboxRequest)(nil),         // 57: writ.node.v1.ListOutboxRequest
-	(*OutboxRow)(nil),                 // 58: writ.node.v1.OutboxRow
-	(*ListTimersRequest)(nil),         // 59: writ.node.v1.ListTimersRequest
-	(*ChangeTimerRequest)(nil),        // 60: writ.node.v1.ChangeTimerRequest
-	(*ChangeTimerResponse)(nil),       // 61: writ.node.v1.ChangeTimerResponse
-	(*DeleteEntitiesRequest)(nil),     // 62: writ.node.v1.DeleteEntitiesRequest
-	(*DeleteEntitiesResponse)(nil),    // 63: writ.node.v1.DeleteEntitiesResponse
-	(*TimerInfo)(nil),                 // 64: writ.node.v1.TimerInfo
-	(*ListCrashesRequest)(nil),        // 65: writ.node.v1.ListCrashesRequest
-	(*Crash)(nil),                     // 66: writ.node.v1.Crash
-	(*ListCrashesResponse)(nil),       // 67: writ.node.v1.ListCrashesResponse
-	(*ForgetCrashesRequest)(nil),      // 68: writ.node.v1.ForgetCrashesRequest
-	(*ForgetCrashesResponse)(nil),     // 69: writ.node.v1.ForgetCrashesResponse
-	(*SetNodeStateRequest)(nil),       // 70: writ.node.v1.SetNodeStateRequest
-	(*SetNodeStateResponse)(nil),      // 71: writ.node.v1.SetNodeStateResponse
-	(*MoveShardRequest)(nil),          // 72: writ.node.v1.MoveShardRequest
-	(*MoveShardResponse)(nil),         // 73: writ.node.v1.MoveShardResponse
-	(*UpgradeRequest)(nil),            // 74: writ.node.v1.UpgradeRequest
-	(*UpgradeResponse)(nil),           // 75: writ.node.v1.UpgradeResponse
-	(*SetContractRequest)(nil),        // 76: writ.node.v1.SetContractRequest
-	(*SetContractResponse)(nil),       // 77: writ.node.v1.SetContractResponse
-	(*PauseDestinationRequest)(nil),   // 78: writ.node.v1.PauseDestinationRequest
-	(*PauseDestinationResponse)(nil),  // 79: writ.node.v1.PauseDestinationResponse
-	(*LaneName)(nil),                  // 80: writ.node.v1.LaneName
-	(*LookupLanesRequest)(nil),        // 81: writ.node.v1.LookupLanesRequest
-	(*LookupLanesResponse)(nil),       // 82: writ.node.v1.LookupLanesResponse
-	(*NoteCrashesRequest)(nil),        // 83: writ.node.v1.NoteCrashesRequest
-	(*NoteCrashesResponse)(nil),       // 84: writ.node.v1.NoteCrashesResponse
-	(*GuaranteeRequest)(nil),          // 85: writ.node.v1.GuaranteeRequest
-	(*GuaranteeResponse)(nil),         // 86: writ.node.v1.GuaranteeResponse
-	(*AuditFindingsRequest)(nil),      // 87: writ.node.v1.AuditFindingsRequest
-	(*AuditFindingsResponse)(nil),     // 88: writ.node.v1.AuditFindingsResponse
-	(*InspectRequest)(nil),            // 89: writ.node.v1.InspectRequest
-	(*InspectResponse)(nil),           // 90: writ.node.v1.InspectResponse
-	(*InspectedLane)(nil),             // 91: writ.node.v1.InspectedLane
-	(*PurgeLogRequest)(nil),           // 92: writ.node.v1.PurgeLogRequest
-	(*PurgeLogResponse)(nil),          // 93: writ.node.v1.PurgeLogResponse
-	nil,                               // 94: writ.node.v1.MetaState.NodesEntry
-	nil,                               // 95: writ.node.v1.MetaState.SinksEntry
-	nil,                               // 96: writ.node.v1.MetaState.SourcesEntry
-	nil,                               // 97: writ.node.v1.Contract.WindowByKindEntry
-	nil,                               // 98: writ.node.v1.KindSchema.CommandsEntry
-	nil,                               // 99: writ.node.v1.KindSchema.QueriesEntry
-	nil,                               // 100: writ.node.v1.KindSchema.JournalsEntry
-	nil,                               // 101: writ.node.v1.StatusResponse.SchemasEntry
-	nil,                               // 102: writ.node.v1.LaneComparison.MarkedEntry
-	nil,                               // 103: writ.node.v1.LaneComparison.SkippedEntry
-	nil,                               // 104: writ.node.v1.SetContractRequest.WindowByKindEntry
-	(*v1.SubmitRequest)(nil),          // 105: writ.v1.SubmitRequest
-	(*v1.ReadRequest)(nil),            // 106: writ.v1.ReadRequest
-	(*v1.OutcomeRequest)(nil),         // 107: writ.v1.OutcomeRequest
-	(*v1.SubmitResponse)(nil),         // 108: writ.v1.SubmitResponse
-	(*v1.ReadResponse)(nil),           // 109: writ.v1.ReadResponse
-	(*v1.OutcomeResponse)(nil),        // 110: writ.v1.OutcomeResponse
-	(*v11.Row)(nil),                   // 111: writ.record.v1.Row
-	(*v11.Purge)(nil),                 // 112: writ.record.v1.Purge
-	(*status.Status)(nil),             // 113: google.rpc.Status
-	(*Link)(nil),                      // 114: writ.node.v1.Link
-	(*Restore)(nil),                   // 115: writ.node.v1.Restore
-	(*AuditLog)(nil),                  // 116: writ.node.v1.AuditLog
-	(*AutoSplit)(nil),                 // 117: writ.node.v1.AutoSplit
-	(*v1.Precondition)(nil),           // 118: writ.v1.Precondition
-	(*SplitStatus)(nil),               // 119: writ.node.v1.SplitStatus
-	(*SplitProgress)(nil),             // 120: writ.node.v1.SplitProgress
-	(*v11.Ref)(nil),                   // 121: writ.record.v1.Ref
-	(*v11.Lane)(nil),                  // 122: writ.record.v1.Lane
-	(v11.Lane_Status)(0),              // 123: writ.record.v1.Lane.Status
-	(*v11.Timer)(nil),                 // 124: writ.record.v1.Timer
-	(*v1.Guarantee)(nil),              // 125: writ.v1.Guarantee
-	(*v11.EntityRecord)(nil),          // 126: writ.record.v1.EntityRecord
-	(*v11.KeyRecord)(nil),             // 127: writ.record.v1.KeyRecord
-	(*v12.Ledger)(nil),                // 128: writ.sink.v1.Ledger
-	(*Definition)(nil),                // 129: writ.node.v1.Definition
-	(*SearchRequest)(nil),             // 130: writ.node.v1.SearchRequest
-	(*SplitRequest)(nil),              // 131: writ.node.v1.SplitRequest
-	(*ResumeRequest)(nil),             // 132: writ.node.v1.ResumeRequest
-	(*ListDefinitionsRequest)(nil),    // 133: writ.node.v1.ListDefinitionsRequest
-	(*ChangeDefinitionsRequest)(nil),  // 134: writ.node.v1.ChangeDefinitionsRequest
-	(*SettleCallRequest)(nil),         // 135: writ.node.v1.SettleCallRequest
-	(*CountCallsRequest)(nil),         // 136: writ.node.v1.CountCallsRequest
-	(*EraseCallReasonsRequest)(nil),   // 137: writ.node.v1.EraseCallReasonsRequest
-	(*SearchResponse)(nil),            // 138: writ.node.v1.SearchResponse
-	(*SplitResponse)(nil),             // 139: writ.node.v1.SplitResponse
-	(*ResumeResponse)(nil),            // 140: writ.node.v1.ResumeResponse
-	(*ListDefinitionsResponse)(nil),   // 141: writ.node.v1.ListDefinitionsResponse
-	(*ChangeDefinitionsResponse)(nil), // 142: writ.node.v1.ChangeDefinitionsResponse
-	(*SettleCallResponse)(nil),        // 143: writ.node.v1.SettleCallResponse
-	(*CountCallsResponse)(nil),        // 144: writ.node.v1.CountCallsResponse
-	(*EraseCallReasonsResponse)(nil),  // 145: writ.node.v1.EraseCallReasonsResponse
+	(*KindOptions)(nil),               // 37: writ.node.v1.KindOptions
+	(*StatusResponse)(nil),            // 38: writ.node.v1.StatusResponse
+	(*ShardStatus)(nil),               // 39: writ.node.v1.ShardStatus
+	(*MemberStatus)(nil),              // 40: writ.node.v1.MemberStatus
+	(*AuditShardRequest)(nil),         // 41: writ.node.v1.AuditShardRequest
+	(*AuditShardResponse)(nil),        // 42: writ.node.v1.AuditShardResponse
+	(*LaneComparison)(nil),            // 43: writ.node.v1.LaneComparison
+	(*ReplicaHash)(nil),               // 44: writ.node.v1.ReplicaHash
+	(*AuditLanesRequest)(nil),         // 45: writ.node.v1.AuditLanesRequest
+	(*AuditLane)(nil),                 // 46: writ.node.v1.AuditLane
+	(*DiskProbeRequest)(nil),          // 47: writ.node.v1.DiskProbeRequest
+	(*CompactReplicaRequest)(nil),     // 48: writ.node.v1.CompactReplicaRequest
+	(*CompactReplicaResponse)(nil),    // 49: writ.node.v1.CompactReplicaResponse
+	(*DiskProbeResponse)(nil),         // 50: writ.node.v1.DiskProbeResponse
+	(*ListLanesRequest)(nil),          // 51: writ.node.v1.ListLanesRequest
+	(*LaneFilter)(nil),                // 52: writ.node.v1.LaneFilter
+	(*LaneInfo)(nil),                  // 53: writ.node.v1.LaneInfo
+	(*ShowLaneRequest)(nil),           // 54: writ.node.v1.ShowLaneRequest
+	(*ShowLaneResponse)(nil),          // 55: writ.node.v1.ShowLaneResponse
+	(*ChangeLaneRequest)(nil),         // 56: writ.node.v1.ChangeLaneRequest
+	(*ChangeLaneResponse)(nil),        // 57: writ.node.v1.ChangeLaneResponse
+	(*ListOutboxRequest)(nil),         // 58: writ.node.v1.ListOutboxRequest
+	(*OutboxRow)(nil),                 // 59: writ.node.v1.OutboxRow
+	(*ListTimersRequest)(nil),         // 60: writ.node.v1.ListTimersRequest
+	(*ChangeTimerRequest)(nil),        // 61: writ.node.v1.ChangeTimerRequest
+	(*ChangeTimerResponse)(nil),       // 62: writ.node.v1.ChangeTimerResponse
+	(*DeleteEntitiesRequest)(nil),     // 63: writ.node.v1.DeleteEntitiesRequest
+	(*DeleteEntitiesResponse)(nil),    // 64: writ.node.v1.DeleteEntitiesResponse
+	(*TimerInfo)(nil),                 // 65: writ.node.v1.TimerInfo
+	(*ListCrashesRequest)(nil),        // 66: writ.node.v1.ListCrashesRequest
+	(*Crash)(nil),                     // 67: writ.node.v1.Crash
+	(*ListCrashesResponse)(nil),       // 68: writ.node.v1.ListCrashesResponse
+	(*ForgetCrashesRequest)(nil),      // 69: writ.node.v1.ForgetCrashesRequest
+	(*ForgetCrashesResponse)(nil),     // 70: writ.node.v1.ForgetCrashesResponse
+	(*SetNodeStateRequest)(nil),       // 71: writ.node.v1.SetNodeStateRequest
+	(*SetNodeStateResponse)(nil),      // 72: writ.node.v1.SetNodeStateResponse
+	(*MoveShardRequest)(nil),          // 73: writ.node.v1.MoveShardRequest
+	(*MoveShardResponse)(nil),         // 74: writ.node.v1.MoveShardResponse
+	(*UpgradeRequest)(nil),            // 75: writ.node.v1.UpgradeRequest
+	(*UpgradeResponse)(nil),           // 76: writ.node.v1.UpgradeResponse
+	(*SetContractRequest)(nil),        // 77: writ.node.v1.SetContractRequest
+	(*SetContractResponse)(nil),       // 78: writ.node.v1.SetContractResponse
+	(*PauseDestinationRequest)(nil),   // 79: writ.node.v1.PauseDestinationRequest
+	(*PauseDestinationResponse)(nil),  // 80: writ.node.v1.PauseDestinationResponse
+	(*LaneName)(nil),                  // 81: writ.node.v1.LaneName
+	(*LookupLanesRequest)(nil),        // 82: writ.node.v1.LookupLanesRequest
+	(*LookupLanesResponse)(nil),       // 83: writ.node.v1.LookupLanesResponse
+	(*NoteCrashesRequest)(nil),        // 84: writ.node.v1.NoteCrashesRequest
+	(*NoteCrashesResponse)(nil),       // 85: writ.node.v1.NoteCrashesResponse
+	(*GuaranteeRequest)(nil),          // 86: writ.node.v1.GuaranteeRequest
+	(*GuaranteeResponse)(nil),         // 87: writ.node.v1.GuaranteeResponse
+	(*AuditFindingsRequest)(nil),      // 88: writ.node.v1.AuditFindingsRequest
+	(*AuditFindingsResponse)(nil),     // 89: writ.node.v1.AuditFindingsResponse
+	(*InspectRequest)(nil),            // 90: writ.node.v1.InspectRequest
+	(*InspectResponse)(nil),           // 91: writ.node.v1.InspectResponse
+	(*InspectedLane)(nil),             // 92: writ.node.v1.InspectedLane
+	(*PurgeLogRequest)(nil),           // 93: writ.node.v1.PurgeLogRequest
+	(*PurgeLogResponse)(nil),          // 94: writ.node.v1.PurgeLogResponse
+	nil,                               // 95: writ.node.v1.MetaState.NodesEntry
+	nil,                               // 96: writ.node.v1.MetaState.SinksEntry
+	nil,                               // 97: writ.node.v1.MetaState.SourcesEntry
+	nil,                               // 98: writ.node.v1.Contract.WindowByKindEntry
+	nil,                               // 99: writ.node.v1.KindSchema.CommandsEntry
+	nil,                               // 100: writ.node.v1.KindSchema.QueriesEntry
+	nil,                               // 101: writ.node.v1.KindSchema.JournalsEntry
+	nil,                               // 102: writ.node.v1.KindOptions.RetentionsEntry
+	nil,                               // 103: writ.node.v1.KindOptions.KeyNamesEntry
+	nil,                               // 104: writ.node.v1.KindOptions.TablesEntry
+	(*KindOptions_Retention)(nil),     // 105: writ.node.v1.KindOptions.Retention
+	nil,                               // 106: writ.node.v1.StatusResponse.SchemasEntry
+	nil,                               // 107: writ.node.v1.LaneComparison.MarkedEntry
+	nil,                               // 108: writ.node.v1.LaneComparison.SkippedEntry
+	nil,                               // 109: writ.node.v1.SetContractRequest.WindowByKindEntry
+	(*v1.SubmitRequest)(nil),          // 110: writ.v1.SubmitRequest
+	(*v1.ReadRequest)(nil),            // 111: writ.v1.ReadRequest
+	(*v1.OutcomeRequest)(nil),         // 112: writ.v1.OutcomeRequest
+	(*v1.SubmitResponse)(nil),         // 113: writ.v1.SubmitResponse
+	(*v1.ReadResponse)(nil),           // 114: writ.v1.ReadResponse
+	(*v1.OutcomeResponse)(nil),        // 115: writ.v1.OutcomeResponse
+	(*v11.Row)(nil),                   // 116: writ.record.v1.Row
+	(*v11.Purge)(nil),                 // 117: writ.record.v1.Purge
+	(*status.Status)(nil),             // 118: google.rpc.Status
+	(*Link)(nil),                      // 119: writ.node.v1.Link
+	(*Restore)(nil),                   // 120: writ.node.v1.Restore
+	(*AuditLog)(nil),                  // 121: writ.node.v1.AuditLog
+	(*AutoSplit)(nil),                 // 122: writ.node.v1.AutoSplit
+	(*v1.Precondition)(nil),           // 123: writ.v1.Precondition
+	(*SplitStatus)(nil),               // 124: writ.node.v1.SplitStatus
+	(*SplitProgress)(nil),             // 125: writ.node.v1.SplitProgress
+	(*v11.Ref)(nil),                   // 126: writ.record.v1.Ref
+	(*v11.Lane)(nil),                  // 127: writ.record.v1.Lane
+	(v11.Lane_Status)(0),              // 128: writ.record.v1.Lane.Status
+	(*v11.Timer)(nil),                 // 129: writ.record.v1.Timer
+	(*v1.Guarantee)(nil),              // 130: writ.v1.Guarantee
+	(*v11.EntityRecord)(nil),          // 131: writ.record.v1.EntityRecord
+	(*v11.KeyRecord)(nil),             // 132: writ.record.v1.KeyRecord
+	(*v12.Ledger)(nil),                // 133: writ.sink.v1.Ledger
+	(*Definition)(nil),                // 134: writ.node.v1.Definition
+	(*SearchRequest)(nil),             // 135: writ.node.v1.SearchRequest
+	(*SplitRequest)(nil),              // 136: writ.node.v1.SplitRequest
+	(*ResumeRequest)(nil),             // 137: writ.node.v1.ResumeRequest
+	(*ListDefinitionsRequest)(nil),    // 138: writ.node.v1.ListDefinitionsRequest
+	(*ChangeDefinitionsRequest)(nil),  // 139: writ.node.v1.ChangeDefinitionsRequest
+	(*SettleCallRequest)(nil),         // 140: writ.node.v1.SettleCallRequest
+	(*CountCallsRequest)(nil),         // 141: writ.node.v1.CountCallsRequest
+	(*EraseCallReasonsRequest)(nil),   // 142: writ.node.v1.EraseCallReasonsRequest
+	(*SearchResponse)(nil),            // 143: writ.node.v1.SearchResponse
+	(*SplitResponse)(nil),             // 144: writ.node.v1.SplitResponse
+	(*ResumeResponse)(nil),            // 145: writ.node.v1.ResumeResponse
+	(*ListDefinitionsResponse)(nil),   // 146: writ.node.v1.ListDefinitionsResponse
+	(*ChangeDefinitionsResponse)(nil), // 147: writ.node.v1.ChangeDefinitionsResponse
+	(*SettleCallResponse)(nil),        // 148: writ.node.v1.SettleCallResponse
+	(*CountCallsResponse)(nil),        // 149: writ.node.v1.CountCallsResponse
+	(*EraseCallReasonsResponse)(nil),  // 150: writ.node.v1.EraseCallReasonsResponse
 }
 var file_writ_node_v1_node_proto_depIdxs = []int32{
-	105, // 0: writ.node.v1.ForwardRequest.submit:type_name -> writ.v1.SubmitRequest
-	106, // 1: writ.node.v1.ForwardRequest.read:type_name -> writ.v1.ReadRequest
-	107, // 2: writ.node.v1.ForwardRequest.outcome:type_name -> writ.v1.OutcomeRequest
-	107, // 3: writ.node.v1.ForwardRequest.cancel:type_name -> writ.v1.OutcomeRequest
-	108, // 4: writ.node.v1.ForwardResponse.submit:type_name -> writ.v1.SubmitResponse
-	109, // 5: writ.node.v1.ForwardResponse.read:type_name -> writ.v1.ReadResponse
-	110, // 6: writ.node.v1.ForwardResponse.outcome:type_name -> writ.v1.OutcomeResponse
-	111, // 7: writ.node.v1.DeliverRequest.rows:type_name -> writ.record.v1.Row
-	112, // 8: writ.node.v1.DeliverRequest.purge:type_name -> writ.record.v1.Purge
+	110, // 0: writ.node.v1.ForwardRequest.submit:type_name -> writ.v1.SubmitRequest
+	111, // 1: writ.node.v1.ForwardRequest.read:type_name -> writ.v1.ReadRequest
+	112, // 2: writ.node.v1.ForwardRequest.outcome:type_name -> writ.v1.OutcomeRequest
+	112, // 3: writ.node.v1.ForwardRequest.cancel:type_name -> writ.v1.OutcomeRequest
+	113, // 4: writ.node.v1.ForwardResponse.submit:type_name -> writ.v1.SubmitResponse
+	114, // 5: writ.node.v1.ForwardResponse.read:type_name -> writ.v1.ReadResponse
+	115, // 6: writ.node.v1.ForwardResponse.outcome:type_name -> writ.v1.OutcomeResponse
+	116, // 7: writ.node.v1.DeliverRequest.rows:type_name -> writ.record.v1.Row
+	117, // 8: writ.node.v1.DeliverRequest.purge:type_name -> writ.record.v1.Purge
 	12,  // 9: writ.node.v1.DeliverResponse.refusal:type_name -> writ.node.v1.Refusal
 	7,   // 10: writ.node.v1.DeliverBatchRequest.lanes:type_name -> writ.node.v1.DeliverRequest
 	9,   // 11: writ.node.v1.DeliverBatchRequest.bundle:type_name -> writ.node.v1.DeliverBatchRequest
 	11,  // 12: writ.node.v1.DeliverBatchResponse.answers:type_name -> writ.node.v1.LaneAnswer
 	8,   // 13: writ.node.v1.LaneAnswer.answer:type_name -> writ.node.v1.DeliverResponse
-	113, // 14: writ.node.v1.LaneAnswer.trouble:type_name -> google.rpc.Status
+	118, // 14: writ.node.v1.LaneAnswer.trouble:type_name -> google.rpc.Status
 	0,   // 15: writ.node.v1.Refusal.kind:type_name -> writ.node.v1.Refusal.Kind
-	38,  // 16: writ.node.v1.ReportResponse.shards:type_name -> writ.node.v1.ShardStatus
-	114, // 17: writ.node.v1.ReportResponse.broken_links:type_name -> writ.node.v1.Link
-	94,  // 18: writ.node.v1.MetaState.nodes:type_name -> writ.node.v1.MetaState.NodesEntry
+	39,  // 16: writ.node.v1.ReportResponse.shards:type_name -> writ.node.v1.ShardStatus
+	119, // 17: writ.node.v1.ReportResponse.broken_links:type_name -> writ.node.v1.Link
+	95,  // 18: writ.node.v1.MetaState.nodes:type_name -> writ.node.v1.MetaState.NodesEntry
 	27,  // 19: writ.node.v1.MetaState.shards:type_name -> writ.node.v1.ShardPlacement
 	29,  // 20: writ.node.v1.MetaState.contract:type_name -> writ.node.v1.Contract
 	25,  // 21: writ.node.v1.MetaState.paused:type_name -> writ.node.v1.PausedDestination
 	24,  // 22: writ.node.v1.MetaState.backups:type_name -> writ.node.v1.BackupTimes
-	115, // 23: writ.node.v1.MetaState.restores:type_name -> writ.node.v1.Restore
-	95,  // 24: writ.node.v1.MetaState.sinks:type_name -> writ.node.v1.MetaState.SinksEntry
-	96,  // 25: writ.node.v1.MetaState.sources:type_name -> writ.node.v1.MetaState.SourcesEntry
+	120, // 23: writ.node.v1.MetaState.restores:type_name -> writ.node.v1.Restore
+	96,  // 24: writ.node.v1.MetaState.sinks:type_name -> writ.node.v1.MetaState.SinksEntry
+	97,  // 25: writ.node.v1.MetaState.sources:type_name -> writ.node.v1.MetaState.SourcesEntry
 	23,  // 26: writ.node.v1.MetaState.crashes:type_name -> writ.node.v1.CrashCount
-	116, // 27: writ.node.v1.MetaState.audit_log:type_name -> writ.node.v1.AuditLog
+	121, // 27: writ.node.v1.MetaState.audit_log:type_name -> writ.node.v1.AuditLog
 	22,  // 28: writ.node.v1.MetaState.splits:type_name -> writ.node.v1.Split
-	117, // 29: writ.node.v1.MetaState.auto_split:type_name -> writ.node.v1.AutoSplit
+	122, // 29: writ.node.v1.MetaState.auto_split:type_name -> writ.node.v1.AutoSplit
 	1,   // 30: writ.node.v1.Split.phase:type_name -> writ.node.v1.Split.Phase
 	27,  // 31: writ.node.v1.Split.children:type_name -> writ.node.v1.ShardPlacement
 	2,   // 32: writ.node.v1.NodeEntry.state:type_name -> writ.node.v1.NodeEntry.State
 	28,  // 33: writ.node.v1.ShardPlacement.replicas:type_name -> writ.node.v1.ReplicaPlacement
-	97,  // 34: writ.node.v1.Contract.window_by_kind:type_name -> writ.node.v1.Contract.WindowByKindEntry
+	98,  // 34: writ.node.v1.Contract.window_by_kind:type_name -> writ.node.v1.Contract.WindowByKindEntry
 	21,  // 35: writ.node.v1.MetaCommand.next:type_name -> writ.node.v1.MetaState
 	31,  // 36: writ.node.v1.MetaCommand.patch:type_name -> writ.node.v1.Patch
 	32,  // 37: writ.node.v1.Patch.fields:type_name -> writ.node.v1.FieldPatch
 	33,  // 38: writ.node.v1.FieldPatch.runs:type_name -> writ.node.v1.ListRun
 	31,  // 39: writ.node.v1.FieldPatch.patch:type_name -> writ.node.v1.Patch
-	98,  // 40: writ.node.v1.KindSchema.commands:type_name -> writ.node.v1.KindSchema.CommandsEntry
-	99,  // 41: writ.node.v1.KindSchema.queries:type_name -> writ.node.v1.KindSchema.QueriesEntry
-	100, // 42: writ.node.v1.KindSchema.journals:type_name -> writ.node.v1.KindSchema.JournalsEntry
-	21,  // 43: writ.node.v1.StatusResponse.meta:type_name -> writ.node.v1.MetaState
-	38,  // 44: writ.node.v1.StatusResponse.shards:type_name -> writ.node.v1.ShardStatus
-	39,  // 45: writ.node.v1.StatusResponse.members:type_name -> writ.node.v1.MemberStatus
-	118, // 46: writ.node.v1.StatusResponse.warnings:type_name -> writ.v1.Precondition
-	35,  // 47: writ.node.v1.StatusResponse.stop_check:type_name -> writ.node.v1.StopCheck
-	119, // 48: writ.node.v1.StatusResponse.splits:type_name -> writ.node.v1.SplitStatus
-	38,  // 49: writ.node.v1.StatusResponse.children:type_name -> writ.node.v1.ShardStatus
-	101, // 50: writ.node.v1.StatusResponse.schemas:type_name -> writ.node.v1.StatusResponse.SchemasEntry
-	120, // 51: writ.node.v1.ShardStatus.split:type_name -> writ.node.v1.SplitProgress
-	43,  // 52: writ.node.v1.AuditShardResponse.replicas:type_name -> writ.node.v1.ReplicaHash
-	42,  // 53: writ.node.v1.AuditShardResponse.lanes:type_name -> writ.node.v1.LaneComparison
-	102, // 54: writ.node.v1.LaneComparison.marked:type_name -> writ.node.v1.LaneComparison.MarkedEntry
-	103, // 55: writ.node.v1.LaneComparison.skipped:type_name -> writ.node.v1.LaneComparison.SkippedEntry
-	121, // 56: writ.node.v1.AuditLane.source:type_name -> writ.record.v1.Ref
-	121, // 57: writ.node.v1.AuditLane.destination:type_name -> writ.record.v1.Ref
-	51,  // 58: writ.node.v1.ListLanesRequest.filter:type_name -> writ.node.v1.LaneFilter
-	80,  // 59: writ.node.v1.ListLanesRequest.after:type_name -> writ.node.v1.LaneName
-	121, // 60: writ.node.v1.LaneInfo.source:type_name -> writ.record.v1.Ref
-	121, // 61: writ.node.v1.LaneInfo.destination:type_name -> writ.record.v1.Ref
-	122, // 62: writ.node.v1.LaneInfo.lane:type_name -> writ.record.v1.Lane
-	80,  // 63: writ.node.v1.ShowLaneRequest.lane:type_name -> writ.node.v1.LaneName
-	52,  // 64: writ.node.v1.ShowLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
-	111, // 65: writ.node.v1.ShowLaneResponse.rows:type_name -> writ.record.v1.Row
-	80,  // 66: writ.node.v1.ChangeLaneRequest.lane:type_name -> writ.node.v1.LaneName
-	3,   // 67: writ.node.v1.ChangeLaneRequest.verb:type_name -> writ.node.v1.ChangeLaneRequest.Verb
-	52,  // 68: writ.node.v1.ChangeLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
-	51,  // 69: writ.node.v1.ListOutboxRequest.filter:type_name -> writ.node.v1.LaneFilter
-	111, // 70: writ.node.v1.OutboxRow.row:type_name -> writ.record.v1.Row
-	123, // 71: writ.node.v1.OutboxRow.status:type_name -> writ.record.v1.Lane.Status
-	121, // 72: writ.node.v1.ChangeTimerRequest.entity:type_name -> writ.record.v1.Ref
-	4,   // 73: writ.node.v1.ChangeTimerRequest.action:type_name -> writ.node.v1.ChangeTimerRequest.Action
-	121, // 74: writ.node.v1.TimerInfo.entity:type_name -> writ.record.v1.Ref
-	124, // 75: writ.node.v1.TimerInfo.timer:type_name -> writ.record.v1.Timer
-	66,  // 76: writ.node.v1.ListCrashesResponse.crashes:type_name -> writ.node.v1.Crash
-	2,   // 77: writ.node.v1.SetNodeStateRequest.state:type_name -> writ.node.v1.NodeEntry.State
-	104, // 78: writ.node.v1.SetContractRequest.window_by_kind:type_name -> writ.node.v1.SetContractRequest.WindowByKindEntry
-	29,  // 79: writ.node.v1.SetContractResponse.contract:type_name -> writ.node.v1.Contract
-	25,  // 80: writ.node.v1.PauseDestinationRequest.destination:type_name -> writ.node.v1.PausedDestination
-	25,  // 81: writ.node.v1.PauseDestinationResponse.paused:type_name -> writ.node.v1.PausedDestination
-	121, // 82: writ.node.v1.LaneName.source:type_name -> writ.record.v1.Ref
-	121, // 83: writ.node.v1.LaneName.destination:type_name -> writ.record.v1.Ref
-	80,  // 84: writ.node.v1.LookupLanesRequest.lanes:type_name -> writ.node.v1.LaneName
-	45,  // 85: writ.node.v1.LookupLanesResponse.lanes:type_name -> writ.node.v1.AuditLane
-	23,  // 86: writ.node.v1.NoteCrashesRequest.counts:type_name -> writ.node.v1.CrashCount
-	125, // 87: writ.node.v1.GuaranteeResponse.guarantee:type_name -> writ.v1.Guarantee
-	121, // 88: writ.node.v1.InspectRequest.entity:type_name -> writ.record.v1.Ref
-	121, // 89: writ.node.v1.InspectRequest.source:type_name -> writ.record.v1.Ref
-	126, // 90: writ.node.v1.InspectResponse.entity:type_name -> writ.record.v1.EntityRecord
-	127, // 91: writ.node.v1.InspectResponse.key:type_name -> writ.record.v1.KeyRecord
-	91,  // 92: writ.node.v1.InspectResponse.outgoing:type_name -> writ.node.v1.InspectedLane
-	45,  // 93: writ.node.v1.InspectResponse.incoming:type_name -> writ.node.v1.AuditLane
-	128, // 94: writ.node.v1.InspectResponse.ledger:type_name -> writ.sink.v1.Ledger
-	124, // 95: writ.node.v1.InspectResponse.pending:type_name -> writ.record.v1.Timer
-	121, // 96: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
-	122, // 97: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
-	111, // 98: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
-	26,  // 99: writ.node.v1.MetaState.NodesEntry.value:type_name -> writ.node.v1.NodeEntry
-	129, // 100: writ.node.v1.MetaState.SinksEntry.value:type_name -> writ.node.v1.Definition
-	129, // 101: writ.node.v1.MetaState.SourcesEntry.value:type_name -> writ.node.v1.Definition
-	36,  // 102: writ.node.v1.StatusResponse.SchemasEntry.value:type_name -> writ.node.v1.KindSchema
-	5,   // 103: writ.node.v1.NodeService.Forward:input_type -> writ.node.v1.ForwardRequest
-	9,   // 104: writ.node.v1.NodeService.DeliverBatch:input_type -> writ.node.v1.DeliverBatchRequest
-	13,  // 105: writ.node.v1.NodeService.Promise:input_type -> writ.node.v1.PromiseRequest
-	15,  // 106: writ.node.v1.NodeService.Register:input_type -> writ.node.v1.RegisterRequest
-	17,  // 107: writ.node.v1.NodeService.ReplicaStatus:input_type -> writ.node.v1.ReplicaStatusRequest
-	19,  // 108: writ.node.v1.NodeService.Report:input_type -> writ.node.v1.ReportRequest
-	81,  // 109: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
-	83,  // 110: writ.node.v1.NodeService.NoteCrashes:input_type -> writ.node.v1.NoteCrashesRequest
-	85,  // 111: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
-	130, // 112: writ.node.v1.NodeService.Search:input_type -> writ.node.v1.SearchRequest
-	34,  // 113: writ.node.v1.AdminService.Status:input_type -> writ.node.v1.StatusRequest
-	40,  // 114: writ.node.v1.AdminService.AuditShard:input_type -> writ.node.v1.AuditShardRequest
-	44,  // 115: writ.node.v1.AdminService.AuditLanes:input_type -> writ.node.v1.AuditLanesRequest
-	46,  // 116: writ.node.v1.AdminService.DiskProbe:input_type -> writ.node.v1.DiskProbeRequest
-	50,  // 117: writ.node.v1.AdminService.ListLanes:input_type -> writ.node.v1.ListLanesRequest
-	70,  // 118: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
-	72,  // 119: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
-	131, // 120: writ.node.v1.AdminService.Split:input_type -> writ.node.v1.SplitRequest
-	47,  // 121: writ.node.v1.AdminService.CompactReplica:input_type -> writ.node.v1.CompactReplicaRequest
-	92,  // 122: writ.node.v1.AdminService.PurgeLog:input_type -> writ.node.v1.PurgeLogRequest
-	74,  // 123: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
-	132, // 124: writ.node.v1.AdminService.Resume:input_type -> writ.node.v1.ResumeRequest
-	76,  // 125: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
-	87,  // 126: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
-	53,  // 127: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
-	55,  // 128: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
-	78,  // 129: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
-	59,  // 130: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
-	60,  // 131: writ.node.v1.AdminService.ChangeTimer:input_type -> writ.node.v1.ChangeTimerRequest
-	62,  // 132: writ.node.v1.AdminService.DeleteEntities:input_type -> writ.node.v1.DeleteEntitiesRequest
-	65,  // 133: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
-	68,  // 134: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
-	57,  // 135: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
-	89,  // 136: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
-	133, // 137: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
-	134, // 138: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
-	135, // 139: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
-	136, // 140: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
-	137, // 141: writ.node.v1.AdminService.EraseCallReasons:input_type -> writ.node.v1.EraseCallReasonsRequest
-	6,   // 142: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
-	10,  // 143: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
-	14,  // 144: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
-	16,  // 145: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
-	18,  // 146: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
-	20,  // 147: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
-	82,  // 148: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
-	84,  // 149: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
-	86,  // 150: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
-	138, // 151: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
-	37,  // 152: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
-	41,  // 153: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
-	45,  // 154: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
-	49,  // 155: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
-	52,  // 156: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
-	71,  // 157: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
-	73,  // 158: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
-	139, // 159: writ.node.v1.AdminService.Split:output_type -> writ.node.v1.SplitResponse
-	48,  // 160: writ.node.v1.AdminService.CompactReplica:output_type -> writ.node.v1.CompactReplicaResponse
-	93,  // 161: writ.node.v1.AdminService.PurgeLog:output_type -> writ.node.v1.PurgeLogResponse
-	75,  // 162: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
-	140, // 163: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
-	77,  // 164: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
-	88,  // 165: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
-	54,  // 166: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
-	56,  // 167: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
-	79,  // 168: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
-	64,  // 169: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
-	61,  // 170: writ.node.v1.AdminService.ChangeTimer:output_type -> writ.node.v1.ChangeTimerResponse
-	63,  // 171: writ.node.v1.AdminService.DeleteEntities:output_type -> writ.node.v1.DeleteEntitiesResponse
-	67,  // 172: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
-	69,  // 173: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
-	58,  // 174: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
-	90,  // 175: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
-	141, // 176: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
-	142, // 177: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
-	143, // 178: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
-	144, // 179: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
-	145, // 180: writ.node.v1.AdminService.EraseCallReasons:output_type -> writ.node.v1.EraseCallReasonsResponse
-	142, // [142:181] is the sub-list for method output_type
-	103, // [103:142] is the sub-list for method input_type
-	103, // [103:103] is the sub-list for extension type_name
-	103, // [103:103] is the sub-list for extension extendee
-	0,   // [0:103] is the sub-list for field type_name
+	99,  // 40: writ.node.v1.KindSchema.commands:type_name -> writ.node.v1.KindSchema.CommandsEntry
+	100, // 41: writ.node.v1.KindSchema.queries:type_name -> writ.node.v1.KindSchema.QueriesEntry
+	101, // 42: writ.node.v1.KindSchema.journals:type_name -> writ.node.v1.KindSchema.JournalsEntry
+	37,  // 43: writ.node.v1.KindSchema.options:type_name -> writ.node.v1.KindOptions
+	102, // 44: writ.node.v1.KindOptions.retentions:type_name -> writ.node.v1.KindOptions.RetentionsEntry
+	103, // 45: writ.node.v1.KindOptions.key_names:type_name -> writ.node.v1.KindOptions.KeyNamesEntry
+	104, // 46: writ.node.v1.KindOptions.tables:type_name -> writ.node.v1.KindOptions.TablesEntry
+	21,  // 47: writ.node.v1.StatusResponse.meta:type_name -> writ.node.v1.MetaState
+	39,  // 48: writ.node.v1.StatusResponse.shards:type_name -> writ.node.v1.ShardStatus
+	40,  // 49: writ.node.v1.StatusResponse.members:type_name -> writ.node.v1.MemberStatus
+	123, // 50: writ.node.v1.StatusResponse.warnings:type_name -> writ.v1.Precondition
+	35,  // 51: writ.node.v1.StatusResponse.stop_check:type_name -> writ.node.v1.StopCheck
+	124, // 52: writ.node.v1.StatusResponse.splits:type_name -> writ.node.v1.SplitStatus
+	39,  // 53: writ.node.v1.StatusResponse.children:type_name -> writ.node.v1.ShardStatus
+	106, // 54: writ.node.v1.StatusResponse.schemas:type_name -> writ.node.v1.StatusResponse.SchemasEntry
+	125, // 55: writ.node.v1.ShardStatus.split:type_name -> writ.node.v1.SplitProgress
+	44,  // 56: writ.node.v1.AuditShardResponse.replicas:type_name -> writ.node.v1.ReplicaHash
+	43,  // 57: writ.node.v1.AuditShardResponse.lanes:type_name -> writ.node.v1.LaneComparison
+	107, // 58: writ.node.v1.LaneComparison.marked:type_name -> writ.node.v1.LaneComparison.MarkedEntry
+	108, // 59: writ.node.v1.LaneComparison.skipped:type_name -> writ.node.v1.LaneComparison.SkippedEntry
+	126, // 60: writ.node.v1.AuditLane.source:type_name -> writ.record.v1.Ref
+	126, // 61: writ.node.v1.AuditLane.destination:type_name -> writ.record.v1.Ref
+	52,  // 62: writ.node.v1.ListLanesRequest.filter:type_name -> writ.node.v1.LaneFilter
+	81,  // 63: writ.node.v1.ListLanesRequest.after:type_name -> writ.node.v1.LaneName
+	126, // 64: writ.node.v1.LaneInfo.source:type_name -> writ.record.v1.Ref
+	126, // 65: writ.node.v1.LaneInfo.destination:type_name -> writ.record.v1.Ref
+	127, // 66: writ.node.v1.LaneInfo.lane:type_name -> writ.record.v1.Lane
+	81,  // 67: writ.node.v1.ShowLaneRequest.lane:type_name -> writ.node.v1.LaneName
+	53,  // 68: writ.node.v1.ShowLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
+	116, // 69: writ.node.v1.ShowLaneResponse.rows:type_name -> writ.record.v1.Row
+	81,  // 70: writ.node.v1.ChangeLaneRequest.lane:type_name -> writ.node.v1.LaneName
+	3,   // 71: writ.node.v1.ChangeLaneRequest.verb:type_name -> writ.node.v1.ChangeLaneRequest.Verb
+	53,  // 72: writ.node.v1.ChangeLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
+	52,  // 73: writ.node.v1.ListOutboxRequest.filter:type_name -> writ.node.v1.LaneFilter
+	116, // 74: writ.node.v1.OutboxRow.row:type_name -> writ.record.v1.Row
+	128, // 75: writ.node.v1.OutboxRow.status:type_name -> writ.record.v1.Lane.Status
+	126, // 76: writ.node.v1.ChangeTimerRequest.entity:type_name -> writ.record.v1.Ref
+	4,   // 77: writ.node.v1.ChangeTimerRequest.action:type_name -> writ.node.v1.ChangeTimerRequest.Action
+	126, // 78: writ.node.v1.TimerInfo.entity:type_name -> writ.record.v1.Ref
+	129, // 79: writ.node.v1.TimerInfo.timer:type_name -> writ.record.v1.Timer
+	67,  // 80: writ.node.v1.ListCrashesResponse.crashes:type_name -> writ.node.v1.Crash
+	2,   // 81: writ.node.v1.SetNodeStateRequest.state:type_name -> writ.node.v1.NodeEntry.State
+	109, // 82: writ.node.v1.SetContractRequest.window_by_kind:type_name -> writ.node.v1.SetContractRequest.WindowByKindEntry
+	29,  // 83: writ.node.v1.SetContractResponse.contract:type_name -> writ.node.v1.Contract
+	25,  // 84: writ.node.v1.PauseDestinationRequest.destination:type_name -> writ.node.v1.PausedDestination
+	25,  // 85: writ.node.v1.PauseDestinationResponse.paused:type_name -> writ.node.v1.PausedDestination
+	126, // 86: writ.node.v1.LaneName.source:type_name -> writ.record.v1.Ref
+	126, // 87: writ.node.v1.LaneName.destination:type_name -> writ.record.v1.Ref
+	81,  // 88: writ.node.v1.LookupLanesRequest.lanes:type_name -> writ.node.v1.LaneName
+	46,  // 89: writ.node.v1.LookupLanesResponse.lanes:type_name -> writ.node.v1.AuditLane
+	23,  // 90: writ.node.v1.NoteCrashesRequest.counts:type_name -> writ.node.v1.CrashCount
+	130, // 91: writ.node.v1.GuaranteeResponse.guarantee:type_name -> writ.v1.Guarantee
+	126, // 92: writ.node.v1.InspectRequest.entity:type_name -> writ.record.v1.Ref
+	126, // 93: writ.node.v1.InspectRequest.source:type_name -> writ.record.v1.Ref
+	131, // 94: writ.node.v1.InspectResponse.entity:type_name -> writ.record.v1.EntityRecord
+	132, // 95: writ.node.v1.InspectResponse.key:type_name -> writ.record.v1.KeyRecord
+	92,  // 96: writ.node.v1.InspectResponse.outgoing:type_name -> writ.node.v1.InspectedLane
+	46,  // 97: writ.node.v1.InspectResponse.incoming:type_name -> writ.node.v1.AuditLane
+	133, // 98: writ.node.v1.InspectResponse.ledger:type_name -> writ.sink.v1.Ledger
+	129, // 99: writ.node.v1.InspectResponse.pending:type_name -> writ.record.v1.Timer
+	126, // 100: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
+	127, // 101: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
+	116, // 102: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
+	26,  // 103: writ.node.v1.MetaState.NodesEntry.value:type_name -> writ.node.v1.NodeEntry
+	134, // 104: writ.node.v1.MetaState.SinksEntry.value:type_name -> writ.node.v1.Definition
+	134, // 105: writ.node.v1.MetaState.SourcesEntry.value:type_name -> writ.node.v1.Definition
+	105, // 106: writ.node.v1.KindOptions.RetentionsEntry.value:type_name -> writ.node.v1.KindOptions.Retention
+	36,  // 107: writ.node.v1.StatusResponse.SchemasEntry.value:type_name -> writ.node.v1.KindSchema
+	5,   // 108: writ.node.v1.NodeService.Forward:input_type -> writ.node.v1.ForwardRequest
+	9,   // 109: writ.node.v1.NodeService.DeliverBatch:input_type -> writ.node.v1.DeliverBatchRequest
+	13,  // 110: writ.node.v1.NodeService.Promise:input_type -> writ.node.v1.PromiseRequest
+	15,  // 111: writ.node.v1.NodeService.Register:input_type -> writ.node.v1.RegisterRequest
+	17,  // 112: writ.node.v1.NodeService.ReplicaStatus:input_type -> writ.node.v1.ReplicaStatusRequest
+	19,  // 113: writ.node.v1.NodeService.Report:input_type -> writ.node.v1.ReportRequest
+	82,  // 114: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
+	84,  // 115: writ.node.v1.NodeService.NoteCrashes:input_type -> writ.node.v1.NoteCrashesRequest
+	86,  // 116: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
+	135, // 117: writ.node.v1.NodeService.Search:input_type -> writ.node.v1.SearchRequest
+	34,  // 118: writ.node.v1.AdminService.Status:input_type -> writ.node.v1.StatusRequest
+	41,  // 119: writ.node.v1.AdminService.AuditShard:input_type -> writ.node.v1.AuditShardRequest
+	45,  // 120: writ.node.v1.AdminService.AuditLanes:input_type -> writ.node.v1.AuditLanesRequest
+	47,  // 121: writ.node.v1.AdminService.DiskProbe:input_type -> writ.node.v1.DiskProbeRequest
+	51,  // 122: writ.node.v1.AdminService.ListLanes:input_type -> writ.node.v1.ListLanesRequest
+	71,  // 123: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
+	73,  // 124: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
+	136, // 125: writ.node.v1.AdminService.Split:input_type -> writ.node.v1.SplitRequest
+	48,  // 126: writ.node.v1.AdminService.CompactReplica:input_type -> writ.node.v1.CompactReplicaRequest
+	93,  // 127: writ.node.v1.AdminService.PurgeLog:input_type -> writ.node.v1.PurgeLogRequest
+	75,  // 128: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
+	137, // 129: writ.node.v1.AdminService.Resume:input_type -> writ.node.v1.ResumeRequest
+	77,  // 130: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
+	88,  // 131: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
+	54,  // 132: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
+	56,  // 133: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
+	79,  // 134: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
+	60,  // 135: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
+	61,  // 136: writ.node.v1.AdminService.ChangeTimer:input_type -> writ.node.v1.ChangeTimerRequest
+	63,  // 137: writ.node.v1.AdminService.DeleteEntities:input_type -> writ.node.v1.DeleteEntitiesRequest
+	66,  // 138: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
+	69,  // 139: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
+	58,  // 140: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
+	90,  // 141: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
+	138, // 142: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
+	139, // 143: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
+	140, // 144: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
+	141, // 145: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
+	142, // 146: writ.node.v1.AdminService.EraseCallReasons:input_type -> writ.node.v1.EraseCallReasonsRequest
+	6,   // 147: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
+	10,  // 148: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
+	14,  // 149: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
+	16,  // 150: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
+	18,  // 151: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
+	20,  // 152: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
+	83,  // 153: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
+	85,  // 154: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
+	87,  // 155: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
+	143, // 156: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
+	38,  // 157: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
+	42,  // 158: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
+	46,  // 159: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
+	50,  // 160: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
+	53,  // 161: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
+	72,  // 162: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
+	74,  // 163: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
+	144, // 164: writ.node.v1.AdminService.Split:output_type -> writ.node.v1.SplitResponse
+	49,  // 165: writ.node.v1.AdminService.CompactReplica:output_type -> writ.node.v1.CompactReplicaResponse
+	94,  // 166: writ.node.v1.AdminService.PurgeLog:output_type -> writ.node.v1.PurgeLogResponse
+	76,  // 167: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
+	145, // 168: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
+	78,  // 169: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
+	89,  // 170: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
+	55,  // 171: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
+	57,  // 172: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
+	80,  // 173: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
+	65,  // 174: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
+	62,  // 175: writ.node.v1.AdminService.ChangeTimer:output_type -> writ.node.v1.ChangeTimerResponse
+	64,  // 176: writ.node.v1.AdminService.DeleteEntities:output_type -> writ.node.v1.DeleteEntitiesResponse
+	68,  // 177: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
+	70,  // 178: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
+	59,  // 179: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
+	91,  // 180: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
+	146, // 181: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
+	147, // 182: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
+	148, // 183: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
+	149, // 184: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
+	150, // 185: writ.node.v1.AdminService.EraseCallReasons:output_type -> writ.node.v1.EraseCallReasonsResponse
+	147, // [147:186] is the sub-list for method output_type
+	108, // [108:147] is the sub-list for method input_type
+	108, // [108:108] is the sub-list for extension type_name
+	108, // [108:108] is the sub-list for extension extendee
+	0,   // [0:108] is the sub-list for field type_name
 }
 
 func init() { file_writ_node_v1_node_proto_init() }
@@ -7901,16 +8109,16 @@ func file_writ_node_v1_node_proto_init() {
 		(*ForwardResponse_Outcome)(nil),
 	}
 	file_writ_node_v1_node_proto_msgTypes[12].OneofWrappers = []any{}
-	file_writ_node_v1_node_proto_msgTypes[34].OneofWrappers = []any{}
-	file_writ_node_v1_node_proto_msgTypes[49].OneofWrappers = []any{}
-	file_writ_node_v1_node_proto_msgTypes[71].OneofWrappers = []any{}
+	file_writ_node_v1_node_proto_msgTypes[35].OneofWrappers = []any{}
+	file_writ_node_v1_node_proto_msgTypes[50].OneofWrappers = []any{}
+	file_writ_node_v1_node_proto_msgTypes[72].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_node_v1_node_proto_rawDesc), len(file_writ_node_v1_node_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   100,
+			NumMessages:   105,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -499,6 +499,280 @@ func (x *NodeLoadResponse) GetTenants() map[string]*TenantLoad {
 	return nil
 }
 
+// CountStoredRequest selects the entities to count.
+type CountStoredRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Empty: all kinds.
+	Kind          string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CountStoredRequest) Reset() {
+	*x = CountStoredRequest{}
+	mi := &file_writ_node_v1_tenants_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CountStoredRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CountStoredRequest) ProtoMessage() {}
+
+func (x *CountStoredRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_tenants_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CountStoredRequest.ProtoReflect.Descriptor instead.
+func (*CountStoredRequest) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_tenants_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *CountStoredRequest) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+// CountStoredResponse is not a snapshot: entities may change during the count.
+type CountStoredResponse struct {
+	state         protoimpl.MessageState  `protogen:"open.v1"`
+	Kinds         map[string]*KindStorage `protobuf:"bytes,1,rep,name=kinds,proto3" json:"kinds,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CountStoredResponse) Reset() {
+	*x = CountStoredResponse{}
+	mi := &file_writ_node_v1_tenants_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CountStoredResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CountStoredResponse) ProtoMessage() {}
+
+func (x *CountStoredResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_tenants_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CountStoredResponse.ProtoReflect.Descriptor instead.
+func (*CountStoredResponse) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_tenants_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *CountStoredResponse) GetKinds() map[string]*KindStorage {
+	if x != nil {
+		return x.Kinds
+	}
+	return nil
+}
+
+// KindStorage counts what the entities of one kind store, in all tenants.
+type KindStorage struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The number of states, by the message type in which they are stored.
+	States map[string]uint64 `protobuf:"bytes,1,rep,name=states,proto3" json:"states,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	// By the table's name.
+	Tables map[string]*KindStorage_Table `protobuf:"bytes,2,rep,name=tables,proto3" json:"tables,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// Set if the kind has more tables than were counted.
+	MoreTables bool `protobuf:"varint,3,opt,name=more_tables,json=moreTables,proto3" json:"more_tables,omitempty"`
+	// By the journal's name.
+	Journals map[string]*KindStorage_Journal `protobuf:"bytes,4,rep,name=journals,proto3" json:"journals,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// For a read model: the highest revision that serves in any tenant.
+	ServingRevision uint32 `protobuf:"varint,5,opt,name=serving_revision,json=servingRevision,proto3" json:"serving_revision,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *KindStorage) Reset() {
+	*x = KindStorage{}
+	mi := &file_writ_node_v1_tenants_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KindStorage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KindStorage) ProtoMessage() {}
+
+func (x *KindStorage) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_tenants_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KindStorage.ProtoReflect.Descriptor instead.
+func (*KindStorage) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_tenants_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *KindStorage) GetStates() map[string]uint64 {
+	if x != nil {
+		return x.States
+	}
+	return nil
+}
+
+func (x *KindStorage) GetTables() map[string]*KindStorage_Table {
+	if x != nil {
+		return x.Tables
+	}
+	return nil
+}
+
+func (x *KindStorage) GetMoreTables() bool {
+	if x != nil {
+		return x.MoreTables
+	}
+	return false
+}
+
+func (x *KindStorage) GetJournals() map[string]*KindStorage_Journal {
+	if x != nil {
+		return x.Journals
+	}
+	return nil
+}
+
+func (x *KindStorage) GetServingRevision() uint32 {
+	if x != nil {
+		return x.ServingRevision
+	}
+	return 0
+}
+
+// Table describes the tables of one name.
+type KindStorage_Table struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The number of entities that have entries, by the type of their first entry.
+	Entities      map[string]uint64 `protobuf:"bytes,1,rep,name=entities,proto3" json:"entities,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KindStorage_Table) Reset() {
+	*x = KindStorage_Table{}
+	mi := &file_writ_node_v1_tenants_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KindStorage_Table) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KindStorage_Table) ProtoMessage() {}
+
+func (x *KindStorage_Table) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_tenants_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KindStorage_Table.ProtoReflect.Descriptor instead.
+func (*KindStorage_Table) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_tenants_proto_rawDescGZIP(), []int{10, 3}
+}
+
+func (x *KindStorage_Table) GetEntities() map[string]uint64 {
+	if x != nil {
+		return x.Entities
+	}
+	return nil
+}
+
+// Journal describes the journals of one name.
+type KindStorage_Journal struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The number of entries, by the type of each entity's oldest entry.
+	Entries map[string]uint64 `protobuf:"bytes,1,rep,name=entries,proto3" json:"entries,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	// The number of entries that retention, Clear or a deletion has removed.
+	Removed       uint64 `protobuf:"varint,2,opt,name=removed,proto3" json:"removed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KindStorage_Journal) Reset() {
+	*x = KindStorage_Journal{}
+	mi := &file_writ_node_v1_tenants_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KindStorage_Journal) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KindStorage_Journal) ProtoMessage() {}
+
+func (x *KindStorage_Journal) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_tenants_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KindStorage_Journal.ProtoReflect.Descriptor instead.
+func (*KindStorage_Journal) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_tenants_proto_rawDescGZIP(), []int{10, 4}
+}
+
+func (x *KindStorage_Journal) GetEntries() map[string]uint64 {
+	if x != nil {
+		return x.Entries
+	}
+	return nil
+}
+
+func (x *KindStorage_Journal) GetRemoved() uint64 {
+	if x != nil {
+		return x.Removed
+	}
+	return 0
+}
+
 var File_writ_node_v1_tenants_proto protoreflect.FileDescriptor
 
 const file_writ_node_v1_tenants_proto_rawDesc = "" +
@@ -539,10 +813,46 @@ const file_writ_node_v1_tenants_proto_rawDesc = "" +
 	"\atenants\x18\x01 \x03(\v2+.writ.node.v1.NodeLoadResponse.TenantsEntryR\atenants\x1aT\n" +
 	"\fTenantsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12.\n" +
-	"\x05value\x18\x02 \x01(\v2\x18.writ.node.v1.TenantLoadR\x05value:\x028\x012\xae\x01\n" +
+	"\x05value\x18\x02 \x01(\v2\x18.writ.node.v1.TenantLoadR\x05value:\x028\x01\"(\n" +
+	"\x12CountStoredRequest\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\"\xae\x01\n" +
+	"\x13CountStoredResponse\x12B\n" +
+	"\x05kinds\x18\x01 \x03(\v2,.writ.node.v1.CountStoredResponse.KindsEntryR\x05kinds\x1aS\n" +
+	"\n" +
+	"KindsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12/\n" +
+	"\x05value\x18\x02 \x01(\v2\x19.writ.node.v1.KindStorageR\x05value:\x028\x01\"\xd1\x06\n" +
+	"\vKindStorage\x12=\n" +
+	"\x06states\x18\x01 \x03(\v2%.writ.node.v1.KindStorage.StatesEntryR\x06states\x12=\n" +
+	"\x06tables\x18\x02 \x03(\v2%.writ.node.v1.KindStorage.TablesEntryR\x06tables\x12\x1f\n" +
+	"\vmore_tables\x18\x03 \x01(\bR\n" +
+	"moreTables\x12C\n" +
+	"\bjournals\x18\x04 \x03(\v2'.writ.node.v1.KindStorage.JournalsEntryR\bjournals\x12)\n" +
+	"\x10serving_revision\x18\x05 \x01(\rR\x0fservingRevision\x1a9\n" +
+	"\vStatesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\x1aZ\n" +
+	"\vTablesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x125\n" +
+	"\x05value\x18\x02 \x01(\v2\x1f.writ.node.v1.KindStorage.TableR\x05value:\x028\x01\x1a^\n" +
+	"\rJournalsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x127\n" +
+	"\x05value\x18\x02 \x01(\v2!.writ.node.v1.KindStorage.JournalR\x05value:\x028\x01\x1a\x8f\x01\n" +
+	"\x05Table\x12I\n" +
+	"\bentities\x18\x01 \x03(\v2-.writ.node.v1.KindStorage.Table.EntitiesEntryR\bentities\x1a;\n" +
+	"\rEntitiesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\x1a\xa9\x01\n" +
+	"\aJournal\x12H\n" +
+	"\aentries\x18\x01 \x03(\v2..writ.node.v1.KindStorage.Journal.EntriesEntryR\aentries\x12\x18\n" +
+	"\aremoved\x18\x02 \x01(\x04R\aremoved\x1a:\n" +
+	"\fEntriesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x012\x82\x02\n" +
 	"\rTenantService\x12R\n" +
 	"\vListTenants\x12 .writ.node.v1.ListTenantsRequest\x1a!.writ.node.v1.ListTenantsResponse\x12I\n" +
-	"\bNodeLoad\x12\x1d.writ.node.v1.NodeLoadRequest\x1a\x1e.writ.node.v1.NodeLoadResponseB Z\x1ewrit/proto/writ/node/v1;nodev1b\x06proto3"
+	"\bNodeLoad\x12\x1d.writ.node.v1.NodeLoadRequest\x1a\x1e.writ.node.v1.NodeLoadResponse\x12R\n" +
+	"\vCountStored\x12 .writ.node.v1.CountStoredRequest\x1a!.writ.node.v1.CountStoredResponseB Z\x1ewrit/proto/writ/node/v1;nodev1b\x06proto3"
 
 var (
 	file_writ_node_v1_tenants_proto_rawDescOnce sync.Once
@@ -556,7 +866,7 @@ func file_writ_node_v1_tenants_proto_rawDescGZIP() []byte {
 	return file_writ_node_v1_tenants_proto_rawDescData
 }
 
-var file_writ_node_v1_tenants_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_writ_node_v1_tenants_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
 var file_writ_node_v1_tenants_proto_goTypes = []any{
 	(*ListTenantsRequest)(nil),  // 0: writ.node.v1.ListTenantsRequest
 	(*ListTenantsResponse)(nil), // 1: writ.node.v1.ListTenantsResponse
@@ -566,24 +876,46 @@ var file_writ_node_v1_tenants_proto_goTypes = []any{
 	(*TenantLimits)(nil),        // 5: writ.node.v1.TenantLimits
 	(*NodeLoadRequest)(nil),     // 6: writ.node.v1.NodeLoadRequest
 	(*NodeLoadResponse)(nil),    // 7: writ.node.v1.NodeLoadResponse
-	nil,                         // 8: writ.node.v1.NodeLoadResponse.TenantsEntry
+	(*CountStoredRequest)(nil),  // 8: writ.node.v1.CountStoredRequest
+	(*CountStoredResponse)(nil), // 9: writ.node.v1.CountStoredResponse
+	(*KindStorage)(nil),         // 10: writ.node.v1.KindStorage
+	nil,                         // 11: writ.node.v1.NodeLoadResponse.TenantsEntry
+	nil,                         // 12: writ.node.v1.CountStoredResponse.KindsEntry
+	nil,                         // 13: writ.node.v1.KindStorage.StatesEntry
+	nil,                         // 14: writ.node.v1.KindStorage.TablesEntry
+	nil,                         // 15: writ.node.v1.KindStorage.JournalsEntry
+	(*KindStorage_Table)(nil),   // 16: writ.node.v1.KindStorage.Table
+	(*KindStorage_Journal)(nil), // 17: writ.node.v1.KindStorage.Journal
+	nil,                         // 18: writ.node.v1.KindStorage.Table.EntitiesEntry
+	nil,                         // 19: writ.node.v1.KindStorage.Journal.EntriesEntry
 }
 var file_writ_node_v1_tenants_proto_depIdxs = []int32{
-	2, // 0: writ.node.v1.ListTenantsResponse.tenants:type_name -> writ.node.v1.TenantUse
-	3, // 1: writ.node.v1.TenantUse.stored:type_name -> writ.node.v1.TenantStorage
-	4, // 2: writ.node.v1.TenantUse.load:type_name -> writ.node.v1.TenantLoad
-	5, // 3: writ.node.v1.TenantUse.limits:type_name -> writ.node.v1.TenantLimits
-	8, // 4: writ.node.v1.NodeLoadResponse.tenants:type_name -> writ.node.v1.NodeLoadResponse.TenantsEntry
-	4, // 5: writ.node.v1.NodeLoadResponse.TenantsEntry.value:type_name -> writ.node.v1.TenantLoad
-	0, // 6: writ.node.v1.TenantService.ListTenants:input_type -> writ.node.v1.ListTenantsRequest
-	6, // 7: writ.node.v1.TenantService.NodeLoad:input_type -> writ.node.v1.NodeLoadRequest
-	1, // 8: writ.node.v1.TenantService.ListTenants:output_type -> writ.node.v1.ListTenantsResponse
-	7, // 9: writ.node.v1.TenantService.NodeLoad:output_type -> writ.node.v1.NodeLoadResponse
-	8, // [8:10] is the sub-list for method output_type
-	6, // [6:8] is the sub-list for method input_type
-	6, // [6:6] is the sub-list for extension type_name
-	6, // [6:6] is the sub-list for extension extendee
-	0, // [0:6] is the sub-list for field type_name
+	2,  // 0: writ.node.v1.ListTenantsResponse.tenants:type_name -> writ.node.v1.TenantUse
+	3,  // 1: writ.node.v1.TenantUse.stored:type_name -> writ.node.v1.TenantStorage
+	4,  // 2: writ.node.v1.TenantUse.load:type_name -> writ.node.v1.TenantLoad
+	5,  // 3: writ.node.v1.TenantUse.limits:type_name -> writ.node.v1.TenantLimits
+	11, // 4: writ.node.v1.NodeLoadResponse.tenants:type_name -> writ.node.v1.NodeLoadResponse.TenantsEntry
+	12, // 5: writ.node.v1.CountStoredResponse.kinds:type_name -> writ.node.v1.CountStoredResponse.KindsEntry
+	13, // 6: writ.node.v1.KindStorage.states:type_name -> writ.node.v1.KindStorage.StatesEntry
+	14, // 7: writ.node.v1.KindStorage.tables:type_name -> writ.node.v1.KindStorage.TablesEntry
+	15, // 8: writ.node.v1.KindStorage.journals:type_name -> writ.node.v1.KindStorage.JournalsEntry
+	4,  // 9: writ.node.v1.NodeLoadResponse.TenantsEntry.value:type_name -> writ.node.v1.TenantLoad
+	10, // 10: writ.node.v1.CountStoredResponse.KindsEntry.value:type_name -> writ.node.v1.KindStorage
+	16, // 11: writ.node.v1.KindStorage.TablesEntry.value:type_name -> writ.node.v1.KindStorage.Table
+	17, // 12: writ.node.v1.KindStorage.JournalsEntry.value:type_name -> writ.node.v1.KindStorage.Journal
+	18, // 13: writ.node.v1.KindStorage.Table.entities:type_name -> writ.node.v1.KindStorage.Table.EntitiesEntry
+	19, // 14: writ.node.v1.KindStorage.Journal.entries:type_name -> writ.node.v1.KindStorage.Journal.EntriesEntry
+	0,  // 15: writ.node.v1.TenantService.ListTenants:input_type -> writ.node.v1.ListTenantsRequest
+	6,  // 16: writ.node.v1.TenantService.NodeLoad:input_type -> writ.node.v1.NodeLoadRequest
+	8,  // 17: writ.node.v1.TenantService.CountStored:input_type -> writ.node.v1.CountStoredRequest
+	1,  // 18: writ.node.v1.TenantService.ListTenants:output_type -> writ.node.v1.ListTenantsResponse
+	7,  // 19: writ.node.v1.TenantService.NodeLoad:output_type -> writ.node.v1.NodeLoadResponse
+	9,  // 20: writ.node.v1.TenantService.CountStored:output_type -> writ.node.v1.CountStoredResponse
+	18, // [18:21] is the sub-list for method output_type
+	15, // [15:18] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_writ_node_v1_tenants_proto_init() }
@@ -597,7 +929,7 @@ func file_writ_node_v1_tenants_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_node_v1_tenants_proto_rawDesc), len(file_writ_node_v1_tenants_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   9,
+			NumMessages:   20,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -23,6 +23,7 @@ const _ = grpc.SupportPackageIsVersion9
 const (
 	TenantService_ListTenants_FullMethodName = "/writ.node.v1.TenantService/ListTenants"
 	TenantService_NodeLoad_FullMethodName    = "/writ.node.v1.TenantService/NodeLoad"
+	TenantService_CountStored_FullMethodName = "/writ.node.v1.TenantService/CountStored"
 )
 
 // TenantServiceClient is the client API for TenantService service.
@@ -36,6 +37,9 @@ type TenantServiceClient interface {
 	ListTenants(ctx context.Context, in *ListTenantsRequest, opts ...grpc.CallOption) (*ListTenantsResponse, error)
 	// NodeLoad is for nodes: it reports the load on the node that is asked.
 	NodeLoad(ctx context.Context, in *NodeLoadRequest, opts ...grpc.CallOption) (*NodeLoadResponse, error)
+	// CountStored counts the stored data of all tenants by kind and message type.
+	// It reads every entity, at a reduced pace on a busy cluster.
+	CountStored(ctx context.Context, in *CountStoredRequest, opts ...grpc.CallOption) (*CountStoredResponse, error)
 }
 
 type tenantServiceClient struct {
@@ -66,6 +70,16 @@ func (c *tenantServiceClient) NodeLoad(ctx context.Context, in *NodeLoadRequest,
 	return out, nil
 }
 
+func (c *tenantServiceClient) CountStored(ctx context.Context, in *CountStoredRequest, opts ...grpc.CallOption) (*CountStoredResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CountStoredResponse)
+	err := c.cc.Invoke(ctx, TenantService_CountStored_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // TenantServiceServer is the server API for TenantService service.
 // All implementations must embed UnimplementedTenantServiceServer
 // for forward compatibility.
@@ -77,6 +91,9 @@ type TenantServiceServer interface {
 	ListTenants(context.Context, *ListTenantsRequest) (*ListTenantsResponse, error)
 	// NodeLoad is for nodes: it reports the load on the node that is asked.
 	NodeLoad(context.Context, *NodeLoadRequest) (*NodeLoadResponse, error)
+	// CountStored counts the stored data of all tenants by kind and message type.
+	// It reads every entity, at a reduced pace on a busy cluster.
+	CountStored(context.Context, *CountStoredRequest) (*CountStoredResponse, error)
 	mustEmbedUnimplementedTenantServiceServer()
 }
 
@@ -92,6 +109,9 @@ func (UnimplementedTenantServiceServer) ListTenants(context.Context, *ListTenant
 }
 func (UnimplementedTenantServiceServer) NodeLoad(context.Context, *NodeLoadRequest) (*NodeLoadResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method NodeLoad not implemented")
+}
+func (UnimplementedTenantServiceServer) CountStored(context.Context, *CountStoredRequest) (*CountStoredResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method CountStored not implemented")
 }
 func (UnimplementedTenantServiceServer) mustEmbedUnimplementedTenantServiceServer() {}
 func (UnimplementedTenantServiceServer) testEmbeddedByValue()                       {}
@@ -150,6 +170,24 @@ func _TenantService_NodeLoad_Handler(srv interface{}, ctx context.Context, dec f
 	return interceptor(ctx, in, info, handler)
 }
 
+func _TenantService_CountStored_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CountStoredRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(TenantServiceServer).CountStored(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: TenantService_CountStored_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(TenantServiceServer).CountStored(ctx, req.(*CountStoredRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // TenantService_ServiceDesc is the grpc.ServiceDesc for TenantService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -164,6 +202,10 @@ var TenantService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "NodeLoad",
 			Handler:    _TenantService_NodeLoad_Handler,
+		},
+		{
+			MethodName: "CountStored",
+			Handler:    _TenantService_CountStored_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -1,4 +1,4 @@
-package client
+package deploycheck
 
 import (
 	"fmt"
@@ -7,32 +7,26 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// schemaDiff collects the changes of one message or enum.
-type schemaDiff struct {
-	subject protoreflect.FullName
-	changes []SchemaChange
-}
-
-func (d *schemaDiff) add(breaks bool, format string, args ...any) {
-	d.changes = append(d.changes, SchemaChange{Breaks: breaks, Subject: string(d.subject), Text: fmt.Sprintf(format, args...)})
-}
-
-func (d *schemaDiff) field(breaks bool, f protoreflect.FieldDescriptor, format string, args ...any) {
+func (d *diff) field(breaks bool, f protoreflect.FieldDescriptor, format string, args ...any) {
 	d.add(breaks, "field %d (%s) %s", f.Number(), f.Name(), fmt.Sprintf(format, args...))
 }
 
 // compareMessage lists how a message's fields differ from those that are deployed.
-func compareMessage(old, next protoreflect.MessageDescriptor) []SchemaChange {
-	d := &schemaDiff{subject: old.FullName()}
+func compareMessage(old, next protoreflect.MessageDescriptor) []Change {
+	d := &diff{subject: string(old.FullName())}
 	for i := range old.Fields().Len() {
 		was := old.Fields().Get(i)
-		switch is := next.Fields().ByNumber(was.Number()); {
+		switch is, named := next.Fields().ByNumber(was.Number()), next.Fields().ByName(was.Name()); {
+		case named != nil && named != is && is != nil:
+			d.field(true, was, "moves to number %d, so its stored values would be read as %s; keep the numbers", named.Number(), is.Name())
+		case named != nil && named != is:
+			d.field(true, was, "moves to number %d, so it loses its stored values; keep the number, or add a field of another name and convert the values", named.Number())
 		case is != nil:
 			d.compareType(was, is)
 			d.compareName(was, is)
 			d.compareOneof(was, is)
 		case next.ReservedRanges().Has(was.Number()):
-			d.field(false, was, "is removed; stored timers and events lose its value, and clients that still send it are refused")
+			d.field(false, was, "is removed; states, tables, journals, timers and events lose its value, and clients that still send it are refused")
 		default:
 			d.field(true, was, `is removed but not reserved, so timers and events that hold it stop; add "reserved %d;"`, was.Number())
 		}
@@ -42,8 +36,15 @@ func compareMessage(old, next protoreflect.MessageDescriptor) []SchemaChange {
 		if old.ReservedRanges().Has(is.Number()) {
 			d.field(true, is, "reuses a reserved number, which stored data may hold with another meaning")
 		}
-		if is.Cardinality() == protoreflect.Required && !old.RequiredNumbers().Has(is.Number()) {
+		switch required := old.RequiredNumbers().Has(is.Number()); {
+		case is.Cardinality() == protoreflect.Required && !required:
 			d.field(true, is, "becomes required, so stored messages without it cannot be read")
+		case is.Cardinality() != protoreflect.Required && required:
+			d.field(false, is, "is no longer required; after a rollback, messages without it cannot be read")
+		}
+		deployed := func(n protoreflect.FieldNumber) bool { return old.Fields().ByNumber(n) != nil }
+		if !deployed(is.Number()) && slices.ContainsFunc(oneofSiblings(is), deployed) {
+			d.field(false, is, "is new in the oneof %s; the deployed binary sees a state or table entry that holds it as having no choice", is.ContainingOneof().Name())
 		}
 	}
 	for i := range old.ReservedRanges().Len() {
@@ -54,7 +55,7 @@ func compareMessage(old, next protoreflect.MessageDescriptor) []SchemaChange {
 	return d.changes
 }
 
-// firstUnreserved finds a number of a range that a message neither reserves nor uses.
+// firstUnreserved returns the first number in a range that a message neither reserves nor uses.
 func firstUnreserved(numbers [2]protoreflect.FieldNumber, m protoreflect.MessageDescriptor) (protoreflect.FieldNumber, bool) {
 	for n := numbers[0]; n < numbers[1]; n++ {
 		if m.Fields().ByNumber(n) == nil && !m.ReservedRanges().Has(n) {
@@ -69,16 +70,18 @@ func firstUnreserved(numbers [2]protoreflect.FieldNumber, m protoreflect.Message
 	return 0, false
 }
 
-func (d *schemaDiff) compareType(was, is protoreflect.FieldDescriptor) {
+func (d *diff) compareType(was, is protoreflect.FieldDescriptor) {
 	switch from, to := fieldType(was), fieldType(is); {
 	case encoding(was) != encoding(is):
-		d.field(true, was, "changes from %s to %s, which cannot read stored values; use a new field number", from, to)
+		d.field(true, was, "changes from %s to %s, which cannot read stored values; add a field of another name and convert the values", from, to)
 	case was.IsList() && !is.IsList():
-		d.field(true, was, "changes from %s to %s, which keeps only one of the stored values; use a new field number", from, to)
+		d.field(true, was, "changes from %s to %s, which keeps only one of the stored values; add a field of another name and convert the values", from, to)
 	case element(was).Kind() == protoreflect.BytesKind && element(is).Kind() == protoreflect.StringKind:
-		d.field(true, was, "changes from %s to %s, so stored messages whose value is not UTF-8 cannot be read; use a new field number", from, to)
+		d.field(true, was, "changes from %s to %s, so stored messages whose value is not UTF-8 cannot be read; add a field of another name and convert the values", from, to)
+	case narrows(was, is):
+		d.field(true, was, "changes from %s to %s, which alters the stored values that do not fit; add a field of another name and convert the values", from, to)
 	case from != to:
-		d.field(false, was, "changes from %s to %s; check that stored values keep their meaning", from, to)
+		d.field(false, was, "changes from %s to %s; check that stored values keep their meaning, and that new ones fit the former type if you roll back", from, to)
 	case !was.HasPresence() && is.HasPresence():
 		d.field(false, was, "now tells zero from unset; a stored zero reads as unset")
 	case was.HasPresence() && !is.HasPresence():
@@ -88,24 +91,24 @@ func (d *schemaDiff) compareType(was, is protoreflect.FieldDescriptor) {
 	}
 }
 
-func (d *schemaDiff) compareName(was, is protoreflect.FieldDescriptor) {
-	switch moved := is.ContainingMessage().Fields().ByName(was.Name()); {
+func (d *diff) compareName(was, is protoreflect.FieldDescriptor) {
+	switch {
 	case is.Name() == was.Name() && is.JSONName() != was.JSONName():
 		d.field(false, was, "changes its JSON name from %s to %s; JSON clients, source routes and sink replies may use it", was.JSONName(), is.JSONName())
 	case is.Name() == was.Name():
-	case moved != nil && was.ContainingMessage().Fields().ByName(is.Name()) != nil:
-		d.field(true, was, "moves to number %d, so its stored values would be read as %s; keep the numbers", moved.Number(), is.Name())
+	case was.ContainingMessage().Fields().ByName(is.Name()) != nil:
+		d.field(true, was, "is removed, and its stored values would be read as %s; keep the numbers", is.Name())
 	default:
 		d.field(false, was, "is renamed to %s; JSON clients, source routes and sink receivers use the name", is.Name())
 	}
 }
 
-// compareOneof looks at the fields that exclude this one before and after.
-func (d *schemaDiff) compareOneof(was, is protoreflect.FieldDescriptor) {
+// compareOneof reports a field that joins or leaves a oneof with other deployed fields.
+func (d *diff) compareOneof(was, is protoreflect.FieldDescriptor) {
 	before, after := oneofSiblings(was), oneofSiblings(is)
 	for _, n := range after {
 		if other := was.ContainingMessage().Fields().ByNumber(n); other != nil && n < was.Number() && !slices.Contains(before, n) {
-			d.field(true, was, "now shares the oneof %s with field %d (%s), so stored messages that have both lose one; use new field numbers", is.ContainingOneof().Name(), n, other.Name())
+			d.field(true, was, "now shares the oneof %s with field %d (%s), so stored messages that have both lose one; add fields of other names to the oneof instead", is.ContainingOneof().Name(), n, other.Name())
 			return
 		}
 	}
@@ -117,7 +120,7 @@ func (d *schemaDiff) compareOneof(was, is protoreflect.FieldDescriptor) {
 	}
 }
 
-// oneofSiblings are the numbers of all fields in the oneof of a field.
+// oneofSiblings returns the numbers of all fields in a field's oneof, including its own.
 func oneofSiblings(f protoreflect.FieldDescriptor) (numbers []protoreflect.FieldNumber) {
 	for i := 0; f.ContainingOneof() != nil && i < f.ContainingOneof().Fields().Len(); i++ {
 		numbers = append(numbers, f.ContainingOneof().Fields().Get(i).Number())
@@ -126,8 +129,8 @@ func oneofSiblings(f protoreflect.FieldDescriptor) (numbers []protoreflect.Field
 }
 
 // compareEnum lists how an enum's values differ from those that are deployed.
-func compareEnum(old, next protoreflect.EnumDescriptor) []SchemaChange {
-	d := &schemaDiff{subject: old.FullName()}
+func compareEnum(old, next protoreflect.EnumDescriptor) []Change {
+	d := &diff{subject: string(old.FullName())}
 	for i := range old.Values().Len() {
 		was := old.Values().Get(i)
 		add := func(breaks bool, format string, args ...any) {
@@ -148,14 +151,47 @@ func compareEnum(old, next protoreflect.EnumDescriptor) []SchemaChange {
 		}
 	}
 	for i := range next.Values().Len() {
-		if is := next.Values().Get(i); old.ReservedRanges().Has(is.Number()) {
+		switch is := next.Values().Get(i); {
+		case old.ReservedRanges().Has(is.Number()):
 			d.add(true, "value %d (%s) reuses a reserved number, which stored data may hold with another meaning", is.Number(), is.Name())
+		case old.Values().ByNumber(is.Number()) == nil && old.Values().ByName(is.Name()) == nil:
+			d.add(false, "value %d (%s) is new; during the deploy and after a rollback, the deployed handlers may get it as a bare number", is.Number(), is.Name())
 		}
 	}
 	return d.changes
 }
 
-// element is the field that describes the values of a field.
+// narrows reports whether a field's new integer type lacks values of its former type. For a map, it looks at
+// both the keys and the values.
+func narrows(was, is protoreflect.FieldDescriptor) bool {
+	if was.IsMap() {
+		return narrows(was.MapKey(), is.MapKey()) || narrows(was.MapValue(), is.MapValue())
+	}
+	wasBits, wasSigned := integerRange(was.Kind())
+	isBits, isSigned := integerRange(is.Kind())
+	return isBits < wasBits || wasSigned && !isSigned
+}
+
+// integerRange returns the number of bits in the largest value of a type, and whether the type has negative
+// values. It returns 0 and false for a type that is not stored as an integer.
+func integerRange(kind protoreflect.Kind) (bits int, signed bool) {
+	switch kind {
+	case protoreflect.BoolKind:
+		return 1, false
+	case protoreflect.Int32Kind, protoreflect.Sint32Kind, protoreflect.Sfixed32Kind, protoreflect.EnumKind:
+		return 31, true
+	case protoreflect.Uint32Kind, protoreflect.Fixed32Kind:
+		return 32, false
+	case protoreflect.Int64Kind, protoreflect.Sint64Kind, protoreflect.Sfixed64Kind:
+		return 63, true
+	case protoreflect.Uint64Kind, protoreflect.Fixed64Kind:
+		return 64, false
+	default:
+		return 0, false
+	}
+}
+
+// element returns the value field of a map, and any other field itself.
 func element(f protoreflect.FieldDescriptor) protoreflect.FieldDescriptor {
 	if f.IsMap() {
 		return f.MapValue()
@@ -179,7 +215,7 @@ func fieldType(f protoreflect.FieldDescriptor) string {
 	return name
 }
 
-// encoding is equal for the types that protobuf allows a field to change between.
+// encoding names a field's wire encoding. Protobuf lets a field change between types with the same encoding.
 func encoding(f protoreflect.FieldDescriptor) string {
 	if f.IsMap() {
 		return encoding(f.MapKey()) + " to " + encoding(f.MapValue())

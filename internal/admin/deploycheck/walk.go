@@ -1,14 +1,17 @@
-package client
+package deploycheck
 
 import "google.golang.org/protobuf/reflect/protoreflect"
 
 // schemaWalk compares messages, and the messages and enums of their fields. It follows a field by
-// its number, so it also compares a type with the one of another name that takes its place.
+// its number, so if a field's type is replaced by a type of another name, it compares those two.
 type schemaWalk struct {
 	seen    map[[2]protoreflect.FullName]bool
-	changes []SchemaChange
+	changes []Change
 }
 
+func newSchemaWalk() *schemaWalk { return &schemaWalk{seen: map[[2]protoreflect.FullName]bool{}} }
+
+// first reports whether a pair of types is visited for the first time, which ends the walk of recursive messages.
 func (w *schemaWalk) first(old, next protoreflect.Descriptor) bool {
 	pair := [2]protoreflect.FullName{old.FullName(), next.FullName()}
 	seen := w.seen[pair]
@@ -16,7 +19,7 @@ func (w *schemaWalk) first(old, next protoreflect.Descriptor) bool {
 	return !seen
 }
 
-func (w *schemaWalk) add(old, next protoreflect.Descriptor, changes []SchemaChange) {
+func (w *schemaWalk) add(old, next protoreflect.Descriptor, changes []Change) {
 	for _, change := range changes {
 		if old.FullName() != next.FullName() {
 			change.Text = "where " + string(next.FullName()) + " replaces it, " + change.Text
@@ -44,13 +47,13 @@ func (w *schemaWalk) message(old, next protoreflect.MessageDescriptor) {
 	}
 }
 
-// removed reports the messages of a deployed file that this binary lacks, unless another type takes
-// their place in a field.
+// removed reports the messages of a deployed file that this binary lacks, except those that another type
+// replaces.
 func (w *schemaWalk) removed(deployed protoreflect.MessageDescriptors, replaced map[protoreflect.FullName]bool) {
 	for i := range deployed.Len() {
 		m := deployed.Get(i)
 		if !m.IsMapEntry() && !replaced[m.FullName()] && linkedMessage(m.FullName()) == nil {
-			w.changes = append(w.changes, SchemaChange{
+			w.changes = append(w.changes, Change{
 				Subject: string(m.FullName()), Text: "it is not in this binary; table entries and stored replies of this type cannot be read, and clients that still send it are refused",
 			})
 		}
@@ -58,7 +61,7 @@ func (w *schemaWalk) removed(deployed protoreflect.MessageDescriptors, replaced 
 	}
 }
 
-// compared are the deployed types that have been compared with one of this binary.
+// compared returns the deployed types that have been compared with a type of this binary.
 func (w *schemaWalk) compared() map[protoreflect.FullName]bool {
 	names := map[protoreflect.FullName]bool{}
 	for pair := range w.seen {

@@ -1,8 +1,7 @@
-package client
+package deploycheck
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 
@@ -10,26 +9,32 @@ import (
 	"google.golang.org/protobuf/reflect/protodesc"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/descriptorpb"
-
-	"writ/actors/entity"
-	testingv1 "writ/proto/writ/testing/v1"
 )
 
 func renewWith(t *testing.T, body string) protoreflect.MessageDescriptor {
 	t.Helper()
+	m, err := buildRenew(body)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return m
+}
+
+// buildRenew builds a message from the text format of its descriptor's body.
+func buildRenew(body string) (protoreflect.MessageDescriptor, error) {
 	syntax := "proto3"
 	if strings.Contains(body, "REQUIRED") || strings.Contains(body, "default_value") {
 		syntax = "proto2"
 	}
 	file := &descriptorpb.FileDescriptorProto{}
 	if err := prototext.Unmarshal([]byte(`name: "a" syntax: "`+syntax+`" package: "writ.testing.v1" message_type {name: "Renew" `+body+`}`), file); err != nil {
-		t.Fatal(err)
+		return nil, err
 	}
 	made, err := protodesc.NewFile(file, nil)
 	if err != nil {
-		t.Fatal(err)
+		return nil, err
 	}
-	return made.Messages().Get(0)
+	return made.Messages().Get(0), nil
 }
 
 func TestCompareMessage(t *testing.T) {
@@ -56,29 +61,6 @@ func TestCompareMessage(t *testing.T) {
 	}
 }
 
-func TestChangesCountStoredMessages(t *testing.T) {
-	t.Parallel()
-	k := entity.NewKind[*testingv1.Sum]("plan")
-	entity.On(k, func(*entity.Context, *testingv1.Sum, *testingv1.Renew) error { return nil })
-	registry, err := entity.NewRegistry(k)
-	if err != nil {
-		t.Fatal(err)
-	}
-	old := renewWith(t, `field {name: "note" number: 1 type: TYPE_STRING}`)
-	c := &deployCheck{
-		registry: registry, kinds: []string{"plan"}, stored: map[storedType]tally{{message: string(old.FullName()), kind: "plan"}: {4, 1}},
-		deployed: func(name protoreflect.FullName) (protoreflect.MessageDescriptor, error) {
-			return messageSet{old.FullName(): old}[name], nil
-		},
-	}
-	if err := c.messages(); err != nil || len(c.Changes) != 1 || !strings.HasSuffix(c.Changes[0].String(), "Affects 4 timers and 1 waiting event.") {
-		t.Fatal(c.Changes, err)
-	}
-	if err := c.states(); err != nil || len(c.Changes) != 2 || !strings.Contains(c.Changes[1].Text, "entity.Upgrade") {
-		t.Fatal(c.Changes, err)
-	}
-}
-
 func TestSchemaWalk(t *testing.T) {
 	t.Parallel()
 	field := func(name string, number int, rest string) string {
@@ -98,7 +80,7 @@ func TestSchemaWalk(t *testing.T) {
 		old, next string
 		want      []string // "!" marks what breaks
 	}{
-		{enum("E", paid), enum("E", paid+value("ENDED", 2)), nil},
+		{enum("E", paid), enum("E", paid+value("ENDED", 2)), []string{"value 2 (ENDED) is new"}},
 		{enum("E", paid), enum("E", ""), []string{"!value 1 (PAID) is removed but not reserved"}},
 		{enum("E", paid), enum("E", `reserved_range {start: 1 end: 1}`), []string{"must still expect it"}},
 		{enum("E", `reserved_range {start: 1 end: 1}`), enum("E", paid), []string{"!reuses a reserved number"}},
@@ -108,10 +90,14 @@ func TestSchemaWalk(t *testing.T) {
 		{enum("E", paid), enum("F", value("PAID", 2)), []string{"check that stored values", "!Renew.F replaces it, value 1 (PAID) moves"}},
 		{nested("M", a), nested("N", field("a", 1, "INT32")), []string{"check that stored values", "!Renew.N replaces it, field 1 (a) changes from string"}},
 		{a + b, both, []string{"tells zero from unset", "tells zero from unset", "!now shares the oneof pay with field 1"}},
-		{a, both, []string{"tells zero from unset"}},
-		{oneof + field("a", 1, inOneof), both, nil},
+		{a, both, []string{"tells zero from unset", "is new in the oneof"}},
+		{oneof + field("a", 1, inOneof), both, []string{"is new in the oneof"}},
 		{both, oneof + field("a", 1, inOneof) + b, []string{"no longer tells", "no longer shares a oneof"}},
 		{a + b, field("b", 1, "STRING") + field("a", 2, "STRING"), []string{"!moves to number 2", "!moves to number 1"}},
+		{a + b, a + field("c", 2, "STRING") + field("b", 3, "STRING"), []string{"!(b) moves to number 3, so its stored values would be read as c"}},
+		{a + b + field("c", 3, "STRING"), a + field("c", 2, "STRING") + `reserved_range {start: 3 end: 4}`, []string{"!(b) is removed, and", "!(c) moves to number 2"}},
+		{field("a", 1, "INT64"), field("a", 3, "DOUBLE") + `reserved_range {start: 1 end: 2}`, []string{"!moves to number 3, so it loses"}},
+		{field("a", 1, "INT64"), field("a", 1, "INT32"), []string{"!alters the stored values"}},
 		{a, field("a", 1, `STRING json_name: "x"`), []string{"JSON name from a to x"}},
 		{field("a", 1, "STRING label: LABEL_REPEATED"), a, []string{"!keeps only one"}},
 		{a, field("a", 1, "STRING label: LABEL_REPEATED"), []string{"check that stored values"}},
@@ -122,14 +108,9 @@ func TestSchemaWalk(t *testing.T) {
 		{`reserved_range {start: 5 end: 9}`, `reserved_range {start: 5 end: 7}`, []string{"!number 7 is no longer reserved"}},
 		{`nested_type {name: "Line"}`, "", []string{"not in this binary"}},
 	} {
-		w, old := &schemaWalk{seen: map[[2]protoreflect.FullName]bool{}}, renewWith(t, tt.old)
+		w, old := newSchemaWalk(), renewWith(t, tt.old)
 		w.message(old, renewWith(t, tt.next))
 		w.removed(old.Messages(), w.compared())
-		if !slices.EqualFunc(w.changes, tt.want, func(got SchemaChange, want string) bool {
-			want, breaks := strings.CutPrefix(want, "!")
-			return got.Breaks == breaks && strings.Contains(got.Text, want)
-		}) {
-			t.Errorf("from %s to %s:\n got %+v\nwant %q", tt.old, tt.next, w.changes, tt.want)
-		}
+		wantChanges(t, "from "+tt.old+" to "+tt.next, w.changes, tt.want...)
 	}
 }

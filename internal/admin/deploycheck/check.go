@@ -1,0 +1,130 @@
+package deploycheck
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"writ/actors/entity"
+	adminclient "writ/internal/admin/client"
+	"writ/internal/admin/kindschema"
+)
+
+// check is one comparison of a binary with a cluster.
+type check struct {
+	*Cluster
+	registry *entity.Registry
+	report   Report
+}
+
+// Compare reports what would change if a binary with these kinds were deployed to the cluster.
+func (c *Cluster) Compare(registry *entity.Registry) (*Report, error) {
+	run := &check{Cluster: c, registry: registry, report: Report{Changes: []Change{}, Partial: c.partial}}
+	run.unchecked()
+	run.waitingMessages()
+	if err := run.kinds(); err != nil {
+		return nil, err
+	}
+	if err := run.messages(); err != nil {
+		return nil, err
+	}
+	return &run.report, nil
+}
+
+// unchecked warns of everything that the check could not compare.
+func (c *check) unchecked() {
+	d := &diff{subject: "cluster"}
+	if c.Uncounted != "" {
+		d.add(false, "the types of stored states, tables and journal entries were not checked: %s", c.Uncounted)
+	}
+	for _, schema := range c.Kinds {
+		if schema.GetOptions() == nil {
+			d.add(false, "windows, retentions, ExpireIdle, PurgeDeleted, AtLeastOnce, revisions and private commands were not checked: "+
+				"the nodes run a version before 0.4.0, which does not report them")
+			break
+		}
+	}
+	if c.partial {
+		d.add(false, "only the first %d timers and waiting events of each shard were checked", adminclient.MaxListed)
+	}
+	c.report.Add(d.changes...)
+}
+
+// waitingMessages reports the timers and waiting events that the binary could not handle.
+func (c *check) waitingMessages() {
+	for t, amount := range c.waiting {
+		change, def := Change{Breaks: true, Subject: t.message, Amount: amount}, c.registry.Kind(t.kind)
+		switch _, deployed := c.Kinds[t.kind]; {
+		case def == nil && deployed:
+			change.Text = fmt.Sprintf("its kind %q is not in this binary", t.kind)
+		case def == nil && linkedMessage(protoreflect.FullName(t.message)) == nil:
+			change.Text = fmt.Sprintf("it is on its way to %q, and this binary lacks the message", t.kind)
+		case def != nil && t.command && def.Command(t.message) == nil:
+			change.Text = fmt.Sprintf("kind %q does not handle this command", t.kind)
+		case def != nil && !t.command && def.Event(t.message) == nil && !ownEvent(t.message):
+			change.Text = fmt.Sprintf("kind %q does not handle this event", t.kind)
+		default:
+			continue
+		}
+		c.report.Add(change)
+	}
+}
+
+// ownEvent reports whether Writ itself handles an event for every kind. Such an event carries a source's
+// command or a journal's entries.
+func ownEvent(name string) bool {
+	return name == "writ.source.v1.Command" || strings.HasPrefix(name, "writ.journal.v1.")
+}
+
+// kinds compares each kind with its deployed schema and with its stored data.
+func (c *check) kinds() error {
+	for name := range c.Kinds {
+		if c.registry.Kind(name) == nil {
+			d := &diff{subject: "kind " + name}
+			d.affect(false, Amount{States: sum(c.Stored[name].GetStates())},
+				"it is not in this binary; its entities stay stored, but take no commands or events")
+			c.report.Add(d.changes...)
+		}
+	}
+	for _, name := range c.registry.Kinds() {
+		def := c.registry.Kind(name)
+		old, deployed := c.Kinds[name]
+		k := &kindDiff{diff: diff{subject: "kind " + name}, cluster: c.Cluster, def: def, old: old, next: kindschema.Of(def), stored: c.Stored[name]}
+		if deployed && old == nil {
+			if err := k.guessState(); err != nil {
+				return err
+			}
+		}
+		k.compare()
+		c.report.Add(k.changes...)
+	}
+	return nil
+}
+
+// guessState checks a kind's state against nodes of version 0.1.0, which report no schema. The state has
+// certainly changed if those nodes know none of the messages that the kind can read.
+func (k *kindDiff) guessState() error {
+	for _, name := range readableStates(k.next) {
+		if d, err := k.cluster.Message(protoreflect.FullName(name)); d != nil || err != nil {
+			return err
+		}
+	}
+	k.add(true, "its state %s is new; convert the former one with entity.Upgrade", k.next.GetState())
+	return nil
+}
+
+func sum(byType map[string]uint64) (total uint64) {
+	for _, n := range byType {
+		total += n
+	}
+	return total
+}
+
+// shortName returns a message's name without its package, as HTTP clients write it.
+func shortName(name string) string { return string(protoreflect.FullName(name).Name()) }
+
+func without(list, others []string) []string {
+	return slices.DeleteFunc(slices.Clone(list), func(name string) bool { return slices.Contains(others, name) })
+}

@@ -1,0 +1,75 @@
+// Package kindschema describes a kind's messages and options. A node reports this description, and
+// "writ check" compares it with that of a new binary.
+package kindschema
+
+import (
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	"writ/actors/entity"
+	"writ/internal/entityext"
+	"writ/internal/journal"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// All describes the kinds of a registry, by name. It leaves out Writ's internal kinds.
+func All(registry *entity.Registry) map[string]*nodev1.KindSchema {
+	all := map[string]*nodev1.KindSchema{}
+	for _, kind := range registry.Kinds() {
+		all[kind] = Of(registry.Kind(kind))
+	}
+	return all
+}
+
+// Of describes one kind.
+func Of(def *entity.Definition) *nodev1.KindSchema {
+	s := &nodev1.KindSchema{
+		State: string(proto.MessageName(def.NewState())), FormerStates: def.FormerStates(), Events: def.Events(),
+		Commands: replies(def.Commands(), def.Command), Queries: replies(def.Queries(), def.Query),
+		Journals: map[string]string{}, Options: options(def),
+	}
+	for _, j := range def.Journals() {
+		s.Journals[j.Name] = string(j.Type.Descriptor().FullName())
+	}
+	return s
+}
+
+func options(def *entity.Definition) *nodev1.KindOptions {
+	o := &nodev1.KindOptions{
+		Window: int64(def.Window()), IdleExpiry: int64(def.IdleExpiry()), PurgesDeleted: def.PurgesDeleted(),
+		Retentions: map[string]*nodev1.KindOptions_Retention{}, KeyNames: map[string]string{}, Tables: map[string]string{},
+	}
+	for _, j := range def.Journals() {
+		o.Retentions[j.Name] = &nodev1.KindOptions_Retention{MaxAge: int64(j.MaxAge), MaxEntries: j.MaxEntries}
+	}
+	if newest := journal.Newest(def); newest != nil {
+		o.Revision, o.Folds = newest.Revision, slices.Sorted(slices.Values(journal.Journals(newest)))
+	}
+	for _, name := range def.Commands() {
+		o.KeyNames[name] = ""
+		if h := def.Command(name); !h.AtLeastOnce {
+			o.KeyNames[name] = entityext.Of(h).KeyName
+		}
+	}
+	for name, t := range entityext.Of(def).Tables {
+		o.Tables[name] = string(t.Descriptor().FullName())
+	}
+	return o
+}
+
+// replies maps each handler that is not private to the name of its reply, or to "" if the handler chooses
+// the type.
+func replies(names []string, find func(string) *entity.Handler) map[string]string {
+	byName := map[string]string{}
+	for _, name := range names {
+		switch h := find(name); {
+		case h.Private():
+		case h.Reply == nil:
+			byName[name] = ""
+		default:
+			byName[name] = string(h.Reply.Descriptor().FullName())
+		}
+	}
+	return byName
+}

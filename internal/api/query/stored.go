@@ -1,0 +1,247 @@
+package query
+
+import (
+	"context"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	"writ/actors/entity"
+	"writ/internal/journal"
+	"writ/internal/shardwalk"
+	"writ/persistence"
+	journalv1 "writ/proto/writ/journal/v1"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// maxCountedTables limits the tables that are counted per kind, because a handler can compute table names.
+const maxCountedTables = 256
+
+// CountStored counts the stored states, tables and journals of all tenants, by kind and message type. It reads
+// every entity on its shard's leader, in short steps that yield to commands, so the result is not a snapshot.
+func (s *Service) CountStored(ctx context.Context, req *nodev1.CountStoredRequest) (*nodev1.CountStoredResponse, error) {
+	shards, err := s.shards()
+	if err != nil {
+		return nil, err
+	}
+	parts, err := shardwalk.All(ctx, shards, func(ctx context.Context, shard uint32) (storedKinds, error) {
+		return s.countShard(ctx, shard, req)
+	})
+	all := storedKinds{}
+	for _, part := range parts {
+		all.add(part)
+	}
+	return &nodev1.CountStoredResponse{Kinds: all}, err
+}
+
+func (s *Service) countShard(ctx context.Context, shard uint32, req *nodev1.CountStoredRequest) (storedKinds, error) {
+	found := storedKinds{}
+	for at := new(nodev1.UsagePlace); at != nil; {
+		step := &nodev1.SearchRequest_Stored{Stored: &nodev1.SearchStored{Request: req, After: at}}
+		res, err := s.ask(ctx, &nodev1.SearchRequest{Shard: shard, Leader: true, Call: step})
+		if err != nil {
+			return nil, err
+		}
+		if res.GetStored() == nil {
+			return nil, entity.Errorf(entity.Invalid,
+				"the leader of shard %d runs an older version, which cannot count stored data by type: finish the upgrade", shard)
+		}
+		found.add(res.GetStored().GetKinds())
+		at = res.GetStored().GetNext()
+	}
+	return found, nil
+}
+
+// searchStored counts one step of a shard. The cost of an entity depends on the number of its tables and
+// journals, and not on the number of their entries.
+func (s *Service) searchStored(ctx context.Context, store *persistence.Store, req *nodev1.SearchStored) (*nodev1.SearchResponse, error) {
+	only, from := req.GetRequest().GetKind(), req.GetAfter()
+	scan := storedScan{store: store, found: storedKinds{}}
+	scan.at = entity.Ref{Tenant: from.GetTenant(), Kind: from.GetKind(), ID: from.GetId()}
+	res := &nodev1.StoredPart{Kinds: scan.found}
+	for _, kind := range kindsFrom(store, scan.at) {
+		if only != "" && kind.Kind != only {
+			continue
+		}
+		if kind.Tenant != scan.at.Tenant || kind.Kind != scan.at.Kind {
+			scan.at = kind
+		}
+		done, err := scan.kind()
+		if err != nil {
+			return nil, err
+		}
+		if !done {
+			res.Next = &nodev1.UsagePlace{Tenant: scan.at.Tenant, Kind: scan.at.Kind, Id: scan.at.ID}
+			break
+		}
+	}
+	return &nodev1.SearchResponse{Stored: res}, s.throttle(ctx, &partialResult{scanned: scan.scanned * entryScanCost})
+}
+
+// storedScan is one step of the count of a shard.
+type storedScan struct {
+	store   *persistence.Store
+	at      entity.Ref // the last entity that was counted
+	scanned int
+	found   storedKinds
+}
+
+// kind counts the rest of the current kind, or as much of it as fits into the step.
+func (s *storedScan) kind() (done bool, err error) {
+	type state struct {
+		id, message string
+		ledger      []byte
+	}
+	selection := persistence.Selection{Tenant: s.at.Tenant, Kind: s.at.Kind}
+	for s.scanned < maxScanned {
+		var batch []state // the store is locked during the visit, so tables are read afterwards
+		step, err := s.store.Select(selection, persistence.Place{ID: s.at.ID}, func(e persistence.Selected) bool {
+			message, data := e.State()
+			batch = append(batch, state{id: e.ID, message: string(message)})
+			if selection.Kind == journal.LedgerKind {
+				batch[len(batch)-1].ledger = append([]byte(nil), data...)
+			}
+			return true
+		})
+		if err != nil {
+			return false, err
+		}
+		for _, e := range batch {
+			if s.scanned >= maxScanned {
+				return false, nil
+			}
+			s.at.ID = e.id
+			if selection.Kind == journal.LedgerKind {
+				err = s.ledger(e.ledger)
+			} else {
+				err = s.entity(e.message)
+			}
+			if err != nil {
+				return false, err
+			}
+		}
+		if !step.More {
+			return true, nil
+		}
+		s.at.ID, s.scanned = step.Last.ID, s.scanned+step.Looked-len(batch)
+	}
+	return false, nil
+}
+
+// entity counts the current entity, whose state has the given type.
+func (s *storedScan) entity(state string) error {
+	kind := s.found.kind(s.at.Kind)
+	kind.States[state]++
+	all := journal.Reader(func(from, to string) (*entity.Entry, error) {
+		s.scanned++
+		return s.store.FirstEntry(s.at, from, to)
+	})
+	header, err := all.Header()
+	if err != nil {
+		return err
+	}
+	for _, j := range header.GetJournals() {
+		counts := journalOf(kind, j.GetName())
+		counts.Removed += j.GetRemoved()
+		if n := j.GetLast() - j.GetRemoved(); n > 0 {
+			message, err := all.OldestType(j.GetName())
+			if err != nil {
+				return err
+			}
+			if message != "" { // otherwise the entries were removed after the header was read
+				counts.Entries[message] += n
+			}
+		}
+	}
+	if header.GetShown() != 0 {
+		return countTables(kind, journal.ShownTables(all))
+	}
+	return countTables(kind, all)
+}
+
+// countTables reads the first entry of each of an entity's tables.
+func countTables(kind *nodev1.KindStorage, tables entity.Entries) error {
+	from := "\x00"
+	for range maxCountedTables + 1 {
+		e, err := tables.First(from, journal.Hidden)
+		if e == nil || err != nil {
+			return err
+		}
+		name, _, _ := strings.Cut(e.Key, "\x00")
+		countTable(kind, name, e.Type, 1)
+		from = name + "\x01"
+	}
+	return nil // countTable has set MoreTables
+}
+
+// ledger adds the serving revisions of a tenant, and the journal entries that it has lost through deletions.
+func (s *storedScan) ledger(data []byte) error {
+	s.scanned++
+	ledger := &journalv1.Ledger{}
+	if err := proto.Unmarshal(data, ledger); err != nil {
+		return err
+	}
+	for model, revision := range ledger.GetServing() {
+		kind := s.found.kind(model)
+		kind.ServingRevision = max(kind.GetServingRevision(), revision)
+	}
+	for key, losses := range ledger.GetJournals() {
+		if kind, name, ok := strings.Cut(key, "/"); ok {
+			journalOf(s.found.kind(kind), name).Removed += losses.GetDeleted()
+		}
+	}
+	return nil
+}
+
+// storedKinds holds counts by the name of their kind.
+type storedKinds map[string]*nodev1.KindStorage
+
+func (all storedKinds) kind(name string) *nodev1.KindStorage {
+	if all[name] == nil {
+		all[name] = &nodev1.KindStorage{
+			States: map[string]uint64{}, Tables: map[string]*nodev1.KindStorage_Table{}, Journals: map[string]*nodev1.KindStorage_Journal{},
+		}
+	}
+	return all[name]
+}
+
+func (all storedKinds) add(more storedKinds) {
+	for name, part := range more {
+		sum := all.kind(name)
+		sum.MoreTables = sum.GetMoreTables() || part.GetMoreTables()
+		sum.ServingRevision = max(sum.GetServingRevision(), part.GetServingRevision())
+		for message, n := range part.GetStates() {
+			sum.States[message] += n
+		}
+		for name, table := range part.GetTables() {
+			for message, n := range table.GetEntities() {
+				countTable(sum, name, message, n)
+			}
+		}
+		for name, j := range part.GetJournals() {
+			counts := journalOf(sum, name)
+			counts.Removed += j.GetRemoved()
+			for message, n := range j.GetEntries() {
+				counts.Entries[message] += n
+			}
+		}
+	}
+}
+
+func countTable(kind *nodev1.KindStorage, name, message string, entities uint64) {
+	if kind.GetTables()[name] == nil {
+		if len(kind.GetTables()) == maxCountedTables {
+			kind.MoreTables = true
+			return
+		}
+		kind.Tables[name] = &nodev1.KindStorage_Table{Entities: map[string]uint64{}}
+	}
+	kind.Tables[name].Entities[message] += entities
+}
+
+func journalOf(kind *nodev1.KindStorage, name string) *nodev1.KindStorage_Journal {
+	if kind.GetJournals()[name] == nil {
+		kind.Journals[name] = &nodev1.KindStorage_Journal{Entries: map[string]uint64{}}
+	}
+	return kind.GetJournals()[name]
+}

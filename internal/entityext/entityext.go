@@ -1,0 +1,76 @@
+// Package entityext holds the parts of package entity's types that only Writ's own packages may use. Every
+// exported name of package entity is a promise to users, so that package embeds these parts under unexported
+// names, and other packages reach them with [Of].
+package entityext
+
+import (
+	"errors"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+)
+
+// Part adds a value to the struct that embeds it, without adding an exported field or method.
+type Part[T any] struct{ value T }
+
+func (p *Part[T]) part() *T { return &p.value }
+
+// Of returns the value of the [Part] that owner embeds.
+func Of[T any](owner interface{ part() *T }) *T { return owner.part() }
+
+// Kind is the part of an entity.Definition.
+type Kind struct {
+	// Tables has the message type of each declared table, by the table's name.
+	Tables map[string]protoreflect.MessageType
+}
+
+// Handler is the part of an entity.Handler. H is *entity.Handler, which this package cannot import.
+type Handler[H any] struct {
+	// KeyName is the name under which a command's keys and pending replies are stored. It is the first
+	// former name, or the command's own name if it has none.
+	KeyName string
+	// FormerNames are the earlier full names of a command, oldest first.
+	FormerNames []string
+	// Deadline runs when a deferred reply of the command reaches its deadline. It may be nil.
+	Deadline H
+}
+
+// Existence is the part of an entity.Context. It tells whether the entity has a state.
+type Existence uint8
+
+// The values of Existence. It is Unknown in queries and folds.
+const (
+	Unknown Existence = iota
+	Absent
+	Present
+)
+
+// ErrIgnored is the error that Context.Ignore returns in an event's handler.
+var ErrIgnored = errors.New("only the handler of an event can call Ignore")
+
+// Renamed returns a read-only view of a message that reports another full name. A fingerprint includes the
+// name, so a moved command needs this view to keep its fingerprints.
+func Renamed(m proto.Message, name string) proto.Message {
+	if string(proto.MessageName(m)) == name {
+		return m
+	}
+	return renamed{m.ProtoReflect(), protoreflect.FullName(name)}
+}
+
+type renamed struct {
+	protoreflect.Message
+	name protoreflect.FullName
+}
+
+func (r renamed) ProtoReflect() protoreflect.Message { return r }
+
+func (r renamed) Descriptor() protoreflect.MessageDescriptor {
+	return renamedDescriptor{r.Message.Descriptor(), r.name}
+}
+
+type renamedDescriptor struct {
+	protoreflect.MessageDescriptor
+	name protoreflect.FullName
+}
+
+func (d renamedDescriptor) FullName() protoreflect.FullName { return d.name }
