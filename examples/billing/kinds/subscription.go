@@ -16,6 +16,8 @@ func row(month uint32) string { return fmt.Sprintf("%010d", month) }
 func (o Options) subscription() entity.Definer {
 	k := Subscriptions.Kind(entity.Window(4 * 24 * time.Hour)) // longer than the processor retries a webhook
 	Postings.Keep(k)
+	invoices.Keep(k)
+	usage.Keep(k)
 	entity.Index(k, PastDue, func(s *v1.Subscription) string {
 		if s.Status != v1.Status_PAST_DUE {
 			return ""

@@ -13,6 +13,7 @@ const days entity.Table[*shopv1.Totals] = "days"
 
 func sales() entity.Definer {
 	k := Sales.Kind()
+	days.Keep(k)
 	ended.On(k, func(_ *entity.Context, today, order *shopv1.Totals) error {
 		add(today, order)
 		return nil

@@ -13,6 +13,7 @@ const reservations entity.Table[*shopv1.Reserve] = "reservations"
 
 func stock() entity.Definer {
 	k := Stocks.Kind()
+	reservations.Keep(k)
 	Count.Handle(k, count)
 	reserve.On(k, onReserve)
 	release.On(k, onRelease)
