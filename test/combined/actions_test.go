@@ -109,16 +109,25 @@ func breakLink(w *world, r *rand.Rand) {
 	w.inject(faulty, duration, w.network.cut(link{a, b}, link{b, a}))
 }
 
+// clockStepHold is how long a node distrusts a clock that has jumped.
+const clockStepHold = time.Minute
+
 func stepClock(w *world, r *rand.Rand) {
 	m, duration := pick(r, w.nodes...), faultDuration(r)
 	step := pick(r, 3*time.Second, 10*time.Minute, 24*time.Hour, 365*24*time.Hour) * pick[time.Duration](r, 1, 1, -1)
 	w.describe("the clock of %s is off by %v for %v", m.name, step, duration)
-	overlaps := w.was(clockWrong, time.Now().Add(-time.Minute), time.Now())
+	overlaps := w.was(clockWrong, time.Now().Add(-clockStepHold), time.Now())
 	m.clockError.Add(int64(step))
 	if overlaps { // together, the steps can last long enough to be accepted
 		w.noteWrongClocks()
 	}
-	w.inject(faulty|clockWrong, duration, func() { m.clockError.Add(-int64(step)) })
+	began := time.Now()
+	w.inject(faulty|clockWrong, duration, func() {
+		m.clockError.Add(-int64(step))
+		if w.was(clockBelieved, began, time.Now()) { // the correction then looks like a jump
+			time.AfterFunc(clockStepHold, w.begin(faulty|clockWrong))
+		}
+	})
 }
 
 // noteWrongClocks records that the nodes may believe a wrong clock, unless most clocks are right.
@@ -224,7 +233,7 @@ func changeContract(w *world, r *rand.Rand) {
 func split(w *world, r *rand.Rand) {
 	const maxShards = 8 // each shard costs CPU time for the rest of the run
 	if shards := w.shards(); len(shards) > 0 && len(shards) < maxShards {
-		w.operate("cluster", "split", "--to", fmt.Sprint(len(shards)+1+r.IntN(2)), "--wait", "4m")
+		w.operateAs(splitting, "cluster", "split", "--to", fmt.Sprint(len(shards)+1+r.IntN(2)), "--wait", "4m")
 	}
 }
 
@@ -248,7 +257,5 @@ func compact(w *world, r *rand.Rand) {
 		w.operate("cluster", "compact")
 		return
 	}
-	defer w.begin(logDiscarded)()
-	w.operate("cluster", "compact", "--purge-log")
-	w.pass(10 * time.Second)
+	w.operateAs(logDiscarded, "cluster", "compact", "--purge-log")
 }

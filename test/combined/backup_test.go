@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"maps"
 	"math/rand/v2"
 	"os"
 	"slices"
@@ -16,6 +17,8 @@ import (
 
 	nodev1 "writ/proto/writ/node/v1"
 )
+
+const archiveInterval = 10 * time.Second
 
 // archive is a process that runs "writ backup run" for one generation of the cluster.
 type archive struct {
@@ -50,7 +53,7 @@ func (w *world) startArchive() {
 	a, first := &archive{}, make(chan struct{})
 	var running sync.WaitGroup
 	reader, writer := io.Pipe()
-	args := append([]string{"backup", "run", "--to", w.backups("log"), "--log-every", "10s", "--json"}, w.connection()...)
+	args := append([]string{"backup", "run", "--to", w.backups("log"), "--log-every", archiveInterval.String(), "--json"}, w.connection()...)
 	running.Go(func() {
 		status := w.execute(ctx, nil, args, writer, a)
 		if ctx.Err() == nil {
@@ -64,7 +67,8 @@ func (w *world) startArchive() {
 		close(first)
 		for last := time.Now(); backups.Decode(new(json.RawMessage)) == nil; last = time.Now() {
 			w.count("gaps")
-			if !w.was(logDiscarded, later(last.Add(-time.Minute), time.Now().Add(-3*time.Minute)), time.Now()) {
+			since := later(last.Add(-time.Minute), time.Now().Add(-3*time.Minute))
+			if !w.was(logDiscarded, since, time.Now()) && !w.restartedAroundSplit() {
 				w.report(violated("the archived log has no gap while a replica has the entries", "%q", a.lastRemarks()))
 			}
 		}
@@ -72,6 +76,19 @@ func (w *world) startArchive() {
 	<-first
 	a.stop = func() { cancel(); running.Wait() }
 	w.archive = a
+}
+
+// restartedAroundSplit reports whether all replicas of a shard may just have restarted while it split.
+// The manual says that no replica has the end of the old shard's log after that.
+func (w *world) restartedAroundSplit() bool {
+	const replicas = 3
+	since := time.Now().Add(-3 * archiveInterval)
+	w.mu.Lock()
+	restarted := slices.DeleteFunc(slices.Collect(maps.Values(w.timeline.starts)), func(start time.Time) bool {
+		return start.Before(since) || start.Equal(w.start)
+	})
+	w.mu.Unlock()
+	return len(restarted) >= replicas && w.was(splitting, since, time.Now())
 }
 
 func later(a, b time.Time) time.Time {

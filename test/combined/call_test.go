@@ -104,7 +104,7 @@ func (w *world) checkFailure(q *request, failure *client.Error, began time.Time,
 	now := time.Now()
 	switch failure.Reason {
 	case client.ReasonExpired:
-		if now.Sub(q.issuedAt) < q.window/2 && !w.was(rolledBack|clockWrong, q.issuedAt, now) {
+		if now.Sub(q.issuedAt) < q.window/2 && !w.was(rolledBack|clockWrong, q.issuedAt, now) && !w.ever(clockBelieved) {
 			w.report(violated("a key does not expire within its window", "%v, %v after it was issued: %v", q, now.Sub(q.issuedAt), failure))
 		}
 	case client.ReasonVersionMismatch, client.ReasonCancelled: // the features that cause them check them

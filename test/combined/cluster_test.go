@@ -107,6 +107,9 @@ func (w *world) startAll() {
 
 func (w *world) startNode(m *machine) {
 	w.noteWrongClocks() // a new process cannot know that its clock has jumped
+	w.mu.Lock()
+	w.timeline.starts[m.name] = time.Now()
+	w.mu.Unlock()
 	config := node.Config{
 		ID: m.name, Dir: m.dir, Cluster: "combined", Shards: 2, Join: w.addresses(gossipPortNumber),
 		GRPC: m.address(grpcPort), HTTP: m.address(httpPort), Gossip: m.address(gossipPortNumber), Raft: m.address(raftPort),

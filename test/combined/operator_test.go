@@ -66,10 +66,14 @@ func (w *world) execute(ctx context.Context, r release, args []string, stdout, s
 }
 
 // operate runs a subcommand in the background. It must succeed unless a fault or a deploy interferes.
-func (w *world) operate(args ...string) {
+func (w *world) operate(args ...string) { w.operateAs(0, args...) }
+
+// operateAs is operate for a subcommand that the timeline must record.
+func (w *world) operateAs(kind periodKind, args ...string) {
 	w.describe("writ %s", strings.Join(args, " "))
-	began := time.Now()
+	began, end := time.Now(), w.begin(kind)
 	w.operations.Go(func() {
+		defer end()
 		out := w.writ(args...)
 		if out.status != 0 && w.healthySince(began) && len(w.deploysSince(began.Add(-recoveryTime))) == 1 {
 			w.report(violated("an operation succeeds in a healthy cluster", "%v", out))

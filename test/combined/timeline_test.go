@@ -10,6 +10,7 @@ import (
 type timeline struct {
 	periods []*period
 	deploys []*deploy
+	starts  map[string]time.Time // the latest start of each node
 	lanes   []reportedLane
 }
 
@@ -25,6 +26,8 @@ const (
 	clockBelieved
 	// logDiscarded means that Raft log entries may be gone from all replicas.
 	logDiscarded
+	// splitting means that a split was requested and had not finished.
+	splitting
 	// rolledBack covers the time from a restore's cut to its resume. Commands of that time may be lost.
 	rolledBack
 	// unrelatedCuts is rolledBack for a forced recovery, whose shards can be from different moments.
