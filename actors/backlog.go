@@ -4,13 +4,14 @@ import "math"
 
 // An entity whose events cannot be delivered stays in memory, with its relay, to retry them. While a
 // destination is down, there may be far more such entities than fit into memory. Their events are safe in the
-// store, so the entities take turns: the shard actor evicts some of them, and the takeover finds them again
-// later.
+// store, so the entities take turns: the shard actor evicts some of them, and later finds them in the store
+// and starts them again (see takeover.go).
 
 const (
 	// sendingBytes is the approximate heap size of an activation that has a relay and one lane.
 	sendingBytes = 4096
-	// minBacklog is the number of entities per shard that retry even when memory is exhausted.
+	// minBacklog is the number of entities per shard that stay in memory to retry their events, even when
+	// memory is exhausted.
 	minBacklog = 128
 	// turnTicks is the number of ticks for which an entity may retry before it must yield to another.
 	turnTicks = 3

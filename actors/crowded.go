@@ -32,7 +32,9 @@ func (c *crowded) full(ref entity.Ref, limit int) bool {
 func (c *crowded) add(e *entry, limit int) {
 	old := c.entries.Load()
 	if old != nil && (*old)[e.ref] == e {
-		return // Forward let a call through just as another call was answered
+		// The entity is already in the set. This happens if Forward let a call through just as another call
+		// was answered.
+		return
 	}
 	c.store(stillFull(old, limit, e))
 }
@@ -59,7 +61,8 @@ func stillFull(old *map[entity.Ref]*entry, limit int, also ...*entry) map[entity
 	return entries
 }
 
-// forget removes the entry of a stopped activation, whose counts may never fall again.
+// forget removes a stopped activation from the set. Its count of calls might never decrease again, so tidy
+// cannot be relied on to remove it.
 func (c *crowded) forget(e *entry) {
 	if old := c.entries.Load(); old != nil && (*old)[e.ref] == e {
 		entries := maps.Clone(*old)

@@ -41,7 +41,8 @@ func (r *Runtime) DeliverBatch(
 		r.cfg.Metrics.Add(Refused, string(entity.ReasonOf(err)), cap(answers))
 		return err
 	}
-	early := cap(answers) - len(b.calls) // routeBatch has refused these, so their answers come first
+	// Count the lanes that routeBatch has already refused. Their answers are the first in the channel.
+	early := cap(answers) - len(b.calls)
 	for i := range cap(answers) {
 		a, err := nextAnswer(ctx, s, answers)
 		if err != nil {

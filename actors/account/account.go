@@ -88,8 +88,9 @@ func creditRefused(c *entity.Context, b *accountv1.Balance, refused *accountv1.C
 	return nil
 }
 
-// settle removes one transfer from the pending ones. Writ guarantees that there is one, so a missing transfer
-// is not a business failure. The event is then rejected, which parks its lane.
+// settle removes one transfer from the account's pending transfers. Writ guarantees that the transfer is
+// pending, so a missing one is not a business failure. In that case settle rejects the event, which parks its
+// lane.
 func settle(c *entity.Context, b *accountv1.Balance, m money) error {
 	if b.GetPendingTransfers() == 0 || b.GetInFlightMinor() < m.GetAmountMinor() {
 		return c.Reject(entity.FailedPrecondition, "NOTHING_PENDING",
@@ -103,9 +104,9 @@ func settle(c *entity.Context, b *accountv1.Balance, m money) error {
 
 // post tells the statement that this account's balance has changed.
 //
-// Day comes from the clock, so it can differ when a restored cluster repeats the command. Do not copy
-// that into a request to an http sink, whose receiver expects the same body under the same key. Take
-// such a date from the command instead.
+// Day comes from the clock, so it can differ when a restored cluster repeats the command. Do not put a date
+// from the clock into a request to an http sink, whose receiver expects the same body under the same key.
+// Take such a date from the command instead.
 func post(c *entity.Context, amount int64, currency, reference string) {
 	Posted.Emit(c, StatementID, &accountv1.Posted{
 		AmountMinor: amount,

@@ -11,7 +11,7 @@ const (
 	Statements entity.Name[*accountv1.Statement] = StatementKind
 )
 
-// Commands for client.Call, and the query for client.Ask.
+// These declare the commands that client.Call sends, and the query that client.Ask sends.
 //
 //nolint:gochecknoglobals // declarations, never changed
 var (

@@ -35,7 +35,7 @@ func posted(_ *entity.Context, s *accountv1.Statement, p *accountv1.Posted) erro
 	return nil
 }
 
-// day answers with the totals of one day, empty if nothing was posted.
+// day returns the totals of one day. They are empty if nothing was posted on that day.
 func day(_ *entity.Context, s *accountv1.Statement, q *accountv1.DayQuery) (*accountv1.DayTotals, error) {
 	if totals := s.GetByDay()[q.GetDay()]; totals != nil {
 		return totals, nil

@@ -18,10 +18,10 @@ import (
 type ListOptions struct {
 	// Prefix selects the ids that start with it.
 	Prefix string
-	// Index names an index of the kind. Select by exact Value, by the range
-	// From (inclusive) to To (exclusive), where one bound may be empty, or with
-	// AnyValue all entities in the index. Setting none of them is an error, so
-	// an accidentally empty Value does not select everything.
+	// Index names an index of the kind. Choose its entities in one of three ways: set Value for an exact
+	// match, set From (inclusive) and To (exclusive) for a range, or set AnyValue for all entities in the
+	// index. One bound of a range may be empty. Setting none of these fields is an error, so that an
+	// accidentally empty Value does not select everything.
 	Index, Value, From, To string
 	AnyValue               bool
 	// Partial accepts results from an incomplete index. Otherwise the call
@@ -62,9 +62,9 @@ type Entity[S proto.Message] struct {
 	ID      string
 	Version uint64
 	Deleted bool
-	// State is nil if the entity is deleted, and in a list without States.
+	// State is nil if the entity is deleted, or if it was listed without ListOptions.States.
 	State S
-	// IndexValue is set in a list by index.
+	// IndexValue is the entity's value in the index. It is set only if ListOptions.Index was set.
 	IndexValue string
 }
 
@@ -85,8 +85,8 @@ type Page[S proto.Message] struct {
 	Entities []Entity[S]
 	// Next is the PageToken of the next page, "" on the last one.
 	Next string
-	// Age bounds the staleness of a stale result. Unindexed is the number of
-	// entities that a partial result did not consider.
+	// Age is an upper bound on how out of date the result of a stale read is. Unindexed is the number of
+	// entities that a partial result did not consider, because they are not indexed yet.
 	Age       time.Duration
 	Unindexed uint64
 }
@@ -166,7 +166,8 @@ type ShowOptions struct {
 	Limit uint32
 	// Stale lets any replica answer.
 	Stale bool
-	// Table also returns that table's entries, from the key From on. It needs the permission view.
+	// Table names a table whose entries Show also returns, starting at the key From. This needs the "view"
+	// permission.
 	Table, From string
 }
 
@@ -185,9 +186,9 @@ func (c *Client) Show(ctx context.Context, kind, id string, opts ...ShowOptions)
 	return res, err
 }
 
-// These attempts get long timeouts, because an interrupted scan is wasted work
-// and busy nodes throttle scans. A count may use the whole deadline of its
-// call; keepalive pings detect a dead node.
+// These are the timeouts of one attempt to list or to count entities. They are long, because an interrupted
+// scan is wasted work and busy nodes throttle scans. One attempt to count may use the whole deadline of its
+// call, so it relies on keepalive pings to detect a dead node.
 const (
 	pageTimeout  = 8 * time.Second
 	countTimeout = time.Hour

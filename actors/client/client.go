@@ -48,7 +48,7 @@ func (c *Client) Close() error { return c.nodes.close() }
 
 // first returns the index of the node that a call tries first. That is the entity's leader if the client is
 // connected to it, and otherwise the next node in rotation. The client dials only configured addresses,
-// because those that nodes use among themselves may be unreachable from here.
+// because the addresses that nodes use among themselves may be unreachable from here.
 func (c *Client) first(ctx context.Context, ref *writv1.EntityRef) uint64 {
 	routes := c.nodes.routes.Load()
 	if leaders := routes.GetLeaders(); ref != nil && len(leaders) > 0 {
@@ -63,9 +63,9 @@ func (c *Client) first(ctx context.Context, ref *writv1.EntityRef) uint64 {
 	return c.next.Add(1) - 1
 }
 
-// pick returns the node at a position in the rotation, or the next one that has
-// not failed recently. If all have, it returns the node at that position. It
-// also returns the following position, for the next attempt.
+// pick returns the node for an attempt. Starting at the given position in the rotation, it takes the first
+// node that has not failed recently. If all nodes have failed recently, it takes the node at that position.
+// It also returns the position at which the next attempt should start.
 func (c *Client) pick(at uint64) (node *endpoint, next uint64) {
 	now := time.Now()
 	all := c.nodes.all()
@@ -90,8 +90,8 @@ func (c *Config) authorize(ctx context.Context) context.Context {
 
 // Outcome is the result of an executed command.
 type Outcome struct {
-	// Reply is the handler's answer. If its type is not linked into the binary
-	// it is the *anypb.Any that holds it; nil if there is none.
+	// Reply is the handler's reply, or nil if there is none. If the reply's type is not linked into this
+	// binary, Reply is an *anypb.Any that holds the encoded message.
 	Reply proto.Message
 	// Replayed is set if an earlier call with the same key executed the
 	// command.
@@ -113,14 +113,14 @@ type SubmitOptions struct {
 	IssuedAt time.Time
 	// IfVersion executes the command only if the entity is at this version.
 	IfVersion *uint64
-	// NoWait returns IN_FLIGHT at once if a command with the key is being executed, or its reply is deferred.
+	// NoWait makes the call return IN_FLIGHT instead of waiting, if a command with the same key is being
+	// executed or has deferred its reply.
 	NoWait bool
 }
 
-// Submit sends one command and retries it with the same key until it has an
-// outcome; see the package comment. A command that is an *anypb.Any is sent as
-// it is. The key may be empty for commands that are executed at least once. The
-// error is a *[RejectedError] or an *[Error].
+// Submit sends one command and retries it with the same key until it has an outcome; see the package comment.
+// A command that is an *anypb.Any is sent as it is. The key may be empty if the command is declared with
+// entity.AtLeastOnce. The error is a *[RejectedError] or an *[Error].
 func (c *Client) Submit(ctx context.Context, kind, id, key string, command proto.Message, opts SubmitOptions) (*Outcome, error) {
 	req, err := c.request(kind, id, key, command, opts)
 	if err != nil {
@@ -131,8 +131,9 @@ func (c *Client) Submit(ctx context.Context, kind, id, key string, command proto
 
 // submit runs a prepared request.
 func (c *Client) submit(ctx context.Context, req *writv1.SubmitRequest) (*Outcome, error) {
-	// The tenant is sent in the request as well as in the metadata, because tenants share a stream. Also, an
-	// older node refuses the unknown field, whereas it would ignore the metadata.
+	// Send the tenant in the request as well as in the metadata, because the commands of different tenants
+	// share one stream. It also makes an older node refuse the call: such a node rejects the unknown field,
+	// but would silently ignore the metadata.
 	req.Tenant = c.cfg.tenant(ctx)
 	if err := checkUTF8("tenant", req.GetTenant()); err != nil {
 		return nil, err

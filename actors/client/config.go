@@ -12,15 +12,17 @@ import (
 	"time"
 )
 
-// DefaultCallTimeout bounds a call, its retries included, whose context has no
-// deadline. It equals the default retry horizon of a cluster; windows are longer.
+// DefaultCallTimeout limits the duration of a call, including its retries, if the call's context has no
+// deadline. It equals a cluster's default retry horizon, which is shorter than the time for which keys are
+// remembered.
 const DefaultCallTimeout = 60 * time.Second
 
 // Config holds the addresses, credentials and timeouts of a client. Only
 // Addresses is required.
 type Config struct {
 	// Addresses lists nodes as host:port. Any node serves any entity, so a few are enough. A command goes to
-	// its entity's leader if that is listed, which saves a hop. Otherwise the nodes take turns.
+	// its entity's leader if the leader is in this list, which saves a hop. Otherwise the client uses the
+	// listed nodes in rotation.
 	Addresses []string
 	// Token is sent as a bearer token, unless it is empty.
 	Token string

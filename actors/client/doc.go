@@ -15,8 +15,8 @@
 //   - an [Error]: no outcome. If Unknown is set, the command may have been
 //     executed, and only the same key is safe to send again.
 //
-// A deferred reply that ends without a result is also a RejectedError, but its command may have taken
-// effect. [IsUnknown] recognizes every error of which that is true, so check it first.
+// A deferred reply that ends without a result is also a RejectedError, but its command may have taken effect.
+// [IsUnknown] reports true for every error whose command may have taken effect, so check it first.
 //
 // [Call], [Ask] and [Get] are Submit and Read with types that the compiler
 // checks.

@@ -42,16 +42,17 @@ type endpoint struct {
 	monitor *dial.Monitor
 	service writv1.EntityServiceClient
 	stream  *sharedStream
-	// streamEpoch is the fence's latest epoch when the stream was opened.
+	// streamEpoch is the epoch that the client's epochFence held when the stream was opened.
 	streamEpoch atomic.Pointer[string]
 	// name is the name of the node that answered the latest stream, or nil before the first answer.
 	name atomic.Pointer[string]
-	// created is the origin of the times below, which are nanoseconds on the monotonic clock. A step of the
-	// wall clock therefore cannot make a node look silent.
+	// created is when the endpoint was created. avoid and waitingSince are measured from it, in nanoseconds
+	// on the monotonic clock, so a step of the wall clock cannot make a node look unresponsive.
 	created time.Time
 	// avoid is the time until which the node is skipped.
 	avoid atomic.Int64
-	// waitingSince is the start of the first attempt after the latest one ended, or 0 if there is none.
+	// waitingSince is when the client began to wait for an answer from this node, or 0 if it is not waiting.
+	// The end of any attempt resets it to 0, and the next attempt to start sets it again.
 	waitingSince atomic.Int64
 	// connected is set once a connection has succeeded.
 	connected atomic.Bool

@@ -38,8 +38,8 @@ const domain = "writ"
 
 // Error is a failed call that did not return an outcome of the command.
 type Error struct {
-	// Reason classifies the last response. It is empty if the response did not
-	// come from Writ, or if a read-only call timed out, which needs no retry.
+	// Reason classifies the last response. It is empty if the response did not come from Writ. It is also
+	// empty if a read-only call timed out, because such a call has no outcome to find out.
 	Reason string
 	// Code is the gRPC code of the last response.
 	Code codes.Code
@@ -112,7 +112,8 @@ type RejectedError struct {
 	Version  uint64
 	Attempts int
 
-	details *entity.Details // a pointer, since programs compare rejections with ==
+	// details is a pointer so that the struct stays comparable, because programs compare rejections with ==.
+	details *entity.Details
 }
 
 // Details returns the details that the handler passed to RejectWith, or nil.
@@ -137,7 +138,7 @@ func (e *RejectedError) Error() string {
 // answer is a decoded gRPC status.
 type answer struct {
 	err      *Error
-	rejected *RejectedError // if set, err is meaningless
+	rejected *RejectedError // if this is set, ignore err
 	info     bool           // the status comes from Writ, not from gRPC or a proxy
 }
 
@@ -167,7 +168,7 @@ func rejected(st *status.Status, info *errdetails.ErrorInfo) *RejectedError {
 	if own := entity.OwnDetails(info.GetMetadata()); own != nil {
 		r.details = &own
 	}
-	// A value that does not parse stays zero, because the rejection is valid without it.
+	// Ignore parse errors and leave the field zero, because the rejection is valid without these values.
 	r.Version, _ = strconv.ParseUint(info.GetMetadata()["version"], 10, 64)
 	r.AcceptedAt, _ = time.Parse(time.RFC3339Nano, info.GetMetadata()["accepted_at"])
 	return r
@@ -180,7 +181,7 @@ type retryDecision struct {
 	unknown bool
 	// link is set if the node or the connection is failing, so that another node should be tried first.
 	link bool
-	// lost is set if the node was reachable before.
+	// lost is set if the failing node was reachable earlier.
 	lost bool
 	// foreign is set if the server is not a Writ node, so that retrying it cannot help.
 	foreign bool
@@ -224,9 +225,9 @@ func classify(a answer, sent bool) retryDecision {
 	}
 }
 
-// IsUnknown reports whether the command may or may not have taken effect. If so, never send it with
-// a new key. A retry with the same key is safe, and usually returns the outcome. It returns the same
-// error in two cases: after the reason EXPIRED, and after an unfinished deferred reply
+// IsUnknown reports whether the command may or may not have taken effect. If so, never send it with a new
+// key. A retry with the same key is safe, and usually returns the outcome. The retry returns the same error
+// again in two cases: after the reason EXPIRED, and after an unfinished deferred reply
 // ([RejectedError.Unfinished]). Read the entity to find out what happened then.
 func IsUnknown(err error) bool {
 	if r, ok := errors.AsType[*RejectedError](err); ok {

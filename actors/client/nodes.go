@@ -78,7 +78,8 @@ func (n *nodes) resolve(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
 	for _, address := range n.cfg.Addresses {
-		// grow can fail only for an invalid address, which open has already rejected.
+		// Ignore the error. grow fails only for an invalid address, and open has already validated the
+		// addresses.
 		_ = n.grow(address, dial.Count(ctx, address))
 	}
 	n.resolved = time.Now()

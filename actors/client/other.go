@@ -16,7 +16,7 @@ var (
 )
 
 // classifyForeign classifies a response from a proxy, or from a server that is not a Writ node. It uses the
-// HTTP status, which says more than gRPC's code for it, and writes the cause into the message.
+// HTTP status, which is more specific than the gRPC code, and it adds the cause to the message of e.
 func classifyForeign(e *Error, sent bool) (v retryDecision, ok bool) {
 	found := httpAnswer.FindStringSubmatch(e.Message)
 	if found == nil {
@@ -52,6 +52,7 @@ func classifyHTTP(e *Error, code int, sent bool) retryDecision {
 		kind = found[1]
 	}
 	e.Message = "the server is not a Writ node: it sends " + kind + " (" + httpStatus + ")"
-	// A proxy that returns a web page may still have forwarded the call to a node.
+	// Treat the outcome as unknown if the request was sent, because a proxy that returns a web page may still
+	// have forwarded the call to a node.
 	return retryDecision{again: true, unknown: sent, link: true, foreign: true}
 }

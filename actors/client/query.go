@@ -29,8 +29,8 @@ type ReadOptions struct {
 
 // State is the answer to a Read.
 type State struct {
-	// State, or the answer to the query. If its type is not linked into the
-	// binary it is the *anypb.Any that holds it; nil if there is none.
+	// State is the entity's state or the answer to the query, or nil if there is none. If its type is not
+	// linked into this binary, State is an *anypb.Any that holds the encoded message.
 	State   proto.Message
 	Version uint64
 	// LogIndex and Age say how fresh a stale read is.
@@ -38,8 +38,8 @@ type State struct {
 	Age      time.Duration
 }
 
-// Read returns an entity's state or the answer to a query. It retries like
-// Submit. The error is an *[Error]; its reason is INVALID if the query refuses.
+// Read returns an entity's state or the answer to a query. It retries like Submit. The error is an *[Error];
+// its reason is INVALID if the query's handler refuses the query.
 func (c *Client) Read(ctx context.Context, kind, id string, opts ReadOptions) (*State, error) {
 	if err := checkNames(kind, id); err != nil {
 		return nil, err
@@ -100,10 +100,9 @@ type KeyOutcome struct {
 
 // KeyOptions are the options of Outcome and Cancel.
 type KeyOptions struct {
-	// IssuedAt is when the command was first sent. If it is set and the key may
-	// have been forgotten, Outcome returns Expired and Cancel is refused as
-	// EXPIRED. If it is zero, NeverSeen and Cancelled apply only to the
-	// idempotency window.
+	// IssuedAt is when the command was first sent. If it is set and the key may have been forgotten, Outcome
+	// returns Expired and Cancel is refused as EXPIRED. If it is zero, the results NeverSeen and Cancelled
+	// say nothing about a command that is older than the idempotency window.
 	IssuedAt time.Time
 }
 
@@ -113,8 +112,9 @@ func (c *Client) Outcome(ctx context.Context, kind, id, key, commandType string,
 	return c.keyCall(ctx, false, keyRequest(kind, id, key, commandType, opts), writv1.EntityServiceClient.Outcome)
 }
 
-// Cancel makes sure that a command that has not been executed never will be, within its key's window. If the
-// command was executed, Cancel returns its outcome, and waits for it if the reply is deferred.
+// Cancel prevents a command that has not been executed from being executed later, for as long as its key is
+// remembered. If the command was already executed, Cancel returns its outcome. If its reply is deferred,
+// Cancel waits for the reply.
 func (c *Client) Cancel(ctx context.Context, kind, id, key, commandType string, opts ...KeyOptions) (*KeyOutcome, error) {
 	return c.keyCall(ctx, true, keyRequest(kind, id, key, commandType, opts), writv1.EntityServiceClient.Cancel)
 }

@@ -28,8 +28,9 @@ const maxExhausted = 3
 // which makes its outcome unknown.
 const failoverDelay = 15 * time.Millisecond
 
-// lastAttempt is the time that a call must have left to retry after NOT_YET. If the deadline interrupted the
-// attempt, a certain "not executed" would become an unknown outcome.
+// lastAttempt is the minimum time that must remain before a call's deadline for the client to retry after
+// NOT_YET. If the deadline interrupted the retry, the caller would get an unknown outcome instead of a
+// certain "not executed".
 const lastAttempt = 250 * time.Millisecond
 
 // attempt is one try of a call on one node.
@@ -39,12 +40,14 @@ type attempt func(ctx context.Context, service writv1.EntityServiceClient, opts 
 type call struct {
 	client *Client
 	try    attempt
-	// search replaces try in a call to the catalog service, whose attempts have a longer minimum timeout.
+	// search is used instead of the field try if the call goes to the catalog service. timeout is then the
+	// minimum timeout of each attempt.
 	search  func(context.Context, writv1.CatalogServiceClient) error
 	timeout time.Duration
-	// entity is set if the call is best sent to this entity's leader.
+	// entity is set if the call concerns one entity. The call is then sent to that entity's leader if
+	// possible.
 	entity *writv1.EntityRef
-	// command and its outcome are set in a call of Submit.
+	// command and outcome hold the request and the response of a Submit. Other calls leave them nil.
 	command *writv1.SubmitRequest
 	outcome *writv1.SubmitResponse
 	// effect is set if the call can change something, so that its outcome may be unknown.
@@ -59,8 +62,8 @@ type call struct {
 	switches       int
 	backoff        backoff.ExponentialBackOff
 	replayed       bool // from the metadata of the last response
-	// lastFromWrit is the last response from Writ itself. It says more about a failing cluster than a refused
-	// connection to a node that is down.
+	// lastFromWrit is the last error that came from a Writ node. The call prefers to report it, because it
+	// says more about a failing cluster than a later connection error does.
 	lastFromWrit *Error
 }
 
@@ -110,7 +113,9 @@ func (k *call) run(ctx context.Context) error {
 		if !v.again || k.givesUp(*a, v) {
 			return k.failed(*a.err, nil)
 		}
-		if a.err.Details[entity.PendingUntil] != "" { // nothing is wrong: the reply takes longer than one attempt
+		if a.err.Details[entity.PendingUntil] != "" {
+			// The reply is deferred and takes longer than one attempt. That is not a failure, so do not back
+			// off further.
 			k.backoff.Reset()
 		} else if ctx.Err() == nil {
 			k.forgetRoutes(a.err)
@@ -125,8 +130,9 @@ func (k *call) run(ctx context.Context) error {
 	}
 }
 
-// forgetRoutes discards the cached routes, which may lead to a partitioned node. It keeps them if a handler
-// has answered.
+// forgetRoutes discards the cached routes after a failed attempt, because they may lead to a partitioned
+// node. It keeps the routes after NOT_YET, because that answer shows that the call reached the entity's
+// handler.
 func (k *call) forgetRoutes(last *Error) {
 	if last.Reason != ReasonNotYet {
 		k.client.nodes.routes.Store(nil)
@@ -151,7 +157,9 @@ func (k *call) reportRetry(last *Error) {
 func (k *call) once(ctx context.Context, node *endpoint) (*answer, retryDecision) {
 	ctx, cancel := context.WithTimeout(ctx, max(k.timeout, k.client.cfg.AttemptTimeout))
 	defer cancel()
-	if k.timeout == 0 { // a slow list must not make commands avoid the node
+	// Track the node's responsiveness only for calls with the normal timeout. Otherwise a slow list would
+	// make commands avoid the node.
+	if k.timeout == 0 {
 		node.beginAttempt(time.Now())
 		defer node.endAttempt()
 	}
@@ -206,9 +214,9 @@ func (k *call) givesUp(a answer, v retryDecision) bool {
 	return k.exhausted >= maxExhausted || k.foreignAnswers >= len(k.client.nodes.all())
 }
 
-// pause waits before the next attempt, and returns false if the call's deadline comes first. While there is
-// another address to try, it does not wait after an unreachable node, and waits only briefly after a node
-// that was just lost.
+// pause waits before the next attempt, and returns false if the call's deadline comes first. If there is
+// another address to try, pause skips the wait when the last node was unreachable, and waits only briefly
+// when the connection to that node has just been lost.
 func (k *call) pause(ctx context.Context, v retryDecision, hint time.Duration) bool {
 	if ctx.Err() != nil {
 		return false

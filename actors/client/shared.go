@@ -21,7 +21,8 @@ func (n *nodes) newSharedStream(e *endpoint) *sharedStream {
 	return mux.New(mux.Config[*writv1.SubmitRequest, *writv1.SubmitResponse]{
 		Open: func(ctx context.Context) (grpc.ClientStream, error) {
 			e.streamEpoch.Store(n.fence.latest.Load())
-			// gRPC would end the whole stream for one oversized answer, so onStream checks the sizes instead.
+			// Turn off gRPC's size limits, because gRPC would end the whole stream for one oversized answer.
+			// onStream checks the sizes instead.
 			return e.service.SubmitStream(n.cfg.authorize(ctx), grpc.MaxCallRecvMsgSize(math.MaxInt32), grpc.MaxCallSendMsgSize(math.MaxInt32))
 		},
 		Wrap: func(req *writv1.SubmitRequest, tag uint64, control *writv1.StreamControl) proto.Message {
@@ -39,8 +40,8 @@ func (n *nodes) newSharedStream(e *endpoint) *sharedStream {
 	})
 }
 
-// shares reports whether the call may use the shared stream. A call with the caller's own metadata, such as a
-// traceparent or a token, may not.
+// shares reports whether the call can use the shared stream. It cannot if the caller has attached its own
+// metadata, such as a traceparent or a token.
 func (k *call) shares(ctx context.Context) bool {
 	if k.command == nil || k.client.cfg.Unary {
 		return false
@@ -51,12 +52,15 @@ func (k *call) shares(ctx context.Context) bool {
 
 // onStream makes an attempt on the node's shared stream. It returns the same error as a unary call would.
 func (k *call) onStream(ctx context.Context, node *endpoint) (mux.SendStatus, error) {
-	if node.streamEpoch.Load() != k.client.nodes.fence.latest.Load() { // the stream may lead to a replaced cluster
+	// Do not keep using a stream that was opened before the client learned of the latest restore, because it
+	// may lead to the cluster that was replaced.
+	if node.streamEpoch.Load() != k.client.nodes.fence.latest.Load() {
 		node.stream.Replace()
 		return mux.Declined, nil
 	}
 	resp, sendStatus, err := node.stream.Call(ctx, k.command)
-	k.command.Tag, k.command.Control = 0, nil // a node refuses these fields in a unary call
+	// Clear the fields that only a stream uses, because a node refuses them if the retry is a unary call.
+	k.command.Tag, k.command.Control = 0, nil
 	if sendStatus == mux.Declined || err != nil {
 		return sendStatus, err
 	}

@@ -35,7 +35,8 @@ func (s *Stream) Submit(kind, id, key string, command proto.Message, opts Submit
 		return err
 	}
 	if req.GetCommand() == command || opts.IfVersion != nil {
-		req = proto.CloneOf(req) // the caller may change these before they are sent
+		// Copy the request, because it points to values that the caller may change before it is sent.
+		req = proto.CloneOf(req)
 	}
 	select {
 	case s.slots <- struct{}{}:

@@ -6,8 +6,8 @@ const tenantHeader = "writ-tenant"
 
 type tenantKey struct{}
 
-// WithTenant makes all calls with this context act for a tenant, so that one client serves
-// many. The token must list it under "tenants" in the token table, or the calls are DENIED. An
+// WithTenant makes all calls with this context act for a tenant, so that one client can serve many tenants.
+// The token's entry in the token table must list the tenant under "tenants", or the calls are DENIED. An
 // empty name is INVALID: it never stands for the token's own tenant.
 func WithTenant(ctx context.Context, tenant string) context.Context {
 	return context.WithValue(ctx, tenantKey{}, &tenant)

@@ -38,9 +38,9 @@ func readAs[M proto.Message](ctx context.Context, c *Client, kind, id string, qu
 	return m, state, err
 }
 
-// TypeError means that a call succeeded, but returned a different message type than was declared. The nodes
-// run another version of the kind, or did so when they stored the reply. [IsUnknown] reports true for it,
-// because a retry with a new key would execute the command twice.
+// TypeError means that a call succeeded, but returned a different message type than was declared. This
+// happens if the nodes run another version of the kind, or if another version stored the reply. [IsUnknown]
+// reports true for it, because a retry with a new key would execute the command twice.
 type TypeError struct{ Got, Want string }
 
 func (e *TypeError) Error() string {

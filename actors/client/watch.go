@@ -21,8 +21,8 @@ import (
 type WatchOptions struct {
 	// ID restricts the watch to one entity.
 	ID string
-	// Cursor resumes after the Changes that returned it, however old it is.
-	// After a restore of the cluster, it is refused as EXPIRED.
+	// Cursor resumes the watch after the batch of Changes that returned this cursor. A cursor does not expire
+	// with age, but it is refused as EXPIRED after a restore of the cluster.
 	Cursor string
 	// Existing starts with all existing entities, including deleted ones. It is
 	// ignored if Cursor is set.
@@ -109,7 +109,8 @@ func (w *watcher) open(ctx context.Context) (first *writv1.WatchResponse, err er
 	}
 	err = w.client.search(ctx, 0, func(attempt context.Context, s writv1.CatalogServiceClient) (err error) {
 		w.end()
-		// The stream outlives the attempt, which only waits for its first answer.
+		// Give the stream its own context, because it must outlive this attempt. The attempt only waits for
+		// the stream's first answer.
 		lasting, end := context.WithCancel(w.client.cfg.authorize(ctx))
 		w.end = end
 		defer context.AfterFunc(attempt, end)()

@@ -10,14 +10,16 @@ import (
 	"writ/internal/util/cron"
 )
 
-// maxMonths keeps the second occurrence within the times that can be stored.
+// maxMonths is the largest value of Timer.Months. It ensures that a timer's second occurrence is still a time
+// that can be stored.
 const maxMonths = 1200
 
 const (
 	maxCronBytes = 256
 	// An anchor is stored in Unix nanoseconds, which cover these years.
 	minAnchorYear, maxAnchorYear = 1700, 2261
-	// offsetRange is how far before and after a time a change of the zone's offset can affect it.
+	// offsetRange is how far to look before and after a time for a change of the zone's UTC offset that could
+	// affect that time.
 	offsetRange = 24 * time.Hour
 )
 
@@ -109,7 +111,8 @@ func (c *Calendar) cronAfter(t time.Time) (first time.Time) {
 	for {
 		wall = c.cron.Next(wall)
 		instants := []time.Time{c.instant(wall)}
-		// An interval such as */15 continues through the hour that the clocks show twice.
+		// When the clocks go back, an hour occurs twice. An interval such as */15 fires in both, so add the
+		// second instant too.
 		if second := wall.Add(-c.offset(wall.Add(offsetRange))); c.cron.IsInterval() && c.wall(second).Equal(wall) {
 			instants = append(instants, second)
 		}
@@ -138,8 +141,8 @@ func (c *Calendar) offset(t time.Time) time.Duration {
 // wall returns the time that the zone's clocks show at t, expressed as a time in UTC.
 func (c *Calendar) wall(t time.Time) time.Time { return t.UTC().Add(c.offset(t)) }
 
-// instant returns the moment at which the zone's clocks first show wall. A time that they skip is read with
-// the offset from before the change, as in RFC 5545: 02:30 becomes 03:30.
+// instant returns the moment at which the zone's clocks first show wall. If the clocks skip that time,
+// instant interprets it with the offset from before the change, as in RFC 5545: 02:30 becomes 03:30.
 func (c *Calendar) instant(wall time.Time) time.Time {
 	before, after := wall.Add(-c.offset(wall.Add(-offsetRange))), wall.Add(-c.offset(wall.Add(offsetRange)))
 	if !c.wall(before).Equal(wall) && c.wall(after).Equal(wall) {

@@ -105,19 +105,19 @@ func (c *Context) Emit(to Address, event proto.Message) {
 // by key then acts once, whatever led to the event, even if a restored cluster
 // emits it again.
 //
-// The key is a string of 1 to 1024 bytes. It must be unique to this effect
-// among the tenant's keys at that receiver. Writ itself does not deduplicate by
-// it. If the destination is an entity, the keys of the calls that follow from
-// the event derive from this one.
+// The key is a string of 1 to 1024 bytes. It must be unique to this effect among the tenant's keys at that
+// receiver. Writ itself does not deduplicate by it. If the destination is an entity and the event leads to
+// calls to sinks, the keys of those calls are derived from this key.
 func (c *Context) EmitWithKey(to Address, event proto.Message, key string) {
 	c.Emit(to, event)
 	e := &c.emitted[len(c.emitted)-1]
 	e.Key, e.Keyed = key, true
 }
 
-// Exists reports whether the entity had a state before this message. It is false for an id that has never been
-// used, whose messages were all rejected or ignored, or whose entity is deleted. Only the handlers of commands,
-// events and deadlines can call it: a query or a fold fails.
+// Exists reports whether the entity had a state before this message. It is false for an id that has never
+// been used, whose messages were all rejected or ignored, or whose entity is deleted. Only the handlers of
+// commands, events and deadlines can call it. Calling it in a query or in the fold of a read model makes that
+// handler fail.
 func (c *Context) Exists() bool {
 	existence := *entityext.Of(c)
 	if existence == entityext.Unknown {
@@ -136,7 +136,9 @@ func (c *Context) Exists() bool {
 // entity that does not exist is not created. If any other handler returns this error, it fails.
 func (c *Context) Ignore() error {
 	if c.source == (Ref{}) {
-		return errors.New(entityext.ErrIgnored.Error()) // the same text, in an error that counts as a failure
+		// This is not an event's handler, so return a different error with the same text. It counts as a
+		// failure.
+		return errors.New(entityext.ErrIgnored.Error())
 	}
 	return entityext.ErrIgnored
 }

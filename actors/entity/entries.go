@@ -29,8 +29,9 @@ type Entries interface {
 	First(from, to string) (*Entry, error)
 }
 
-// FirstOver is like [Entries.First] on the result of applying changes to the entries below, which may be nil.
-// It does not read entries that a change hides.
+// FirstOver is like [Entries.First] on a merged view of two sets of entries. An entry in changes replaces or
+// removes the entry with the same key in the base set, which is the parameter named below and may be nil.
+// FirstOver does not read base entries that a change hides.
 //
 // Deprecated: Only Writ's runtime uses this.
 func FirstOver(changes, below Entries, from, to string) (*Entry, error) {
@@ -88,9 +89,9 @@ func (c *Context) SetTables(tables Entries) { c.tables = tables }
 // Deprecated: Only Writ's runtime uses this.
 func (c *Context) Entries() []*Entry { return c.entries }
 
-// Failure returns the error with which a [Table] method aborted the handler by panicking. The error counts
-// even if the handler recovered, because the handler could otherwise mistake an unreadable entry for a
-// missing one.
+// Failure returns the error with which a [Table] method aborted the handler by panicking. The handler fails
+// with this error even if it recovered from the panic, because the handler could otherwise mistake an
+// unreadable entry for a missing one.
 //
 // Deprecated: Only Writ's runtime uses this.
 func (c *Context) Failure() error { return c.failure }

@@ -69,7 +69,8 @@ func SameCommand(command proto.Message, stored []byte) bool {
 	if matches(own) || len(own.opened) > 0 && matches(&walker{opaque: own.opened}) {
 		return true
 	}
-	// A single stored fingerprint may come from a binary that linked only some of the types.
+	// The stored fingerprint may come from a binary that linked only some of the types in the command's Any
+	// fields. Try each combination of missing types.
 	types := own.opened[:min(len(own.opened), maxTypesTried)]
 	for lacking := 1; lacking < 1<<len(types); lacking++ {
 		w := new(walker)

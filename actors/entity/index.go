@@ -19,11 +19,10 @@ const (
 	IndexOrderBytes = 256
 )
 
-// Index lets clients find the kind's entities by a value, or by a range of
-// values in the order of their bytes. The value is UTF-8; "" leaves the entity
-// out. The function runs whenever a state is stored. It must depend on the
-// state alone and not change it. If it panics, the command still takes effect,
-// and queries report that the index is incomplete.
+// Index lets clients find the kind's entities by a value, or by a range of values in the order of their
+// bytes. The value is UTF-8; "" leaves the entity out. The function runs whenever a state is stored. It must
+// depend on the state alone and not change it. If the function panics, the command still takes effect, and
+// queries report that the index is incomplete.
 //
 // Existing entities are indexed in the background. When the function changes,
 // give it a new [Revision].
@@ -118,7 +117,8 @@ func (d *Definition) IndexRevision(name string) (uint32, error) {
 }
 
 // Indexed returns the index values of a state as an encoded writ.record.v1.Indexed, which also lists the
-// index functions that failed. The error gives the cause. Pass nil for a state that cannot be decoded.
+// index functions that failed. The returned error says why they failed. Pass nil for a state that cannot be
+// decoded.
 //
 // Deprecated: Only Writ's runtime uses this.
 func (d *Definition) Indexed(state proto.Message) (encoded []byte, failures error) {

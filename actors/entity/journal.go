@@ -61,8 +61,8 @@ func (j Journal[S, E]) Keep(k *Kind[S], options ...JournalOption) {
 	}
 }
 
-// JournalOption sets a journal's retention. With several, an entry is removed as soon as one of
-// them allows it.
+// JournalOption sets a journal's retention. If a journal has several options, an entry is removed as soon as
+// any of them allows its removal.
 type JournalOption func(*KeptJournal) error
 
 // RetainFor removes entries that are older than age. They are removed in the background, in batches that each

@@ -128,7 +128,8 @@ type (
 // Handler is the untyped handler of one command, event or query. Applications do not use it directly.
 type Handler struct {
 	Type protoreflect.MessageType
-	// Reply is nil for an event, and where the handler chooses the type.
+	// Reply is the type of the reply. It is nil for an event's handler, and for a handler that chooses the
+	// type at run time.
 	Reply       protoreflect.MessageType
 	AtLeastOnce bool
 	private     bool
@@ -252,11 +253,13 @@ func (d *Definition) wrong(format string, args ...any) {
 	d.problems = append(d.problems, fmt.Errorf(format, args...))
 }
 
-// add registers a handler in the map to. reply is the zero value of the reply type. It is nil if the handler
-// has no reply or chooses the type itself.
+// add registers h in the map that the parameter named to refers to. reply is the zero value of the reply's
+// type, or nil if the handler has no reply or chooses the type itself.
 func (d *Definition) add(what string, to map[protoreflect.FullName]*Handler, h *Handler, missing bool, reply proto.Message) {
 	name := h.name()
-	if d.registered.Load() { // the maps are read without a lock, and the handler would not be validated
+	// Refuse a handler that is added after NewRegistry, because it would not be validated, and because the
+	// maps are read without a lock.
+	if d.registered.Load() {
 		panic(fmt.Sprintf("entity: %s %s is defined after kind %q was registered: define all of a kind before NewRegistry", what, name, d.name))
 	}
 	if h.Type == nil {

@@ -40,7 +40,8 @@ type Rejection struct {
 	// Message is human-readable.
 	Message string
 
-	details *Details // a pointer, since programs compare rejections with ==
+	// details is a pointer so that the struct stays comparable, because programs compare rejections with ==.
+	details *Details
 }
 
 // Details returns the details that were passed to [Context.RejectWith], or nil.

@@ -10,17 +10,18 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// maxRevisions leaves room for the serving revision and the one that replaces it.
+// maxRevisions is the number of revisions that a read model can define at once: the one that serves reads,
+// and the one that will replace it.
 const maxRevisions = 2
 
 // Project makes a kind a read model: its entities are computed from journals, each entry of
 // which is folded exactly once. A read model can have queries, indexes and tables, but no
 // commands, events, timers or journals of its own. It has the option [PurgeDeleted].
 //
-// Revisions count from 1. Whenever a function changes its results, raise the revision. Writ
-// then folds the journals again in the background, and readers see the former revision until
-// the new one is complete. An entry is only ever folded by the functions of its own revision,
-// so the former one stops advancing, unless you keep its call of Project beside the new one.
+// Revisions count from 1. Whenever a function changes its results, raise the revision. Writ then folds the
+// journals again in the background, and readers see the former revision until the new one is complete. An
+// entry is only ever folded by the functions of its own revision, so the former revision receives no new
+// entries during the rebuild, unless you keep its call of Project beside the new call.
 func Project[S proto.Message](k *Kind[S], revision uint32, folds ...FoldRule[S]) {
 	d := k.def
 	if d.registered.Load() {
@@ -75,9 +76,9 @@ func Fold[S, J, E proto.Message](journal Journal[J, E], route func(JournalEntry[
 	}}
 }
 
-// AllowGaps lets a read model serve a revision that lacks entries because retention or a
-// deletion removed them first. Without it, such a revision is reported as incomplete, and the
-// former one goes on serving.
+// AllowGaps lets a read model serve a revision that is missing journal entries, because retention or a
+// deletion removed them before they were folded. Without this option, such a revision is reported as
+// incomplete, and the former revision continues to serve reads.
 func AllowGaps() KindOption { return func(def *Definition) { def.allowsGaps = true } }
 
 // AllowsGaps reports whether the kind has the option [AllowGaps].

@@ -29,8 +29,8 @@ const (
 // Unfinished reports whether a rejection's reason is [ReplyTimeout] or [ReplyAbandoned].
 func Unfinished(reason string) bool { return reason == ReplyTimeout || reason == ReplyAbandoned }
 
-// PendingUntil is the name of the detail that an error has if the command is committed and its
-// reply is pending. It holds the reply's deadline in RFC 3339.
+// PendingUntil is the name of an error detail that holds the deadline of a deferred reply, in RFC 3339
+// format. An error has this detail if the command is committed and its reply is still pending.
 const PendingUntil = "pending_until"
 
 // ReplyLater defers the reply to the command being handled, for at most the given time. It always
@@ -42,9 +42,9 @@ const PendingUntil = "pending_until"
 // caller and its retries wait until a later handler completes the reply, which it finds with
 // [Command.Pending] or [Command.AllPending].
 //
-// If the deadline passes or the entity is deleted first, the outcome is the reply that the handler
-// returned beside ReplyLater, the fallback. If that was nil, it is the rejection [ReplyTimeout] or
-// [ReplyAbandoned]. To run code at the deadline, use [Command.OnDeadline].
+// If the deadline passes or the entity is deleted first, the command's outcome is its fallback, which is the
+// reply that the handler returned together with ReplyLater. If the fallback is nil, the outcome is the
+// rejection [ReplyTimeout] or [ReplyAbandoned]. To run code at the deadline, use [Command.OnDeadline].
 //
 // A client's command that is [AtLeastOnce] cannot be deferred, since a retry could not find it.
 func (c *Context) ReplyLater(within time.Duration) error {
@@ -218,8 +218,8 @@ func (c *Context) deferral() *ReplyChange {
 	return nil
 }
 
-// DeferCarried reports whether the command that [Context.Try] has run deferred its reply. If so, it keeps the
-// event that carried the command, for [Registry.Report].
+// DeferCarried reports whether the command that [Context.Try] has run deferred its reply. If so, it saves the
+// event that wrapped the command, so that [Registry.Report] can later tell the sender how the reply ended.
 //
 // Deprecated: Only Writ's runtime uses this.
 func (c *Context) DeferCarried(event proto.Message) bool {

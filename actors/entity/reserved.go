@@ -9,8 +9,8 @@ import (
 )
 
 // DropReserved is like [UnknownField], but for a stored message. It first removes, at any depth, the fields
-// whose numbers the message's type reserves, which an older binary wrote. Any other unknown field may come
-// from a newer binary, and must not be lost.
+// whose numbers are reserved in the message's type. An older binary wrote those fields, so they are safe to
+// drop. Any other unknown field may come from a newer binary, and must not be lost.
 //
 // Deprecated: Only Writ's runtime uses this.
 func DropReserved(m proto.Message) (unknown string, found bool) {

@@ -10,10 +10,9 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Singleton gives the entity id a schedule: a repeating timer that exists
-// without any command having been sent. It is created in each of the given
-// tenants, or in "default" if none is given. An entity can have several
-// schedules with different names.
+// Singleton gives the entity with the given id a schedule: a repeating timer that exists without any command
+// having been sent. It is created in each of the given tenants, or in "default" if none is given. An entity
+// can have several schedules with different names.
 //
 // The timer must set Command, and Cron or Every. With Every, it is due at each
 // multiple of Every, plus After, counted from 1970 UTC or from At if that is set. For example,
@@ -62,7 +61,8 @@ type Schedule struct {
 
 // Next returns the schedule's first occurrence that is not before from.
 func (s *Schedule) Next(from time.Time) time.Time {
-	if calendar, _ := s.Timer.Calendar(from); calendar != nil { // the registry has checked it
+	// Ignore the error, because NewRegistry has already validated the timer.
+	if calendar, _ := s.Timer.Calendar(from); calendar != nil {
 		return calendar.After(from.Add(-1))
 	}
 	anchor, every := s.Timer.At, s.Timer.Every

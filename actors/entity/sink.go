@@ -41,7 +41,8 @@ func NewSink[Q, A, S proto.Message](kind Name[S], name, settings string) Sink[S,
 // Name is the name under which the operator defines the sink.
 func (d Sink[S, Q, A]) Name() string { return d.name }
 
-// MaxAnsweredRequest is the size in bytes up to which a sink's answer repeats its request.
+// MaxAnsweredRequest is the maximum size in bytes of a request that gets an answer. The answer includes a
+// copy of the request.
 const MaxAnsweredRequest = 64 << 10
 
 // Emit sends a request, as [Context.Emit] does. Requests with the same id, which is usually that of
@@ -57,8 +58,8 @@ func (d Sink[S, Q, A]) EmitWithKey(c *Context, id string, request Q, key string)
 	c.EmitWithKey(To(d.name, id), request, key)
 }
 
-// admit aborts the handler if its request would be sent without the sink's settings, or would lose its
-// answer.
+// admit aborts the handler if the sink is not declared for the emitting kind, if that kind has called neither
+// OnAnswer nor WithoutAnswer, or if the request is too large to be answered.
 func (d Sink[S, Q, A]) admit(c *Context, request Q) {
 	switch {
 	case c.self.Kind != d.Kind():
@@ -73,8 +74,9 @@ func (d Sink[S, Q, A]) admit(c *Context, request Q) {
 // Answer is the outcome of one request to a sink.
 type Answer[Q, A proto.Message] struct {
 	Request Q
-	// Reply is the receiver's JSON body, without the fields that A lacks. It is never nil. It is
-	// empty if there is no body, or if the body of a declined request is not an A.
+	// Reply is the receiver's JSON body, decoded into the message type A. Fields that A lacks are dropped.
+	// Reply is never nil. It is empty if there is no body, or if the request was declined with a body that
+	// cannot be decoded as A.
 	Reply A
 	// Declined is nil if the receiver took the request. Otherwise the request had no effect, will
 	// not be repeated, and Declined says why.
@@ -92,7 +94,8 @@ type Answer[Q, A proto.Message] struct {
 // OnAnswer defines the handler that gets exactly one answer for each request. It is an event
 // handler. Temporary failures and broken setups do not reach it: the sink retries, or parks the request.
 //
-// If the receiver took a request but its body is not an A, the answer is parked until a deploy can read it.
+// If the receiver accepted a request but the body of its reply cannot be decoded as A, the answer is parked
+// until you deploy a version that can decode it.
 func (d Sink[S, Q, A]) OnAnswer(k *Kind[S], fn func(*Context, S, Answer[Q, A]) error) {
 	if fn == nil {
 		k.def.wrong("the answer handler of sink %s is nil", d.name)
@@ -107,8 +110,8 @@ func (d Sink[S, Q, A]) OnAnswer(k *Kind[S], fn func(*Context, S, Answer[Q, A]) e
 	})
 }
 
-// WithoutAnswer replaces OnAnswer if the kind does not need the outcome. A request that the receiver declines
-// then parks its lane.
+// WithoutAnswer declares that the kind does not need the outcome of its requests. Call it instead of
+// OnAnswer. If the receiver declines a request, the request's lane is then parked.
 func (d Sink[S, Q, A]) WithoutAnswer(k *Kind[S]) { d.attach(k, nil) }
 
 func (d Sink[S, Q, A]) attach(k *Kind[S], answer answerFunc) {

@@ -14,8 +14,8 @@ import (
 // A timer never fires early according to the leader's clock. It fires soon
 // after it is due, or soon after the shard has a leader again.
 type Timer struct {
-	// At is when the timer is due. If it is zero, the timer is due After from
-	// now. Times later than April 2262 are clamped to it.
+	// At is when the timer is due. If At is zero, the timer is due when the duration After has passed. Times
+	// later than April 2262 are clamped to that limit.
 	At    time.Time
 	After time.Duration
 	// Set exactly one of Command and Event. The message must not be modified afterwards.
@@ -27,20 +27,19 @@ type Timer struct {
 	// millisecond. Set at most one of Every, Cron and Months. A firing that is
 	// rejected does not end the series.
 	Every time.Duration
-	// Cron makes the timer fire at the times of a five-field cron expression,
-	// such as "0 3 * * MON", starting at At or After from now. Sunday is 0, 7
-	// or SUN, "L" is the month's last day, "TUE#1" its first Tuesday and "FRIL"
-	// its last Friday. If both the day of the month and the day of the week are
+	// Cron makes the timer fire at the times of a five-field cron expression, such as "0 3 * * MON", starting
+	// from the time that At or After specifies. Sunday is 0, 7 or SUN, "L" is the month's last day, "TUE#1"
+	// its first Tuesday and "FRIL" its last Friday. If both the day of the month and the day of the week are
 	// restricted, a day has to match only one of them.
 	Cron string
 	// Months makes the timer repeat after this many calendar months, on the same
 	// day and at the same time; in a month without that day, on its last day.
 	// Without At and After, it is first due this many months from now.
 	Months int
-	// Anchor sets the day and time from which Months are counted, such as the
-	// start of an imported subscription. The timer is first due at the first
-	// occurrence from At or After on, or after now. Earlier occurrences do not
-	// count as missed.
+	// Anchor sets the day and time from which Months are counted, such as the start of an imported
+	// subscription. The timer is first due at the first occurrence that is not before the time that At or
+	// After specifies. If neither is set, it is due at the first occurrence in the future. Earlier
+	// occurrences do not count as missed.
 	Anchor time.Time
 	// Zone is the IANA time zone of Cron or Months, such as "Europe/Berlin".
 	// Empty means UTC.
@@ -66,8 +65,8 @@ const (
 // Deprecated: Only Writ's runtime uses this.
 type TimerChange struct {
 	Name string
-	// Set is the new timer. If it is nil, the timer is moved to MoveTo, or, if that
-	// is zero, cancelled.
+	// Set is the new timer. If Set is nil, the existing timer is moved to MoveTo. If MoveTo is zero as well,
+	// the timer is cancelled.
 	Set    *Timer
 	MoveTo time.Time
 }
@@ -89,8 +88,8 @@ func (c *Context) CancelTimer(name string) {
 	c.timers = append(c.timers, TimerChange{Name: name})
 }
 
-// Due is when the timer whose command is being handled was due. It is zero in a
-// client's command and in an event.
+// Due returns the time at which the timer was due, if the handler is running a timer's command. It returns
+// zero for a client's command and for an event.
 func (c *Context) Due() time.Time { return c.due }
 
 // SetDue sets the value that [Context.Due] returns.

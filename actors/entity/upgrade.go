@@ -9,11 +9,10 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// Upgrade lets a kind read states that were stored as the message Old. New is
-// the kind's state, or the Old of another upgrade. Handlers, reads and lists
-// see only the result, which is stored with the entity's next change. Until
-// then fn runs at every read, on any replica, so it must depend on nothing but
-// its argument. Keep it while an old state may exist.
+// Upgrade lets a kind read states that were stored as the message Old. New is the kind's state, or the Old of
+// another upgrade. Handlers, reads and lists see only the result, which is stored with the entity's next
+// change. Until then fn runs at every read, on any replica, so it must depend on nothing but its argument.
+// Keep the call of Upgrade for as long as any entity may still have a state of type Old.
 //
 // A node whose binary lacks the new message refuses an entity that was stored
 // with it.

@@ -21,7 +21,9 @@ func (w *World) newCatalog(n *node) *query.Service {
 		Replica: func(uint32) query.Replica { return query.Replica{Store: w.store, Leadership: w.node.Load().leadership} },
 		Route: func(ctx context.Context, req *nodev1.SearchRequest, local query.Search) (*nodev1.SearchResponse, error) {
 			return reach(ctx, w, fmt.Sprint("search ", req), func(at *node) (*nodev1.SearchResponse, error) {
-				if req.GetProjection() != nil { // only the current term's service knows which entities are stuck
+				// Ask the current node about read models, because only the service of the current term knows
+				// which entities are stuck.
+				if req.GetProjection() != nil {
 					return at.catalog.Search(ctx, req)
 				}
 				return local(ctx, req)

@@ -24,7 +24,8 @@ type proposal struct {
 	commitResult error
 }
 
-// Load always returns zero, because records wait for the scheduler and not because of overload.
+// Load always returns zero, so that the runtime never refuses work as overloaded. Records queue up here only
+// because they wait for the scheduler.
 func (l *leadership) Load() (records, bytes int) { return 0, 0 }
 
 func (l *leadership) take() (round []*proposal) {
@@ -82,8 +83,8 @@ func (w *World) commit() bool {
 			return true
 		}
 	}
-	// Each actor gets its commit results in order. Relays get their results first, so that those do not race
-	// with messages from their entities.
+	// Deliver each actor's commit results in order. Serve the relays first, so that their results do not race
+	// with the messages that their entities send them.
 	for _, relays := range []bool{true, false} {
 		for _, p := range round {
 			if (p.Record.GetLane() != nil) == relays {
@@ -95,8 +96,9 @@ func (w *World) commit() bool {
 	return len(round) > 0
 }
 
-// crashes counts a commit boundary, crashes and restarts the node if the seed says so, and reports whether it
-// did. Random crashes become rarer over time, so that a long test makes progress.
+// crashes is called at each commit boundary, which is the moment before or after a record is applied. It
+// counts the boundary, crashes and restarts the node if the run's seed calls for that, and reports whether
+// the node crashed. Random crashes become rarer over time, so that a long test makes progress.
 func (w *World) crashes(round []*proposal, where string) bool {
 	w.boundaries++
 	crash := w.boundaries == w.seed

@@ -75,8 +75,8 @@ func (n *network) connect() (*client.Client, error) {
 	return client.New(client.Config{
 		Addresses: []string{"127.0.0.1:1"}, // never dialed, because Dial ignores it
 		Dial:      func(ctx context.Context, _ string) (net.Conn, error) { return n.listener.Load().DialContext(ctx) },
-		// Unary avoids the pings of a shared stream. The random backoff stays
-		// below any retry hint of a handler.
+		// Use unary calls, to avoid the pings of a shared stream. Keep the backoff shorter than any retry
+		// delay that a handler can request, so that its randomness has no effect.
 		Unary: true, BackoffMin: 5 * time.Millisecond, BackoffMax: 5 * time.Millisecond,
 	})
 }
@@ -101,7 +101,9 @@ func reach[R any](ctx context.Context, w *World, name string, call func(*node) (
 // Route implements gateway.Forwarder.
 func (n *network) Route(ctx context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
 	submit, read := req.GetSubmit(), req.GetRead()
-	name := fmt.Sprint("call ", req.GetTenant(), submit.GetEntity(), submit.GetCommand(), read) // without the key, which may be random
+	// Leave the idempotency key out of the name, because the key may be random and the schedule must be
+	// repeatable.
+	name := fmt.Sprint("call ", req.GetTenant(), submit.GetEntity(), submit.GetCommand(), read)
 	return reach(ctx, n.world, name, func(at *node) (*nodev1.ForwardResponse, error) {
 		if read.GetConsistency() == writv1.Consistency_STALE {
 			res, err := at.runtime.ReadStale(0, req.GetTenant(), read)
@@ -147,7 +149,8 @@ func (n *network) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequ
 }
 
 func (n *network) carry(ctx context.Context, req *nodev1.DeliverRequest) (*nodev1.DeliverResponse, error) {
-	if req.GetPurge() != nil { // no handler sees a purge step, so it is not worth reordering
+	// Deliver a purge step at once. No handler sees it, so reordering it would test nothing.
+	if req.GetPurge() != nil {
 		return n.deliver(ctx, req)
 	}
 	events := req.GetRows()

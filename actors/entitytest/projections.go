@@ -6,9 +6,9 @@ import (
 	"writ/internal/journal"
 )
 
-// maintainJournals does a round of the work on read models and retention, and reports whether the
-// world has more to do. A read model is finished when it is current, stuck or incomplete, or when it
-// waits for events that do not move, as those to a held kind.
+// maintainJournals does a round of the work on read models and retention, and reports whether the world has
+// more to do. A read model is finished when it is current, stuck or incomplete, or when it waits for events
+// that cannot be delivered, for example because of [World.Hold].
 func (w *World) maintainJournals() bool {
 	w.t.Helper()
 	n := w.node.Load()
@@ -17,7 +17,8 @@ func (w *World) maintainJournals() bool {
 	}
 	more, unfinished := n.catalog.MaintainJournals(n.leadership.Context())
 	w.do(func() error {
-		// The node runs rounds of its own, which may have emitted events since Quiesce looked.
+		// Check the lanes again, because the node's own background maintenance may have emitted events since
+		// Quiesce checked them.
 		moving, err := w.moving()
 		if err != nil {
 			return err

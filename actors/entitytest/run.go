@@ -12,8 +12,8 @@ import (
 	"writ/actors/entity"
 )
 
-// firstShuffled is the first seed that produces random delays and crashes. Seed 0 is the run without crashes.
-// Each seed in between crashes the node once, at the commit boundary with that number.
+// firstShuffled is the first seed that produces random delays and crashes. Seed 0 runs without crashes. A
+// seed n between 0 and firstShuffled crashes the node once, at the nth commit boundary.
 const firstShuffled = 1_000_000
 
 const defaultShuffles = 20

@@ -48,8 +48,8 @@ func (w *World) ExpectFault(text string) {
 	w.runLog.expected[text] = false
 }
 
-// Strict turns on checks that older tests were not written for. From now on it is a fault if a
-// timer's command is rejected. Later releases may add checks.
+// Strict turns on additional checks, which are off by default so that existing tests keep passing. After the
+// call, the rejection of a timer's command counts as a fault. Later releases may add checks.
 func (w *World) Strict() {
 	w.runLog.mu.Lock()
 	defer w.runLog.mu.Unlock()

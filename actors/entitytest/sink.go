@@ -114,7 +114,8 @@ func (connector) Check(context.Context) error { return nil }
 func (connector) Close()                      {}
 
 func (c connector) Send(ctx context.Context, events []connectors.Event) (results []connectors.Result) {
-	defer func() { // make a panic permanent, or the sink would retry for ever
+	// Turn a panic into a permanent failure, because the sink would otherwise retry for ever.
+	defer func() {
 		if p := recover(); p != nil {
 			results = []connectors.Result{connectors.Unfit(fmt.Errorf("the test's answer panicked: %v", p))}
 		}

@@ -12,9 +12,9 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// SendFrom sends a command as the named source would, under a new key in the default tenant. It
-// is how a test reaches a command that is [entity.Private] to sources. If the handler rejects the
-// command, the error is an *entity.Rejection.
+// SendFrom sends a command as the named source would, under a new key in the default tenant. Use it to test a
+// command that [entity.Private] allows only sources to send. If the handler rejects the command, the error is
+// an *entity.Rejection.
 func (w *World) SendFrom(source string, to entity.Address, command proto.Message) error {
 	w.t.Helper()
 	packed, err := anypb.New(command)

@@ -111,9 +111,9 @@ func (w *World) Client() *client.Client { return w.client }
 // Seed returns the seed of this run. Use it for the test's own random choices.
 func (w *World) Seed() uint64 { return w.seed }
 
-// Quiesce delivers events until all are applied, except those that are held,
-// parked, or answered with NotYet in the latest state. It also rebuilds read
-// models, and applies the retention of journals.
+// Quiesce delivers events until all are applied. It does not wait for events that are held or parked, or for
+// events whose handler has answered NotYet with no state having changed since. It also rebuilds read models,
+// and applies the retention of journals.
 func (w *World) Quiesce() {
 	w.t.Helper()
 	w.watchdog.Reset(maxWait)
@@ -145,13 +145,17 @@ func (w *World) moving() (*persistence.LaneName, error) {
 	for _, l := range lanes {
 		switch waits := w.network.waits(l.LaneName); {
 		case sink.AwaitsDefinition(l.Destination.Kind, l.Lane) && w.node.Load().sinks.MayBe(l.Destination.Kind):
-			go w.resume(l.LaneName) // in a goroutine, because the scheduler runs this function and must commit the change
+			// Resume the lane in another goroutine. This function runs on the scheduler's goroutine, which
+			// must be free to commit the change.
+			go w.resume(l.LaneName)
 			return &l.LaneName, nil
 		case l.Lane.GetStatus() != recordv1.Lane_ACTIVE || w.scheduler.holds(l.Destination.Kind):
 		case waits.why == nil:
 			return &l.LaneName, nil
 		case waits.changes != w.changes():
-			w.node.Load().runtime.RoutesChanged() // ends the lane's pause, which may be minutes
+			// The state has changed, so make the lane retry now instead of after its pause, which may last
+			// minutes.
+			w.node.Load().runtime.RoutesChanged()
 			return &l.LaneName, nil
 		}
 	}

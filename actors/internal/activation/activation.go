@@ -64,7 +64,7 @@ type activation struct {
 	idle    bool  // set if the activation stops because it is not used
 	// announce is set if the supervisor must be told when the state has been read.
 	announce bool
-	// half is the half of its shard's range that contains the entity.
+	// half says which half of the shard's hash range contains the entity: 0 or 1.
 	half uint8
 }
 
@@ -124,7 +124,8 @@ func (a *activation) Receive(c actor.Context) {
 			}
 			a.proposeShared()
 			a.stopAccepting()
-			a.leave() // this may have been the last message
+			// Call leave here too, because no further message may arrive to trigger it.
+			a.leave()
 		}
 	}()
 	switch m := c.Message().(type) {
@@ -180,8 +181,8 @@ func (a *activation) start(c actor.Context) {
 	}
 }
 
-// load reads the entity's state and lanes. It turns a panic into an error, because otherwise the waiting
-// calls would be bounced to the next activation, which would panic too, in a tight loop.
+// load reads the entity's state and lanes. It turns a panic into an error. Otherwise the waiting calls would
+// be passed on to the entity's next activation, which would panic too, and so on in a tight loop.
 func (a *activation) load() (err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -242,7 +243,7 @@ func decodeState(def *entity.Definition, rec *recordv1.EntityRecord) (snapshot, 
 // node has a different disk and may run another version of the kind.
 func (n *Node) errUnread(err error) *entity.Error {
 	if sealed, ok := errors.AsType[*entity.Error](err); ok && shardmap.IsSealed(sealed) {
-		return sealed // the caller continues with a child of the shard
+		return sealed // the shard has split, so the caller retries on a child shard
 	}
 	if other, ok := errors.AsType[*entity.OtherStateError](err); ok {
 		return entity.Errorf(entity.NotExecuted, "the entity could not be read on node %s: %v", n.cfg.Node, other)
@@ -251,7 +252,8 @@ func (n *Node) errUnread(err error) *entity.Error {
 		"the entity could not be read: retry with the same key; the log of node %s says why", n.cfg.Node)
 }
 
-// take executes one call, or refuses or bounces it if the activation is stopping.
+// take executes one call. If the activation is stopping, take refuses the call or returns it to the shard
+// actor.
 func (a *activation) take(c *admission.Call) {
 	switch {
 	case a.leadership.Context().Err() != nil || a.phase == revoked || a.phase == over:
@@ -263,7 +265,9 @@ func (a *activation) take(c *admission.Call) {
 	case a.phase != active:
 		a.supervisor.Bounce(c)
 		return
-	case a.purging.removed(): // the next activation starts from the store
+	case a.purging.removed():
+		// A purge has removed the entity, so the state in memory is stale. Stop, and let the next activation
+		// read the store.
 		a.stopAccepting()
 		a.supervisor.Bounce(c)
 		return
@@ -351,7 +355,8 @@ func (a *activation) leave() {
 	if !a.queue.empty() || a.out.relay != nil {
 		return
 	}
-	for _, w := range a.reads.waits { // the next activation starts these reads again
+	// Return the waiting reads to the shard actor, which passes them to the entity's next activation.
+	for _, w := range a.reads.waits {
 		w.stop()
 		a.supervisor.Bounce(w.call)
 	}

@@ -38,8 +38,8 @@ func causeOf(earlier []byte, number uint64, texts ...string) []byte {
 	return append(make([]byte, 0, causeBytes), sum[:causeBytes]...)
 }
 
-// tracksCauses reports whether causes are computed. They are not if the cluster has no sinks, or if its
-// format allows older nodes, which would ignore them.
+// tracksCauses reports whether the activation computes the causes of events. It does so only if the cluster
+// has sinks and its active format excludes older nodes, which would ignore causes.
 func (a *activation) tracksCauses() bool {
 	return a.cfg.Sinks.Any() && a.cfg.Format() >= format.Causes
 }
@@ -49,7 +49,8 @@ func (a *activation) tracksCauses() bool {
 func (a *activation) withCause(from origin) origin {
 	switch s := from.command; {
 	case s == nil || !a.tracksCauses():
-	case s.handler.AtLeastOnce: // without a key, each execution counts as a separate request
+	case s.handler.AtLeastOnce:
+		// The command has no idempotency key, so give each execution a cause of its own.
 		from.cause = causeOf(binary.AppendVarint(nil, from.acceptedAt), a.current.version, "execution")
 	default:
 		from.cause = causeOf(s.fingerprint[:sha256.Size], 0, "command", s.id.commandType, s.id.key)
@@ -72,8 +73,9 @@ func (t *timers) firingOrigin(fired *firedTimer, now time.Time) origin {
 	return from
 }
 
-// causedAt returns the value of Row.caused_at. If the parent event was still undelivered at a restore, its
-// cause lies before the restore, even if a clock that was ahead gave it a later time.
+// causedAt returns the value of Row.caused_at for an event that a decision emits. If the event being handled
+// was still undelivered when the cluster was restored, the result is a time before the restore, even if a
+// fast clock gave that event a later time.
 func (a *activation) causedAt(from origin) int64 {
 	if from.cause == nil || from.causedAt != 0 || from.parent == nil || from.parent.GetEpoch() >= a.leadership.Epoch() {
 		return from.causedAt
@@ -84,9 +86,10 @@ func (a *activation) causedAt(from origin) int64 {
 	return 0
 }
 
-// setCause records in a timer what has set it. The first due time usually depends on when the handler ran,
-// which differs after a restore, so occurrences are identified relative to that time. With fixedTimes, the
-// due times are the same in the original and the restored cluster, and identify the occurrences themselves.
+// setCause stores in a timer the cause of the decision that sets it. If fixedTimes is set, the timer's due
+// times are the same in the original and in a restored cluster, so each occurrence is identified by its due
+// time. Otherwise the first due time depends on when the handler ran, which differs after a restore, so each
+// occurrence is identified by its distance from the first due time.
 func (t *timers) setCause(timer *recordv1.Timer, fixedTimes bool, now time.Time, from origin) {
 	timer.Cause = from.cause
 	if timer.Cause == nil {
@@ -100,8 +103,8 @@ func (t *timers) setCause(timer *recordv1.Timer, fixedTimes bool, now time.Time,
 	}
 }
 
-// moveTimerCause adjusts the anchor of a timer that moves to another due time, so that the pending occurrence
-// keeps its cause.
+// moveTimerCause adjusts the reference time from which a timer's occurrences are identified, when the timer
+// moves to another due time. The pending occurrence therefore keeps its cause.
 func moveTimerCause(timer *recordv1.Timer, due int64) {
 	if timer.GetCause() != nil {
 		timer.Anchor += due - timer.GetDue()
@@ -146,11 +149,15 @@ func (a *activation) setEventCause(event *recordv1.Row, e entity.Emission, nth u
 func (a *activation) setRecordCause(event *recordv1.Row, record *sourcev1.Command) {
 	content := record.GetCommand().GetValue()
 	if command, err := record.GetCommand().UnmarshalNew(); err == nil {
-		content = entity.Fingerprint(command) // the encoding of a map has no fixed order
+		// Hash the fingerprint instead of the encoded bytes, because map fields are encoded in no fixed
+		// order.
+		content = entity.Fingerprint(command)
 	}
 	event.Cause = causeOf(content, 0, "record", a.ref.Tenant, a.ref.ID, record.GetRecord(), record.GetKind(),
 		record.GetId())
-	if r := a.cfg.Restore(); lineage.TimersHeld(r) { // the source has not caught up with the former cluster
+	if r := a.cfg.Restore(); lineage.TimersHeld(r) {
+		// The source is still rereading records that the former cluster may have processed, so date the cause
+		// at the time of the backup.
 		event.CausedAt = max(1, r.GetCutAt())
 	}
 }

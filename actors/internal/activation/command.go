@@ -55,7 +55,8 @@ type submit struct {
 	caller      entity.Caller
 }
 
-// fingerprinted returns the command under the name of its keys, which differs from its own name if it has moved.
+// fingerprinted returns the message from which the command's fingerprint is computed. If the command was
+// renamed (see entity.FormerName), the message has the former name, under which the keys are stored.
 func (s *submit) fingerprinted() proto.Message { return entityext.Renamed(s.command, s.id.commandType) }
 
 // keyID identifies an idempotency key within one entity.
@@ -81,7 +82,9 @@ func (n *Node) OpenSubmit(c *admission.Call, req *nodev1.ForwardRequest, body *w
 		ifVersion: body.IfVersion, noWait: body.GetNoWait(), tag: body.GetTag(), trace: traceparent(req.GetTrace()),
 	}
 	s.caller = entity.Caller{Client: req.GetClient(), Source: req.GetSource()}
-	if h.Admit(s.caller) != nil { // an older node omits the source that it forwards for, so a retry may succeed
+	if h.Admit(s.caller) != nil {
+		// An older node does not say which source a forwarded command comes from. Answer NOT_EXECUTED,
+		// because a retry may succeed once that node is upgraded.
 		return entity.Errorf(entity.NotExecuted,
 			"command %s is private, and came through a node that runs another version: send it again after the deploy", name)
 	}
@@ -243,7 +246,7 @@ func errCancelled() *entity.Error {
 // the cause.
 func (a *activation) errRead(what string, err error) error {
 	if shardmap.IsSealed(err) {
-		return err // the store is healthy, and the caller continues with a child of the shard
+		return err // the shard has split, so the caller retries on a child shard
 	}
 	a.cfg.LogReadError("cannot read the "+what, err, a.attr())
 	return entity.Errorf(entity.NotExecuted,
@@ -253,8 +256,9 @@ func (a *activation) errRead(what string, err error) error {
 // mayBeForgotten reports whether a command whose key is not stored may have executed so long ago that
 // the key was removed. at is the command's issued_at, or zero if it has none.
 //
-// A command is never accepted before it was issued (see accepted). So if its key was forgotten, its
-// issued_at is at most the kind's key horizon, whatever any clock says.
+// A command is never accepted before it was issued (see accepted). So if its key was forgotten, its issued_at
+// is no later than the kind's key horizon, which is the time up to which keys may have been removed. This
+// holds even if clocks are wrong.
 func (cmds *commands) mayBeForgotten(at time.Time) bool {
 	if at.IsZero() {
 		return false
@@ -262,9 +266,9 @@ func (cmds *commands) mayBeForgotten(at time.Time) bool {
 	cfg, def := cmds.a.cfg, cmds.a.def
 	dated, undated, shared := cmds.a.shard.Store.KeyHorizon(def.Name())
 	if undated != 0 {
-		// A forgotten key cannot have been accepted in the future, so a clock is or was wrong. The
-		// guarantee does not cover commands without issued_at, and an estimate is better than refusing
-		// every command until that date.
+		// If the horizon lies in the future, a clock is or was wrong, so replace the horizon with an
+		// estimate. Otherwise every command would be refused until that date. An estimate is acceptable here,
+		// because this horizon is for commands without issued_at, which the guarantee does not cover.
 		if now := cfg.Clock(); undated > now.UnixNano() {
 			undated = nanos.Of(now.Add(cfg.Allowance(def) - cfg.WindowOf(def)))
 		}
@@ -280,7 +284,9 @@ func (cmds *commands) checkIssued(at time.Time) error {
 	if cmds.mayBeForgotten(at) {
 		return errExpired()
 	}
-	if !at.IsZero() { // refusing commands without issued_at would refuse all new ones too
+	// Check against a restore only if the command has issued_at. Without it, a retry cannot be told from a
+	// new command, so all new commands would be refused too.
+	if !at.IsZero() {
 		if err := cmds.lostInRestore(at); err != nil {
 			return err
 		}
@@ -325,9 +331,10 @@ func (o *outbox) errFull() error {
 		"the entity has %d events that are not acknowledged yet", o.a.usage.Pending.Load())
 }
 
-// accepted clamps now to [issued, issued+window-allowance], which gives the acceptance time of a command or a
-// cancellation that has an issued_at. The lower bound ensures that a retry of a forgotten key is refused as
-// expired. The upper bound stops a leader's fast clock from making other clients' new commands expire.
+// accepted returns the acceptance time of a command or a cancellation that has an issued_at. It is the
+// current time, clamped to the range from issued to issued+window-allowance. The lower bound ensures that a
+// retry of a forgotten key is refused as expired. The upper bound stops a leader's fast clock from making
+// other clients' new commands expire.
 func (cmds *commands) accepted(now, issued int64) int64 {
 	return min(max(now, issued), nanos.Add(issued, cmds.a.cfg.WindowOf(cmds.a.def)-cmds.a.cfg.Allowance(cmds.a.def)))
 }
@@ -341,7 +348,8 @@ func (cmds *commands) decide(c *admission.Call, s *submit) {
 		accepted = cmds.accepted(accepted, nanos.Of(s.issuedAt))
 	}
 	inFlightID := commandEntry(a.ref, s.id.commandType, s.id.key)
-	if s.handler.AtLeastOnce { // without a key, only its content identifies a command that crashes the process
+	if s.handler.AtLeastOnce {
+		// The command has no idempotency key, so identify it by its content when counting crashes.
 		inFlightID = callEntry(commandPrefix, a.ref, s.id.commandType, s.fingerprint)
 	}
 	if n := a.cfg.Hands.Crashes(inFlightID); n >= a.cfg.MaxCrashes {
@@ -504,7 +512,8 @@ func submitResponse(key *recordv1.Key, result *recordv1.Outcome, tag uint64, rep
 func rejectionStatus(result *recordv1.Outcome) *spb.Status {
 	st := &spb.Status{Code: int32(result.GetCode()), Message: result.GetMessage()}
 	info, err := anypb.New(&errdetails.ErrorInfo{Reason: result.GetReason(), Domain: domain, Metadata: detailsOf(result.GetDetails())})
-	if err == nil { // it fails only for invalid UTF-8, which no record can hold
+	// Encoding fails only for invalid UTF-8, and a stored record cannot contain that.
+	if err == nil {
 		st.Details = append(st.Details, info)
 	}
 	return st
@@ -516,8 +525,8 @@ func forwardSubmit(s *writv1.SubmitResponse) *nodev1.ForwardResponse {
 
 // lostInRestore returns EXPIRED if the cluster was restored and the original cluster may have executed a key
 // after the backup was taken. That applies to every command issued before the fence time, because even an
-// older one may still have been in transit. A key without issued_at is under suspicion for one window after
-// the fence time.
+// older one may still have been in transit. For a key without issued_at, lostInRestore returns EXPIRED until
+// one window has passed since the fence time.
 func (cmds *commands) lostInRestore(issued time.Time) error {
 	a := cmds.a
 	at := lineage.FenceTime(a.cfg.Restore())

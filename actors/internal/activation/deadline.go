@@ -60,8 +60,8 @@ func (t *timers) fireDeadline(c *admission.Call, h *entity.Handler, fired *fired
 	t.conclude(c, d, commit, late)
 }
 
-// expiring returns the reply whose deadline handler has made a decision. The result has a nil timer for any
-// other decision.
+// expiring returns the pending reply whose deadline has passed, if d is the decision of a deadline handler.
+// For any other decision, it returns a namedReply whose timer is nil.
 func (d *decision) expiring() namedReply {
 	if d.fired == nil || d.fired.timer.GetReply() == nil {
 		return namedReply{}

@@ -12,18 +12,21 @@ import (
 type ForcedDeletion struct{}
 
 func (a *activation) deleteForced(c *admission.Call) {
-	if a.current.version == 0 { // the entity does not exist, and a tombstone would only store its id
+	if a.current.version == 0 {
+		// The entity does not exist, so commit nothing. A deletion would only create a tombstone for its id.
 		a.barrier(func(err error) { c.Answer(nil, asNotExecuted(err)) })
 		return
 	}
 	a.deleteWithoutHandler(c, func() {})
 }
 
-// deleteWithoutHandler commits a deletion as Context.Delete would. If the commit succeeds, it calls committed
-// before it answers.
+// deleteWithoutHandler commits a deletion as Context.Delete would. If the commit succeeds, it runs the
+// callback named committed and then answers the call.
 func (a *activation) deleteWithoutHandler(c *admission.Call, committed func()) {
 	d := &decision{state: a.def.NewState(), deleted: true, now: a.cfg.Clock().UTC()}
-	if ledger, ok := a.current.state.(*journalv1.Ledger); ok { // nodes rely on a ledger's revisions never decreasing
+	if ledger, ok := a.current.state.(*journalv1.Ledger); ok {
+		// Reset the ledger of a read model instead of deleting it, and keep its serving revision. Nodes rely
+		// on that revision never decreasing.
 		d.state, d.deleted = &journalv1.Ledger{Serving: ledger.GetServing()}, false
 	}
 	if err := a.journals.delete(d); err != nil {
@@ -32,7 +35,8 @@ func (a *activation) deleteWithoutHandler(c *admission.Call, committed func()) {
 	}
 	commit, err := a.compose(d, origin{acceptedAt: d.now.UnixNano(), hops: 1})
 	if size := proto.Size(commit); err == nil &&
-		size > a.cfg.Limits.Record { // it includes the outcomes of all pending replies
+		size > a.cfg.Limits.Record {
+		// The record can be too large, because it includes the outcomes of all pending replies.
 		err = config.TooLarge("record", "Record", size, a.cfg.Limits.Record)
 	}
 	if err != nil {

@@ -85,7 +85,9 @@ func (a *activation) run(
 		*entityext.Of(ctx) = entityext.Absent
 	}
 	reply, err := a.call(h, ctx, d.state, message)
-	if err == nil && !ctx.Deleted() { // index functions are user code too, so they run before leave
+	// Run the index functions while the message is still listed in the in-flight journal, because they are
+	// user code and can crash the process too.
+	if err == nil && !ctx.Deleted() {
 		d.indexed = a.indexed(d.state)
 	}
 	if err == nil {

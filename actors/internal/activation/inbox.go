@@ -27,7 +27,8 @@ import (
 type Deliveries struct{ Calls []*admission.Call }
 
 // takeAll handles deliveries in one turn. If the handlers are slow, it pauses until the commits so far have
-// their results. That sends out answers well before the senders time out, and lets other work in.
+// their results. The pause lets answers go out well before the senders time out, and lets the entity handle
+// other messages.
 func (in *inbox) takeAll(calls []*admission.Call) {
 	a := in.a
 	began := time.Now()
@@ -51,7 +52,7 @@ type Delivery struct {
 	source entity.Ref
 	events []*recordv1.Row
 	stamp  []byte
-	opens  bool // set if the stamp must be stored in the lane's first applied mark
+	opens  bool // set if the lane's first applied mark must store this delivery's stamp
 	// again is set once the delivery has found a gap before its events and has waited for a barrier.
 	again bool
 	// lane is set once all events are applied or in flight. Their commits update it.
@@ -83,7 +84,8 @@ func (n *Node) OpenDelivery(c *admission.Call, req *nodev1.DeliverRequest) error
 		return entity.Errorf(entity.Invalid, "the delivery goes to another tenant")
 	}
 	c.Ref = destination
-	if step := req.GetPurge(); step != nil { // the event record only identifies the lane
+	if step := req.GetPurge(); step != nil {
+		// This is a purge request. Its event is empty, and serves only to identify the lane.
 		c.Work = &purge.Request{Step: step, From: source}
 		return nil
 	}
@@ -91,8 +93,8 @@ func (n *Node) OpenDelivery(c *admission.Call, req *nodev1.DeliverRequest) error
 	return nil
 }
 
-// inboundLane tracks how far a lane has been applied. current includes the commits in flight, and applied
-// does not.
+// inboundLane tracks how far a lane has been applied. Its field named applied counts only committed events,
+// while the field named current also counts the events of commits in flight.
 type inboundLane struct {
 	epoch    uint64
 	current  uint64
@@ -102,8 +104,8 @@ type inboundLane struct {
 	inFlight int
 }
 
-// lane returns the state of the lane from a source. The state stays in memory only while events of the lane
-// are in flight, because an entity may have very many sources.
+// lane returns the state of the lane on which an emitter sends to this entity. The state stays in memory only
+// while events of the lane are in flight, because an entity may have very many sources.
 func (in *inbox) lane(ref entity.Ref) (*inboundLane, error) {
 	if s := in.sources[ref]; s != nil {
 		return s, nil
@@ -222,9 +224,10 @@ func (in *inbox) ack(c *admission.Call, d *Delivery, answer *nodev1.DeliverRespo
 	c.Refuse(err)
 }
 
-// gap handles a delivery that starts beyond the next expected event. Only a barrier can confirm that events
-// are missing, so it waits for one and tries once more. The missing events may have arrived by then, because
-// a node of format 1 sends deliveries of one lane concurrently.
+// gap handles a delivery that starts beyond the next expected event. It waits for a barrier and then tries
+// the delivery once more, because a deposed leader could wrongly conclude that events are missing. The
+// missing events may also arrive during the wait, because a node that runs format 1 sends the deliveries of
+// one lane concurrently.
 func (in *inbox) gap(c *admission.Call, d *Delivery) {
 	in.a.barrier(func(err error) {
 		switch {
@@ -353,7 +356,9 @@ func (in *inbox) openEvent(event *recordv1.Row, inFlightID string) (*entity.Hand
 		return nil, nil, refusal(nodev1.Refusal_UNKNOWN_KIND, "event %s has a field that node %s does not know: %s%s",
 			name, a.cfg.Node, truncate.UTF8(path, 256), reserveHint)
 	}
-	if a.cfg.Hands.Count(inFlightID) { // the source records the attempt before it sends the event again
+	if a.cfg.Hands.Count(inFlightID) {
+		// The handler has crashed the process on this event. Refuse the event once per crash, so that its
+		// emitter records a failed attempt before it sends the event again.
 		return nil, nil, refusal(nodev1.Refusal_CRASHED, "%s", a.crashReason())
 	}
 	return h, message, nil
@@ -384,7 +389,8 @@ func (in *inbox) committed(commit *recordv1.Commit) {
 		ref := protoref.Entity(mark.GetSource())
 		s := in.sources[ref]
 		s.applied = mark.GetLaneSequence()
-		if mark.GetSkipped() { // this mirrors the state machine
+		// Update skipped in the same way as the state machine updates the stored mark.
+		if mark.GetSkipped() {
 			s.skipped = s.applied
 		} else if s.applied <= s.skipped {
 			s.skipped = 0
@@ -399,8 +405,8 @@ func (in *inbox) committed(commit *recordv1.Commit) {
 	}
 }
 
-// laneOf returns the lane of a delivery. If the lane cannot be read, or a purge has fenced the delivery off,
-// it refuses the call and returns nil.
+// laneOf returns the lane of a delivery. If the lane cannot be read, or the delivery was sent before a purge
+// removed the lane, it refuses the call and returns nil.
 func (in *inbox) laneOf(c *admission.Call, d *Delivery) *inboundLane {
 	s, err := in.lane(d.source)
 	fence := []byte(nil)

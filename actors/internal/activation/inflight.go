@@ -10,7 +10,8 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// commandPrefix starts the journal entry of a command.
+// commandPrefix starts the entry for a command in the in-flight journal, which records the messages being
+// handled.
 const commandPrefix = "command "
 
 // queryPrefix starts the journal entry of a query.

@@ -24,7 +24,8 @@ const feedBytes = 512 << 10
 // journals is the part of an activation that maintains the entity's journals and projections.
 type journals struct {
 	a *activation
-	// maintainAfter is the version whose commit leaves background work, or 0.
+	// maintainAfter is the entity version after whose commit background maintenance must be woken, or 0 if no
+	// maintenance is needed.
 	maintainAfter uint64
 }
 
@@ -91,7 +92,7 @@ func (j *journals) committed() {
 	}
 }
 
-// delete updates journals and read models for a deletion that no handler has made.
+// delete updates journals and read models when an entity is deleted without a handler running.
 func (j *journals) delete(d *decision) error {
 	if !usesJournals(j.a.def) {
 		return nil
@@ -112,8 +113,8 @@ func (j *journals) feedHandler(event string) *entity.Handler {
 	}
 	return entity.NewHandler(func(ctx *entity.Context, state proto.Message, feed *journalv1.Feed) error {
 		err := j.turn(ctx).Take(state, feed)
-		// Abort preserves the reason of these errors. NotExecuted is a failure of this node, which must not
-		// count as an attempt.
+		// Pass these errors through Abort, which preserves their reason. That matters for NotExecuted, which
+		// is a failure of this node and must not count as a failed attempt to deliver the event.
 		if reason := entity.ReasonOf(err); reason == entity.NotExecuted || reason == entity.TooLarge {
 			ctx.Abort(err)
 		}
@@ -212,7 +213,9 @@ func (q *Query) shownSnapshot(s snapshot) (snapshot, error) {
 		ctx, unpin := context.WithCancel(context.Background())
 		defer unpin()
 		rec, tables, err := store.PinEntity(ctx, q.ref)
-		if err == nil && rec.GetVersion() > s.version { // the state and the header must have the same version
+		// If the store is ahead of the snapshot, use the store's state too, so that the state and the read
+		// model's header come from the same version.
+		if err == nil && rec.GetVersion() > s.version {
 			s, err = decodeState(q.node.cfg.Registry.Kind(q.ref.Kind), rec)
 		}
 		if err != nil {

@@ -24,10 +24,12 @@ type Node struct {
 	// storeOf returns the store of a hosted shard, or nil.
 	storeOf func(shard uint32) ports.Store
 	running runningHandlers
-	// replyWaits counts the calls that wait for a deferred reply. The limit applies to the whole node,
-	// because each such call also occupies a gateway, which the calls that complete replies need too.
+	// replyWaits counts the calls that wait for a deferred reply. Their limit applies to the whole node,
+	// because each waiting call also uses gateway capacity. Without the limit, they could crowd out the calls
+	// that would complete the replies.
 	replyWaits admission.Gauge
-	// unsetSchedules holds the scheduleIDs of the declared schedules whose failure has been logged.
+	// unsetSchedules holds the scheduleIDs of the declared schedules whose timers could not be set, so that
+	// each failure is logged only once.
 	unsetSchedules sync.Map
 }
 
@@ -70,7 +72,8 @@ type Usage struct {
 
 // Supervisor is an activation's link to its shard actor. Each method sends a message and returns.
 type Supervisor interface {
-	// Loaded reports that the activation has read its state. It is called only if New got announce.
+	// Loaded reports that the activation has read its state. It is called only if New was called with
+	// announce set.
 	Loaded()
 	// Broken reports that the activation accepts no more work. The supervisor answers with Retire.
 	Broken()
@@ -97,11 +100,11 @@ type Exit struct {
 // Messages from a shard actor to an activation, in addition to calls. After Retire or Revoke the
 // shard actor sends no more work, unless the activation answers Busy.
 type (
-	// Retire asks the activation to stop if it is idle. With WithEvents, it stops even if it still has
-	// events to send.
+	// Retire asks the activation to stop if it is idle. If WithEvents is set, the activation stops even if it
+	// still has events to send.
 	Retire struct{ WithEvents bool }
-	// Revoke reports that the leadership has ended. With Now, the activation does not wait for records
-	// in flight.
+	// Revoke reports that the leadership has ended. If Now is set, the activation does not wait for its
+	// records in flight.
 	Revoke struct{ Now bool }
 )
 

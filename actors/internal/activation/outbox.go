@@ -20,8 +20,9 @@ import (
 // committed. The relay owns all other state of the lanes.
 type outbox struct {
 	a *activation
-	// numbers holds the last lane sequence assigned in each lane that has events in flight, and in up to
-	// relay.MaxIdleLanes others. For all other lanes, the store is up to date.
+	// numbers caches the last sequence number assigned in each lane. It covers every lane that has events in
+	// flight, and up to relay.MaxIdleLanes other lanes. For any lane that is not cached, the store has the
+	// current number.
 	numbers small.Map[entity.Ref, uint64]
 
 	relay    *actor.PID  // nil if no relay is running
@@ -29,8 +30,9 @@ type outbox struct {
 	used     bool        // set if the relay has had work since the last check
 	check    *time.Timer // triggers the next check; nil if the relay reports by itself when it is idle
 	hadRelay bool        // set if this activation has started a relay before
-	// first is a lane that was read before the first relay started, which saves that relay a lookup. It
-	// cannot be stale, because only a relay changes a lane, and the relay is told about new events.
+	// first caches one lane that was read before the first relay started, so that the relay need not read it
+	// again. The copy cannot become stale, because only a relay changes a lane, and the relay is told about
+	// new events.
 	first *relay.Lane
 	// changes holds the operators' calls that the relay has not answered yet.
 	changes  map[*relay.Change]*admission.Call
@@ -65,7 +67,8 @@ func (o *outbox) lastNumber(to entity.Ref) (uint64, error) {
 	}
 	var stored *recordv1.Lane
 	var err error
-	if a.sequence > a.purging.floor { // otherwise the entity has never emitted, and has no lanes
+	// Read the lane only if the entity has ever emitted an event. Otherwise it has no lanes.
+	if a.sequence > a.purging.floor {
 		stored, err = a.shard.Store.Lane(a.ref, to)
 	}
 	if err != nil {
@@ -94,7 +97,9 @@ func (o *outbox) proposed(events []*recordv1.Row) {
 func (o *outbox) committed(commit *recordv1.Commit) {
 	kept := relay.MaxIdleLanes
 	if o.a.sink.calls != nil {
-		kept = 0 // a purge can make a cached number stale, and a refused commit would lose the result of the sink's call
+		// A sink's entity caches no numbers for idle lanes. A purge could make a cached number stale. The
+		// next commit would then be refused, and the result of the sink's call would be lost.
+		kept = 0
 	}
 	for _, event := range commit.GetRows() {
 		if to := protoref.Entity(event.GetDestination()); o.numbers.Len() > kept &&
@@ -114,7 +119,8 @@ func (o *outbox) enqueue(work any) {
 }
 
 // wakeRelay sends the queued work to the relay, and starts a relay if there is none. It is called after every
-// message. Work that no relay receives stays counted in Relaying, so the entity is activated again to do it.
+// message. If the activation stops before a relay receives the work, Counts.Relaying stays above zero, which
+// makes the shard actor start the entity again.
 func (o *outbox) wakeRelay(c actor.Context) {
 	if o.stopping && o.a.phase == active {
 		return // an idle relay is stopping, so keep the work for the next one
@@ -217,7 +223,9 @@ func (o *outbox) changeLane(c *admission.Call, change *relay.Change) {
 }
 
 func (o *outbox) laneChanged(change *relay.Change) {
-	if c := o.changes[change]; c != nil { // Terminated overtakes other messages, so relayEnded may have answered it
+	// The call may be gone already. The relay's Terminated message can overtake this one, and relayEnded then
+	// answers the call.
+	if c := o.changes[change]; c != nil {
 		delete(o.changes, change)
 		c.Answer(nil, change.Err)
 	}

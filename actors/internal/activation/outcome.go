@@ -14,8 +14,8 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// outcome is a request for the outcome of a key. With cancel, it also ensures that a key that has not been
-// executed never will be.
+// outcome is a request for the outcome of a key. If cancel is set, the request also prevents the command from
+// being executed later, unless it has been executed already.
 type outcome struct {
 	id       keyID
 	issuedAt time.Time // zero if the client gave none
@@ -102,7 +102,8 @@ func (cmds *commands) answerStored(c *admission.Call, o *outcome) bool {
 	return true
 }
 
-// neverSeen looks for a key again after a barrier, because only then is its absence certain.
+// neverSeen answers a request for a key that was not found. It runs after a barrier and looks the key up
+// again, because the key's absence is certain only once the leadership is confirmed.
 func (cmds *commands) neverSeen(c *admission.Call, o *outcome, err error) {
 	switch {
 	case err != nil:
@@ -129,7 +130,8 @@ func (cmds *commands) cancel(c *admission.Call, o *outcome) {
 		CommandType: o.id.commandType, Key: []byte(o.id.key), FingerprintAlgorithm: entity.FingerprintAlgorithm,
 		AcceptedAt: a.cfg.Clock().UnixNano(), ExpiresAt: a.expiry(),
 	}
-	if !o.issuedAt.IsZero() { // clamp the time as for a command
+	// Clamp the acceptance time in the same way as for a command.
+	if !o.issuedAt.IsZero() {
 		commit.Key.AcceptedAt = cmds.accepted(commit.GetKey().GetAcceptedAt(), nanos.Of(o.issuedAt))
 	}
 	commit.Outcome = &recordv1.Outcome{Decision: recordv1.Outcome_CANCELLED, Version: commit.GetBaseVersion() + 1}

@@ -19,7 +19,7 @@ type proposal struct {
 	next *proposal
 	key  keyID // the idempotency key that the commit stores, if any
 
-	err     error // the result, which is set before the proposal returns as a message
+	err     error // the commit result, set before the proposal is sent back to the activation
 	settled bool
 }
 
@@ -50,8 +50,8 @@ func (q *queue) pop() *proposal {
 	return p
 }
 
-// propose queues a commit and sends it to the log without waiting. The proposal returns as a message with its
-// result.
+// propose queues a commit and sends it to the log without waiting. When the result is known, the activation
+// receives the proposal as a message.
 func (a *activation) propose(p *proposal) {
 	a.proposeShared()
 	a.queue.push(p)
@@ -64,20 +64,21 @@ func (a *activation) submitToLog(p *proposal) {
 	a.shard.changes.count(a.half, p.commit)
 	rec := &recordv1.Record{Body: &recordv1.Record_Commit{Commit: p.commit}}
 	if len(p.commit.GetApplied()) > 0 {
-		// No client waits for a handled event, so it can be batched with a
-		// later command.
+		// Let the record wait briefly to share a log entry with other records. No client waits for the commit
+		// of a handled event, so the delay does no harm.
 		a.leadership.ProposeWithin(eventBatchDelay, rec, a.commitResult(p))
 		return
 	}
 	a.leadership.Propose(rec, a.commitResult(p))
 }
 
-// eventBatchDelay is how long the commit of a handled event may wait for other records, to share
-// their log entry and its sync. The number of entries limits a shard's throughput.
+// eventBatchDelay is how long the commit of a handled event may wait for other records, to share their log
+// entry and its sync. Sharing matters because a shard's throughput is limited by the number of log entries
+// that it writes.
 const eventBatchDelay = time.Millisecond
 
-// barrier calls the function then after all earlier proposals have their results and a majority has confirmed
-// the leadership. The confirmation is newer than this call.
+// barrier runs the given callback once all earlier proposals have their results and a majority has confirmed
+// that this node is still the leader. Only a confirmation obtained after the call of barrier counts.
 func (a *activation) barrier(then func(error)) {
 	a.proposeShared()
 	p := &proposal{then: []func(error){then}}
@@ -85,7 +86,7 @@ func (a *activation) barrier(then func(error)) {
 	a.leadership.Barrier(a.commitResult(p))
 }
 
-// settled calls the function then after all earlier proposals have their results.
+// settled runs the given callback once all earlier proposals have their results.
 func (a *activation) settled(then func(error)) {
 	if a.queue.empty() {
 		then(nil)
@@ -153,7 +154,9 @@ func (a *activation) failed(err error) error {
 		a.failure = err
 		a.stopAccepting()
 	}
-	if entity.ReasonOf(err) == "" { // the commit succeeded after an earlier one failed, or its result is unknown
+	if entity.ReasonOf(err) == "" {
+		// Either the commit's result is unknown, or it succeeded although an earlier commit failed. Report
+		// both cases as an unknown outcome.
 		return entity.Errorf(entity.OutcomeUnknown, "a write of the entity failed to commit: retry with the same key")
 	}
 	return err
@@ -193,10 +196,10 @@ func (a *activation) abandon() {
 // sharedBytes is the size, not counting the state, at which a shared record accepts no more events.
 const sharedBytes = 256 << 10
 
-// gather is like advance for the commit of a handled event, but merges the commits of one turn into one
-// record. That record has the last commit's state, and the marks, events, timers and versions of all of them.
-// A commit gets its own record if it deletes the entity, skips an event, or defers or completes a reply. size
-// is the commit's encoded size.
+// gather is like advance, but for the commit of a handled event. It merges all such commits of one turn into
+// a single record, which holds the state of the last commit and the marks, events, timers and versions of all
+// of them. A commit is not merged if it deletes the entity, skips an event, or defers or completes a reply.
+// size is the commit's encoded size.
 func (a *activation) gather(p *proposal, size int) {
 	commit := p.commit
 	if commit.GetTombstone() || commit.GetMutations() == nil || p.timers != nil && p.timers.replies != nil ||
@@ -204,7 +207,8 @@ func (a *activation) gather(p *proposal, size int) {
 		a.advance(p)
 		return
 	}
-	own := size - len(commit.GetMutations()[0].GetValue().GetData()) // compose puts the state first
+	// Compute the size without the state, which is the first mutation of every commit that compose builds.
+	own := size - len(commit.GetMutations()[0].GetValue().GetData())
 	shared := a.shared.proposal
 	if shared == nil || a.shared.bytes+own > sharedBytes || a.shared.bytes+size >= a.cfg.Limits.Record {
 		a.proposeShared()

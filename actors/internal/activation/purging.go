@@ -12,7 +12,8 @@ import (
 // purging is the part of an activation that schedules the entity's removal, and deletes it when idle.
 type purging struct {
 	a *activation
-	// floor is the number after which the entity's events begin, if it had no stored record.
+	// floor is the starting point for the sequence numbers of an entity that had no stored record. Its first
+	// event gets the number floor+1.
 	floor uint64
 	// stateless is set if the entity is deleted or has never had a state. Only then can it be purged.
 	stateless bool
@@ -40,8 +41,8 @@ func (p *purging) expireIdle(c *admission.Call, x *purge.IdleExpiry) {
 	a.deleteWithoutHandler(c, func() { a.cfg.Metrics.Add(ports.EntitiesExpired, "", 1) })
 }
 
-// schedule sets in a commit when its entity is due to expire or to be purged. In a new entity's first commit,
-// it also sets the number after which the events begin.
+// schedule stores in a commit the times at which the entity is due to expire and to be purged. In a new
+// entity's first commit, it also stores the starting point of the entity's event numbers.
 func (p *purging) schedule(commit *recordv1.Commit) {
 	a := p.a
 	if commit.GetBaseVersion() == 0 {

@@ -173,7 +173,8 @@ func (n *Node) ReadStale(number uint32, tenant string, body *writv1.ReadRequest)
 	}
 	var index uint64
 	var age time.Duration
-	if n.cfg.Freshness != nil { // called before the read, so the data is at least as fresh as reported
+	// Get the freshness before reading the entity, so that the data is at least as fresh as reported.
+	if n.cfg.Freshness != nil {
 		index, age = n.cfg.Freshness(number)
 	}
 	rec, err := store.Entity(q.ref)

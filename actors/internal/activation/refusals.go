@@ -24,7 +24,9 @@ func (n *Node) unstored(err error) *entity.Error {
 		return nil
 	}
 	reason := entity.NotYet
-	if n.cfg.Format() < format.Tables { // an older forwarding node would report NotYet as an unknown outcome
+	// Do not return NotYet while the cluster may have older nodes, because an older node that forwards the
+	// call would report NotYet as an unknown outcome.
+	if n.cfg.Format() < format.Tables {
 		reason = entity.NotExecuted
 	}
 	return entity.Errorf(reason, "%s", truncate.UTF8(e.Message, n.cfg.Limits.Text)).With(entity.WaitsFor,

@@ -108,7 +108,8 @@ func (r currentReplies) Find(all bool) (found []entity.StoredReply, err error) {
 	return found, err
 }
 
-// queriedReplies fails a query that looks for pending replies, which would otherwise wrongly find none.
+// queriedReplies is the entity.StoredReplies that a query's handler gets. It returns an error, because
+// queries cannot see pending replies and an empty list would be misleading.
 type queriedReplies struct{}
 
 func (queriedReplies) Find(bool) ([]entity.StoredReply, error) {
@@ -119,7 +120,8 @@ func (rs *replies) owns(awaited *recordv1.Awaited) bool {
 	return awaited.GetKind() == rs.a.ref.Kind && awaited.GetId() == rs.a.ref.ID
 }
 
-// awaited returns the pending reply of this entity that a message results from, if there is one.
+// awaited returns the pending reply of the command that led to the current message, if this entity has such a
+// reply.
 func (rs *replies) awaited(awaited *recordv1.Awaited) ([]namedReply, error) {
 	if rs.count == 0 || !rs.owns(awaited) {
 		return nil, nil
@@ -161,8 +163,9 @@ func (rs *replies) all() (list []namedReply, _ error) {
 	return list, nil
 }
 
-// plan validates a handler's changes to replies and records them in d. It returns the reply that the
-// decision's events and timers result from, or nil.
+// plan validates a handler's changes to replies and records them in d. It returns the reference to a pending
+// reply that the decision's events and timers must carry, so that later handlers can find that reply. The
+// result is nil if there is no such reply.
 func (rs *replies) plan(d *decision, from origin) (*recordv1.Awaited, error) {
 	var deferral *entity.ReplyChange
 	for i, change := range d.replies {
@@ -190,7 +193,9 @@ func (rs *replies) plan(d *decision, from origin) (*recordv1.Awaited, error) {
 	switch awaited := from.awaited; {
 	case deferral != nil:
 		return rs.planDeferral(d, deferral, from)
-	case rs.a.def.Internal(): // an internal entity forwards the work of many commands
+	case rs.a.def.Internal():
+		// Do not pass the reference on, because an internal entity forwards the work of many commands at
+		// once.
 		return nil, nil
 	case rs.owns(awaited):
 		found, err := rs.awaited(awaited)
@@ -222,7 +227,8 @@ func (rs *replies) planDeferral(d *decision, change *entity.ReplyChange, from or
 		return nil, a.handlerFailed("it deferred its reply and deleted the entity, so nothing could complete the reply")
 	case from.command != nil && from.command.handler.AtLeastOnce:
 		return nil, a.handlerFailed("it deferred its reply, but the command is AtLeastOnce, so a retry could not find the reply")
-	case a.cfg.Format() < format.Replies && fallback: // without support for deferred replies, the fallback applies at once
+	case a.cfg.Format() < format.Replies && fallback:
+		// The active format does not support deferred replies, so answer with the fallback at once.
 		a.cfg.Metrics.Add(ports.RepliesCompleted, ReplyByDeadline, 1)
 		rs.report(d, change.Carrier, change.CarriedFrom, nil)
 		return nil, nil
@@ -232,7 +238,9 @@ func (rs *replies) planDeferral(d *decision, change *entity.ReplyChange, from or
 	case rs.count-len(d.replyChanges().completed) >= limit:
 		err := admission.Overloaded(admission.Bound{Field: "PendingReplies", Max: int64(limit)},
 			"the entity has too many pending replies")
-		if from.command == nil { // a timer or a source's lane must retry, and must not be parked
+		if from.command == nil {
+			// The command comes from a timer or a source. Make the error transient, so that the command is
+			// retried and the timer or lane is not parked.
 			err.Reason = entity.NotExecuted
 		}
 		return nil, err
@@ -249,7 +257,9 @@ func (rs *replies) planDeferral(d *decision, change *entity.ReplyChange, from or
 	if err != nil {
 		return nil, a.handlerFailed("its command: %v", err)
 	}
-	command.Type = entityext.Of(a.def.Command(command.GetType())).KeyName // a rolled back node knows this name too
+	// Store the command under the name that its keys use, which a node still knows after a rollback of a
+	// rename.
+	command.Type = entityext.Of(a.def.Command(command.GetType())).KeyName
 	if fallback {
 		if reply.Outcome.Reply, err = a.encodeReply(change.Reply); err != nil {
 			return nil, err

@@ -23,8 +23,9 @@ import (
 const (
 	// maxReplyWait bounds the wait of a call without a deadline.
 	maxReplyWait = 30 * time.Second
-	// replyMargin limits how long before the call's deadline a wait ends; within that limit, it ends a tenth
-	// of its time early. The caller thus receives the reason, instead of timing out and suspecting the node.
+	// A wait for a reply ends before the call's deadline, by a tenth of the call's remaining time but by at
+	// most replyMargin. The caller then learns that the reply is pending, instead of timing out and
+	// suspecting the node.
 	replyMargin = 250 * time.Millisecond
 	// retryCrowded is the retry delay suggested to a caller when too many calls are already waiting.
 	retryCrowded = time.Second
@@ -132,8 +133,8 @@ func (rs *replies) await(c *admission.Call, r namedReply, first bool) {
 	rs.waits[r.name] = append(rs.waits[r.name], w)
 }
 
-// errPending returns the answer to a call that ends before its reply is ready. It says that the command has
-// begun only if the command is committed.
+// errPending returns the answer to a call that ends before its reply is ready. The error states that the
+// command has begun only once the command's record is committed.
 func (rs *replies) errPending(reason entity.Reason, w *replyWait, advice string) *entity.Error {
 	if w.set > rs.a.committed.version {
 		return entity.Errorf(reason, "a command with this key is being executed: %s", advice)
@@ -176,7 +177,8 @@ func (rs *replies) endWait(w *replyWait) {
 		delete(rs.waits, w.name)
 	}
 	w.stop()
-	w.call.Metrics = ports.NoMetrics{} // the end of a wait must not be counted as a refusal
+	// Turn off the call's metrics, so that the end of its wait is not counted as a refusal.
+	w.call.Metrics = ports.NoMetrics{}
 	w.call.Refuse(rs.errPending(entity.OutcomeUnknown, w, "retry with the same key to keep waiting"))
 }
 

@@ -24,8 +24,9 @@ type scheduleID struct {
 
 func isSchedule(timer string) bool { return strings.HasPrefix(timer, entity.SchedulePrefix) }
 
-// reschedule sets, replaces or removes the stored timer of a schedule, which may be nil, so that it matches
-// the declaration. If it matches already, reschedule returns false and does not answer the call.
+// reschedule makes the stored timer of a schedule match the schedule's declaration, by setting, replacing or
+// removing the timer. stored is nil if there is no timer. If the two already match, reschedule returns false
+// and does not answer the call.
 func (t *timers) reschedule(c *admission.Call, name string, stored *recordv1.Timer) bool {
 	a := t.a
 	want, err := t.declared(name, stored)

@@ -25,8 +25,8 @@ type sinkCaller struct {
 	calls map[entity.Ref]*outCall
 }
 
-// outCall is a call to an outside receiver that is in progress. Each lane has at most one. It returns to the
-// activation as a message when the receiver has answered.
+// outCall is a call to an external receiver that is in progress. Each lane has at most one. When the receiver
+// has answered, the activation receives the outCall as a message.
 type outCall struct {
 	source  entity.Ref
 	attempt *sink.Attempt
@@ -93,7 +93,8 @@ func (sc *sinkCaller) deliver(c *admission.Call, d *Delivery) {
 		return
 	}
 	defer a.shard.sinkCalls.leave()
-	events := d.events[first:min(len(d.events), first+a.cfg.Limits.Rows)] // each event may produce an answer event
+	// Take no more events than one commit may emit, because each event may produce an answer event.
+	events := d.events[first:min(len(d.events), first+a.cfg.Limits.Rows)]
 	sc.carryOut(d.source, a.cfg.Sinks.Begin(ledger, events), []*admission.Call{c})
 }
 
@@ -181,7 +182,9 @@ func (sc *sinkCaller) abortCall(out *outCall) {
 func (sc *sinkCaller) record(s *inboundLane, step sink.Step) error {
 	a := sc.a
 	commit, err := sc.composeStep(s, step)
-	if entity.ReasonOf(err) == entity.TooLarge { // the call has happened, so it must be recorded even if its answers are too large
+	if entity.ReasonOf(err) == entity.TooLarge {
+		// Drop the answers' contents and try again. The call has already happened, so it must be recorded
+		// even if its answers are too large.
 		for _, m := range step.Marks {
 			if m.Answer != nil {
 				m.Answer.Headers, m.Answer.Body, m.Answer.Event.Value, m.Answer.Cut = nil, nil, nil, true

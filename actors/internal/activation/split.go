@@ -11,8 +11,8 @@ import (
 	"writ/sharding"
 )
 
-// sinkGate counts a shard's open calls to sinks, and blocks new ones while it is held. A call counts from
-// before the ledger records it until its result is committed.
+// sinkGate counts a shard's open calls to sinks, and blocks new calls while HoldSinkCalls is in effect. A
+// call is counted from just before the ledger records it until its result is committed.
 type sinkGate struct{ holds, open atomic.Int64 }
 
 // enter counts a new call, and returns false if the gate is held. It increments the count first, so that a
@@ -42,15 +42,15 @@ func (s *Shard) HoldSinkCalls(ctx context.Context) (open int, release func()) {
 	return int(s.sinkCalls.open.Load()), func() { s.sinkCalls.holds.Add(-1) }
 }
 
-// halfLoads counts the recent changes in the two halves of a shard's range. The counts are
-// approximate: they only tell whether a split would divide the load.
+// halfLoads counts the recent changes in the two halves of a shard's hash range. The counts are approximate,
+// because they are used only to judge whether a split would divide the load.
 type halfLoads [2]atomic.Uint32
 
 // halvesWindow is the count at which both counts are divided by two, so that old changes lose weight.
 const halvesWindow = 1 << 13
 
-// count adds a commit to one half. Like the shard's load, it counts versions, because a hot entity applies
-// hundreds of events in one commit.
+// count adds a commit to the count of one half. It counts entity versions instead of commits, as the measure
+// of the shard's load does, because a busy entity applies hundreds of events in one commit.
 func (h *halfLoads) count(half uint8, commit *recordv1.Commit) {
 	if h[half].Add(1+uint32(commit.GetFurtherVersions())) >= halvesWindow {
 		h[0].Store(h[0].Load() / 2)

@@ -81,7 +81,9 @@ func (n *Node) unreadTable(ref entity.Ref, err error) error {
 // compose adds a handler's changes of tables to a commit.
 func (t *tables) compose(commit *recordv1.Commit, d *decision) error {
 	limits, changed := &t.a.cfg.Limits, len(d.entries)
-	if journal.Newest(t.a.def) != nil { // package journal applies the limit to the fold itself
+	if journal.Newest(t.a.def) != nil {
+		// For a read model, do not count the bookkeeping entries that package journal adds. That package has
+		// already applied the limit to the fold's own entries.
 		changed -= journal.BookkeepingEntries
 	}
 	switch {

@@ -39,8 +39,9 @@ const (
 // LogTimerRejected is the message of the warning that a node logs when a timer's command is rejected.
 const LogTimerRejected = "a timer's command was rejected"
 
-// timerKey returns the key under which the outcome of one setting of a timer is stored. reuse is 0
-// unless an earlier entity with the same id has left that key behind.
+// timerKey returns the idempotency key under which the outcome of a timer's command is stored. set identifies
+// the commit that set the timer, so the key differs each time that the timer is set. reuse is 0 unless a
+// purged entity with the same id has already used that key.
 func timerKey(command, name string, set uint64, reuse int) keyID {
 	if reuse > 0 {
 		return keyID{timerCommands + command, fmt.Sprintf("%d.%d/%s", set, reuse, name)}
@@ -48,8 +49,9 @@ func timerKey(command, name string, set uint64, reuse int) keyID {
 	return keyID{timerCommands + command, fmt.Sprintf("%d/%s", set, name)}
 }
 
-// unusedKey returns a key for the firing of a timer that is not stored yet. Versions begin again after
-// a purge, and keys outlive their entity if the window was shortened, so the first choice may be taken.
+// unusedKey returns an idempotency key for a timer's firing that is not in the store yet. The usual key may
+// already be taken: an entity's versions start again after a purge, and its old keys can outlive it if the
+// window was shortened.
 func (t *timers) unusedKey(command string, fired *firedTimer) (keyID, error) {
 	for reuse := 0; ; reuse++ {
 		id := timerKey(command, fired.name, fired.timer.GetSet(), reuse)
@@ -69,8 +71,8 @@ type timers struct {
 	pending map[string]pendingTimer // the timers that commits in flight have changed
 }
 
-// timerChanges holds the timers that a decision sets or removes, by name. A nil timer is a removal. names has
-// the order of the commit's mutations.
+// timerChanges holds the timers that a decision sets or removes, by name. A nil timer is a removal. The field
+// names lists the timers in the order of the commit's mutations.
 type timerChanges struct {
 	names   []string
 	byName  map[string]*recordv1.Timer
@@ -87,7 +89,7 @@ func (t *timerChanges) put(name string, timer *recordv1.Timer) {
 	t.byName[name] = timer
 }
 
-// then merges later changes into t and returns the result. Either of them may be nil.
+// then merges the changes in later into t, and returns the result. Both t and later may be nil.
 func (t *timerChanges) then(later *timerChanges) *timerChanges {
 	if t == nil || later == nil {
 		return cmp.Or(t, later)
@@ -269,7 +271,9 @@ func (t *timers) rearmed(fired *firedTimer, commit *recordv1.Commit, now time.Ti
 	}
 	timer := proto.CloneOf(fired.timer)
 	timer.Due, timer.Next, timer.Attempts, timer.Reason = fired.following, fired.following, 0, fired.rejection
-	timer.SetAt = max(timer.GetSetAt(), now.UnixNano()) // a timer that is ahead stays so when an operator fires it
+	// Never move SetAt back. If it lies in the future, the timer must still be reported as ahead after an
+	// operator has fired it.
+	timer.SetAt = max(timer.GetSetAt(), now.UnixNano())
 	timer.Set, timer.Term = commit.GetBaseVersion()+1, t.a.leadership.Term()
 	return timer
 }
@@ -377,7 +381,9 @@ func (t *timers) fire(c *admission.Call, f *timerqueue.Firing) {
 	}
 	now := a.cfg.Clock()
 	switch held := a.cfg.TimersHeld(); {
-	case held != "": // the clock may have stepped since the timer queue looked
+	case held != "":
+		// Check again whether timers are held, because the clock may have stepped since the timer queue
+		// checked.
 		c.Refuse(entity.Errorf(entity.NotExecuted, "%s", held))
 		return
 	case timer.GetSet() != f.Set || timer.GetNext() == 0:
@@ -393,7 +399,8 @@ func (t *timers) fire(c *admission.Call, f *timerqueue.Firing) {
 	}
 	fired := &firedTimer{name: f.Name, timer: timer}
 	err = fired.plan(now.UnixNano())
-	late := max(0, now.UnixNano()-fired.timer.GetDue()) // an operator can fire a timer before it is due
+	// Clamp the lateness to zero, because an operator can fire a timer before it is due.
+	late := max(0, now.UnixNano()-fired.timer.GetDue())
 	switch deadline := a.deadlineHandler(timer); {
 	case timer.GetReply() != nil && a.def != nil && deadline == nil:
 		a.replies.expire(c, namedReply{f.Name, timer}, now)
@@ -507,7 +514,9 @@ func (t *timers) fireCommand(c *admission.Call, fired *firedTimer, now time.Time
 	if result.GetDecision() == recordv1.Outcome_REJECTED {
 		fired.rejection = truncate.UTF8(timerqueue.RejectedPrefix+result.GetReason()+": "+result.GetMessage(),
 			a.cfg.Limits.Text)
-		if h.Private() && !repeats(timer) { // no outcome is stored, so a retry runs the handler again
+		if h.Private() && !repeats(timer) {
+			// No client would see this rejection, so park the timer. No outcome is stored, so an operator's
+			// retry runs the handler again.
 			endSpan(fired.span, nil)
 			t.fail(c, fired, now, fired.rejection, true)
 			return
@@ -541,7 +550,8 @@ func (t *timers) unfired(c *admission.Call, fired *firedTimer, now time.Time, er
 		return
 	}
 	if mustWait(err) {
-		// Keep the first reason, because the text may differ at each attempt and each change costs a commit.
+		// Store a reason only once the timer is late, and do not overwrite the reason of an earlier wait. The
+		// text may differ at each attempt, and each change costs a commit.
 		if reason := fired.timer.GetReason(); now.UnixNano()-fired.timer.GetDue() > int64(timerqueue.LateAfter) &&
 			(reason == "" || strings.HasPrefix(reason, timerqueue.RejectedPrefix)) {
 			t.postpone(c, fired, err.Error())
@@ -650,7 +660,7 @@ func (t *timers) fail(c *admission.Call, fired *firedTimer, now time.Time, reaso
 }
 
 // replace proposes a commit that only sets one timer, or removes it if timer is nil. If the commit succeeds,
-// it calls committed, which may be nil.
+// it runs the callback named committed, unless that is nil.
 func (t *timers) replace(c *admission.Call, name string, timer *recordv1.Timer, committed func()) {
 	a := t.a
 	changes := &timerChanges{}

@@ -26,7 +26,7 @@ func (t *timers) firstDue(set *entity.Timer, now time.Time) (int64, *recordv1.Ti
 		return 0, nil, t.a.handlerFailed("its timer: %v", err)
 	case calendar == nil:
 		return nanos.Due(at), nil, nil
-	case t.a.cfg.Format() < format.Calendars: // an older node would fire it once and remove it
+	case t.a.cfg.Format() < format.Calendars: // an older node would fire the timer only once and then remove it
 		return 0, nil, entity.Errorf(entity.NotExecuted,
 			`timers with Cron or Months need format %d: upgrade all nodes, then run "writ cluster upgrade"`, format.Calendars)
 	case t.a.cfg.Format() < format.CronForms && usesExtendedCron(set): // an older node could not fire it
@@ -74,8 +74,8 @@ func occurrences(timer *recordv1.Timer) (after func(int64) int64, err error) {
 	return func(at int64) int64 { return nanos.Due(calendar.After(time.Unix(0, at))) }, nil
 }
 
-// latestOccurrence returns the last occurrence that is not after now. known must be an occurrence that
-// is not after now. A calendar can only be searched forwards, so the function bisects.
+// latestOccurrence returns the last occurrence that is not after now. The argument named known must be an
+// occurrence that is not after now. A calendar can only be searched forwards, so the function bisects.
 func latestOccurrence(after func(int64) int64, known, now int64) int64 {
 	for limit := now; known < limit && after(known) <= now; { // no occurrence lies in (limit, now]
 		middle := known + (limit-known)/2

@@ -29,7 +29,8 @@ func (t *timers) change(c *admission.Call, req *nodev1.ChangeTimerRequest) {
 		t.reset(c, req.GetName(), timer)
 		return
 	}
-	// Change only Next, so that the handler sees the original due time and a series keeps its schedule.
+	// Make the timer fire now by changing Next, and leave Due as it is. The handler then sees the original
+	// due time, and a repeating timer keeps its schedule.
 	timer = proto.CloneOf(timer)
 	timer.Next, timer.Term, timer.Attempts, timer.Reason = nanos.Due(t.a.cfg.Clock()), t.a.leadership.Term(), 0, ""
 	t.replace(c, req.GetName(), timer, nil)
@@ -39,7 +40,8 @@ func (t *timers) change(c *admission.Call, req *nodev1.ChangeTimerRequest) {
 func (t *timers) reset(c *admission.Call, name string, timer *recordv1.Timer) {
 	now := t.a.cfg.Clock().UnixNano()
 	timer = proto.CloneOf(timer)
-	if calendar := timer.GetCalendar(); calendar.GetStart() > now { // a series of months has no occurrences before its start
+	// Move a future start back to now, because a monthly series has no occurrences before its start.
+	if calendar := timer.GetCalendar(); calendar.GetStart() > now {
 		calendar.Start = now
 	}
 	after, err := occurrences(timer)
