@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -285,4 +286,53 @@ func TestCheckPredictsWhatADeployDoes(t *testing.T) {
 	if len(verdicts) != 3 {
 		t.Errorf("the seeds do not cover all cases: %v", verdicts)
 	}
+}
+
+// diaryKinds defines a kind whose command appends to a journal or deletes the entity, and a read model of that
+// journal.
+func diaryKinds(revision uint32) func() []entity.Definer {
+	return func() []entity.Definer {
+		k, log := gifts.Kind(), entity.NewJournal[*int64Message](gifts, "log")
+		log.Keep(k, entity.RetainLast(2))
+		entity.Handle(k, func(c *entity.Context, s, cmd *int64Message) (*int64Message, error) {
+			if cmd.GetValue() == 0 {
+				c.Delete()
+			} else {
+				log.Append(c, cmd)
+			}
+			return s, nil
+		})
+		const rows entity.Table[*int64Message] = "rows"
+		total := entity.NewKind[*int64Message]("total")
+		rows.Keep(total)
+		entity.Project(total, revision, entity.Fold(log, func(entity.JournalEntry[*int64Message]) string { return "all" },
+			func(c *entity.Context, _, e *int64Message) error {
+				rows.Put(c, "last", e)
+				return nil
+			}))
+		return []entity.Definer{k, total}
+	}
+}
+
+func TestCheckFindsRevisionsThatCannotServe(t *testing.T) {
+	t.Parallel()
+	entitytest.Run(t, diaryKinds(2), func(t *testing.T, w *entitytest.World) {
+		write := entity.NewCommand[*int64Message, *int64Message](gifts)
+		for _, n := range []int64{1, 1, 1} {
+			entitytest.Call(t, w.Client(), write, "trimmed", wrapperspb.Int64(n))
+		}
+		for _, n := range []int64{1, 1, 0} {
+			entitytest.Call(t, w.Client(), write, "deleted", wrapperspb.Int64(n))
+		}
+		w.Quiesce()
+		for revision, want := range map[uint32]string{1: "from 2, which serves, to 1", 2: "[]", 3: "have removed 3 entries"} {
+			if got := fmt.Sprint(verdict(t, w, diaryKinds(2)(), diaryKinds(revision)()).Changes); !strings.Contains(got, want) {
+				t.Errorf("revision %d: %s lacks %q", revision, got, want)
+			}
+		}
+		stored, err := w.CountStored(t.Context())
+		if n := stored.GetKinds()["total"].GetTables()["rows"].GetEntities()["google.protobuf.Int64Value"]; err != nil || n != 1 {
+			t.Errorf("the read model's table is not counted: %v, %v", stored, err)
+		}
+	})
 }
