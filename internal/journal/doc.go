@@ -1,19 +1,26 @@
 // Package journal implements journals and read models on top of the tables, lanes and indexes of entities. It
-// does no I/O. The runtime calls it while an entity handles a message, and commits the changes that it adds
-// to the handler's context.
+// does no I/O. The runtime calls it while an entity handles a message. This package adds its changes to the
+// handler's context, and the runtime commits them.
 //
-// A journal is a range of its entity's table entries. The entity's header, another table entry, stores how
-// far the journal was sent to each revision of each read model. That position commits together with the
-// events that carry the entries (the feeds), and lanes apply each event once (source.go).
+// A journal is a numbered list of events, which are called its entries. It is stored in the tables of the
+// entity that keeps it. A read model is a kind whose entities are computed from journals: a function called a
+// fold applies each entry to the state of one such entity. Each version of a read model's folds is a
+// revision. Several revisions can exist at once, but only one, the serving revision, answers reads.
 //
-// An entity of a read model has a slot for each revision. The slot of the serving revision is shown as the
-// entity's state, and the others are hidden in its tables (model.go, fold.go).
+// Entries travel to a read model in events that are called feeds. Each entity has a header, a table entry
+// that stores how far its journals have been sent to each revision. That position is committed together with
+// the feeds, and lanes apply each event once, so each entry is folded once (source.go).
 //
-// Hidden indexes, computed from the header, mark the entities that have work left (index.go). Package query
-// scans them, and asks each marked entity to do maintenance.
+// An entity of a read model keeps separate data, called a slot, for each revision. The slot of the serving
+// revision is shown as the entity's state. The other slots are hidden in the entity's tables (model.go,
+// fold.go).
 //
-// One entity per tenant, the ledger, decides which revisions serve, and counts the entries that were removed
-// before a revision got them (ledger.go).
+// Hidden indexes, which are computed from the header, mark the entities that have background work left
+// (index.go). Package query scans these indexes, and asks each marked entity to do that work, which is called
+// maintenance.
+//
+// Each tenant has one internal entity, the ledger, that decides which revisions serve. The ledger also counts
+// the entries that were removed before a revision received them (ledger.go).
 //
 // Decision 0040 gives the reasons.
 package journal

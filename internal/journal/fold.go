@@ -12,7 +12,8 @@ import (
 	journalv1 "writ/proto/writ/journal/v1"
 )
 
-// These are upper estimates of the bytes that a record needs beside the keys and values of its tables.
+// These constants are upper estimates of the encoding overhead, in bytes, of one table entry and of one
+// record.
 const (
 	entryFraming  = 32
 	recordFraming = 1 << 10
@@ -20,11 +21,12 @@ const (
 
 var errNoFold = errors.New("this binary's revision does not fold that journal: when you remove a fold, raise the revision")
 
-// fold applies the first entries of a feed to a slot, and removes them from the feed. It stops before
-// an entry that fails or that does not fit into the commit.
+// fold applies the leading journal entries of a feed to one revision's data (slot), and removes those entries
+// from the feed. It stops before an entry that fails or that does not fit into the commit.
 //
-// The error is a [*StuckError] if the feed's first entry cannot be folded. With parks, the failure or
-// panic of any entry is passed on as it is, and the turn must not be committed.
+// The error is a [*StuckError] if the feed's first entry cannot be folded. If the parameter parks is true,
+// fold instead passes on the error or panic of any entry, so that the feed's lane is parked. The caller must
+// then not commit the turn.
 func (t *Turn) fold(shown proto.Message, slot *journalv1.Slot, feed *journalv1.Feed, parks bool) error {
 	a := attempt{Turn: t, feed: feed, shown: shown, state: shown, parks: parks}
 	if err := a.decode(); err != nil {
@@ -41,7 +43,9 @@ func (t *Turn) fold(shown proto.Message, slot *journalv1.Slot, feed *journalv1.F
 		}
 	}
 	var before proto.Message
-	if !parks || len(a.events) > 1 { // live folding of one entry never needs a second attempt
+	// Save the state, so that a failed attempt can be undone. That is unnecessary for a single entry if parks
+	// is set, because a failure then discards the whole turn.
+	if !parks || len(a.events) > 1 {
 		before = proto.Clone(a.state)
 	}
 	for n := len(a.events); n > 0; {
@@ -62,15 +66,17 @@ func (t *Turn) fold(shown proto.Message, slot *journalv1.Slot, feed *journalv1.F
 	return nil
 }
 
-// attempt folds entries on trial. Its changes reach the turn only if all entries succeed and fit into
-// the commit. Folds depend only on their arguments, so a failed attempt can be repeated with fewer entries.
+// attempt folds journal entries tentatively. Its changes are added to the [Turn] only if all entries succeed
+// and fit into the commit. A fold depends only on its arguments, so a failed attempt can be repeated with
+// fewer entries.
 type attempt struct {
 	*Turn
 	feed   *journalv1.Feed
 	rule   *entity.JournalFold
 	events []proto.Message
 	parks  bool
-	// state is folded in place. It is the entity's state, shown, unless the revision is hidden.
+	// state is the message that the folds modify, and shown is the entity's visible state. They are the same
+	// message, unless the revision that is being folded is a hidden one.
 	state, shown proto.Message
 
 	// These are the results of the last run.
@@ -80,7 +86,7 @@ type attempt struct {
 	logged  []slog.Record
 }
 
-// decode finds the feed's fold, and decodes its events.
+// decode looks up the fold function for the feed's journal, and decodes the events in the feed.
 func (a *attempt) decode() error {
 	p := a.Plan.Def.Projection(a.feed.GetRevision())
 	a.rule = p.Fold(a.feed.GetSourceKind(), a.feed.GetJournal())
@@ -102,7 +108,7 @@ func (a *attempt) stuckAt(i int, cause error) *StuckError {
 	return &StuckError{entity.To(f.GetSourceKind(), f.GetSourceId()), f.GetJournal(), f.GetEntries()[i].GetSequence(), cause}
 }
 
-// failedAt returns the error for an entry that its revision cannot fold.
+// failedAt returns the error to report when the fold fails for the feed's entry at index i.
 func (a *attempt) failedAt(i int, cause error) error {
 	if a.parks {
 		return fmt.Errorf("revision %d, %s: %w", a.feed.GetRevision(), a.stuckAt(i, nil).place(), cause)
@@ -110,8 +116,8 @@ func (a *attempt) failedAt(i int, cause error) error {
 	return a.stuckAt(i, fmt.Errorf("revision %d failed: %w", a.feed.GetRevision(), cause))
 }
 
-// run folds the first n entries, and returns n if they can be committed. Otherwise it returns a lower
-// number to try next, with an error if the entry after those has failed.
+// run folds the first n entries, and returns n if they can be committed. Otherwise it returns a smaller
+// number of entries to try next. If the cause is an entry that failed, it also returns that entry's error.
 func (a *attempt) run(slot *journalv1.Slot, n int) (int, error) {
 	a.slot, a.garbage, a.logged = proto.CloneOf(slot), nil, nil
 	a.changes = entity.NewContext(a.Context.Self(), entity.Ref{}, a.Context.Time())
@@ -143,14 +149,17 @@ func (a *attempt) run(slot *journalv1.Slot, n int) (int, error) {
 	}
 }
 
-// apply runs the fold for one entry, with the tables of the slot.
+// apply calls the fold function for one journal entry. The function sees only the tables of its own revision.
 func (a *attempt) apply(c *entity.Context, event proto.Message) (err error) {
 	prefix := tablesPrefix(a.slot)
 	c.SetTables(Reader(a.changes.FirstEntry).under(prefix))
 	defer func() {
-		if failure := c.Failure(); failure != nil { // a table method has panicked with it
+		if failure := c.Failure(); failure != nil {
+			// A table method has panicked with this error. Stop the panic, and return the error instead.
 			_, err = recover(), failure
-		} else if !a.parks { // it is retried every few seconds, so the log gets no stack
+		} else if !a.parks {
+			// Turn a panic of the fold into an error. Log no stack trace, because the fold is retried every
+			// few seconds.
 			if p := recover(); p != nil {
 				err = fmt.Errorf("the fold panicked: %v", p)
 			}
@@ -183,7 +192,9 @@ func (a *attempt) apply(c *entity.Context, event proto.Message) (err error) {
 
 // checkSize returns an error if the state or the commit would be too large after the first n entries.
 func (a *attempt) checkSize(n int) error {
-	if a.parks && len(a.events) == 1 { // the runtime checks the exact size, and refuses the feed
+	// Skip the estimate for a single entry whose failure parks the lane. The runtime checks the exact size,
+	// and refuses the feed if the commit is too large.
+	if a.parks && len(a.events) == 1 {
 		return nil
 	}
 	size := proto.Size(a.state)
@@ -201,7 +212,8 @@ func (a *attempt) checkSize(n int) error {
 	return nil
 }
 
-// keep adds the results of a run over n entries to the turn.
+// keep copies the changes that folding the first n entries has made into the turn, so that they are
+// committed.
 func (a *attempt) keep(slot *journalv1.Slot, n int) error {
 	for _, e := range a.changes.Entries() {
 		a.Context.SetEntry(e)
@@ -221,7 +233,7 @@ func (a *attempt) keep(slot *journalv1.Slot, n int) error {
 	return nil
 }
 
-// sizeOf estimates the bytes that changes of tables take in a record.
+// sizeOf estimates how many bytes the given table changes add to a record.
 func sizeOf(entries []*entity.Entry) (size int) {
 	for _, e := range entries {
 		size += len(e.Key) + len(e.Type) + len(e.Data) + entryFraming

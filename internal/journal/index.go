@@ -12,13 +12,15 @@ import (
 	journalv1 "writ/proto/writ/journal/v1"
 )
 
-// Hidden indexes use the revision number of an index value to sort entities into classes. The store counts
-// entities by index and revision, so the size of each class is known without a scan.
+// A hidden index sorts entities into numbered classes. It stores the class in the field of an index value
+// that normally holds the index's revision. The store already counts entities by index and by that field, so
+// the size of each class is known without a scan.
 
-// Behind is the class of a target's index that holds the entities with work left.
+// Behind is the class, in the hidden index of a [Target], of the entities that have journal entries left to
+// send or to fold.
 const Behind = 1
 
-// These are the values in class 0 of a read model's upkeep index.
+// These are the values that an entity of a read model can have in class 0 of the index [Plan.Upkeep].
 const (
 	// Unshown marks an entity that has not switched to any revision, and whose state is still empty.
 	Unshown    = "1"
@@ -29,8 +31,9 @@ func behindIndex(kind string, revision uint32) string {
 	return fmt.Sprintf("%sbehind/%s/%d", Hidden, kind, revision)
 }
 
-// upkeepIndex returns the name of a kind's upkeep index. The name depends on the retention options, so
-// changing them makes the index builder compute all due times again.
+// upkeepIndex returns the name of the hidden index [Plan.Upkeep] for a kind. The name includes a checksum of
+// the retention options. Changing an option thus creates a new index, in which all due times are computed
+// again.
 func upkeepIndex(def *entity.Definition) string {
 	if len(def.Projections()) > 0 {
 		return Hidden + "shown"
@@ -56,11 +59,12 @@ func (p *Plan) Indexes() (names []string) {
 // DueValue formats a log time as a value of the upkeep index, so that values sort by time.
 func DueValue(at int64) string { return fmt.Sprintf("%019d", max(at, 0)) }
 
-// Indexed appends an entity's hidden index values to an encoded writ.record.v1.Indexed.
+// Indexed appends an entity's hidden index values to indexed, which is an encoded writ.record.v1.Indexed.
 //
-// In the upkeep index, the value of an entity with journals is the log time at which entries must be removed.
-// An entity of a read model is in the class of the revision that it shows. It is in class 0 if it shows none,
-// or has garbage to remove.
+// The value in the index [Plan.Upkeep] depends on the kind. For an entity that keeps journals, it is the log
+// time at which old entries must be removed. An entity of a read model is instead put into the class whose
+// number is the revision that the entity shows. It is put into class 0 if it shows no revision, or still has
+// obsolete table entries (garbage) to remove.
 func (p *Plan) Indexed(indexed []byte, h *journalv1.Header) []byte {
 	for _, t := range p.Targets {
 		if p.behind(h, t) {
@@ -115,7 +119,8 @@ func (p *Plan) due(h *journalv1.Header) int64 {
 	return due
 }
 
-// ageSlices delays removal by age by 1/ageSlices of the retention, so that one commit removes many entries.
+// ageSlices sets how long expired journal entries are left in place: for 1/ageSlices of the retention period.
+// The delay lets one commit remove many entries.
 const ageSlices = 24
 
 func dueOf(kept *entity.KeptJournal, j *journalv1.Journal) int64 {
@@ -130,7 +135,8 @@ func dueOf(kept *entity.KeptJournal, j *journalv1.Journal) int64 {
 	return never
 }
 
-// surplus returns the sequence of the last entry that Clear or RetainLast removes, regardless of its age.
+// surplus returns the highest sequence number up to which entries must be removed whatever their age, because
+// of Clear or RetainLast.
 func surplus(kept *entity.KeptJournal, j *journalv1.Journal) uint64 {
 	if kept.MaxEntries > 0 && j.GetLast() > kept.MaxEntries {
 		return max(j.GetCleared(), j.GetLast()-kept.MaxEntries)

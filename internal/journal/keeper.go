@@ -10,8 +10,8 @@ import (
 	journalv1 "writ/proto/writ/journal/v1"
 )
 
-// Keeper holds a node's plans for its kinds, and the serving revisions that the node has learned. It is safe
-// for concurrent use.
+// Keeper holds the [Plan] of each kind on a node. It also caches which revision of each read model serves
+// reads. It is safe for concurrent use.
 type Keeper struct {
 	plans map[string]*Plan
 	woken chan struct{}
@@ -27,11 +27,11 @@ type Model struct{ Tenant, Kind string }
 // Plan describes a kind that keeps journals or is a read model.
 type Plan struct {
 	Def *entity.Definition
-	// Targets are the revisions that fold the kind's journals or, for a read model, its own revisions. They
-	// are sorted by the names of their indexes.
+	// Targets lists the revisions of read models that are computed from this kind's journals. If the kind is
+	// itself a read model, Targets lists its own revisions. The list is sorted by [Target.Index].
 	Targets []Target
-	// Upkeep names the hidden index that finds entities with journals to trim, garbage to remove or a
-	// revision to switch to. See [Plan.Indexed].
+	// Upkeep is the name of the hidden index that finds the entities which must trim a journal, remove
+	// obsolete table entries, or switch to another revision. See [Plan.Indexed].
 	Upkeep string
 }
 
@@ -39,7 +39,8 @@ type Plan struct {
 type Target struct {
 	Kind string
 	*entity.Projection
-	// Index names the hidden index of the entities that hold entries which this revision has not folded.
+	// Index is the name of a hidden index. It finds the entities with journal entries that this revision has
+	// not folded yet.
 	Index string
 }
 
@@ -84,8 +85,9 @@ func Newest(def *entity.Definition) *entity.Projection {
 	return def.Projections()[len(def.Projections())-1]
 }
 
-// Serving returns the highest serving revision that this node has learned, or 0 if it knows none. The serving
-// revision only increases, so an outdated answer can only delay a switch.
+// Serving returns the revision of a read model that serves reads, as far as this node knows, or 0 if it knows
+// none. An outdated answer is harmless: the serving revision only increases, so entities merely switch to it
+// later.
 func (k *Keeper) Serving(m Model) uint32 {
 	k.mu.RLock()
 	defer k.mu.RUnlock()
@@ -102,16 +104,18 @@ func (k *Keeper) Learn(tenant string, serving map[string]uint32) {
 	}
 }
 
-// SetServingCheck sets the function with which [Keeper.CheckShown] asks the cluster about a read model
-// for which this node knows no serving revision. The function returns nil if an empty state is a true answer.
+// SetServingCheck sets the function that [Keeper.CheckShown] calls if this node knows no serving revision of
+// a read model. The function asks the cluster, and returns nil if it is correct to answer a read with an
+// empty state.
 func (k *Keeper) SetServingCheck(check func(Model) error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.check = check
 }
 
-// CheckShown returns an error if the state of a read model's entity is empty only because no revision
-// serves yet, or because the entity has not switched to it. header reads the entity's current header.
+// CheckShown returns an error if an entity of a read model has no valid state to read yet. That is the case
+// while no revision serves, and until the entity has switched to the serving revision. The function header
+// must read the entity's current header.
 func (k *Keeper) CheckShown(m Model, header func() (*journalv1.Header, error)) error {
 	k.mu.RLock()
 	serves, check := k.serving[m] > 0, k.check
@@ -121,7 +125,8 @@ func (k *Keeper) CheckShown(m Model, header func() (*journalv1.Header, error)) e
 		if err := check(m); err != nil {
 			return err
 		}
-		h, err = header() // the rebuild may have reached the entity in the meantime
+		// Read the header again, because the rebuild may have reached the entity during the check.
+		h, err = header()
 	}
 	if err == nil && h.GetShown() == 0 && len(h.GetSlots()) > 0 {
 		return ErrSwitching(m.Kind)
@@ -129,10 +134,12 @@ func (k *Keeper) CheckShown(m Model, header func() (*journalv1.Header, error)) e
 	return err
 }
 
-// RetryUnserved is the time after which a caller should try again to read a model that does not serve yet.
+// RetryUnserved is how long a caller should wait before it retries a read of a read model that has no serving
+// revision yet.
 const RetryUnserved = 250 * time.Millisecond
 
-// ErrSwitching returns the error for a read that finds an entity before its first switch.
+// ErrSwitching returns the error for reading an entity of a read model that has not switched to its first
+// revision yet.
 func ErrSwitching(kind string) error {
 	return entity.Errorf(entity.NotExecuted, `read model %q is switching to its first revision: retry, or see "writ projections status"`, kind).
 		Retry(RetryUnserved)

@@ -18,15 +18,15 @@ const (
 	LedgerID   = "ledger"
 )
 
-// WithLedger adds the ledger's kind, if one of the kinds has a journal.
+// WithLedger returns kinds with the ledger's kind appended, if at least one of the kinds has a journal.
 func WithLedger(kinds []entity.Definer) []entity.Definer {
 	if !slices.ContainsFunc(kinds, func(k entity.Definer) bool {
 		return k != nil && k.Definition() != nil && len(k.Definition().Journals()) > 0
 	}) {
 		return kinds
 	}
-	// The ledger stores no idempotency keys. Its window is long because the cluster's shortest window limits
-	// the tolerated clock skew.
+	// Give the ledger a long idempotency window, although it stores no keys. The shortest window of any kind
+	// limits the clock skew that the cluster tolerates, and the ledger must not lower that limit.
 	k := entity.NewKind[*journalv1.Ledger](LedgerKind, entity.Internal(), entity.Window(365*24*time.Hour))
 	entity.On(k, addLosses)
 	entity.Handle(k, switchRevision, entity.AtLeastOnce())
@@ -36,7 +36,8 @@ func WithLedger(kinds []entity.Definer) []entity.Definer {
 func journalKey(kind, journal string) string          { return kind + "/" + journal }
 func revisionKey(kind string, revision uint32) string { return fmt.Sprintf("%s/%d", kind, revision) }
 
-// Journals returns the keys under which the ledger counts the journals that a revision folds.
+// Journals returns one key for each journal that a revision is computed from. The ledger counts a journal's
+// lost entries under that key.
 func Journals(p *entity.Projection) (keys []string) {
 	for _, f := range p.Folds {
 		keys = append(keys, journalKey(f.Kind, f.Journal))
@@ -44,7 +45,8 @@ func Journals(p *entity.Projection) (keys []string) {
 	return keys
 }
 
-// Missing returns the number of entries in the given journals that were removed before a revision got them.
+// Missing returns how many entries of the given journals were removed before they were sent to the given
+// revision.
 func Missing(l *journalv1.Ledger, kind string, revision uint32, journals []string) uint64 {
 	var n int64
 	for _, key := range journals {
@@ -88,13 +90,14 @@ func switchRevision(_ *entity.Context, l *journalv1.Ledger, to *journalv1.Switch
 	return l, nil
 }
 
-// reportGap tells the ledger that retention has removed entries which a revision never got.
+// reportGap tells the ledger that retention has removed journal entries before they were sent to a revision.
 func (t *Turn) reportGap(j *journalv1.Journal, at *journalv1.Position) {
 	gap := map[string]int64{revisionKey(at.GetKind(), at.GetRevision()): int64(j.GetRemoved() - at.GetSent())}
 	t.report(map[string]*journalv1.Losses{journalKey(t.Plan.Def.Name(), j.GetName()): {Adjustments: gap}})
 }
 
-// reportDeletion tells the ledger that no later revision can get the entity's entries.
+// reportDeletion tells the ledger that the entity is being deleted, so that future revisions will lack its
+// journal entries.
 func (t *Turn) reportDeletion() {
 	lost := map[string]*journalv1.Losses{}
 	for _, j := range t.header.GetJournals() {
@@ -113,11 +116,13 @@ func (t *Turn) report(lost map[string]*journalv1.Losses) {
 	}
 }
 
-// recoveryKey takes the place of a journal in the ledger's losses. See [AddMismatches].
+// recoveryKey is the key under which the ledger stores the counts of [AddMismatches]. The ledger treats it
+// like the key of a journal.
 const recoveryKey = Hidden + "recovery"
 
-// AddMismatches records in a ledger that a forced recovery has found events for a revision at only one
-// end of their lane. Such a revision does not equal the fold of its journals.
+// AddMismatches records in a ledger that a revision no longer matches the journals that it was computed from.
+// A forced recovery calls it after finding events for that revision which only one end of their lane has
+// recorded.
 func AddMismatches(l *journalv1.Ledger, kind string, revision uint32, events uint64) {
 	losses := &journalv1.Losses{Adjustments: map[string]int64{revisionKey(kind, revision): int64(events)}}
 	_ = addLosses(nil, l, &journalv1.Lost{Journals: map[string]*journalv1.Losses{recoveryKey: losses}}) // it never fails

@@ -22,13 +22,13 @@ func findSlot(h *journalv1.Header, revision uint32) *journalv1.Slot {
 
 func waits(s *journalv1.Slot) bool { return s.GetFolded() < s.GetStored() }
 
-// Take handles a Feed in an entity of a read model. It folds the entries that it can, and stores the
-// others for later.
+// Take handles a feed, which is an event that carries journal entries, in an entity of a read model. It folds
+// the entries that it can, and stores the others for later.
 //
-// A feed is stored, and not refused, if this binary cannot fold it. Its lane also carries the feeds of
-// other revisions, which must continue during a deploy and after a rollback. There is one exception:
-// if a fold of the serving revision fails and no rebuild is under way, Take fails. Only that lane is
-// then parked, and the entries of other sources continue.
+// If this binary cannot fold a feed, Take stores the feed instead of refusing it. A refusal would block the
+// lane, which also carries the feeds of other revisions, and those must keep flowing during a deploy and
+// after a rollback. There is one exception: Take fails if a fold of the serving revision fails and no rebuild
+// is under way. That parks only the feed's own lane, so the entries of other entities keep flowing.
 func (t *Turn) Take(state proto.Message, feed *journalv1.Feed) error {
 	if err := t.load(); err != nil {
 		return err
@@ -57,20 +57,22 @@ func (t *Turn) Take(state proto.Message, feed *journalv1.Feed) error {
 			err = t.store(slot, feed)
 		}
 	}
-	if err != nil && !isStuck(err) { // maintenance reports why a stored feed is stuck
+	// Ignore a StuckError. The feed has been stored, and background maintenance reports why it cannot be
+	// folded.
+	if err != nil && !isStuck(err) {
 		return err
 	}
 	return t.cleanUp()
 }
 
-// store appends a feed to the slot's queue.
+// store appends a feed to the queue of feeds that one revision (slot) has yet to fold.
 func (t *Turn) store(slot *journalv1.Slot, feed *journalv1.Feed) error {
 	slot.Stored, t.changed = slot.GetStored()+1, true
 	return put(t.Context, feedKey(slot, slot.GetStored()), feed)
 }
 
-// foldStored folds feeds from the slot's queue until the queue is empty, the commit is full, or an
-// entry fails.
+// foldStored folds the queued feeds of one revision (slot) until the queue is empty, the commit is full, or
+// an entry fails.
 func (t *Turn) foldStored(state proto.Message, slot *journalv1.Slot) error {
 	for waits(slot) && t.folded < batchEntries && t.bytes <= t.Limits.Bytes {
 		key, feed := feedKey(slot, slot.GetFolded()+1), &journalv1.Feed{}
@@ -103,7 +105,8 @@ func (t *Turn) hiddenState(slot *journalv1.Slot) (proto.Message, error) {
 	return t.Plan.Def.DecodeState(e.Type, e.Data)
 }
 
-// show makes the serving revision the entity's state, and discards all older revisions.
+// show switches the entity to the serving revision: it replaces the entity's state with that revision's
+// state, and discards all older revisions.
 func (t *Turn) show(state proto.Message) error {
 	serving := t.serving(t.Plan.Def.Name())
 	if serving <= t.header.GetShown() {
@@ -112,7 +115,9 @@ func (t *Turn) show(state proto.Message) error {
 	proto.Reset(state)
 	if slot := findSlot(t.header, serving); slot != nil {
 		next, err := t.hiddenState(slot)
-		if _, other := errors.AsType[*entity.OtherStateError](err); other { // a node with another binary may read it
+		// Return a retryable error for a state of an unknown type, because a node with another binary may be
+		// able to read it.
+		if _, other := errors.AsType[*entity.OtherStateError](err); other {
 			return entity.Errorf(entity.NotExecuted, "revision %d cannot be read on this node: %v", serving, err)
 		}
 		if err != nil {
@@ -135,8 +140,8 @@ func (t *Turn) discard(prefix string) {
 	t.header.Garbage, t.changed = append(t.header.Garbage, []byte(prefix)), true
 }
 
-// cleanUp removes as much garbage as fits into the commit, and saves the header. It deletes the entity if no
-// revision has data in it.
+// cleanUp removes as many obsolete table entries (garbage) as fit into the commit, and saves the header. It
+// deletes the entity if no revision has any data left in the entity.
 func (t *Turn) cleanUp() error {
 	h := t.header
 	limit, free := 0, 0
@@ -165,7 +170,8 @@ func (t *Turn) cleanUp() error {
 	return t.save()
 }
 
-// maintainModel switches the entity to the serving revision, and folds the stored feeds of a revision.
+// maintainModel does the background work of an entity of a read model. It switches the entity to the serving
+// revision, and folds the feeds that are queued for the given revision.
 func (t *Turn) maintainModel(state proto.Message, revision uint32) error {
 	if err := t.show(state); err != nil {
 		return err

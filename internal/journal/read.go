@@ -9,8 +9,8 @@ import (
 	journalv1 "writ/proto/writ/journal/v1"
 )
 
-// stampOf returns a value that distinguishes entries with the same sequence, which occur after a deletion or
-// a restore.
+// stampOf returns a value that tells apart journal entries with the same sequence number. Numbers are reused
+// after an entity is deleted or the cluster is restored.
 func stampOf(e *journalv1.Entry) uint64 { return uint64(e.GetTime()) ^ e.GetVersion()<<40 }
 
 // CursorOf returns the cursor that continues after an entry.
@@ -18,8 +18,8 @@ func CursorOf(e *journalv1.Entry) *journalv1.Cursor {
 	return &journalv1.Cursor{Sequence: e.GetSequence(), Stamp: stampOf(e)}
 }
 
-// Selection says which entries to read: those after a cursor, or else from a sequence, or else
-// from the oldest one.
+// Selection says which entries of a journal to read. Reading starts after the cursor After if that is set,
+// otherwise at the sequence number From if that is set, and otherwise at the oldest entry.
 type Selection struct {
 	Journal string
 	After   *journalv1.Cursor
@@ -38,8 +38,8 @@ type Page struct {
 	First, Last uint64
 }
 
-// Page reads one page of a journal. The reader must show a single version of the entity. Page fails with
-// EXPIRED if the result would have a gap.
+// Page reads one page of a journal. All reads through r must see the same version of the entity. Page fails
+// with EXPIRED if the entries at the requested position no longer exist.
 func (r Reader) Page(sel Selection) (*Page, error) {
 	h, err := r.Header()
 	if err != nil {

@@ -32,9 +32,9 @@ func findPosition(j *journalv1.Journal, t Target) *journalv1.Position {
 	return nil
 }
 
-// record applies a handler's journal changes, sends new entries to the read models, and trims the journals. A
-// failing projection does not fail the handler. Its position does not advance, and maintenance reports the
-// reason.
+// record stores the journal changes that a handler has made, sends the new entries to the read models, and
+// trims the journals. The handler does not fail if an entry cannot be routed to a read model. The entry then
+// stays unsent, and background maintenance reports the reason.
 func (t *Turn) record() error {
 	appended, err := t.append()
 	if err != nil {
@@ -49,8 +49,10 @@ func (t *Turn) record() error {
 		t.retire(j)
 		before := j.GetLast() - uint64(n)
 		for _, to := range t.targets(j) {
-			// Send twice as many entries as were appended, so that a busy entity catches up too. Only
-			// maintenance starts a rebuild, because it waits until all leaders have the revision.
+			// Send up to twice as many entries as were appended, so that a busy entity also works off its
+			// backlog. Do not send old entries to a revision that has received none yet. That would start a
+			// rebuild, which is left to maintenance, because maintenance waits until all leaders have the
+			// revision.
 			limit := 2 * n
 			if deleted {
 				limit = max(limit, batchEntries)
@@ -62,8 +64,9 @@ func (t *Turn) record() error {
 			if err := t.send(j, to, at, limit); err != nil && !isStuck(err) {
 				return err
 			}
-			// Wait for the delivery only after a gap or at the end of a replay. If every commit moved the
-			// awaited sequence, maintenance would never see it acknowledged.
+			// Start waiting for delivery only if removed entries were skipped, or if the last of the old
+			// entries has just been sent. If every commit raised the awaited sequence number, maintenance
+			// would never find it acknowledged.
 			if gap || replays && at.GetSent() == j.GetLast() {
 				t.awaitDelivery(at)
 			}
@@ -83,7 +86,7 @@ func isStuck(err error) bool {
 	return stuck
 }
 
-// append stores the new entries, and counts them by journal.
+// append stores the entries that the handler has appended, and returns how many there are for each journal.
 func (t *Turn) append() (map[string]int, error) {
 	c := t.Context
 	if len(c.Journaled()) == 0 {
@@ -119,7 +122,8 @@ func (t *Turn) append() (map[string]int, error) {
 	return appended, nil
 }
 
-// targets returns this binary's revisions that fold a journal and have not been replaced.
+// targets returns the revisions to which a journal's entries must be sent. Those are the revisions in this
+// binary that fold the journal, except any that are older than their read model's serving revision.
 func (t *Turn) targets(j *journalv1.Journal) (targets []Target) {
 	for _, to := range t.Plan.Targets {
 		if to.Fold(t.Plan.Def.Name(), j.GetName()) != nil && to.Revision >= t.serving(to.Kind) {
@@ -129,7 +133,7 @@ func (t *Turn) targets(j *journalv1.Journal) (targets []Target) {
 	return targets
 }
 
-// retire drops the positions of revisions that have been replaced.
+// retire forgets how far a journal was sent to the revisions that a newer serving revision has replaced.
 func (t *Turn) retire(j *journalv1.Journal) {
 	j.Positions = slices.DeleteFunc(j.GetPositions(), func(at *journalv1.Position) bool {
 		serving := t.serving(at.GetKind())
@@ -153,13 +157,15 @@ func (t *Turn) position(j *journalv1.Journal, to Target) *journalv1.Position {
 	return at
 }
 
-// awaitDelivery keeps the entity in the target's index until all events that it has emitted so far are
-// applied. The revision therefore does not serve before it has received them.
+// awaitDelivery marks the entity as having work left for a revision, until all events that the entity has
+// emitted so far have been applied. This keeps the revision from serving reads before those events have
+// arrived.
 func (t *Turn) awaitDelivery(at *journalv1.Position) {
 	at.Unconfirmed = t.Sequence + uint64(len(t.Context.Emitted()))
 }
 
-// send emits up to limit entries to a revision, or fewer if the commit is full, and advances the position.
+// send emits up to limit journal entries to a revision, or fewer if the commit is full. It records in the
+// position at how far the journal has been sent.
 func (t *Turn) send(j *journalv1.Journal, to Target, at *journalv1.Position, limit int) error {
 	c := t.Context
 	if at.GetSent() < j.GetRemoved() {
@@ -183,14 +189,17 @@ func (t *Turn) send(j *journalv1.Journal, to Target, at *journalv1.Position, lim
 		if id != "" {
 			feed, size := feeds[id], proto.Size(e)
 			opens := feed == nil || len(feed.GetEntries()) == feedEntries
-			// Reserve one event for reporting a deletion to the ledger.
+			// Stop when the commit is full. Keep one event in reserve, in case a deletion must be reported to
+			// the ledger.
 			if t.bytes > 0 && t.bytes+size > t.Limits.Bytes || opens && len(c.Emitted())+1 >= max(t.Limits.Events, 2) {
 				return nil
 			}
 			if opens {
 				feed = &journalv1.Feed{Journal: j.GetName(), Revision: to.Revision}
 				feeds[id] = feed
-				c.Emit(entity.To(to.Kind, id), feed) // the feed is encoded after the turn, so entries can still be added
+				// Emit the feed while it is still empty. It is encoded only after the turn, so entries can
+				// still be added to it.
+				c.Emit(entity.To(to.Kind, id), feed)
 			}
 			feed.Entries, t.bytes = append(feed.Entries, e), t.bytes+size
 		}
@@ -218,7 +227,8 @@ func (t *Turn) route(fold *entity.JournalFold, e *journalv1.Entry) (id string, e
 
 func timeOf(e *journalv1.Entry) time.Time { return time.Unix(0, e.GetTime()).UTC() }
 
-// trim removes entries that are past the retention, except those that a target still needs.
+// trim removes up to limit entries that the retention settings no longer keep. It keeps any entry that has
+// yet to be sent to a read model.
 func (t *Turn) trim(j *journalv1.Journal, limit int) error {
 	kept := t.Plan.Def.Journal(j.GetName())
 	if dueOf(kept, j) > t.LogTime {
@@ -244,10 +254,12 @@ func (t *Turn) trim(j *journalv1.Journal, limit int) error {
 	return nil
 }
 
-// setOldest records that e is the journal's oldest entry, and the log time from which its age counts.
+// setOldest records that e is the journal's oldest entry, and records the log time from which the entry's age
+// is measured.
 //
-// An entry that was written before format 5 has only a wall-clock time, which may have been wrong.
-// If the journal has a retention by age, the age of such entries counts from when they are first seen.
+// An entry that was written before format 5 has only a wall-clock time, which may have been wrong. If the
+// journal is trimmed by age (the parameter ages), such an entry's age is therefore measured from the time
+// when setOldest first finds it in the journal.
 func (t *Turn) setOldest(j *journalv1.Journal, e *journalv1.Entry, ages bool) {
 	since := e.GetLogTime()
 	if since == 0 && ages {
@@ -260,8 +272,9 @@ func (t *Turn) setOldest(j *journalv1.Journal, e *journalv1.Entry, ages bool) {
 	j.Oldest, j.OldestLogTime = e.GetTime(), since
 }
 
-// maintainSource sends the next batch of entries to a revision, once the previous batch has arrived. If the
-// work names no revision, it applies the retention instead.
+// maintainSource does the background work of an entity that keeps journals. If work names a revision, it
+// sends that revision the next batch of entries, once the previous batch has arrived. Otherwise it trims the
+// journals.
 func (t *Turn) maintainSource(work *journalv1.Maintenance) error {
 	var stuck error
 	for _, j := range t.header.GetJournals() {

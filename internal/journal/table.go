@@ -12,8 +12,8 @@ import (
 	journalv1 "writ/proto/writ/journal/v1"
 )
 
-// Hidden is the prefix of this package's table keys and index names. Names that a kind declares cannot
-// contain this character, and always sort before it.
+// Hidden is the prefix of this package's table keys and index names. The names that a kind declares cannot
+// contain this character, and always sort before the hidden ones.
 const Hidden = "~"
 
 const headerKey = Hidden + "h"
@@ -38,8 +38,8 @@ func tablesPrefix(s *journalv1.Slot) string {
 	return numbered(revisionPrefix(s.GetRevision())+"t", s.GetScope())
 }
 
-// BuiltRevision reports whether a table key holds the hidden state or a stored feed of a revision, and
-// returns that revision. A commit that writes such a key is a step of the revision's rebuild.
+// BuiltRevision reports whether a table key is one that a rebuild writes, and if so, returns the revision
+// that is being rebuilt. Such keys hold a revision's hidden state and its queued feeds.
 func BuiltRevision(key []byte) (revision uint32, ok bool) {
 	rest, ok := bytes.CutPrefix(key, []byte(Hidden+"r"))
 	if !ok || len(rest) <= 8 || rest[8] == 't' {
@@ -105,8 +105,8 @@ func (r Reader) under(prefix string) Reader {
 	}
 }
 
-// ShownTables returns the tables that queries of a read model's entity see, which are those of the shown
-// revision.
+// ShownTables returns the tables that a query sees in an entity of a read model. These are the tables of the
+// revision whose state the entity currently shows.
 func ShownTables(all entity.Entries) entity.Entries {
 	var shown Reader
 	return Reader(func(from, to string) (*entity.Entry, error) {

@@ -11,17 +11,18 @@ import (
 
 // These constants bound the background work of one commit.
 const (
-	// batchEntries is the number of entries that a commit sends, or folds from stored feeds.
+	// batchEntries is the maximum number of journal entries that one commit sends, or folds from queued
+	// feeds.
 	batchEntries = 512
-	// batchRemovals is the number of table entries that a commit removes.
+	// batchRemovals is the maximum number of table entries that one commit removes.
 	batchRemovals = 2048
-	// feedEntries is the number of entries in one feed.
+	// feedEntries is the maximum number of journal entries in one event to a read model (a feed).
 	feedEntries = 256
 )
 
-// BookkeepingEntries is the number of table entries that a commit of a read model may change in
-// addition to [Limits.Entries]: the header, two hidden states and two stored feeds. A fold thus has
-// the same budget in a rebuild as in live folding.
+// BookkeepingEntries is the number of table entries that a commit of a read model may change in addition to
+// [Limits.Entries]. It covers this package's own entries: the header, two hidden states and two queued feeds.
+// A fold function can therefore change as many entries during a rebuild as it can in normal operation.
 const BookkeepingEntries = 5
 
 // Turn is one run of a handler in an entity whose kind has a [Plan].
@@ -37,11 +38,12 @@ type Turn struct {
 	LogTime int64
 	// StoresLogTime is true if the cluster's format lets an entry store its log time.
 	StoresLogTime bool
-	// Delivered reports whether the entity's events up to a sequence have been applied by the
-	// entities of these kinds.
+	// Delivered reports whether the events that the entity has sent to the given kinds have all been applied,
+	// up to the given sequence number.
 	Delivered func(through uint64, kinds ...string) (bool, error)
-	// Congested keeps new entries in the journal until maintenance sends them. Otherwise a read
-	// model that takes no events would fill the outbox, and the entity's commands would be refused.
+	// Congested is true if new journal entries must not be sent now. Background maintenance then sends them
+	// later. Otherwise a read model that accepts no events would fill the entity's outbox, and the entity's
+	// commands would be refused.
 	Congested bool
 
 	header  *journalv1.Header
@@ -85,9 +87,10 @@ func (t *Turn) serving(kind string) uint32 {
 	return max(t.Keeper.Serving(Model{t.Context.Tenant(), kind}), t.header.GetServing()[kind])
 }
 
-// Finish runs after every successful handler. It stores the entries that the handler has appended, and sends
-// them to the read models. It returns indexed with the hidden index values appended, and whether the entity
-// has background work after this commit.
+// Finish must be called after every successful handler. It stores the journal entries that the handler has
+// appended, and sends them to the read models. It appends the entity's hidden index values to the encoded
+// values in indexed, and returns the result. It also reports whether the entity has background work left
+// after this commit.
 func (t *Turn) Finish(indexed []byte) (_ []byte, work bool, err error) {
 	if err := t.load(); err != nil {
 		return nil, false, err
@@ -100,8 +103,8 @@ func (t *Turn) Finish(indexed []byte) (_ []byte, work bool, err error) {
 	return t.Plan.Indexed(indexed, t.header), t.Plan.hasWork(t.header, t.LogTime), t.save()
 }
 
-// Maintain does a part of the entity's background work. If the error is a [*StuckError] and the
-// context has changes, they are valid and should be committed.
+// Maintain does a part of the entity's background work. Even if it returns a [*StuckError], any changes that
+// it has made in the context are valid, and the caller should commit them.
 func (t *Turn) Maintain(state proto.Message, work *journalv1.Maintenance) error {
 	if err := t.load(); err != nil {
 		return err

@@ -1,12 +1,12 @@
-// Package auditlog records who ran which admin operation (an "order" in the API), and which
-// commands were sent with an operator's token.
+// Package auditlog records who ran which admin operation (an "order" in the API), and which commands were
+// sent with an operator's token.
 //
-// The node that receives an operation logs it before running it, and logs its outcome
-// afterwards. The outcome is also replicated in the meta group, where space is limited: repeated
-// calls share an entry, and the caller and method with the most entries lose their oldest. So
-// neither a busy job nor an unauthenticated caller can push out the entries of others.
+// The node that receives an operation logs it before running it, and logs its outcome afterwards. The outcome
+// is also replicated in the meta group, where space is limited. Repeated calls therefore share an entry. When
+// the log is full, the oldest entry of the caller and method with the most entries is dropped, so neither a
+// busy job nor an unauthenticated caller can push out the entries of others.
 //
-// An operation never fails because it cannot be recorded: a degraded cluster must still be
-// operable. The node keeps entries that the meta group cannot take until it can, or until the
-// process exits.
+// An operation runs even if it cannot be recorded, because a degraded cluster must still be operable. While
+// the meta group is unavailable, the node keeps new entries in memory. They are lost if the process exits
+// first.
 package auditlog

@@ -34,8 +34,9 @@ func Add(log *nodev1.AuditLog, entries ...*nodev1.Order) {
 	}
 }
 
-// dropOne drops one entry if the refused operations (or, if refused is false, the others) exceed their byte
-// budget, and reports whether it did. It drops the oldest entry of the caller that has the most.
+// dropOne drops one entry if a part of the log exceeds its byte budget, and reports whether it did. The
+// parameter refused selects the part: the refused operations, or all others. It drops the oldest entry of the
+// caller that has the most entries.
 func dropOne(log *nodev1.AuditLog, refused bool, budget int) bool {
 	counts, oldest := map[call]int{}, map[call]int{}
 	var busiest call

@@ -15,16 +15,19 @@ import (
 )
 
 const (
-	// Similar calls within shareFor share one entry, which keeps the first maxRequests of their requests.
+	// Similar calls that are made within the duration shareFor share one entry. The entry keeps the requests
+	// of the first maxRequests calls.
 	shareFor    = time.Minute
 	maxRequests = 8
 	// writeFor is how long a response waits for its entry to be written. All other entries are written in the
-	// background, writePause apart.
+	// background, with a pause of writePause between two writes.
 	writeFor   = time.Second
 	writePause = 5 * time.Second
-	// maxLines is how many client calls of one caller and method are logged within shareFor.
+	// maxLines is the maximum number of client calls that are logged per caller and method in one period of
+	// shareFor.
 	maxLines = 600
-	// allowed is the outcome of a client call, which is recorded before it is carried out.
+	// allowed is the outcome that is recorded for a client call. The real outcome is not known yet, because
+	// the call is recorded before it runs.
 	allowed = "ALLOWED"
 )
 
@@ -47,14 +50,15 @@ type Log struct {
 type tally struct {
 	since      time.Time
 	seen       int
-	unrecorded uint64 // the calls that no entry counts yet
+	unrecorded uint64 // the number of calls that have not been added to an entry yet
 	from       string
 }
 
 // call is the key under which similar calls share an entry.
 type call struct{ who, from, method, outcome string }
 
-// New returns the audit log of a node. write must [Add] the entries to the log in the meta state.
+// New returns the audit log of a node. The function write must store the entries in the meta state, using
+// [Add].
 func New(node string, clock func() time.Time, write func(context.Context, []*nodev1.Order) error, logger *slog.Logger) *Log {
 	return &Log{
 		node: node, clock: clock, write: write, logger: logger, wake: make(chan struct{}, 1),
@@ -119,7 +123,7 @@ func (l *Log) Allowed(who, method string, describe func() (from, request string)
 	}
 }
 
-// noteTallies moves counted calls into entries.
+// noteTallies adds the client calls that have so far only been counted to their audit log entries.
 func (l *Log) noteTallies() {
 	for like, t := range l.tallies {
 		if t.unrecorded > 0 {
@@ -172,7 +176,8 @@ func (l *Log) wakeUp() {
 	}
 }
 
-// Unwritten returns the entries that may not be in the meta state yet. The caller must not modify them.
+// Unwritten returns the entries that might not have reached the meta state yet. The caller must not modify
+// them.
 func (l *Log) Unwritten() []*nodev1.Order {
 	l.mu.Lock()
 	defer l.mu.Unlock()

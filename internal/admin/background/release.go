@@ -14,13 +14,14 @@ import (
 const (
 	catchUpInterval = 250 * time.Millisecond
 	catchUpTimeout  = 30 * time.Second
-	// cleanPasses is the number of consecutive passes that must find no backlog. One is not enough,
-	// because an event can move from a shard that a pass has yet to ask to one that it has asked.
+	// cleanPasses is the number of consecutive passes over all shards that must find no backlog. A single
+	// pass could miss an event that moves to a shard which the pass has already checked.
 	cleanPasses = 2
 )
 
-// Backlog names the first source or lane of a shard that has not caught up with the time through, or
-// returns "" if there is none. If through is 0, only sources count.
+// Backlog names the first source or lane of a shard that has not caught up, or returns "" if there is none. A
+// lane has caught up once it has delivered the events emitted up to the time in the parameter through. If
+// that parameter is 0, only sources are checked.
 type Backlog func(ctx context.Context, shard uint32, through int64) (string, error)
 
 // ReleaseTimers lets the timers of a resumed cluster fire once the sources have read their backlog and
@@ -30,7 +31,7 @@ func ReleaseTimers(ctx context.Context, n *localnode.Node, backlog Backlog) {
 	meta := n.Parts().Meta
 	tick := time.NewTicker(catchUpInterval)
 	defer tick.Stop()
-	var through int64 // when the sources had caught up
+	var through int64 // the time at which all sources were found to have caught up
 	clean := 0        // consecutive passes since then that found no backlog
 	for {
 		select {

@@ -41,8 +41,9 @@ type Watcher struct {
 // watchEvery is the time between two evaluations.
 const watchEvery = time.Second
 
-// The search for the oldest events reads one event per waiting lane. With many lanes it runs less often than
-// once per second: after a search, it pauses searchThrottle times as long, but at most maxSearchPause.
+// Searching for the oldest events costs one read per waiting lane, so the search is throttled. After a
+// search, the watcher pauses for searchThrottle times as long as the search took, but at most for
+// maxSearchPause.
 const (
 	searchThrottle = 20
 	maxSearchPause = time.Minute
@@ -56,7 +57,7 @@ func NewWatcher(n WatcherConfig) *Watcher {
 	return w
 }
 
-// Run checks the preconditions until the context ends, and calls after at the end of each round.
+// Run checks the preconditions until the context ends. At the end of each round, it calls the function after.
 func (w *Watcher) Run(ctx context.Context, after func()) {
 	tick := time.NewTicker(watchEvery)
 	defer tick.Stop()
@@ -75,14 +76,16 @@ func (w *Watcher) Run(ctx context.Context, after func()) {
 
 // View returns this node's view of the guarantee. The caller must not modify it.
 func (w *Watcher) View() *writv1.Guarantee {
-	if !w.ticked.Load() { // the node may have become ready since the first evaluation
+	// Before the first tick, evaluate again on each call, because the node may have become ready since the
+	// first evaluation.
+	if !w.ticked.Load() {
 		w.check(time.Now())
 	}
 	return w.last.Load()
 }
 
-// OldestEvents returns, for each shard led here, when its oldest undelivered event was accepted.
-// The map must not be changed.
+// OldestEvents returns, for each shard that this node leads, when its oldest undelivered event was accepted.
+// The caller must not change the map.
 func (w *Watcher) OldestEvents() map[uint32]time.Time { return *w.oldest.Load() }
 
 func (w *Watcher) check(now time.Time) {
@@ -139,7 +142,8 @@ func (w *Watcher) observe() guarantee.Observation {
 		o.Meta = "this node has not joined its cluster yet"
 		return o
 	}
-	ok, reason := p.Meta.Ready() // call first, because it does not vouch for a state that was read earlier
+	// Call Ready before State, because its answer does not apply to a state that was read earlier.
+	ok, reason := p.Meta.Ready()
 	state := p.Meta.State()
 	if !ok {
 		o.Meta = reason

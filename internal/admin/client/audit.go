@@ -31,7 +31,8 @@ type AuditReport struct {
 	ReplicasEqual bool     `json:"replicas_equal"`
 	OK            bool     `json:"ok"`
 	Findings      []string `json:"findings,omitempty"`
-	// Emitted counts all events so far. Two audits that agree on it show that the cluster is idle.
+	// Emitted counts all events that have been emitted so far. If two audits report the same number, the
+	// cluster was idle in between.
 	Emitted uint64 `json:"-"`
 	// Sinks lists the sinks that have received at least one event.
 	Sinks []SinkAudit `json:"sinks,omitempty"`
@@ -41,18 +42,19 @@ type AuditReport struct {
 	Background []BackgroundAudit `json:"background,omitempty"`
 }
 
-// redialWithin is how long nodes may take to reconnect to one that has restarted. That node is
-// ready earlier, because replication has its own connections.
+// redialWithin is how long the other nodes may take to reconnect to a node that has restarted. The restarted
+// node reports ready before that, because replication uses separate connections.
 const redialWithin = 3 * time.Second
 
-// Audit checks keys, effects, events and replicas in all shards. It waits up to wait for events
-// in flight, for elections, and for a node that has just restarted.
+// Audit checks keys, effects, events and replicas in all shards. The parameter wait limits how long it waits
+// for events in flight, for elections, and for a node that has just restarted.
 func Audit(ctx context.Context, admin nodev1.AdminServiceClient, wait time.Duration) (*AuditReport, error) {
 	return untilComplete(ctx, wait, func() (*AuditReport, error) { return Recount(ctx, admin, wait) })
 }
 
-// untilComplete repeats the count, for at most wait, while a shard is electing a leader or a node is
-// unreachable. It never repeats after a finding, which the next count might hide.
+// untilComplete calls count repeatedly while a shard is electing a leader or a node is unreachable, until the
+// duration wait has passed. It stops as soon as a count has a finding, because the next count might not show
+// that finding.
 func untilComplete(ctx context.Context, wait time.Duration, count func() (*AuditReport, error)) (*AuditReport, error) {
 	var first time.Time
 	for {
@@ -75,7 +77,8 @@ func untilComplete(ctx context.Context, wait time.Duration, count func() (*Audit
 
 // Recount has each shard's leader audit its shard once, and adds up the results.
 func Recount(ctx context.Context, admin nodev1.AdminServiceClient, wait time.Duration) (*AuditReport, error) {
-	// The audit is also correct while events are in flight, so a token that may not list lanes does not wait.
+	// If the token lacks permission to list lanes, go on without waiting for delivery. The audit is correct
+	// even while events are in flight.
 	if err := AwaitDelivery(ctx, admin, wait); err != nil && ReasonOf(status.Convert(err)) != client.ReasonDenied {
 		return nil, err
 	}
@@ -173,7 +176,7 @@ func (r *AuditReport) compareReplicas(s *nodev1.AuditShardResponse) {
 	slices.Sort(r.Unreachable)
 }
 
-// AwaitDelivery waits up to wait until no active lane has undelivered events.
+// AwaitDelivery waits until no active lane has undelivered events, or until the duration wait has passed.
 func AwaitDelivery(ctx context.Context, admin nodev1.AdminServiceClient, wait time.Duration) error {
 	deadline := time.NewTimer(wait)
 	defer deadline.Stop()

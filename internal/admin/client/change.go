@@ -10,7 +10,7 @@ import (
 // Change is an admin operation on lanes.
 type Change struct {
 	Action nodev1.ChangeLaneRequest_Verb
-	// GoOn replays or resumes a lane after a skip.
+	// GoOn makes a skip also replay or resume the lane afterwards.
 	GoOn bool
 	// Because is the reason to store with a paused lane.
 	Because string
@@ -47,7 +47,7 @@ func (c Change) Fits(l Lane) bool {
 func (c Change) SkipsOnly() bool { return c.Action == nodev1.ChangeLaneRequest_SKIP && !c.GoOn }
 
 // Apply changes a lane, and updates l to the result. A skip applies only to the event that was first when the
-// lane was listed. The note reports a skip, because the lane looks unchanged afterwards.
+// lane was listed. After a skip, Apply returns a note for the user, because the lane itself looks unchanged.
 func (c Change) Apply(ctx context.Context, admin nodev1.AdminServiceClient, l *Lane) (note string, err error) {
 	req := &nodev1.ChangeLaneRequest{Verb: c.Action, Reason: c.Because, Lane: &nodev1.LaneName{Source: l.Info.GetSource(), Destination: l.Info.GetDestination()}}
 	if c.Action == nodev1.ChangeLaneRequest_SKIP {

@@ -24,7 +24,7 @@ type Config struct {
 	// Addresses are gRPC addresses, host:port. A host name may resolve to several nodes.
 	Addresses []string
 	Token     string
-	// Tenant is the tenant that commands and queries act for; "" is the token's own.
+	// Tenant is the tenant for commands and queries. If it is empty, the token's own tenant is used.
 	Tenant string
 	// TLS is nil for plaintext.
 	TLS *tls.Config
@@ -69,15 +69,16 @@ func (c *Cluster) own(closer io.Closer) {
 	c.closers = append(c.closers, closer)
 }
 
-// Conn returns a connection that uses the first node to pass probe.
+// Conn returns a connection to the first node for which probe succeeds.
 func (c *Cluster) Conn(probe Probe) *Conn {
 	conn := &Conn{cluster: c, probe: probe}
 	c.own(conn)
 	return conn
 }
 
-// Conns returns one connection for each node that the addresses resolve to. Each prefers its own
-// node, and uses another if that one cannot be reached. Only the first is connected now.
+// Conns returns one connection for each node that the addresses resolve to. Each connection prefers its own
+// node, and falls back to another if that node cannot be reached. Conns opens the first connection
+// immediately, and the others open on first use.
 func (c *Cluster) Conns(ctx context.Context, probe Probe) ([]grpc.ClientConnInterface, error) {
 	first := c.Conn(probe)
 	if err := first.Connect(ctx); err != nil {
@@ -117,8 +118,9 @@ func (c *Cluster) Client() (*client.Client, error) {
 // Answered tells the cluster that a call has succeeded, so that no notice of earlier retries is printed.
 func (c *Cluster) Answered() { c.notice.cancel() }
 
-// WithTimeout bounds one call of Client. If timeout is 0, the call gets a minute, which outlasts
-// elections, but only ConnectTimeout if no node answers at all.
+// WithTimeout returns a context that limits one call made with [Cluster.Client]. If timeout is 0, the limit
+// is a minute, which is long enough for an election. In that case the context ends already after
+// ConnectTimeout if no node answers at all.
 func (c *Cluster) WithTimeout(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
 	if timeout != 0 {
 		return context.WithTimeout(ctx, timeout)
@@ -149,7 +151,8 @@ func Ask[Service, Req, Res any](ctx context.Context, c *Cluster, service func(gr
 	return res, conn.Close()
 }
 
-// TenantOr returns named, or the token's own tenant if named is empty. Admin calls need an explicit tenant.
+// TenantOr returns its argument named if that is not empty, and otherwise the token's own tenant. Admin calls
+// need an explicit tenant.
 func (c *Cluster) TenantOr(ctx context.Context, named string) (string, error) {
 	switch own := c.ownTenant.Load(); {
 	case named != "":
@@ -175,7 +178,8 @@ func (c *Cluster) Status(ctx context.Context) (*nodev1.StatusResponse, error) {
 	return Ask(ctx, c, nodev1.NewAdminServiceClient, nodev1.AdminServiceClient.Status, &nodev1.StatusRequest{})
 }
 
-// Guarantee returns the contract and whether it holds. With local, only the answering node is considered.
+// Guarantee returns the contract and whether it holds. If local is true, only the answering node is
+// considered.
 func (c *Cluster) Guarantee(ctx context.Context, local bool) (*writv1.Guarantee, error) {
 	return Ask(ctx, c, writv1.NewGuaranteeServiceClient, writv1.GuaranteeServiceClient.Get, &writv1.GetGuaranteeRequest{Local: local})
 }

@@ -24,7 +24,8 @@ const (
 	ConnectTimeout = 5 * time.Second
 	probeTimeout   = 5 * time.Second
 	connectBackoff = 250 * time.Millisecond
-	// maxResponseBytes replaces gRPC's default, which is smaller than one event may be.
+	// maxResponseBytes is the size limit for responses. gRPC's default limit is too small for the largest
+	// events.
 	maxResponseBytes = 256 << 20
 )
 
@@ -91,7 +92,7 @@ func (c *Conn) pick(ctx context.Context) (*nodeConn, error) {
 		return c.node, nil
 	default:
 		_ = c.node.Close()
-		first = c.node.index + 1 // a frozen node still accepts connections, so try it last
+		first = c.node.index + 1 // try the failed node last, because a frozen node still accepts connections
 	}
 	n, err := c.cluster.connect(ctx, first, c.probe)
 	if err == nil {
@@ -133,7 +134,7 @@ func (c *Cluster) endpoints(ctx context.Context) (all []endpoint) {
 func (c *Cluster) connect(ctx context.Context, first int, probe Probe) (*nodeConn, error) {
 	defer c.notice.cancel()
 	deadline := time.Now().Add(ConnectTimeout)
-	var last error // the error of the last round that was not interrupted
+	var last error // the error of the latest round of attempts that ran to its end
 	for {
 		all := c.endpoints(ctx)
 		if len(all) == 0 {
@@ -184,7 +185,9 @@ func (c *Cluster) try(ctx context.Context, at endpoint, probe Probe) (*nodeConn,
 	}
 	_ = conn.Close()
 	if end, ok := ctx.Deadline(); ok && time.Now().After(end) {
-		<-ctx.Done() // gRPC can report the deadline before the context does; the node is not at fault
+		// gRPC can notice the deadline before the context does. Wait for the context, so that the timeout is
+		// not blamed on the node.
+		<-ctx.Done()
 	}
 	if status.Code(err) == codes.DeadlineExceeded && ctx.Err() == nil {
 		err = &callError{text: fmt.Sprintf("no node answers at %s: no response within %v", at.address, probeTimeout), err: err}
@@ -197,7 +200,7 @@ type nodeConn struct {
 	*grpc.ClientConn
 	monitor *dial.Monitor
 	token   string
-	index   int // among the cluster's endpoints
+	index   int // the node's position in the cluster's list of endpoints
 }
 
 func (c *Cluster) dial(at endpoint) (*nodeConn, error) {
@@ -205,7 +208,8 @@ func (c *Cluster) dial(at endpoint) (*nodeConn, error) {
 	conn, err := grpc.NewClient("passthrough:///"+at.address, // the dialer resolves names, at each dial
 		monitor.Dialer(at.dial),
 		monitor.Credentials(c.TLS),
-		route.Pings(false), // admin calls have no deadline, so only pings detect a lost machine
+		// Enable keepalive pings. Admin calls have no deadline, so nothing else would detect a dead machine.
+		route.Pings(false),
 		grpc.WithDefaultServiceConfig(Retries),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxResponseBytes)))
 	if err != nil {
@@ -233,7 +237,7 @@ func (n *nodeConn) authorize(ctx context.Context) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+n.token)
 }
 
-// explain replaces the error of a call whose connection has failed with the [dial.Error] that caused it.
+// explain returns the [dial.Error] that says why the connection failed, if that is what made a call fail.
 func (n *nodeConn) explain(ctx context.Context, err error) error {
 	if err == nil {
 		return nil

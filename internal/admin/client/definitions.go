@@ -11,8 +11,8 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// Definitions lists sinks or sources with the problems that each node has with them, and the
-// warnings of all nodes.
+// Definitions lists the sinks or the sources. Each one includes the problems and warnings that the nodes
+// report for it.
 func Definitions(ctx context.Context, admin nodev1.AdminServiceClient, class nodev1.Definition_Class, name string, check bool) ([]*nodev1.DefinitionInfo, error) {
 	own, err := admin.ListDefinitions(ctx, &nodev1.ListDefinitionsRequest{Class: class, Name: name})
 	if err != nil || len(own.GetDefinitions()) == 0 {
@@ -28,7 +28,8 @@ func Definitions(ctx context.Context, admin nodev1.AdminServiceClient, class nod
 	views := make([]*nodev1.ListDefinitionsResponse, len(nodes))
 	var wg sync.WaitGroup
 	for i, node := range nodes {
-		wg.Go(func() { // an error leaves the view nil, which is reported as a problem below
+		// Ignore errors here. A node whose view stays nil is reported as a problem below.
+		wg.Go(func() {
 			views[i], _ = admin.ListDefinitions(ctx, &nodev1.ListDefinitionsRequest{Class: class, Name: name, Node: node, Check: check})
 		})
 	}

@@ -34,8 +34,8 @@ func (e *callError) GRPCStatus() *status.Status {
 // WithText gives err another text. Its type, code and details stay available.
 func WithText(err error, text string) error { return &callError{text: text, err: err} }
 
-// Readable rewords an error of gRPC or of package actors/client for the command line. Any other
-// error is returned as it is. The text is for display only: decide by [Unreachable] or [ReasonOf].
+// Readable rewords an error of gRPC or of package actors/client for the command line, and returns any other
+// error unchanged. The text is for display only. To act on an error, use [Unreachable] or [ReasonOf].
 func Readable(err error) error {
 	if err == nil || errors.Is(err, io.EOF) {
 		return err
@@ -66,7 +66,7 @@ func reword(message string) string {
 	).Replace(Plain(message)))
 }
 
-// withFlagHints names the flags that fix a problem.
+// withFlagHints extends an error message with the command-line flags that fix the problem.
 func withFlagHints(message string) string {
 	return strings.NewReplacer(
 		`send the metadata "authorization: Bearer TOKEN"`, "give --token, or set WRIT_TOKEN",

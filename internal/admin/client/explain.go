@@ -16,7 +16,8 @@ import (
 
 // Question names the key, event or entity to explain.
 type Question struct {
-	// About is an event. If its sequence is 0, the question is about its source entity.
+	// About identifies the event to explain. If its sequence is 0, the question is about the entity that it
+	// names as the source.
 	About *recordv1.EventId
 	// Key is an idempotency key that was used on that entity. Command is its command type, if known.
 	Key, Command string
@@ -57,7 +58,8 @@ type explainer struct {
 	out         io.Writer
 	now         time.Time
 	causalTrace causalTrace
-	// decision is the line that states the outcome of the key, or of an event that has left the outbox.
+	// decision is the line of output that states the result: the outcome of the key, or what happened to an
+	// event that has left the outbox.
 	decision string
 	// explained holds the ids of the calls that were already described. Several paths can lead to one call.
 	explained []string
@@ -152,8 +154,9 @@ func (x *explainer) consequences(ctx context.Context, ref *recordv1.Ref, seen *n
 }
 
 // emittedBy reports whether a command emitted an event. Normally the outcome lists the command's events by
-// lane. If it lists none, events are matched by acceptance time. That can also match another command of the
-// entity, if both had the same issued_at and it was ahead of the leader's clock.
+// lane. If it lists none, emittedBy compares the times at which the two were accepted. That can wrongly match
+// an event of another command of the entity, if both commands had the same issued_at and that time was ahead
+// of the leader's clock.
 func emittedBy(k *recordv1.Key, outcome *recordv1.Outcome, event *recordv1.Row) bool {
 	if len(outcome.GetEmitted()) == 0 {
 		return event.GetAcceptedAt() == k.GetAcceptedAt() && event.GetParent() == nil
@@ -212,7 +215,8 @@ func (x *explainer) event(ctx context.Context, asked *recordv1.EventId, seen *no
 		x.decide("Event %d does not exist: %s has emitted %d.", number, NameOf(source), last)
 		return
 	}
-	var other uint64 // the epoch of an event that has this number, but not the requested epoch
+	// other is set to the epoch of an event that has the requested number but a different epoch.
+	var other uint64
 	if x.waitingEvents(ctx, 0, source, seen, func(event *recordv1.Row) bool {
 		if event.GetSequence() != number {
 			return false
@@ -239,7 +243,8 @@ func (x *explainer) event(ctx context.Context, asked *recordv1.EventId, seen *no
 	}
 }
 
-// beyond reports whether an event may be waiting in the part of the outbox that the listing omits.
+// beyond reports whether the event with the given number may be waiting in a part of the outbox that the
+// truncated response omits.
 func beyond(seen *nodev1.InspectResponse, number uint64) bool {
 	if seen.GetCut() {
 		return true
@@ -329,7 +334,7 @@ func (x *explainer) downstream(ctx context.Context, depth int, at *recordv1.Ref,
 
 // destinationView is the state of a lane's destination.
 type destinationView struct {
-	seen *nodev1.InspectResponse // nil if it does not answer
+	seen *nodev1.InspectResponse // nil if the destination's shard does not answer
 	err  error
 	// delay is the transient error that holds up the lane, such as a paused sink.
 	delay string

@@ -21,7 +21,8 @@ func (x *explainer) ledger(l *sinkv1.Ledger) {
 	}
 }
 
-// calls explains the receiver's answers to the events from first to last, if their lane leads to a sink.
+// calls explains how a sink's receiver answered the events numbered first to last. It does nothing if their
+// lane does not lead to a sink.
 func (x *explainer) calls(depth int, hop *Hop, maybe bool, l *sinkv1.Ledger, source *recordv1.Ref, first, last uint64) {
 	found := false
 	for _, call := range slices.Concat(l.GetEnded(), l.GetPending()) {
@@ -81,7 +82,7 @@ func callDetails(c *sinkv1.Call) (parts []string) {
 	return parts
 }
 
-// firstMention reports true the first time that it is given a call.
+// firstMention reports whether a call has not been described yet, and marks it as described.
 func (x *explainer) firstMention(c *sinkv1.Call) bool {
 	if slices.Contains(x.explained, c.GetEventId()) {
 		return false

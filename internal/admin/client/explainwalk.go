@@ -23,8 +23,8 @@ func (x *explainer) emitted(ctx context.Context, ref *recordv1.Ref, seen *nodev1
 		x.say(1, "They went to too many lanes for the stored outcome to list, so they cannot be followed.")
 		return
 	}
-	// Walk twice, because events can move on during a walk. If no entity has emitted anything in between, the
-	// walk has missed none.
+	// Follow the events twice, because they can move to other entities during a walk. If no entity has
+	// emitted anything between the two walks, no event was missed.
 	quiet := &explainer{admin: x.admin, out: io.Discard, now: x.now}
 	before := quiet.walk(ctx, ref, seen, outcome)
 	w := x.walk(ctx, ref, seen, outcome)
@@ -69,7 +69,8 @@ func (x *explainer) walk(ctx context.Context, ref *recordv1.Ref, seen *nodev1.In
 		}
 		x.onward(ctx, 2, to, there, w)
 	}
-	// If the walk returned to the command's own lanes, it found calls of later commands there. Remove them.
+	// Remove the calls that later commands caused. The walk finds such calls if a cycle leads it back to the
+	// command's own lanes.
 	for hop, last := range own {
 		hop.Next = slices.DeleteFunc(hop.Next, func(call *Hop) bool { return call.position > last })
 	}
@@ -79,7 +80,7 @@ func (x *explainer) walk(ctx context.Context, ref *recordv1.Ref, seen *nodev1.In
 // walk collects results while following lanes from entity to entity.
 type walk struct {
 	seen     map[string]bool
-	numbered uint64   // the events that all visited entities have emitted
+	numbered uint64   // the total number of events that the visited entities have emitted
 	missed   []string // what could not be checked, and why
 	// lanes counts the waiting events by source and destination, so that a lane that is visited twice counts
 	// once.
@@ -122,14 +123,16 @@ const (
 	few = 3
 )
 
-// onward explains all events that an entity has emitted, whatever caused them, because an acknowledged event
-// leaves no record of its cause. If all are acknowledged, so are those that the command caused.
+// onward explains all events that an entity has emitted, whatever caused them. It cannot select those that
+// the command caused, because an acknowledged event leaves no record of its cause. But if all events are
+// acknowledged, the command's events are too.
 func (x *explainer) onward(ctx context.Context, depth int, at *recordv1.Ref, seen *nodev1.InspectResponse, w *walk) {
 	if w.seen[NameOf(at)] {
 		return
 	}
 	w.seen[NameOf(at)] = true
-	// Only truncated outgoing lanes matter here. An entity can have far more incoming lanes than are listed.
+	// Report a truncated list only for outgoing lanes. A truncated list of incoming lanes is common, and does
+	// not affect the walk.
 	if seen.GetCut() {
 		w.miss("%s has more outgoing lanes than the %d that are shown", NameOf(at), len(seen.GetOutgoing()))
 	}

@@ -125,14 +125,15 @@ func CheckKinds(ctx context.Context, admin nodev1.AdminServiceClient, kinds ...s
 	return nil
 }
 
-// EachLane calls visit once for every lane that passes the filter of which, shard by
-// shard.
+// EachLane calls visit once for every lane that matches the filter in the request, shard by shard.
 func EachLane(ctx context.Context, admin nodev1.AdminServiceClient, which *nodev1.ListLanesRequest, visit func(Lane) error) error {
 	shards, err := ShardMap(ctx, admin)
 	if err != nil {
 		return err
 	}
-	last := map[uint32]*nodev1.LaneInfo{} // if a shard splits in mid-listing, its children continue from there
+	// Remember the last lane listed in each shard. If a shard splits during the listing, its children
+	// continue after that lane.
+	last := map[uint32]*nodev1.LaneInfo{}
 	err = visitShards(ctx, shards, func(shard uint32) error {
 		if parent, ok := shards.Tree().Parent(shard); ok && last[shard] == nil && last[parent] != nil {
 			last[shard] = last[parent]
@@ -144,7 +145,9 @@ func EachLane(ctx context.Context, admin nodev1.AdminServiceClient, which *nodev
 		}
 		stream, err := admin.ListLanes(ctx, req)
 		return Drain(stream, err, func(l *nodev1.LaneInfo) error {
-			if !l.GetLane().GetClosing() { // closed lanes come last, out of order
+			// Do not use a closing lane as the position to continue from, because such lanes are listed last
+			// and out of order.
+			if !l.GetLane().GetClosing() {
 				last[shard] = l
 			}
 			return visit(Lane{shard, l})
@@ -165,8 +168,9 @@ func ShardMap(ctx context.Context, admin nodev1.AdminServiceClient) (sharding.Ma
 	return shardmap.Of(status.GetMeta())
 }
 
-// EachShard visits the shards in the order of their ranges, up to the first error. If a shard has
-// split, its children are visited next, so a visit must keep its results only if it succeeds.
+// EachShard visits the shards in the order of their ranges, and stops at the first error. If a visit fails
+// because its shard has split, the shard's children are visited instead. The function visit must therefore
+// discard its partial results when it fails.
 func EachShard(ctx context.Context, admin nodev1.AdminServiceClient, visit func(shard uint32) error) error {
 	shards, err := ShardMap(ctx, admin)
 	if err != nil {

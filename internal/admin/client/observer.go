@@ -17,15 +17,17 @@ import (
 // node answers and is up to date. It is for one goroutine.
 type Observer struct {
 	cluster *Cluster
-	// leaving is the node that the operation removes, if any. It is never asked, because it does not learn
-	// when its removal is complete.
+	// leaving is the node that the operation removes, if any. The observer never asks that node, because a
+	// removed node does not learn when its removal is complete.
 	leaving string
-	// version is the oldest meta state that is acceptable: an older one may predate the operation.
+	// version is the lowest version of the meta state that the observer accepts. An older state may predate
+	// the operation.
 	version uint64
 	conn    *nodeConn
 }
 
-// Observe returns an observer that avoids the node named leaving. Close it after use.
+// Observe returns an observer. The parameter leaving names a node that it must not ask, or is empty. Close
+// the observer after use.
 func (c *Cluster) Observe(leaving string) *Observer { return &Observer{cluster: c, leaving: leaving} }
 
 // Connect returns a client for the first suitable node, with which to start the operation.
@@ -86,27 +88,29 @@ func (w *Observer) Close() {
 	}
 }
 
-// unsuitable is the error of a probe that makes connect try another node.
+// unsuitable returns an error with which a probe makes [Cluster.connect] try another node.
 func unsuitable(format string, args ...any) error {
 	return Readable(status.Errorf(codes.Unavailable, format, args...))
 }
 
-// Progress is how far an admin operation got while it was awaited. The cluster completes the rest
+// Progress says how far an admin operation had got when the wait for it ended. The cluster completes the rest
 // in the background.
 type Progress struct {
 	Done bool `json:"done"`
-	// Left counts the shards (for a removal also the meta group) or the steps of a move that
-	// remained at the last poll. It is nil if no poll succeeded.
+	// Left is the amount of work that remained at the last poll, or nil if no poll succeeded. It counts
+	// shards, or the steps of a move. For a removal, the meta group counts as one more shard.
 	Left    *int    `json:"left"`
 	Seconds float64 `json:"seconds"`
 }
 
-// revertedAfter is how long every status must contradict an operation before it counts as
-// reverted: a leader of an older version does not say which meta state includes the operation.
+// revertedAfter is how long all polls must show an operation as absent before it counts as reverted. A single
+// poll may just be outdated, and a leader of an older version does not say which version of the meta state
+// includes the operation.
 const revertedAfter = 5 * time.Second
 
-// Await polls status until left returns 0, for at most wait. An error from left means that the
-// cluster has reverted the operation. It ends the wait if every poll returns one for revertedAfter.
+// Await polls the cluster's status until the function left returns 0, or until the duration wait has passed.
+// An error from left means that the cluster seems to have reverted the operation. Await gives up once left
+// has returned only errors for the duration revertedAfter.
 func Await(ctx context.Context, wait time.Duration, status func(context.Context) (*nodev1.StatusResponse, error), left func(*nodev1.StatusResponse) (int, error)) (Progress, error) {
 	var p Progress
 	if wait == 0 {

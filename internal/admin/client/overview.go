@@ -14,7 +14,7 @@ import (
 
 // Overview summarizes the state of the cluster.
 type Overview struct {
-	// Warnings has the urgent ones first.
+	// Warnings lists what needs attention, the urgent items first.
 	Warnings    []Warning    `json:"concerns"`
 	Nodes       []Node       `json:"nodes"`
 	Shards      []Shard      `json:"shards"`
@@ -42,7 +42,7 @@ type Warning struct {
 	Title  string `json:"title"`
 	Text   string `json:"text"`
 	Shards bool   `json:"shards,omitempty"`
-	// Lanes and State select the lanes concerned: those to this kind, in this state.
+	// Lanes and State identify the lanes that the warning is about. Lanes is the kind of their destinations.
 	Lanes  string        `json:"lanes,omitempty"`
 	State  State         `json:"state,omitempty"`
 	Entity *recordv1.Ref `json:"entity,omitempty"`
@@ -151,7 +151,8 @@ func (o *Overview) definitions(ctx context.Context, admin nodev1.AdminServiceCli
 		o.add(Warning{Title: "The " + noun + "s could not be checked", Text: Plain(err.Error())})
 	}
 	for _, info := range list {
-		// A node that is down already has a warning. Do not repeat it for each sink.
+		// Leave out the problems that only say that a node does not answer. Such a node already has its own
+		// warning.
 		info.Problems = slices.DeleteFunc(info.GetProblems(), func(p string) bool { return strings.HasSuffix(p, noAnswer) })
 		if len(info.GetProblems()) > 0 {
 			state := map[bool]string{false: "not ready", true: "missing"}[info.GetMissing()]

@@ -20,8 +20,8 @@ func LeadsOf(s *nodev1.StatusResponse, node string) int {
 	return n
 }
 
-// DrainLeft counts the shards that a drain of a node waits for. The error says why it cannot
-// finish until other nodes are back.
+// DrainLeft counts the shards that a node's drain is still waiting for. It also returns an error if the drain
+// cannot finish until other nodes are back.
 func DrainLeft(s *nodev1.StatusResponse, node string) (left int, blocked error) {
 	down := func(name string) bool {
 		return slices.ContainsFunc(s.GetMembers(), func(m *nodev1.MemberStatus) bool { return m.GetName() == name && !m.GetAlive() })
@@ -37,7 +37,8 @@ func DrainLeft(s *nodev1.StatusResponse, node string) (left int, blocked error) 
 			}
 		}
 		successors := slices.DeleteFunc(slices.Clone(holders), inactive)
-		if len(successors) == 0 { // a replica moves to an active node
+		// If no other holder of the shard is active, any active node can take over by getting a new replica.
+		if len(successors) == 0 {
 			successors = slices.DeleteFunc(slices.Sorted(maps.Keys(s.GetMeta().GetNodes())), inactive)
 		}
 		leader := ShardOf(s, p.GetShard()).GetLeader()
@@ -57,9 +58,9 @@ func DrainLeft(s *nodev1.StatusResponse, node string) (left int, blocked error) 
 	return left, blocked
 }
 
-// HoldsOf counts the shards, and the meta group, of which a node may still hold a replica. The
-// placement alone proves nothing, because a node keeps voting until its group removes it. Nor does
-// a group configuration that did not come from the leader, because it may be outdated.
+// HoldsOf counts the groups (the shards and the meta group) of which a node may still hold a replica. It
+// trusts only a group's leader to say that the node has left. The placement is not enough, because a node
+// keeps voting until its group removes it, and a follower's list of members may be outdated.
 func HoldsOf(s *nodev1.StatusResponse, node string) int {
 	n := 0
 	for _, p := range s.GetMeta().GetShards() {

@@ -36,7 +36,8 @@ func Shards(cluster *nodev1.StatusResponse, g *writv1.Guarantee) (shards []Shard
 				s.Why = append(s.Why, fmt.Sprintf("The replica on %s is catching up, and does not vote yet.", node))
 			}
 		}
-		// Do not expect more replicas than the cluster has ever had nodes.
+		// Warn about missing replicas, but expect no more of them than the number of nodes that the cluster
+		// has ever had.
 		if want := min(int(cluster.GetMeta().GetReplication()), len(cluster.GetMeta().GetNodes())); len(s.Replicas) < want {
 			s.Why = append(s.Why, fmt.Sprintf("It has %d of %d replicas: add a node.", len(s.Replicas), want))
 		}

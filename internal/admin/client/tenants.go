@@ -41,8 +41,8 @@ type TenantRemoval struct {
 	Counts map[string]uint64
 }
 
-// Check makes cluster act for the tenant. It returns an error while a source or an undelivered event would create
-// the tenant's entities again.
+// Check sets the tenant for which the cluster's clients act. It returns an error as long as a source or an
+// undelivered event would create the tenant's entities again.
 func (r *TenantRemoval) Check(ctx context.Context, cluster *Cluster) error {
 	cluster.Tenant = r.Tenant
 	status, err := cluster.Status(ctx)
@@ -53,7 +53,8 @@ func (r *TenantRemoval) Check(ctx context.Context, cluster *Cluster) error {
 	return r.checkUnused(ctx, cluster.Admin(), status.GetMeta().GetSources())
 }
 
-// checkUnused refuses while something would create the tenant's entities again.
+// checkUnused returns an error as long as a source or an undelivered event would create the tenant's entities
+// again.
 func (r *TenantRemoval) checkUnused(ctx context.Context, admin nodev1.AdminServiceClient, sources map[string]*nodev1.Definition) error {
 	for _, name := range slices.Sorted(maps.Keys(sources)) {
 		var source struct{ Tenant string }
@@ -73,8 +74,9 @@ func (r *TenantRemoval) checkDelivered(ctx context.Context, admin nodev1.AdminSe
 	})
 }
 
-// Run adds to Counts what it deletes, or in a dry run would delete. It repeats until it finds
-// nothing, because a journal sends its last entries when it is deleted, and those recreate read models.
+// Run deletes the tenant's entities, and counts them in Counts. A dry run only counts them. Run repeats until
+// it finds no more entities, because a deleted entity sends its last journal entries, and those recreate
+// entities of read models.
 func (r *TenantRemoval) Run(ctx context.Context, cluster *Cluster) error {
 	cl, err := cluster.Client()
 	if err != nil {
@@ -111,8 +113,8 @@ func (r *TenantRemoval) awaitDelivery(ctx context.Context, admin nodev1.AdminSer
 	}
 }
 
-// resetLedger forgets the deleted journal entries. They would count as missing in every rebuild
-// of a later tenant with this name.
+// resetLedger deletes the tenant's ledger of read models, which has counted the deleted journal entries as
+// lost. Otherwise, if the tenant's name is used again, every rebuild would report those entries as missing.
 func (r *TenantRemoval) resetLedger(ctx context.Context, admin nodev1.AdminServiceClient) error {
 	_, err := admin.DeleteEntities(ctx, &nodev1.DeleteEntitiesRequest{Tenant: r.Tenant, Kind: journal.LedgerKind, Ids: []string{journal.LedgerID}})
 	if ReasonOf(grpcstatus.Convert(err)) == string(entity.Invalid) { // no kind has a journal

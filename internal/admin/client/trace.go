@@ -19,11 +19,13 @@ type Hop struct {
 	Name  string `json:"name"`
 	State State  `json:"state,omitempty"`
 	Text  string `json:"text,omitempty"`
-	// Via describes the events in the lane from the entity From to the entity Entity.
+	// Via describes the events that travel in the lane between the two entities in the fields From and
+	// Entity.
 	Via    string        `json:"via,omitempty"`
 	From   *recordv1.Ref `json:"from,omitempty"`
 	Entity *recordv1.Ref `json:"entity,omitempty"`
-	// Maybe is set if the lane's events may have another cause. Acknowledged events do not record theirs.
+	// Maybe is set if something other than the traced command or event may have caused the lane's events. The
+	// cause of an acknowledged event is not recorded.
 	Maybe bool   `json:"maybe,omitempty"`
 	Next  []*Hop `json:"next,omitempty"`
 
@@ -117,7 +119,8 @@ func (x *explainer) drawEvent(l *nodev1.InspectedLane, row *recordv1.Row, there 
 	}
 }
 
-// call attaches a call to the hop of its sink. The call keeps Maybe set until one path proves its cause.
+// call adds a sink's call as a child of the sink's hop. A call can be reached by several paths, and its Maybe
+// field is cleared as soon as one of them proves what caused it.
 func (s *Hop) call(c *sinkv1.Call, maybe bool) {
 	s.Role = "sink"
 	hop := s.next(&Hop{

@@ -27,7 +27,8 @@ import (
 type Types struct {
 	ctx  context.Context //nolint:containedctx // protojson asks without one; it is that of the subcommand
 	conn *Conn
-	// files holds the descriptors received from nodes, by path, and described the types built from them.
+	// files holds the descriptors received from nodes, by path. The field described holds the types that were
+	// built from them.
 	files     map[string]*descriptorpb.FileDescriptorProto
 	described *dynamicpb.Types
 	// unknown caches the names that no node knows, because every line of a file may repeat one.
@@ -163,15 +164,15 @@ func exchange(ctx context.Context, conn grpc.ClientConnInterface, req *reflectio
 		return nil, err
 	}
 	if err := stream.Send(req); err != nil {
-		// Send says only that the stream has ended; Recv says why.
+		// Get the real error from Recv, because Send reports only that the stream has ended.
 		_, err = stream.Recv()
 		return nil, err
 	}
 	return stream.Recv()
 }
 
-// JSON is [MessageJSON] for a message received by package actors/client, which delivers a type
-// that is not linked in as an Any.
+// JSON is like [MessageJSON], but for a message that was received through package actors/client. That package
+// returns an Any if the message's type is not linked into this binary.
 func (m *Types) JSON(message proto.Message) json.RawMessage {
 	if packed, ok := message.(*anypb.Any); ok {
 		if known, err := anypb.UnmarshalNew(packed, proto.UnmarshalOptions{Resolver: m}); err == nil {
@@ -194,7 +195,8 @@ func (m *Types) Payload(p *recordv1.Payload) string {
 	return base64.StdEncoding.EncodeToString(p.GetData())
 }
 
-// MessageJSON formats a message with its proto field names, as commands are written. Nil stays null.
+// MessageJSON formats a message as JSON with its proto field names, the same form in which users write
+// commands. A nil message becomes null.
 func MessageJSON(m proto.Message) json.RawMessage { return toJSON(m, nil) }
 
 func toJSON(m proto.Message, types *Types) json.RawMessage {

@@ -34,7 +34,9 @@ func ShellWord(text string) string {
 	if text != "" && strings.IndexFunc(text, func(r rune) bool { return !plain(r) }) < 0 {
 		return text
 	}
-	if userjson.OneLine(text) != text { // it has control characters, and would name something else once they are escaped for display
+	// Text with control characters needs special quoting. The escapes that are added for display would
+	// otherwise change what the argument means.
+	if userjson.OneLine(text) != text {
 		quoted := strconv.Quote(text)
 		return "$'" + strings.ReplaceAll(quoted[1:len(quoted)-1], "'", `\'`) + "'"
 	}

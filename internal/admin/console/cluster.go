@@ -54,7 +54,8 @@ func (c *console) overview(ctx context.Context, _ url.Values) (any, error) {
 	o := adminclient.Look(ctx, c.admin, cluster, g)
 	ctx, cancel := context.WithTimeout(ctx, keysWait)
 	defer cancel()
-	keys, _ := c.security.Keys(ctx, &nodev1.KeysRequest{}) // on an error, the overview already names the nodes that do not answer
+	// Ignore an error, because the overview already names the nodes that do not answer.
+	keys, _ := c.security.Keys(ctx, &nodev1.KeysRequest{})
 	if texts := slices.Concat(keys.GetProblems(), keys.GetUnfinished()); len(texts) > 0 && len(g.GetSilent()) == 0 {
 		o.Warnings = append(o.Warnings, adminclient.Warning{Title: "Keys, tokens or certificates need attention", Text: strings.Join(texts, "; ")})
 	}

@@ -23,8 +23,8 @@ import (
 //go:embed page
 var page embed.FS
 
-// policy is the Content-Security-Policy. It lets the page load only its own files. Requiring trusted types
-// while allowing no policy makes the browser refuse to turn any text into markup.
+// policy is the Content-Security-Policy. It lets the page load only its own files. It also requires Trusted
+// Types but allows no Trusted Types policy, so the browser refuses to parse any string as HTML.
 const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
 	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
 

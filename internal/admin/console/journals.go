@@ -10,7 +10,8 @@ import (
 )
 
 func (c *console) projections(ctx context.Context, q url.Values) (any, error) {
-	ctx, cancel := context.WithTimeout(ofTenant(ctx, q), 3*time.Second) // short, because the overview page waits for this
+	// Keep the timeout short, because the overview page waits for this request.
+	ctx, cancel := context.WithTimeout(ofTenant(ctx, q), 3*time.Second)
 	defer cancel()
 	list, err := c.catalog.ListProjections(ctx, &writv1.ListProjectionsRequest{})
 	all := []catalogjson.Projection{}

@@ -46,7 +46,8 @@ func payload(typeName string, data []byte, limit int) string {
 
 func readable(typeName string, data []byte) string {
 	m, err := (&anypb.Any{TypeUrl: typeName, Value: data}).UnmarshalNew()
-	if r, ok := m.(*sinkv1.Request); ok && err == nil && utf8.Valid(r.GetBody()) { // JSON would hide the body in base64
+	// Show the body of a sink's request as text, because JSON would encode it in base64.
+	if r, ok := m.(*sinkv1.Request); ok && err == nil && utf8.Valid(r.GetBody()) {
 		lines := []string{cmp.Or(r.GetMethod(), http.MethodPost) + " " + r.GetPath()}
 		for _, name := range slices.Sorted(maps.Keys(r.GetHeaders())) {
 			lines = append(lines, name+": "+r.GetHeaders()[name])

@@ -11,7 +11,7 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// query asks an entity one of its kind's queries, which changes nothing.
+// query runs one of the queries of an entity's kind on that entity. It changes nothing.
 func (c *console) query(ctx context.Context, q url.Values) (any, error) {
 	ref, err := refOf(q, q.Get("entity"))
 	if err != nil {

@@ -17,8 +17,9 @@ import (
 
 const maxRequestBytes = 1 << 20
 
-// operation names exactly the lanes and events that a preview has shown. It does not affect a lane that has
-// parked since, or an event that has become first since.
+// operation is a repair that names exactly the lanes and events that its preview has shown. It therefore does
+// not affect a lane that was parked after the preview, or an event that has reached the front of its lane
+// since then.
 type operation struct {
 	Action string     `json:"action"`
 	Lanes  []seenLane `json:"lanes,omitempty"`
@@ -54,8 +55,8 @@ func (c *console) repair(ctx context.Context, r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Without tokens every caller has all permissions. Refuse anyway, so that opening the HTTP port for
-	// commands does not also expose repairs.
+	// Refuse repairs on a node without tokens, although every caller has all permissions there. Otherwise
+	// opening the HTTP port for commands would also expose repairs.
 	if who.GetOpen() {
 		return nil, status.Error(codes.PermissionDenied, "the console is read-only on a node without tokens: use the command line, or start the node with --tokens")
 	}

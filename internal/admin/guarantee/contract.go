@@ -14,13 +14,13 @@ import (
 // These are the limits of a window.
 const (
 	MinWindow = time.Second
-	// MaxWindow prevents an overflow of a key's expiry time, which is in nanoseconds. An overflowed time
-	// would be in the past, and the key would expire at once.
+	// MaxWindow is the longest allowed idempotency window. It keeps a key's expiry time, in nanoseconds, from
+	// overflowing. An overflowed time would be in the past, and the key would expire at once.
 	MaxWindow = 10 * 365 * 24 * time.Hour
 )
 
-// WindowOf returns how long a kind's keys are remembered. The contract's window for that kind comes first,
-// then the window in the kind's definition, and then the contract's default.
+// WindowOf returns how long a kind's keys are remembered. It uses the first of these that is set: the
+// contract's window for that kind, the window in the kind's definition, and the contract's default.
 func WindowOf(c *nodev1.Contract, def *entity.Definition) time.Duration {
 	if d := c.GetWindowByKind()[def.Name()]; d > 0 {
 		return time.Duration(d)
@@ -66,8 +66,9 @@ func CheckContract(c *nodev1.Contract, registry *entity.Registry) error {
 	return errors.Join(errs...)
 }
 
-// CheckAmended validates a new or changed contract. It is stricter than [CheckContract], whose rules also
-// apply to stored contracts and would stop the nodes of a running cluster.
+// CheckAmended validates a new or changed contract, with stricter rules than [CheckContract]. The extra rules
+// cannot be in CheckContract, because that function also checks stored contracts, and a new rule there would
+// stop the nodes of a running cluster.
 func CheckAmended(c *nodev1.Contract, registry *entity.Registry) error {
 	errs := []error{CheckContract(c, registry)}
 	if d := time.Duration(c.GetRetryHorizon()); d < 0 {

@@ -163,7 +163,8 @@ func conclude(g *writv1.Guarantee, evidence map[clause][]string) {
 					since = at
 				}
 				c.Evidence = append(c.Evidence, pre.about)
-			case c.Held || at.Before(since): // a clause is violated since its earliest unmet precondition
+			// A violated clause dates from the earliest time at which one of its preconditions became unmet.
+			case c.Held || at.Before(since):
 				since = at
 				c.Held = false
 			}
@@ -174,7 +175,9 @@ func conclude(g *writv1.Guarantee, evidence map[clause][]string) {
 					c.Violated = append(c.Violated, pre.name)
 				}
 				for _, reason := range view.GetReasons() {
-					if !slices.Contains(c.Evidence, reason) { // a silent node gives the same reason for several preconditions
+					// Skip duplicates, because a node that does not answer causes the same reason for several
+					// preconditions.
+					if !slices.Contains(c.Evidence, reason) {
 						c.Evidence = append(c.Evidence, reason)
 					}
 				}
@@ -209,7 +212,8 @@ func sinkEvidence(o Observation) (lines []string) {
 
 const sinkLine = "sink "
 
-// sinkEvidenceIn extracts the lines of sinkEvidence from a node's view. They are the same on all nodes.
+// sinkEvidenceIn extracts from a node's view the lines that [sinkEvidence] has produced. These lines are the
+// same on all nodes.
 func sinkEvidenceIn(view *writv1.Guarantee) (lines []string) {
 	for _, c := range view.GetClauses() {
 		for _, line := range c.GetEvidence() {

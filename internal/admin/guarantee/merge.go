@@ -10,12 +10,12 @@ import (
 )
 
 // Merge combines the views of several nodes. The first view must be that of the calling node. A precondition
-// is met if it is met on every node, since the latest of their times. Otherwise it is unmet since the
-// earliest.
+// is met only if it is met on every node, and then dates from the latest time at which a node found it met.
+// An unmet precondition dates from the earliest time at which a node found it unmet.
 //
-// A precondition that each node evaluates for itself is unknown while a node is silent. If the silent node is
-// down, that applies only to the degradation clause, because new leaders have taken over the checks of its
-// shards.
+// Some preconditions can only be evaluated by each node for itself. They are reported as unknown while a node
+// is silent (does not answer). If the silent node is known to be down, only the preconditions of the
+// degradation clause are unknown, because new leaders have taken over checking its shards.
 func Merge(views []*writv1.Guarantee, silent []string, down func(node string) bool, now time.Time) *writv1.Guarantee {
 	g := &writv1.Guarantee{Contract: views[0].GetContract(), Silent: silent}
 	evidence := map[clause][]string{}
@@ -28,12 +28,15 @@ func Merge(views []*writv1.Guarantee, silent []string, down func(node string) bo
 				g.Preconditions = append(g.Preconditions, by[pre.GetName()])
 				continue
 			}
-			if !pre.GetAdvisory() { // all nodes derive it from the same meta state
+			// Keep the first node's view of an advisory precondition, because all nodes derive it from the
+			// same meta state.
+			if !pre.GetAdvisory() {
 				add(by[pre.GetName()], pre)
 			}
 		}
 		for _, c := range v.GetClauses() {
-			// Keep only the line that describes the node. conclude generates the other lines again.
+			// Keep only the first line of evidence, which describes the node. The function conclude generates
+			// the other lines again.
 			if own := ownEvidence(clause(c.GetName())); own && len(c.GetEvidence()) > 0 {
 				evidence[clause(c.GetName())] = append(evidence[clause(c.GetName())], c.GetEvidence()[0])
 			}
@@ -52,8 +55,9 @@ func Merge(views []*writv1.Guarantee, silent []string, down func(node string) bo
 	return g
 }
 
-// connected reports whether a node sees a leader for every shard and for the meta group. Only then can it
-// assume that a node that seems down has been succeeded; otherwise it may itself be cut off.
+// connected reports whether a node sees a leader for every shard and for the meta group. Only such a node can
+// assume that other nodes have taken over from a node that seems down. Any other node may itself be the one
+// that is cut off.
 func connected(view *writv1.Guarantee) bool {
 	met := 0
 	for _, pre := range view.GetPreconditions() {
@@ -69,7 +73,7 @@ func ownEvidence(c clause) bool {
 	return c == clauseScope || c == clauseReplay || c == clauseBoundary
 }
 
-// add merges one node's view of a precondition into to.
+// add merges one node's view of a precondition into the combined result, which is its first argument.
 func add(to, view *writv1.Precondition) {
 	later := view.GetSince().AsTime().After(to.GetSince().AsTime())
 	switch {

@@ -54,7 +54,7 @@ type Observation struct {
 	Audits    []verify.View
 	Sinks     []sink.Status
 	Replicate int // the number of replicas that each shard should have
-	// BrokenLinks are this node's links to live nodes that are not direct, ordered by node.
+	// BrokenLinks lists this node's links to the live nodes that it cannot reach directly, ordered by node.
 	BrokenLinks []*nodev1.Link
 }
 
@@ -65,9 +65,10 @@ type ObservedShard struct {
 	// Leads is true if this node leads the shard. Only then are Live and Voters set.
 	Leads        bool
 	Live, Voters int
-	// Dead lists the nodes of the shard's placement that gossip does not see alive.
+	// Dead lists the nodes on which the shard is placed, but which gossip does not consider alive.
 	Dead []string
-	// Missing says why this node lacks its replica of a child of a split, or is "".
+	// Missing is set if the shard is a child of a split and this node has not created its replica yet. It
+	// gives the reason.
 	Missing string
 	// Problem describes the local replica's problem, or is "".
 	Problem string
@@ -190,7 +191,7 @@ func replicasComplete(o Observation) string {
 		case s.Leads && s.Live < o.Replicate:
 			reasons = append(reasons, fmt.Sprintf("shard %d: %d of %d voters are alive, %d are required", s.Shard, s.Live, s.Voters, o.Replicate))
 		case s.Leads:
-		case len(s.Dead) > 0: // a follower has only gossip to go by
+		case len(s.Dead) > 0: // a follower must rely on gossip to know which replicas are down
 			reasons = append(reasons, fmt.Sprintf("shard %d: not alive: %s", s.Shard, strings.Join(s.Dead, ", ")))
 		}
 	}

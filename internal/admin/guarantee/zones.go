@@ -13,8 +13,8 @@ import (
 // minRedundant is the smallest number of replicas that can lose one and keep a majority.
 const minRedundant = 3
 
-// zonesRedundant names the zones whose loss would cost a shard its majority. It also names the nodes
-// without a zone, if there are enough nodes for the placement to have a choice.
+// zonesRedundant names the zones whose loss would cost a shard its majority. It also names the nodes that
+// have no zone, but only if the cluster has enough nodes for zones to influence where replicas are placed.
 func zonesRedundant(o Observation) string {
 	var reasons, zoneless []string
 	nodes := 0

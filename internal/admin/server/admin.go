@@ -34,7 +34,8 @@ const (
 	maxProbePause   = 10 * time.Millisecond
 )
 
-// process identifies this process. The pid would not do, because it can be the same in every container.
+// process is a random id of this process. The pid is unsuitable, because it can be the same in every
+// container.
 var process = rand.Text() //nolint:gochecknoglobals // one for the process
 
 // Status implements AdminService. It takes each shard's voters from the shard's leader, because the local
@@ -178,8 +179,8 @@ func (a *admin) DiskProbe(ctx context.Context, req *nodev1.DiskProbeRequest) (*n
 	return &nodev1.DiskProbeResponse{FdatasyncP50: int64(p50), FdatasyncP99: int64(p99)}, nil
 }
 
-// leading returns the leadership if this node leads the shard, else nil. A shard that has split
-// is refused as sealed.
+// leading returns the shard's leadership if this node leads the shard, and otherwise nil. For a shard that
+// has split, it returns the error [shardmap.ErrSealed].
 func (a *admin) leading(shard uint32) (*localnode.Parts, *replica.Leadership, error) {
 	p := a.node.Parts()
 	if p == nil {

@@ -52,7 +52,9 @@ func atLeader[Req, Resp any](ctx context.Context, s *backupService, of *nodev1.S
 		return nil, grpcerr.ToStatus(s.node.ErrNotFormed())
 	}
 	store, err := s.admin.storeIfLeading(ctx, of.GetShard())
-	if entity.ReasonOf(err) == entity.Invalid && of.GetClusterId() == s.node.ClusterID() { // the backup knows the shard from a newer map
+	// Make the error for an unknown shard retryable. The backup has learned of the shard from a newer shard
+	// map than this node has.
+	if entity.ReasonOf(err) == entity.Invalid && of.GetClusterId() == s.node.ClusterID() {
 		err = entity.Errorf(entity.NotExecuted, "node %s does not know shard %d yet", s.node.ID, of.GetShard())
 	}
 	if err != nil {
@@ -92,7 +94,8 @@ func (s *backupService) NoteIndex(ctx context.Context, req *nodev1.NoteIndexRequ
 	return atLeader(ctx, s, req.GetOf(), req, nodev1.BackupServiceClient.NoteIndex, func(r *replica.Replica) (*nodev1.NoteIndexResponse, error) {
 		store := r.Store()
 		index, hash := store.StateHash()
-		// Check the seal after reading the index, so that no backup ends at or after a seal.
+		// Check that the shard has not split, after reading the index. In this order, no backup can end at or
+		// after the seal, which is the last record of a split shard.
 		return &nodev1.NoteIndexResponse{Index: index, Hash: hash, MetaVersion: s.node.Parts().Meta.State().GetVersion()}, store.CheckSeal()
 	})
 }
@@ -121,8 +124,9 @@ func (s *backupService) readLocalLog(req *nodev1.ReadLogRequest) (*nodev1.ReadLo
 		return &nodev1.ReadLogResponse{Gone: true}, nil
 	}
 	store := r.Store()
-	// A range with First > Last asks for the seal, which an unsealed replica does not know. A follower that
-	// lacks the requested entries may still receive them.
+	// Refuse with a retryable error if this replica cannot answer yet. A range with First > Last asks for the
+	// index of the seal, which only a sealed replica knows. A follower that lacks the requested entries may
+	// still receive them.
 	if store == nil || store.Seal() == nil &&
 		(req.GetFirst() > req.GetLast() || req.GetFirst() > store.Meta().GetIndex() && r.Leadership() == nil) {
 		return nil, grpcerr.ToStatus(entity.Errorf(entity.NotExecuted, "the replica of shard %d on node %s is still catching up", shard, s.node.ID))
@@ -198,8 +202,9 @@ func (s *backupService) NoteBackup(ctx context.Context, req *nodev1.NoteBackupRe
 		if replica.ActiveFormat(state) < format.Backups {
 			return entity.Errorf(entity.Invalid, "the cluster records backup times only from format %d on: see \"writ cluster upgrade\"", format.Backups)
 		}
-		// A new backup clears the time of the archived log. A process that still archives the log sets it
-		// again at once; otherwise the alert on a stale log would never end.
+		// Overwrite the time of the archived log, so that a new backup clears it. Otherwise the alert about a
+		// stale log would fire forever once archiving is turned off. A process that still archives the log
+		// sets the time again at once.
 		state.Backups = &nodev1.BackupTimes{Backup: cmp.Or(req.GetTimes().GetBackup(), state.GetBackups().GetBackup()), Log: req.GetTimes().GetLog()}
 		return nil
 	}))

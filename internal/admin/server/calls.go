@@ -27,8 +27,9 @@ func CountCalls(ctx context.Context, store *persistence.Store, sinks *sink.Set) 
 	return res, err
 }
 
-// eachLedger visits the entities of the selected kinds that have applied marks, with their sink ledgers. A
-// ledger without marks has not finished any call. The ledger is nil if the entity's state has another type.
+// eachLedger visits the entities of the selected kinds, and passes each one's sink ledger, or nil if its
+// state is not a ledger. It visits only entities that have applied marks, because a ledger without marks has
+// not finished any call.
 func eachLedger(ctx context.Context, store *persistence.Store, selected func(kind string) bool,
 	visit func(entity.Ref, *recordv1.EntityRecord, *sinkv1.Ledger) error,
 ) error {

@@ -13,8 +13,9 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// ShardBacklog asks the leader of a shard for the first source or lane that has not caught up with
-// the time through. It returns "" if there is none. If through is 0, only sources count.
+// ShardBacklog asks the leader of a shard for the first source or lane that has not caught up, and returns ""
+// if there is none. A lane has caught up once it has delivered the events emitted up to the time in the
+// parameter through. If that parameter is 0, only sources are checked.
 func (s *Server) ShardBacklog(ctx context.Context, shard uint32, through int64) (string, error) {
 	req := &nodev1.ReplicaStatusRequest{ClusterId: s.ClusterID(), Shard: shard, CaughtUpThrough: &through}
 	res, err := askLeader(ctx, s, shard, req, control.ReplicaStatus, s.Peers.ReplicaStatus)
@@ -29,7 +30,9 @@ func (s *Server) shardWaitsFor(ctx context.Context, shard uint32, through int64)
 		return "", cmp.Or[error](err, entity.Errorf(entity.NotExecuted, "node %s does not lead shard %d", s.ID, shard))
 	}
 	p := s.Parts()
-	if ok, _ := p.CaughtUp(); !ok || p.Restore().GetPaused() { // until then, its sources would look paused
+	// Wait until this node knows that the cluster has been resumed. Until then, its sources look paused, and
+	// would not be checked.
+	if ok, _ := p.CaughtUp(); !ok || p.Restore().GetPaused() {
 		return fmt.Sprintf("node %s to learn that the cluster is resumed", s.ID), nil
 	}
 	if name := s.Sources.Behind(func(intake entity.Ref) bool { return shardmap.Owns(s.Table.Map().Tree(), shard, intake) }); name != "" {
@@ -52,8 +55,9 @@ func (s *Server) shardWaitsFor(ctx context.Context, shard uint32, through int64)
 	return waiting, err
 }
 
-// reachesAHandler reports whether an event, or a sink's answer to it, will reach a handler that could cancel
-// a timer. It is false for a destination that an operator has paused.
+// reachesAHandler reports whether an event will reach a handler, which could cancel a timer. For an event to
+// a sink, it considers the handler of the sink's answer. It returns false if an operator has paused the
+// destination.
 func (s *Server) reachesAHandler(p *localnode.Parts, event *recordv1.Row) bool {
 	if p.Paused(event.GetDestination()) {
 		return false

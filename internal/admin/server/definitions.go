@@ -86,7 +86,8 @@ func awaitVersion(ctx context.Context, p *localnode.Parts, version uint64) error
 }
 
 // awaitPropagation waits until all live nodes have applied a version of the meta state, and returns the nodes
-// that may not have. Until a leader knows a sink's subscription, it copies no events for it.
+// that have not confirmed it. This matters for a new sink: a leader copies events to the sink only once it
+// knows the sink's subscription.
 func (n *Server) awaitPropagation(ctx context.Context, state *nodev1.MetaState) (lagging []string) {
 	ctx, cancel := context.WithTimeout(ctx, propagationTimeout)
 	defer cancel()

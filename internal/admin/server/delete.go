@@ -12,8 +12,8 @@ import (
 
 const (
 	maxDeleteIDs = 1000
-	// deletesAtOnce is the number of concurrent deletions. It lets them share disk syncs, and leaves space
-	// for commands in the shard's queue.
+	// deletesAtOnce is the number of concurrent deletions. It is high enough for deletions to share disk
+	// syncs, and low enough to leave space for commands in the shard's queue.
 	deletesAtOnce = 64
 )
 

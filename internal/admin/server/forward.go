@@ -23,8 +23,8 @@ import (
 // two nodes that each take the other for the leader would pass it back and forth.
 const hopHeader = header.Hop
 
-// clientOf connects to a node, and returns a context that carries the caller's token. what names the subject
-// of the call in error messages, such as "shard 3".
+// clientOf connects to a node, and returns a context that carries the caller's token. The last parameter
+// names the subject of the call for error messages, such as "shard 3".
 func (a *admin) clientOf(ctx context.Context, node, what string) (context.Context, nodev1.AdminServiceClient, func(), error) {
 	out, err := a.forwardContext(ctx, node, what)
 	if err != nil {

@@ -45,8 +45,8 @@ func (a *admin) inspect(ctx context.Context, shard uint32, ref entity.Ref, req *
 	if err := Inspect(store, a.node.Registry.Kind(ref.Kind), ref, req, res); err != nil {
 		return nil, grpcerr.ToStatus(err)
 	}
-	// Stored data is shown even if its kind is no longer registered. If there is none, an unknown kind is
-	// probably a misspelled name.
+	// Check the kind's name only if nothing is stored, because the name is then probably misspelled. Stored
+	// data is shown even if its kind is no longer registered.
 	if res.GetEntity() == nil && res.GetKey() == nil && len(res.GetIncoming()) == 0 && len(res.GetOutgoing()) == 0 {
 		if err := a.findKinds(ref.Kind); err != nil {
 			return nil, grpcerr.ToStatus(err)

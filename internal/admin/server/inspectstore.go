@@ -28,7 +28,8 @@ func Inspect(store *persistence.Store, def *entity.Definition, ref entity.Ref, r
 		res.Entity.State.Data = nil
 	}
 	if len(req.GetKey()) > 0 {
-		// Read the pending reply first, so that one that completes between the two reads is not missed.
+		// Look for a pending reply before looking for the stored key. In the other order, both reads would
+		// miss a reply that completes between them.
 		if res.Pending, err = findPending(store, def, ref, req); err != nil {
 			return err
 		}
@@ -116,7 +117,9 @@ func dropPayloads(t *recordv1.Timer) {
 func inspectOutgoing(store *persistence.Store, ref entity.Ref, res *nodev1.InspectResponse) (err error) {
 	known := map[entity.Ref]bool{}
 	var named []*nodev1.InspectedLane
-	for _, e := range cmp.Or(res.GetKey().GetOutcome(), res.GetPending().GetReply().GetOutcome()).GetEmitted() { // an outcome lists only a few destinations
+	// Read every lane that the outcome names. This needs no limit, because an outcome lists only a few
+	// destinations.
+	for _, e := range cmp.Or(res.GetKey().GetOutcome(), res.GetPending().GetReply().GetOutcome()).GetEmitted() {
 		to := entity.Ref{Tenant: ref.Tenant, Kind: e.GetKind(), ID: e.GetId()}
 		lane, err := store.Lane(ref, to)
 		if err != nil {
@@ -148,8 +151,9 @@ func inspectOutgoing(store *persistence.Store, ref entity.Ref, res *nodev1.Inspe
 	return nil
 }
 
-// otherLanes returns up to limit lanes of a source that are not in known, preferring those with the most
-// waiting events. It holds at most two pages in memory, because an entity may have millions of lanes.
+// otherLanes returns up to limit outgoing lanes of an entity, preferring those with the most waiting events.
+// It skips the destinations in the map known. It holds at most two pages in memory, because an entity may
+// have millions of lanes.
 func otherLanes(store *persistence.Store, source entity.Ref, known map[entity.Ref]bool, limit int) (lanes []*nodev1.InspectedLane, cut bool, err error) {
 	add := func(page []persistence.LaneState) {
 		for _, l := range page {

@@ -30,8 +30,8 @@ func atSource[Resp any](ctx context.Context, a *admin, name *nodev1.LaneName, an
 	return atOwner(ctx, a, at.Source, func(shard uint32) (*Resp, error) { return answer(shard, at) })
 }
 
-// laneOf reads a lane after a read barrier, if this node leads the shard of the lane's source. Otherwise p is
-// nil.
+// laneOf reads a lane after a read barrier. If this node does not lead the shard of the lane's source, it
+// reads nothing and returns a nil p.
 func (a *admin) laneOf(ctx context.Context, shard uint32, at persistence.LaneName) (p *localnode.Parts, lane *recordv1.Lane, err error) {
 	p, leadership, err := a.leading(shard)
 	if err != nil || leadership == nil {
@@ -80,7 +80,9 @@ func (a *admin) changeLane(ctx context.Context, shard uint32, at persistence.Lan
 		if err := p.Runtime.UpdateLane(ctx, shard, update); err != nil {
 			return nil, grpcerr.ToStatus(err)
 		}
-		if lane, err = store.Lane(at.Source, at.Destination); shardmap.IsSealed(err) { // a sealed error would make the caller repeat the change in the child
+		if lane, err = store.Lane(at.Source, at.Destination); shardmap.IsSealed(err) {
+			// Do not return the error that says that the shard has split, because the caller would then
+			// repeat the change in the child shard.
 			return nil, grpcerr.ToStatus(entity.Errorf(entity.OutcomeUnknown, "the lane was changed, but its shard split before it could be read again: see \"writ lanes show\""))
 		} else if err != nil {
 			return nil, grpcerr.ToStatus(err)

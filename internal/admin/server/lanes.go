@@ -48,8 +48,8 @@ func (s Lanes) List(req *nodev1.ListLanesRequest, send func(*nodev1.LaneInfo) er
 	return s.listUnpurged(req.GetFilter(), send)
 }
 
-// listUnpurged sends the closed lanes that cannot be removed. They hold no events, but their sources
-// cannot emit to the same destinations.
+// listUnpurged sends the closed lanes that cannot be removed. Operators need to see them although they hold
+// no events, because such a lane keeps its source from emitting to the same destination again.
 func (s Lanes) listUnpurged(filter *nodev1.LaneFilter, send func(*nodev1.LaneInfo) error) error {
 	for source, destination := range s.Unpurged {
 		at := persistence.LaneName{Source: source, Destination: destination}
@@ -157,8 +157,8 @@ func withoutPayload(event *recordv1.Row) (out *recordv1.Row, bytes uint64) {
 	return event, bytes
 }
 
-// limitOf returns how many items a listing may have: the requested number up to limit, or usual if none was
-// requested.
+// limitOf returns how many items a listing may have. That is the requested number, capped at limit. If no
+// number was requested, it is the default in the parameter usual.
 func limitOf(asked uint32, usual, limit int) int {
 	if asked == 0 {
 		return usual

@@ -11,7 +11,8 @@ import (
 )
 
 // placedShards returns the shard map of the meta state. Unlike the routing table's map, it omits the children
-// of unfinished splits. A walk reaches those through their parent, and therefore waits for them.
+// of unfinished splits. A walk over the shards reaches such children through their parent, and on that path
+// it waits until they serve.
 func (s *Server) placedShards() (sharding.Map, error) {
 	shards, err := shardmap.Of(s.MetaState())
 	if err == nil && shards.Len() == 0 {
@@ -20,7 +21,8 @@ func (s *Server) placedShards() (sharding.Map, error) {
 	return shards, err
 }
 
-// atOwner answers a call in the shard that owns an entity. The errors of answer are gRPC statuses.
+// atOwner calls the function answer for the shard that owns an entity. That function must return its errors
+// as gRPC statuses.
 func atOwner[Resp any](ctx context.Context, a *admin, ref entity.Ref, answer func(shard uint32) (*Resp, error)) (*Resp, error) {
 	shards, err := a.node.placedShards()
 	if err != nil {
@@ -36,8 +38,8 @@ func atOwner[Resp any](ctx context.Context, a *admin, ref entity.Ref, answer fun
 }
 
 // noteSeal updates the routing table if err says that a shard has split, so that later calls reach its
-// children. For a shard that has split, it also replaces NOT_EXECUTED with the sealed error, because a seal
-// can look like a lost leadership.
+// children. If the shard is known to have split, it also replaces NOT_EXECUTED with [shardmap.ErrSealed],
+// because a split can look like a lost leadership.
 func (s *Server) noteSeal(shard uint32, err error) error {
 	if shardwalk.Sealed(err) {
 		s.Table.NoteSealed(shard)

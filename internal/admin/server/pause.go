@@ -15,8 +15,8 @@ import (
 // maxPaused limits the number of paused destinations, because every delivery is checked against all of them.
 const maxPaused = 100
 
-// Pause pauses or resumes a destination in a state of the meta group. findKinds refuses
-// kinds that do not exist.
+// Pause pauses or resumes a destination by changing the given meta state. The function findKinds must return
+// an error for a kind that does not exist.
 func Pause(s *nodev1.MetaState, req *nodev1.PauseDestinationRequest, findKinds func(...string) error) error {
 	d := proto.CloneOf(req.GetDestination())
 	s.Paused = slices.DeleteFunc(s.GetPaused(), func(old *nodev1.PausedDestination) bool {

@@ -12,7 +12,9 @@ import (
 // Resume implements AdminService.
 func (a *admin) Resume(ctx context.Context, req *nodev1.ResumeRequest) (*nodev1.ResumeResponse, error) {
 	return atMetaLeader(ctx, a, req, nodev1.AdminServiceClient.Resume, func(p *localnode.Parts) (res *nodev1.ResumeResponse, err error) {
-		if problem := a.node.Clocks.Status().Problem; problem != "" { // a fence in the future would refuse all new commands
+		// Refuse while this node's clock is wrong. A fence time in the future would make the cluster refuse
+		// all new commands.
+		if problem := a.node.Clocks.Status().Problem; problem != "" {
 			return nil, entity.Errorf(entity.NotExecuted, "node %s cannot set the fence time: %s", a.node.ID, problem)
 		}
 		status, err := a.Status(ctx, &nodev1.StatusRequest{})

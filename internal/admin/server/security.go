@@ -92,7 +92,9 @@ func (s security) ListOrders(_ context.Context, req *nodev1.ListOrdersRequest) (
 	if err != nil {
 		return nil, grpcerr.ToStatus(err)
 	}
-	unwritten := s.node.AuditLog.Unwritten() // read first, or an entry that is written in between would be missed
+	// Read the unwritten entries before the stored log. In the other order, both reads would miss an entry
+	// that is written between them.
+	unwritten := s.node.AuditLog.Unwritten()
 	return auditlog.List(p.Meta.State().GetAuditLog(), unwritten, req), nil
 }
 

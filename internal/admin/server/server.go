@@ -50,8 +50,8 @@ type Deps struct {
 	Samples func() []*nodev1.Sample
 }
 
-// New returns a server that cannot answer until Register is called. Several of its dependencies
-// reach other nodes through it, so they are created in between.
+// New returns a server that cannot answer calls until Register is called. Construction takes two steps
+// because several of the server's dependencies need the server to reach other nodes.
 func New(node *localnode.Node) *Server { return &Server{Node: node} }
 
 // Register completes the server and adds its gRPC services to r.

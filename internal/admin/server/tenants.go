@@ -55,7 +55,8 @@ func lacks(text, field string) bool {
 // visibleTo removes the parts of the guarantee that only operators may see. Evidence and reasons can name
 // nodes, secrets and other tenants' sinks.
 func visibleTo(id auth.Identity, g *writv1.Guarantee) *writv1.Guarantee {
-	if id.IsOperator() { // the gateway redacts the response for one without View
+	// Operators get the whole report. If one lacks the permission View, the gateway redacts the response.
+	if id.IsOperator() {
 		return g
 	}
 	g = proto.CloneOf(g)

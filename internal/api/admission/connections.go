@@ -27,23 +27,22 @@ const (
 	reclaimIdle = time.Second
 	// operatorReserve is the number of connections that operators get beyond the limit.
 	operatorReserve = 16
-	// Beyond the limit, anonymous connections may use 1/spareShare of the process's file descriptors, up to
-	// maxSpare. There is no minimum, because they could then take the last descriptors of a process that has
-	// few.
+	// spareShare and maxSpare limit the anonymous connections, which are allowed in addition to the
+	// connection limit. They may use 1/spareShare of the process's file descriptors, but at most maxSpare. No
+	// minimum is guaranteed, because they could then use up the descriptors of a process that has few.
 	spareShare, maxSpare = 16, 1024
 	// handshakeBytes is the minimum that a client sends in gRPC's handshake: the HTTP/2 preface and one frame
 	// header.
 	handshakeBytes = 24 + 9
 )
 
-// Connections bounds the open connections of one protocol so that no caller can
-// lock out another. It is safe for concurrent use.
+// Connections limits the open connections of one protocol, so that no caller can lock out another. It is safe
+// for concurrent use.
 //
-// A connection is anonymous until a call on it shows a credential. Anonymous
-// connections have spare slots of their own, and the oldest is closed for each
-// newcomer beyond these. Nodes' connections are never closed or refused.
-// Clients share the limit fairly by tenant, and at the limit an idle connection
-// is closed to make space.
+// A connection is anonymous until a call on it presents a credential. Anonymous connections have a separate
+// limit, and when that is reached, each new one closes the oldest. Connections of other nodes are never
+// closed or refused. Clients share the main limit fairly by tenant, and when it is reached, an idle
+// connection is closed to make space.
 type Connections struct {
 	max, spare  int
 	maxStreams  int64        // the limit on concurrent calls of one connection
@@ -60,9 +59,9 @@ type Connections struct {
 // ConnectionStats counts the open connections by owner, and the dropped ones by cause.
 type ConnectionStats struct {
 	Anonymous, Clients, Nodes int
-	// TimedOut counts connections that never showed a valid token. Displaced counts anonymous connections,
-	// and Reclaimed idle ones, that were closed to make space. Refused counts calls on connections for which
-	// there was no space.
+	// TimedOut counts the connections that never presented a valid token. Displaced counts the anonymous
+	// connections that were closed to make space, and Reclaimed counts the idle ones that were closed for the
+	// same reason. Refused counts the calls on connections for which there was no space.
 	TimedOut, Displaced, Reclaimed, Refused uint64
 }
 
@@ -121,8 +120,8 @@ func (l listener) Accept() (net.Conn, error) {
 	}
 }
 
-// add registers a new connection. It returns the connection that must be closed, if any, which may be the new
-// one.
+// add registers a new connection. If that exceeds the limit, it returns a connection that the caller must
+// close, which may be the new one.
 func (cs *Connections) add(c *Conn) (surplus *Conn) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
@@ -161,8 +160,8 @@ func (cs *Connections) remove(c *Conn) {
 	c.waiting, c.owner = nil, Owner{}
 }
 
-// makeSpace checks that there is space for a client's connection. It returns the idle connection that must be
-// closed for it, if any.
+// makeSpace finds space for a client's connection, and returns an error if there is none. If an idle
+// connection must be closed to make the space, makeSpace returns that connection.
 func (cs *Connections) makeSpace(who Owner) (surplus *Conn, err error) {
 	full := cs.stats.Clients >= cs.max
 	if !full && (!cs.credentials.Shared(who.Tenant) || !overShare(len(cs.tenants[who.Tenant]), cs.max-cs.stats.Clients, fairShare)) {
@@ -183,8 +182,8 @@ func (cs *Connections) makeSpace(who Owner) (surplus *Conn, err error) {
 	return nil, errShare("gateway.Connections", int64(cs.max), who.Tenant, "connections")
 }
 
-// idlest returns the connection that has been idle for longest, among the tenants that have at least atLeast
-// connections.
+// idlest returns the connection that has been idle for longest, or nil. It considers only tenants whose
+// number of connections is atLeast or more.
 func (cs *Connections) idlest(atLeast int) (idlest *Conn) {
 	longest, now := reclaimIdle, time.Now()
 	for conns := range maps.Values(cs.tenants) {
@@ -241,7 +240,7 @@ type Conn struct {
 	lastUsed   atomic.Int64 // when the last call ended, as a duration since opened
 
 	// Guarded by set.mu.
-	waiting *list.Element // nil unless it is anonymous
+	waiting *list.Element // the entry in the list of anonymous connections, or nil
 	timeout *time.Timer
 	owner   Owner
 }
@@ -296,8 +295,8 @@ func (c *Conn) idle(now time.Time) time.Duration {
 // Anonymous reports whether no call on the connection has shown a credential yet.
 func (c *Conn) Anonymous() bool { return c != nil && !c.identified.Load() }
 
-// Claim counts the connection for the first caller who authenticates on it. The error is
-// OVERLOADED if there is no place for it.
+// Claim assigns the connection to the first caller who authenticates on it. It returns OVERLOADED if the
+// limits leave no space for the connection.
 func (c *Conn) Claim(id auth.Identity) error {
 	if !c.Anonymous() {
 		return nil
@@ -305,7 +304,7 @@ func (c *Conn) Claim(id auth.Identity) error {
 	return c.ClaimFor(OwnerOf(c.set.credentials, id))
 }
 
-// ClaimForWebhooks counts the connection for the senders of webhooks, who have no token.
+// ClaimForWebhooks assigns the connection to the pseudo-tenant of webhook senders, who have no token.
 func (c *Conn) ClaimForWebhooks() {
 	if c.Anonymous() {
 		_ = c.Identify(Owner{Tenant: webhookSenders}) // on an error the connection stays anonymous
@@ -326,7 +325,8 @@ func (c *Conn) ClaimFor(who Owner) error {
 	return err
 }
 
-// Identify assigns an anonymous connection to an owner. It returns OVERLOADED if there is no place for it.
+// Identify assigns an anonymous connection to an owner. It returns OVERLOADED if the limits leave no space
+// for the connection.
 func (c *Conn) Identify(who Owner) error {
 	surplus, err := c.set.assign(c, who)
 	if surplus != nil {
@@ -339,7 +339,9 @@ func (cs *Connections) assign(c *Conn, who Owner) (surplus *Conn, err error) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	switch {
-	case c.waiting == nil, who == Owner{}: // identified meanwhile, closed, or still anonymous
+	// Do nothing if the connection has been identified or closed in the meantime, or if the caller is
+	// anonymous too.
+	case c.waiting == nil, who == Owner{}:
 		return nil, nil //nolint:nilnil // nothing to do
 	case who.Node:
 		cs.stats.Nodes++
@@ -353,7 +355,7 @@ func (cs *Connections) assign(c *Conn, who Owner) (surplus *Conn, err error) {
 		cs.tenants[who.Tenant][c] = true
 		cs.stats.Clients++
 	}
-	cs.remove(c) // from the list of anonymous connections
+	cs.remove(c) // take it off the list of anonymous connections
 	c.owner = who
 	c.lastUsed.Store(int64(time.Since(c.opened)))
 	c.identified.Store(true)

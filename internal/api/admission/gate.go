@@ -26,7 +26,8 @@ type Gate struct {
 	// messages.
 	limit      string
 	limitValue int
-	// byteShare takes the place of fairShare for bytes.
+	// byteShare is the factor that limits a tenant's share of the bytes, as fairShare limits its share of the
+	// calls.
 	byteShare float64
 	// streams is set for long-lived calls. A tenant's limit on streams then applies instead of its rate and
 	// in_flight limits.
@@ -45,7 +46,7 @@ type Gate struct {
 
 type inProgress struct {
 	calls int
-	waits int // the reads among the calls that may wait for a version
+	waits int // how many of the calls are reads that may wait for a version
 	bytes int64
 }
 
@@ -54,8 +55,8 @@ type tenantLoad struct {
 	inProgress
 	admitted, refused uint64
 	limits            auth.TenantLimits
-	// paidUntil is the theoretical arrival time of GCRA: when the tenant's rate
-	// will have covered all calls admitted so far.
+	// paidUntil is the time at which the tenant's rate limit will have covered all calls admitted so far. The
+	// generic cell rate algorithm (GCRA) calls it the theoretical arrival time.
 	paidUntil time.Time
 }
 
@@ -63,8 +64,8 @@ const (
 	// waitShare limits reads that wait for a version to 1/waitShare of the calls in progress. They may wait
 	// for a version that never comes, and would otherwise lock out commands.
 	waitShare = 4
-	// maxTenantBytes keeps one tenant's requests, local and forwarded together, below
-	// what a single shard accepts with the default limits (entities.ShardBytes).
+	// maxTenantBytes limits the total size of one tenant's requests. It is so low that the tenant's local and
+	// forwarded requests together cannot fill a single shard with the default limits (entities.ShardBytes).
 	maxTenantBytes = 24 << 20
 	// maxIdleTenants is the number of idle tenants whose counters are kept.
 	maxIdleTenants = 1024
@@ -93,7 +94,8 @@ func newGate(what string, limits apilimits.Limits, credentials *auth.Credentials
 // ForClients returns a gate for the commands and reads of clients.
 func ForClients(limits apilimits.Limits, credentials *auth.Credentials) *Gate {
 	a := newGate("client calls", limits, credentials)
-	// With this factor a single tenant gets maxTenantBytes, unless its fair share is less.
+	// Choose the factor so that a tenant on an otherwise idle node gets maxTenantBytes, or its fair share if
+	// that is less.
 	a.byteShare = min(fairShare, maxTenantBytes/float64(max(1, limits.InFlightBytes-maxTenantBytes)))
 	return a
 }
@@ -105,13 +107,15 @@ func ForNodes(limits apilimits.Limits, credentials *auth.Credentials) *Gate {
 	return a
 }
 
-// ForLists returns a gate for catalog calls, which reach no entity and are charged for their answers.
+// ForLists returns a gate for catalog calls, such as lists and counts. These calls activate no entity, and
+// are charged for the size of their responses.
 func ForLists(limits apilimits.Limits, credentials *auth.Credentials) *Gate {
 	return newGate("lists", limits, credentials)
 }
 
-// ForStreams returns a gate for change streams, which may stay open indefinitely. They must not fill a
-// connection, or they would block the commands that they are waiting for.
+// ForStreams returns a gate for change streams, which may stay open indefinitely. The gate keeps them from
+// using all gRPC streams of a connection, because they would then block the commands whose changes they are
+// waiting for.
 func ForStreams(limits apilimits.Limits, credentials *auth.Credentials) *Gate {
 	a := newGate("streams of changes", limits, credentials)
 	a.streams = true
@@ -123,15 +127,18 @@ func ForStreams(limits apilimits.Limits, credentials *auth.Credentials) *Gate {
 
 // charge is the capacity that one call uses while it is in progress.
 type charge struct {
-	// tenant is "" for work that counts in the total only.
+	// tenant is empty for work that counts toward the total limits, but toward no tenant's limits.
 	tenant string
 	bytes  int64
 	waits  int
-	// decoding marks the memory for decoding a request. The call itself is admitted separately afterwards.
+	// decoding is true if the charge covers only the memory for decoding a request. The call itself is
+	// admitted separately afterwards.
 	decoding bool
-	// alwaysWaits marks a call that is refused if it may not wait.
+	// alwaysWaits is true for a call that cannot be told not to wait. The gate refuses such a call while
+	// waiting is forbidden.
 	alwaysWaits bool
-	// noWait names a limit outside the gate that forbids the call to wait, or is "".
+	// noWait is the name of a limit outside the gate that is nearly reached, so that the call must not wait.
+	// It is empty if there is none.
 	noWait string
 }
 
@@ -170,7 +177,9 @@ func (a *Gate) admit(c charge) (leave func(), noWait string, err error) {
 	t := a.tenant(c.tenant)
 	noWait = cmp.Or(c.noWait, a.nearlyFull(t, c))
 	err = a.checkTotal(c)
-	if err == nil && c.alwaysWaits && noWait != "" && t.calls > 0 { // under a limit of 1 the only call must pass
+	// Refuse a call that might wait while a limit is nearly reached. Always admit a tenant's only call,
+	// because under a limit of 1 it could otherwise never run.
+	if err == nil && c.alwaysWaits && noWait != "" && t.calls > 0 {
 		err = entity.Errorf(entity.Overloaded, "this call may have to wait, and the rest of limit %s is kept for calls that do not: retry", noWait).
 			With("limit", noWait)
 	}
@@ -234,8 +243,8 @@ func (a *Gate) checkTotal(c charge) error {
 	return nil
 }
 
-// checkTenant applies the tenant's own limits and its fair share. It checks the rate last, because passing
-// that check consumes a token.
+// checkTenant applies the tenant's own limits and its fair share. It checks the rate limit last, because a
+// call that passes that check is counted against the rate.
 func (a *Gate) checkTenant(t *tenantLoad, c charge) error {
 	name, maximum := "tenant.in_flight", t.limits.InFlight
 	if a.streams {

@@ -2,10 +2,10 @@ package admission
 
 import "writ/actors/entity"
 
-// fairShare is how much a tenant may hold of a resource, as a multiple of what is still free.
-// This is the dynamic threshold by which network switches share their buffers: a tenant alone
-// gets three quarters, greedy tenants converge on equal parts, and some is always left for
-// a newcomer. It needs no list of active tenants.
+// fairShare limits how much of a resource one tenant may hold, as a multiple of the amount that is still
+// free. A single tenant can thus get three quarters, several busy tenants converge on equal parts, and some
+// is always left for a newcomer. The rule needs no list of active tenants. Network switches share their
+// buffers in the same way, which is known as a dynamic threshold.
 const fairShare = 3
 
 func overShare[N int | int64](held, free N, factor float64) bool {

@@ -8,10 +8,11 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// A call that waits, for a deferred reply or for a version, keeps its place under every limit. If waiting calls
-// could fill a limit, they would lock out the command that they wait for. The node that accepts a command
-// cannot know whether its reply will be deferred, so it decides at admission: a call may wait only if every
-// limit still has a reserve after it has entered. Waiting calls therefore never use up that reserve.
+// A call that waits, for a deferred reply or for a version, still counts toward every limit. If waiting calls
+// could fill a limit, they would lock out the command that they are waiting for. The node that accepts a
+// command cannot know whether its reply will be deferred, so it decides in advance: it allows a call to wait
+// only if a part of every limit is still free after the call is admitted. Waiting calls therefore never use
+// up that reserve.
 
 // NearlyFull reports whether more than three quarters of a limit are in use, so that no further call may wait.
 func NearlyFull(used, limit int) bool { return 4*used > 3*limit }
@@ -30,17 +31,20 @@ func (c *Conn) Context(ctx context.Context) context.Context {
 		return ctx
 	}
 	switch calls, set := c.calls.Load(), c.set; {
-	case 8*calls > 7*set.maxStreams: // change streams alone may take three quarters
+	// The threshold is seven eighths, because change streams alone may use three quarters of a connection's
+	// streams.
+	case 8*calls > 7*set.maxStreams:
 		return WithoutWaiting(ctx, "gateway.ConnectionStreams")
 	case calls == 1 && 2*set.busy.Load() > int64(set.max) && 2*set.Stats().Clients > set.max:
-		// The threshold is a half, because one tenant may be limited to three quarters.
+		// The threshold is half of the connections, because a tenant's fair share may be only three quarters
+		// of them.
 		return WithoutWaiting(ctx, "gateway.Connections")
 	}
 	return ctx
 }
 
-// alwaysWaits reports whether a call may wait, and has no way to be told not to: a read with a minimum
-// version, or a cancel, which waits for a pending reply.
+// alwaysWaits reports whether a call might wait and cannot be told not to. That is true of a read with a
+// minimum version, and of a cancel, which waits for a pending reply.
 func alwaysWaits(request proto.Message) bool {
 	if r, ok := request.(*nodev1.ForwardRequest); ok && r.GetCancel() != nil {
 		return true
@@ -48,7 +52,8 @@ func alwaysWaits(request proto.Message) bool {
 	return waitsForVersion(request)
 }
 
-// nearlyFull returns the name of a limit whose reserve the call would enter, or "". The caller holds a.mu.
+// nearlyFull returns the name of a limit that would be nearly reached if the call were admitted, or "" if
+// there is none. The caller holds a.mu.
 func (a *Gate) nearlyFull(t *tenantLoad, c charge) string {
 	shared := c.tenant != "" && a.credentials.Shared(c.tenant)
 	calls, bytes := a.total.calls+1, a.total.bytes+c.bytes
@@ -58,12 +63,15 @@ func (a *Gate) nearlyFull(t *tenantLoad, c charge) string {
 	case NearlyFull(calls, a.maxCalls), shared && overShare(t.calls, a.maxCalls-calls, fairShare/waitFactor):
 		return a.limit
 	case c.bytes*int64(a.maxCalls) <= a.maxBytes/32:
-		return "" // the limit on calls keeps requests this small from using much memory
+		// Skip the limit on bytes for a request this small. The limit on calls already keeps such requests
+		// from using much memory.
+		return ""
 	case 2*bytes > a.maxBytes, shared && overShare(t.bytes, a.maxBytes-bytes, a.byteShare/waitFactor):
 		return "gateway.InFlightBytes"
 	}
 	return ""
 }
 
-// waitFactor divides the factor of a tenant's fair share to give the share in which its calls may wait.
+// waitFactor limits the share of a resource that a tenant's waiting calls may hold. Their share is computed
+// like the tenant's fair share, but with its factor divided by waitFactor.
 const waitFactor = 3

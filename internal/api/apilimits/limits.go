@@ -21,8 +21,8 @@ type Limits struct {
 	// Command is the maximum payload of a command or query, in bytes.
 	Command int
 	// Message is the maximum size of a gRPC message in either direction, in bytes. gRPC refuses a larger
-	// message with RESOURCE_EXHAUSTED and no ErrorInfo. A command between Command and Message gets TOO_LARGE
-	// with the limit's name.
+	// message with RESOURCE_EXHAUSTED and no ErrorInfo. A command that fits this limit but exceeds the limit
+	// Command gets TOO_LARGE, with the name of that limit.
 	Message int
 	// InFlight is the maximum number of calls in progress. Calls from clients and calls from other nodes are
 	// counted separately.
@@ -35,8 +35,8 @@ type Limits struct {
 	StreamInFlight int
 	// ConnectionStreams is the maximum number of concurrent calls on one connection.
 	ConnectionStreams int
-	// Connections is the maximum number of open client connections, for gRPC and for HTTP each. Connections
-	// of nodes, and those that have not shown a token yet, are counted separately.
+	// Connections is the maximum number of open client connections. It applies separately to gRPC and to
+	// HTTP. It does not include the connections of other nodes, or those that have not presented a token yet.
 	Connections int
 }
 

@@ -25,7 +25,7 @@ import (
 
 // Credentials turn a bearer token into an identity. They are safe for concurrent use.
 type Credentials struct {
-	anybody Identity // the identity of all callers while there is no table
+	anybody Identity // the identity of all callers while no token table is loaded
 	table   atomic.Pointer[tokenTable]
 	// otherTenantSeen is set once a caller without a token has named a tenant other than the default.
 	otherTenantSeen atomic.Bool
@@ -42,7 +42,7 @@ type tokenTable struct {
 	// byHash is keyed by each token's SHA-256, so that the timing of a lookup reveals nothing about the
 	// tokens.
 	byHash   map[[sha256.Size]byte]Identity
-	hash     [sha256.Size]byte // a hash of the table's meaning, which nodes compare
+	hash     [sha256.Size]byte // a hash of the access that the table grants, which nodes compare
 	replaced chan struct{}
 	limits   map[string]TenantLimits // by tenant; the entry allTenants is the default
 	// onlyTenant is the one tenant that all tokens act for, or "" if there are several.
@@ -96,8 +96,8 @@ func (c *Credentials) Use(data []byte) error {
 	return nil
 }
 
-// summarize sets onlyTenant and hash. Nodes of different versions compare the hash, so a newer field affects
-// it only if the table uses that field.
+// summarize sets the fields onlyTenant and hash. Nodes of different versions compare their hashes, so a field
+// that a newer version has added changes the hash only if the table uses that field.
 func (t *tokenTable) summarize() {
 	var lines []string
 	tenants := map[string]bool{}
@@ -132,9 +132,11 @@ func hashOf(name string) (hash [sha256.Size]byte, err error) {
 		hash = [sha256.Size]byte(sum)
 	}
 	switch {
-	case hash == sha256.Sum256(nil), hash == sha256.Sum256([]byte("\n")): // an unset variable was hashed
+	// Refuse the hash of an empty text, which results from hashing an unset shell variable.
+	case hash == sha256.Sum256(nil), hash == sha256.Sum256([]byte("\n")):
 		return hash, errors.New("the token is empty")
-	case strings.TrimSpace(name) != name: // no caller could ever send it
+	// Refuse a token with surrounding white space, because no caller could send it in a header.
+	case strings.TrimSpace(name) != name:
 		return hash, errors.New("the token begins or ends with a space: remove it")
 	}
 	return hash, nil

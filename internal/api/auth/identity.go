@@ -32,9 +32,9 @@ type Identity struct {
 	Tenant string `json:"tenant"`
 	// Permissions lists the token's permissions, including the implied ones.
 	Permissions []Permission `json:"may"`
-	// Kinds are the kinds that it may call; nil means all.
+	// Kinds lists the kinds that the token may call. If it is nil, the token may call all kinds.
 	Kinds []string `json:"kinds"`
-	// Tenants are the tenants that it may act for besides its own.
+	// Tenants lists the tenants that the token may act for besides its own.
 	Tenants []string `json:"tenants"`
 
 	own     string    // the token's tenant
@@ -56,7 +56,7 @@ func (id Identity) MayKind(kind string) bool {
 	return id.Kinds == nil || slices.Contains(id.Kinds, kind)
 }
 
-// Allow returns DENIED unless the caller has a permission for entities of a kind in its Tenant.
+// Allow returns DENIED unless the caller has the permission for entities of the given kind in id.Tenant.
 func (id Identity) Allow(permission Permission, kind string) error {
 	if !id.MayKind(kind) {
 		return entity.Errorf(entity.Denied, "the token may not call the kind %q: its \"kinds\" in the token table are %s", grpcerr.Short(kind, 64), strings.Join(id.Kinds, ", "))
@@ -64,7 +64,7 @@ func (id Identity) Allow(permission Permission, kind string) error {
 	return id.require(permission)
 }
 
-// require returns DENIED unless the caller has a permission in its Tenant.
+// require returns DENIED unless the caller has the permission in id.Tenant.
 func (id Identity) require(permission Permission) error {
 	switch {
 	case !id.May(permission) && id.May(Operate) && permission != Write:
@@ -203,7 +203,8 @@ func withIncluded(given []Permission) ([]Permission, error) {
 	}), nil
 }
 
-// check refuses an entry that appears to restrict its token but would not.
+// check returns an error for an entry of the token table that looks as if it restricted its token, but in
+// fact would not.
 func (id Identity) check() error {
 	switch {
 	case len(id.Name) > tenantBytes:
@@ -221,7 +222,7 @@ func (id Identity) check() error {
 	return checkTenant(id.Tenant)
 }
 
-// Caller returns the client as a handler sees it.
+// Caller converts the identity to the form in which a handler sees it.
 func (id Identity) Caller() entity.Caller { return entity.Caller{Client: id.Name} }
 
 // OwnTenant returns the token's own tenant, which differs from Tenant if the caller has named another.

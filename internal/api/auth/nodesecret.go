@@ -31,8 +31,8 @@ func NewNodeSecret(key []byte) (*NodeSecret, error) {
 }
 
 // Use derives the secrets from the gossip keys with HKDF (RFC 5869), so that a leaked secret does not reveal
-// a key. The node sends the first secret and accepts all of them. A nil key represents nodes without a key,
-// and makes Check accept every caller.
+// a key. The node sends the first secret and accepts all of them. If one of the keys is nil, nodes without a
+// key are allowed, so Check accepts every caller.
 func (s *NodeSecret) Use(keys [][]byte) error {
 	texts := make([]string, len(keys))
 	for i, key := range keys {

@@ -9,9 +9,10 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// This file defines the permission Operate. Customers' data are the ids, states, keys, events and journals of
-// entities, and any text that may quote them. The names of tenants, kinds, sinks and sources are not: the
-// metrics show them to everybody.
+// This file defines the permission Operate, which allows running a cluster without seeing customers' data.
+// Customers' data means the ids, states, keys, events and journals of entities, and any text that may quote
+// them. It does not include the names of tenants, kinds, sinks and sources, which the metrics show to
+// everybody.
 
 // operateMethods are the methods that Operate allows. They must be unary, so that [Identity.Redact] sees
 // their responses.
@@ -38,8 +39,9 @@ var operateMethods = map[string]bool{ //nolint:gochecknoglobals // a constant ta
 	nodev1.TenantService_ListTenants_FullMethodName: true,
 }
 
-// exposesData reports whether an operator's permission is useless without access to customers' data, or
-// gives that access in another way. A definition, for example, can send events to any address.
+// exposesData reports whether an operator's permission implies access to customers' data. A permission does
+// so if it is useless without that access, or if it gives that access indirectly. For example, whoever can
+// define a sink can send events to any address.
 func (r Permission) exposesData() bool {
 	return r.operators() && !slices.Contains([]Permission{Operate, Audit, ManageCluster, ManageContract}, r)
 }
@@ -47,11 +49,12 @@ func (r Permission) exposesData() bool {
 // Redacts reports whether the responses of a method must pass through [Identity.Redact].
 func Redacts(method string) bool { return operateMethods[method] }
 
-// hidden replaces a text that the caller may not see.
+// hidden is shown in place of a text that the caller is not allowed to see.
 const hidden = `(hidden: it needs the permission "view")`
 
-// Redact returns a response without customers' data if the caller has Operate and not View. Otherwise it
-// returns the response itself. It never changes the response, whose parts may be shared.
+// Redact returns a copy of a response without customers' data, if the caller has the permission Operate but
+// not View. Otherwise it returns the response itself. It never changes the original, whose parts may be
+// shared.
 func (id Identity) Redact(response proto.Message) proto.Message {
 	if !id.May(Operate) || id.May(View) {
 		return response

@@ -16,8 +16,9 @@ import (
 // Permission is the right to call a group of methods. Its value is its name in the token table.
 type Permission string
 
-// The permissions from View on are for operators. They hold for all tenants and kinds, and each includes View
-// and Read, unless the token also has Operate. All other tokens may Read.
+// View and the permissions listed after it are for operators. They apply to all tenants and kinds. Each of
+// them also grants View and Read, unless the token has the permission Operate. Every token without Operate
+// has the permission Read.
 const (
 	Anybody Permission = "anybody" // no token is needed
 	Nodes   Permission = "nodes"   // only other nodes, never a token
@@ -74,8 +75,9 @@ func (id Identity) AllowMethod(method string, request proto.Message) error {
 	return nil
 }
 
-// allowDeletion returns DENIED unless the token gives access to a tenant. The token's own tenant counts only
-// if it may write there, because every token names a tenant, even one that is meant only to drain nodes.
+// allowDeletion returns DENIED unless the token is allowed to delete the entities of a tenant. For its own
+// tenant, the token needs the permission to write. Merely naming that tenant is not enough, because every
+// token names one, even a token that is meant only to drain nodes.
 func (id Identity) allowDeletion(tenant string) error {
 	if id.lists(tenant) || tenant == id.own && id.May(Write) {
 		return nil

@@ -30,7 +30,8 @@ func parseLimits(fields map[string]json.RawMessage) (*TenantLimits, error) {
 	limits := new(TenantLimits)
 	targets := map[string]*int{"rate": &limits.Rate, "in_flight": &limits.InFlight, "streams": &limits.Streams}
 	for _, name := range slices.Sorted(maps.Keys(fields)) {
-		target := targets[strings.ToLower(name)] // encoding/json ignores case in the other fields too
+		// Ignore case, as encoding/json does for the entry's other fields.
+		target := targets[strings.ToLower(name)]
 		if target == nil {
 			return nil, errors.New(`"limits" has an unknown field: it takes "rate", "in_flight" and "streams"`)
 		}

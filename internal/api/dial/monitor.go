@@ -83,9 +83,9 @@ func Reason(err error) string {
 	return err.Error()
 }
 
-// Monitor records why the connections of one gRPC channel fail. gRPC reports such failures only
-// as text, so the monitor observes them where they still have a type: in the dialer, in the TLS
-// handshake and in the first bytes that the server sends.
+// Monitor records why the connections of one gRPC channel fail. gRPC reports such failures only as text, so
+// the monitor observes them earlier, while they can still be classified: in the dialer, in the TLS handshake
+// and in the first bytes that the server sends.
 type Monitor struct {
 	address string
 
@@ -165,7 +165,9 @@ func handshakeCause(err error) (Cause, error) {
 	if e, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
 		return Untrusted, e.Err
 	}
-	// crypto/tls does not export the type of a received alert, but prints it as it does an AlertError.
+	// noApplicationProtocol is the TLS alert of a server that does not offer HTTP/2. crypto/tls does not
+	// export the type of a received alert, so it must be recognized by its text, which is the same as that of
+	// an AlertError.
 	const noApplicationProtocol = tls.AlertError(120)
 	if op, ok := errors.AsType[*net.OpError](err); ok && strings.HasSuffix(op.Error(), noApplicationProtocol.Error()) {
 		return NotGRPCOverTLS, err

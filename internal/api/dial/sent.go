@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc/stats"
 )
 
-// RecordSent makes a connection set the flag of [WithSent].
+// RecordSent returns the dial option that a connection needs for [WithSent] to work.
 func RecordSent() grpc.DialOption { return grpc.WithStatsHandler(sentRecorder{}) }
 
 type sentRecorder struct{}

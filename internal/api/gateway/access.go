@@ -56,8 +56,8 @@ func (s *EntityService) record(ctx context.Context, who, tenant string, call Cal
 	})
 }
 
-// permit is like [auth.Identity.Allow], but requires View to read Writ's internal kinds. They hold data such
-// as the records that sources have refused.
+// permit is like [auth.Identity.Allow], but requires the permission View for reading Writ's internal kinds.
+// Those kinds hold sensitive data, such as the records that sources have refused.
 func (s *EntityService) permit(id auth.Identity, permission auth.Permission, kind string) error {
 	if permission == auth.Read && !id.May(auth.View) {
 		if def := s.validator.registry.Kind(kind); def != nil && def.Internal() {

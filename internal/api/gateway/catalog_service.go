@@ -55,9 +55,9 @@ func (s *CatalogService) Count(ctx context.Context, req *writv1.CountRequest) (*
 	return find(ctx, s, "Count", req, req.GetSelection(), s.catalog.Count)
 }
 
-// Show returns one entity with its history. It leaves out lanes from and to kinds that the caller may not
-// read, because lanes name other entities. Only operators see tables; clients read them through the kind's
-// queries.
+// Show returns one entity with its history. It leaves out the lanes from and to kinds that the caller has no
+// permission to read, because lanes name other entities. Only operators see tables; clients read them through
+// the kind's queries.
 func (s *CatalogService) Show(ctx context.Context, req *writv1.ShowRequest) (*writv1.ShowResponse, error) {
 	res, err := find(ctx, s, "Show", req, req.GetEntity(), s.catalog.Show)
 	if err != nil {

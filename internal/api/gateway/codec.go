@@ -12,7 +12,7 @@ import (
 type lenient struct {
 	message proto.Message
 	err     error
-	tag     uint64 // set with err: the message's tag, or 0 if it cannot be read
+	tag     uint64 // if err is set, the message's tag, or 0 if that cannot be read
 }
 
 // lenientCodec extends gRPC's protobuf codec to decode into a *lenient.

@@ -111,7 +111,9 @@ func (s *EntityService) sender(ctx context.Context, req *writv1.SubmitRequest) (
 	id, err := s.credentials.Authenticate(ctx)
 	if err == nil && req.Tenant != nil {
 		id, err = id.InTenant(req.GetTenant())
-		req.Tenant = nil // ForwardRequest carries the tenant, and leaders of every version read it there
+		// Clear the field, because the tenant is passed on in the ForwardRequest, where leaders of every
+		// version look for it.
+		req.Tenant = nil
 	}
 	if err != nil {
 		return id, err

@@ -13,7 +13,8 @@ import (
 )
 
 // epochFence sends clients the cluster's restore epoch, and refuses clients that have already seen a later
-// one. It keeps no state, because a client's claim must not be able to take a node out of service.
+// epoch. It does not remember the epochs that clients send, so that one client's claim cannot take a node out
+// of service.
 type epochFence func() lineage.Position
 
 func (f epochFence) options() []grpc.ServerOption {

@@ -52,7 +52,8 @@ type guard struct {
 func (g guard) tap(ctx context.Context, info *tap.Info) (context.Context, error) {
 	if conn := admission.ConnOf(ctx); conn.Anonymous() {
 		if who, err := g.caller(ctx, info.FullMethodName); err == nil {
-			_ = conn.Identify(who) // if this fails, hold returns the error
+			// Ignore an error here, because the method hold returns it later.
+			_ = conn.Identify(who)
 		}
 	}
 	return ctx, nil
@@ -101,7 +102,8 @@ func (g guard) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, h
 		return nil, grpcerr.ToStatus(err)
 	}
 	defer g.finish(info.FullMethod, end, &err)
-	redact := g.redactor(ctx, info.FullMethod) // before the handler, because the token may be removed during the call
+	// Choose the redaction before running the handler, because the token may be removed during the call.
+	redact := g.redactor(ctx, info.FullMethod)
 	resp, err = handler(conn.Context(ctx), req)
 	if response, ok := resp.(proto.Message); ok && err == nil && redact != nil {
 		return redact(response), nil
@@ -109,14 +111,15 @@ func (g guard) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, h
 	return resp, err
 }
 
-// redactor returns the function that removes what the caller may not see from a method's response, or nil if
-// the method checks that itself.
+// redactor returns a function that removes from a method's response whatever the caller is not allowed to
+// see. It returns nil if the method does its own filtering.
 func (g guard) redactor(ctx context.Context, method string) func(proto.Message) proto.Message {
 	if !auth.Redacts(method) {
 		return nil
 	}
 	id, err := g.credentials.Bearer(ctx)
-	if err != nil { // the token was removed just now
+	// If the token has just been removed, redact as for the most restricted operator.
+	if err != nil {
 		id = auth.Identity{Permissions: []auth.Permission{auth.Operate}}
 	}
 	return id.Redact
@@ -135,7 +138,8 @@ func (g guard) stream(srv any, stream grpc.ServerStream, info *grpc.StreamServer
 	}
 	defer g.finish(info.FullMethod, end, &err)
 	permission, _ := auth.PermissionOf(info.FullMethod)
-	// A stream of commands checks the token for each command. Ending that stream would leave their outcomes
+	// Some streams need not be ended when their token loses its permission. In particular, a stream of
+	// commands checks the token for each command, and ending it would leave the outcomes of its commands
 	// unknown.
 	if permission == auth.Anybody || permission == auth.Nodes || permission == auth.Write || !g.credentials.Required() {
 		return handler(srv, stream)
@@ -161,7 +165,8 @@ func (g guard) admit(ctx context.Context, method string, request proto.Message) 
 		return nil, entity.Errorf(entity.Denied, "%s cannot be called: it is not in the gateway's permission table", method)
 	case permission == auth.Nodes:
 		return nil, g.node(ctx)
-	case permission == auth.Anybody, strings.HasPrefix(method, "/writ.v1.EntityService/"): // that service authorizes each call with its kind
+	// EntityService authorizes its calls itself, because it must also check the kind of each call.
+	case permission == auth.Anybody, strings.HasPrefix(method, "/writ.v1.EntityService/"):
 		return nil, nil
 	}
 	id, err := g.credentials.Bearer(ctx)
@@ -176,9 +181,11 @@ func (g guard) admit(ctx context.Context, method string, request proto.Message) 
 		g.audit.Refused(id.Name, origin(ctx), method, request, string(entity.ReasonOf(err)))
 		return nil, err
 	}
-	noted, _ := request.(*nodev1.NoteBackupRequest) // an incremental backup may copy no shard, so its completion is recorded
+	// Audit the call that reports a finished backup, because an incremental backup may never call CopyShard.
+	noted, _ := request.(*nodev1.NoteBackupRequest)
 
-	if permission == auth.ManageBackups && method != "CopyShard" && noted.GetTimes().GetBackup() == 0 { // these calls come every second and are not audited
+	// Do not audit the other calls of a backup, which come every second.
+	if permission == auth.ManageBackups && method != "CopyShard" && noted.GetTimes().GetBackup() == 0 {
 		return nil, nil
 	}
 	return g.audit.Begin(id.Name, origin(ctx), method, request), nil
@@ -187,7 +194,9 @@ func (g guard) admit(ctx context.Context, method string, request proto.Message) 
 // noteRefusal counts and logs a call that failed authentication or authorization. It must be deferred.
 func (g guard) noteRefusal(ctx context.Context, method string, err *error) {
 	if code := status.Code(*err); code == codes.Unauthenticated || code == codes.PermissionDenied {
-		st := status.Convert(*err) // a handler's rejection may have the same code, so the reason decides
+		// Pass on the reason as well as the message, because a handler's rejection can have the same status
+		// code.
+		st := status.Convert(*err)
 		g.refusals.note(ctx, method, entity.Reason(grpcerr.Info(st.Proto()).GetReason()), st.Message())
 	}
 }

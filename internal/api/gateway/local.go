@@ -14,8 +14,8 @@ import (
 // network, and need neither an address nor a certificate. Close it after use.
 func (s *Server) Local(options ...grpc.DialOption) (*grpc.ClientConn, error) {
 	l := &pipes{waiting: make(chan net.Conn), closed: make(chan struct{})}
-	// Start serving only at the first call, because no service can be registered afterwards. Shutdown ends
-	// the goroutine and waits for it.
+	// Start serving only when the first call is made, because gRPC does not allow registering services once
+	// the server is serving. Shutdown ends the goroutine and waits for it.
 	serve := sync.OnceFunc(func() { go func() { _ = s.grpc.Serve(l) }() })
 	return grpc.NewClient("passthrough:///local", append(options,
 		grpc.WithTransportCredentials(insecure.NewCredentials()),

@@ -54,8 +54,9 @@ func (s *NodeService) deliver(ctx context.Context, req *nodev1.DeliverBatchReque
 	if err != nil {
 		return err
 	}
-	// Release the admission at the first answer, when the runtime has counted each lane itself. Otherwise one
-	// hanging lane would hold the capacity of the whole batch, which forwarded commands also need.
+	// Free the batch's capacity in the gate at the first answer. By then, the runtime has counted each lane
+	// against its own limits. Otherwise one hanging lane would hold the capacity of the whole batch, which
+	// forwarded commands also need.
 	left := sync.OnceFunc(leave)
 	defer left()
 	return s.cfg.Executor.DeliverBatch(ctx, req, func(lane int, answer *nodev1.DeliverResponse, err error) {
@@ -71,7 +72,9 @@ func (s *NodeService) deliverBundle(ctx context.Context, batches []*nodev1.Deliv
 		each.Go(func() {
 			end := &nodev1.LaneAnswer{Batch: uint32(i), End: true}
 			defer func() {
-				if p := recover(); p != nil { // the server's guard covers only the handler's goroutine
+				// Recover here, because the server's interceptor only catches panics in the handler's own
+				// goroutine.
+				if p := recover(); p != nil {
 					end.Trouble = s.laneStatus(recovered(s.cfg.Logger, nodev1.NodeService_DeliverBatch_FullMethodName, p))
 				}
 				answers <- end

@@ -18,8 +18,8 @@ import (
 )
 
 // Control answers the calls by which nodes form and manage a cluster. [NodeService] checks the cluster id of
-// all calls except Promise and Register. These two can arrive before either side knows the id, so Control
-// must check it there.
+// all calls except Promise and Register. These two can arrive before either side knows the id, so their
+// implementations must check it themselves.
 type Control interface {
 	Promise(ctx context.Context, req *nodev1.PromiseRequest) (*nodev1.PromiseResponse, error)
 	Register(ctx context.Context, req *nodev1.RegisterRequest) (*nodev1.RegisterResponse, error)
@@ -141,7 +141,9 @@ func (s *NodeService) check(clusterID string, shard uint32, ref entity.Ref) erro
 	if shards.Len() == 0 {
 		return route.NotFormed()
 	}
-	if !shardmap.Owns(shards.Tree(), shard, ref) { // Owns also accepts ancestors and descendants, since either node may have missed a split
+	// Owns also accepts an ancestor or a descendant of the owning shard, because either node may have missed
+	// a split.
+	if !shardmap.Owns(shards.Tree(), shard, ref) {
 		return entity.Errorf(entity.NotExecuted, "the caller puts the entity into shard %d, this node into shard %d of %d", shard, shards.Locate(ref), shards.Len())
 	}
 	return nil

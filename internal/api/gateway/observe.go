@@ -12,10 +12,10 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// Observer is called for each response. The method is always a registered name, never text from a caller. A
-// command on a client's stream counts as a call of Submit, so that metrics do not depend on how a client
-// sends. A stream itself is reported when it ends, with a negative duration, because its lifetime is not a
-// latency.
+// Observer is called for each response. Its argument method is always a registered name, never text from a
+// caller. A command on a client's stream is reported as a call of Submit, so that metrics do not depend on
+// how a client sends commands. The stream itself is reported when it ends, with a negative duration, because
+// its lifetime is not a latency.
 type Observer func(method string, code codes.Code, took time.Duration)
 
 // options returns the interceptors that call the observer. They must precede the guard's, so that they see

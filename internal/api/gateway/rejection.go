@@ -38,7 +38,7 @@ func refused(err error, tag uint64) *writv1.SubmitResponse {
 // before the message, and a trailer, which accompanies the status of a rejection.
 func markReplayed(ctx context.Context) {
 	md := metadata.Pairs(header.Replayed, "true")
-	// Both calls fail only if the caller has disconnected.
+	// Ignore the errors, which occur only if the caller has disconnected.
 	_ = grpc.SetHeader(ctx, md)
 	_ = grpc.SetTrailer(ctx, md)
 }

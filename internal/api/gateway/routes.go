@@ -26,7 +26,7 @@ type routeSource interface {
 
 // routeNotifier decides when to send the routes on a stream. It sends them when they change. It also repeats
 // them after a failed command and at doubling intervals, because the Go client forgets its routes after a
-// failure on any of its streams. Only failed may be called concurrently.
+// failure on any of its streams. It is not safe for concurrent use, except for reporting a failed command.
 type routeNotifier struct {
 	leaders       []string // the leaders that were sent last
 	stale         <-chan struct{}
@@ -55,7 +55,8 @@ func (t *routeNotifier) due(source routeSource) *writv1.Routes {
 			return nil
 		}
 	}
-	t.stale = source.routesStale() // before reading the routes, so that no change is missed
+	// Get the channel before reading the routes, so that no change is missed.
+	t.stale = source.routesStale()
 	routes := source.routes()
 	switch {
 	case !slices.Equal(routes.GetLeaders(), t.leaders):

@@ -109,7 +109,7 @@ func options(cfg ServerConfig) []grpc.ServerOption {
 		grpc.ConnectionTimeout(handshakeTimeout),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: apilimits.MinPingInterval, PermitWithoutStream: true}),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: clientPing, Timeout: clientPingTimeout}),
-		// A handler that outlived Stop would use components that are already closed.
+		// Make Stop wait for the handlers, which would otherwise use components that are already closed.
 		grpc.WaitForHandlers(true),
 		grpc.InTapHandle(guard.tap),
 		grpc.ChainUnaryInterceptor(guard.unary),

@@ -59,7 +59,7 @@ type streamServer[Req streamRequest] struct {
 	active  atomic.Int64 // the number of commands in progress
 
 	mu      sync.Mutex
-	cancels map[uint64]context.CancelFunc // of the commands in progress, by tag
+	cancels map[uint64]context.CancelFunc // cancels the commands in progress, by tag
 
 	sendMu sync.Mutex
 }
@@ -71,8 +71,8 @@ type streamJob[Req any] struct {
 }
 
 // serveStream answers the commands of a stream. It returns when the caller has closed its side and received
-// all responses, or has disconnected. Once stopping is closed, it asks the caller of a shared stream to close
-// it.
+// all responses, or has disconnected. When the channel stopping is closed, it asks the caller to close the
+// stream, if the stream is a shared one.
 func serveStream[Req streamRequest](wire grpc.ServerStream, calls streamCalls[Req], limits apilimits.Limits, stopping <-chan struct{}, log *slog.Logger) error {
 	s := &streamServer[Req]{
 		wire: wire, calls: calls, log: log, window: limits.StreamInFlight,
@@ -96,7 +96,8 @@ func serveStream[Req streamRequest](wire grpc.ServerStream, calls streamCalls[Re
 			calls.answered(refusal, time.Now())
 			s.send(refusal)
 		case req.GetControl().GetHello() && first && limits.ConnectionStreams >= minStreamsToShare:
-			// A shared stream replaces the unary calls of its connection, so it gets their limit.
+			// Allow as many concurrent commands as a connection may have calls, because a shared stream
+			// replaces the connection's unary calls.
 			s.share(limits.ConnectionStreams, stopping, ended)
 		case req.GetControl().GetAbandon():
 			s.abandon(req.GetTag())
@@ -156,7 +157,8 @@ func (s *streamServer[Req]) start(req Req) {
 		s.workers++
 		s.running.Go(s.work)
 	}
-	s.jobs <- job // a worker becomes free at the latest when the stream ends
+	// This cannot block forever, because a worker becomes free at the latest when the stream ends.
+	s.jobs <- job
 }
 
 func (s *streamServer[Req]) abandon(tag uint64) {

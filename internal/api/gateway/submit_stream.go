@@ -16,9 +16,9 @@ import (
 // SubmitStream executes many commands. Up to StreamInFlight of them run at once, in no particular order, even
 // for one entity. A client that needs an order must wait for each response.
 //
-// Each response carries the tag of its request, and holds any refusal or rejection, also that of a request
-// which does not decode. The stream itself fails only if its connection breaks or a message exceeds
-// Limits.Message. After the client has closed its side, the stream ends with the last response.
+// Each response carries the tag of its request. A refusal or a rejection is reported in the response, even
+// for a request that cannot be decoded. The stream itself fails only if its connection breaks or a message
+// exceeds Limits.Message. After the client has closed its side, the stream ends with the last response.
 func (s *EntityService) SubmitStream(stream grpc.BidiStreamingServer[writv1.SubmitRequest, writv1.SubmitResponse]) error {
 	ctx := stream.Context()
 	id, err := s.credentials.Authenticate(ctx)

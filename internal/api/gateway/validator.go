@@ -107,7 +107,9 @@ func (f *validator) submit(ctx context.Context, from entity.Caller, req *writv1.
 		return nil, err
 	}
 	command := req.GetCommand()
-	if part := entityext.Of(handler); len(part.FormerNames) > 0 { // the leader may know only the former name
+	// Forward a renamed command under its original name, because a leader that runs an older binary knows
+	// only that name.
+	if part := entityext.Of(handler); len(part.FormerNames) > 0 {
 		command = &anypb.Any{TypeUrl: "type.googleapis.com/" + part.KeyName, Value: command.GetValue()}
 	} else if key == req.GetIdempotencyKey() && len(req.GetIdempotencyKeyBytes()) == 0 {
 		return req, nil
@@ -170,7 +172,9 @@ func (f *validator) outcome(ctx context.Context, req *writv1.OutcomeRequest) (*w
 	if handler == nil {
 		return nil, withFullName(f.hintAtQuery(def, name, unknownType("command", name, f.commands[def.Name()])), name, def.Commands())
 	}
-	if err := handler.Admit(entity.Caller{}); err != nil { // otherwise a client could cancel a source's key
+	// Refuse commands that clients cannot send. Otherwise a client could cancel the key of a source's
+	// command.
+	if err := handler.Admit(entity.Caller{}); err != nil {
 		return nil, err
 	}
 	if handler.AtLeastOnce {
@@ -234,8 +238,9 @@ func (f *validator) key(ctx context.Context, req keyed, optional bool) (string, 
 		if slices.Contains(values, "") {
 			empty = name
 		}
-		// Java's gRPC replaces each non-ASCII character with "?". Two different keys could become equal, and
-		// the second command would be mistaken for a retry of the first.
+		// Refuse a key in the metadata that contains "?", because Java's gRPC replaces each non-ASCII
+		// character with it. Two different keys could become equal, and the second command would be mistaken
+		// for a retry of the first.
 		if name == header.Key && slices.ContainsFunc(values, func(v string) bool { return strings.Contains(v, "?") }) {
 			return "", entity.Errorf(entity.Invalid,
 				"the key in the metadata %s holds a \"?\", which some clients send in place of other characters: send the key in idempotency_key, or its bytes as metadata %s", header.Key, header.KeyBytes)
@@ -299,8 +304,8 @@ func (f *validator) hintAtQuery(def *entity.Definition, url string, refusal erro
 	return entity.Errorf(entity.Invalid, `%s is a query, so ask it with Read or "writ read --query": %s`, query, unknownType("command", name, f.commands[def.Name()]).Message)
 }
 
-// withFullName adds a message's full name to the refusal of its short name, so that a client which does not
-// know the kind can repeat the call.
+// withFullName adds a message's full name to the error for a call that used its short name. A client that
+// does not know the kind's messages can then repeat the call with the full name.
 func withFullName(refusal error, url string, known []string) error {
 	name := url[strings.LastIndexByte(url, '/')+1:]
 	full, err := commandjson.FullName(name, known)

@@ -16,15 +16,17 @@ import (
 // retryWithoutWait is the retry delay for a caller that was not allowed to wait.
 const retryWithoutWait = time.Second
 
-// execute passes a call to send. If noWait names a limit, a command does not wait for its deferred reply. Its
-// caller gets OUTCOME_UNKNOWN instead, as after a wait that has timed out, and retries with the same key.
+// execute passes a call to the function send. If noWait is not empty, it names a limit that is nearly
+// reached, and a command then does not wait for its deferred reply. The caller gets OUTCOME_UNKNOWN instead,
+// as if the wait had timed out, and retries with the same key.
 func execute(ctx context.Context, call *nodev1.ForwardRequest, noWait string,
 	send func(context.Context, *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error),
 ) (*nodev1.ForwardResponse, error) {
 	if noWait == "" || call.GetSubmit() == nil || call.GetSubmit().GetNoWait() {
 		return send(ctx, call)
 	}
-	own, submit := shallowCopy(call), shallowCopy(call.GetSubmit()) // the caller may send its request again
+	// Change a copy, because the caller may send the original request again.
+	own, submit := shallowCopy(call), shallowCopy(call.GetSubmit())
 	submit.NoWait, own.Call = true, &nodev1.ForwardRequest_Submit{Submit: submit}
 	resp, err := send(ctx, own)
 	pending, ok := errors.AsType[*entity.Error](err)

@@ -19,8 +19,8 @@ import (
 // Domain is the domain in the ErrorInfo of every status that Writ creates.
 const Domain = "writ"
 
-// FullNameDetail is the detail that holds the full name of a command or query that was refused under its
-// short name.
+// FullNameDetail is the key of an error detail. If a command or query is refused because the call used its
+// short name, this detail holds its full name.
 const FullNameDetail = "full_name"
 
 // outcome describes how one reason is sent over gRPC.
@@ -44,7 +44,7 @@ func outcomes() []outcome {
 		{entity.Unauthenticated, codes.Unauthenticated, 0},
 		{entity.Denied, codes.PermissionDenied, 0},
 		{entity.HandlerPanic, codes.Internal, 0},
-		// Not executed; retry later with the same key.
+		// These reasons mean that the command was not executed, and can be retried later with the same key.
 		{entity.NotExecuted, codes.Unavailable, 50 * time.Millisecond},
 		{entity.Overloaded, codes.ResourceExhausted, 200 * time.Millisecond},
 		{entity.NotYet, codes.Unavailable, time.Second},
@@ -105,9 +105,10 @@ func (o outcome) status(e *entity.Error) *spb.Status {
 	return st
 }
 
-// FromStatus converts the error of a call to another node into an *[entity.Error]. sent says whether any part
-// of the call may have left this node. FromStatus returns a context error instead if ctx has ended, or if the
-// other node reports that the call's deadline has passed, which it may notice first.
+// FromStatus converts the error of a call to another node into an *[entity.Error]. The parameter sent says
+// whether any part of the call may have left this node. FromStatus returns a context error instead if ctx has
+// ended. It also does so if the other node reports that the call's deadline has passed, because that node may
+// notice the deadline first.
 func FromStatus(ctx context.Context, err error, sent bool) error {
 	if err == nil {
 		return nil

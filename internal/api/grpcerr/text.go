@@ -50,7 +50,8 @@ func fitHeader(s string, limit, encodedLimit int) string {
 			end = i + size
 		}
 	}
-	if long { // s was cut above, and replacing invalid bytes made it fit
+	// Add the ellipsis if s was cut above, even though the rest fits now that its invalid bytes are replaced.
+	if long {
 		return s[:end] + ellipsis
 	}
 	return s

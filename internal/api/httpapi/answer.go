@@ -71,8 +71,8 @@ func messageJSON(packed *anypb.Any) any {
 }
 
 // rejectionStatus returns the HTTP status for a handler's rejection. The default is 402, which payment APIs
-// use for a valid request that failed. It avoids 409 and 422, which concern the idempotency key, and clients
-// retry after 409.
+// use for a valid request that failed. It never returns 409 or 422, because those report problems with the
+// idempotency key, and clients retry after 409.
 func rejectionStatus(code entity.Code) int {
 	switch code {
 	case entity.NotFound:
@@ -130,9 +130,9 @@ func invalid(status int, format string, args ...any) error {
 	return &statusError{status, entity.Errorf(entity.Invalid, format, args...)}
 }
 
-// unansweredError marks the failure of an outcome or cancel request, whose response must say "executed":
-// "unknown". That field describes the key's command, so after a "no" the client might wrongly send the
-// command with a new key.
+// unansweredError marks the failure of an outcome or cancel request. The response to such a failure must say
+// "executed": "unknown", because that field describes the original command and not this request. After a
+// "no", the client might wrongly send the command again with a new key.
 type unansweredError struct{ error }
 
 func (e unansweredError) Unwrap() error { return e.error }

@@ -25,7 +25,8 @@ const (
 	// send a request on a connection that is being closed.
 	idleTimeout = 11 * time.Minute
 	headerBytes = 64 << 10
-	// minWait is the lowest value of the parameter wait. Ordinary commands would time out below it.
+	// minWait is the lowest value allowed for the query parameter "wait". With a lower value, ordinary
+	// commands would time out.
 	minWait = 100 * time.Millisecond
 	// answerGrace is how long interrupted calls get to send their answers before the ports are closed.
 	answerGrace = 500 * time.Millisecond
@@ -48,12 +49,12 @@ type Config struct {
 type API struct {
 	cfg         Config
 	connections *admission.Connections
-	// base is the parent of every request's context, and interrupt ends it.
+	// base is the parent of every request's context. The function interrupt cancels it.
 	base      context.Context //nolint:containedctx // the lifetime of the API
 	interrupt context.CancelFunc
 
 	mu       sync.Mutex
-	stopping bool // once it is set, no call is added to calls
+	stopping bool // once it is set, new calls are refused
 	calls    sync.WaitGroup
 }
 

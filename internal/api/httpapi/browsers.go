@@ -66,7 +66,9 @@ func (b Browsers) admit(w http.ResponseWriter, r *http.Request) error {
 	h := w.Header()
 	h.Set("Vary", "Origin")
 	origin := r.Header.Get("Origin")
-	if origin == "" { // browsers omit it only for GET and HEAD, and another origin cannot read those responses
+	// Allow a request without an Origin header. Browsers omit it only for GET and HEAD, and a page of another
+	// origin cannot read those responses.
+	if origin == "" {
 		return nil
 	}
 	if !slices.ContainsFunc(b.Origins, func(o string) bool { return o == "*" || normalOrigin(o) == origin }) {
@@ -83,8 +85,8 @@ func (b Browsers) admit(w http.ResponseWriter, r *http.Request) error {
 }
 
 func (b Browsers) admitHost(r *http.Request) error {
-	// In a DNS rebinding attack, a site points its own name at this node, so the browser sees no cross-origin
-	// request. Only the Host header reveals the attack.
+	// Refuse an unknown host name, to prevent DNS rebinding. In that attack, a site points its own name at
+	// this node, so the browser sees no cross-origin request. Only the Host header reveals the attack.
 	if host := normalHost(r.Host); !b.Tokens && !b.knows(host) {
 		return entity.Errorf(entity.Denied, "the node has no tokens and does not know the name %.255q: call it by its IP address, or add the name to --http-hosts", host)
 	}

@@ -15,8 +15,8 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// kindRoute is a GET route that consists of /v1/{kind} and a suffix. The suffix begins with a colon, which no
-// kind's name contains, because a word after a slash could be an id.
+// kindRoute is a GET route that consists of /v1/{kind} and a suffix. The suffix begins with a colon, which
+// cannot occur in a kind's name. A slash would be ambiguous, because the word after it could be an id.
 type kindRoute struct {
 	name, suffix, summary string
 	parameters            []string

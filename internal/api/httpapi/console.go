@@ -14,7 +14,9 @@ func (a *API) console(w http.ResponseWriter, r *http.Request, p Port) {
 	a.serve(w, r, func(r *http.Request) error {
 		err := a.cfg.Browsers.admitHost(r)
 		if _, id, unknown := a.cfg.Service.Authenticate(r.Context(), r.Header.Values); err == nil && unknown == nil {
-			err = connOf(r).Claim(id) // a missing token is no error here: the page needs none, and the console checks it for data
+			// Claim the connection only if there is a valid token. A missing token is no error here: the page
+			// itself needs none, and the console checks the token when the page requests data.
+			err = connOf(r).Claim(id)
 		}
 		if err == nil {
 			a.cfg.Console.ServeHTTP(w, r)

@@ -22,8 +22,8 @@ type route struct {
 	// path is the part after /v1/{kind}/{id}. In it, * is the name of a command or query.
 	method, path string
 	parameters   []string
-	// keyed is set if the path names a command, so that the request has an idempotency key. body is set if
-	// the request's body holds the named message.
+	// keyed is true if the path names a command, in which case the request has an idempotency key. The field
+	// body is true if the request's body holds the message that the path names.
 	keyed, body bool
 	serve       func(*API, http.ResponseWriter, *http.Request, *call) error
 }
@@ -122,7 +122,8 @@ func (a *API) check(r *http.Request, rt route, parts []string) (*call, error) {
 	if err != nil {
 		return nil, &statusError{http.StatusNotFound, err}
 	}
-	if r.Header.Get("If-Match") != "" { // ignoring it would execute a conditional request unconditionally
+	// Refuse If-Match, because ignoring it would execute a conditional request unconditionally.
+	if r.Header.Get("If-Match") != "" {
 		return nil, entity.Errorf(entity.Invalid, "If-Match is not used here: give the parameter if_version")
 	}
 	if c.options, err = optionsOf(r.URL.RawQuery, rt.parameters); err != nil || len(parts) == 2 {
@@ -211,7 +212,8 @@ func (c *call) ask(ctx context.Context, w http.ResponseWriter, ask func(context.
 	if err != nil {
 		return grpcerr.FromStatus(ctx, err, true)
 	}
-	answer := outcome{Executed: "unknown"} // a command with the key may still be on its way
+	// Start with "unknown", because a command with this key may still be on its way.
+	answer := outcome{Executed: "unknown"}
 	switch {
 	case res.GetState() == writv1.OutcomeResponse_CANCELLED:
 		answer.Executed = "no"

@@ -21,8 +21,8 @@ const eventStream = "text/event-stream"
 // watch streams changes as server-sent events. Each event's id is its cursor, so that a browser resumes
 // automatically.
 func (a *API) watch(w http.ResponseWriter, r *http.Request, s search) error {
-	// A stream must outlive callTimeout. After that time, a disconnected client is detected only by the next
-	// write.
+	// Detach the stream from the request's deadline, because a stream must outlive callTimeout. Once that
+	// deadline has passed, a disconnected client is detected only by the next write.
 	ctx, cancel := context.WithCancel(context.WithoutCancel(r.Context()))
 	defer cancel()
 	defer context.AfterFunc(r.Context(), func() {
@@ -79,7 +79,8 @@ func (a *API) askToReconnect(w http.ResponseWriter, r *http.Request, err error) 
 	if status, _ := statusOf(e.Reason); status != http.StatusTooManyRequests && status < http.StatusInternalServerError {
 		return false
 	}
-	if a.cfg.Browsers.admit(w, r) != nil { // it sets the CORS headers, which an early refusal lacks
+	// Call admit to set the CORS headers, because the request may have been refused before they were set.
+	if a.cfg.Browsers.admit(w, r) != nil {
 		return false
 	}
 	head := fmt.Sprintf("event: end\nretry: %d", max(e.RetryAfter, time.Second).Milliseconds())

@@ -19,8 +19,8 @@ func (a *API) webhook(w http.ResponseWriter, r *http.Request, receive Receiver, 
 		w.Header().Set("Allow", http.MethodPost)
 		return invalid(http.StatusMethodNotAllowed, "webhooks go to POST /in/{source}")
 	}
-	// Keep this limit low: anybody can send that much, because the signature can be checked only after the
-	// whole body.
+	// Keep this limit low. Anybody can make the node read this many bytes, because the signature can be
+	// checked only after the whole body has been read.
 	const maxBytes = 1 << 20
 	body, err := readBody(r, "", maxBytes)
 	if entity.ReasonOf(err) == entity.TooLarge {

@@ -50,8 +50,8 @@ type Transport interface {
 	Probe(ctx context.Context, address string) error
 	// Dial connects directly.
 	Dial(ctx context.Context, address string) (net.Conn, error)
-	// Tunnel connects through the node via. ctx bounds the attempt, and the connection is
-	// closed when life ends.
+	// Tunnel connects to an address through the node named via. The context ctx limits the attempt to
+	// connect. The connection is closed when the second context, life, ends.
 	Tunnel(ctx, life context.Context, via, address string) (net.Conn, error)
 	// Rerouted reports that the path to a gRPC address has changed. Calls in progress may finish on the old
 	// path, unless broken is set.
@@ -80,16 +80,16 @@ type link struct {
 	endpoint
 	state nodev1.Link_State
 	since time.Time
-	// via is the node that new connections go through, or "". It is kept while the link is unreachable,
-	// because one failed check must not end tunnels that still work.
+	// via is the node through which new connections are tunneled, or "" if they are direct. It stays set
+	// while the link is unreachable, because one failed check must not end tunnels that still work.
 	via string
-	// path is a context that ends when via changes.
+	// path is a context that ends when the field via changes.
 	path    context.Context //nolint:containedctx // the life of the Raft tunnels
 	endPath context.CancelFunc
 
 	checking  bool
 	successes int // the number of consecutive successful direct probes
-	turn      int // the offset of the next candidate for via
+	turn      int // the offset of the next node to try as an intermediary
 }
 
 // New returns a mesh that dials directly until Run finds a broken link. peers lists the other
@@ -119,7 +119,9 @@ func (m *Mesh) route(address string) (via string, life context.Context) {
 	for _, l := range m.links {
 		switch {
 		case l.address != address || l.via == "":
-		case l.port == nodev1.Link_RAFT: // Raft resends what a closed connection loses
+		// Close a Raft tunnel as soon as the path changes. That is safe, because Raft resends the messages
+		// that are lost.
+		case l.port == nodev1.Link_RAFT:
 			return l.via, l.path
 		default: // see Transport.Rerouted
 			return l.via, context.Background()
@@ -131,7 +133,7 @@ func (m *Mesh) route(address string) (via string, life context.Context) {
 // ErrNotAPeer refuses a tunnel to anything but a node of the cluster.
 var ErrNotAPeer = errors.New("the address is not the gRPC or Raft address of a live node of this cluster")
 
-// DialOnward opens the second leg of another node's tunnel, from this node to the destination.
+// DialOnward connects this node to the destination of a tunnel that another node has opened through it.
 func (m *Mesh) DialOnward(ctx context.Context, address string) (net.Conn, error) {
 	if address == "" || !slices.ContainsFunc(m.peers(), func(p Peer) bool { return p.GRPC == address || p.Raft == address }) {
 		return nil, ErrNotAPeer
@@ -296,7 +298,7 @@ func (m *Mesh) findIntermediary(ctx context.Context, l *link) string {
 	return ""
 }
 
-// set ends a check, and reports whether the path has changed.
+// set stores the result of a link's check, and reports whether the path has changed.
 func (m *Mesh) set(l *link, state nodev1.Link_State, via string) (rerouted bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

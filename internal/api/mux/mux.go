@@ -25,7 +25,7 @@ const (
 	// and nginx ends a request at 1 MiB. Each command counts as its size plus framingBytes.
 	proxyBytes   = 1000 << 10
 	framingBytes = 64
-	// linger is how long the other side may take to end a stream that has no calls left.
+	// linger is how long to wait for the other side to end a stream that has no calls left.
 	linger = time.Second
 	// After a stream was refused or broke, the pause before the next one doubles from minPause to maxPause.
 	minPause = time.Second
@@ -105,8 +105,8 @@ func (c *Client[Req, Resp]) replace(s *stream[Req, Resp]) {
 		c.next = time.Time{}
 	}
 	c.mu.Unlock()
-	// Retire the stream last. An idle stream ends at once, and run would then clear current before next is
-	// reset.
+	// Retire the stream only after resetting c.next. An idle stream ends at once, and its goroutine would
+	// otherwise clear c.current before the reset.
 	s.retire()
 }
 

@@ -26,8 +26,8 @@ type stream[Req proto.Message, Resp Response] struct {
 
 	mu   sync.Mutex
 	work sync.Cond // wakes the writer
-	// waiting holds the calls in progress by tag, at most window of them. The goroutine that removes a call
-	// sets its result.
+	// waiting holds the calls in progress, by tag. The field window limits their number. The goroutine that
+	// removes a call from the map sets the call's result.
 	waiting map[uint64]*call[Resp]
 	window  int
 	// queue[head:] is what the writer has yet to send.
@@ -35,7 +35,7 @@ type stream[Req proto.Message, Resp Response] struct {
 	head  int
 	// retired is set once the stream accepts no more calls. It ends when the last call has finished.
 	retired bool
-	// finish ends the stream after linger, even if the other side does not.
+	// finish makes the stream end after the duration linger, even if the other side does not end it.
 	finish func()
 }
 
@@ -43,7 +43,8 @@ type stream[Req proto.Message, Resp Response] struct {
 type call[Resp any] struct {
 	// message is nil once the writer has taken it, or the call was withdrawn.
 	message any
-	// sendStatus becomes Sent before the first byte is written, and never after a withdrawal.
+	// sendStatus is set to Sent just before the first byte is written. It never changes after the call has
+	// been withdrawn from the queue.
 	sendStatus SendStatus
 	resp       Resp
 	err        error
@@ -97,7 +98,8 @@ func (s *stream[Req, Resp]) greet(ctx context.Context) bool {
 		return false
 	}
 	s.budget.Store(math.MaxInt64)
-	// These headers reveal a proxy, because a node sends none of them.
+	// Limit the bytes of this stream if it passes through a proxy. These headers reveal a proxy, because a
+	// node sends none of them.
 	if header, _ := s.wire.Header(); len(header["server"])+len(header["date"])+len(header["via"]) > 0 {
 		s.budget.Store(proxyBytes)
 	}
@@ -128,7 +130,8 @@ func (s *stream[Req, Resp]) call(ctx context.Context, req Req) (none Resp, _ Sen
 			return none, Declined, nil
 		}
 	}
-	// Encode the message here. In the writer, an encoding error would end the whole stream.
+	// Encode the message in the caller's goroutine. If the writer goroutine did it, an encoding error would
+	// end the whole stream.
 	message := new(grpc.PreparedMsg)
 	c := &call[Resp]{message: message, done: make(chan struct{})}
 	if message.Encode(s.wire, s.cfg.Wrap(req, tag, control)) != nil || !s.add(tag, c) {

@@ -21,8 +21,8 @@ import (
 const (
 	checkInterval   = time.Minute
 	buildRetryPause = time.Second
-	// keepRemoved is how long a leader keeps an index that its binary does not define. During a deploy, the
-	// leader may still run the old binary.
+	// keepRemoved is how long a leader keeps a stored index that its binary does not define. The index is not
+	// dropped at once because, during a deploy, the leader may still run the old binary.
 	keepRemoved = 10 * time.Minute
 	// sampleSize is the number of entities per kind on which a new leader tests its index functions.
 	sampleSize = 32
@@ -213,7 +213,7 @@ type walk struct {
 	hidden *journal.Plan
 	tenant string
 	step   persistence.Step
-	// sample excludes the hidden indexes from the comparison.
+	// sample is true if the walk only tests a sample of entities. Hidden indexes are then not compared.
 	sample bool
 	// failures describes the first few entities for which an index function has failed.
 	failures []string
@@ -259,7 +259,8 @@ func (w *walk) next(store *persistence.Store, limit int) (records []*recordv1.Re
 
 // keepStored returns the stored index values of a state that this binary cannot decode. A newer binary may
 // have written the state with correct values, and marking them as failed would break all index queries during
-// a deploy. If an index has no stored value, keepStored returns the decoding error, unread.
+// a deploy. If an index has no stored value, keepStored returns the decoding error that is passed in the
+// parameter unread.
 func keepStored(def *entity.Definition, stored []byte, unread error) (indexed []byte, failure error) {
 	var had, kept recordv1.Indexed
 	_ = proto.Unmarshal(stored, &had) // the store has validated these bytes

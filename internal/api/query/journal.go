@@ -119,8 +119,8 @@ func (s *Service) hidden(kind string) *journal.Plan {
 	return s.cfg.Journals.Plan(kind)
 }
 
-// classes counts the entities in a hidden index by class. It also counts the entities that are not indexed
-// yet.
+// classes counts the entities of a hidden index in each class, which is the group by which package journal
+// marks their remaining work. It also counts the entities that are not indexed yet.
 func classes(n persistence.IndexStats, index string) (byClass map[uint32]int64, unindexed int64) {
 	byClass, unindexed = map[uint32]int64{}, n.Live
 	for i, count := range n.Indexed {
@@ -132,8 +132,9 @@ func classes(n persistence.IndexStats, index string) (byClass map[uint32]int64, 
 	return byClass, unindexed
 }
 
-// withHidden appends an entity's hidden index values to indexed. The header may be newer than the state that
-// the caller has read, but Apply then refuses the reindex record.
+// withHidden appends an entity's hidden index values to the encoded values in indexed. It computes them from
+// the entity's journal header, which may be newer than the state that the caller has read. That is safe,
+// because Apply then refuses the reindex record.
 func withHidden(indexed []byte, plan *journal.Plan, store *persistence.Store, ref entity.Ref) ([]byte, error) {
 	if plan == nil {
 		return indexed, nil

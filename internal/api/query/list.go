@@ -90,7 +90,8 @@ func (s *Service) gather(ctx context.Context, tenant string, shards sharding.Map
 	if all.GetUnindexed() > 0 && !list.GetSelection().GetPartial() {
 		return nil, nil, incomplete(list.GetSelection(), all.GetUnindexed(), failed)
 	}
-	// Each shard has checked its own entities. If there are none, the first rebuild may not have reached any.
+	// If a read model has no entities, check that one of its revisions serves, because its first rebuild may
+	// not have created any yet. If there are entities, their shards have already checked them.
 	if sel := list.GetSelection(); all.GetCount() == 0 && !sel.GetPartial() && s.isModel(sel.GetKind()) {
 		if err := s.checkServing(ctx, journal.Model{Tenant: tenant, Kind: sel.GetKind()}); err != nil {
 			return nil, nil, err
@@ -100,8 +101,9 @@ func (s *Service) gather(ctx context.Context, tenant string, shards sharding.Map
 	return parts, all, nil
 }
 
-// shareOf scales a page's limits to the fraction of the hash space that a shard owns. Hashes spread entities
-// evenly, and a margin of three standard deviations makes short pages rare.
+// shareOf returns the limits to request from one shard for a page. It scales the page's limits to the
+// fraction of the hash space that the shard owns, because hashes spread entities evenly. It adds a margin of
+// three standard deviations, so that pages are rarely short.
 func shareOf(page *nodev1.SearchList, tree sharding.Tree, shard uint32) *nodev1.SearchList {
 	share, parts := proto.CloneOf(page), uint32(tree)<<tree.Depth(shard)
 	mean := float64(page.GetLimit()) / float64(parts)
@@ -167,8 +169,8 @@ func (s *Service) checkSelection(sel *writv1.Selection) (uint32, error) {
 	return 0, entity.Errorf(entity.Invalid, "%s", problem)
 }
 
-// merge combines the shards' responses into one sorted page. The page ends at the earliest position at which
-// a shard has more entities, because that shard's entities would be missing after it.
+// merge combines the shards' responses into one sorted page. If some responses were truncated, the page ends
+// where the earliest of them ends. Beyond that position, the entities of that shard would be missing.
 func merge(parts []*nodev1.SearchResponse, size, bytes int) (page []*writv1.Entity, last *nodev1.ListPlace) {
 	for _, p := range parts {
 		page = append(page, p.GetEntities()...)

@@ -18,28 +18,28 @@ import (
 )
 
 const (
-	// maintenancePage limits the entities of one job that have events in flight, so that a rebuild sends no
-	// faster than the read model can fold.
+	// maintenancePage limits how many entities of one job can have events in flight, so that a rebuild sends
+	// journal entries no faster than the read model can process them.
 	maintenancePage = 256
 	// pageTimeout is how long a job waits for a page that makes no progress before it moves to the next page.
 	pageTimeout     = 2 * time.Second
 	maintenanceCost = 50 * time.Microsecond
 )
 
-// job identifies a set of entities that need maintenance: those of one shard, tenant and kind that are in one
-// class of a hidden index.
+// job identifies a set of entities that need the same background work. They belong to one shard, tenant and
+// kind, and a hidden index of package journal puts them into the same class.
 type job struct {
 	shard        uint32
 	tenant, kind string
 	index        persistence.Index
-	// model and revision name the revision to catch up. A job that switches entities has no revision, and a
-	// job that applies retention has neither.
+	// model and revision name the revision of a read model that the job brings up to date. A job that
+	// switches entities to the serving revision sets only model. A job that trims journals sets neither.
 	model    string
 	revision uint32
 }
 
-// progress is a job's position in its index. An entity leaves the index class when it is done, so the
-// position only has to move past entities that make no progress.
+// progress records how far a job has got in its index. An entity disappears from the job's part of the index
+// when its work is done, so the position needs to advance only to skip entities that make no progress.
 type progress struct {
 	after   persistence.Place
 	moved   time.Time
@@ -103,8 +103,8 @@ func (r *round) run(ctx context.Context, j job, h tenantShard) {
 	}
 }
 
-// blocks reports whether a problem of this job makes its read model stuck. A problem of an older revision
-// does not, because the newest revision may be its fix.
+// blocks reports whether a problem in this job means that its read model is stuck. A problem in an older
+// revision does not count, because the newest revision may have been deployed to fix it.
 func (r *round) blocks(j job) bool {
 	return j.model != "" && (j.revision == 0 || j.revision == journal.Newest(r.cfg.Registry.Kind(j.model)).Revision)
 }

@@ -55,9 +55,9 @@ func sizeOf(e *writv1.Entity) int {
 	return 20 + len(e.GetId()) + len(e.GetIndexValue()) + len(e.GetState().GetTypeUrl()) + len(e.GetState().GetValue())
 }
 
-// These constants estimate the CPU time of reading. It is not measured, because most of it is spent later, in
-// encoding, merging and garbage collection, and because on a busy node a clock would include the wait for a
-// CPU.
+// These constants estimate the CPU time of reading. The time is not measured, for two reasons. Most of it is
+// spent later, in encoding, merging and garbage collection. And on a busy node, a measurement would include
+// the wait for a CPU.
 const (
 	scanCost   = 150 * time.Nanosecond
 	entityCost = 1500 * time.Nanosecond
@@ -65,8 +65,8 @@ const (
 	// partialCost is the fixed cost of a partial result: the call between nodes and the leader's read
 	// barrier.
 	partialCost = time.Millisecond
-	// freeCost is about the cost of reading one entity. A first page that costs no more is not throttled, so
-	// it does not wait for long lists.
+	// freeCost is about the cost of reading one entity. The first page of a list is not throttled if it costs
+	// no more than this, so that it does not have to wait behind long lists.
 	freeCost = 50 * time.Microsecond
 )
 

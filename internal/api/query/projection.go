@@ -35,7 +35,9 @@ func (s *Service) GetProjection(ctx context.Context, tenant string, req *writv1.
 	if err != nil {
 		return nil, err
 	}
-	ledger, err := s.ledger(ctx, tenant, nil) // after the census, so it has the gaps of all entities counted as done
+	// Read the ledger after the shards have been counted. The ledger then includes the lost journal entries
+	// of every entity that was counted as done.
+	ledger, err := s.ledger(ctx, tenant, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -55,7 +57,8 @@ func (s *Service) census(ctx context.Context, m journal.Model) ([]*nodev1.Projec
 	})
 }
 
-// ledger returns a tenant's ledger. If to is not nil, it first asks the ledger to switch to that revision.
+// ledger returns the ledger of a tenant's read models. If a Switch is passed, it first asks the ledger to
+// switch to that revision.
 func (s *Service) ledger(ctx context.Context, tenant string, to *journalv1.Switch) (*journalv1.Ledger, error) {
 	ref := &writv1.EntityRef{Kind: journal.LedgerKind, Id: journal.LedgerID}
 	req := &nodev1.ForwardRequest{Tenant: tenant, Call: &nodev1.ForwardRequest_Read{Read: &writv1.ReadRequest{Entity: ref}}}
@@ -68,7 +71,9 @@ func (s *Service) ledger(ctx context.Context, tenant string, to *journalv1.Switc
 	}
 	ledger := &journalv1.Ledger{}
 	res, err := s.cfg.Forward(ctx, req)
-	if entity.ReasonOf(err) == entity.Invalid { // the leader's binary has no ledger kind yet; the census reports that
+	// Return an empty ledger if the leader's binary has no ledger kind yet. The counts from the shards reveal
+	// that binary to the caller.
+	if entity.ReasonOf(err) == entity.Invalid {
 		return ledger, nil
 	}
 	if err == nil {
@@ -89,8 +94,8 @@ func (s *Service) searchProjection(shard uint32, store *persistence.Store, m jou
 	return &nodev1.SearchResponse{Projection: part}, err
 }
 
-// projectionPart counts a read model's work in one shard, given the statistics of its tenant's
-// kinds there. It scans no entities.
+// projectionPart counts the work that a read model has left in one shard. It uses the index statistics of the
+// tenant's kinds in that shard, and scans no entities.
 func (s *Service) projectionPart(shard uint32, store *persistence.Store, m journal.Model, kinds []persistence.IndexStats) (*nodev1.ProjectionPart, error) {
 	newest := journal.Newest(s.cfg.Registry.Kind(m.Kind))
 	if newest == nil || s.journalsActive() != nil {

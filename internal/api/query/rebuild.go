@@ -139,7 +139,7 @@ type round struct {
 	jobs     map[job]*progress
 	problems map[shardModel]string
 	gauges   map[string]*ProjectionGauges
-	// unfinished lists the read models that will change their state without an operator.
+	// unfinished lists the read models whose state will still change without an operator's help.
 	unfinished []string
 }
 
@@ -168,7 +168,8 @@ func (s *Service) round(ctx context.Context) *round {
 	b.states, b.jobs = r.states, r.jobs
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if !maps.Equal(b.problems, r.problems) { // the next round puts the new problems into the status
+	// If the problems have changed, run another round soon, so that the status of the read models shows them.
+	if !maps.Equal(b.problems, r.problems) {
 		r.note(working)
 	}
 	b.problems, b.gauges = r.problems, r.gauges
@@ -213,7 +214,8 @@ func (r *round) tenantShards() map[string][]tenantShard {
 }
 
 func (r *round) tenant(ctx context.Context, tenant string, held []tenantShard) {
-	agreed := map[string]bool{} // by read model: true if all leaders have its newest revision
+	// agreed says, for each read model, whether the binaries of all leaders have its newest revision.
+	agreed := map[string]bool{}
 	for _, h := range held {
 		for _, n := range h.kinds {
 			plan := r.hidden(n.Kind)
@@ -268,8 +270,8 @@ func (r *round) model(ctx context.Context, m journal.Model, held []tenantShard) 
 }
 
 // advance returns a read model's status, and switches to the newest revision if that is complete. To save
-// calls, it asks the other shards only while that revision does not serve, and not while the local shards are
-// still rebuilding.
+// calls, it asks the other shards only if the newest revision does not serve yet, and the local shards have
+// finished rebuilding.
 func (r *round) advance(ctx context.Context, m journal.Model, held []tenantShard) (_ *writv1.Projection, err error) {
 	b, def := &r.rebuilder, r.cfg.Registry.Kind(m.Kind)
 	newest, parts, behind := journal.Newest(def), make([]*nodev1.ProjectionPart, len(held)), uint64(0)
@@ -299,8 +301,9 @@ func (r *round) advance(ctx context.Context, m journal.Model, held []tenantShard
 	if !counted || !canSwitch(p) {
 		return p, nil
 	}
-	// The shards answer at different times. The first census proves that all entries have arrived, but
-	// may have missed an entity that stored the last of them without folding them.
+	// Count all shards a second time before switching, because they answer at different times. The first
+	// count proves that all journal entries have arrived. But an entity may have stored the last entries,
+	// without folding them, after its own shard had answered.
 	if parts, err = r.census(ctx, m); err != nil {
 		return nil, err
 	}

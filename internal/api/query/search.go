@@ -21,7 +21,8 @@ const maxWait = 3 * time.Second
 // Search answers a request for one shard from this node's replica.
 func (s *Service) Search(ctx context.Context, req *nodev1.SearchRequest) (*nodev1.SearchResponse, error) {
 	res, err := s.search(ctx, req)
-	if s.sealed(req.GetShard()) { // checked afterwards, because the seal may have cut the search short
+	// Check for a split after the search, because a split during the search may have cut it short.
+	if s.sealed(req.GetShard()) {
 		return nil, shardmap.ErrSealed(req.GetShard())
 	}
 	return res, err
@@ -36,7 +37,9 @@ func (s *Service) search(ctx context.Context, req *nodev1.SearchRequest) (res *n
 		return nil, entity.Errorf(entity.NotExecuted, "the node has no replica of shard %d", req.GetShard())
 	case req.GetLeader() && r.Leadership == nil:
 		return nil, entity.Errorf(entity.NotExecuted, "the node does not lead shard %d", req.GetShard())
-	case changes != nil && r.Leaderless: // a replica without a leader would wrongly report no changes
+	// Refuse a request for changes if the replica has no leader, because it would wrongly report that there
+	// are none.
+	case changes != nil && r.Leaderless:
 		return nil, entity.Errorf(entity.NotExecuted, `the replica of shard %d hears no leader: see "writ cluster status"`, req.GetShard())
 	case req.GetLeader() && (changes == nil || changes.GetOpening()):
 		if err := awaitCommit(ctx, r.Leadership.Barrier); err != nil {
@@ -142,9 +145,9 @@ func (s *Service) searchList(ctx context.Context, store *persistence.Store, tena
 	return res, s.throttle(ctx, &p)
 }
 
-// ensureChangeNumbers makes sure that all future states of the shard get change numbers, by committing a
-// no-op record if necessary. A shard numbers its changes from its first entry in format 3 on, even if a later
-// leader has not yet learned of that format.
+// ensureChangeNumbers makes sure that the shard numbers all its future changes, by committing a no-op record
+// if necessary. One record is enough: a shard keeps numbering its changes once it has applied an entry in
+// format 3, even under a later leader that has not learned of that format yet.
 func (r Replica) ensureChangeNumbers(ctx context.Context) error {
 	if r.Store.Format() < format.Catalog && r.Leadership != nil {
 		nothing := &recordv1.Record{Body: &recordv1.Record_Checkpoint{Checkpoint: &recordv1.Checkpoint{}}}
@@ -184,7 +187,8 @@ func (s *Service) searchChanges(ctx context.Context, store *persistence.Store, t
 		}
 	}
 	res := &nodev1.SearchResponse{Entities: s.upgraded(of.Kind, p.entities), Place: protoPlace(at), CaughtUp: !more}
-	if from.GetNext() > 0 || of.ID != "" { // a live stream is not throttled, or it would never catch up
+	// Do not throttle a stream that follows new changes, because it might then never catch up.
+	if from.GetNext() > 0 || of.ID != "" {
 		return res, nil
 	}
 	return res, s.throttle(ctx, &p)

@@ -59,7 +59,7 @@ type Config struct {
 	Admit func(shard uint32) error
 	// Journals is the keeper that the node's runtime uses. If it is nil, New creates one.
 	Journals *journal.Keeper
-	// Forward sends a call to its entity's leader, and Maintain has a local entity do background work. Both
+	// Forward sends a call to its entity's leader. Maintain asks a local entity to do background work. Both
 	// are needed only if a kind has a journal.
 	Forward  func(context.Context, *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error)
 	Maintain func(ctx context.Context, shard uint32, ref entity.Ref, work *journalv1.Maintenance) (bool, error)

@@ -52,8 +52,8 @@ func (s *Service) countShard(ctx context.Context, shard uint32, req *nodev1.Coun
 	return found, nil
 }
 
-// searchStored counts one step of a shard. The cost of an entity depends on the number of its tables and
-// journals, and not on the number of their entries.
+// searchStored counts the stored data of the next few entities of a shard. The cost of an entity depends on
+// the number of its tables and journals, and not on the number of their entries.
 func (s *Service) searchStored(ctx context.Context, store *persistence.Store, req *nodev1.SearchStored) (*nodev1.SearchResponse, error) {
 	only, from := req.GetRequest().GetKind(), req.GetAfter()
 	scan := storedScan{store: store, found: storedKinds{}}
@@ -94,7 +94,9 @@ func (s *storedScan) kind() (done bool, err error) {
 	}
 	selection := persistence.Selection{Tenant: s.at.Tenant, Kind: s.at.Kind}
 	for s.scanned < maxScanned {
-		var batch []state // the store is locked during the visit, so tables are read afterwards
+		// Collect the entities first, and read their tables afterwards, because the store is locked during
+		// the visit.
+		var batch []state
 		step, err := s.store.Select(selection, persistence.Place{ID: s.at.ID}, func(e persistence.Selected) bool {
 			message, data := e.State()
 			batch = append(batch, state{id: e.ID, message: string(message)})
@@ -148,7 +150,9 @@ func (s *storedScan) entity(state string) error {
 			if err != nil {
 				return err
 			}
-			if message != "" { // otherwise the entries were removed after the header was read
+			// The type is empty if the entries were removed after the header was read. Do not count them
+			// then.
+			if message != "" {
 				counts.Entries[message] += n
 			}
 		}
@@ -174,7 +178,8 @@ func countTables(kind *nodev1.KindStorage, tables entity.Entries) error {
 	return nil // countTable has set MoreTables
 }
 
-// ledger adds the serving revisions of a tenant, and the journal entries that it has lost through deletions.
+// ledger adds the content of a tenant's ledger to the counts: the serving revisions of its read models, and
+// the number of journal entries that were lost through deletions.
 func (s *storedScan) ledger(data []byte) error {
 	s.scanned++
 	ledger := &journalv1.Ledger{}

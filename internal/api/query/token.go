@@ -10,10 +10,9 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// scope is the request that a page token or a cursor belongs to. A token ends
-// in a checksum over itself and its scope, because one that is truncated or
-// belongs to another request would silently skip entities. It is not a secret
-// and grants no permissions.
+// scope identifies the request that a page token or a cursor belongs to. A token ends in a checksum of its
+// content and its scope. Without that check, a truncated token or one from another request would silently
+// skip entities. A token is not a secret and grants no permissions.
 type scope uint32
 
 func scopeOf(parts ...string) scope { return scope(crc32.ChecksumIEEE(fmt.Appendf(nil, "%q", parts))) }

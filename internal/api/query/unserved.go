@@ -17,7 +17,8 @@ import (
 // Until the first revision of a read model serves, the states of all its entities are empty. Reads,
 // queries and lists then fail with the reason, because an empty state would look like a result.
 
-// verdicts caches the results of [Service.checkServing] briefly, because each needs a census of all shards.
+// verdicts caches the results of [Service.checkServing] briefly, because computing one requires a call to
+// every shard.
 type verdicts struct {
 	mu     sync.Mutex
 	began  time.Time
@@ -43,8 +44,8 @@ func (v *verdicts) put(m journal.Model, verdict error) {
 // isModel reports whether a kind is a read model in this binary.
 func (s *Service) isModel(kind string) bool { return journal.Newest(s.cfg.Registry.Kind(kind)) != nil }
 
-// checkServing returns nil if a revision of the read model serves, or if the tenant has nothing to fold.
-// Otherwise its error says why no revision serves.
+// checkServing returns nil if a revision of the read model serves, or if the tenant has no journal entries
+// for it. Otherwise its error says why no revision serves.
 func (s *Service) checkServing(ctx context.Context, m journal.Model) error {
 	if s.cfg.Journals.Serving(m) > 0 {
 		return nil
@@ -66,7 +67,8 @@ func (s *Service) checkServing(ctx context.Context, m journal.Model) error {
 		return entity.Errorf(entity.NotExecuted, "cannot tell whether read model %q serves: %v", m.Kind, err)
 	}
 	p := projectionStatus(s.cfg.Registry.Kind(m.Kind), ledger, parts)
-	// A leader whose binary lacks the read model has counted nothing.
+	// The counts are incomplete if a leader reports revision 0, which means that its binary lacks the read
+	// model.
 	counted := !slices.ContainsFunc(parts, func(part *nodev1.ProjectionPart) bool { return part.GetRevision() == 0 })
 	var verdict error
 	if !counted || p.GetEntities() > 0 || p.GetState() == writv1.Projection_INCOMPLETE {
@@ -76,8 +78,9 @@ func (s *Service) checkServing(ctx context.Context, m journal.Model) error {
 	return verdict
 }
 
-// errUnserved turns the status of a read model without a serving revision into the error for its readers.
-// As for an index, the caller is told to retry unless an operator has to act first.
+// errUnserved returns the error for reading a read model that has no serving revision. The error tells the
+// caller to retry, unless the status shows that an operator has to act first. Errors about incomplete indexes
+// do the same.
 func errUnserved(p *writv1.Projection) error {
 	reason := p.GetReason()
 	if reason == "" {
@@ -90,7 +93,8 @@ func errUnserved(p *writv1.Projection) error {
 	return e.With("projection", p.GetState().String())
 }
 
-// checkSwitched returns an error if a shard has entities of a read model that show no revision yet.
+// checkSwitched returns an error if a shard has entities of a read model that have not switched to any
+// revision yet.
 func (s *Service) checkSwitched(ctx context.Context, store *persistence.Store, m journal.Model) error {
 	plan := s.hidden(m.Kind)
 	if plan == nil || !plan.IsModel() {

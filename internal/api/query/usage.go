@@ -66,8 +66,8 @@ func storageOf(all map[string]*nodev1.TenantStorage, tenant string) *nodev1.Tena
 // usageScan is one step of the scan of a shard.
 type usageScan struct {
 	store *persistence.Store
-	// at is the last entity that was counted. If entry is not empty, that entity's tables are counted only up
-	// to this key.
+	// at is the last entity that was counted. If the field entry is not empty, that entity's tables have been
+	// counted only up to the key in it.
 	at      entity.Ref
 	entry   string
 	scanned int
@@ -96,7 +96,8 @@ func (s *Service) searchUsage(ctx context.Context, store *persistence.Store, fro
 	return &nodev1.SearchResponse{Usage: res}, s.throttle(ctx, &partialResult{scanned: scan.scanned * entryScanCost})
 }
 
-// kindsFrom returns the pairs of tenant and kind from that of at on, in the same order on every replica.
+// kindsFrom returns the store's pairs of tenant and kind, starting with the pair of the given entity. The
+// order is the same on every replica.
 func kindsFrom(store *persistence.Store, at entity.Ref) (kinds []entity.Ref) {
 	order := func(a, b entity.Ref) int { return cmp.Or(cmp.Compare(a.Tenant, b.Tenant), cmp.Compare(a.Kind, b.Kind)) }
 	for stats := range store.AllIndexStats {
@@ -120,7 +121,9 @@ func (s *usageScan) kind() (done bool, err error) {
 		return false, err
 	}
 	for s.scanned < maxScanned {
-		var batch []counted // the store is locked during the visit, so tables are read afterwards
+		// Collect the entities first, and read their tables afterwards, because the store is locked during
+		// the visit.
+		var batch []counted
 		step, err := s.store.Select(persistence.Selection{Tenant: s.at.Tenant, Kind: s.at.Kind, Deleted: true}, persistence.Place{ID: s.at.ID},
 			func(e persistence.Selected) bool {
 				_, state := e.State()

@@ -41,8 +41,8 @@ type watch struct {
 	tree   sharding.Tree
 	scope  scope
 	cursor *nodev1.ChangeCursor
-	// placedIn holds the shard of each cursor position, and caughtUp whether that shard has no further
-	// changes.
+	// placedIn holds the shard of each cursor position. The slice caughtUp says, for each position, whether
+	// that shard has no further changes.
 	placedIn    []uint32
 	caughtUp    []bool
 	changeBatch chan changeBatch
@@ -128,7 +128,8 @@ func (w *watch) begin(ctx context.Context, req *writv1.WatchRequest) error {
 	return err
 }
 
-// locatePlaces finds the shards of a stored cursor, and reports whether they cover the stream.
+// locatePlaces finds the shard of each position in a client's cursor. It reports whether those shards cover
+// everything that the stream watches.
 func (w *watch) locatePlaces(shards sharding.Map) bool {
 	if w.of.ID != "" {
 		w.placedIn = []uint32{shards.Locate(w.of)}
@@ -198,9 +199,9 @@ func (w *watch) split(nth int, opening bool) {
 	}
 }
 
-// changes asks a shard for changes. A stream's first request goes to the leader, which alone knows the
-// current position. So do all requests for a single entity, to reduce latency. Other requests go to any
-// replica.
+// changes asks a shard for changes. A stream's first request goes to the leader, because only the leader
+// knows the current position. Requests for a single entity also go to the leader, to reduce latency. All
+// other requests go to any replica.
 func (w *watch) changes(ctx context.Context, shard uint32, question *nodev1.SearchChanges) (*nodev1.SearchResponse, error) {
 	question.Kind, question.Id = w.of.Kind, w.of.ID
 	return w.ask(ctx, &nodev1.SearchRequest{
@@ -235,10 +236,13 @@ func (w *watch) follow(ctx context.Context, nth int, shard uint32, place *nodev1
 			return err
 		}
 		if err != nil {
-			res = &nodev1.SearchResponse{Place: place} // reports that the stream is not caught up
+			// After an error, deliver an empty response, which tells the receiver that the stream is not
+			// caught up.
+			res = &nodev1.SearchResponse{Place: place}
 			pause.For(ctx, retryInterval)
 		}
-		place, wait = proto.CloneOf(res.GetPlace()), res.GetCaughtUp() // the cursor gets the original
+		// Keep a copy of the position, because the original becomes part of the stream's cursor.
+		place, wait = proto.CloneOf(res.GetPlace()), res.GetCaughtUp()
 		deliver(res)
 	}
 	return nil

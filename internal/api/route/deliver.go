@@ -13,9 +13,10 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// Answered receives the answer or the transient error for the lane at one index of a batch. Calls to it are
-// not concurrent, and stop when the batch's call returns. The error of that call applies to all lanes without
-// an answer. If a batch is tried at several nodes, a lane may get several answers, all of which are valid.
+// Answered is a callback that receives the answer or the transient error for one lane of a batch, identified
+// by its index. It is never called concurrently, or after the delivery call has returned. If the delivery
+// call returns an error, that error applies to all lanes without an answer. If a batch is tried at several
+// nodes, a lane may get several answers, all of which are valid.
 type Answered = func(lane int, answer *nodev1.DeliverResponse, err error)
 
 // DeliverBatch sends the events of many lanes to the leader of their destinations' shard. It does not wait

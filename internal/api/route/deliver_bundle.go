@@ -21,8 +21,8 @@ func (r *Router) LeaderOf(shard uint32) string {
 }
 
 // DeliverBundle delivers several batches concurrently, like [Router.DeliverBatch]. Each batch must name its
-// shard. It calls ended once for each batch, and returns when all have ended. The node must support
-// format.Bundles.
+// shard. DeliverBundle calls the function ended once for each batch, and returns when all batches have
+// finished. The node must support format.Bundles.
 func (r *Router) DeliverBundle(ctx context.Context, node string, batches []*nodev1.DeliverBatchRequest,
 	answered func(batch, lane int, answer *nodev1.DeliverResponse, err error), ended func(batch int, err error),
 ) {

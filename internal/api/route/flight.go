@@ -53,7 +53,8 @@ func (r *Router) register(f *flight) {
 	r.mu.Lock()
 	r.flights[f] = struct{}{}
 	r.mu.Unlock()
-	r.supersede(f) // the table may have changed since the target was read from it
+	// Check at once for a newer leader, because the table may have changed since the target node was chosen.
+	r.supersede(f)
 }
 
 func (r *Router) unregister(f *flight) {
@@ -65,8 +66,8 @@ func (r *Router) unregister(f *flight) {
 	}
 }
 
-// supersede starts a flight's grace period if the table names a leader of a later term. It reads the table
-// without holding r.mu, because the table has its own locks.
+// supersede starts the timer that cancels a call in progress, if the table names a leader of a later term
+// than the call's target. It reads the table without holding r.mu, because the table has its own locks.
 func (r *Router) supersede(f *flight) {
 	node, term := r.cfg.Table.Leader(f.at.shard)
 	if node == "" || node == f.at.node || term <= f.at.term {

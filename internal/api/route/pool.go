@@ -51,7 +51,7 @@ const (
 	control
 	searches
 	backups
-	tunnels // this connection is never tunneled itself
+	tunnels // carries tunnels to other nodes, and is itself always direct
 )
 
 // PoolConfig says how to connect to other nodes.
@@ -180,7 +180,8 @@ func (p *Pool) retire(which func(*link) bool, abort bool) {
 	p.mu.Unlock()
 	for _, l := range old {
 		if abort {
-			_ = l.conn.Close() // the link's last user closes its stream
+			// Close only the connection. The link's last user closes its stream.
+			_ = l.conn.Close()
 		}
 		p.release(l)
 	}
@@ -202,8 +203,9 @@ func (p *Pool) acquire(node string, t traffic) (*link, error) {
 	return l, nil
 }
 
-// use returns the link for a key and an address, and counts the caller as its user. It retires a link to
-// another address, and returns it as old if it has no users and must be closed.
+// use returns the link for a key and an address, and counts the caller as its user. If the key's existing
+// link leads to another address, use retires that link. If the retired link has no users, it is returned in
+// the result old, and the caller must close it.
 func (p *Pool) use(key linkKey, address string) (l, old *link, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -235,9 +237,9 @@ func (p *Pool) use(key linkKey, address string) (l, old *link, err error) {
 	return l, old, nil
 }
 
-// Connect returns a new connection, which dials at its first call and which the caller must close. Forwarded
-// admin calls use it because they are not retried, and a pooled connection to a node that has just returned
-// fails until its next redial.
+// Connect returns a new connection outside the pool. It dials at its first call, and the caller must close
+// it. Forwarded admin calls need such a connection because they are not retried: after a node has restarted,
+// a pooled connection to it keeps failing until its next redial.
 func (p *Pool) Connect(address string, more ...grpc.DialOption) (*grpc.ClientConn, error) {
 	return grpc.NewClient("passthrough:///"+address, slices.Concat(p.options, more)...)
 }

@@ -48,8 +48,8 @@ const (
 )
 
 // DefaultLeaderWait is how long a call waits for a leader before it gets NOT_EXECUTED. It is longer than the
-// half second that a killed leader's successor needs, so that the client need not retry. It is short enough
-// for the client to try another node within its deadline.
+// half second that replacing a killed leader takes, so that the client need not retry. It is short enough for
+// the client to try another node within its deadline.
 const DefaultLeaderWait = 600 * time.Millisecond
 
 // maxTries limits the attempts of one call while leaders change. It is enough to retry a dead leader and then
@@ -166,9 +166,9 @@ func (r *Router) Route(ctx context.Context, req *nodev1.ForwardRequest) (*nodev1
 	return resp, err
 }
 
-// safeToRepeatLate reports whether a second copy of a call is harmless however late it arrives. A late copy
-// of a command could execute again after its key is forgotten. With issued_at, it is refused as EXPIRED
-// instead.
+// safeToRepeatLate reports whether a second copy of a call is harmless, however late it arrives. A command is
+// safe only if it has issued_at, because a late copy is then refused as EXPIRED. Without issued_at, the copy
+// could execute again after its key has been forgotten.
 func safeToRepeatLate(req *nodev1.ForwardRequest) bool {
 	command := req.GetSubmit()
 	return command == nil || command.GetIssuedAt() != nil
@@ -255,10 +255,11 @@ func (r *Router) hasSplit(shard uint32, refusal error) bool {
 func toLeaderOf[Resp any](ctx context.Context, r *Router, shard uint32, wait time.Duration, send sender[Resp]) (Resp, error) {
 	var none Resp
 	send = unlessSuperseded(r, send)
-	var over <-chan time.Time // starts at the first refusal
+	var over <-chan time.Time // the timer for the whole wait, which starts at the first refusal
 	again := firstRetry
 	for try := 1; ; try++ {
-		wakeup := r.Changed() // before the table is read, so that no change is missed
+		// Get the channel before reading the table, so that no change is missed.
+		wakeup := r.Changed()
 		tried := r.candidates(shard)
 		resp, err := follow(ctx, shard, tried, send)
 		if entity.ReasonOf(err) != entity.NotExecuted {
@@ -340,7 +341,8 @@ func (r *Router) waitForOther(ctx context.Context, shard uint32, tried []candida
 		case <-wakeup:
 		case <-pause.C:
 			select {
-			case <-over: // if both are ready, the end of the wait wins
+			// Give up instead of retrying if the whole wait has ended at the same time as the pause.
+			case <-over:
 				return givesUp
 			default:
 				return asksAgain
@@ -453,8 +455,8 @@ func CallRef(req *nodev1.ForwardRequest) (entity.Ref, error) {
 
 // Routes returns the leader of each hash range, so that a client can send commands straight to it.
 func (r *Router) Routes(tenant string) *writv1.Routes {
-	// Clients divide the hashes evenly among the entries. Each entry therefore covers the narrowest range of
-	// any shard, and a wider shard appears several times.
+	// Clients divide the hash space evenly among the entries of the list. Make each entry as wide as the
+	// narrowest shard, and list a wider shard several times.
 	shards := r.cfg.Table.Map()
 	depth := shards.Depth()
 	leaders := make([]string, 0, int(shards.Tree())<<depth)

@@ -56,8 +56,9 @@ func (t meshTransport) Tunnel(ctx, life context.Context, via, address string) (n
 	if err != nil {
 		end()
 		t.pool.release(l)
-		// gRPC gives a call the status that its dial error wraps, and the caller would mistake the
-		// intermediary's status for the answer of the node that it called.
+		// Include only the error's text, and do not wrap the error. gRPC would pass a wrapped status on to
+		// the call, and the caller would mistake the intermediary's status for the answer of the node that it
+		// called.
 		return nil, fmt.Errorf("tunnel through node %s: %s", via, err.Error())
 	}
 	near, far := net.Pipe() // the pipe gives the tunnel read and write deadlines
@@ -138,7 +139,8 @@ func (s meshService) Tunnel(stream grpc.BidiStreamingServer[nodev1.TunnelFrame, 
 	}
 	conn, err := s.mesh.DialOnward(stream.Context(), first.GetAddress())
 	if err != nil {
-		// An unknown address is no reason for DENIED: it may belong to a node that is restarting.
+		// Answer NOT_EXECUTED instead of DENIED, because an unknown address may belong to a node that is
+		// restarting.
 		return grpcerr.ToStatus(entity.Errorf(entity.NotExecuted, "no tunnel to %q: %v", grpcerr.Short(first.GetAddress(), 64), err))
 	}
 	go func() { // the stream's context ends when this handler returns
