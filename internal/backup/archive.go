@@ -67,7 +67,8 @@ func writing(content []byte) func(io.Writer) error {
 	}
 }
 
-// put stores the frames that fill writes, under a new name in a backup's directory.
+// put creates a file with a new name in a backup's directory. The function fill writes its content, as
+// compressed frames.
 func (a *Archive) put(ctx context.Context, backup, what string, fill func(io.Writer) error) (File, error) {
 	name := fmt.Sprintf("%s/%s-%s.zst", backup, what, rand.Text()[:12])
 	if a.keys.public != "" {
@@ -78,8 +79,8 @@ func (a *Archive) put(ctx context.Context, backup, what string, fill func(io.Wri
 	return sum.file(name), err
 }
 
-// get passes a file's decrypted and decompressed content to read. The checksum is verified last, so the
-// caller must discard that content if get fails.
+// get passes a file's decrypted and decompressed content to the function read. The checksum is verified only
+// afterwards, so the caller must discard that content if get fails.
 func (a *Archive) get(ctx context.Context, f File, read func(io.Reader) error) error {
 	stored, err := a.store.Get(ctx, f.Name)
 	if err != nil {
@@ -94,7 +95,8 @@ func (a *Archive) get(ctx context.Context, f File, read func(io.Reader) error) e
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	// Verify the checksum even after an error, because corruption is then the real cause.
+	// Verify the checksum even if reading has failed. If the file is corrupt, that is the real cause and
+	// should be reported.
 	if _, unread := io.Copy(sum, stored); unread != nil {
 		err = unread
 	} else if sum.file(f.Name) != f {

@@ -34,8 +34,8 @@ const (
 	// maxTimeoutResets limits how often retryTimeout restarts for a step that makes progress and then fails
 	// again.
 	maxTimeoutResets = 5
-	// keepInterval is how often the nodes are asked to keep their logs. It is far below keepTimeout, and the
-	// requests also let the nodes sample their load.
+	// keepInterval is how often the nodes are asked to keep their logs. It is much shorter than keepTimeout,
+	// after which a request expires. Each request also makes a node measure its load.
 	keepInterval = 2 * time.Second
 	// maxParallelShards is the number of shards that are called at the same time.
 	maxParallelShards = 32
@@ -51,15 +51,16 @@ func (e *gapError) Error() string {
 	return fmt.Sprintf("the cluster no longer has entry %d of shard %d", e.index, e.shard)
 }
 
-// client advances a cut by archiving the cluster's logs. While it works on the next cut, each shard's Index
-// is the last entry that the archive has. Only one goroutine may advance it.
+// client moves a backup's cut forward by archiving the cluster's logs. While it works on the next cut, each
+// shard's Index is the last entry that the archive has. Only one goroutine may move the cut.
 type client struct {
 	Options
 	archive *Archive
 	cut     *Cut
 	holder  string
 	wanted  atomic.Pointer[wanted]
-	// leaderOnly makes entries that the leader lacks count as a gap, without asking the other replicas.
+	// leaderOnly makes the client read only from leaders. If a leader lacks some entries, they count as a
+	// gap, even if another replica has them.
 	leaderOnly bool
 }
 
@@ -93,10 +94,14 @@ func (c *client) want() {
 		for above, ok := tree.Parent(s.Shard); ok; above, ok = tree.Parent(above) {
 			keep(above, 0)
 		}
-		if s.Parent != nil && s.LogBytes == 0 { // a child's log begins after the index at which it was created
+		// If nothing of a child's log is archived yet, keep it from the entry after the split, which is where
+		// that log begins.
+		if s.Parent != nil && s.LogBytes == 0 {
 			s.Index++
 		}
-		keep(s.Shard, max(s.Index, 1)) // also before the shard is copied, because it may split right after the copy
+		// Keep the log even of a shard that has not been copied yet, because it may split right after the
+		// copy.
+		keep(s.Shard, max(s.Index, 1))
 	}
 	c.wanted.Store(w)
 }
@@ -111,8 +116,8 @@ func (c *client) release(ctx context.Context) {
 	c.sendKeepLog(ctx, &wanted{nodes: c.wanted.Load().nodes})
 }
 
-// sendKeepLog sends a KeepLog request to all nodes. It ignores cancellation, because an abandoned request
-// could arrive after the release.
+// sendKeepLog sends a KeepLog request to all nodes. It waits for the answers even if ctx is cancelled. An
+// abandoned request could otherwise arrive after [client.release], and make a node keep its log again.
 func (c *client) sendKeepLog(ctx context.Context, w *wanted) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), keepInterval)
 	defer cancel()
@@ -233,8 +238,8 @@ func parallel(ctx context.Context, n int, do func(ctx context.Context, i int) er
 	return group.Wait()
 }
 
-// note asks all shards for their current log index, and lists the shards that have split instead of
-// answering. It asks all at once, because a slower round makes the cut larger.
+// note asks all shards for their current log index. It also lists the shards that answered that they have
+// split. It asks all shards at once, because the longer a round takes, the more entries the cut must include.
 func (c *client) note(ctx context.Context) (noted []*nodev1.NoteIndexResponse, sealed []uint32, err error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
@@ -297,7 +302,7 @@ func sumOf(e *nodev1.LogEntry) []byte {
 	return sum[:12]
 }
 
-// continues returns a gapError unless the shard's log has the entry at which an earlier cut ends.
+// continues returns a gapError unless the shard's log still contains the entry at which an earlier cut ends.
 func (c *client) continues(ctx context.Context, s ShardCut) error {
 	return c.visit(ctx, s.Shard, s.Index, s.Index, func(e *nodev1.LogEntry) error {
 		if !bytes.Equal(sumOf(e), s.Entry) {

@@ -18,8 +18,8 @@ import (
 )
 
 const (
-	// defaultShare is the default of Options.Share. With it, the copy, the log and the backup process
-	// together use at most a tenth of two CPUs.
+	// defaultShare is the default of Options.Share. With this value, copying shards, archiving the log and
+	// the backup process itself together use at most a tenth of a machine with two CPUs.
 	defaultShare = 10
 	// fetchInterval is how often the logs are archived while shard files are being copied.
 	fetchInterval = 15 * time.Second
@@ -27,7 +27,8 @@ const (
 	// over more than maxLogs files. Otherwise restores would take longer and longer.
 	minLogBytes = 1 << 20
 	maxLogs     = 1000
-	// maxGaps is how often one backup copies a shard again after a gap in its log.
+	// maxGaps is the maximum number of times that one backup copies a shard again because of a gap in its
+	// log.
 	maxGaps = 3
 )
 
@@ -123,7 +124,8 @@ func (a *Archive) create(ctx context.Context, o Options) (_ *client, err error) 
 			return nil, err
 		}
 	}
-	// Discard nothing from here on, because the manifest may be stored even if the write returns an error.
+	// Do not discard the backup's files after this point, because the manifest may have been stored even if
+	// the write returns an error.
 	if err := a.writeManifest(ctx, c.cut); err != nil {
 		return nil, err
 	}
@@ -131,8 +133,8 @@ func (a *Archive) create(ctx context.Context, o Options) (_ *client, err error) 
 	return c.client, nil
 }
 
-// begin writes a marker file that shows [Archive.Prune] that a backup is running, and renews it until end is
-// called.
+// begin writes a marker file that tells [Archive.Prune] that a backup is running. It renews the file until
+// the returned function is called.
 func (a *Archive) begin(ctx context.Context, id string) (end func(), err error) {
 	name := id + "/running"
 	renew := func(ctx context.Context) error { return a.store.Put(ctx, name, writing([]byte(id+"\n"))) }
@@ -141,7 +143,9 @@ func (a *Archive) begin(ctx context.Context, id string) (end func(), err error) 
 	}
 	stop := repeat(ctx, 0, func(ctx context.Context) {
 		if pause.For(ctx, deadAfter/10) {
-			_ = renew(ctx) // if a prune removes files as a result, creation.check notices
+			// Ignore a failed renewal. If a prune then removes files of this backup, creation.check detects
+			// that.
+			_ = renew(ctx)
 		}
 	})
 	return func() {
@@ -178,8 +182,8 @@ func (a *Archive) newest(ctx context.Context, o Options, meta *nodev1.MetaState)
 	case last.Key != "" && a.keys.public == "":
 		return nil, nil, fmt.Errorf("the backups in %q are encrypted: give --key-file, or another directory for plain ones", a.url)
 	}
-	// Use a cut of the newest backup, even if an older backup has a later point. The newest backup may have
-	// been made to replace the older one's files.
+	// Use a cut of the newest backup, even if an older backup has a later recovery point. The newest backup
+	// may have been made precisely to replace the older one's files.
 	var m moment
 	for _, at := range l.cuts {
 		if at.backup == l.Backups[len(l.Backups)-1].ID {
@@ -205,8 +209,8 @@ func (a *Archive) errOtherCluster(archived, found string) error {
 		a.url, archived, found)
 }
 
-// leadsTo reports whether the shards of a meta state are the cut's shards, or their ancestors or descendants,
-// in the same epoch.
+// leadsTo reports whether the cut can be continued in the cluster with the given meta state. That requires
+// the same epoch, and shards that are the cut's shards or their ancestors or descendants.
 func (c *Cut) leadsTo(meta *nodev1.MetaState) bool {
 	shards, err := c.shardMap()
 	return err == nil && shards.Tree() == shardmap.Tree(meta) && !slices.ContainsFunc(meta.GetShards(), func(p *nodev1.ShardPlacement) bool {
@@ -222,14 +226,15 @@ type creation struct {
 }
 
 // reuseShards decides which shard files of the previous cut the backup reuses. It reuses a file if the
-// shard's log continues it and is still short. The children of a split get their own files, so that the
-// parent's file can be pruned.
+// shard's log since that file has no gap and is still short. The children of a split get their own files, so
+// that the parent's file can be pruned.
 func (c *creation) reuseShards(ctx context.Context) error {
 	placed, err := shardmap.Of(c.cut.Meta)
 	if err != nil {
 		return err
 	}
-	// Here a gap only means that the shard is copied again, which is not worth waiting for nodes that are down.
+	// Ask only the leaders for log entries. A gap here only means that the shard is copied again, which is
+	// better than waiting for replicas that are down.
 	c.leaderOnly = true
 	defer func() { c.leaderOnly = false }()
 	spread := len(c.cut.Logs) > maxLogs
@@ -318,7 +323,8 @@ func (c *creation) fetchLogs(ctx context.Context, copying uint32) error {
 		return nil
 	}
 	defer func() { c.fetched = time.Now() }()
-	noted, sealed, _ := c.note(ctx) // a shard without a leader is fetched next time
+	// Ignore errors. The log of a shard without a leader is fetched the next time.
+	noted, sealed, _ := c.note(ctx)
 	to := map[uint32]uint64{}
 	for i, s := range c.cut.Shards {
 		to[s.Shard] = max(noted[i].GetIndex(), s.Index)

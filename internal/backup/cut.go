@@ -46,15 +46,17 @@ const (
 
 var errUnproven = errors.New("no consistent cut was found among the available log entries")
 
-// step identifies one stage in the life of an event: its source numbers it, or its destination applies it.
+// step identifies one of the two stages in the life of an event: its source assigns it a sequence number, or
+// its destination applies it.
 type step struct {
 	source, destination entity.Ref
 	sequence            uint64
 	applied             bool // false for the stage in which the source numbers the event
 }
 
-// purgeSequence represents the purge of a lane as if it were the lane's last event. The source closes the
-// lane, the destination removes its mark, and then the source removes the lane.
+// purgeSequence is the sequence number under which the purge of a lane is tracked, as if it were the lane's
+// last event. A purge has the same order of steps: the source closes the lane, the destination removes its
+// applied mark, and then the source removes the lane.
 const purgeSequence = math.MaxUint64
 
 // position identifies a log entry. shard is an index into the cut's list of shards, and not a shard number.
@@ -63,11 +65,13 @@ type position struct {
 	index uint64
 }
 
-// causes records which steps the log entries after the first notes perform, and which steps they depend on.
+// causes records the dependencies between log entries: which steps each entry performs, and which steps it
+// depends on. It covers the entries after note 1, which is described above.
 type causes struct {
 	done  map[step]position // the last entry that may have performed each step
 	needs map[position][]step
-	// builds lists the entries that have added to a revision of a read model before its switch.
+	// builds lists, for each revision of a read model, the log entries that helped to build it before it
+	// began to serve.
 	builds map[step][]position
 }
 

@@ -22,13 +22,15 @@ type failover struct {
 	conns []grpc.ClientConnInterface
 
 	mu sync.Mutex
-	// current holds the index of the connection in use. Calls that name a node have a separate entry for that
-	// node, and all other calls share the key "". A node that is down thus does not move the other calls, and
-	// a node that is cut off can be reached directly.
+	// current holds the index of the connection in use, by key. The key of a call that names a node is that
+	// node's name, and all other calls share the key "". With separate keys, calls to a node that is down do
+	// not make the other calls fail over, and a node that is cut off from the cluster can be reached
+	// directly.
 	current map[string]int
 }
 
-// pick returns the connection for a key, and a function that the caller must pass the call's error to.
+// pick returns the connection for a key. The caller must pass the result of its call to the returned
+// function.
 func (f *failover) pick(key string) (grpc.ClientConnInterface, func(error) error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -37,7 +39,8 @@ func (f *failover) pick(key string) (grpc.ClientConnInterface, func(error) error
 		if code := status.Code(err); code == codes.Unavailable || code == codes.DeadlineExceeded {
 			f.mu.Lock()
 			defer f.mu.Unlock()
-			if f.current[key] == used { // calls that fail at the same time advance it only once
+			// Move to the next node only once, even if several calls fail at the same time.
+			if f.current[key] == used {
 				f.current[key] = (used + 1) % len(f.conns)
 			}
 		}

@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// MaxLogEvery is the longest allowed interval between recovery points. An interval of more than twice
-	// that counts as a gap.
+	// MaxLogEvery is the longest allowed interval between recovery points. If two points are more than twice
+	// as far apart, the time between them counts as a gap.
 	MaxLogEvery = time.Minute
 	minGap      = 2 * MaxLogEvery
 	// deadAfter is the age at which a backup's "running" file is considered abandoned.
@@ -84,7 +84,7 @@ func (c *Cut) Summary() Summary {
 	return s
 }
 
-// moment identifies a cut whose manifest may not have been read.
+// moment identifies a cut without requiring its manifest to be read.
 type moment struct {
 	backup, id string
 	until      time.Time
@@ -99,7 +99,9 @@ func (a *Archive) List(ctx context.Context) (*Listing, error) {
 	files = slices.DeleteFunc(files, func(f objectstore.Info) bool { return !ownName.MatchString(f.Name) })
 	slices.SortFunc(files, func(a, b objectstore.Info) int { return strings.Compare(a.Name, b.Name) })
 	l := &Listing{Backups: []*Listed{}, Running: []string{}, Damaged: []string{}, files: map[string]objectstore.Info{}}
-	last := &Listed{} // a backup's name sorts before those of its points
+	// Track the latest backup seen. In the sorted list, a backup's manifest comes before those of its
+	// recovery points.
+	last := &Listed{}
 	for _, f := range files {
 		l.files[f.Name] = f
 		switch m := manifestName.FindStringSubmatch(f.Name); {
@@ -113,7 +115,8 @@ func (a *Archive) List(ctx context.Context) (*Listing, error) {
 				l.Backups, l.cuts = append(l.Backups, last), append(l.cuts, moment{c.ID, c.ID, c.Until})
 			case errors.Is(err, errCorrupt):
 				l.Damaged = append(l.Damaged, err.Error())
-			case !errors.Is(err, fs.ErrNotExist): // a missing manifest was pruned after the listing
+			// Ignore a manifest that is missing, because it was pruned after the files were listed.
+			case !errors.Is(err, fs.ErrNotExist):
 				return nil, err
 			}
 		case m[1] == last.ID:
@@ -166,7 +169,7 @@ func (l *Listing) find(p Point) (moment, error) {
 	if i := slices.IndexFunc(l.cuts, func(m moment) bool { return m.id == id }); i >= 0 {
 		return l.cuts[i], nil
 	}
-	for _, line := range l.Damaged { // each begins with its backup's id
+	for _, line := range l.Damaged { // each line begins with the id of its backup
 		if id != "" && strings.HasPrefix(line, id) || p == (Point{}) && (len(l.cuts) == 0 || line > l.cuts[len(l.cuts)-1].backup) {
 			return moment{}, fmt.Errorf("%s; name another one with --backup", line)
 		}

@@ -37,8 +37,8 @@ type Cut struct {
 	Key string `json:"key,omitempty"`
 	// InitialShards is the number of shards that the cluster started with, or 0 if no shard has split.
 	InitialShards uint32 `json:"initial_shards,omitempty"`
-	// Shards cover every hash exactly once. Sealed are the shards that have split, and from which a restore
-	// derives some of Shards. Both lists are sorted by shard number.
+	// Shards together cover every hash exactly once. Sealed lists the parents of splits that a restore needs,
+	// because it derives some of the shards from them. Both lists are sorted by shard number.
 	Shards   []ShardCut `json:"shards"`
 	Sealed   []ShardCut `json:"sealed,omitempty"`
 	Logs     []Log      `json:"logs,omitempty"`
@@ -52,16 +52,18 @@ type ShardCut struct {
 	Shard uint32 `json:"shard"`
 	Epoch uint64 `json:"epoch"`
 	Index uint64 `json:"index"`
-	// Entry is the checksum of the log entry at Index. A log with a different entry at that index does not
-	// continue this cut. That happens if an old data directory is put back.
+	// Entry is the checksum of the log entry at Index. If the cluster's log has a different entry at that
+	// index, the log does not continue this cut. That happens if a node is restarted from an old copy of its
+	// data directory.
 	Entry []byte `json:"entry"`
 	// Hash is the leader's state hash at HashIndex, which is Index or shortly before it.
 	HashIndex uint64 `json:"hash_index"`
 	Hash      []byte `json:"hash"`
 	File      File   `json:"file,omitzero"`
-	// Parent is set instead of File if a restore derives the shard by splitting that sealed shard.
+	// Parent is set if the shard has no File of its own. A restore then creates the shard by splitting that
+	// parent.
 	Parent *uint32 `json:"parent,omitempty"`
-	// LogBytes is the archived size of the shard's log entries after its file.
+	// LogBytes is the size of the shard's archived log entries that are newer than its file.
 	LogBytes int64 `json:"log_bytes"`
 }
 

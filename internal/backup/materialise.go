@@ -117,8 +117,8 @@ type rebuild struct {
 	shards   []ShardCut // the wanted shards and their ancestors
 	progress func(Progress)
 	dir      string
-	// stores and reached hold each shard's open store and last applied index. When a sealed shard is split,
-	// the stores of its children replace its own.
+	// stores holds each shard's open store, and the map reached holds its last applied index. When a sealed
+	// shard is split, the stores of its children replace its own.
 	stores  map[uint32]*persistence.Store
 	reached map[uint32]uint64
 	owners  sharding.Map // set by check

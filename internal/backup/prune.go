@@ -13,7 +13,8 @@ import (
 type Retention struct {
 	// Count is the number of newest backups to keep. Backups with missing files do not count.
 	Count int
-	// Age is how far back a restore must be possible. It keeps all younger backups, and the newest older one.
+	// Age is how far back a restore must be possible. This rule keeps all backups that are younger than Age,
+	// and the newest one that is older.
 	Age time.Duration
 }
 
@@ -29,8 +30,8 @@ type Pruned struct {
 // kept.
 func (r Retention) Expired(l *Listing) []string {
 	expired, complete, reached := []string{}, 0, false
-	// Ages count from the newest backup, whose time was checked against the cluster's. A clock that
-	// is ahead on this machine therefore removes nothing early.
+	// Measure ages from the time of the newest backup, which was checked against the cluster's clock. Then no
+	// backup is removed early if this machine's clock is ahead.
 	now := time.Now()
 	if n := len(l.Backups); n > 0 && l.Backups[n-1].Until.Before(now) {
 		now = l.Backups[n-1].Until
@@ -74,7 +75,7 @@ func (a *Archive) Prune(ctx context.Context, r Retention) (*Pruned, error) {
 			return nil, err
 		}
 	}
-	needed := map[string]bool{} // files, and whole directories
+	needed := map[string]bool{} // the names of the files and directories that must be kept
 	// List twice, because a listing is not atomic. If a backup finishes during the first listing, that
 	// listing can miss both its "running" file and its manifest. The second listing has the manifest.
 	for range 2 {

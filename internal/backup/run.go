@@ -53,7 +53,7 @@ type Plan struct {
 	Schedule Schedule
 	// LogEvery is the interval between recovery points. If it is 0, the log is not archived.
 	LogEvery time.Duration
-	// Made is called after each backup, which is the time to prune old ones.
+	// Made is called after each backup. That is a good time to prune old backups.
 	Made func(*Cut)
 }
 
@@ -72,7 +72,8 @@ func (a *Archive) Run(ctx context.Context, o Options, p Plan) error {
 	if err != nil {
 		return err
 	}
-	// A check must not wait for a backup that is retrying, so it runs beside the backups and cancels them.
+	// Run the periodic check of the cluster in its own goroutine, so that it does not wait for a backup that
+	// is retrying. If the check fails, it cancels the backups.
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	check := func(ctx context.Context) {
@@ -102,7 +103,8 @@ func (a *Archive) Run(ctx context.Context, o Options, p Plan) error {
 		case err := <-broken:
 			o.Remark(fmt.Sprintf("%v; a new backup closes the gap", err))
 		}
-		made, err := a.create(ctx, o) // points continue in the meantime
+		// Recovery points of the previous backup are still archived while the new one is made.
+		made, err := a.create(ctx, o)
 		if err != nil {
 			check(ctx)
 		}
@@ -135,8 +137,9 @@ func fatalCause(ctx context.Context) error {
 	return fatal.err
 }
 
-// checkCluster returns an error if the process can only continue with other settings, because the cluster
-// has another id or keeps refusing it. A cluster that does not answer is not an error.
+// checkCluster returns an error if the backup process cannot continue with its current settings, because the
+// cluster's id has changed or the cluster keeps refusing its calls. A cluster that does not answer is not an
+// error.
 func (a *Archive) checkCluster(ctx context.Context, o Options, id string) error {
 	for began := time.Now(); ; {
 		call, cancel := context.WithTimeout(ctx, callTimeout)
@@ -155,8 +158,8 @@ func (a *Archive) checkCluster(ctx context.Context, o Options, id string) error 
 	}
 }
 
-// mayPass reports whether a backup has failed for a reason in the cluster that can end by itself. A
-// refusal counts as such, because [Archive.checkCluster] decides whether it lasts.
+// mayPass reports whether a backup has failed because of a problem in the cluster that may be temporary. A
+// refused call counts as temporary here, because [Archive.checkCluster] detects a lasting refusal.
 func mayPass(err error) bool {
 	_, gap := errors.AsType[*gapError](err)
 	return gap || transient(err) || refused(err) && status.Code(err) != codes.InvalidArgument
@@ -171,7 +174,8 @@ func refused(err error) bool {
 // follow archives recovery points after the client's cut, until stop is called. If the log has a gap, follow
 // sends the reason on the returned channel and ends. It calls check when the cluster refuses a call.
 //
-// stop releases the nodes' logs, unless the context has ended, because a restarting process still needs them.
+// The function stop also tells the nodes that they may trim their logs. It skips that if the context has
+// ended, because the process may be restarting, and would then still need the logs.
 func (c *client) follow(running context.Context, every time.Duration, check func(context.Context)) (_ <-chan error, stop func()) {
 	if every == 0 {
 		c.release(running)
@@ -221,12 +225,12 @@ func (c *client) point(ctx context.Context) error {
 	if err := next.advance(ctx); err != nil {
 		return err
 	}
-	// Check continuity after advance, which may have waited for a cluster that restarted from an older data
-	// directory.
+	// Check that each shard's log still continues the previous cut. Do this after advance, because the
+	// cluster may have restarted from older data directories while advance was waiting for it.
 	if err := parallel(ctx, len(c.cut.Shards), func(ctx context.Context, i int) error {
 		before := c.cut.Shards[i]
 		if now := next.cut.shard(before.Shard); now.Index == before.Index && bytes.Equal(now.Entry, before.Entry) {
-			return nil // advance has just read that entry
+			return nil // no check is needed, because advance has just read the same entry
 		}
 		return c.continues(ctx, before)
 	}); err != nil {

@@ -44,9 +44,9 @@ type SalvagedShard struct {
 	File, From string
 }
 
-// Salvage is [Archive.Materialise] for a cut that may be corrupt. If a shard or the meta state is corrupt or
-// missing, Salvage takes it from the newest older backup in which it is intact. It fails on any other error,
-// because a bad connection is no reason to lose data.
+// Salvage is like [Archive.Materialise], but tolerates a corrupt cut. If a shard or the meta state is corrupt
+// or missing, Salvage takes it from the newest older backup in which it is intact. It fails on any other
+// error, so that a bad connection does not make it fall back to older data.
 func (a *Archive) Salvage(ctx context.Context, p Point, dir string, progress func(Progress)) (*Salvaged, error) {
 	l, m, err := a.choose(ctx, p)
 	if err != nil {

@@ -22,8 +22,8 @@ const (
 	frameBytes = 512 << 10
 	// keepTimeout is how long a node keeps its logs after a backup's last KeepLog request.
 	keepTimeout = time.Minute
-	// maxCopyPause is the longest pause between the messages of a copy. The receiver archives logs only when
-	// a message arrives.
+	// maxCopyPause is the longest pause between the messages of a copy. It is short because the backup
+	// process can archive logs during a copy only when a message arrives.
 	maxCopyPause = 500 * time.Millisecond
 )
 
@@ -64,7 +64,9 @@ func (s *Server) KeepLog(ctx context.Context, req *nodev1.KeepLogRequest) {
 			r.KeepLog(req.GetHolder(), req.GetFirst()[r.Shard()], keepTimeout)
 		} else if len(req.GetFirst()) == 0 {
 			r.KeepLog(req.GetHolder(), 0, 0)
-		} else { // the backup has not heard of this split yet
+		} else {
+			// The request does not name this shard, because the backup has not learned of its split yet. Keep
+			// the log that is already being kept.
 			r.RenewLog(req.GetHolder(), keepTimeout)
 		}
 	}
@@ -80,7 +82,9 @@ func (s *Server) CopyShard(ctx context.Context, r *replica.Replica, share uint32
 		return err
 	}
 	defer file.Close()
-	if index == 0 { // the receiver uses index 0 for a copy that has not begun
+	// Refuse to copy a file at index 0, because the backup process uses that index to mean that a copy has
+	// not begun.
+	if index == 0 {
 		return errors.New("nothing has reached the shard file yet")
 	}
 	percent := time.Duration(min(max(share, 1), 100))

@@ -19,7 +19,8 @@ import (
 // A split does not interrupt the archived log. When a shard answers that it is sealed, the backup archives
 // its log up to the seal, and starts the cut again with its children. The children have no files in the
 // archive. A restore splits the parent, as the nodes did, and applies each child's log to the result. The
-// parent's whole log precedes the first notes of the new cut, so the proof in cut.go still holds.
+// argument in cut.go that a cut is consistent still holds, because the parent's log ends before the backup
+// first asks the children for their indexes.
 
 // tree returns the numbering scheme of the cut's shards.
 func (c *Cut) tree() sharding.Tree {
@@ -102,7 +103,8 @@ func (c *client) followSplits(ctx context.Context, sealed []uint32) error {
 	}
 	to := map[uint32]uint64{}
 	for i, shard := range sealed {
-		to[shard] = max(seals[i], c.cut.shard(shard).Index) // the copied file can be newer than the seal
+		// Never move the index back, because the shard's copied file can have a higher index than its seal.
+		to[shard] = max(seals[i], c.cut.shard(shard).Index)
 	}
 	if err := c.fetch(ctx, to); err != nil {
 		return err
@@ -114,8 +116,8 @@ func (c *client) followSplits(ctx context.Context, sealed []uint32) error {
 	return nil
 }
 
-// readFrame reads entries from a shard's leader. It asks the other replicas if the shard has split, or if
-// the leader lacks the entries, as it does when it was filled from a snapshot.
+// readFrame reads log entries from a shard's leader. It asks the other replicas if the shard has split, or if
+// the leader lacks the entries. A leader lacks old entries if it was initialized from a snapshot.
 func (c *client) readFrame(ctx context.Context, req *nodev1.ReadLogRequest) (*nodev1.ReadLogResponse, error) {
 	call, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
@@ -132,10 +134,10 @@ func (c *client) readFrame(ctx context.Context, req *nodev1.ReadLogRequest) (*no
 // replicaTimeout bounds a call to one of the nodes that may have a replica.
 const replicaTimeout = callTimeout / 4
 
-// readAnyReplica asks one node after the other for entries. It asks all nodes, because the placement
-// may be outdated, and a shard that has split has none. gone is true if a replica is already known to
-// lack the entries. If the nodes that answer lack them, it waits only briefly for the others, which may
-// be lost for good.
+// readAnyReplica asks one node after another for log entries. It asks all nodes, because the placement may be
+// outdated, and a shard that has split has no placement. The parameter gone is true if a replica is already
+// known to lack the entries. If the nodes that answer lack the entries, it waits only briefly for the other
+// nodes, which may be lost for good.
 func (c *client) readAnyReplica(ctx context.Context, req *nodev1.ReadLogRequest, gone bool) (*nodev1.ReadLogResponse, error) {
 	nodes := c.nodesFor(req.GetOf().GetShard())
 	for began := time.Now(); ; {

@@ -76,9 +76,9 @@ type Report struct {
 	// ProcessorS is the CPU time that all nodes spend on 1,000 calls and their events, in seconds. It is
 	// omitted unless --addr names every node.
 	ProcessorS float64 `json:"processor_s_per_1000,omitempty"`
-	// Fdatasync measures back-to-back syncs. LoneFdatasync measures syncs with lonePause between them, as a
-	// single client causes them, because an idle disk or CPU responds more slowly. Both are measured before
-	// and after the load.
+	// Fdatasync measures back-to-back syncs. LoneFdatasync measures syncs with a pause (lonePause) between
+	// them, which is the pattern of a single client. The two differ because an idle disk or CPU responds more
+	// slowly. Both are measured before and after the load.
 	Fdatasync          fdatasync                `json:"fdatasync"`
 	LoneFdatasync      fdatasync                `json:"lone_fdatasync"`
 	Retries            int64                    `json:"retries"`
@@ -98,7 +98,8 @@ type Interval struct {
 	P99MS     float64 `json:"p99_ms"`
 }
 
-// fdatasync is the median time of a 4 KiB sync, and the median latency as a multiple of it.
+// fdatasync holds the median time of a 4 KiB sync, and the median latency of a call as a multiple of that
+// time.
 type fdatasync struct {
 	P50MS       float64 `json:"p50_ms"`
 	AnswerRatio float64 `json:"answer_ratio"`
@@ -227,8 +228,8 @@ func (l *load) send(ctx context.Context, cl *client.Client) (begin time.Time, se
 	return begin, seconds, err
 }
 
-// recordFailure counts a command that has no outcome. An error that the client does not retry ends the run,
-// because every command would get it.
+// recordFailure counts a command that has no outcome. If the error is one that the client does not retry,
+// recordFailure ends the run, because every other command would get the same error.
 func (l *load) recordFailure(ctx context.Context, err error) {
 	l.failed.Add(1)
 	if ctx.Err() != nil {

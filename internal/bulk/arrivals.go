@@ -21,8 +21,8 @@ type arrivals struct {
 	conn    *adminclient.Conn
 	asking  chan struct{} // semaphore that limits concurrent requests
 
-	// denied holds the error that says why the caller may not check lanes. It is cached to avoid further
-	// requests.
+	// denied caches the error with which the cluster has refused to show lanes to the caller, so that no
+	// further requests are made.
 	denied atomic.Pointer[error]
 }
 
@@ -32,8 +32,8 @@ const (
 	// up to maxArrivalsPause.
 	arrivalsPause    = 8 * time.Millisecond
 	maxArrivalsPause = 250 * time.Millisecond
-	// arrivalsGrace is how long to wait instead if the caller lacks permission to check. Delivery
-	// usually takes a few milliseconds.
+	// arrivalsGrace is how long to wait for events if the caller lacks permission to check whether they have
+	// arrived. Delivery usually takes a few milliseconds.
 	arrivalsGrace = 200 * time.Millisecond
 )
 
@@ -60,15 +60,17 @@ func (a *arrivals) await(ctx context.Context, from, to [2]string) bool {
 			return true
 		case err == nil && res.GetLane().GetLane().GetStatus() != recordv1.Lane_ACTIVE:
 			return false
-		case code == codes.InvalidArgument: // there is no lane: nothing was sent
+		case code == codes.InvalidArgument: // the lane does not exist, so no event was sent
 			return true
 		case code == codes.PermissionDenied, code == codes.Unauthenticated, code == codes.Unimplemented:
-			return pause.For(ctx, arrivalsGrace) // the token may not view lanes
+			// Wait for a fixed time instead, because the token lacks permission to view lanes.
+			return pause.For(ctx, arrivalsGrace)
 		}
 	}
 }
 
-// tenant returns the tenant that the commands act for. It shares the limit on concurrent requests with ask.
+// tenant returns the tenant that the commands act for. Its request counts toward the same concurrency limit
+// as the checks of lanes.
 func (a *arrivals) tenant(ctx context.Context) (string, error) {
 	select {
 	case a.asking <- struct{}{}:

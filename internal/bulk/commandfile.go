@@ -21,7 +21,7 @@ const maxObject = 8 << 20
 // commandFile is the input: a regular file, which can be read more than once, or a pipe.
 type commandFile struct {
 	file *os.File
-	// from and size delimit the content that a regular file had when it was opened.
+	// from and size are the offset and the length of the content that a regular file had when it was opened.
 	from, size int64
 	pipe       bool
 	// csv converts the rows of a CSV file. It is nil for a file of JSON objects.
@@ -103,7 +103,7 @@ type objectReader struct {
 	in   *bufio.Reader
 	line int
 	// nth counts the objects that begin in the current line. afterObject is set once an object has ended in
-	// it.
+	// that line.
 	nth         int
 	afterObject bool
 	// list is the line at which the currently open list began, or 0 if none is open.
@@ -189,8 +189,8 @@ func (r *objectReader) byte() (byte, error) {
 	return b, nil
 }
 
-// object reads to the end of the current object. It stops early at a line break after which the
-// object cannot continue, so that the error is reported for this line and not the next.
+// object reads to the end of the current object. If the object is still open at a line break and cannot
+// continue on the next line, it stops there, so that the syntax error is reported for the right line.
 func (r *objectReader) object() (fileObject, error) {
 	r.nth++
 	o := fileObject{position: position{line: r.line}, text: append(make([]byte, 0, 256), '{')}
@@ -255,7 +255,8 @@ func (r *objectReader) continues(last, open byte) bool {
 	}
 }
 
-// other reads the rest of a line that starts no object. Comments and Markdown code fences are ignored.
+// other reads the rest of a line that does not start with an object. It ignores comments and Markdown code
+// fences.
 func (r *objectReader) other(first byte) (fileObject, error) {
 	o := fileObject{position: position{line: r.line}, text: []byte{first}}
 	afterObject := r.afterObject

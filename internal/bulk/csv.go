@@ -24,7 +24,8 @@ import (
 type CSV struct {
 	Kind    string
 	Command protoreflect.MessageDescriptor
-	// ID and Key apply to every row. If one is empty, it comes from its column.
+	// ID and Key, if set, are the entity id and the idempotency key of every row. If one of them is empty,
+	// its value is read from the column that IDColumn or KeyColumn names.
 	ID, Key             string
 	IDColumn, KeyColumn string
 	// IssuedAt applies to every row, unless it is zero.
@@ -41,7 +42,7 @@ type CSV struct {
 type csvLayout struct {
 	CSV
 	log    io.Writer
-	warned bool // of the lines above the header
+	warned bool // true once the warning about lines above the header has been printed
 }
 
 // csvReader converts each row of a CSV file to the JSON object that a file of commands would hold.
@@ -61,7 +62,7 @@ type csvField struct {
 	path   []protoreflect.FieldDescriptor
 }
 
-// maxTitleLines is the number of lines in which the header is looked for.
+// maxTitleLines is the number of lines at the start of a file that are searched for the header.
 const maxTitleLines = 50
 
 // sameName reports whether two names are equal apart from case, spaces and punctuation.
@@ -123,8 +124,8 @@ func headerError(format string, args ...any) error {
 	return &exitcode.RefusedError{Err: fmt.Errorf("the CSV file: "+format, args...)}
 }
 
-// mapColumns decides what each column of the header is for. A column that is for nothing is an
-// error, because its name may be misspelled.
+// mapColumns assigns each column of the header to the id, the key or a field. A column that matches none of
+// them is an error, because its name may be misspelled.
 func (r *csvReader) mapColumns() error {
 	used, missing := make([]bool, len(r.header)), error(nil)
 	for i, name := range r.header {

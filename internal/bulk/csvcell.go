@@ -12,14 +12,17 @@ import (
 )
 
 var (
-	// A spreadsheet saves these in place of a long number, a failed formula and a narrow column.
+	// These patterns match what a spreadsheet saves in place of a long number, a failed formula, or a value
+	// that is too wide for its column.
 	roundedNumber    = regexp.MustCompile(`^-?[0-9]([.,][0-9]+)?[Ee]\+[0-9]+$`)
 	spreadsheetError = regexp.MustCompile(`^#(N/A|REF!|VALUE!|DIV/0!|NAME\?|NUM!|NULL!|#{3,})$`)
-	// Exports write ="007" so that a spreadsheet keeps the leading zeros.
+	// textFormula matches a cell such as ="007", which exports write so that a spreadsheet keeps the leading
+	// zeros.
 	textFormula = regexp.MustCompile(`^="([^"]*)"$`)
 
 	decimalNumber = regexp.MustCompile(`^-?(0|[1-9][0-9]*)(\.[0-9]+)?([Ee][-+]?[0-9]+)?$`)
-	// In 1,234 and 1.234, the separator may be the decimal one or that of thousands.
+	// ambiguousNumber matches numbers such as 1,234 and 1.234, in which the separator could be a decimal
+	// point or a thousands separator.
 	ambiguousNumber = regexp.MustCompile(`^-?[1-9][0-9]{0,2}[.,][0-9]{3}$`)
 )
 
@@ -36,8 +39,8 @@ func cellText(cell string) (string, error) {
 	return textFormula.ReplaceAllString(cell, "$1"), nil
 }
 
-// cellJSON converts a cell to the JSON of a field. It leaves most checks to package commandjson,
-// which gets any cell that has no special form as a string.
+// cellJSON converts a cell to the JSON value of a field. A cell without a special form becomes a JSON string,
+// and package commandjson then validates it.
 func cellJSON(cell string, field protoreflect.FieldDescriptor, delimiter rune) (json.RawMessage, error) {
 	if message := field.Message(); message != nil && !field.IsList() && message.ParentFile().Path() == "google/protobuf/wrappers.proto" {
 		field = message.Fields().ByName("value")

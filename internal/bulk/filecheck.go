@@ -65,7 +65,8 @@ func (c *fileCheck) file(ctx context.Context, f *commandFile, passed func()) err
 	if err != nil || len(twice) == 0 {
 		return err
 	}
-	return f.each(func(o fileObject) error { // a second pass finds the lines that first used the keys
+	// Read the file a second time, to find the lines that first used the repeated keys.
+	return f.each(func(o fileObject) error {
 		l, err := parseLine(c.types, o)
 		if err != nil {
 			return ctx.Err()
@@ -82,7 +83,7 @@ func (c *fileCheck) file(ctx context.Context, f *commandFile, passed func()) err
 	})
 }
 
-// maxRepeatedKeys limits the number of repeated keys whose lines are located.
+// maxRepeatedKeys limits the number of repeated keys for which the check finds the line numbers.
 const maxRepeatedKeys = 1000
 
 // line validates one line. The error describes what is wrong with the line, or is an *askError.
@@ -121,7 +122,9 @@ func (l *commandLine) scope() []byte {
 // registered asks the cluster whether it knows the kind and the command, once per pair. It uses
 // an outcome lookup, which has no side effects.
 func (c *fileCheck) registered(ctx context.Context, l *commandLine) error {
-	const short = 255 // longer ids and keys may exceed a limit, so each is checked with the cluster
+	// Ids and keys that are longer than this may exceed a limit of the cluster, so the cluster is asked about
+	// each one.
+	const short = 255
 	about := [2]string{l.kind, l.commandType()}
 	if err, asked := c.known[about]; asked && (err != nil || len(l.id) <= short && len(l.key) <= short) {
 		return err
@@ -144,7 +147,8 @@ func (c *fileCheck) registered(ctx context.Context, l *commandLine) error {
 }
 
 // keepsNoOutcome reports whether an outcome lookup was refused only because the command is declared
-// at least once. Nodes of version 0.3.0 send no detail, so their fixed message is matched instead.
+// AtLeastOnce. Nodes of version 0.3.0 send no error detail for that, so their fixed message is matched
+// instead.
 func keepsNoOutcome(e *client.Error) bool {
 	const suffixOfVersion030 = " is at least once: no key and no outcome of it is kept"
 	return e.Reason == client.ReasonInvalid && (e.Details["at_least_once"] != "" || strings.HasSuffix(e.Message, suffixOfVersion030))

@@ -24,7 +24,8 @@ type LineResult struct {
 	Key     string `json:"key"`
 	Command string `json:"command"`
 	exitcode.Result
-	// NeedsNewKey is set if the outcome is stored under the key, so a corrected line needs a new one.
+	// NeedsNewKey is set if the cluster has stored this outcome under the line's key. A corrected line then
+	// needs a new key.
 	NeedsNewKey bool      `json:"needs_new_key,omitempty"`
 	AcceptedAt  time.Time `json:"accepted_at,omitzero"`
 	Version     uint64    `json:"version,omitempty"`
@@ -107,7 +108,7 @@ func (r *resultsFile) add(w *sending) error {
 	})
 }
 
-// end writes the line at which an interrupted run can resume.
+// end writes to the results file the number of the line at which an interrupted run can resume.
 func (r *resultsFile) end(line int, why error) error {
 	if r == nil {
 		return nil

@@ -28,8 +28,8 @@ type sender struct {
 	pacer    *pacer
 
 	capacity chan struct{}
-	// order holds all lines that are not reported yet, in file order. ready holds the lines that wait for no
-	// other line.
+	// order holds all lines that have not been reported yet, in file order. The channel ready holds the lines
+	// that can be sent because they wait for no other line.
 	order, ready chan *sending
 
 	mu   sync.Mutex
@@ -38,23 +38,23 @@ type sender struct {
 	// the names might not fit in memory.
 	failed map[uint64]blocker
 	seed   maphash.Seed
-	// naming lists the recent lines that have string fields, and named indexes them by those strings.
-	// A line waits for earlier lines that mention its entity's ID.
+	// naming lists the recent lines that have string fields, and the map named indexes those lines by their
+	// strings. They are needed because a line must wait for earlier lines that mention its entity's ID.
 	naming []*sending
 	named  map[string][]*sending
 	ended  bool
 }
 
 const (
-	// maxReserved and reservedBytes limit the lines that are held in memory, from the first without an
-	// outcome to the last that was read. Each line takes one of maxReserved slots, and one more for every
-	// reservedBytes of its size.
+	// maxReserved and reservedBytes limit the lines that are held in memory. These range from the first line
+	// without an outcome to the last line that was read. There are maxReserved slots. Each line takes one,
+	// and one more for every reservedBytes of its size.
 	maxReserved   = 32 << 10
 	reservedBytes = 2 << 10
 	// maxFailed limits the number of entities whose later lines are blocked.
 	maxFailed = 1_000_000
-	// namedFor is how long after a line's answer later lines still check that its events have arrived. By
-	// then they have, unless the destination's shard is unavailable.
+	// namedFor is how long, after a line is answered, later lines still check that its events have arrived.
+	// After that time the events have arrived, unless the destination's shard is unavailable.
 	namedFor = 2 * time.Second
 	// answeredWithin is how long calls in flight may take to finish after an interruption.
 	answeredWithin = 2 * time.Second
@@ -64,11 +64,13 @@ const (
 type sending struct {
 	*commandLine
 	slots int // number of slots that it takes in sender.capacity
-	// waits counts the lines that this one still waits for. next lists the lines that wait for this one.
+	// waits counts the lines that this line still waits for. The field next lists the lines that wait for
+	// this line.
 	waits int
 	next  []*sending
-	// dependents wait until this line's events have reached their entity. late is an earlier line
-	// whose events were not seen to arrive in time.
+	// dependents are the lines that wait until this line's events have reached their entities. The field late
+	// is the position of an earlier line whose events this line stopped waiting for, although they had not
+	// been seen to arrive.
 	dependents []*sending
 	late       position
 
@@ -165,13 +167,14 @@ func (s *sender) addDependencies(ctx context.Context, w *sending) {
 	}
 }
 
-// sends reports whether the line's events may still be in flight. Events of a line that an earlier run
-// executed are assumed to have arrived.
+// sends reports whether the line's events may still be in flight. If an earlier run executed the line, its
+// events are assumed to have arrived.
 func (w *sending) sends() bool {
 	return w.result.Executed == "yes" && (!w.result.Replayed || time.Since(w.accepted) < namedFor)
 }
 
-// arrive releases w once the events that from sent to its entity have been applied.
+// arrive waits until the events that an earlier line has sent to w's entity have been applied, and then
+// releases w.
 func (s *sender) arrive(ctx context.Context, from, w *sending) {
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
@@ -227,7 +230,9 @@ func (s *sender) outcomes(ctx context.Context) iter.Seq[*sending] {
 			}
 		}
 		s.mu.Lock()
-		s.ended = true // the reader of a pipe may still be waiting for its next line
+		// Mark the sender as ended, because the goroutine that reads a pipe may still be waiting for another
+		// line.
+		s.ended = true
 		close(s.ready)
 		s.mu.Unlock()
 		workers.Wait()
@@ -249,8 +254,8 @@ func (s *sender) oldest(ctx context.Context) *sending {
 	}
 }
 
-// send sends a line, unless ctx has ended or an earlier line blocks it. The call itself uses the context
-// calls, which ends later.
+// send sends a line, unless ctx has ended or an earlier line blocks it. The request itself uses the second
+// context, which ends later, so that it can finish after an interruption.
 func (s *sender) send(ctx, calls context.Context, w *sending) {
 	if by, held := s.holder(w); held {
 		w.result = heldBack("not sent, because " + by.describe())
@@ -284,14 +289,14 @@ func (s *sender) send(ctx, calls context.Context, w *sending) {
 // reasonHeld is the reason for a line that was not sent.
 const reasonHeld = "HELD"
 
-// heldBack returns the result of a line that was not sent. The line that blocked it determines the exit
-// status.
+// heldBack returns the result of a line that was not sent because an earlier line blocked it. The exit status
+// is left to that earlier line.
 func heldBack(why string) exitcode.Result {
 	return exitcode.Result{Executed: "no", Reason: reasonHeld, Message: why, Status: exitcode.Rejected}
 }
 
-// holds reports whether the entity's later lines must not be sent. With keepGoing, a result that
-// another run would repeat does not block them.
+// holds reports whether a line's result blocks the later lines of its entity. If keepGoing is set, a final
+// result, which sending the line again would not change, does not block them.
 func holds(v exitcode.Result, keepGoing bool) bool {
 	decided := v.Status == exitcode.Rejected || v.Status == exitcode.Refused || v.Unfinished
 	return v.Executed != "yes" && (!keepGoing || !decided)

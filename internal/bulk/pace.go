@@ -8,7 +8,8 @@ import (
 	"writ/internal/util/pause"
 )
 
-// pacer spaces commands evenly. It saves up nothing, so no burst follows a stall.
+// pacer spaces commands evenly. Time in which no command was sent is not made up for, so no burst follows a
+// stall.
 type pacer struct {
 	interval time.Duration // 0 for no limit
 

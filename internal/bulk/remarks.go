@@ -12,7 +12,8 @@ import (
 type remarks struct {
 	texts []string // in order of first occurrence
 	lines map[string]*remarkedLines
-	// all counts the messages, including repeated ones. printed counts the texts that printNew has printed.
+	// all is the number of messages, including repeated ones. The field printed is the number of texts that
+	// printNew has printed.
 	all, printed int
 }
 

@@ -36,7 +36,8 @@ type Config struct {
 	Timeout time.Duration
 	// Log receives warnings, and a line for each command that failed or whose outcome is unknown.
 	Log io.Writer
-	// NewMeter starts a progress display; total is below 1 if unknown. It is optional.
+	// NewMeter starts a progress display, and may be nil. Its argument total is less than 1 if the total is
+	// unknown.
 	NewMeter func(total int, what string) Meter
 }
 
@@ -44,7 +45,7 @@ type Config struct {
 type Meter interface {
 	// Add counts one command.
 	Add()
-	// Aside hides the display while write prints to the same terminal.
+	// Aside hides the display while the given function prints to the same terminal.
 	Aside(write func())
 	End()
 }
@@ -176,7 +177,9 @@ func (r *fileRun) send(whole context.Context, cl *client.Client) error {
 		close(s.order)
 	}()
 	m := r.NewMeter(r.check.lines, "sent")
-	var cutOff []*sending // lines that the interruption kept back; they are reported only if a later line was sent
+	// cutOff collects the lines that were not sent because of an interruption. They are reported only if a
+	// later line was sent.
+	var cutOff []*sending
 	for w := range s.outcomes(ctx) {
 		cutOff = append(cutOff, w)
 		if w.cutOff {
@@ -221,8 +224,8 @@ func errInterrupted() error {
 	return &exitcode.StatusError{Err: errors.New("interrupted"), Status: exitcode.NotExecuted}
 }
 
-// feed passes lines to the sender. It fully checks those of a pipe, and parses those of a regular
-// file again in case the file has changed since it was checked.
+// feed passes lines to the sender. It fully validates each line of a pipe. The lines of a regular file have
+// already been validated, but it parses them again in case the file has changed since.
 func (r *fileRun) feed(ctx context.Context, s *sender) error {
 	return r.file.each(func(o fileObject) error {
 		if o.line < r.From {

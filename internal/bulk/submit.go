@@ -11,9 +11,9 @@ import (
 	"writ/internal/commandjson"
 )
 
-// Submit sends one command. It reports an outcome as replayed only if another call executed the command, not
-// if an earlier attempt of this call did and its answer was lost. If issued is zero, the current time is
-// used.
+// Submit sends one command. It reports an outcome as replayed only if another call executed the command. If
+// an earlier attempt of this same call executed it and the answer was lost, the outcome does not count as
+// replayed. If the parameter issued is zero, the current time is used.
 func Submit(ctx context.Context, cl *client.Client, kind, id, key string, command *anypb.Any, issued time.Time) (*client.Outcome, error) {
 	began := time.Now()
 	if issued.IsZero() {

@@ -22,7 +22,7 @@ type Summary struct {
 	Refused int64 `json:"refused"`
 	Expired int64 `json:"expired"`
 	Unknown int64 `json:"unknown"`
-	// Unfinished counts those of Unknown whose deferred reply ended without a result.
+	// Unfinished counts the commands in Unknown whose deferred reply ended without a result.
 	Unfinished int64   `json:"unfinished,omitempty"`
 	Held       int64   `json:"held"`
 	Retries    int64   `json:"retries"`
@@ -37,7 +37,8 @@ type Summary struct {
 	SendAgainUntil time.Time `json:"send_again_until,omitzero"`
 
 	status int
-	// failedFirst is the first line that must be sent again, and last is the last line that was reported.
+	// failedFirst is the first line that must be sent again. The field last is the last line that was
+	// reported.
 	failedFirst, last int
 }
 

@@ -81,8 +81,8 @@ type timer struct {
 	Parked bool      `json:"parked,omitempty"`
 }
 
-// HistoryOf converts a ShowResponse. The caller, which knows the message types, passes the converted state
-// and sets Entries.
+// HistoryOf converts a ShowResponse to its JSON form. Only the caller knows the message types, so it must
+// pass the state already converted, and must set Entries afterwards.
 func HistoryOf(res *writv1.ShowResponse, state any) History {
 	e := res.GetEntity()
 	laneOf := func(l *writv1.ShowResponse_Lane) lane {

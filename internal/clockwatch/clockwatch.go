@@ -34,15 +34,16 @@ const (
 	// maxAwaited is the number of missing readings that can delay a decision. Without a limit, a node
 	// of a large cluster would wait for many probes after each start.
 	maxAwaited = 2
-	// cacheFor is how long a verdict is reused, and how far the clock may step without a new one.
+	// cacheFor is how long a verdict is reused. A clock step that is larger than this also forces a new
+	// verdict.
 	cacheFor = 100 * time.Millisecond
 )
 
 // Monitor watches the wall clock of one node. It is safe for concurrent use.
 //
-// It represents each clock by an origin: the time that the clock would have shown when the monitor
-// was created, had it run steadily since. An origin stays constant until its clock steps, so readings
-// that were taken at different times can be compared.
+// It represents each clock by its origin: the clock's reading, minus the monotonic time since the monitor was
+// created. An origin stays constant until its clock steps (jumps), so readings that were taken at different
+// times can be compared.
 type Monitor struct {
 	clock    func() time.Time
 	created  time.Time
@@ -54,7 +55,8 @@ type Monitor struct {
 	peers map[string]*peer
 	// accepted is the origin of the local clock before its current step, if it has stepped.
 	accepted time.Time
-	// confirmed is true if a majority has agreed with accepted, and none has disagreed since.
+	// confirmed is true if a majority of the clocks has agreed with the origin in the field accepted, and no
+	// majority has disagreed since.
 	confirmed bool
 	lastStep  time.Duration // since created
 }
@@ -67,14 +69,14 @@ type peer struct {
 	// origin is zero unless the member has sent a reading.
 	origin      time.Time
 	uncertainty time.Duration
-	// stepped is true if the member's clock has stepped recently. Such a clock has no vote, or else
-	// clocks that a faulty time server steps together would confirm each other.
+	// stepped is true if the member's clock has stepped recently. Such a clock is left out of the comparison.
+	// Otherwise, if a faulty time server stepped several clocks together, they would confirm each other.
 	stepped bool
 }
 
 // Status describes the local clock.
 type Status struct {
-	// Problem says why the clock is considered wrong. It is empty if it is not.
+	// Problem says why the clock is considered wrong. It is empty if the clock is considered correct.
 	Problem string
 	// Offset is how far the local clock is ahead of the nearest majority of clocks.
 	Offset time.Duration
@@ -106,9 +108,10 @@ func New(clock func() time.Time, stepHold time.Duration, log *slog.Logger) *Moni
 	return m
 }
 
-// Untrusted reports whether the node must not act on its wall clock: the clock has stepped, is far
-// from the majority, or has not been compared with the other nodes yet. It usually takes no lock.
-// Call it after reading the time that you will act on, so that no step can fall between the two.
+// Untrusted reports whether the node must not act on its wall clock, because the clock has stepped, is far
+// from the majority, or has not been compared with the other nodes yet. It usually takes no lock. Read the
+// time that you will act on first, and call Untrusted afterwards, so that a step before that reading is
+// detected.
 func (m *Monitor) Untrusted() bool {
 	v, _ := m.current()
 	return v.Problem != "" || v.unverified
@@ -137,8 +140,8 @@ func (m *Monitor) Left(name string) {
 	m.update(func() { delete(m.peers, name) })
 }
 
-// readingSize is the size of a reading: Unix microseconds, then 1 if the clock has stepped recently.
-// A later version may append more.
+// readingSize is the size of an encoded clock reading. It holds the time in Unix microseconds, followed by a
+// byte that is 1 if the clock has stepped recently. A later version may append more.
 const readingSize = 9
 
 // Reading encodes the local clock for the answer to a probe.
@@ -162,8 +165,9 @@ func (m *Monitor) Probed(name string, roundTrip time.Duration, reading []byte) {
 	m.update(func() { m.peers[name] = p })
 }
 
-// read returns the origin of the local clock, and the time since the monitor was created. It tries
-// again if the goroutine was suspended between the two clocks, because that would look like a step.
+// read returns the origin of the local clock, and the time since the monitor was created. It tries again if
+// the goroutine was suspended between reading the wall clock and the monotonic clock, because that delay
+// would look like a step.
 func (m *Monitor) read() (origin time.Time, now time.Duration) {
 	for range 3 {
 		before := time.Since(m.created)
@@ -177,7 +181,8 @@ func (m *Monitor) read() (origin time.Time, now time.Duration) {
 	return origin, now
 }
 
-// current returns a verdict and the wall time that it applies to. No step can fall between the two.
+// current returns the wall time, and a verdict that is valid for that time even if the clock has just
+// stepped.
 func (m *Monitor) current() (*verdict, time.Time) {
 	wall, now := m.clock(), time.Since(m.created)
 	v := m.verdict.Load()
@@ -210,7 +215,7 @@ func (m *Monitor) update(change func()) *verdict {
 	return v
 }
 
-// evaluate judges the local clock. It needs m.mu.
+// evaluate decides whether the local clock is correct. The caller holds m.mu.
 func (m *Monitor) evaluate(before *verdict) *verdict {
 	origin, now := m.read()
 	v := &verdict{Status: Status{Incidents: before.Incidents}, origin: origin, at: now}
@@ -224,7 +229,9 @@ func (m *Monitor) evaluate(before *verdict) *verdict {
 		m.confirmed = true
 	case step.Abs() > MaxOffset && now-m.lastStep < m.stepHold:
 		v.stepped, v.excess = true, step
-		if !m.confirmed && agree < disagree { // the clock was already wrong before the step
+		// If the clock was already wrong before the step, its error is its offset from the other clocks, and
+		// not the size of the step.
+		if !m.confirmed && agree < disagree {
 			v.excess = v.Offset
 		}
 		v.Problem = fmt.Sprintf("its clock has jumped %s, and is not trusted until it has run steadily for %v",
@@ -234,7 +241,8 @@ func (m *Monitor) evaluate(before *verdict) *verdict {
 		m.confirmed = false
 	}
 	m.accepted = origin
-	// In a tie, as between two of three nodes, a clock that a majority has confirmed stays trusted.
+	// Treat the clock as wrong unless more clocks agree with it than disagree. A clock that a majority has
+	// confirmed earlier stays trusted in a tie, which occurs when only two of three nodes are up.
 	if !m.confirmed && agree <= disagree {
 		v.excess = v.Offset
 		v.Problem = fmt.Sprintf("its clock is %s the other nodes, and the limit is %v", describe(v.Offset, "ahead of", "behind"), MaxOffset)

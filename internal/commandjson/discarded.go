@@ -18,7 +18,8 @@ func CheckDiscarded(text []byte, message protoreflect.MessageDescriptor) error {
 }
 
 func checkDiscardedIn(v *Value, message protoreflect.MessageDescriptor) error {
-	if message.FullName().Parent() == "google.protobuf" { // these have JSON forms of their own
+	// Skip the well-known types, which have their own JSON forms.
+	if message.FullName().Parent() == "google.protobuf" {
 		return nil
 	}
 	for i, name := range v.Names {

@@ -16,8 +16,8 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 )
 
-// protojson reads 12.00, "1.000" and 1.2e3 as the integers 12, 1 and 1200. These patterns are stricter,
-// because the author may have meant a decimal amount or a thousand.
+// These patterns are stricter than protojson, which reads 12.00, "1.000" and 1.2e3 as the integers 12, 1 and
+// 1200. Such forms are refused because their author may have meant a decimal amount, or one thousand.
 var (
 	wholeNumber = regexp.MustCompile(`^-?(0|[1-9][0-9]*)$`)
 	duration    = regexp.MustCompile(`^-?[0-9]+(\.[0-9]{1,9})?s$`)
@@ -30,9 +30,9 @@ type Types interface {
 	protoregistry.ExtensionTypeResolver
 }
 
-// IgnoreUnknown makes [Command] drop fields that a message does not have. It is for records of
-// other systems, which gain fields at any time. A name that looks like a misspelling of a
-// missing field is still refused.
+// IgnoreUnknown returns a resolver with which [Command] drops the fields that a message does not have. It is
+// meant for records of other systems, which can gain fields at any time. A name that looks like a misspelling
+// of a missing field is still refused.
 func IgnoreUnknown(m Types) Types { return lenient{m} }
 
 type lenient struct{ Types }

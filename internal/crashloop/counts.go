@@ -124,8 +124,8 @@ func (j *Journal) Crashes(what string) int {
 	return times
 }
 
-// drop clears the counts of one message, and reports whether it had any. It leaves writing the file to Run,
-// because a handler's caller is waiting. The caller holds mu.
+// drop clears the counts of one message, and reports whether it had any. It does not write the file, because
+// that would delay the response to a call; Run writes it later. The caller holds mu.
 func (j *Journal) drop(what string) bool {
 	if j.crashes[what] == nil && j.others()[what] == 0 {
 		return false

@@ -42,9 +42,11 @@ type Journal struct {
 	free    []int
 	crashes map[string]*crashCount // this node's own counts, which only Open increases
 	unsaved bool
-	// cleared holds the messages whose count was cleared, but that the local meta state may still list.
+	// cleared holds the messages whose count has been cleared, although this node's copy of the meta state
+	// may still list them.
 	cleared map[string]bool
-	// shared caches the result of others for the meta state in seen.
+	// shared caches the result of [Journal.others]. The field seen is the meta state from which it was
+	// computed.
 	shared map[string]int
 	seen   *nodev1.MetaState
 }
@@ -55,10 +57,10 @@ type crashCount struct {
 	// Counted is the number of these crashes that have been recorded as attempts in a shard's log.
 	Counted int       `json:"counted"`
 	Last    time.Time `json:"last"`
-	// Told is set once the count has been sent to the meta group, and until the next crash. If the meta group
-	// does not list such a count, another node has since handled the message successfully. The cause may then
-	// be this node's binary or machine, so the count applies only here. Version 0.1 set the field only in
-	// that case.
+	// Told is set when the count has been sent to the meta group, and is cleared by the next crash. If it is
+	// set but the meta group does not list the count, another node has since handled the message
+	// successfully. The crash may then be caused by this node's binary or machine, so the count applies only
+	// to this node. Version 0.1 set the field only in that last case, which explains its JSON name.
 	Told bool `json:"done_elsewhere,omitempty"`
 }
 
@@ -84,8 +86,8 @@ func Open(dir, node string, now time.Time, meta Meta, log *slog.Logger) (*Journa
 	if err != nil {
 		return nil, fmt.Errorf("open crash marker: %w", err)
 	}
-	// The file stays mapped until the process exits, because a handler that outlives its node still writes to
-	// it.
+	// Close the file, but never unmap it. A handler that is still running after its node has stopped writes
+	// to the mapping.
 	defer func() { _ = f.Close() }()
 	if err := f.Truncate(journalSlots * slotSize); err != nil {
 		return nil, fmt.Errorf("open crash marker: %w", err)
@@ -208,7 +210,8 @@ func (j *Journal) load() {
 	}
 }
 
-// keep writes the counts to the file. It only logs a failure, which loses nothing but counts.
+// keep writes the counts to the file. It logs a failure instead of returning it, because only crash counts
+// can be lost.
 func (j *Journal) keep() {
 	if err := j.save(); err != nil {
 		j.log.Warn("the crash counts cannot be written", slog.Any("error", err))

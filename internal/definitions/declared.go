@@ -28,8 +28,8 @@ func declarationsOf(class Class) Declarations {
 	return nil
 }
 
-// Applies reports whether a definition has a declaration that is in effect. None is before
-// [format.Declarations], because older nodes ignore declarations and need complete definitions.
+// Applies reports whether a definition has a declaration that is in effect. Declarations have no effect
+// before [format.Declarations], because older nodes ignore them and need complete definitions.
 func (d Declarations) Applies(s *nodev1.MetaState, name string) bool {
 	return d[name] != "" && s.GetActiveFormat() >= format.Declarations
 }
@@ -41,7 +41,7 @@ func (d Declarations) Complete(s *nodev1.MetaState, name, text string) string {
 	return complete
 }
 
-// complete is like Complete, and also returns the declared settings that text overrides.
+// complete is like Complete, and also returns the declared settings that the operator's definition overrides.
 func (d Declarations) complete(s *nodev1.MetaState, name, text string) (complete string, overridden []string) {
 	var declared, given map[string]any
 	if !d.Applies(s, name) || decode([]byte(d[name]), &declared) != nil || decode([]byte(text), &given) != nil {
@@ -52,8 +52,9 @@ func (d Declarations) complete(s *nodev1.MetaState, name, text string) (complete
 	return complete, overridden
 }
 
-// overlay merges given into declared, two levels deep. Each setting of a connector and each route of a source
-// is thus replaced as a whole. A null removes the declared value.
+// overlay merges an operator's settings (the map given) into the binary's (the map declared), two levels
+// deep. Each setting of a connector and each route of a source is thus replaced as a whole. A null removes
+// the declared value.
 func overlay(declared, given map[string]any, parent string) (overridden []string) {
 	for _, name := range slices.Sorted(maps.Keys(given)) {
 		old, isDeclared := declared[name]

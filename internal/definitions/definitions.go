@@ -20,13 +20,13 @@ import (
 
 // Class interprets the definitions of either sinks or sources.
 type Class interface {
-	// Describe returns a definition's type, target, promise and secrets, or an error that says what to fix.
-	// It does no I/O.
+	// Describe returns a definition's type, target, delivery guarantee and secrets, or an error that says
+	// what to fix. It does no I/O.
 	Describe(name, text string, s *nodev1.MetaState) (*nodev1.DefinitionInfo, error)
 	// Check contacts the external system from this node, without any effect on that system.
 	Check(ctx context.Context, name string) error
-	// Consequences returns the warnings that an operator must confirm before a definition is replaced, or
-	// removed if next is empty.
+	// Consequences returns the warnings that an operator must confirm before a definition is replaced. If the
+	// new definition, next, is empty, they concern its removal.
 	Consequences(name, old, next string) []string
 }
 
@@ -36,8 +36,8 @@ type Monitor interface {
 	Health(ctx context.Context, info *nodev1.DefinitionInfo)
 }
 
-// Legacy reports whether a definition keeps the defaults from before [format.SafeDefaults].
-// For a name that is not defined, it answers for a definition that would be created now.
+// Legacy reports whether a definition uses the old defaults, from before [format.SafeDefaults]. If the name
+// is not defined, it reports whether a definition that was created now would use them.
 func Legacy(s *nodev1.MetaState, class nodev1.Definition_Class, name string) bool {
 	return createdFormat(s, (*stored(s, class))[name]) < format.SafeDefaults
 }
@@ -241,7 +241,8 @@ func List(ctx context.Context, s *nodev1.MetaState, class Class, secrets func(st
 
 // examine adds a valid definition's health to info. If check is set, it also contacts the external system.
 func examine(ctx context.Context, class Class, info *nodev1.DefinitionInfo, check bool) {
-	if check { // check first, because the result may clear a known problem
+	// Run the check before reading the health, because a successful check may clear a known problem.
+	if check {
 		if err := class.Check(ctx, info.GetName()); err != nil {
 			info.Problems = append(info.Problems, strings.ToValidUTF8(err.Error(), "?"))
 		}

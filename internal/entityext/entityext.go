@@ -1,6 +1,6 @@
-// Package entityext holds the parts of package entity's types that only Writ's own packages may use. Every
-// exported name of package entity is a promise to users, so that package embeds these parts under unexported
-// names, and other packages reach them with [Of].
+// Package entityext holds the parts of package entity's types that only Writ's own packages may use. Package
+// entity cannot export them, because every name that it exports must stay compatible for users. It therefore
+// embeds these parts under unexported names, and other packages reach them with [Of].
 package entityext
 
 import (
@@ -18,13 +18,14 @@ func (p *Part[T]) part() *T { return &p.value }
 // Of returns the value of the [Part] that owner embeds.
 func Of[T any](owner interface{ part() *T }) *T { return owner.part() }
 
-// Kind is the part of an entity.Definition.
+// Kind holds the internal fields of an entity.Definition.
 type Kind struct {
 	// Tables has the message type of each declared table, by the table's name.
 	Tables map[string]protoreflect.MessageType
 }
 
-// Handler is the part of an entity.Handler. H is *entity.Handler, which this package cannot import.
+// Handler holds the internal fields of an entity.Handler. H is *entity.Handler, which this package cannot
+// import.
 type Handler[H any] struct {
 	// KeyName is the name under which a command's keys and pending replies are stored. It is the first
 	// former name, or the command's own name if it has none.
@@ -35,10 +36,10 @@ type Handler[H any] struct {
 	Deadline H
 }
 
-// Existence is the part of an entity.Context. It tells whether the entity has a state.
+// Existence is the internal field of an entity.Context. It tells whether the entity has a state.
 type Existence uint8
 
-// The values of Existence. It is Unknown in queries and folds.
+// These are the values of Existence. In queries and in the folds of read models, the value is Unknown.
 const (
 	Unknown Existence = iota
 	Absent
@@ -48,8 +49,8 @@ const (
 // ErrIgnored is the error that Context.Ignore returns in an event's handler.
 var ErrIgnored = errors.New("only the handler of an event can call Ignore")
 
-// Renamed returns a read-only view of a message that reports another full name. A fingerprint includes the
-// name, so a moved command needs this view to keep its fingerprints.
+// Renamed returns a read-only view of a message that reports a different full name. A command's fingerprint
+// includes its name, so a command that has been renamed needs this view to keep the same fingerprints.
 func Renamed(m proto.Message, name string) proto.Message {
 	if string(proto.MessageName(m)) == name {
 		return m

@@ -25,14 +25,15 @@ import (
 // pageBytes bounds the states, or the journal entries, that are copied out of a shard file at a time.
 const pageBytes = 1 << 20
 
-// ownKinds begins the names of the kinds in which Writ keeps its own data.
+// ownKinds is the prefix of the names of Writ's internal kinds.
 const ownKinds = "writ."
 
 // Backup is an unpacked backup to export from.
 type Backup struct {
 	// Files are the shard files of one cut.
 	Files []string
-	// Kinds are the binary's kinds. They convert the states that entity.Upgrade covers, as a list does.
+	// Kinds are the binary's kinds. They are used to convert old states with entity.Upgrade, in the same way
+	// as when entities are listed.
 	Kinds []entity.Definer
 }
 
@@ -96,7 +97,8 @@ func (r *backupReader) eachKind(files []string, visit func(tenant, kind string) 
 
 func (r *backupReader) kind(ctx context.Context, tenant, kind string) (err error) {
 	for step := (persistence.Step{More: true}); step.More; {
-		var page []item // the store is locked during a visit, so tables are read afterwards
+		// Collect a page first, and read the tables afterwards, because the store is locked during the visit.
+		var page []item
 		size := 0
 		step, err = r.store.Select(persistence.Selection{Tenant: tenant, Kind: kind}, step.Last, func(e persistence.Selected) bool {
 			name, data := e.State()
@@ -121,7 +123,8 @@ func pack(name string, data []byte) *anypb.Any {
 }
 
 func (r *backupReader) entity(ctx context.Context, l Line, state *anypb.Any) error {
-	if state.MessageIs(&sinkv1.Ledger{}) { // a sink's record of its calls
+	// Skip the entities of sinks, whose state is only the record of their calls.
+	if state.MessageIs(&sinkv1.Ledger{}) {
 		return nil
 	}
 	ref := entity.Ref{Tenant: l.Tenant, Kind: l.Kind, ID: l.ID}
@@ -131,7 +134,8 @@ func (r *backupReader) entity(ctx context.Context, l Line, state *anypb.Any) err
 		return err
 	}
 	tables := entity.Entries(all)
-	if len(header.GetSlots()) > 0 || header.GetShown() > 0 { // it belongs to a read model
+	// For an entity of a read model, export only the revision that it currently shows.
+	if len(header.GetSlots()) > 0 || header.GetShown() > 0 {
 		if header.GetShown() == 0 {
 			r.w.Unserved[l.Kind]++
 			return nil

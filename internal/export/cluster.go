@@ -177,7 +177,9 @@ func (r *clusterReader) journal(ctx context.Context, l Line) error {
 		page, err := client.ReadJournalPage(call, r.Client, journal, l.ID, client.JournalOptions{Cursor: cursor, PageSize: pageSize})
 		cancel()
 		if e, ok := errors.AsType[*client.Error](err); ok && e.Reason == client.ReasonExpired && cursor != "" {
-			cursor = "" // retention or a deletion has overtaken the export, which continues with what is left
+			// Start again at the oldest remaining entry, because retention or a deletion has removed the
+			// entries at the cursor.
+			cursor = ""
 			continue
 		}
 		if err != nil {

@@ -15,7 +15,8 @@ import (
 
 // Selection says which data is exported.
 type Selection struct {
-	// Tenant is empty for all tenants of a backup. A cluster exports the tenant of its client.
+	// Tenant is the tenant to export. For a backup, an empty value selects all tenants. An export from a
+	// cluster always reads the tenant of its client.
 	Tenant string
 	// Kinds is empty for all kinds.
 	Kinds []string
@@ -65,7 +66,8 @@ type Summary struct {
 	States, TableEntries, JournalEntries uint64
 	// Undecoded counts, by type, the messages that were written as bytes.
 	Undecoded map[string]uint64
-	// Unserved counts, by kind, the entities of read models that were left out because they show no revision.
+	// Unserved counts, by kind, the entities of read models that were left out because they have not switched
+	// to any revision yet.
 	Unserved map[string]uint64
 }
 
@@ -102,7 +104,8 @@ func (w *Writer) write(l Line, m proto.Message) error {
 	if err == nil {
 		l.Value, err = protojson.MarshalOptions{UseProtoNames: true, EmitUnpopulated: true, Resolver: w.types}.Marshal(m)
 	}
-	if err != nil { // one message that has no JSON form must not end the export, nor be lost
+	// Write the raw bytes of a message that has no JSON form, so that it neither ends the export nor is lost.
+	if err != nil {
 		w.Undecoded[l.Type]++
 		l.Value, l.Bytes = nil, append([]byte{}, packed.GetValue()...)
 		if !isPacked {

@@ -5,7 +5,7 @@ import "errors"
 // Name identifies a fault point.
 type Name string
 
-// The points, in the order of a command's and an event's journey.
+// These are the fault points, in the order in which a command and then an event pass them.
 const (
 	// BeforePropose is reached when an entry's records are decided, but not yet in the log.
 	BeforePropose Name = "before-propose"
@@ -30,7 +30,8 @@ const (
 	LaneClosed Name = "lane-closed"
 	// MarkRemoved is reached when a purge has removed applied marks, before it removes their lanes.
 	MarkRemoved Name = "mark-removed"
-	// Tended is reached when an entity has decided a step of a rebuild, but has not committed it.
+	// Tended is reached when an entity has computed a step of a read model's rebuild, but has not committed
+	// it.
 	Tended Name = "tended"
 	// BeforeSwitch is reached when a rebuilt revision is complete, but does not serve yet.
 	BeforeSwitch Name = "before-switch"
@@ -46,7 +47,7 @@ const (
 	ConsumerBeforeCommit Name = "consumer-before-commit"
 	// ConsumerAfterCommit is reached when an event is applied, before it is acknowledged to its source.
 	ConsumerAfterCommit Name = "consumer-after-commit"
-	// MidBatch is reached when one lane of a batch has its answer, while others may not.
+	// MidBatch is reached when one lane of a batch has been answered, while others might still be waiting.
 	MidBatch Name = "mid-batch"
 	// BeforeCall is reached before a sink calls its receiver. The ledger may already record the attempt.
 	BeforeCall Name = "before-call"

@@ -40,7 +40,8 @@ type board struct {
 	offset atomic.Int64 // of the wall clock, nanoseconds
 }
 
-// current returns the process's board. It is global so that a fault point needs no plumbing.
+// current returns the process's board. The board is global so that it need not be passed to every fault
+// point.
 var current = sync.OnceValue(func() *board { //nolint:gochecknoglobals // one per process, and only in a build for tests
 	b := &board{armed: map[Name]*armed{}}
 	for part := range strings.SplitSeq(os.Getenv(Variable), ",") {
@@ -123,8 +124,8 @@ func Point(name Name) error {
 		_ = syscall.Kill(os.Getpid(), syscall.SIGKILL)
 		select {}
 	case Stop:
-		// Wait for SIGCONT. Another thread may receive SIGSTOP, and this one would otherwise run past the
-		// point.
+		// Block until SIGCONT arrives. SIGSTOP may be delivered to another thread, and this thread could
+		// otherwise run past the fault point before the process stops.
 		woken := make(chan os.Signal, 1)
 		signal.Notify(woken, syscall.SIGCONT)
 		defer signal.Stop(woken)

@@ -3,7 +3,7 @@ package format
 import "fmt"
 
 const (
-	// Base is the first format. A cluster whose state names none has this one.
+	// Base is the first format. It is the format of a cluster whose meta state does not name one.
 	Base uint32 = 1
 	// Batches is the first format in which one record applies events of many lanes.
 	Batches uint32 = 2
@@ -11,9 +11,9 @@ const (
 	Edge uint32 = 2
 	// Fingerprints is the first format in which a key may have two fingerprints.
 	Fingerprints uint32 = 2
-	// Catalog is the first format with indexes, and with change numbers at entities.
+	// Catalog is the first format with indexes, and in which entities have change numbers.
 	Catalog uint32 = 3
-	// Tables is the first format with tables beside a state, and with details of rejections.
+	// Tables is the first format in which entities can have tables, and rejections can have details.
 	Tables uint32 = 3
 	// Backups is the first format with cuts and restored shards.
 	Backups uint32 = 3
@@ -32,7 +32,7 @@ const (
 	SourceProblems uint32 = 4
 	// MetaPatches is the first format in which a command of the meta group holds only what it changes.
 	MetaPatches uint32 = 4
-	// Weights is the first format in which placements record what their shards weigh.
+	// Weights is the first format in which the placement records the weight of each shard.
 	Weights uint32 = 4
 	// Bundles is the first format in which one call carries events for several shards.
 	Bundles uint32 = 4
@@ -42,7 +42,8 @@ const (
 	Journals uint32 = 4
 	// Blocks is the first format whose shard files may hold checksummed blocks and key runs.
 	Blocks uint32 = 4
-	// Causes is the first format in which events and timers carry their causes, and events a named key.
+	// Causes is the first format in which events and timers carry their causes, and in which an event can
+	// have a named key.
 	Causes uint32 = 4
 	// Replies is the first format with deferred replies.
 	Replies uint32 = 4
@@ -58,12 +59,13 @@ const (
 	UnknownOutcomes uint32 = 5
 	// JournalLogTimes is the first format in which a journal entry stores its log time.
 	JournalLogTimes uint32 = 5
-	// KeyHorizons is the first format in which a shard tracks its forgotten keys per kind.
+	// KeyHorizons is the first format in which a shard tracks, for each kind, up to which time it has
+	// forgotten idempotency keys.
 	KeyHorizons uint32 = 5
 	// LastUse is the first format in which an entity that expires when idle records its last use.
 	LastUse uint32 = 5
-	// Chunks is the first format whose shard files store large values in chunks, and keep garbage that is
-	// deleted in steps.
+	// Chunks is the first format whose shard files store large values in chunks, and delete obsolete data in
+	// steps.
 	Chunks uint32 = 5
 
 	// current is the format of this version.

@@ -21,7 +21,8 @@ func FenceTime(r *nodev1.Restore) int64 {
 	return max(r.GetRestoredAt(), r.GetResumedAt())
 }
 
-// TimersHeld reports whether timers must wait. Older releases stored only the pause.
+// TimersHeld reports whether the timers of a restored cluster must not fire yet. It also checks the flag
+// Paused, because older releases stored only that flag.
 func TimersHeld(r *nodev1.Restore) bool { return r.GetPaused() || r.GetTimersHeld() }
 
 // Position is a cluster's place in its lineage. The zero value is unknown.

@@ -24,7 +24,8 @@ func (p *Parts) Admit(shard uint32) error {
 	}
 	r := p.Host.Replica(shard)
 	if r == nil || r.Store() == nil {
-		return nil // the shard actor gives the more precise error
+		// Let the command through, because the shard actor refuses it with a more precise error.
+		return nil
 	}
 	if p.Restore().GetPaused() {
 		voters, _ := r.Members()
@@ -48,7 +49,8 @@ func (p *Parts) HoldBack(req *nodev1.DeliverRequest) error {
 	if err := p.node.Disk.Admit(); err != nil {
 		return err
 	}
-	// The memory cap does not apply, because undelivered events keep their sources in memory.
+	// Apply the disk cap, but not the memory cap. Refusing events would not free memory, because undelivered
+	// events keep their source entities in memory.
 	if err := p.refuseAt(p.node.DiskCap); err != nil {
 		return err
 	}
@@ -91,9 +93,8 @@ func (p *Parts) Restore() *nodev1.Restore {
 	return lineage.Latest(p.Meta.State())
 }
 
-// UnderReplicated describes a restored shard that has not been replicated to the initial nodes yet, and
-// otherwise returns "". Until then, an acknowledged command would be on fewer disks than the operator
-// expects.
+// UnderReplicated returns a reason if a restored shard has not been replicated to the initial nodes yet, and
+// otherwise "". Until it has, an acknowledged command would be on fewer disks than the operator expects.
 func (p *Parts) UnderReplicated(shard uint32, voters int) string {
 	if want := min(p.node.InitialNodes, int(p.Meta.State().GetReplication())); voters < want && p.Restore().GetPaused() {
 		return fmt.Sprintf("restored shard %d has %d of %d replicas so far: start the other initial nodes on empty data directories", shard, voters, want)

@@ -30,8 +30,8 @@ func (n *Node) Searchable(shard uint32) (none query.Replica) {
 		return query.Replica{Store: r.Store(), Leadership: leadership}
 	}
 	st := r.Status()
-	// A replica that is still catching up has recent contact with its leader, so its incomplete lists would
-	// look fresh.
+	// Do not use a replica that is still catching up. It has had recent contact with its leader, so its
+	// incomplete lists would look up to date.
 	if ready, _ := r.Ready(); st.State != replica.Serving || st.AppliedIndex == 0 || !ready && st.Leader != "" {
 		return none
 	}
@@ -52,7 +52,8 @@ func (h Executor) Execute(ctx context.Context, req *nodev1.ForwardRequest) (*nod
 	}
 	if read := req.GetRead(); read.GetConsistency() == writv1.Consistency_STALE {
 		res, err := p.Runtime.ReadStale(req.GetShard(), req.GetTenant(), read)
-		if h.node.Table.Sealed(req.GetShard()) { // a sealed shard's data would stay stale forever
+		// Refuse the read if the shard has split, because its data will never be updated again.
+		if h.node.Table.Sealed(req.GetShard()) {
 			err = shardmap.ErrSealed(req.GetShard())
 		}
 		if err != nil {

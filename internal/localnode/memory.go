@@ -3,7 +3,8 @@ package localnode
 // minFlushBytes keeps a store from flushing after every entry when memory is exhausted.
 const minFlushBytes = 256 << 10
 
-// MeasureMemory fits the caches into the memory budget and returns what counts against it.
+// MeasureMemory resizes the caches to fit the memory budget, and returns the number of bytes that count
+// against the budget.
 func (n *Node) MeasureMemory(bool) uint64 {
 	if p := n.Parts(); p != nil {
 		n.stores.Store(int64(len(p.Host.Replicas())))
@@ -24,7 +25,7 @@ func (n *Node) CacheBytes() int64 { return n.perStore(n.Memory.CacheBytes()) }
 func (n *Node) FilterBytes() int64 { return n.perStore(n.Memory.FilterBytes()) }
 
 // perStore divides a budget among the stores. It is called with a store's lock held, so it must not call the
-// host.
+// replica.Host.
 func (n *Node) perStore(bytes int64) int64 { return bytes / max(1, n.stores.Load()) }
 
 // StoreBytes estimates the heap that all stores hold.

@@ -68,7 +68,7 @@ func (n *Node) MetaState() *nodev1.MetaState {
 	return nil
 }
 
-// CurrentMeta is like MetaState, but nil while the state may predate this node's start.
+// CurrentMeta is like MetaState, but returns nil while the state may be older than this node's start.
 func (n *Node) CurrentMeta() *nodev1.MetaState {
 	if p := n.Parts(); p != nil {
 		if ok, _ := p.CaughtUp(); ok {

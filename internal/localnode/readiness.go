@@ -37,8 +37,8 @@ func (n *Node) Readiness() Readiness {
 	if len(r.Reasons) > 0 {
 		return r
 	}
-	// A shard that has lost its majority is down on every node. It must not make them all unready, or a load
-	// balancer would drop nodes that still serve the other shards.
+	// Stay ready if the only problem is shards that have lost their majority. Such a shard is down on every
+	// node, so a load balancer would otherwise drop all nodes, although they still serve the other shards.
 	p, lost := n.Parts(), 0
 	placed := n.Placements(p.Meta.State())
 	for _, place := range placed {
@@ -63,14 +63,16 @@ func (n *Node) lostMajority(p *Parts, place *nodev1.ShardPlacement) bool {
 		return false
 	}
 	voters := ServerNodes(st.Voters)
-	if len(voters) == 0 { // a new replica that has not received the configuration yet
+	// Use the placement if the replica is new and has not received its group's configuration yet.
+	if len(voters) == 0 {
 		for _, placed := range place.GetReplicas() {
 			voters = append(voters, placed.GetNode())
 		}
 	}
 	up := 0
 	for _, node := range voters {
-		if n.Alive(node) && !n.Mesh.Unreachable(node, nodev1.Link_RAFT) { // the mesh detects a failure seconds before gossip does
+		// Ask the mesh too, because it detects a failure seconds before gossip does.
+		if n.Alive(node) && !n.Mesh.Unreachable(node, nodev1.Link_RAFT) {
 			up++
 		}
 	}
@@ -125,8 +127,9 @@ func (n *Node) unready() Readiness {
 	return r
 }
 
-// needed returns the nodes that this node must be able to find by gossip. Healthy replicas do not prove that
-// it can, because their leaders connect to them.
+// needed returns the nodes that this node must be able to find by gossip: all leaders, and the voters of the
+// meta group. Having healthy replicas does not prove that it can find them, because the leaders open those
+// connections.
 func (n *Node) needed(p *Parts) (leaders, voters []string) {
 	if p == nil {
 		return nil, nil
@@ -141,7 +144,7 @@ func (n *Node) needed(p *Parts) (leaders, voters []string) {
 
 // splitBrain describes another cluster that uses this cluster's name, or returns "". The two share no data
 // and no idempotency keys, so a retry could execute in both. A node cannot tell which cluster is the right
-// one, so it ignores a smaller cluster, which must not take down a larger one.
+// one. It ignores the other cluster if that is smaller, so that a small cluster cannot take down a large one.
 func (n *Node) splitBrain() string {
 	self, own := n.Gossip.Self().ClusterID, 0
 	for _, m := range n.Gossip.Members() {
@@ -172,8 +175,8 @@ func (n *Node) shardReason(p *Parts, place *nodev1.ShardPlacement) string {
 		case r.GetIncarnation() == n.Identity.Incarnation():
 			return cmp.Or(n.MissingChild(place.GetShard()), "the replica is not open yet")
 		default:
-			// A rolling restart must wait. The group is one voter short, so stopping another node could cost
-			// it its majority.
+			// Report the replica as not ready, so that a rolling restart waits. The group is one voter short,
+			// so stopping another node could cost it its majority.
 			return "the replica was lost with this node's former disk and is not replaced yet"
 		}
 	}
@@ -189,9 +192,9 @@ type Readiness struct {
 	Shards  map[uint32]string
 }
 
-// NeedsRestart reports whether the shared log has failed and the disk has free space, so that a restart
-// helps. This is the only cause of a failed liveness check, because a restart fixes neither a lost majority
-// nor a full disk.
+// NeedsRestart reports whether the shared log has failed although the disk has free space, in which case a
+// restart helps. Nothing else fails the liveness check, because a restart fixes neither a lost majority nor a
+// full disk.
 func (n *Node) NeedsRestart() bool {
 	p := n.Parts()
 	return p != nil && p.Host.LogFailed() && n.Disk.Reason() == ""

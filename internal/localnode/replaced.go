@@ -13,7 +13,8 @@ func (n *Node) Position() lineage.Position {
 	if own := lineage.Of(n.MetaState()); own.ID != "" {
 		return own
 	}
-	return lineage.Position{ID: n.ClusterID()} // without a majority, the meta state may not be applied yet
+	// Fall back to the cluster's id. A node without a majority might not have applied the meta state yet.
+	return lineage.Position{ID: n.ClusterID()}
 }
 
 // AnnounceResumed tells the nodes of earlier clusters, by gossip, that they have been replaced. It does

@@ -20,11 +20,11 @@ type Replicas struct {
 	wrap func(*replica.Leadership, uint32) actors.Leadership
 
 	mu          sync.Mutex
-	leaderships map[uint32]*replica.Leadership // the last one that each open shard actor was given
+	leaderships map[uint32]*replica.Leadership // the latest leadership that each open shard actor was given
 }
 
-// NewReplicas returns the replicas of p. The runtime gets each Leadership
-// through wrap.
+// NewReplicas returns the manager of p's replicas. Each Leadership is passed through the function wrap before
+// the runtime gets it.
 func NewReplicas(p *Parts, wrap func(l *replica.Leadership, shard uint32) actors.Leadership) *Replicas {
 	return &Replicas{parts: p, wrap: wrap, leaderships: map[uint32]*replica.Leadership{}}
 }
@@ -55,7 +55,7 @@ func (r *Replicas) Open(c cluster.ReplicaConfig) error {
 		return cluster.ErrOutOfDate
 	}
 	if errors.Is(err, replica.ErrHeld) {
-		return nil // a split has just opened it
+		return nil // a split has just opened this replica
 	}
 	if err != nil {
 		return err
@@ -72,7 +72,9 @@ func (r *Replicas) Reopen(c cluster.ReplicaConfig) (opened bool, err error) {
 	r.closeActor(c.Shard)
 	if err := r.parts.Host.Reopen(replica.ShardConfig(c)); err != nil {
 		if r.parts.Host.Replica(c.Shard) == nil {
-			r.parts.node.Table.forget(c.Shard) // the closed replica's view of the leader would never be updated
+			// Forget the leader that the closed replica knew, because that information would never be
+			// updated.
+			r.parts.node.Table.forget(c.Shard)
 		}
 		return false, err
 	}
@@ -83,7 +85,7 @@ func (r *Replicas) Reopen(c cluster.ReplicaConfig) (opened bool, err error) {
 func (r *Replicas) openActor(c cluster.ReplicaConfig) error {
 	opened := r.parts.Host.Replica(c.Shard)
 	if opened == nil || opened.Store() == nil {
-		return nil // quarantined: it has no shard actor
+		return nil // the replica is quarantined, so it gets no shard actor
 	}
 	if err := r.parts.Runtime.Open(c.Shard, opened.Store()); err != nil {
 		return err
@@ -91,7 +93,9 @@ func (r *Replicas) openActor(c cluster.ReplicaConfig) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.leaderships[c.Shard] = nil
-	r.leadLocked(c.Shard, opened.Leadership()) // read it under the lock, because Lead may bring a newer one
+	// Read the leadership while holding the lock, so that it cannot overwrite a newer one that Lead passes
+	// on.
+	r.leadLocked(c.Shard, opened.Leadership())
 	return nil
 }
 
@@ -109,8 +113,10 @@ func (r *Replicas) Kept(shard uint32, epoch uint64) uint64 { return r.parts.Host
 func (r *Replicas) Drop(shard uint32) error {
 	r.closeActor(shard)
 	err := r.parts.Host.Drop(shard)
-	if r.parts.Host.Replica(shard) == nil { // also if its file could not be deleted
-		r.parts.node.Table.forget(shard) // after Drop, when the replica can no longer report a leader
+	// Forget the replica's leader once the replica is closed, even if Drop failed to delete its file.
+	if r.parts.Host.Replica(shard) == nil {
+		// This must follow Drop, because an open replica could report its leader again.
+		r.parts.node.Table.forget(shard)
 	}
 	return err
 }
@@ -196,8 +202,8 @@ func ServerNodes(servers []replica.Server) []string {
 	return names
 }
 
-// ShedLeaderships wakes the agent, which transfers this node's leaderships to healthier nodes while the node
-// keeps running.
+// ShedLeaderships wakes the cluster agent, which transfers this node's leaderships to healthier nodes while
+// the node keeps running.
 func (n *Node) ShedLeaderships() {
 	if p := n.Parts(); p != nil {
 		p.Agent.Poke()

@@ -42,7 +42,8 @@ func (r *Replicas) Retire(shard uint32) (gone bool, err error) {
 	return gone, err
 }
 
-// OpenChild opens the shard actor of a child that the host has opened by itself.
+// OpenChild opens the shard actor for a child of a split, after the replica.Host has opened the child's
+// replica.
 func (r *Replicas) OpenChild(c replica.ShardConfig) {
 	if err := r.openActor(cluster.ReplicaConfig(c)); err != nil && !r.parts.node.Stopping() {
 		r.parts.node.Log.Error("cannot start a new shard after a split", slog.Uint64("shard", uint64(c.Shard)), slog.Any("error", err))
@@ -90,8 +91,9 @@ func splitProgress(st replica.SplitStatus) *nodev1.SplitProgress {
 	return progress
 }
 
-// Placements returns the placements of the shards that serve, as far as this node knows. They differ from those
-// of the meta state at the end of a split: as soon as a parent is sealed, its children take its place, on its nodes.
+// Placements returns the placements of the shards that currently serve, as far as this node knows. At the end
+// of a split, they differ from those in the meta state: as soon as a parent is sealed, its children replace
+// it here, on the same nodes.
 func (n *Node) Placements(state *nodev1.MetaState) []*nodev1.ShardPlacement {
 	var serving []*nodev1.ShardPlacement
 	var add func(place *nodev1.ShardPlacement)
@@ -130,8 +132,9 @@ func (n *Node) MissingChild(shard uint32) string {
 	return reason
 }
 
-// awaitedCopy describes a replica that has not finished copying, although its leader may seal the shard at any
-// moment. The children would then start without this node. It returns "" for any other replica.
+// awaitedCopy returns a description if a replica is still copying its data for a split, although its leader
+// may seal the shard at any moment. The children would then start without this node. It returns "" for any
+// other replica.
 func awaitedCopy(state *nodev1.MetaState, r *replica.Replica) string {
 	sealing := slices.ContainsFunc(state.GetSplits(), func(split *nodev1.Split) bool {
 		return split.GetParent() == r.Shard() && split.GetPhase() == nodev1.Split_SEALING

@@ -49,7 +49,7 @@ func (t *Table) Observe(shard uint32, leader string, epoch, term uint64) {
 	t.local[shard] = leaderView{leader, epoch, term}
 }
 
-// forget removes the view of a replica that has been closed. That view would never be updated, and would
+// forget removes the leader that a closed replica had reported. That entry would never be updated, and would
 // override gossip's hints of the same term.
 func (t *Table) forget(shard uint32) {
 	t.mu.Lock()
@@ -64,7 +64,9 @@ func (t *Table) Leader(shard uint32) (node string, term uint64) {
 	t.mu.Unlock()
 	hint, ok := t.gossip.Hint(shard)
 	if newer := ok && (hint.Epoch > own.epoch || (hint.Epoch == own.epoch && hint.Term > own.term)); !newer {
-		return own.node, own.term // the replica is in contact with this leader, even if gossip is not
+		// Trust the local replica's leader even if gossip considers it dead, because the replica is in
+		// contact with it.
+		return own.node, own.term
 	}
 	// Do not route to a leader that gossip considers dead. A successor is being elected.
 	if m, ok := t.gossip.Lookup(hint.Node); ok && !m.Alive {

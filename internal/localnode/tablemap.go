@@ -9,12 +9,12 @@ import (
 	"writ/sharding"
 )
 
-// routes is the placement of one meta state, plus the seals that this node has learned of since. It is
-// immutable, so that every call can read it without a lock.
+// routes holds the placement of one meta state, updated with the splits that this node has learned of since.
+// It is immutable, so that every call can read it without a lock.
 type routes struct {
 	state  *nodev1.MetaState
 	shards sharding.Map
-	nodes  map[uint32][]string // the replicas of each shard that the state places
+	nodes  map[uint32][]string // the nodes of each shard that has a placement in the meta state
 }
 
 // Map returns the shards as this node knows them. During a split it is ahead of the meta state, because the
@@ -93,8 +93,8 @@ func (t *Table) current() *routes {
 	return r
 }
 
-// withSeal returns the map with a shard split. It first splits any ancestors of the shard that are still in
-// the map.
+// withSeal returns a map in which the given shard is replaced by its children. It first splits any ancestors
+// of the shard that are still in the map.
 func withSeal(m sharding.Map, shard uint32) sharding.Map {
 	for m.Len() > 0 && m.Tree().CanSplit(shard) && !shardmap.HasSplit(m, shard) {
 		m = m.Split(m.LocateHash(m.Tree().Range(shard).First))

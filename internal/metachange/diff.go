@@ -84,8 +84,8 @@ func diffMap(was, is, changed, removed protoreflect.Map) {
 	}
 }
 
-// diffList finds the elements of the new list in the old one by their encoding, and appends the
-// others to inserted.
+// diffList describes the new list as runs of elements, and finds them in the old list by comparing their
+// encodings. It appends the elements that are not in the old list to the list inserted.
 func diffList(was, is, inserted protoreflect.List) ([]*nodev1.ListRun, error) {
 	encode := func(v protoreflect.Value) (string, error) {
 		b, err := proto.MarshalOptions{Deterministic: true}.Marshal(v.Message().Interface())

@@ -1,6 +1,6 @@
-// Package metachange encodes and applies the commands of the meta group. A command is a
-// compare-and-set on the state's version. It holds the whole next state, or from
-// format.MetaPatches on only what differs. Patches work on any field, by reflection.
+// Package metachange encodes and applies the commands of the meta group. A command is a compare-and-set on
+// the state's version. Before format.MetaPatches, it holds the whole next state. From that format on, it
+// holds only a patch with the differences. Patches work on any field, by reflection.
 package metachange
 
 import (
@@ -13,7 +13,8 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// ErrOutdated is the result of a command whose base version is not the state's.
+// ErrOutdated is the result of a command that was computed from a different version of the state than the
+// current one.
 var ErrOutdated = errors.New("the meta state was changed concurrently")
 
 // Encode sets the version of next to follow that of base, and returns the command that turns base into next.

@@ -13,8 +13,8 @@ import (
 
 var errMismatch = errors.New("the patch does not fit the field")
 
-// patch fills the empty message to with the result of applying p to from. It does not change from, but the
-// two share their unchanged parts.
+// patch applies p to the message from, and writes the result into the empty message to. It does not change
+// the original, but the two messages share their unchanged parts.
 func patch(to, from protoreflect.Message, p *nodev1.Patch) error {
 	for field, value := range from.Range {
 		to.Set(field, value)

@@ -92,8 +92,8 @@ func (p *Project) Write() error {
 	return nil
 }
 
-// RunTidy runs "go mod tidy" in the written project, with its output going to log. It must come
-// before the .proto file is replaced: tidy needs the generated code, and the generator needs tidy.
+// RunTidy runs "go mod tidy" in the written project, and writes its output to log. Call it before the .proto
+// file is replaced, because tidy needs the generated code, and the generator cannot run until tidy has.
 func (p *Project) RunTidy(ctx context.Context, log io.Writer) error {
 	tidy := exec.CommandContext(ctx, "go", "mod", "tidy")
 	tidy.Dir, tidy.Stdout, tidy.Stderr = p.Dir, log, log

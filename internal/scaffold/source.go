@@ -23,8 +23,8 @@ var (
 type source struct {
 	module, version string
 	replacement     string // may be empty
-	// requirements and sums are a clone's go.mod, without the module line, and its go.sum. With them the
-	// project builds immediately, with the versions that Writ is tested with.
+	// requirements is the go.mod of a clone of Writ, without the module line, and sums is its go.sum. With
+	// them the project builds immediately, with the versions that Writ is tested with.
 	requirements, sums string
 }
 
@@ -59,7 +59,7 @@ func ownSource() (source, error) {
 	if info, ok := debug.ReadBuildInfo(); ok && info.Main.Path == ownModule() && info.Main.Sum != "" {
 		return remote(info.Main.Path, info.Main.Version), nil
 	}
-	// On an error the path is empty, and is skipped.
+	// Ignore the errors. A path that cannot be determined is empty, and the loop skips it.
 	here, _ := os.Getwd()
 	program, _ := os.Executable()
 	for _, dir := range []string{here, program} {

@@ -35,7 +35,8 @@ func HasSplit(m sharding.Map, shard uint32) bool {
 	if m.Len() == 0 || shard > sharding.MaxNumber {
 		return false
 	}
-	// Of two shards that share a hash, the descendant has the higher number.
+	// Compare the numbers: if two shards contain the same hash, the one with the higher number is a
+	// descendant of the other.
 	return m.LocateHash(m.Tree().Range(shard).First) > shard
 }
 

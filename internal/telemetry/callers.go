@@ -61,7 +61,8 @@ func (c Callers) Collect(ch chan<- prometheus.Metric) {
 	busiest := slices.SortedFunc(maps.Keys(load), func(a, b string) int {
 		return cmp.Or(cmp.Compare(load[b].GetCalls()+load[b].GetRefused(), load[a].GetCalls()+load[a].GetRefused()), cmp.Compare(a, b))
 	})
-	if len(busiest) == 0 { // so that the metrics exist before the first call
+	// Export the default tenant if there are no others, so that the metrics exist before the first call.
+	if len(busiest) == 0 {
 		busiest = []string{auth.DefaultTenant}
 	}
 	for _, tenant := range busiest[:min(len(busiest), maxExportedTenants)] {

@@ -61,7 +61,9 @@ func (c guaranteeCollector) Collect(out chan<- prometheus.Metric) {
 		gauge(d.diskTotal, float64(total))
 	}
 	for _, pre := range n.Guarantee().GetPreconditions() {
-		if pre.GetName() == guarantee.ZonesRedundant { // a separate metric, because unmet preconditions eventually page
+		// Export the risk of losing a zone as a separate metric, because an unmet precondition eventually
+		// pages an operator.
+		if pre.GetName() == guarantee.ZonesRedundant {
 			gauge(d.zoneRisk, boolToFloat(!pre.GetMet()))
 		} else {
 			gauge(d.precondition, boolToFloat(pre.GetMet()), pre.GetName())

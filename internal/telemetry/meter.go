@@ -98,8 +98,9 @@ func (l *meteredLeadership) Propose(rec *recordv1.Record, done func(error)) {
 	l.Leadership.Propose(rec, l.measured(rec, done, false))
 }
 
-// ProposeWithin implements actors.Leadership. The batching delay of an applied event counts as commit
-// latency. Lane updates are not timed, because their long delay says nothing about the log.
+// ProposeWithin implements actors.Leadership. The time for which an applied event waits to be batched counts
+// as commit latency. Lane updates are not timed, because they are delayed on purpose, which says nothing
+// about the speed of the log.
 func (l *meteredLeadership) ProposeWithin(timeout time.Duration, rec *recordv1.Record, done func(error)) {
 	l.Leadership.ProposeWithin(timeout, rec, l.measured(rec, done, true))
 }
@@ -149,8 +150,8 @@ func (l *meteredLeadership) oldest() (since time.Time, ok bool) {
 	return l.pending[0], true
 }
 
-// countRefused counts a result if the state machine refused the record. The label comes from a fixed list in
-// package persistence.
+// countRefused counts a proposal's result if the state machine has refused the record. The label comes from a
+// fixed list in package persistence.
 func (m *meter) countRefused(err error, mark bool) {
 	var e *entity.Error
 	if err == nil || !errors.As(err, &e) {

@@ -118,7 +118,7 @@ func ratio(s *shardScrape) float64 {
 	case effects == 0:
 		return 1
 	}
-	return float64(effects) // effects without a single key
+	return float64(effects) // there are effects, but no keys to divide by
 }
 
 // Describe implements prometheus.Collector.

@@ -88,8 +88,8 @@ func (c *timerCollector) collectShards(out chan<- prometheus.Metric) (replies re
 	return replies
 }
 
-// replyTally summarizes pending replies. The age is as of the scan, and the reply may have been completed
-// since.
+// replyTally summarizes the pending replies that a scan has found. Its age is the one at the time of the
+// scan, and that reply may have been completed since.
 type replyTally struct {
 	count  int
 	oldest time.Duration

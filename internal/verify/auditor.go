@@ -47,14 +47,14 @@ const (
 	// reach a checkpoint.
 	reportWait = time.Second
 	hashWait   = 10 * time.Second
-	// auditThrottle is the ratio of the auditor's pause to the time that it has spent reading stores.
+	// auditThrottle is how many times longer the auditor pauses than it has spent reading stores.
 	auditThrottle = 50
 	// firstAuditDelay is the delay between gaining a leadership and the next round.
 	firstAuditDelay = time.Second
 	// maxAuditAge is the time after which a shard is audited again even if it has not changed. It is long
 	// because an audit writes a checkpoint and barriers to the logs, which an idle cluster should rarely do.
 	maxAuditAge = 30 * time.Minute
-	// lanesPerStep is the number of lanes compared in one round, on each side.
+	// lanesPerStep is the number of outgoing lanes, and also of incoming lanes, that one round compares.
 	lanesPerStep = 5000
 	// auditTimeout bounds the work on one shard in one round.
 	auditTimeout = time.Minute
@@ -76,8 +76,9 @@ func Classes() []Class {
 	return []Class{Recount, Replicas, Phantom, Lost}
 }
 
-// shardAudit holds the audit results of one shard in one term. Only the pass that holds turn may change it.
-// To change the fields that Views reads, that pass must also hold the auditor's lock.
+// shardAudit holds the audit results of one shard in one term. Only the pass that holds the lock in the field
+// turn may change the results. To change the fields that Views reads, that pass must also hold the auditor's
+// lock.
 type shardAudit struct {
 	turn          chan struct{} // a lock, held by the running pass
 	term          uint64
@@ -95,8 +96,8 @@ type shardAudit struct {
 	healthyAt   time.Time
 }
 
-// laneWalk is the position of a walk over all lanes of a shard. It walks the outgoing lanes and the incoming
-// marks once each, and is over when both are done. The zero value is a walk that is over.
+// laneWalk is the position of a walk over all lanes of a shard. The walk visits each outgoing lane, and the
+// applied mark of each incoming lane, once. The zero value is a walk that has finished.
 type laneWalk struct {
 	// hash is the shard's state hash at the start of the walk, or "" once a lookup has failed. A walk has
 	// covered the whole shard only if the hash is unchanged at its end.
@@ -171,8 +172,9 @@ func (a *Auditor) Run(ctx context.Context, interval time.Duration) {
 	}
 }
 
-// Lead tells the auditor that this node has gained a leadership, which brings the next round forward. The new
-// leader must soon rediscover the previous leader's findings, or their alert would end without a fix.
+// Lead tells the auditor that this node has gained a leadership, which makes the next round start earlier.
+// The new leader must soon rediscover the previous leader's findings. Otherwise their alert would stop
+// although nothing was fixed.
 func (a *Auditor) Lead() {
 	select {
 	case a.leads <- struct{}{}:

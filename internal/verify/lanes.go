@@ -76,11 +76,13 @@ func (p *pass) step(ctx context.Context, w *laneWalk) (err error) {
 		if p.requested != nil {
 			return err
 		}
-		w.hash = "" // this walk is incomplete, and cannot mark the shard as healthy
+		// Clear the hash, so that this incomplete walk cannot mark the shard as healthy.
+		w.hash = ""
 	}
 	w.sources, w.marks = nil, nil
 	if len(lanes) == lanesPerStep {
-		w.sources = new(lanes[lanesPerStep-1].LaneName) // a copy: a pointer would keep the whole slice
+		// Copy the name, because a pointer into the slice would keep the whole slice in memory.
+		w.sources = new(lanes[lanesPerStep-1].LaneName)
 	}
 	if len(marks) == lanesPerStep {
 		w.marks = new(marks[lanesPerStep-1].LaneName)
@@ -118,7 +120,8 @@ func (p *pass) compare(ctx context.Context, here map[laneEnd]*nodev1.AuditLane) 
 				end := laneEnd{name, q.class}
 				claimed := Claimed(here[end], there[name].GetApplied())
 				if claimed > max(there[name].GetApplied(), there[name].GetNumbered()) {
-					// A purge may have removed the other end since this one was read.
+					// Read the local end again before reporting a finding. A purge may have removed the
+					// remote end since the local end was first read.
 					side, err := endOf(p.store, name, q.class == Phantom)
 					if err != nil {
 						return err
@@ -158,9 +161,9 @@ func (p *pass) lookUpOwners(ctx context.Context, tree sharding.Tree, shard uint3
 	})
 }
 
-// Claimed returns the number of events that one end of a lane expects the other end to have. applied is
-// the other end's mark, or 0 if it has none. A closing lane expects either a complete mark or none,
-// because a purge removes the mark before the lane.
+// Claimed returns the number of events that one end of a lane expects the other end to have. The parameter
+// applied is the other end's applied mark, or 0 if it has none. A closing lane expects no events if the mark
+// is missing, because a purge removes the mark before it removes the lane.
 func Claimed(end *nodev1.AuditLane, applied uint64) uint64 {
 	if end.GetClosing() && applied == 0 {
 		return 0

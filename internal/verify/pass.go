@@ -47,7 +47,8 @@ func (p *pass) background(ctx context.Context, reports map[string][]*nodev1.Shar
 	s := p.known
 	_, hash := p.store.StateHash()
 	switch now := string(hash); {
-	// Recount while a replica differs, because repairing that replica does not change the local hash.
+	// Recount as long as any replica differs, even if the local hash is unchanged. Repairing that replica
+	// does not change the local hash.
 	case now != s.hash || len(s.replicas) > 0 || time.Since(s.finished) >= maxAuditAge || p.otherContent(ctx, reports):
 		if _, err := p.recount(ctx); err != nil {
 			return err
@@ -103,7 +104,9 @@ func (p *pass) recount(ctx context.Context) (*nodev1.AuditShardResponse, error) 
 		KeysLive: found.KeysLive, KeysExpired: found.KeysExpired, Effects: found.Effects,
 		RowsNumbered: found.Numbered, RowsPending: found.Pending, RowsSkipped: found.Skipped,
 		LanesParked: found.Parked, Applied: found.Applied,
-		Findings: slices.Concat(found.Differences, found.Findings), // Differences describe past faults, so only the response has them
+		// Include the Differences in the response, but do not keep or count them as findings below. They
+		// describe past faults, which may have been repaired since.
+		Findings: slices.Concat(found.Differences, found.Findings),
 	}
 	s, differ := p.known, p.compareReplicas(ctx, id, res)
 	keys := found.KeysLive + found.KeysExpired
@@ -118,7 +121,9 @@ func (p *pass) recount(ctx context.Context) (*nodev1.AuditShardResponse, error) 
 		}
 	}
 	for node, finding := range differ {
-		if s.replicas[node] == "" { // count by node, because the text has an index that changes each time
+		// Count a finding only if the node had none before. The texts cannot be compared, because they
+		// contain a log index that changes each time.
+		if s.replicas[node] == "" {
 			p.count(res.GetShard(), Replicas, finding)
 		}
 	}

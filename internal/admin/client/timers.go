@@ -21,8 +21,8 @@ func Timers(ctx context.Context, admin nodev1.AdminServiceClient, req *nodev1.Li
 	return list, err
 }
 
-// TimerProblem returns "parked", "late", "rejected" or "ahead", or "" if the timer has no problem. It also
-// works with older nodes, which do not classify timers.
+// TimerProblem returns "parked", "late", "rejected" or "ahead", or "" if the timer has no problem. It detects
+// a parked timer itself, because older nodes do not classify timers.
 func TimerProblem(t *nodev1.TimerInfo) string {
 	if t.GetTimer().GetNext() == 0 {
 		return "parked"

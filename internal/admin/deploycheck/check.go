@@ -33,7 +33,7 @@ func (c *Cluster) Compare(registry *entity.Registry) (*Report, error) {
 	return &run.report, nil
 }
 
-// unchecked warns of everything that the check could not compare.
+// unchecked adds a warning for everything that the check could not compare.
 func (c *check) unchecked() {
 	d := &diff{subject: "cluster"}
 	if c.Uncounted != "" {
@@ -103,8 +103,8 @@ func (c *check) kinds() error {
 	return nil
 }
 
-// guessState checks a kind's state against nodes of version 0.1.0, which report no schema. The state has
-// certainly changed if those nodes know none of the messages that the kind can read.
+// guessState checks a kind's state type when the nodes run version 0.1.0, which reports no schema. The type
+// has certainly changed if those nodes know none of the state messages that the kind can read.
 func (k *kindDiff) guessState() error {
 	for _, name := range readableStates(k.next) {
 		if d, err := k.cluster.Message(protoreflect.FullName(name)); d != nil || err != nil {

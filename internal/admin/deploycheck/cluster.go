@@ -16,8 +16,8 @@ import (
 
 // Cluster holds what a check needs to know about a running cluster.
 type Cluster struct {
-	// Kinds has the schema of each deployed kind. The schemas are nil for nodes of version 0.1.0, and have no
-	// options up to version 0.3.0.
+	// Kinds has the schema of each deployed kind. Nodes of version 0.1.0 report nil schemas, and nodes up to
+	// version 0.3.0 report schemas without options.
 	Kinds map[string]*nodev1.KindSchema
 	// Contract holds the cluster's idempotency windows.
 	Contract *nodev1.Contract
@@ -55,8 +55,8 @@ func Read(ctx context.Context, admin nodev1.AdminServiceClient, types *adminclie
 	return c, adminclient.EachShard(ctx, admin, func(shard uint32) error { return c.readWaiting(ctx, admin, shard) })
 }
 
-// Count counts the cluster's stored data, which reads every entity. It is no error if the nodes are too old for
-// that: the report then says what was not checked.
+// Count counts the cluster's stored data, which requires reading every entity. If the nodes are too old to
+// count, Count returns no error, and the report says what was not checked.
 func (c *Cluster) Count(ctx context.Context, tenants nodev1.TenantServiceClient) error {
 	res, err := tenants.CountStored(ctx, &nodev1.CountStoredRequest{})
 	switch st := status.Convert(err); {
@@ -75,7 +75,8 @@ func (c *Cluster) Count(ctx context.Context, tenants nodev1.TenantServiceClient)
 // readWaiting counts a shard's timers and waiting events.
 func (c *Cluster) readWaiting(ctx context.Context, admin nodev1.AdminServiceClient, shard uint32) error {
 	var timers []*nodev1.TimerInfo
-	for _, parked := range []bool{false, true} { // the listing by time leaves out parked timers
+	// List parked timers separately, because the normal listing leaves them out.
+	for _, parked := range []bool{false, true} {
 		some, err := adminclient.Timers(ctx, admin, &nodev1.ListTimersRequest{Shard: shard, ParkedOnly: parked, Limit: adminclient.MaxListed})
 		if err != nil {
 			return err
@@ -88,7 +89,8 @@ func (c *Cluster) readWaiting(ctx context.Context, admin nodev1.AdminServiceClie
 	}
 	c.partial = c.partial || len(events) == adminclient.MaxListed
 	for _, t := range timers {
-		if !strings.HasPrefix(t.GetName(), entity.SchedulePrefix) { // a deploy replaces schedules
+		// Ignore the timers of schedules, because a deploy replaces them.
+		if !strings.HasPrefix(t.GetName(), entity.SchedulePrefix) {
 			to := t.GetTimer().GetDestination()
 			of := waitingType{t.GetTimer().GetMessage().GetType(), cmp.Or(to, t.GetEntity()).GetKind(), to == nil}
 			c.waiting[of] = c.waiting[of].plus(Amount{Timers: 1})

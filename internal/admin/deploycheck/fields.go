@@ -55,13 +55,14 @@ func compareMessage(old, next protoreflect.MessageDescriptor) []Change {
 	return d.changes
 }
 
-// firstUnreserved returns the first number in a range that a message neither reserves nor uses.
+// firstUnreserved returns the first field number in the given range that a message neither reserves nor uses.
 func firstUnreserved(numbers [2]protoreflect.FieldNumber, m protoreflect.MessageDescriptor) (protoreflect.FieldNumber, bool) {
 	for n := numbers[0]; n < numbers[1]; n++ {
 		if m.Fields().ByNumber(n) == nil && !m.ReservedRanges().Has(n) {
 			return n, true
 		}
-		for i := range m.ReservedRanges().Len() { // a range may have half a billion numbers
+		// Jump to the end of a reserved range, which can contain half a billion numbers.
+		for i := range m.ReservedRanges().Len() {
 			if r := m.ReservedRanges().Get(i); r[0] <= n && n < r[1] {
 				n = r[1] - 1
 			}
@@ -221,7 +222,8 @@ func encoding(f protoreflect.FieldDescriptor) string {
 		return encoding(f.MapKey()) + " to " + encoding(f.MapValue())
 	}
 	name := f.Kind().String()
-	switch f.Kind() { // the others are compatible only with themselves
+	// A type that is not listed here is compatible only with itself.
+	switch f.Kind() {
 	case protoreflect.StringKind, protoreflect.BytesKind:
 		return "bytes"
 	case protoreflect.MessageKind:

@@ -66,7 +66,8 @@ func (k *kindDiff) states() {
 // tables reports tables whose entries have, or could get, another message type than the binary expects.
 func (k *kindDiff) tables() {
 	declared, deployed := k.next.GetOptions().GetTables(), k.old.GetOptions().GetTables()
-	// A new revision of a read model builds its own tables, so only its queries fail, until it serves.
+	// A changed table is not breaking if a read model gets a new revision, because that revision builds its
+	// own tables. Only its queries fail, and only until the revision serves.
 	breaks := k.next.GetOptions().GetRevision() <= k.old.GetOptions().GetRevision()
 	for name, was := range deployed {
 		if is := declared[name]; is != "" && is != was {
@@ -77,7 +78,8 @@ func (k *kindDiff) tables() {
 	for name, table := range k.stored.GetTables() {
 		for message, n := range table.GetEntities() {
 			switch is := declared[name]; {
-			case is == message, is != "" && message == deployed[name]: // the loop above has reported the second case
+			// Report nothing if the type is unchanged, or if the loop above has already reported the change.
+			case is == message, is != "" && message == deployed[name]:
 			case is != "":
 				k.affect(breaks, Amount{Tables: n}, "table %q is declared with %s, but stores %s, so its entries cannot be read; use a new table", name, is, message)
 			case linkedMessage(protoreflect.FullName(message)) == nil:
@@ -129,8 +131,9 @@ func keyNames(s *nodev1.KindSchema) map[string]string {
 	return names
 }
 
-// successor returns the full name of the binary's command that would get the retries of a deployed command, or
-// "" if there is none. HTTP clients and routes use short names, so a command in another package can be it.
+// successor returns the full name of the binary's command that would receive the retries of a deployed
+// command, or "" if there is none. That can be a command in another proto package, because HTTP clients and
+// the routes of sources use short names.
 func successor(def *entity.Definition, deployed string) string {
 	if h := def.Command(deployed); h != nil {
 		return string(h.Type.Descriptor().FullName())
@@ -150,7 +153,8 @@ func (k *kindDiff) commands() {
 		case next == "" || is == was:
 		case was == "":
 			k.add(false, "command %s is no longer AtLeastOnce; clients that send no key are refused, and after a rollback a retry executes it again", name)
-		case is == "" && k.old.GetOptions() == nil: // the deployed command may be AtLeastOnce too
+		// Report nothing if the nodes report no options, because the deployed command may be AtLeastOnce too.
+		case is == "" && k.old.GetOptions() == nil:
 		case is == "":
 			k.add(true, "command %s becomes AtLeastOnce, so a retry executes it again", name)
 		case next != name && len(entityext.Of(k.def.Command(next)).FormerNames) == 0:

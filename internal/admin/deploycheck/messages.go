@@ -73,16 +73,19 @@ func (c *check) amounts() map[string]Amount {
 	return byType
 }
 
-// pair is a message of the binary, and the name of the deployed message whose data it will read.
+// pair holds a message of the binary, and the name of the deployed message whose stored data that message
+// will have to read.
 type pair struct {
 	deployed protoreflect.FullName
 	next     protoreflect.MessageDescriptor
 }
 
-// pairs matches each message with the deployed one of its name, and each moved command with its former names.
+// pairs matches each message with the deployed message of the same name. It also matches each renamed command
+// with the messages of its former names.
 func (c *check) pairs(all messageSet) (pairs []pair) {
 	for _, name := range slices.Sorted(maps.Keys(all)) {
-		if !all[name].IsMapEntry() { // an entry is compared as a part of its field
+		// Skip the entry type of a map, which is compared as a part of the map's field.
+		if !all[name].IsMapEntry() {
 			pairs = append(pairs, pair{name, all[name]})
 		}
 	}

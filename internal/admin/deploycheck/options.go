@@ -25,7 +25,8 @@ func (k *kindDiff) options() {
 		k.add(false, "it gets the option PurgeDeleted; an id that is used again after its purge begins at version 0")
 	}
 	for name, is := range next.GetRetentions() {
-		// A journal that the deployed binary does not keep may still have entries from an earlier binary.
+		// Skip a journal only if it is new and has no stored entries. A journal that the deployed binary does
+		// not keep may still have entries from an earlier binary.
 		was := old.GetRetentions()[name]
 		if was == nil && k.entries(name).JournalEntries == 0 {
 			continue

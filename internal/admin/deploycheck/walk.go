@@ -11,7 +11,8 @@ type schemaWalk struct {
 
 func newSchemaWalk() *schemaWalk { return &schemaWalk{seen: map[[2]protoreflect.FullName]bool{}} }
 
-// first reports whether a pair of types is visited for the first time, which ends the walk of recursive messages.
+// first reports whether a pair of types is being visited for the first time. It keeps the walk from looping
+// on recursive messages.
 func (w *schemaWalk) first(old, next protoreflect.Descriptor) bool {
 	pair := [2]protoreflect.FullName{old.FullName(), next.FullName()}
 	seen := w.seen[pair]

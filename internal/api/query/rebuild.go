@@ -270,8 +270,8 @@ func (r *round) model(ctx context.Context, m journal.Model, held []tenantShard) 
 }
 
 // advance returns a read model's status, and switches to the newest revision if that is complete. To save
-// calls, it asks the other shards only if the newest revision does not serve yet, and the local shards have
-// finished rebuilding.
+// calls, it does not ask the other shards if the newest revision already serves, or while the local shards
+// are still rebuilding.
 func (r *round) advance(ctx context.Context, m journal.Model, held []tenantShard) (_ *writv1.Projection, err error) {
 	b, def := &r.rebuilder, r.cfg.Registry.Kind(m.Kind)
 	newest, parts, behind := journal.Newest(def), make([]*nodev1.ProjectionPart, len(held)), uint64(0)

@@ -22,9 +22,10 @@ import (
 const (
 	// rangeBytes is the number of bytes that one request downloads.
 	rangeBytes = 8 << 20
-	// A file's size is not known when its upload begins, and S3 takes at most 10,000 parts.
-	// Cloudflare R2 requires parts of one size, so the first equalParts (140 GiB) have partBytes.
-	// After that the size doubles every doubleEvery parts, for about 880 GiB in all.
+	// These constants set the size of the parts of an upload. A file's size is not known when its upload
+	// begins, and S3 takes at most 10,000 parts. Cloudflare R2 requires all parts to have the same size, so
+	// the first equalParts parts (140 GiB) each have partBytes bytes. After that, the size doubles every
+	// doubleEvery parts, which allows about 880 GiB in all.
 	partBytes   = 16 << 20
 	equalParts  = 9000
 	doubleEvery = 125

@@ -29,9 +29,10 @@ type coverer struct {
 	chosen   []Shard
 }
 
-// cover replaces the material's shards with a set that covers every hash exactly once, in the order of their
-// ranges. It prefers a child to its parent, because a child is created after the parent's last change. A
-// missing sibling is split from the parent. A range for which no file exists gets an empty one.
+// cover replaces m.Shards with a set of shards that covers every hash exactly once, in the order of their
+// ranges. It prefers a child to its parent, because a child is created after the parent's last change. If
+// only one child has a file, the other is created by splitting the parent. A range for which no file exists
+// gets an empty shard.
 func (m *Material) cover(ctx context.Context, work string) (sharding.Map, error) {
 	placed, err := shardmap.Of(m.Meta)
 	if err != nil || placed.Len() == 0 {

@@ -17,7 +17,7 @@ import (
 
 // Report describes the new cluster's data, the data that it may lack, and possible duplicates.
 type Report struct {
-	// Done is false in a preview, which has no node, id, epoch or time either.
+	// Done is false in the report of a preview. Such a report also has no node, cluster id, epoch or time.
 	Done            bool      `json:"done"`
 	Forced          bool      `json:"forced"`
 	FormerClusterID string    `json:"former_cluster_id"`
@@ -25,8 +25,8 @@ type Report struct {
 	Node            string    `json:"node,omitempty"`
 	ClusterID       string    `json:"cluster_id,omitempty"`
 	Epoch           uint64    `json:"epoch,omitempty"`
-	// RestoredAt is the time of the restore. A command has an unknown outcome if its key is not stored, and
-	// was issued before this time or before the cluster is resumed.
+	// RestoredAt is the time of the restore. If a command's key is not stored, its outcome is unknown if it
+	// was issued before this time, or before the cluster was resumed.
 	RestoredAt time.Time     `json:"restored_at,omitzero"`
 	Shards     []ShardReport `json:"shards"`
 	// Events counts the events that wait for delivery to entities, and Sinks those that wait for each sink.
@@ -35,7 +35,8 @@ type Report struct {
 	Sources   []string          `json:"sources"`
 	TimersDue uint64            `json:"timers_due"`
 	Lanes     []Lane            `json:"lanes"`
-	// ReadModels lists the read models that differ from their journals, because one of Lanes leads to them.
+	// ReadModels lists the read models that no longer match their journals, because a lane in the field Lanes
+	// leads to them.
 	ReadModels []ReadModel `json:"read_models"`
 	Damage     []string    `json:"damage"`
 	// StableKeys is true if repeated calls to sinks have the same idempotency keys as in the old cluster.
@@ -43,7 +44,8 @@ type Report struct {
 	Uncommitted []Uncommitted `json:"uncommitted"`
 }
 
-// Uncommitted is a change that is in the recovered data, and that the old cluster may never have committed.
+// Uncommitted is a change that is in the recovered data, although the old cluster might not have committed
+// it.
 type Uncommitted struct {
 	Tenant string `json:"tenant"`
 	Entity string `json:"entity"`

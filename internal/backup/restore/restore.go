@@ -73,7 +73,7 @@ type Config struct {
 	Node, Dir string
 	// Preview only produces the report. It needs as much free space in Dir as a real run.
 	Preview bool
-	// Force allows a backup whose lanes disagree.
+	// Force allows restoring a backup in which the two ends of some lanes disagree.
 	Force bool
 	// EmptyShards allows lost shards to be replaced with empty ones.
 	EmptyShards bool
@@ -130,7 +130,9 @@ func Run(ctx context.Context, c Config, source Source) (_ *Report, err error) {
 	if err := cmp.Or(r.save(filepath.Join(c.Dir, ReportFile)), ctx.Err()); err != nil {
 		return nil, err
 	}
-	<-time.After(time.Until(r.RestoredAt.Truncate(time.Second).Add(time.Second))) // epochs are seconds, and the next restore needs a higher one
+	// Wait for the next full second. The epoch is the time in seconds, and the next restore must get a higher
+	// one.
+	<-time.After(time.Until(r.RestoredAt.Truncate(time.Second).Add(time.Second)))
 	return r, directory.Finish(r.ClusterID, state.GetActiveFormat())
 }
 

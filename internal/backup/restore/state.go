@@ -19,22 +19,28 @@ import (
 // successor returns the first meta state of the new cluster.
 func successor(m *Material, self cluster.Server, now time.Time) (s *nodev1.MetaState, err error) {
 	s = proto.CloneOf(m.Meta)
-	if lineage.Latest(s).GetPaused() { // or the previous restore's pauses would look like an operator's, and outlast Resume
+	// If the old cluster was itself restored and never resumed, remove the pauses of that restore first. They
+	// would otherwise look like an operator's pauses, and would remain after Resume.
+	if lineage.Latest(s).GetPaused() {
 		unpause(s)
 	}
-	// Use the current time as the epoch. It must increase, because receivers drop events whose epoch and
-	// sequence do not, and a backup does not record the epochs of earlier restores from it.
+	// Use the current time as the epoch. The epoch must be higher than all earlier ones, because receivers
+	// drop an event unless its epoch and sequence have increased. A counter would not work, because a backup
+	// does not record the epochs of earlier restores from it.
 	r := &nodev1.Restore{FormerClusterId: s.GetClusterId(), Epoch: uint64(max(now.Unix(), 0)), RestoredAt: now.UnixNano(), Paused: true}
 	r.StableKeys = stableKeys(s)
 	replaces := s.GetClusterId()
-	if !m.Cut.IsZero() { // a backup may be test-restored while its cluster is still running
+	// A cluster from a backup does not replace the old one yet, because the restore may be a test while the
+	// old cluster is still running.
+	if !m.Cut.IsZero() {
 		replaces, r.CutAt = "", m.Cut.UnixNano()
 	}
 	for _, place := range s.GetShards() {
 		r.Epoch = max(r.GetEpoch(), place.GetEpoch()+1)
 	}
 	active := max(s.GetActiveFormat(), format.Backups)
-	if initial := uint32(shardmap.Tree(s)); int(initial) != len(m.Shards) { // the state may be older than the first split
+	// Record that shards have split, because the meta state may be older than the first split.
+	if initial := uint32(shardmap.Tree(s)); int(initial) != len(m.Shards) {
 		s.InitialShards, active = initial, max(active, format.Splits)
 	}
 	s.Shards, s.Splits, s.SplitTarget = nil, nil, 0
@@ -59,7 +65,8 @@ func successor(m *Material, self cluster.Server, now time.Time) (s *nodev1.MetaS
 	return s, err
 }
 
-// stableKeys reports whether a cluster derived the idempotency keys of its sink calls from their causes.
+// stableKeys reports whether a cluster derived the idempotency key of each sink call from the call's cause,
+// so that a call that is repeated after the restore has the same key.
 func stableKeys(s *nodev1.MetaState) bool {
 	return s.GetActiveFormat() >= format.Causes && len(s.GetSinks()) > 0
 }
@@ -76,8 +83,8 @@ func pause(definitions map[string]*nodev1.Definition) (paused []string) {
 	return paused
 }
 
-// Resume changes the meta state of a restored cluster to end its pause. It thereby declares that the former
-// cluster has stopped. Timers stay held until lanes and sources have caught up.
+// Resume changes the meta state of a restored cluster to end its pause. Calling it declares that the former
+// cluster has stopped. Timers still do not fire until lanes and sources have caught up.
 func Resume(s *nodev1.MetaState, req *nodev1.ResumeRequest, now time.Time) (*nodev1.ResumeResponse, error) {
 	r := lineage.Latest(s)
 	if r == nil {

@@ -20,8 +20,8 @@ import (
 const (
 	// freeMinDefault is the default free space below which a node refuses commands.
 	freeMinDefault = 256 << 20
-	// ballastShare divides the minimum free space to give the size of the ballast file. That file is deleted
-	// when the disk is low, so that work in flight can still be written.
+	// ballastShare sets the size of the ballast file, which is 1/ballastShare of the minimum free space. That
+	// file reserves space, and is deleted when the disk is low, so that work in flight can still be written.
 	ballastShare = 4
 	// CheckEvery is the interval between two checks of the free space.
 	CheckEvery = 500 * time.Millisecond
@@ -30,11 +30,12 @@ const (
 // Guard monitors the free space of the data directory, whose subdirectories may be on separate disks. It is
 // safe for concurrent use.
 type Guard struct {
-	dir       string
-	freeMin   uint64
-	log       *slog.Logger
-	low       atomic.Bool
-	directory atomic.Value // a string that names the fullest directory; set before low
+	dir     string
+	freeMin uint64
+	log     *slog.Logger
+	low     atomic.Bool
+	// directory holds the name of the fullest directory, as a string. It is set before the field low.
+	directory atomic.Value
 	// onLow is called when the disk becomes low on space. The node should then transfer its leaderships.
 	onLow func()
 }
@@ -106,7 +107,7 @@ func (g *Guard) check() {
 func (g *Guard) createBallast() {
 	f, err := os.OpenFile(g.ballast(), os.O_CREATE|os.O_EXCL|os.O_RDWR, 0o600)
 	if err != nil {
-		return // the file exists already, or the next check tries again
+		return // either the file exists already, or the next check will try again
 	}
 	err = system.Allocate(f, int64(g.freeMin/ballastShare))
 	if err = errors.Join(err, f.Close()); err != nil {

@@ -26,13 +26,13 @@ const (
 )
 
 const (
-	// full is the scale of caches at their full size. After shrinking, the scale grows by one with each
-	// measurement.
+	// full is the scale at which the caches have their full size; at a scale of 0 they are empty. After the
+	// caches have shrunk, the scale grows by one with each measurement.
 	full = 64
 	// shedTime is the time that evictions and flushes get to free memory before commands are refused.
 	shedTime = 3 * time.Second
-	// staleAfter is the age at which a high measurement is repeated with a forced collection. A process that
-	// has stopped allocating does not collect by itself.
+	// staleAfter is how old a high measurement may get before a garbage collection is forced to repeat it.
+	// That is necessary because a process that has stopped allocating does not collect by itself.
 	staleAfter = time.Second
 )
 
@@ -44,7 +44,7 @@ const (
 type Budget struct {
 	bytes  uint64 // 0 if there is no budget
 	log    *slog.Logger
-	shrunk atomic.Int64 // full minus the scale of the caches
+	shrunk atomic.Int64 // how far the scale of the caches is below the constant full
 
 	cycle     uint64    // number of the last collection that was acted on
 	collected time.Time // when that collection was noticed
@@ -75,7 +75,7 @@ func (b *Budget) FilterBytes() int64 {
 }
 
 // CacheBytes returns how much page cache the shard files can expect. The page cache is not part of the
-// budget. The default budget leaves the same amount again for it, which the shard files share with the Raft
+// budget. The default budget is half of the memory, and the shard files share the other half with the Raft
 // log.
 func (b *Budget) CacheBytes() int64 {
 	if b.bytes == 0 {

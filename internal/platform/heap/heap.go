@@ -11,12 +11,12 @@ import (
 )
 
 const (
-	// share divides the process's memory limit to give the highest floor.
+	// share limits the floor of [SetFloor] to 1/share of the process's memory limit.
 	share = 4
 	// goPercent is Go's default GOGC, and goMinimum is its minimum heap size at that setting.
 	goPercent = 100
 	goMinimum = 4 << 20
-	// maxHeadroom limits the garbage that goal allows on top of the live heap.
+	// maxHeadroom is the maximum amount of garbage that the function goal allows on top of the live heap.
 	maxHeadroom = 512 << 20
 )
 
@@ -33,7 +33,7 @@ func SetFloor(floor uint64) {
 	})
 }
 
-// within lowers the floor to its share of each limit that is set.
+// within returns the floor, lowered if necessary to 1/share of each memory limit that is set.
 func within(floor uint64, limits ...memlimit.Provider) uint64 {
 	for _, limit := range limits {
 		if bytes, err := limit(); err == nil {
@@ -51,12 +51,14 @@ func keep(floor uint64) {
 	live := samples[0].Value.Uint64()
 	limit, _ := goLimit()
 	debug.SetGCPercent(percent(goal(floor, live, limit), live, samples[1].Value.Uint64()+samples[2].Value.Uint64()))
-	runtime.AddCleanup(new(*byte), keep, floor) // the object holds a pointer, because tiny objects without one are freed in batches
+	// Run keep again after the next collection, which frees this object. The object holds a pointer because
+	// Go batches tiny objects without pointers, and might free them much later.
+	runtime.AddCleanup(new(*byte), keep, floor)
 }
 
-// goal returns the heap size at which to collect: four times the live heap, within maxHeadroom. It stays a
-// quarter below the memory limit, because near the limit Go keeps returning pages to the system and faulting
-// them in again.
+// goal returns the heap size at which to collect. That is four times the live heap, but at most maxHeadroom
+// more than the live heap. It also stays a quarter below the memory limit, because near the limit Go keeps
+// returning pages to the system and faulting them in again.
 func goal(floor, live, limit uint64) uint64 {
 	return max(floor, min(live+min(3*live, maxHeadroom), limit-limit/4))
 }

@@ -23,7 +23,8 @@ type Limit struct {
 func SetLimit(requested uint64) Limit {
 	now, _ := goLimit()
 	l := derive(requested, now, orNone(memlimit.FromCgroup), orNone(memlimit.FromSystem))
-	if MinBudget <= l.Bytes && l.Bytes < now { // a node refuses to start with a smaller budget
+	// Do not apply a budget below MinBudget, because the node refuses to start with it anyway.
+	if MinBudget <= l.Bytes && l.Bytes < now {
 		debug.SetMemoryLimit(int64(l.Bytes))
 	}
 	return l

@@ -23,7 +23,7 @@ type Pacer struct {
 	changes func() uint64
 
 	mu       sync.Mutex
-	free     time.Time // when the waits for all work so far end
+	free     time.Time // the time at which the pauses for all work so far will have ended
 	measured time.Time
 	counted  uint64
 	busy     bool
@@ -52,7 +52,8 @@ func (p *Pacer) charge(worked time.Duration) time.Duration {
 	defer p.mu.Unlock()
 	now := time.Now()
 	if since := now.Sub(p.measured); since >= measureEvery {
-		n := p.changes() // this count falls when a replica is removed
+		// The count can decrease, which happens when a replica is removed.
+		n := p.changes()
 		p.busy = since < staleAfter && n > p.counted && float64(n-p.counted) >= busyRate*since.Seconds()
 		p.measured, p.counted = now, n
 	}

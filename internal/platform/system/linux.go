@@ -26,8 +26,9 @@ func SyncData(f *os.File) error { return syscall.Fdatasync(int(f.Fd())) }
 // It turns readahead off for f.
 func ReadUncached(f *os.File, b []byte, at int64) (int, error) {
 	fd := int(f.Fd())
-	// Advice may be ignored. This must precede the probe, which would otherwise start readahead. Later
-	// pages would then look cached, and never be dropped.
+	// Turn readahead off, and ignore errors because this is only advice. It must happen before the read below
+	// that tests for cached pages. That read would otherwise start readahead, so later pages would look
+	// cached and would never be dropped.
 	_ = unix.Fadvise(fd, 0, 0, unix.FADV_RANDOM)
 	cached, err := unix.Preadv2(fd, [][]byte{b}, at, unix.RWF_NOWAIT)
 	if err != nil { // nothing is cached, or the file system cannot tell
@@ -37,13 +38,13 @@ func ReadUncached(f *os.File, b []byte, at int64) (int, error) {
 		return cached, nil
 	}
 	n, err := f.ReadAt(b[cached:], at+int64(cached))
-	// Pages that a process has mapped stay in any case.
+	// Drop the pages that were just read from the disk. The kernel keeps any that a process has mapped.
 	_ = unix.Fadvise(fd, at+int64(cached), int64(len(b)-cached), unix.FADV_DONTNEED)
 	return cached + n, err
 }
 
-// Evict advises the kernel to drop a range of a synced file from the page cache. Mapping is the address at
-// which this process has mapped the file. Later reads of the range go to the disk.
+// Evict advises the kernel to drop a range of a synced file from the page cache. The parameter mapping is the
+// address at which this process has mapped the file. Later reads of the range go to the disk.
 func Evict(f *os.File, mapping uintptr, at, size int64) {
 	page := int64(os.Getpagesize())
 	at, size = at-at%page, (at%page+size+page-1)/page*page

@@ -83,8 +83,8 @@ func (c Config) checkPlainGossip() error {
 	return nil
 }
 
-// none is the line in a list of gossip keys that allows unencrypted gossip, while a cluster gets its first
-// key.
+// none is the text of the line in a list of gossip keys that allows unencrypted gossip. It is used while a
+// cluster migrates to its first key.
 const none = "none"
 
 // parseRing parses gossip keys, one per line. The line "none" becomes a nil key. Errors never quote a key.
@@ -120,8 +120,8 @@ func plainAt(ring [][]byte) int {
 	return min(1, slices.IndexFunc(ring, func(key []byte) bool { return key == nil }))
 }
 
-// checkStep refuses a change of the gossip keys that would cut a running node off, such as a half-written
-// first line.
+// checkStep returns an error for a change of the gossip keys that would cut a running node off from the
+// others. A half-written first line would do that, for example.
 func checkStep(from, to [][]byte) error {
 	switch {
 	case plainAt(from) != plainAt(to):

@@ -48,7 +48,8 @@ func (f *files) look() (changed bool, err error) {
 
 func (f *files) read() (contents [][]byte, err error) {
 	for i, path := range f.paths {
-		// A pipe, as in --tokens <(…), can be read only once, and a second read may hang.
+		// Reuse the earlier content of a pipe, as in --tokens <(…). A pipe can be read only once, and a
+		// second read may hang.
 		if info, err := os.Stat(path); err == nil && info.Mode()&os.ModeNamedPipe != 0 && f.used != nil {
 			contents = append(contents, f.used[i])
 			continue

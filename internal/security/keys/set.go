@@ -35,8 +35,9 @@ const (
 	tokenTable   = "token table"
 )
 
-// Open loads the files. The set calls renewed with the gossip keys whenever they or the certificates change,
-// so that the caller can replace the connections that use the old ones.
+// Open loads the files. Whenever the gossip keys or the certificates change, the set calls the function
+// renewed with the current gossip keys. The caller can then replace the connections that use the old keys or
+// certificates.
 func Open(cfg Config, renewed func(ring [][]byte), log *slog.Logger) (*Set, error) {
 	s := &Set{Credentials: auth.OpenCredentials(), cfg: cfg, log: log, renewed: renewed, changed: make(chan struct{}, 1)}
 	var errs []error

@@ -62,7 +62,8 @@ func (w *Watch) Run(ctx context.Context) {
 	}
 	var looking sync.WaitGroup
 	defer looking.Wait()
-	looking.Go(func() { // in its own goroutine, so that a hanging peer cannot delay the removal of a token
+	// Compare in a separate goroutine, so that a hanging peer cannot delay a reload that removes a token.
+	looking.Go(func() {
 		for pause(ctx, pollInterval, nil) {
 			_ = w.set.Reload() // Reload logs its errors
 		}
@@ -105,7 +106,9 @@ func (w *Watch) Compare(ctx context.Context) *nodev1.KeysResponse {
 	}
 	wg.Wait()
 	res := compare(nodes)
-	if ctx.Err() == nil && (w.set.Secret != nil || w.set.Network != nil) { // without keys Run does not compare, so a stored result would go stale
+	// Store the result only if the node has keys or certificates. Otherwise Run makes no further comparisons,
+	// and the result would never be updated.
+	if ctx.Err() == nil && (w.set.Secret != nil || w.set.Network != nil) {
 		w.last.Store(res)
 	}
 	return res

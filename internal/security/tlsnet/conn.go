@@ -17,7 +17,7 @@ type Port int
 const (
 	Raft Port = iota // nodes
 	GRPC             // nodes and clients
-	HTTP             // clients; its server needs [Network.Guard]
+	HTTP             // for clients; its server must use [Network.Guard]
 )
 
 const (
@@ -88,7 +88,9 @@ func (c *conn) accept(port Port) error {
 		if port == GRPC {
 			_ = c.SetDeadline(time.Now().Add(time.Second))
 			_, _ = io.WriteString(c.Conn, goAway)
-			_, _ = io.CopyN(io.Discard, c.Conn, 4<<10) // closing with unread bytes could reset the connection before the frame arrives
+			// Read the client's bytes first. Closing with unread bytes could reset the connection before the
+			// client has received the frame.
+			_, _ = io.CopyN(io.Discard, c.Conn, 4<<10)
 		}
 		return errPlain
 	}
@@ -108,8 +110,9 @@ func (c *conn) serverConfig(port Port, called string) *tls.Config {
 	case port == Raft, strings.EqualFold(called, certificates.nodeName):
 		config.ClientAuth = tls.RequestClientCert
 		config.VerifyConnection = func(state tls.ConnectionState) error {
-			// gRPC clients negotiate a protocol with ALPN, and nodes do not. A node with a bad certificate
-			// must fail the handshake, so that it dials again instead of staying connected as a client.
+			// Fail the handshake if a node presents a bad certificate, so that it dials again instead of
+			// staying connected as a client. Nodes are recognized by not negotiating a protocol with ALPN,
+			// which gRPC clients always do.
 			if err := c.meet(certificates, state); port == Raft || state.NegotiatedProtocol == "" {
 				return err
 			}

@@ -27,7 +27,9 @@ func (n *Network) Guard(server *http.Server, probes ...string) {
 			w.Header().Set("Connection", "close")
 		case n.optional:
 			n.track(c)
-		default: // do not redirect, or the caller would never notice that it sent its token unencrypted
+		// Refuse instead of redirecting. After a redirect, the caller would never notice that it had sent its
+		// token unencrypted.
+		default:
 			w.Header().Set("Connection", "close")
 			http.Error(w, "this node requires TLS: use https://", http.StatusBadRequest)
 			return

@@ -21,15 +21,16 @@ import (
 // Credentials are an access key. Only a temporary one has a SessionToken.
 type Credentials struct{ AccessKey, SecretKey, SessionToken string }
 
-// Chain is AWS's default credential chain: environment variables, shared files, web identity,
-// and the role of a container or instance. It renews credentials before they expire. The zero
-// value is ready to use, and reads nothing until then.
+// Chain is AWS's default credential chain: environment variables, shared files, web identity, and the role of
+// a container or instance. It renews credentials before they expire. The zero value is ready to use, and
+// reads nothing until its first use.
 type Chain struct {
 	mu     sync.Mutex
 	loaded *aws.Config
 }
 
-// renewBefore keeps credentials from expiring during a request.
+// renewBefore is how long before their expiry credentials are renewed, so that they do not expire during a
+// request.
 const renewBefore = 5 * time.Minute
 
 func (c *Chain) load(ctx context.Context) (*aws.Config, error) {
@@ -59,8 +60,9 @@ func (c *Chain) Region(ctx context.Context) (string, error) {
 // Credentials returns the current credentials.
 func (c *Chain) Credentials(ctx context.Context) (Credentials, error) { return c.retrieve(ctx, true) }
 
-// CredentialsOnce is like Credentials, but does not cache credentials without an expiry time, such as
-// those from a file. It is for callers that log in rarely and do not learn of a rejection.
+// CredentialsOnce is like Credentials, but does not cache credentials that have no expiry time, such as those
+// from a file. It is for callers that log in rarely, and that cannot call Reset because they never learn that
+// AWS has rejected the credentials.
 func (c *Chain) CredentialsOnce(ctx context.Context) (Credentials, error) {
 	return c.retrieve(ctx, false)
 }

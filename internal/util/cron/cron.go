@@ -17,7 +17,8 @@ type Expression struct {
 	minutes, hours, days, months, weekdays field
 	// lastDay is set by "L" in the day of the month.
 	lastDay bool
-	// nthWeekdays has bit n set at index d for "d#n", and bit lastWeek for "dL".
+	// nthWeekdays holds one bit set for each weekday d. The form "d#n" sets bit n, and the form "dL" sets bit
+	// lastWeek.
 	nthWeekdays [7]uint8
 	extended    bool
 	interval    bool
@@ -39,13 +40,13 @@ func (f field) from(value int) int { return bits.TrailingZeros64(f.values >> val
 type domain struct {
 	name        string
 	first, last int
-	names       string // of the values from first on, separated by spaces
+	names       string // the names of the values, in ascending order and separated by spaces
 }
 
 const (
 	weekdayField = "day of the week"
 	dayField     = "day of the month"
-	// sunday is the second number of Sunday, which is also 0.
+	// sunday is the alternative number for Sunday, which is normally 0.
 	sunday   = 7
 	lastWeek = 0
 	// cycleYears is long enough for every date to fall on every weekday, even across the year 2100.

@@ -37,7 +37,8 @@ type Leadership struct {
 	closed error
 }
 
-// New starts a leadership whose log time runs on from logTime. queued is called after each proposal.
+// New starts a leadership whose log time starts at logTime. The function queued is called after each
+// proposal.
 func New(term uint64, logTime int64, queued func()) *Leadership {
 	ctx, cancel := context.WithCancel(context.Background())
 	return &Leadership{term: term, logTime: logTime, began: time.Now(), queued: queued, ctx: ctx, cancel: cancel}

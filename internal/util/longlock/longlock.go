@@ -1,6 +1,7 @@
-// Package longlock has locks that may be held while their holder waits for the network or a timer.
-// Under testing/synctest, time stands still while a goroutine waits for a sync.Mutex or a sync.Once,
-// so such a holder would never finish. Waiting for these locks lets time pass.
+// Package longlock has locks that may be held while their holder waits for the network or a timer. Under
+// testing/synctest, virtual time stands still while a goroutine waits for a sync.Mutex or a sync.Once, so
+// such a holder would never finish. Virtual time does advance while a goroutine waits for one of this
+// package's locks.
 package longlock
 
 import "sync"

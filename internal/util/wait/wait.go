@@ -11,7 +11,8 @@ import (
 	"time"
 )
 
-// Timeout catches a hang. It says nothing about speed: a busy machine is many times slower.
+// Timeout is how long to wait before assuming a hang. It is not a check of speed, and is long because a busy
+// machine can be many times slower.
 const Timeout = 2 * time.Minute
 
 const (
@@ -59,7 +60,7 @@ func Poll(ctx context.Context, what string, check func(context.Context) error) e
 func poll(ctx context.Context, interval time.Duration, check func(context.Context) error) error {
 	tick := time.NewTicker(interval)
 	defer tick.Stop()
-	var last error // preferably of a check that the deadline did not interrupt
+	var last error // the latest error, preferring one that the deadline did not cause
 	for {
 		err := check(ctx)
 		if err == nil {
@@ -84,8 +85,8 @@ type FinalError struct{ Err error }
 
 func (e *FinalError) Error() string { return e.Err.Error() }
 
-// Timed reports whether tests may judge wall-clock time. "make timing", a nightly stage that has
-// the machine to itself, sets WRIT_TIMING.
+// Timed reports whether tests may fail for taking too much wall-clock time. That is the case if WRIT_TIMING
+// is set, as it is by "make timing", a nightly stage that has the machine to itself.
 func Timed() bool { return os.Getenv("WRIT_TIMING") != "" }
 
 // AtMost logs how long something took. If [Timed], it fails the test when that exceeds limit.
