@@ -22,11 +22,12 @@ func (s *Store) ChangeNumber() uint64 {
 // shard's descendants.
 type ChangePlace struct {
 	Epoch uint64
-	// Next is the first change that has not been reported. With 0, entities that were written before records
-	// had change numbers are still to be reported too.
+	// Next is the number of the first change that has not been reported. If it is 0, Changes also reports the
+	// entities that were written before records had change numbers.
 	Next uint64
-	// ID and Then are set while Changes lists all entities of the kind. ID is the last listed entity, and
-	// Then becomes Next when the listing ends. An entity that changes meanwhile may be reported twice.
+	// ID and Then are set while Changes lists all entities of the kind. ID is the last listed entity. When
+	// the listing ends, the value of Then is copied to Next. An entity that changes meanwhile may be reported
+	// twice.
 	ID   string
 	Then uint64
 	// Seen is the last change number of the replica that reported most recently.
@@ -127,7 +128,7 @@ func (st *Step) recentlyChanged(v *shardfile.View, r *recent, kind []byte, at *C
 		if err != nil {
 			return err
 		}
-		if ok && e.Changed == number { // otherwise a later change reports the entity
+		if ok && e.Changed == number { // skip an entity that has changed again; the later change reports it
 			wantsMore = visit(e)
 		}
 	}

@@ -24,7 +24,7 @@ const (
 // audits holds the state hashes that a store remembers for comparison with other replicas. It is kept
 // in memory only, and is not part of the content.
 type audits struct {
-	due         []string // audits that the current entry has a checkpoint for
+	due         []string // names of the audits for which the current entry has a checkpoint
 	checkpoints []checkpoint
 	hashes      [hashesKept]checkpoint // by index, modulo hashesKept
 	differences []string
@@ -52,8 +52,9 @@ func (a *audits) remember(index, hash uint64) bool {
 	return true
 }
 
-// compare checks whether a new leader had the same content as this replica at the index that its
-// TermStart names. A difference is only reported, because all replicas must apply the record alike.
+// compare checks whether a new leader had the same content as this replica, at the index given in the
+// leader's TermStart record. It only reports a difference and does not refuse the record, because all
+// replicas must apply the record in the same way.
 func (a *audits) compare(t *logentry.TermStart, cfg Config) {
 	known := a.hashes[t.Index%hashesKept]
 	// Index 0 is excluded because an unused slot would match it.

@@ -18,7 +18,7 @@ const compactStep = 4 << 20
 // read the result.
 var ErrOldFormat = fmt.Errorf("the shard does not use format %d yet", format.Blocks)
 
-// copying is a compaction or a split, and its result. It belongs to the flusher.
+// copying holds a compaction or a split that is in progress, and its result. Only the flusher uses it.
 type copying struct {
 	*filecopy.Copy
 	ended bool

@@ -20,7 +20,8 @@ import (
 // state machine. The Store reads and applies through it, and the flusher replaces its file.
 type contents struct {
 	cfg Config
-	// scans is read-locked by each long read. Reopening the file waits on it instead of on mu.
+	// scans is read-locked during each long read. Code that reopens the file waits for this lock instead of
+	// mu.
 	scans sync.RWMutex
 	// seal mirrors the header's seal, for callers that do not hold mu.
 	seal    atomic.Pointer[recordv1.Seal]
@@ -41,7 +42,8 @@ type contents struct {
 type state struct {
 	change  uint64   // incremented by every entry and configuration
 	flushed position // the last change that is in the file
-	// records and logged are the number of records and the bytes of log entries in the active level.
+	// The field "records" counts the records in the active level, and "logged" counts the bytes of their log
+	// entries.
 	records, logged int
 	failure         error // set once; the store accepts no changes afterwards
 	closed          bool
@@ -122,8 +124,8 @@ func (c *contents) failAndReport(err error) {
 	}
 }
 
-// failIfCorrupt fails the store if err reports corruption, and returns err. Otherwise the replica would
-// stay leader and forever refuse the commands that need the corrupt page.
+// failIfCorrupt fails the store if err reports corruption, and returns err. If the store kept running, the
+// replica would stay leader and forever refuse the commands that need the corrupt page.
 func (c *contents) failIfCorrupt(err error) error {
 	if _, corrupt := errors.AsType[*Damage](err); corrupt {
 		c.failAndReport(err)
@@ -173,9 +175,9 @@ func (c *contents) readLocked(access func(*shardfile.View) error) error {
 	return c.withView(access)
 }
 
-// detach returns a view that does not change and needs no lock, using the given snapshot of the active
-// level. Unless locked is nil, detach calls it at the same moment, with mu held. The caller must close the
-// view soon, because closing the file waits for it.
+// detach returns a view that does not change and needs no lock, using the given snapshot of the active level.
+// If the callback "locked" is not nil, detach calls it while it holds mu to create the view. The caller must
+// close the view soon, because the file cannot be closed while a view is open.
 func (c *contents) detach(
 	locked func(*shardfile.View) error, snapshot func(*memtable.Level) *memtable.Level,
 ) (*shardfile.View, error) {
@@ -195,9 +197,9 @@ func (c *contents) detach(
 	return v, v.Pin()
 }
 
-// readDetached runs a short read on a view from detach. It costs more than read, but does not block
-// Apply while it waits for the disk, so it suits reads of data that may not be cached. The caller
-// should name the buckets that it reads, because any other one is sorted again for each read.
+// readDetached runs a short read on a view that detach has created. It costs more than contents.read, but
+// does not block Apply while it waits for the disk, so it suits data that might not be cached. The caller
+// should name the buckets that it reads, because any other bucket is sorted again for each read.
 func (c *contents) readDetached(locked, access func(*shardfile.View) error, buckets ...codec.Bucket) error {
 	v, err := c.detach(locked, func(l *memtable.Level) *memtable.Level { return l.Snapshot(buckets...) })
 	if err == nil {

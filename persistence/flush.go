@@ -95,10 +95,12 @@ func (f *flusher) do(task func() error) error {
 	}
 }
 
-// The cost of a flush depends on the pages that it touches, and a busy shard touches the same pages in
-// every interval. A flush is therefore postponed as long as each interval brings new records: by
-// busyIntervals if there are at least busyRecords, plus one interval for each intervalBytes that the
-// last flush wrote. Config.FlushRecords and maxReplay limit how much a restart must replay.
+// These constants set how long a flush is postponed on a busy shard. Postponing saves work, because the cost
+// of a flush depends on the pages that it touches, and a busy shard touches the same pages in every interval.
+//
+// A flush is postponed only while each interval brings new records. It can wait busyIntervals if there are at
+// least busyRecords, plus one interval for each intervalBytes that the last flush wrote. Config.FlushRecords
+// and maxReplay limit how much a restart must replay.
 const (
 	busyRecords   = 200
 	busyIntervals = 5
@@ -109,14 +111,15 @@ const (
 
 // These constants bound the memory of flushes, relative to Config.FlushBytes.
 const (
-	// dirtyFactor gives the size of the pages that one transaction may change, between minDirty and
-	// maxDirty. The transaction needs about twice that much heap.
+	// One transaction may change pages of up to dirtyFactor times Config.FlushBytes. That limit is kept
+	// between minDirty and maxDirty. The transaction needs about twice that much heap.
 	dirtyFactor = 3
 	minDirty    = 4 << 20
 	maxDirty    = 64 << 20
-	// minOldDirty replaces minDirty before format 5. See full.
+	// minOldDirty replaces minDirty before format 5. See flusher.full for the reason.
 	minOldDirty = 16 << 20
-	// backlogFactor gives the unflushed data at which a store is backlogged, but at least minBacklog.
+	// A store is backlogged when its unflushed data reaches backlogFactor times Config.FlushBytes, and at
+	// least minBacklog.
 	backlogFactor = 2
 	minBacklog    = 4 << 20
 )
@@ -142,8 +145,9 @@ func (f *flusher) postpone(p *postponed) bool {
 // full reports whether the active level must be flushed without delay. The caller holds mu.
 func (f *flusher) full() bool {
 	bytes := f.active.Bytes()
-	// Version 0.3.0 cannot undo a flush of several transactions that a crash has interrupted. While a
-	// rollback is possible, flush early enough to need only one, judging by the previous flush.
+	// While a rollback to version 0.3.0 is possible, flush early enough that one transaction suffices, as
+	// estimated from the previous flush. That version cannot undo a flush of several transactions that a
+	// crash has interrupted.
 	if f.machine.Header.Format < format.Chunks && float64(bytes)*f.state.flushCost >= float64(f.maxDirty()) {
 		return true
 	}
@@ -195,7 +199,7 @@ func (f *flusher) flushNow() {
 	f.mu.RLock()
 	expired := f.machine.Header.ExpiredGeneration
 	f.mu.RUnlock()
-	// An error is left to the write, which reads the same pages.
+	// Ignore an error here. The write reads the same pages, and will report it.
 	_ = shardfile.Guard(f.cfg.Path, func() error {
 		f.file.PrepareExpiry(expired)
 		return nil
@@ -241,8 +245,9 @@ func (f *flusher) write() *shardfile.Batch {
 	return b
 }
 
-// sweep deletes some of the file's garbage, if it has any. That reads cold pages, so it holds neither
-// mu nor a flush slot. LevelBytes is the size of the level that was just flushed, or 0.
+// sweep deletes some of the file's garbage, if it has any. It holds neither mu nor a flush slot, because it
+// reads pages that are not cached. The parameter levelBytes is the size of the level that was just flushed,
+// or 0.
 func (f *flusher) sweep(levelBytes int64) {
 	if !f.file.HasGarbage() || !f.healthy() {
 		return
@@ -268,8 +273,8 @@ func (f *flusher) healthy() bool {
 	return f.usable() == nil
 }
 
-// takeSlot waits for one of the node's flush slots. A store that is being closed does not wait. Nor
-// does one that is about to split, because its commands would be delayed with it.
+// takeSlot waits for one of the node's flush slots. It does not wait if the store is being closed. It also
+// does not wait if the store is about to split, because that would delay the shard's commands.
 func (f *flusher) takeSlot() (release func()) {
 	if f.cfg.FlushSlot == nil || f.copying != nil && f.copying.Done() {
 		return func() {}
@@ -310,8 +315,8 @@ func (f *flusher) freeze() (*shardfile.Batch, position) {
 func (f *flusher) publish(file *shardfile.File, at position) {
 	f.mu.Lock()
 	f.useFile(file)
-	// A flush holds each page twice, as blocks and as a buffer. The minimum divisor allows for the few
-	// pages that even the smallest flush writes.
+	// Estimate the heap per flushed byte. A flush holds each page twice, as blocks and as a buffer. The
+	// divisor is at least 1 MiB, because even the smallest flush writes a few pages.
 	f.state.flushCost = 2 * float64(file.Written()) / float64(max(f.frozen.Bytes(), 1<<20))
 	f.frozen = nil
 	f.state.flushed = at

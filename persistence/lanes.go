@@ -52,8 +52,9 @@ func (s *Store) LanesOf(which Which, at LaneName, limit int) ([]LaneState, error
 	return s.lanes("", at, limit, in[which]...)
 }
 
-// LanesFrom is like LanesOf for the source of the given position. If waiting is true, it returns only lanes
-// with unacknowledged events. A position without a destination is the start of the source's lanes.
+// LanesFrom is like LanesOf, but returns only the lanes of at.Source. If the parameter "waiting" is true, it
+// returns only lanes with unacknowledged events. A position without a destination is the start of the
+// source's lanes.
 func (s *Store) LanesFrom(at LaneName, waiting bool, limit int) ([]LaneState, error) {
 	in := codec.LanesBucket
 	if waiting {
@@ -116,8 +117,8 @@ func (c *contents) marks(prefix string, at LaneName, limit int) (list []MarkStat
 // laneVisitor receives the two entities with which a key begins, and a cursor at that key.
 type laneVisitor func(v *shardfile.View, first, second entity.Ref, at *shardfile.Cursor) error
 
-// walk visits each lane that has keys in a bucket once, after the position (first, second). Lanes may
-// change between the steps of the walk. Also names other buckets that the visitor reads.
+// walk visits once each lane that has keys in a bucket, starting after the position (first, second). Lanes
+// may change between the steps of the walk. The parameter "also" lists other buckets that the visitor reads.
 func (c *contents) walk(
 	b codec.Bucket, prefix string, first, second entity.Ref, limit int, visit laneVisitor, also ...codec.Bucket,
 ) error {

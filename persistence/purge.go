@@ -86,8 +86,8 @@ func (s *Store) Peers(ref entity.Ref, limit int) (destinations, sources []entity
 	return destinations, sources, err
 }
 
-// Fence returns the lowest stamp with which a delivery from a source may begin a new lane, or nil if any
-// stamp may.
+// Fence returns the lowest stamp with which a delivery from a source may begin a new lane. It returns nil if
+// every stamp is accepted.
 func (s *Store) Fence(source entity.Ref) (fence []byte, err error) {
 	err = s.readPurge(func(v *shardfile.View) error {
 		if stamp := v.FenceAt(sharding.Hash(source)); string(stamp) != codec.NoFence {
@@ -101,9 +101,9 @@ func (s *Store) Fence(source entity.Ref) (fence []byte, err error) {
 // KeyHorizon tells which commands of a kind may have lost their idempotency keys to expiry. Each result is
 // the latest acceptance time of a group of expired keys in Unix nanoseconds, or 0.
 //
-// Dated and undated cover the kind's commands with and without issued_at, and include the allowance for a
-// client's clock. Shared covers the keys of all kinds that were stored before format 5, and does not include
-// that allowance.
+// The result "dated" covers the kind's commands with issued_at, and "undated" covers those without. Both
+// include the allowance for a client's clock skew. The result "shared" covers the keys of all kinds that were
+// stored before format 5, and does not include that allowance.
 func (s *Store) KeyHorizon(kind string) (dated, undated, shared int64) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -140,9 +140,10 @@ func (s *Store) NextDue() (due int64, err error) {
 	return due, err
 }
 
-// ScanDue calls yield for the entities of the wanted kinds, starting at position from ("" for the
-// beginning). The records have only Version, Due, UsedAt, and an empty State if the entity has one. It
-// visits at most limit entities, and returns the position at which to continue, or "" at the end.
+// ScanDue calls yield for the entities of the wanted kinds, starting at the position given as "from" ("" for
+// the beginning). In the records, only Version, Due and UsedAt are filled in, and State is an empty value if
+// the entity has a state. ScanDue visits at most limit entities, and returns the position at which to
+// continue, or "" at the end.
 func (s *Store) ScanDue(
 	from string, limit int, wanted func(kind string) bool, yield func(entity.Ref, *recordv1.EntityRecord),
 ) (next string, err error) {

@@ -10,7 +10,8 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// value looks a key up and decodes its value into to. It returns false if the key does not exist.
+// value looks a key up and decodes its value into the given message. It returns false if the key does not
+// exist.
 func (c *contents) value(b codec.Bucket, key string, to proto.Message) (ok bool, err error) {
 	err = c.read(func(v *shardfile.View) error {
 		f := v.Get(b, key)
@@ -73,11 +74,13 @@ func stepFull(v *shardfile.View, pairs int) bool {
 // stepVisitor receives a cursor at one pair. It returns the key from which to continue, or "" to stop.
 type stepVisitor func(*shardfile.View, *shardfile.Cursor) (next string, err error)
 
-// inSteps visits the pairs of a bucket that begin with a prefix, from a key on. It takes a new view for
-// each step, so pairs may change between steps. Also names other buckets that the visitor reads.
+// inSteps visits the pairs of a bucket that begin with a prefix, starting at a key. It takes a new view for
+// each step, so pairs may change between steps. The parameter "also" lists other buckets that the visitor
+// reads.
 //
-// A walk through a whole bucket or through tables may meet many cold pages, so its steps are detached.
-// Other prefixes select a few pairs that are in use, for which taking the lock is cheaper.
+// A walk through a whole bucket or through tables may read many uncached pages, so its steps use readDetached
+// and do not hold the lock. Other prefixes select a few pairs that are in use, for which taking the lock is
+// cheaper.
 func (c *contents) inSteps(b codec.Bucket, prefix, from string, visit stepVisitor, also ...codec.Bucket) (err error) {
 	more := true
 	step := func(v *shardfile.View) (err error) {

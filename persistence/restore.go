@@ -19,7 +19,7 @@ type Orphan struct{ *Store }
 func OpenOrphan(path string) (Orphan, error) {
 	header, err := Peek(path)
 	if err != nil {
-		_, verifyErr := Verify(path, Config{}) // Verify distinguishes corruption from a transient error
+		_, verifyErr := Verify(path, Config{}) // call Verify, whose error tells corruption from a transient failure
 		return Orphan{}, cmp.Or(verifyErr, err)
 	}
 	s, err := Open(Config{
@@ -40,9 +40,10 @@ func (o Orphan) edit(change func(machine.Editor) error) error {
 	return o.withView(func(v *shardfile.View) error { return change(o.machine.Edit(v)) })
 }
 
-// Rehome turns the file into the first snapshot of a Raft group in another cluster, and returns its
-// header. Index and term continue from their old values. A new replica then cannot start from an empty
-// log without this file, and timers can tell from their term that another leader's clock has set them.
+// Rehome turns the file into the first snapshot of a Raft group in another cluster, and returns its header.
+// The index and the term continue from their old values, for two reasons. A new replica must then fetch this
+// file, and cannot start from an empty log. And the term of a timer shows that the timer was set with another
+// leader's clock.
 func (o Orphan) Rehome(clusterID string, epoch, generation uint64, configuration []byte) (*recordv1.ShardMeta, error) {
 	err := o.edit(func(machine.Editor) error {
 		m := o.machine.Header
@@ -52,7 +53,7 @@ func (o Orphan) Rehome(clusterID string, epoch, generation uint64, configuration
 		m.ClusterId, m.Epoch, m.ReplicaGeneration = clusterID, epoch, generation
 		m.Index, m.Term = m.Index+1, m.Term+1
 		m.ConfigurationIndex, m.Configuration = m.Index, configuration
-		m.Seal = nil // the new cluster does not have the children
+		m.Seal = nil // unseal the shard, because its children do not exist in the new cluster
 		o.seal.Store(nil)
 		return nil
 	})

@@ -128,7 +128,8 @@ func (st *Step) byID(v *shardfile.View, kind string, sel Selection, after string
 		}
 		st.Last.ID = id
 		if !strings.HasPrefix(id, sel.Prefix) {
-			// Ids are ordered by length first. Within one length, those with the prefix are adjacent.
+			// Jump to the next id that can have the prefix. Ids are ordered by length first, so the ids with
+			// the prefix are adjacent only within one length.
 			length := c.Key()[:len(c.Key())-len(id)-len(subkey)]
 			if len(id) >= len(sel.Prefix) && id < sel.Prefix {
 				st.More = c.Seek(length + sel.Prefix)
@@ -191,10 +192,10 @@ func (st *Step) byIndex(v *shardfile.View, kind string, sel Selection, after Pla
 }
 
 // KeysOf yields an entity's idempotency keys as encoded Key messages, each with the version that its command
-// produced, until yield returns false. Yield must copy any bytes that it keeps.
+// produced, until yield returns false. The callback must copy any bytes that it keeps.
 //
 // The generation that expires last comes first, and keys within a generation are unordered. After each
-// generation, KeysOf stops if enough returns true.
+// generation, KeysOf calls the function "enough", and stops if the result is true.
 func (s *Store) KeysOf(ref entity.Ref, yield func(version uint64, key []byte) bool, enough func() bool) error {
 	name := codec.AppendRef(nil, ref)
 	visit := func(record []byte) bool { return yield(codec.VersionOfKey(record), wire.BytesField(record, 1)) }

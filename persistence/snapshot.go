@@ -83,8 +83,8 @@ func (f *flusher) replaceFile(path string) error {
 	return f.swap(opened.File, func() { _ = fault.Point(fault.Restored) }, func() { f.adopt(opened) })
 }
 
-// swap renames a file over the shard file, calls adopt while holding mu, and closes the old file. An
-// error after the rename fails the store, because the old file is gone.
+// swap renames a file over the shard file, calls the function "adopt" while holding mu, and closes the old
+// file. An error after the rename fails the store, because the old file is gone.
 func (f *flusher) swap(file *shardfile.File, renamed, adopt func()) error {
 	old := f.file
 	if err := file.Rename(f.cfg.Path); err != nil {

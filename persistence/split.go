@@ -127,7 +127,8 @@ func (h *Halving) Finish(children [2]Child) error {
 		if c.ended || !c.ReadyFor(children) || !codec.Divides(children, f.cfg.Shard, f.cfg.Range) {
 			return cmp.Or(c.err, errors.New("the files of these children are not ready"))
 		}
-		// The unflushed changes go directly to the children, which need not wait for the parent's flush.
+		// Write the unflushed changes directly to the children, so that they do not have to wait for the
+		// parent's flush.
 		f.mu.Lock()
 		last := &shardfile.Batch{
 			Level:       f.active.Snapshot(),

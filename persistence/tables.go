@@ -50,12 +50,12 @@ func (s *Store) CountEntries(ref entity.Ref, limit int) (n int, err error) {
 	return n, err
 }
 
-// prefetchTables reads the pages of an entity's tables without holding the lock. Deleting the entity
-// visits all its entries under the lock, and must not wait for the disk there.
+// prefetchTables reads the pages of an entity's tables into the page cache, without holding the lock.
+// Deleting the entity visits all its entries under the lock, and must not wait for the disk there.
 func (c *contents) prefetchTables(name string) {
 	v, err := c.detach(nil, (*memtable.Level).SnapshotTables)
 	if err != nil {
-		return // Apply meets the same problem, and reports it
+		return // ignore the error, because Apply will get the same one and report it
 	}
 	defer v.Close()
 	_ = shardfile.Guard(c.cfg.Path, func() error {
@@ -67,9 +67,10 @@ func (c *contents) prefetchTables(name string) {
 	})
 }
 
-// PinEntity returns an entity's record and its tables as of one moment, while Apply continues. The tables
-// can be read until ctx ends, which must be soon, because the file cannot be reopened or closed until
-// then. They are released even if the reader, such as a handler that hangs, never returns.
+// PinEntity returns an entity's record and its tables as of one moment, while Apply continues. The tables can
+// be read until ctx ends. The caller must end ctx soon, because the file cannot be reopened or closed until
+// then. When ctx ends, the tables are released even if their reader never returns, such as a handler that
+// hangs.
 func (s *Store) PinEntity(ctx context.Context, ref entity.Ref) (*recordv1.EntityRecord, entity.Entries, error) {
 	s.scans.RLock()
 	var record []byte

@@ -47,7 +47,7 @@ func (s *Store) TimerNames(ref entity.Ref, limit int) (names []string, err error
 }
 
 // TimersAfter yields up to limit timers after a position, ordered by entity and name. The position "" is the
-// start. It covers one entity, or all entities if of is the zero Ref.
+// start. It covers the given entity, or all entities if the zero Ref is given.
 func (s *Store) TimersAfter(
 	of entity.Ref, after string, limit int,
 	yield func(position string, ref entity.Ref, name string, t *recordv1.Timer),
@@ -76,9 +76,9 @@ func (s *Store) TimersAfter(
 	}, codec.TimersBucket)
 }
 
-// DueTimers yields up to limit timers whose next attempt is at or before until, earliest first. It begins
-// after a position, where "" is the start. If it has yielded all of them, next is the time of the first later
-// timer, or 0 if there is none.
+// DueTimers yields up to limit timers whose next attempt is at or before the given time, earliest first. It
+// begins after a position, where "" is the start. If it has yielded all due timers, the result "next" is the
+// time of the first later timer, or 0 if there is none.
 func (s *Store) DueTimers(
 	after string, until int64, limit int,
 	yield func(position string, ref entity.Ref, name string, t *recordv1.Timer),
@@ -136,7 +136,8 @@ func yieldTimer(position, key string, value []byte, yield func(string, entity.Re
 // ReplyTimers returns the names of the timers that hold an entity's deferred replies. The leader limits their
 // number.
 func (s *Store) ReplyTimers(ref entity.Ref) (names []string, err error) {
-	// Timers are ordered by the length of their names first, so these timers are adjacent.
+	// Scan only the names that have the length of a reply timer's name. They are adjacent, because timers are
+	// ordered by the length of their names first.
 	name := binary.AppendUvarint(codec.AppendRef(nil, ref), uint64(entity.ReplyTimerLength))
 	err = s.read(func(v *shardfile.View) error {
 		c := v.Cursor(codec.TimersBucket, string(name)+entity.ReplyPrefix)

@@ -47,7 +47,7 @@ func (t Tree) Parent(shard uint32) (uint32, bool) {
 	return (shard - uint32(t)) / 2, true
 }
 
-// Covers reports whether shard is ancestor or descends from it.
+// Covers reports whether the second shard is the same as the first, or descends from it.
 func (t Tree) Covers(ancestor, shard uint32) bool {
 	down := t.Depth(shard) - t.Depth(ancestor)
 	return down >= 0 && (shard+uint32(t))>>down == ancestor+uint32(t)
@@ -65,7 +65,8 @@ func (t Tree) At(depth int, hash uint64) uint32 {
 // A Map is used only for routing. It may be out of date, so a shard checks each entity against its own range.
 type Map struct {
 	tree Tree
-	// shards is in the order of their ranges, and lasts holds the end of each range.
+	// The field "shards" lists the shards in the order of their ranges, and "lasts" holds the last hash of
+	// each range.
 	shards []uint32
 	lasts  []uint64
 }
@@ -79,8 +80,9 @@ func Unsplit(n uint32) Map {
 	return m
 }
 
-// NewMap returns the map of the given shards, which may be in any order. initial is the number of shards that
-// the cluster began with. NewMap fails unless the shards' ranges cover every hash exactly once.
+// NewMap returns the map of the given shards, which may be in any order. The parameter "initial" is the
+// number of shards that the cluster began with. NewMap fails unless the shards' ranges cover every hash
+// exactly once.
 func NewMap(initial uint32, shards []uint32) (Map, error) {
 	if initial == 0 || len(shards) == 0 {
 		return Map{}, fmt.Errorf("a cluster needs shards, but this one began with %d and has %d", initial, len(shards))

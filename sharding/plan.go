@@ -174,7 +174,8 @@ func Steps(v View, limit int, nextGeneration func() uint64) (changes []Change) {
 }
 
 // planner holds a view in sorted form, with totals that it updates after each change. Each of its stages
-// yields changes, and expects the caller to apply one with set before it yields the next.
+// yields changes one at a time. The caller must apply each change with planner.set before the stage
+// continues.
 type planner struct {
 	View
 	shards []*shard // sorted by number

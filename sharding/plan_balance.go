@@ -7,12 +7,13 @@ import (
 	"slices"
 )
 
-// tolerance allows for the fact that weights are estimates. A node may exceed another by 1/tolerance of the
-// weight that size and load add to it. Without such weights, the counts are balanced exactly.
+// tolerance keeps small differences from causing moves, because weights are only estimates. A node may be
+// heavier than another by 1/tolerance of its extra weight, which is the part that comes from the size and
+// load of its shards. If there is no extra weight, the counts are balanced exactly.
 const tolerance = 16
 
-// exceeds reports whether it is worth moving a weight from b to other. Every such move lowers the sum of the
-// squared weights, so balancing terminates.
+// exceeds reports whether b is so much heavier than the other burden that it is worth moving the given weight
+// there. Every such move lowers the sum of the squared weights, so balancing terminates.
 func (b burden) exceeds(other burden, weight int64) bool {
 	return b.weight-other.weight > weight+(b.weight-b.count*BaseWeight)/tolerance
 }
@@ -54,12 +55,12 @@ func (p *planner) spreadLoad(yield func(*shard, Change) bool) {
 	if !p.mayRebalance() {
 		return
 	}
-	widest := int64(0) // the largest gap that a move can narrow, now or once its hosts are free
+	widest := int64(0) // the largest weight difference that a move can reduce, now or once its hosts are free
 	for _, pair := range p.imbalances() {
 		from, to := pair.from, pair.to
 		switch free := p.free(from) && p.free(to); {
 		case 2*pair.gap < widest:
-			return // the pending moves across larger gaps may close this one too
+			return // stop, because the pending moves for larger differences may fix this one too
 		case pair.gap != from.replicas.weight-to.replicas.weight, widest > 0 && !free:
 			continue
 		}
@@ -91,8 +92,9 @@ func (p *planner) imbalances() (found []imbalance) {
 }
 
 // movable picks the shard whose replica should move between two hosts now. It skips moves that would worsen
-// the spread over zones. It prefers the shard that leaves the smallest gap, then one that is not led from the
-// source, and then the highest score. possible is also true if the only candidates must wait for other moves.
+// the spread over zones. It prefers the shard that leaves the smallest weight difference, then one that is
+// not led from the source, and then the highest score. The result "possible" is true if there is any
+// candidate, even one that must wait for other moves.
 func (p *planner) movable(from, to *host) (best *shard, replica member, possible bool) {
 	gap := from.replicas.weight - to.replicas.weight
 	rest := func(s *shard) int64 { return max(gap-2*s.weight, 2*s.weight-gap) }
@@ -118,7 +120,7 @@ func (p *planner) movable(from, to *host) (best *shard, replica member, possible
 }
 
 // mayRebalance reports whether balancing may start. Every shard must have all the replicas that it can have,
-// and fewer than MaxMoving shards may be moving.
+// and the number of moving shards must be below MaxMoving.
 func (p *planner) mayRebalance() bool {
 	return p.moving < max(p.MaxMoving, 1) && !slices.ContainsFunc(p.shards, func(s *shard) bool {
 		return s.phase == Leaderless || s.phase == Unformed || s.healthy() < p.Replication && s.healthy() < p.attainable(s)
@@ -149,7 +151,7 @@ func (p *planner) spreadLeaders(yield func(*shard, Change) bool) {
 func (p *planner) nextTransfer() (*shard, *host) {
 	sources := slices.Clone(p.usable)
 	slices.SortStableFunc(sources, func(a, b *host) int { return cmp.Compare(b.leads.weight, a.leads.weight) })
-	seen := map[*host]bool{} // shared, because a lighter source cannot succeed where a heavier one failed
+	seen := map[*host]bool{} // all searches share it, because a lighter source fails wherever a heavier one has failed
 	for _, source := range sources {
 		if seen[source] || !source.leads.exceeds(sources[len(sources)-1].leads, BaseWeight) {
 			continue
@@ -161,10 +163,13 @@ func (p *planner) nextTransfer() (*shard, *host) {
 	return nil, nil
 }
 
-// lastHop searches breadth first for the nearest host that should take over a leadership from source,
-// directly or through a chain of transfers between other hosts. It returns the last transfer of the chain, so
-// that no host ever leads more than the heaviest one did. If leaderships differ in weight, it considers only
-// direct transfers, because the transfers of a chain would not cancel out.
+// lastHop searches breadth first for the nearest host that should take over a leadership from the source
+// host. The leadership can pass directly, or through a chain of transfers between other hosts. lastHop
+// returns the last transfer of the chain. Making that one first ensures that no host ever leads more than the
+// heaviest host did.
+//
+// If leaderships differ in weight, lastHop considers only direct transfers, because a host in the middle of a
+// chain would gain a different weight than it gives up.
 func (p *planner) lastHop(source *host, seen map[*host]bool) (*shard, *host) {
 	seen[source] = true
 	for queue := []*host{source}; len(queue) > 0; queue = queue[1:] {

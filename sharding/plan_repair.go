@@ -10,7 +10,7 @@ import (
 // because the node may return. A replica on a node that is permanently gone is dropped.
 func (p *planner) replaceLost(yield func(*shard, Change) bool) {
 	for _, s := range p.byUrgency(func(s *shard) bool { return s.healthy() < len(s.members) }) {
-		// A shard that is already moving may be redirected.
+		// The limits on moves do not apply to a shard that is already moving.
 		if s.phase != Moving && !p.mayMove(s) {
 			continue
 		}
@@ -113,8 +113,8 @@ func (p *planner) addLeader(yield func(*shard, Change) bool) {
 	}
 }
 
-// byUrgency returns the shards for which needy is true, starting with those that have the fewest healthy
-// replicas.
+// byUrgency returns the shards for which the given function returns true, starting with those that have the
+// fewest healthy replicas.
 func (p *planner) byUrgency(needy func(*shard) bool) (list []*shard) {
 	for _, s := range p.shards {
 		if needy(s) {
@@ -165,7 +165,7 @@ func ledBy(s *shard, leader *host, reason string) Change {
 	return Change{Placement: Placement{Shard: s.Shard, Replicas: s.Replicas, Preferred: leader.Name}, Reason: reason}
 }
 
-// with returns members plus a new replica on a usable host.
+// with returns the given members, plus a new replica on a usable host.
 func with(members []member, h *host) []member {
 	return append(slices.Clip(members), member{Replica: h.replica(), host: h, registered: true, healthy: true})
 }

@@ -65,7 +65,7 @@ func importPath(dir string) (string, error) {
 	}
 	list := exec.Command("go", "list", "-m", "-f", "{{.Path}} {{.Dir}}")
 	list.Dir, list.Stderr = dir, os.Stderr
-	list.Env = append(list.Environ(), "GOWORK=off") // else it lists all modules of a workspace
+	list.Env = append(list.Environ(), "GOWORK=off") // in a workspace, go list would print all modules
 	out, err := list.Output()
 	if err != nil {
 		return "", fmt.Errorf("find the Go module of %s: %w", dir, err)

@@ -28,7 +28,7 @@ const (
 	inStock  = 30
 	refunded = orders - declined - inStock
 	price    = 2500
-	unlucky  = "order-15" // the node that charges it is killed
+	unlucky  = "order-15" // the demo kills the node that charges this order
 )
 
 func demo(ctx context.Context, t audience) {
@@ -37,7 +37,7 @@ func demo(ctx context.Context, t audience) {
 	t.Logf("Starting PostgreSQL, a Kafka broker, a mail server, a card processor and three nodes.")
 	s := newStage(t)
 	url, db := s.startPostgres(ctx)
-	_, err := db.Exec(ctx, "create table orders (id text, status text, cents bigint)") // no key: a duplicate would show
+	_, err := db.Exec(ctx, "create table orders (id text, status text, cents bigint)") // the table has no primary key, so a duplicate would be visible
 	s.must(err)
 	broker, smtp, web := s.startKafka(), s.listen(), s.listen()
 	s.startCluster(ctx, url)

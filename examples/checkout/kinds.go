@@ -53,8 +53,8 @@ func place(c *entity.Context, o *checkoutv1.Order, cmd *checkoutv1.Place) (*chec
 	return o, c.ReplyLater(replyTimeout)
 }
 
-// reply completes the customer's pending reply. It cannot use Pending, because a webhook is not caused by the
-// customer's command.
+// reply completes the customer's pending reply. It cannot use Pending to find that reply, because it also
+// runs for webhooks, which the customer's command did not cause.
 func reply(c *entity.Context, o *checkoutv1.Order) {
 	for _, p := range placing().AllPending(c) {
 		p.Reply(o)
@@ -72,7 +72,7 @@ func callProcessor(c *entity.Context, o *checkoutv1.Order, path string, form url
 // answered handles the processor's response. It runs once, however many attempts the call took. Taken means
 // only that the request was accepted; the status in the body says whether the payment succeeded.
 func answered(c *entity.Context, o *checkoutv1.Order, answer *sinkv1.Answer) error {
-	if c.Source().Kind != "payments" { // the other sinks answer, too
+	if c.Source().Kind != "payments" { // ignore the answers of the other sinks
 		return nil
 	}
 	var request sinkv1.Request
@@ -121,7 +121,7 @@ func advance(c *entity.Context, o *checkoutv1.Order, refund bool, status string)
 		finish(c, o, checkoutv1.Order_REFUND_REFUSED, "We are sold out. Please tell us where to send your money.")
 	case failed:
 		finish(c, o, checkoutv1.Order_DECLINED, "Your card was declined.")
-	default: // the payment needs the customer or the bank, which can take days
+	default: // still pending: it waits for the customer or the bank, which can take days
 		reply(c, o)
 	}
 }

@@ -40,7 +40,8 @@ func (s *stage) startPostgres(ctx context.Context) (url string, db *pgx.Conn) {
 		cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGQUIT) }
 		return cmd
 	}
-	// A superuser can run programs, so other users of the machine must not know the password.
+	// Use a random password, because the database's superuser can run programs, and other users of the
+	// machine must not be able to log in.
 	password := rand.Text()
 	s.must(os.WriteFile(filepath.Join(dir, "password"), []byte(password), 0o644))
 	if out, err := command("initdb", "--no-sync", "--no-locale", "-E", "UTF8", "-U", "writ", "-A", "md5", "--pwfile", "password").CombinedOutput(); err != nil {

@@ -24,8 +24,8 @@ const (
 	probeBytes     = 64 << 10 // for a follower whose last index is not known yet
 )
 
-// catchUpTicks is how long a follower may make no progress before the log is no longer kept for it. It is
-// long enough for a reconnect or a slow flush.
+// catchUpTicks is how long the leader keeps log entries for a follower that makes no progress. It is long
+// enough for a reconnect or a slow flush.
 const catchUpTicks = 25 * SilenceTicks
 
 // ErrForgotten is the panic value of a Core whose log has lost entries that it acknowledged. The leader's
@@ -37,8 +37,8 @@ type Config struct {
 	Self sharding.Server
 	// Stored is the replica's state on disk. Its Check must have succeeded.
 	Stored *Stored
-	// Read returns written entries in [from, to). It returns at least the first, and further ones up to about
-	// the given size.
+	// Read returns written entries with from ≤ index < to. It always returns the first of those entries, and
+	// adds further ones until their size is about the given number of bytes.
 	Read func(from, to uint64, bytes int) ([]Entry, error)
 	// Seed seeds the random election timeouts.
 	Seed uint64
@@ -75,7 +75,7 @@ type Lagging struct {
 // Write is one change of the log.
 type Write struct {
 	Vote *Vote // nil if the vote is unchanged
-	// Entries replace all stored entries from the first one's index on.
+	// Entries are written to the log. They replace all stored entries at or after the index of Entries[0].
 	Entries []Entry
 	// Trim deletes the entries below this index.
 	Trim uint64
@@ -119,7 +119,7 @@ type Core struct {
 	log     *storage
 	servers []sharding.Server // indexed by the library's id; the first is the zero Server, for raft.None
 	tracked Members           // the members that the library knows; equal to log.configuration between calls
-	vote    Vote              // the latest vote that was queued in disk
+	vote    Vote              // the latest vote that was added to the disk queue
 	status  Status
 	out     Output
 
@@ -128,8 +128,8 @@ type Core struct {
 	disk     []diskStep
 	issued   int
 	offered  *diskStep     // set only during Offer
-	applying []*pb.Message // responses to step into the library once their entries are applied
-	// acked is the tick at which each follower that is still connected last accepted entries.
+	applying []*pb.Message // responses to pass to the library once their entries are applied
+	// acked holds, for each connected follower, the tick at which that follower last accepted entries.
 	acked map[uint64]int
 
 	election
@@ -246,8 +246,8 @@ func (c *Core) Trim(index uint64) {
 }
 
 // NeededByFollowers returns the first entry that a leader must keep so that its followers can catch up from
-// the log, or math.MaxUint64. It counts only followers that have accepted entries within catchUpTicks and
-// have reached the index limit.
+// the log, or math.MaxUint64. It counts only followers that have accepted entries within catchUpTicks, and
+// whose log has reached the index given as "limit".
 func (c *Core) NeededByFollowers(limit uint64) uint64 {
 	first := uint64(math.MaxUint64)
 	if !c.status.Leads {
@@ -269,9 +269,9 @@ func (c *Core) Offer(from sharding.Server, term uint64, s Snapshot, token any) (
 		return false
 	}
 	c.offered = &diskStep{install: token, snapshot: s}
-	// The library accepts a snapshot only if this replica is a member in it, but the snapshot may predate the
-	// membership. So name only this replica here; store tells the library the real members before it does
-	// anything else.
+	// Tell the library that this replica is the snapshot's only member. The library accepts a snapshot only
+	// if this replica is a member in it, but the snapshot may have been taken before this replica joined.
+	// Core.store tells the library the real members before the library does anything else.
 	c.Receive(Message{From: from, To: c.self, raft: &pb.Message{Type: pb.MsgSnap.Enum(), Term: &term, Snapshot: &pb.Snapshot{
 		Metadata: &pb.SnapshotMetadata{Index: &s.Index, Term: &s.Term, ConfState: &pb.ConfState{Voters: []uint64{c.id(c.self)}}},
 	}}})
@@ -286,8 +286,8 @@ func (c *Core) SnapshotSent(to sharding.Server) {
 	c.advance()
 }
 
-// advance processes everything that the library has ready. Every method ends with it, so the library always
-// knows the configuration of the log that it acts on.
+// advance processes everything that the library has ready. Every method calls advance last, so that the
+// library's members always match the latest configuration in the log.
 func (c *Core) advance() {
 	for c.raft.HasReady() {
 		ready := c.raft.Ready()
@@ -339,8 +339,8 @@ func (c *Core) store(ready *raft.Ready) {
 	if w.Vote != nil || w.Entries != nil {
 		c.disk = append(c.disk, diskStep{write: w})
 	}
-	// Install a snapshot only after its term is written. At a restart, a file with a later term than the
-	// stored one is treated as a loss of votes.
+	// Queue the snapshot after the vote, so that its term is written first. If the shard file had a later
+	// term than the stored vote, the next start would conclude that the replica has lost its votes.
 	if !raft.IsEmptySnap(ready.Snapshot) {
 		c.log.reset(c.offered.snapshot)
 		c.log.cache, c.log.cached = nil, 0

@@ -29,8 +29,8 @@ const (
 	QuiescentTicks = 4
 	// spreadTicks is the maximum random delay of a campaign, which makes simultaneous campaigns rare.
 	spreadTicks = 3
-	// maxBackoff is how many times a candidate's wait for votes can double. The longest wait exceeds the time
-	// after which a replica with a slow disk is suspended.
+	// maxBackoff is how many times a candidate can double its wait for votes. The longest wait is longer than
+	// a slow disk can delay a vote, because a replica whose disk is even slower is suspended.
 	maxBackoff = 3
 )
 
@@ -44,11 +44,13 @@ type election struct {
 	campaignAt  int            // the tick at which this replica campaigns, unless it hears from a leader
 	lastContact map[uint64]int // the tick of the last message from each server
 	beat        int            // the tick at which this replica, as leader, last sent heartbeats
-	// seen is the commit index at the last tick, and still is the number of ticks since it changed.
+	// The field "seen" is the commit index at the last tick. The field "still" is the number of ticks since
+	// that index changed.
 	seen  uint64
 	still int
-	// ignored is the last pre-vote request that was ignored because a leader was known. It is answered if
-	// this replica also loses the leader soon, since its sender may just have noticed first.
+	// ignored is the last pre-vote request that this replica ignored because it knew a leader. If this
+	// replica loses the leader soon afterwards, it answers the request after all, because the sender may just
+	// have noticed the loss first.
 	ignored *Message
 	// orphan is set if this replica has lost the leader of this term and has not campaigned yet.
 	orphan bool
@@ -132,7 +134,8 @@ func (c *Core) CampaignIfNew() {
 }
 
 // Lost reports that all connections from a node have ended. If that node was the leader, the first of the
-// remaining voters campaigns at once. A false alarm has no effect unless a majority shares it.
+// remaining voters campaigns at once. A false alarm has no effect unless a majority of the voters have also
+// lost the leader.
 func (c *Core) Lost(node string) {
 	maps.DeleteFunc(c.acked, func(id uint64, _ int) bool { return c.servers[id].Node == node })
 	if c.status.Leads || c.status.Leader.Node != node {
@@ -170,10 +173,10 @@ func (c *Core) observeMessage(m Message) {
 		c.ignored = new(m)
 	case kind == pb.MsgPreVote && c.orphan:
 		if cmp.Or(cmp.Compare(m.raft.GetLogTerm(), c.log.term(c.log.last)), cmp.Compare(m.raft.GetIndex(), c.log.last)) < 0 {
-			c.Campaign() // the first candidate's log is behind, so it cannot win
+			c.Campaign() // campaign now, because the sender's log is behind and it cannot win
 		} else {
 			c.orphan = false
-			c.campaignIn(retryTicks) // yield to it only once, because it may never receive the answer
+			c.campaignIn(retryTicks) // let the sender go first, but only once, because it might never get our answer
 		}
 	case current && kind == pb.MsgVoteResp && m.raft.GetReject() && c.state == raft.StateCandidate:
 		c.campaignIn(retryTicks) // the votes may be split
@@ -193,8 +196,8 @@ func (c *Core) observe(ready *raft.Ready) {
 	if c.status.Term != before.Term || c.status.Leads != before.Leads {
 		c.orphan, c.ignored = false, nil
 		c.campaignIn(SilenceTicks + 1)
-		// A vote leaves only when it is synced. Without a backoff, a voter with a slow disk
-		// would always answer an election that its candidate has already given up.
+		// Double the wait for votes with each election. A voter sends its vote only after syncing it, so with
+		// a fixed wait, the votes of a slow disk could always arrive after the candidate has given up.
 		if c.state == raft.StateCandidate {
 			c.campaignIn((SilenceTicks + 1) << min(c.stood, maxBackoff))
 			c.stood++

@@ -79,7 +79,7 @@ func (s *Stored) Add(e Entry) error {
 		switch {
 		case e.Index == 1:
 			s.log.terms = []position{{}}
-		case e.Index <= s.Snapshot.Index: // the term of the entry before it is not known
+		case e.Index <= s.Snapshot.Index: // make this entry the base, because the previous entry's term is unknown
 			s.log.terms = nil
 		}
 	} else if e.Index != s.log.last+1 {
@@ -175,11 +175,12 @@ func (o *outline) trim(index uint64) {
 const (
 	cacheEntries = 64
 	cacheBytes   = 4 << 20
-	minCache     = 2 // kept whatever their size, because this many are in flight
+	minCache     = 2 // this many entries can be in flight, so they are cached whatever their size
 )
 
-// storage implements raft.Storage. It is ahead of the disk, which is safe: the library keeps each entry in
-// memory until it is written, and reads only older entries, which no pending write changes.
+// storage implements raft.Storage. It includes entries that are not on disk yet. That is safe, because the
+// library keeps each entry in memory until it is written. It reads only older entries from storage, and no
+// pending write changes those.
 type storage struct {
 	outline
 	initial *pb.HardState

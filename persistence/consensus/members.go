@@ -130,8 +130,9 @@ func (c *Core) Change(base uint64, next Members, token any) {
 	case differ > 1 || !next.Votes(c.self):
 		c.answer(token, errors.New("a membership change may add or remove only one voter, and not the leader"))
 	default:
-		// Apply the change before proposing it, so that a removed server never receives the entry. With the
-		// longest log and no right to campaign, that server could block the election of the others.
+		// Tell the library the new members before proposing the entry, so that a removed server never
+		// receives the entry. Otherwise that server could have the longest log while it is not allowed to
+		// campaign, and it would block the election of the others.
 		c.track(next)
 		c.propose(KindConfiguration, next.Encode(), token)
 		c.confirmReads() // pending reads may be waiting for the removed server

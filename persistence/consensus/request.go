@@ -8,15 +8,15 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 )
 
-// These are the errors of a request. After ErrUnknown it may still take effect. After the other two, it was
-// never added to a log.
+// These are the errors of a request. A request that fails with ErrUnknown may still take effect. A request
+// that fails with one of the other two errors was never added to a log.
 var (
 	ErrNotLeader = errors.New("this replica is not the leader")
 	ErrBusy      = errors.New("leadership or membership is changing")
 	ErrUnknown   = errors.New("leadership was lost before the entry was committed")
 )
 
-// Answer is the result of the request with a token.
+// Answer is the result of a proposal or a read. Its token identifies the request.
 type Answer struct {
 	Token any
 	Err   error

@@ -33,8 +33,8 @@ func (r *Replica) Entries(first, last uint64, bytes int) ([]consensus.Entry, err
 	return entries, err
 }
 
-// KeepLog retains the entries from first on for a time. It replaces the holder's previous request, and a
-// first of 0 releases it.
+// KeepLog retains the log entries from the index "first" on, for the given time. It replaces the holder's
+// previous request. An index of 0 only cancels that request.
 func (r *Replica) KeepLog(holder string, first uint64, life time.Duration) {
 	if state, _ := r.currentState(); state == Serving {
 		r.log.Keep(holder, first, life)

@@ -63,7 +63,7 @@ type batcher struct {
 	queue    []item
 	records  int // queued and in flight
 	bytes    int
-	closed   bool          // settle has ended, so add must start a goroutine to refuse new items
+	closed   bool          // set when settle has ended; batcher.add must then start a goroutine to refuse new items
 	draining chan struct{} // closed when that goroutine ends; nil if there is none
 	overdue  time.Time     // when the earliest delayed record needs an entry; zero if none is waiting
 }
@@ -81,8 +81,8 @@ func newBatcher(l *Leadership, shared *rounds, submit func(term uint64, entry []
 	return b
 }
 
-// add queues a record, or a barrier if rec is nil. With a timeout, the record waits that long for other
-// records before it causes an entry of its own.
+// add queues a record, or a barrier if rec is nil. If a timeout is given, the record is held for up to that
+// time so that it can share an entry with other records. After the timeout, it gets an entry of its own.
 func (b *batcher) add(rec *recordv1.Record, done func(error), timeout time.Duration) {
 	it := item{done: done}
 	if rec != nil {
@@ -222,7 +222,7 @@ func (b *batcher) encode(next *batch) []byte {
 		}
 	}
 	if format.Max >= format.Note && active >= format.Note {
-		// This must follow the items' records, because deliver matches results
+		// Append the Note record after the items' records, because batcher.deliver matches results to items
 		// by position.
 		out = b.append(out, &recordv1.Record{Body: &recordv1.Record_Note{Note: &recordv1.Note{}}})
 	}
@@ -323,7 +323,8 @@ func (b *batcher) deliver(next *batch, results []error) {
 			err = b.result(results, at)
 			at++
 		case err == nil:
-			// Raft still confirms the leader of a sealed shard, but a child may already have newer data.
+			// Fail a read barrier if the shard is sealed. Raft still confirms the leader of a sealed shard,
+			// but a child may already have newer data.
 			err = b.leadership.checkSeal()
 		}
 		it.done(err)

@@ -141,8 +141,8 @@ func (g *group) campaignEarly() {
 	}
 }
 
-// reopenChildren opens the children whose files exist. It does not wait for the parent, which may need a
-// leader before it applies its seal again.
+// reopenChildren opens the children whose files exist. It does not wait for the parent, because after a
+// restart the parent may need to elect a leader before it applies its seal again.
 func (h *Host) reopenChildren(s *Split) error {
 	var errs []error
 	for _, child := range s.Children {
@@ -182,7 +182,7 @@ func (r *Replica) adoptChildFile() (created bool, err error) {
 			return false, err
 		}
 	}
-	if r.log.OnlySeeded() { // also after a crash in the steps above: the file must be durable before the replica votes
+	if r.log.OnlySeeded() { // make the move durable before the replica votes, even if a crash came in between
 		err = durable.SyncDir(filepath.Dir(r.path()))
 	}
 	return created, err
@@ -236,7 +236,7 @@ func (h *Host) Retire(shard uint32) (gone bool, err error) {
 	return err == nil, err
 }
 
-// retiringFor returns the time since its first call.
+// retiringFor returns the time that has passed since retiringFor was first called.
 func (s *splitter) retiringFor() time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -22,11 +22,10 @@ const (
 	freshenLimit = 5 * time.Second
 	// copyLife is how long a copy is reused for other followers, or for a retry after a failed transfer.
 	copyLife = 30 * time.Second
-	// The log after a copy is retained, because the receiver continues from
-	// there. It is pinned for pinWhile after each chunk that is read, and for
-	// pinAfter after the end; by then the leader knows the receiver's progress
-	// and retains the log accordingly (see trim). The log grows meanwhile, so
-	// one copy pins it for at most about maxPin.
+	// The log entries that follow a copy are retained (pinned), because the receiver continues from there.
+	// They are pinned for the duration pinWhile after each chunk that is read, and for pinAfter after the
+	// last chunk. By then the leader knows the receiver's progress, and retains the log accordingly (see
+	// trim). The log grows meanwhile, so one copy pins it for at most about maxPin.
 	pinWhile = 10 * time.Minute
 	pinAfter = 30 * time.Second
 	maxPin   = time.Hour
@@ -164,8 +163,8 @@ func (c *copies) copyFile() (path string, header *recordv1.ShardMeta, err error)
 		return "", nil, c.replica.ctx.Err()
 	}
 	defer func() { <-slot }()
-	// Reserve only now, so that waiting copies do not take space from the one
-	// being written.
+	// Reserve space only after getting the slot, so that waiting copies do not take space from the copy that
+	// is being written.
 	reserved, err := c.reserve()
 	c.lowSpace.note(c.replica.logger, err)
 	if err != nil {
@@ -179,14 +178,14 @@ func (c *copies) copyFile() (path string, header *recordv1.ShardMeta, err error)
 	return c.replica.store.CopyFile(c.dir)
 }
 
-// keep keeps the log after a copy that is being read. The caller holds mu.
+// keep retains the log entries that follow a copy while the copy is being read. The caller holds mu.
 func (c *copies) keep(copied *fileCopy) {
 	copied.until = time.Now().Add(pinWhile)
 	c.pin(copied.header.Index)
 }
 
-// pin retains the log from an index on, and what the readers of older copies
-// need. The caller holds mu.
+// pin retains the log from an index on, and also the entries that the readers of older copies need. The
+// caller holds mu.
 func (c *copies) pin(index uint64) {
 	now := time.Now()
 	if c.latest != nil && c.latest.readers > 0 && now.Before(c.latest.until) {
@@ -200,8 +199,8 @@ func (c *copies) pin(index uint64) {
 	c.replica.log.Pin(index, now.Add(pinWhile))
 }
 
-// renew is called when a chunk of a copy has been read. Without the log after
-// the copy, its receiver would need another copy, and might never catch up.
+// renew extends the retention of the log entries that follow a copy. It is called whenever a chunk of the
+// copy has been read. Without those entries, the receiver would need another copy, and might never catch up.
 func (c *copies) renew(copied *fileCopy) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -242,7 +241,8 @@ func (c *copies) sweep() {
 	}
 }
 
-// close discards the latest copy and refuses new ones, because nothing would delete them any more.
+// close discards the latest copy and refuses to make new copies, because nothing would delete them after the
+// close.
 func (c *copies) close() {
 	c.mu.Lock()
 	c.closed = true

@@ -41,7 +41,8 @@ type group struct {
 	sending map[Server]bool  // the followers to which a snapshot is being sent
 	refused map[Server]int64 // the size of the last snapshot that each follower failed to receive
 
-	// The applier writes these fields. The state machine has always reached at least applied.
+	// Only the applier goroutine writes these fields. The state machine is always at or beyond the index in
+	// g.applied.
 	applied atomic.Uint64
 	members atomic.Pointer[consensus.Configuration]
 
@@ -50,15 +51,15 @@ type group struct {
 
 	suspended  atomic.Bool            // set while the group neither sends nor receives
 	hanging    atomic.Pointer[string] // the hanging write that the watchdog last found
-	ledFlush   bool                   // used by the watchdog: the replica led when a flush began to hang, and stays suspended
+	ledFlush   bool                   // set by the watchdog if the replica was leader when a flush began to hang; it then stays suspended
 	flushes    flushWatch
 	leadership atomic.Pointer[Leadership] // the latest leadership; the meta group has none
 
 	failure atomic.Pointer[error]
 	ctx     context.Context //nolint:containedctx // the group's life: ends when it stops or fails
 	cancel  context.CancelCauseFunc
-	// busy counts the goroutines that may use the group's log or files. None can join after ctx has ended
-	// (see enter). Once ctx has ended and busy is zero, the replica may be reopened.
+	// busy counts the goroutines that may use the group's log or files. No goroutine can be added after ctx
+	// has ended (see group.enter). Once ctx has ended and the count is zero, the replica may be reopened.
 	busy  sync.WaitGroup
 	ended atomic.Bool // set once ctx has ended and busy is zero
 
@@ -105,7 +106,7 @@ func (g *group) start(at consensus.Snapshot, bootstrap []Server) error {
 	return nil
 }
 
-// enter adds the caller to busy, unless the group has stopped.
+// enter counts the calling goroutine in g.busy, unless the group has stopped.
 func (g *group) enter() bool {
 	g.viewMu.Lock()
 	defer g.viewMu.Unlock()
@@ -200,7 +201,8 @@ func (g *group) view() view {
 	return v
 }
 
-// awaitRole waits until the role satisfies wanted. It returns false if the context or the group ends first.
+// awaitRole waits until the function "wanted" returns true for the replica's role. It returns false if the
+// context or the group ends first.
 func (g *group) awaitRole(ctx context.Context, wanted func(consensus.Role) bool) (role consensus.Role, ok bool) {
 	for ctx.Err() == nil && g.ctx.Err() == nil {
 		v := g.view()
@@ -216,7 +218,8 @@ func (g *group) awaitRole(ctx context.Context, wanted func(consensus.Role) bool)
 	return role, false
 }
 
-// watchLeader calls tell with the current role, and again whenever the leader or the term changes.
+// watchLeader calls the given function with the current role, and again whenever the leader or the term
+// changes.
 func (g *group) watchLeader(tell func(consensus.Role)) {
 	for last, ok := g.view().Role, true; ok; {
 		tell(last)

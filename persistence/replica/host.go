@@ -141,7 +141,8 @@ func (h *Host) tempDir() string { return filepath.Join(h.config.Dir, tmpDir) }
 // replica's status has the reason. Any other failure is returned as an error, and Open can be retried.
 func (h *Host) Open(c ShardConfig) error { return h.open(c, nil) }
 
-// open implements Open. If from is set, a replica that has never existed starts with that file.
+// open implements Open. If the parameter "from" is not nil, a replica that has never existed starts with that
+// file.
 func (h *Host) open(c ShardConfig, from *childFile) error {
 	if err := c.validate(h.server(c.Generation)); err != nil {
 		return fmt.Errorf("open shard %d: %w", c.Shard, err)
@@ -166,7 +167,8 @@ func (h *Host) open(c ShardConfig, from *childFile) error {
 	}
 	err = errors.Join(err, r.close())
 	if newer, ok := errors.AsType[*format.NewerError](err); ok {
-		// The data is intact, so the replica waits for a binary that can read it.
+		// Mark the replica as failed instead of quarantining it. Its data is intact, and a newer binary can
+		// read it.
 		r.failure.Store(&err)
 		r.setState(Failed, newer.Error())
 		logger.Error("replica not opened", slog.Any("error", newer))
@@ -201,8 +203,8 @@ func (h *Host) Reopen(c ShardConfig) error {
 	if !h.Reopenable(c.Shard) {
 		return nil
 	}
-	// Ignore the error, which repeats the known failure. Closing may hang on a
-	// bad disk.
+	// Close the replica with a time limit, because closing may hang on a bad disk. Ignore the error, which
+	// only repeats the known failure.
 	_ = syncutil.Within(closeLimit, r.close)
 	if !r.closed.Load() || !r.ended.Load() {
 		return fmt.Errorf("reopen shard %d: the failed replica has not stopped (its disk may be hanging): retrying; if that does not help, restart the process", c.Shard)
@@ -287,9 +289,9 @@ func (h *Host) server(generation uint64) Server {
 	return Server{Node: h.config.Node, Incarnation: h.config.Incarnation, Generation: generation}
 }
 
-// Kept returns the newest generation of a shard's replica, in an epoch, that was in the log before this start
-// and has not been dropped. It returns 0 if there is none. Such a replica may be a voter that its group
-// needs.
+// Kept returns the newest generation of a shard's replica in the given epoch. It considers only replicas that
+// were in the log before this start and have not been dropped, and returns 0 if there is none. Such a replica
+// may be a voter that its group needs.
 func (h *Host) Kept(shard uint32, epoch uint64) (generation uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

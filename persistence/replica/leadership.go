@@ -24,10 +24,9 @@ var (
 	errSuspended  = errors.New("this replica is suspended: its disk does not respond")
 )
 
-// Leadership represents this replica's leadership of a shard for one (epoch,
-// term). It begins when a TermStart record has been applied, and ends
-// permanently at the first sign that it may no longer hold. It is safe for
-// concurrent use.
+// Leadership represents this replica's leadership of a shard for one (epoch, term). It begins when a
+// TermStart record has been applied, and ends permanently at the first sign that the replica might have
+// stopped being the leader. It is safe for concurrent use.
 type Leadership struct {
 	shard       uint32
 	epoch, term uint64
@@ -83,11 +82,10 @@ func (l *Leadership) ProposeWithin(timeout time.Duration, rec *recordv1.Record, 
 	l.batcher.add(rec, done, timeout)
 }
 
-// Barrier calls done, in order with Propose, once everything committed before
-// the call is applied on this replica and leadership has been confirmed after
-// the call. A read from the store is then linearizable. Barrier writes nothing:
-// leadership is confirmed by the entry of the records batched with it, or by a
-// round of heartbeats. The errors are those of Propose.
+// Barrier calls the function "done" once everything committed before the call is applied on this replica, and
+// leadership has been confirmed after the call. A read from the store is then linearizable. The callback runs
+// in order with those of Propose, and gets the same errors. Barrier writes nothing: leadership is confirmed
+// by the entry of the records batched with it, or by a round of heartbeats.
 func (l *Leadership) Barrier(done func(error)) { l.batcher.add(nil, done, 0) }
 
 // Checkpoint makes every replica remember its state hash at one index under the

@@ -32,8 +32,8 @@ type loop struct {
 	groups  map[uint32]*group
 	touched []*group // the groups that were stepped in this turn
 	ticks   uint64
-	// active are the groups that need every tick. Idle groups get several ticks at once, so that an idle node
-	// does not load hundreds of cores into the CPU's caches at each tick.
+	// active holds the groups that need every tick. Idle groups get several ticks at once instead, so that an
+	// idle node does not load the state of hundreds of groups into the CPU's caches at each tick.
 	active map[*group]struct{}
 }
 
@@ -51,8 +51,9 @@ func (l *loop) post(ctx context.Context, f func()) {
 	}
 }
 
-// run processes events in turns until the host closes. It does not make up for ticks that a starved process
-// has missed, because followers would mistake their own pause for the silence of their leaders.
+// run processes events in turns until the host closes. If the process was starved of CPU and has missed
+// ticks, run skips them. If it delivered them all at once, followers would conclude that their leaders had
+// been silent for that long.
 func (l *loop) run() {
 	ticker := time.NewTicker(l.host.config.Timing.ElectionTimeout / consensus.SilenceTicks)
 	defer ticker.Stop()
@@ -67,7 +68,7 @@ func (l *loop) run() {
 			return
 		}
 		if l.rounds.busy() {
-			runtime.Gosched() // the other shards of the round are about to propose
+			runtime.Gosched() // yield, so that the other shards of the round can propose in this turn too
 		}
 		for range len(l.inbox) {
 			(<-l.inbox)()
@@ -116,7 +117,7 @@ func (l *loop) step(g *group, f func(*consensus.Core)) {
 		f(g.core)
 		return nil
 	})
-	if errors.Is(err, consensus.ErrForgotten) { // the shared log may have lost entries of other groups too
+	if errors.Is(err, consensus.ErrForgotten) { // fail the whole shared log, which may have lost entries of other groups too
 		l.host.log.Fail(fmt.Errorf("%w: shard %d: %w", raftlog.ErrCorrupt, g.key.Shard, errors.Unwrap(err)))
 	}
 	if err != nil {
@@ -194,7 +195,7 @@ func (l *loop) runWriter() {
 }
 
 // write commits writes in one synced batch. It drops the writes of a stopped group, as a crash would, because
-// a successor may already own its log.
+// a reopened replica may already be using that group's log.
 func (l *loop) write(writes []groupWrite) {
 	b := l.host.log.NewBatch()
 	for _, w := range writes {

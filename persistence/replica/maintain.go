@@ -21,7 +21,7 @@ const (
 	scrubInterval = 6 * time.Hour
 	// packRetry is the pause after a failed conversion, for example for lack of space.
 	packRetry = time.Minute
-	// A scrub and a compaction pause for these multiples of the time that they work.
+	// After each step, a scrub or a compaction pauses for this multiple of the time that the step took.
 	scrubThrottle   = 15
 	compactThrottle = 1
 	// maxThrottle limits one such pause, because closing a store waits for its scrub.
@@ -59,7 +59,7 @@ func (r *Replica) maintain(store *persistence.Store) {
 	if last := r.Checked(); !last.IsZero() && time.Since(last) < scrubInterval {
 		return
 	}
-	// The error can be ignored: the store itself reports corruption, and any other error means that it is
+	// Ignore the error. The store itself reports corruption, and any other error means that the store is
 	// closing.
 	if store.Scrub(r.ctx, throttled(r.ctx, scrubThrottle)) == nil {
 		r.checked.Store(time.Now().UnixNano())

@@ -83,7 +83,8 @@ func (g *group) change(ctx context.Context, what string, step func(consensus.Mem
 	return wrap(what, err)
 }
 
-// TransferLeadership transfers the leadership to a node, or to the most up-to-date voter if to is empty.
+// TransferLeadership transfers the leadership to the given node. If the node's name is empty, it chooses the
+// most up-to-date voter.
 func (g *group) TransferLeadership(ctx context.Context, to string) error {
 	if !g.view().Leads {
 		return g.errNotLeader()
@@ -98,8 +99,8 @@ func (g *group) TransferLeadership(ctx context.Context, to string) error {
 	})); err != nil {
 		return fmt.Errorf("transfer leadership of shard %d: %w", g.key.Shard, err)
 	}
-	// Wait until a new leader is known. The caller may stop this node next, and the election may need its
-	// vote.
+	// Wait until a new leader is known. The caller may stop this node next, and the election may still need
+	// this node's vote.
 	ctx, cancel := context.WithTimeout(ctx, 2*g.timing.ElectionTimeout)
 	defer cancel()
 	g.awaitRole(ctx, func(r consensus.Role) bool { return !r.HandsOver && r.Leader.Node != "" })

@@ -111,8 +111,8 @@ func (m *Meta) open(bootstrap []Server) error {
 	return nil
 }
 
-// openDir checks or creates the replica's directory. Like a shard's file, it must exist exactly if the log
-// has a record of the replica.
+// openDir checks or creates the replica's directory. As with a shard's file, the directory must exist if, and
+// only if, the log has a record of the replica.
 func (m *Meta) openDir(dir string) error {
 	_, statErr := os.Stat(dir)
 	switch exists := !errors.Is(statErr, os.ErrNotExist); {
@@ -213,7 +213,7 @@ func (m *Meta) tryUpdate(ctx context.Context, fn func(*nodev1.MetaState) error) 
 		e, _ := answerTo(err)
 		return false, e
 	}
-	return len(r.results) == 0, nil // the only possible result is metachange.ErrOutdated
+	return len(r.results) == 0, nil // any result means a conflict: the only possible one is metachange.ErrOutdated
 }
 
 // metaShard is the shard number of the meta group in keys and messages.

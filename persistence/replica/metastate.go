@@ -56,7 +56,7 @@ func (m *Meta) apply(e consensus.Entry) (results []error, err error) {
 
 func (m *Meta) set(s *metaState) {
 	m.state.Store(s)
-	m.applied.Store(s.Index) // before the signal, because its reader may ask whether the replica is ready
+	m.applied.Store(s.Index) // set this before signalling, because the receiver may then call Ready
 	syncutil.Signal(m.changed)
 }
 
@@ -172,9 +172,9 @@ func (m *Meta) listSnapshots() (dirs []string, err error) {
 	return slices.SortedFunc(maps.Keys(indexes), func(a, b string) int { return cmp.Compare(indexes[b], indexes[a]) }), err
 }
 
-// newestSnapshot returns the newest intact snapshot, or the empty state. It skips a corrupt snapshot, which
-// is harmless if the log reaches back to the previous one; start checks that. It fails for a snapshot that is
-// unreadable for another reason, because that one may be intact.
+// newestSnapshot returns the newest intact snapshot, or the empty state. It skips a corrupt snapshot. That is
+// harmless if the log reaches back to the previous snapshot, which group.start checks. It fails for a
+// snapshot that is unreadable for another reason, because that snapshot may be intact.
 func (m *Meta) newestSnapshot() (*metaState, error) {
 	dirs, err := m.listSnapshots()
 	for _, dir := range dirs {
@@ -226,7 +226,7 @@ func (m *Meta) readState(path string, sum []byte) (*nodev1.MetaState, error) {
 }
 
 // logIsComplete reports whether the log begins at the first entry, so that it can replace a lost snapshot.
-// Salvage opens no log at this point, and finds a gap when it replays the entries.
+// During Salvage no log is open at this point; Salvage detects a gap later, when it replays the entries.
 func (m *Meta) logIsComplete() bool {
 	if m.log == nil {
 		return true

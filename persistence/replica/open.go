@@ -48,7 +48,7 @@ func (r *Replica) open() error {
 	if r.store.Verified() {
 		r.checked.Store(time.Now().UnixNano())
 	}
-	r.opened.Store(r.store) // before any callback announces a leadership
+	r.opened.Store(r.store) // publish the store before any callback announces a leadership
 	r.splitter.noticeSeal()
 	r.spawn(r.runLeaderships)
 	r.spawn(func() {
@@ -81,7 +81,7 @@ func (r *Replica) openStore() error {
 	case exists:
 		config.QuickOpen = r.host.quickOpen(r.key)
 		if created {
-			config.QuickOpen = 1 // commands are waiting, and the split has just verified the file
+			config.QuickOpen = 1 // skip the full check: commands are waiting, and the split has just verified the file
 		}
 		r.store, err = persistence.Open(config)
 		return wrap("open", err)

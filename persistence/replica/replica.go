@@ -18,9 +18,9 @@ import (
 // State is the lifecycle state of a replica.
 type State string
 
-// These are the states of a replica. A quarantined replica answers nobody until it is dropped, and a failed
-// one until it is reopened. A suspended replica's disk is hanging, and it does not lead until the disk
-// responds.
+// These are the states of a replica. A quarantined replica answers no messages until it is dropped. A failed
+// replica answers none until it is reopened. A suspended replica's disk is hanging, and the replica does not
+// lead until the disk responds.
 const (
 	Opening     State = "opening"
 	Serving     State = "serving"
@@ -88,7 +88,7 @@ type Replica struct {
 	checked    atomic.Int64 // see Checked
 	packFailed time.Time    // when a conversion last failed; used only by runMaintenance
 	closing    func() error // runs closeNow once
-	closed     atomic.Bool  // closing has returned, perhaps before the group has ended
+	closed     atomic.Bool  // set when close has returned, which can be before the group has ended
 
 	mu     sync.Mutex
 	state  State
@@ -161,11 +161,10 @@ func (r *Replica) Leadership() *Leadership {
 	return nil
 }
 
-// Ready reports whether the replica knows a leader, is a voter in the committed
-// configuration, and has applied what its leader had committed at their first
-// contact after the start. If not, it says why. A learner is not ready even
-// when it has caught up, because a rolling restart would then stop the next
-// voter while this one does not count yet.
+// Ready reports whether the replica knows a leader, is a voter in the committed configuration, and has
+// applied everything that its leader had committed at their first contact after the start. If not, it says
+// why. A learner is not ready even when it has caught up. Otherwise a rolling restart would stop the next
+// voter while this replica does not count toward the majority yet.
 func (r *Replica) Ready() (ok bool, reason string) {
 	if state, reason := r.currentState(); state != Serving {
 		return false, string(state) + ": " + reason

@@ -15,7 +15,8 @@ import (
 // quiet shard forever, and pebble keeps trimmed entries in its files until it happens to rewrite them.
 
 const (
-	// DefaultLogRetention lets a daily backup still find the previous day's entries.
+	// DefaultLogRetention is the default of Config.LogRetention. It is long enough for a daily backup to find
+	// the previous day's entries.
 	DefaultLogRetention = 48 * time.Hour
 	// purgeWait is how long a purge waits for followers and log archiving to catch up. It exceeds the longest
 	// interval between two restore points.
@@ -72,13 +73,13 @@ func (r *Replica) expire(period time.Duration) bool {
 	}
 	due := at != 0 && age > 0
 	if due && !r.dropBefore(index, time.Second) {
-		return false // a follower or a backup still needs them, so try again later
+		return false // try again later, because a follower or a backup still needs the entries
 	}
 	r.log.SetAgeMark(time.Now())
 	return due
 }
 
-// dropBefore trims the log to an index, and waits up to wait until the trim is written.
+// dropBefore trims the log to an index, and waits until the trim is written, for at most the given time.
 func (r *Replica) dropBefore(index uint64, wait time.Duration) (dropped bool) {
 	ctx, cancel := context.WithTimeout(r.ctx, wait)
 	defer cancel()
@@ -104,7 +105,7 @@ func (h *Host) PurgeLog(ctx context.Context) error {
 	defer context.AfterFunc(h.ctx, cancel)()
 	done := make(chan error, 1)
 	select {
-	case h.purges <- func() { done <- h.purge(ctx) }: // it runs in expireLogs, which Close waits for
+	case h.purges <- func() { done <- h.purge(ctx) }: // the purge runs in the goroutine of expireLogs, so that Close waits for it
 		return <-done
 	case <-ctx.Done():
 		return ctx.Err()
@@ -129,8 +130,8 @@ func (h *Host) purge(ctx context.Context) error {
 	return fmt.Errorf("the logs of shards %v keep old entries for a follower or a backup that is behind: try again when it has caught up", held)
 }
 
-// purge discards the latest copy, and stops keeping the log for copies that nobody reads any more.
-// At worst, a follower that has just received one needs another.
+// purge discards the latest copy, and stops retaining log entries for copies that nobody reads any more. At
+// worst, a follower that has just received a copy will need another one.
 func (c *copies) purge() {
 	c.making.Lock()
 	defer c.making.Unlock()

@@ -13,18 +13,16 @@ import (
 	"writ/persistence/replica/internal/transport"
 )
 
-// rollbackDetector detects that a data directory has been replaced by an older
-// copy.
+// rollbackDetector detects that a data directory has been replaced by an older copy.
 //
-// A node stamps its log as it writes, and sends each stamp to its peers once it
-// is synced, so a crash cannot lose a stamp that they have seen. They store it
-// in their own logs, and send it back at the start of every connection. A node
-// that receives a stamp that it has no record of stops before it reads a vote
-// request, or anything else, from that peer.
+// A node adds stamps to its log as it writes. It sends each stamp to its peers only after the stamp is
+// synced, so a crash cannot lose a stamp that a peer has seen. Each peer stores the stamp in its own log, and
+// sends it back at the start of every connection. If a node gets back a stamp that it has no record of, its
+// directory is an older copy. The node then stops before it reads a vote request, or anything else, from that
+// peer.
 //
-// Stamps are timestamps, so that a copy that runs for a while does not
-// reproduce the lost ones. They always increase, so a wrong clock causes no
-// false alarm.
+// Stamps are timestamps instead of counters, so that an older copy that runs for a while does not reproduce
+// the lost stamps. They always increase, so a wrong clock causes no false alarm.
 type rollbackDetector struct {
 	host *Host
 
@@ -32,7 +30,7 @@ type rollbackDetector struct {
 	stamps  stamps
 	synced  uint64          // the newest stamp that is on disk
 	stamped time.Time       // when this process created its last stamp
-	unsaved bool            // stamps has changed since it was staged
+	unsaved bool            // w.stamps has changed since it was last added to a batch
 	cleared map[string]bool // the peers whose record of this node's stamp has been checked
 }
 
@@ -85,8 +83,8 @@ func (w *rollbackDetector) stage(b raftlog.Batch, votes bool) (last uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	s := &w.stamps
-	// An existing stamp proves that the format is active, even before the meta group has caught up after a
-	// start.
+	// Write a new stamp if one is due and the active format supports stamps. An existing stamp proves that
+	// the format is active, even before the meta group has caught up after a start.
 	if (votes || time.Since(w.stamped) >= stampInterval) && (s.Last > 0 || w.host.ActiveFormat() >= format.Backups) {
 		now := time.Now()
 		next := max(s.Last+1, uint64(max(now.UnixMilli(), 0)))
@@ -114,7 +112,7 @@ func (w *rollbackDetector) announce(to Server, before *stampsSent) (e transport.
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	now := stampsSent{opened: true}
-	if w.cleared[to.Node] { // otherwise an older copy could overwrite the peer's evidence against it
+	if w.cleared[to.Node] { // Send our stamp only after checking the peer's record, which an older copy must not overwrite.
 		now.stamp = w.synced
 	}
 	peer := w.stamps.Peers[to.Node]

@@ -7,8 +7,8 @@ import (
 )
 
 const (
-	// roundRecords is the number of records in flight at which a node counts as busy. Below it no entry waits
-	// for a round, because that would only delay a single command.
+	// roundRecords is the number of records in flight at which a node counts as busy. With fewer records,
+	// entries are proposed at once, because waiting for a round would only delay a single command.
 	roundRecords = 4
 	// maxRoundWait limits how long a slow shard, or one without a majority, can delay the others.
 	maxRoundWait = 10 * time.Millisecond
@@ -31,8 +31,8 @@ type round struct {
 	overdue *time.Timer
 }
 
-// join waits until an entry may be proposed, and then calls take to collect its records. The caller must
-// later pass the batch to answered.
+// join waits until an entry may be proposed, and then calls the function "take" to collect the entry's
+// records. The caller must later pass the batch to rounds.answered.
 func (r *rounds) join(take func() *batch) *batch {
 	r.mu.Lock()
 	if r.current == nil {

@@ -43,11 +43,13 @@ type ShardRemains struct {
 	Shard uint32
 	File  string
 	End   End
-	// Uncommitted lists, in log order, the commits that were applied but may never have been committed.
+	// Uncommitted lists, in log order, the Commit records that Salvage has applied although Raft might never
+	// have committed them.
 	Uncommitted []Uncommitted
 }
 
-// Uncommitted describes one such commit. Key is nil unless a command or a timer caused it.
+// Uncommitted describes a Commit record that Raft might never have committed. Key is nil unless a command or
+// a timer caused the record.
 type Uncommitted struct {
 	Entity *recordv1.Ref
 	Key    *recordv1.Key
@@ -55,16 +57,16 @@ type Uncommitted struct {
 }
 
 // Salvage recovers the data in the directory of a stopped node. It changes nothing there, and works on copies
-// in the empty directory work.
+// in an empty directory, which is given by the parameter "work".
 //
 // It applies each log to its end, because an entry beyond the known commit index may have been acknowledged
-// to a client. The lost majority may also have replaced such an entry, so Salvage lists it and marks its
-// events.
+// to a client. It is also possible that the lost nodes had replaced such an entry, so Salvage lists the entry
+// and marks its events as salvaged.
 func Salvage(ctx context.Context, dir, work, clusterID string, metaGeneration uint64) (r *Remains, err error) {
 	r = &Remains{}
 	h := idleHost(Config{Dir: dir, ClusterID: clusterID})
-	// Skip only corrupt data. Data that is unreadable because of a full disk or missing permissions may be
-	// intact.
+	// Skip data only if it is corrupt, and fail on any other error. Data that is unreadable because of a full
+	// disk or missing permissions may be intact.
 	note := func(what string, err error) error {
 		if raftlog.IsCorruptAtOpen(err) {
 			r.Damage, err = append(r.Damage, fmt.Sprintf("%s: %v", what, err)), nil
@@ -142,7 +144,7 @@ func (h *Host) salvageShard(r *Remains, path, to string) error {
 	if err := store.Close(); err != nil {
 		return err
 	}
-	if found.End.Index > 0 { // otherwise it is a learner that never received data
+	if found.End.Index > 0 { // leave out a learner that never received data
 		r.Shards = append(r.Shards, found)
 	}
 	return err
@@ -153,7 +155,7 @@ func (h *Host) salvageShard(r *Remains, path, to string) error {
 func (s *ShardRemains) applyUncommitted(store persistence.Orphan, e consensus.Entry) error {
 	entry := &recordv1.Entry{}
 	if proto.Unmarshal(e.Data, entry) != nil {
-		_, err := store.Apply(e.Index, e.Term, e.Data) // Apply distinguishes corruption from a newer format
+		_, err := store.Apply(e.Index, e.Term, e.Data) // let Apply report whether the entry is corrupt or has a newer format
 		return err
 	}
 	for _, record := range entry.GetRecords() {

@@ -26,8 +26,8 @@ func (h *Host) idleMeta(generation uint64) *Meta {
 }
 
 // Seed initializes an empty directory for the only node of a cluster, as if every group had just installed a
-// snapshot. self is the node's replica of the meta group, and state must place every shard on that node. Seed
-// moves the shard files, given in the order of the placement, into the directory.
+// snapshot. The parameter "self" is the node's replica of the meta group, and the meta state must place every
+// shard on that node. Seed moves the shard files, given in the order of the placement, into the directory.
 func Seed(dir string, self Server, state *nodev1.MetaState, files []string) error {
 	h := idleHost(Config{Dir: dir, Node: self.Node, Incarnation: self.Incarnation, ClusterID: state.GetClusterId()})
 	if err := h.prepareDir(); err != nil {

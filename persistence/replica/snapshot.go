@@ -46,8 +46,8 @@ func (g *group) beginSending(to Server, term uint64) {
 }
 
 // sendSnapshot sends a snapshot to a follower. If the transfer fails, it returns the snapshot's size, which
-// the caller passes as refused next time. It then first asks whether the follower has that much space,
-// because making a copy reads the whole file.
+// the caller passes as the parameter "refused" in the next attempt. That attempt first asks whether the
+// follower has so much free space, because making a copy reads the whole file.
 func (g *group) sendSnapshot(to Server, term uint64, refused int64) (int64, error) {
 	ctx, cancel := context.WithCancel(g.ctx)
 	defer cancel()
@@ -100,7 +100,7 @@ func (p peerHandler) ReceiveSnapshot(o *transport.Incoming) error {
 // transfer.
 func (g *group) receive(o *transport.Incoming) (err error) {
 	on := &reception{size: o.Head.Size}
-	if g.key.Shard != metaShard { // the meta state is small, and a node with a full disk needs it too
+	if g.key.Shard != metaShard { // reserve no space for the meta state: it is small, and a node with a full disk needs it too
 		on.reserved, err = g.host.diskSpace.reserve(on.size)
 		g.lowSpace.note(g.logger, err)
 		if err != nil {
@@ -125,7 +125,7 @@ func (g *group) receive(o *transport.Incoming) (err error) {
 		err = g.machine.verify(path, o.Head)
 	}
 	if raftlog.IsNewer(err) {
-		g.machine.fail(err) // a retry would fail in the same way
+		g.machine.fail(err) // fail the replica, because this binary can never read the snapshot
 	}
 	if err != nil {
 		return err

@@ -7,10 +7,9 @@ import (
 	"sync/atomic"
 )
 
-// diskSpace tracks the space that is reserved for shard files being copied or
-// received, and not written yet. The file system does not know of it, and when
-// a node returns, all its shards may need files at once. It is safe for
-// concurrent use.
+// diskSpace tracks the space that is reserved for shard files being copied or received, and not written yet.
+// The file system still reports that space as free, and when a node returns, all its shards may need files at
+// once. A diskSpace is safe for concurrent use.
 type diskSpace struct {
 	ask func(bytes int64) error // Config.CheckSpace
 
@@ -56,8 +55,8 @@ func (p *reservation) end() {
 	p.left = 0
 }
 
-// spaceWarning records why there is no space for a replica's file, so that it is
-// logged once although the leader keeps retrying.
+// spaceWarning records why there is no space for a replica's file, so that the reason is logged only once
+// although the leader keeps retrying.
 type spaceWarning struct{ reason atomic.Pointer[string] }
 
 // note records the result of an attempt.

@@ -20,8 +20,9 @@ import (
 const (
 	// splitCopyShare is the share of one CPU that copying for a split may use while the node is busy.
 	splitCopyShare = 0.125
-	// Commands wait while a replica writes the data that is still unflushed at the seal. A replica therefore
-	// flushes often once the children's files are ready, and more often when the seal is near.
+	// These are the flush intervals during a split: readyFlush once the children's files are ready, and
+	// sealingFlush when the seal is near. They are short because commands must wait while a replica writes
+	// the data that is still unflushed at the seal.
 	readyFlush   = 250 * time.Millisecond
 	sealingFlush = 25 * time.Millisecond
 	// sealNotice is how long a leader waits before sealing, so that its followers can learn that the seal is
@@ -141,7 +142,7 @@ func (h *Host) changes() (n uint64) {
 type splitter struct {
 	replica *Replica
 	wake    chan struct{}
-	// unsealed ends when the store is sealed or the replica stops.
+	// unsealed is a context that ends when the store is sealed or the replica stops.
 	unsealed context.Context //nolint:containedctx // a part of the replica's life
 	sealed   context.CancelFunc
 
@@ -241,7 +242,7 @@ func (s *splitter) run() {
 	}
 }
 
-// ends reports whether nothing is left to do. The goroutine must then return.
+// ends reports whether the split has no work left. If so, the splitter's goroutine must return.
 func (s *splitter) ends() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -319,7 +320,7 @@ func (s *splitter) prepare(children [2]persistence.Child) error {
 		reserved.use(min(written, live) - (live - reserved.left))
 		_, grown := r.store.FileBytes()
 		s.report(func(st *SplitStatus) { st.Percent = max(st.Percent, uint32(99*min(written, grown)/max(grown, 1))) })
-		_ = r.host.splitPacer.Throttle(s.unsealed, time.Since(resumed)) // after the seal it returns an error without pausing
+		_ = r.host.splitPacer.Throttle(s.unsealed, time.Since(resumed)) // ignore the error: after the seal, Throttle fails at once and so ends the throttling
 		resumed = time.Now()
 		if wanted, _ := s.order(); wanted == nil && r.store.Seal() == nil {
 			return errSplitCancelled
@@ -343,7 +344,7 @@ func (s *splitter) seal(l *Leadership, wanted *Split) error {
 	if err := r.host.config.splitPoint(fault.BeforeSeal); err != nil {
 		return err
 	}
-	r.do((*consensus.Core).BeEager) // otherwise followers would learn of the commit only with the next heartbeat
+	r.do((*consensus.Core).BeEager) // tell followers of the commit at once, not with the next heartbeat
 	result := make(chan error, 1)
 	l.Propose(&recordv1.Record{Body: &recordv1.Record_Seal{Seal: persistence.SealOf(wanted.children())}}, func(err error) { result <- err })
 	select {

@@ -32,16 +32,16 @@ func (g *group) runTrimmer() {
 	}
 }
 
-// spread returns a random duration of about one to two intervals. It ends at one of a few fixed moments per
-// interval, so that the groups of an idle node wake up together.
+// spread returns a random duration of about one to two intervals. The duration is rounded so that it ends at
+// one of a few fixed moments per interval, which lets the groups of an idle node wake up together.
 func spread(interval time.Duration) time.Duration {
 	const moments = 4
 	now := time.Now()
 	return now.Add(interval + interval/moments + rand.N(interval-interval/moments)).Truncate(interval / moments).Sub(now)
 }
 
-// trim removes all but the newest keep entries, except those that are still needed. It first flushes the
-// state machine if that allows removing more.
+// trim removes old entries from the log. It keeps the given number of newest entries, and any others that are
+// still needed. It first flushes the state machine if that allows removing more.
 func (g *group) trim(keep uint64) {
 	followers, limit := uint64(0), g.log.CatchUpLimit(g.machine.size())
 	if g.await(g.ctx, g.ask(func(c *consensus.Core, r *request) {

@@ -73,15 +73,16 @@ func (h *Host) failAll(err error) {
 	}
 }
 
-// watch suspends the group while a write exceeds its time limit, and resumes it
-// when the write finishes. Otherwise a leader with a frozen disk would keep
-// sending heartbeats, and no other replica would take over.
+// watch suspends the group while a write exceeds its time limit, and resumes the group when the write
+// finishes. Otherwise a leader with a frozen disk would keep sending heartbeats, and no other replica would
+// take over.
 //
-// A hung log write suspends every replica of the node, because none of them
-// could acknowledge anything. A hung flush suspends only a leader: a follower
-// has what it acknowledges in its log, and the majority may depend on it. stuck
-// means that all flush slots of the node hang, so a flush that waits for a slot
-// counts as hung too.
+// A hung log write suspends every replica of the node, because none of them could acknowledge anything. A
+// hung flush suspends only a leader. A follower keeps running, because the entries that it acknowledges are
+// safe in its log, and the majority may depend on that follower.
+//
+// The parameter "stuck" is true if the flushes in all of the node's slots hang. A flush that waits for a slot
+// then counts as hung too.
 func (g *group) watch(log time.Duration, stuck bool) {
 	why, leave, suspended := "", false, g.suspended.Load()
 	if log > g.timing.Stall {
@@ -132,7 +133,7 @@ func (g *group) hangs() string {
 }
 
 // flushWatch records when the current flush of a replica's file started waiting for its slot, and when it
-// started writing. Times are nanoseconds since started, or 0 if not applicable.
+// started writing. Times are in nanoseconds since the field "started", or 0 if not applicable.
 type flushWatch struct {
 	started          time.Time
 	waiting, writing atomic.Int64

@@ -13,7 +13,8 @@ type AgentConfig struct {
 	Registrar  *Registrar
 	Controller *Controller
 	Reconciler *Reconciler
-	// Interval is the time between steps when there is no poke. The default is one second.
+	// Interval is the time between two steps, unless [Agent.Poke] requests one earlier. The default is one
+	// second.
 	Interval time.Duration
 	Logger   *slog.Logger
 }
@@ -27,8 +28,9 @@ type Agent struct {
 
 const (
 	agentInterval = time.Second
-	// After calmSteps steps without work, an error or a poke, the interval is multiplied by calmIntervals.
-	// That saves traffic, because each step of the controller asks all nodes about their replicas.
+	// After calmSteps steps in a row with no work, no error and no call of Poke, the interval is multiplied
+	// by calmIntervals. That saves traffic, because each step of the controller asks all nodes about their
+	// replicas.
 	calmSteps, calmIntervals = 10, 3
 	// agentBusyInterval is the pause after a step that may have more to do.
 	agentBusyInterval = 20 * time.Millisecond

@@ -24,9 +24,9 @@ type StopView struct {
 	Reporter                 NodeReporter
 }
 
-// CheckStop reports whether every Raft group that a node takes part in would keep a majority of
-// healthy, caught-up voters without it. A voter that does not answer counts as unhealthy, even if it
-// is the node in question: the caller may be on the minority side of a partition.
+// CheckStop reports whether every Raft group that a node takes part in would keep a majority of healthy,
+// caught-up voters without that node. A voter that does not answer counts as unhealthy. A node that does not
+// answer is not assumed to be stopped already, because the caller may be on the minority side of a partition.
 func CheckStop(ctx context.Context, node string, view StopView) (*nodev1.StopCheck, error) {
 	nodes := slices.Sorted(maps.Keys(view.State().GetNodes()))
 	if !slices.Contains(nodes, node) {
@@ -56,8 +56,8 @@ func collectReports(ctx context.Context, reporter NodeReporter, nodes []string) 
 	return reports
 }
 
-// stopCheck holds two rounds of reports, by node. Under load a follower is always slightly behind, so
-// its later report is compared with its leader's earlier one.
+// stopCheck holds two rounds of reports, by node. A follower's report from the second round is compared with
+// its leader's report from the first, because under load a follower is always slightly behind.
 type stopCheck struct {
 	node           string
 	earlier, later map[string]*nodev1.ReportResponse
@@ -71,7 +71,8 @@ func (c stopCheck) reasons(state *nodev1.MetaState, metaVoters, metaLearners []s
 	for _, p := range state.GetShards() {
 		groups, origin := []*nodev1.ShardPlacement{p}, ""
 		for _, split := range state.GetSplits() {
-			// The parent can be sealed at any moment, and its data is then served only by its children.
+			// If the shard is about to be sealed, check its children instead. The seal can happen at any
+			// moment, and only the children serve the data after it.
 			if split.GetParent() == p.GetShard() && split.GetPhase() == nodev1.Split_SEALING {
 				groups, origin = split.GetChildren(), fmt.Sprintf(" (being split from shard %d)", p.GetShard())
 			}

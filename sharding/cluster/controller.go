@@ -62,9 +62,9 @@ func (c ControllerConfig) withDefaults() ControllerConfig {
 	return c
 }
 
-// Controller maintains the node registry and the shard placement. Every node has one, but only that of the
-// meta group's leader acts; the others refer callers to the leader. It keeps no state that a new leader would
-// need. It is safe for concurrent use, except that only one goroutine may call Step.
+// Controller maintains the node registry and the shard placement. Every node has a Controller, but only the
+// one on the meta group's leader acts; the others refer callers to the leader. A Controller keeps no state
+// that a new leader would need. It is safe for concurrent use, except that only one goroutine may call Step.
 type Controller struct {
 	config   ControllerConfig
 	notice   *notice
@@ -233,7 +233,7 @@ func generations(s *nodev1.MetaState) func() uint64 {
 	}
 }
 
-// planNodes returns the nodes that may hold replicas, with their observed health. seen may be nil.
+// planNodes returns the nodes that may hold replicas, with their observed health. The observation may be nil.
 func planNodes(s *nodev1.MetaState, seen *observation) []sharding.Node {
 	if seen == nil {
 		seen = &observation{}

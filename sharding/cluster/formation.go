@@ -223,7 +223,8 @@ func (f *Formation) collect(ctx context.Context, r identityRecord) (bool, error)
 		f.notice.set(fmt.Sprintf("forming cluster %s: waiting for %s", r.ClusterID, strings.Join(waiting, "; ")))
 		return false, nil
 	}
-	// The remaining nodes become learners when they register.
+	// Start the meta group with at most MaxMetaVoters voters. The remaining nodes become learners when they
+	// register.
 	servers = servers[:min(len(servers), MaxMetaVoters)]
 	if err := f.config.Identity.found(servers); err != nil {
 		return false, err

@@ -19,9 +19,9 @@ func (p *pass) lead(place *nodev1.ShardPlacement, here *nodev1.ShardStatus) (boo
 		return false, nil
 	}
 	voters, learners := group.Members()
-	// If the group has a replica that is newer than this node's meta state, the state is stale and must not
-	// be used to remove members. A node that cannot catch up with the meta group transfers the leadership
-	// instead.
+	// Check whether the group has a replica that is newer than this node's meta state. If so, the state is
+	// stale and must not be used to remove members. The node then waits for a newer state, or transfers the
+	// leadership if it cannot catch up with the meta group.
 	old := slices.ContainsFunc(slices.Concat(voters, learners), func(s Server) bool { return p.older(s.Generation) })
 	if len(voters) == 0 || old && fit && p.ready {
 		return false, nil
@@ -31,8 +31,8 @@ func (p *pass) lead(place *nodev1.ShardPlacement, here *nodev1.ShardStatus) (boo
 		voters: voters, learners: learners, placed: servers(place), preferred: place.GetPreferred(),
 		draining: func(node string) bool { return p.state.GetNodes()[node].GetState() != nodev1.NodeEntry_ACTIVE },
 		health:   func(s Server) health { return p.health(s, place.GetShard(), here) },
-		// Do not transfer to a node that knows a newer placement: it may have just transferred the shard here
-		// because of that placement.
+		// Do not transfer the leadership to a node that knows a newer placement. That node may have just
+		// transferred the leadership to this one because of that placement.
 		steady: func(node string) bool {
 			return p.r.steady(node) && p.report(node).GetMetaVersion() <= p.state.GetVersion()
 		},
@@ -42,7 +42,7 @@ func (p *pass) lead(place *nodev1.ShardPlacement, here *nodev1.ShardStatus) (boo
 	if fit && !old {
 		step = nextGroupStep(v) // calls no other node if the group matches its placement
 	} else {
-		step = v.transferLeadership() // Raft can elect a node that is unfit to lead, such as one with a full disk
+		step = v.transferLeadership() // give up the leadership: this node's state is stale, or it is unfit (a full disk, say)
 	}
 	ctx, cancel := context.WithTimeout(p.ctx, changeTimeout)
 	defer cancel()
@@ -95,7 +95,7 @@ type health int
 
 const (
 	unseen   health = iota // its node does not answer, or does not have this replica serving
-	open                   // is open, but does not hear from the leader
+	open                   // the replica is open, but does not hear from the leader
 	serving                // follows the leader
 	caughtUp               // follows the leader, and lags by at most maxLag entries
 )
@@ -161,7 +161,8 @@ func nextGroupStep(v groupView) groupStep {
 	}
 	unwanted := v.unwantedVoters()
 	if ready := slices.IndexFunc(v.learners, func(s Server) bool { return v.health(s) == caughtUp }); ready >= 0 {
-		// Remove an unreachable voter first, because promoting beside it would raise the quorum.
+		// Remove an unreachable voter before promoting its successor. Promoting first would raise the quorum
+		// while one of the voters cannot answer.
 		for _, s := range unwanted {
 			if v.health(s) == unseen && v.mayRemove(s) {
 				return groupStep{groupRemove, s}

@@ -117,7 +117,7 @@ func (id *Identity) load(name string) error {
 func (id *Identity) create(name string) error {
 	for _, data := range dataDirs() {
 		switch empty, err := isEmpty(filepath.Join(id.dir, data)); {
-		case errors.Is(err, fs.ErrNotExist), empty && err == nil: // an empty directory may be a mount point for a separate disk
+		case errors.Is(err, fs.ErrNotExist), empty && err == nil: // accept an empty directory, which may be the mount point of a separate disk
 		case err != nil:
 			return dirError(id.dir, err)
 		default:
@@ -178,7 +178,8 @@ func (id *Identity) Member() bool { return id.snapshot().Member }
 func (id *Identity) HeldData() bool { return id.snapshot().HeldData }
 
 // NoteData permanently records that this incarnation has a Raft log. Call it after the log has been created
-// and before anything is written to it. A crash in between then neither looks like a lost log nor hides one.
+// and before anything is written to the log. With that order, a crash cannot make a new log look lost, and
+// the loss of a log that has content is always detected.
 func (id *Identity) NoteData() error {
 	return id.change(func(r *identityRecord) error {
 		r.HeldData = true
@@ -200,7 +201,7 @@ func (id *Identity) InPlace() error {
 		case errors.Is(err, os.ErrNotExist):
 			return fmt.Errorf("data directory %s was deleted or moved while the node ran (%s is gone): move it back unchanged, or start the node on an empty directory to let it join again", id.dir, name)
 		case err != nil:
-			return nil // a disk error, which other checks report
+			return nil // ignore a disk error, which other checks report
 		case name == identityLock && !os.SameFile(opened, found):
 			return fmt.Errorf("data directory %s was replaced by another one while the node ran: move the original back, or start the node on an empty directory to let it join again", id.dir)
 		}

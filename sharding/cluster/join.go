@@ -13,8 +13,8 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// joinAny joins the cluster that the live members belong to, if there is exactly one. Otherwise it keeps
-// waiting, which for an initial node means waiting for the first node's request.
+// joinAny joins the cluster that the live members belong to, if there is exactly one such cluster. Otherwise
+// it does nothing. An initial node then keeps waiting for the first listed node to ask for its promise.
 func (f *Formation) joinAny(ctx context.Context, r identityRecord) (bool, error) {
 	clusters := map[string]bool{}
 	for _, m := range f.config.Directory.Members() {

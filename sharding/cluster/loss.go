@@ -46,8 +46,9 @@ func nextQuarantineName(existing []string, incarnation string) string {
 	return fmt.Sprintf("%06d-%s-%s", number, time.Now().UTC().Format("20060102T150405Z"), incarnation)
 }
 
-// dataDirs returns the subdirectories that hold an incarnation's data. The log comes first, because any
-// binary refuses a directory that has other data but no log.
+// dataDirs returns the subdirectories that hold an incarnation's data. The log is listed first so that it is
+// moved to quarantine first. If a crash interrupts the move, every binary then refuses the directory, because
+// it has other data but no log.
 func dataDirs() []string { return []string{"log", "shards", "meta"} }
 
 // reasonFile is the file in a quarantine directory that explains why the data is there.
@@ -92,8 +93,8 @@ func (id *Identity) Loss() (reason, directory string, ok bool) {
 func (r identityRecord) rejoins() bool { return r.Loss != nil && r.Loss.Quarantined }
 
 // moveToQuarantine moves the data to quarantine and generates a new incarnation, if a loss was recorded. A
-// crash in between is safe: until the last step the directory keeps the old incarnation, which no binary
-// serves without its log.
+// crash in between is safe. The directory keeps the old incarnation until the last step, and no binary starts
+// that incarnation without its log.
 func (id *Identity) moveToQuarantine() error {
 	r := id.record
 	if r.Loss == nil || r.Loss.Quarantined {
@@ -120,7 +121,7 @@ func (id *Identity) moveToQuarantine() error {
 	}
 	moved := *r.Loss
 	moved.Quarantined = true
-	// Member stays true, so the node never takes part in forming a new cluster.
+	// Keep Member true, so that the node never takes part in forming a new cluster.
 	r.Incarnation, r.HeldData, r.Member, r.Bootstrap, r.Loss = incarnation, false, true, nil, &moved
 	return id.write(r)
 }
@@ -137,7 +138,8 @@ func (id *Identity) move(name, to string) error {
 	case err != nil:
 		return dirError(id.dir, err)
 	case info.Mode()&fs.ModeSymlink != 0:
-		// Moving the link would silently put the new data on a different disk.
+		// Do not move a symbolic link. The node would recreate the directory, and silently put the new data
+		// on a different disk.
 		return id.leave(from, to)
 	}
 	switch err := os.Rename(from, to); {

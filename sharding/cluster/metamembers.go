@@ -11,8 +11,8 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// manageMembers makes one change to the meta group's members, if one is needed. state must be at least as new
-// as the members, or a newly registered incarnation would be removed.
+// manageMembers makes one change to the meta group's members, if one is needed. The given meta state must be
+// at least as new as the lists of members. Otherwise a newly registered incarnation would be removed.
 func (c *Controller) manageMembers(ctx context.Context, voters, learners []Server, state *nodev1.MetaState, seen *observation) error {
 	if len(voters) == 0 {
 		return nil // no configuration is committed yet
@@ -154,7 +154,7 @@ func nextMemberStep(v memberView) memberStep {
 	if learner >= 0 && !slices.ContainsFunc(v.voters, func(s Server) bool { return !v.here(s) || !v.follows(s) }) {
 		for _, s := range v.voters {
 			if s.Node != v.self && v.votesInZoneOf(s) >= v.votesInZoneOf(v.learners[learner])+2 {
-				return memberStep{memberRemove, s} // it is added again as a learner
+				return memberStep{memberRemove, s} // a later step adds the node again, as a learner
 			}
 		}
 	}
@@ -182,8 +182,9 @@ func (v memberView) votesInZoneOf(s Server) (n int) {
 	return n
 }
 
-// deadVotersHurt reports whether removing the dead voters would let the group tolerate more failures. If it would
-// not, as with one dead voter of three, the dead node keeps its vote, because it may return with its data.
+// deadVotersHurt reports whether removing the dead voters would let the group tolerate more failures. That is
+// not the case with one dead voter out of three, for example. The dead node then keeps its vote, because it
+// may return with its data.
 func (v memberView) deadVotersHurt() bool {
 	living := 0
 	for _, s := range v.voters {

@@ -21,8 +21,8 @@ type observation struct {
 	// unreachable holds the nodes whose gRPC port no other node can reach. They may win elections, but
 	// commands and events would not reach them.
 	unreachable map[string]bool
-	// replicas and leaders index the reports. If several replicas claim to lead a shard, leaders has the one
-	// with the highest term.
+	// The maps "replicas" and "leaders" are indexes of the reports. If several replicas claim to lead a
+	// shard, the second map holds the one with the highest term.
 	replicas map[site]*nodev1.ShardStatus
 	leaders  map[uint32]*nodev1.ShardStatus
 	usage    map[uint32]usage // for the shards that have a leader
@@ -98,7 +98,8 @@ func (o *observer) observe(ctx context.Context, c ControllerConfig, state *nodev
 		}
 		gossip := slices.IndexFunc(members, func(m Member) bool { return m.Name == n.Name && m.Alive })
 		alive := gossip >= 0 && members[gossip].Incarnation == n.Incarnation
-		// The answer may have come from a different incarnation with the same name.
+		// Do not count the answer if gossip sees a different incarnation under this name, because the answer
+		// may have come from that incarnation.
 		other := gossip >= 0 && !alive
 		seen.dead[n.Name] = o.since(n.Name+"#"+n.Incarnation, alive || (answered[i] && !other)) > c.Grace
 	}
@@ -144,8 +145,8 @@ func allNodes(state *nodev1.MetaState) []sharding.Node {
 	return nodes
 }
 
-// since returns how long a node has not been seen. now says whether it is seen at this moment. The first call
-// for a node counts as a sighting.
+// since returns how long a node has not been seen. The parameter "now" is true if the node is seen at this
+// moment. The first call for a node counts as a sighting.
 func (o *observer) since(key string, now bool) time.Duration {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -256,10 +257,12 @@ func (seen *observation) phase(p *nodev1.ShardPlacement) sharding.Phase {
 		if !slices.Contains(leader.GetVoters(), r.GetNode()) {
 			return sharding.Moving
 		}
-		// The leader lists voters by node name only. A node has at most one vote, so a replica that has the
-		// placed generation and knows the leader must be that voter. A node that does not answer is assumed
-		// to be unchanged. A failed replica cannot know the leader, but must not count as moving, because it
-		// would block all other moves until its node is repaired.
+		// Check the node's own report too, because the leader lists voters by node name only. A node has at
+		// most one vote, so a replica that has the placed generation and knows the leader must be that voter.
+		// A node that does not answer is assumed to be unchanged.
+		//
+		// A failed replica cannot know the leader. It still does not count as moving, because it would then
+		// block all other moves until its node is repaired.
 		own := seen.report(r.GetNode(), p.GetShard())
 		deaf := own.GetLeader() == "" && own.GetState() != stateFailed
 		if own != nil && (own.GetReplicaGeneration() != r.GetGeneration() || deaf) {

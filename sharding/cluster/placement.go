@@ -74,8 +74,8 @@ func (c *Controller) plan(now *situation) plan {
 	return next
 }
 
-// place stores newly observed facts about the shards, or else applies the next placement steps. It reports
-// whether it changed the meta state.
+// place updates the meta state with newly observed facts about the shards. If there are none, it applies the
+// next placement steps instead. It reports whether it changed the meta state.
 func (c *Controller) place(ctx context.Context, state *nodev1.MetaState, seen *observation) (more bool, err error) {
 	formed := func(p *nodev1.ShardPlacement) bool { return !p.GetFormed() && seen.led(p.GetShard()) }
 	weights := c.observer.reweigh(state)

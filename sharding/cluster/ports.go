@@ -87,8 +87,8 @@ type ReplicaConfig struct {
 	Generation uint64
 	// GenerationWidth is the same for every replica of the cluster.
 	GenerationWidth time.Duration
-	// Bootstrap is the group's first configuration, the same for all its
-	// replicas; empty for a group that has been formed.
+	// Bootstrap is the group's first configuration, which is the same for all its replicas. It is empty for a
+	// group that has already been formed.
 	Bootstrap []Server
 }
 
@@ -103,8 +103,9 @@ type Replicas interface {
 	// Reopen opens a failed replica again, if that can help, and reports whether it
 	// did.
 	Reopen(c ReplicaConfig) (opened bool, err error)
-	// Kept returns the newest generation of a shard's replica in an epoch that was on disk when the node
-	// started and has not been dropped since, or 0.
+	// Kept returns the newest generation of a shard's replica in the given epoch. It considers only replicas
+	// that were on disk when the node started and have not been dropped since, and returns 0 if there is
+	// none.
 	Kept(shard uint32, epoch uint64) uint64
 	// Drop shuts a replica down and deletes what it holds.
 	Drop(shard uint32) error

@@ -31,7 +31,8 @@ func (f *Formation) Promise(_ context.Context, req *nodev1.PromiseRequest) (*nod
 	}
 	if req.GetClusterId() != "" {
 		if err := id.promise(req.GetClusterId(), f.listHash); err != nil {
-			// Another promise came in between, or the disk cannot be written.
+			// The promise was not stored, because the node has just made another one or the disk cannot be
+			// written.
 			return nil, entity.Errorf(entity.NotExecuted, "%v", err)
 		}
 	}
@@ -74,9 +75,9 @@ func (f *Formation) refuse(r identityRecord, format string, args ...any) error {
 
 func (f *Formation) listed(name string) bool { return slices.Contains(f.list, name) }
 
-// elsewhere returns the id of a cluster other than except, to which a live node outside the list of initial
-// nodes belongs, or "". It skips the initial nodes, because their id may name a cluster that was never
-// formed.
+// elsewhere looks for a live node that belongs to a cluster other than the given one, and returns that
+// cluster's id, or "". It ignores the initial nodes, because their cluster id may name a cluster that was
+// never formed.
 func (f *Formation) elsewhere(except string) string {
 	for _, m := range f.config.Directory.Members() {
 		if m.Alive && m.ClusterID != "" && m.ClusterID != except && !f.listed(m.Name) {

@@ -52,8 +52,8 @@ type Reconciler struct {
 	config ReconcilerConfig
 	notice *notice
 	shards sharding.Map // the shard map that retireParents caches
-	// own caches the placements that concern this node. It is valid for the state ownOf and the set of open
-	// shards ownOpen. Only Step uses these fields.
+	// own caches the placements that concern this node. The cache is valid while the meta state equals ownOf
+	// and the set of open shards equals ownOpen. Only Step uses these fields.
 	own     []*nodev1.ShardPlacement
 	ownOf   *nodev1.MetaState
 	ownOpen map[uint32]bool
@@ -96,7 +96,7 @@ func (r *Reconciler) State() string { return r.notice.text() }
 // Step takes one step for every shard that concerns this node, and reports whether there may be more to do
 // immediately. Errors are transient: the next Step tries again.
 func (r *Reconciler) Step(ctx context.Context) (more bool, err error) {
-	ready, _ := r.config.Placements.Ready() // call first, because it does not vouch for a state that was read earlier
+	ready, _ := r.config.Placements.Ready() // call Ready before State, so that the state is at least as new as this answer
 	state := r.config.Placements.State()
 	if state.GetClusterId() == "" {
 		return false, nil
@@ -153,8 +153,8 @@ func (p *pass) own() []*nodev1.ShardPlacement {
 	return r.own
 }
 
-// meet asks the nodes that are not known to be answering for a report, so that they already count as steady
-// when one of them should lead.
+// meet requests a report from each node that is not known to be answering. That starts the node's
+// ReconcilerConfig.Steady period early, so that a later leadership transfer to the node need not wait for it.
 func (p *pass) meet(servers []Server) {
 	for _, s := range servers {
 		p.r.mu.Lock()
@@ -194,7 +194,7 @@ func (r *Reconciler) ask(ctx context.Context, node string) *nodev1.ReportRespons
 	return report
 }
 
-// steady reports whether a node has been answering for long enough.
+// steady reports whether a node has been answering for at least ReconcilerConfig.Steady.
 func (r *Reconciler) steady(node string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -210,13 +210,13 @@ func (p *pass) shard(place *nodev1.ShardPlacement) (bool, error) {
 	case here == nil:
 		return p.open(place, localReplica)
 	case p.older(here.GetReplicaGeneration()):
-		return false, nil // the meta state predates the replica
+		return false, nil // wait, because the meta state is older than the replica
 	case localReplica == nil || here.GetReplicaGeneration() < localReplica.GetGeneration():
 		if dropped, err := p.drop(place, here); dropped || err != nil {
 			return dropped, err
 		}
 	case here.GetReplicaGeneration() > localReplica.GetGeneration():
-		return false, nil // the meta state predates the replica
+		return false, nil // wait, because the meta state is older than the replica
 	}
 	switch {
 	case here.GetState() == stateFailed:
@@ -252,8 +252,8 @@ func (p *pass) localReplica(place *nodev1.ShardPlacement) *nodev1.ReplicaPlaceme
 
 // open opens this node's replica of a shard. A replica from the previous run is opened even if it is no
 // longer placed here, because the group may need its vote until the leader removes it. A group is
-// bootstrapped only from an up-to-date meta state, because a stale one may not show that the group has since
-// been formed and moved.
+// bootstrapped only from an up-to-date meta state, because a stale state might not show that the group has
+// since been formed and moved.
 func (p *pass) open(place *nodev1.ShardPlacement, localReplica *nodev1.ReplicaPlacement) (bool, error) {
 	generation := p.r.config.Replicas.Kept(place.GetShard(), place.GetEpoch())
 	switch {
@@ -353,7 +353,8 @@ func (p *pass) excluded(place *nodev1.ShardPlacement, here *nodev1.ShardStatus) 
 			nodes = append(nodes, r.GetLeader())
 			continue
 		}
-		// A leader that has just started may not have applied all configuration changes yet.
+		// Trust the leader only if it has applied at least as much as the local replica. A leader that has
+		// just started might not have applied all configuration changes yet.
 		current := r.GetTerm() >= here.GetTerm() && r.GetAppliedIndex() >= here.GetAppliedIndex()
 		if r.GetState() == stateServing && current && len(r.GetVoters()) > 0 {
 			return !slices.Contains(r.GetVoters(), self) && !slices.Contains(r.GetLearners(), self)

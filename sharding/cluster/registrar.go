@@ -64,8 +64,9 @@ func (r *Registrar) Step(ctx context.Context) (more bool, err error) {
 	case errors.As(err, &refusal) && refusal.Reason == entity.Denied:
 		r.notice.set("the registry refuses this node: " + refusal.Message)
 	case known:
-		// This node knows no meta leader. Either there is none, or this node was removed and gets no more
-		// updates. The call above checked for a removal, and was not refused.
+		// The node is registered, so report no problem. It made the call above only because it knows no meta
+		// leader, which can mean that it was removed and gets no more updates. The call was not refused, so
+		// there is no sign of a removal.
 		r.notice.set("")
 		return false, nil
 	case err != nil:

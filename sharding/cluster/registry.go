@@ -12,8 +12,8 @@ import (
 	"writ/sharding"
 )
 
-// register applies a node's registration to the registry, or refuses it. alive says whether the incarnation
-// that is currently registered under that name is running.
+// register applies a node's registration to the registry, or refuses it. The parameter "alive" is true if the
+// incarnation that is currently registered under that name is running.
 func register(s *nodev1.MetaState, req *nodev1.RegisterRequest, alive bool) error {
 	name, incarnation := req.GetNode(), req.GetIncarnation()
 	if name == "" || incarnation == "" {
@@ -107,7 +107,7 @@ func moveShard(s *nodev1.MetaState, req *nodev1.MoveShardRequest) error {
 	case to.GetState() != nodev1.NodeEntry_ACTIVE:
 		return entity.Errorf(entity.Invalid, "node %q is not an active node", req.GetTo())
 	case req.GetFrom() != "" && s.GetNodes()[req.GetFrom()] == nil:
-		return noSuchNode(s, req.GetFrom()) // otherwise a misspelled name would look like a completed move
+		return noSuchNode(s, req.GetFrom()) // refuse an unknown name, which would otherwise look like a completed move
 	case !place.GetFormed():
 		return entity.Errorf(entity.NotExecuted, "shard %d has not had a leader yet", req.GetShard())
 	}

@@ -129,7 +129,7 @@ func OpenStopped(dir string) (*Identity, error) {
 	return &Identity{dir: dir, lock: lock, record: record}, nil
 }
 
-// NoteReplaced records that a restored cluster has replaced the node's, so that the node does not
+// NoteReplaced records that a restored cluster has replaced this node's cluster, so that the node does not
 // start again. It always returns an error, with which the node must exit.
 func (id *Identity) NoteReplaced(by string) error {
 	record := id.snapshot()

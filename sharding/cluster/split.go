@@ -140,8 +140,8 @@ func splitOf(s *nodev1.MetaState, shard uint32) *nodev1.Split {
 	return nil
 }
 
-// running reports whether a split has started, and has therefore frozen its parent's placement. split may be
-// nil.
+// running reports whether a split has started, and has therefore frozen its parent's placement. It returns
+// false for nil.
 func running(split *nodev1.Split) bool { return len(split.GetChildren()) > 0 }
 
 // placeOf is the placement of a shard, or nil.
@@ -172,7 +172,7 @@ func startSplit(s *nodev1.MetaState, split *nodev1.Split, parent *nodev1.ShardPl
 
 // finishSplit replaces the parent with its children in the placement.
 func finishSplit(s *nodev1.MetaState, split *nodev1.Split) {
-	s.InitialShards = uint32(shardmap.Tree(s)) // set first: before the first split, the tree is derived from the number of shards
+	s.InitialShards = uint32(shardmap.Tree(s)) // set this first, because until then the tree is derived from the number of shards
 	parent := placeOf(s, split.GetParent())
 	for _, child := range split.GetChildren() {
 		child.Formed = true

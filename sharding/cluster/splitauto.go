@@ -22,8 +22,9 @@ const (
 	// range has at least minQuieterHalf percent of that load.
 	busyFactor     = 3
 	minQuieterHalf = 25
-	// lopsidedFactor identifies data that a split cannot divide. Hashes spread evenly, so whatever a shard
-	// holds beyond this multiple of the usual size for its range must belong to a few large entities.
+	// lopsidedFactor is used to estimate how much data a split cannot divide. Hashes spread entities evenly.
+	// If a shard is more than lopsidedFactor times the usual size for its range, the excess must therefore
+	// belong to a few large entities.
 	lopsidedFactor = 2
 
 	minMaxBytes      = 1 << 20
@@ -177,7 +178,7 @@ type shardUsage struct {
 	usualBytes int64
 	totalLoad  float64
 	shards     int
-	// nodes and cores count the active nodes.
+	// The fields "nodes" and "cores" count the active nodes and their CPU cores.
 	nodes, cores int
 }
 
@@ -199,7 +200,7 @@ func newShardUsage(s *nodev1.MetaState, seen *observation) shardUsage {
 // entities.
 func (u shardUsage) divisibleBytes(shard uint32) int64 {
 	if u.shards == 1 && u.seen.leader(shard).GetQuieterHalfPercent() < minQuieterHalf {
-		return 0 // with no other shard to compare with, uneven writes are the only sign of a large entity
+		return 0 // a lone shard has no size to compare with, so take uneven writes as a sign of a large entity
 	}
 	return min(u.seen.usage[shard].Bytes, lopsidedFactor*u.usualBytes>>u.tree.Depth(shard))
 }
@@ -207,7 +208,8 @@ func (u shardUsage) divisibleBytes(shard uint32) int64 {
 func (u shardUsage) busy(shard uint32, auto *nodev1.AutoSplit) bool {
 	load := u.seen.usage[shard].Load
 	others := (u.totalLoad - load) / float64(max(1, u.shards-1))
-	// If the shard has no more than one core's share of the load, moving it helps as much as splitting it.
+	// Split only a shard that has more than one CPU core's share of the total load. For a smaller load,
+	// moving the shard helps as much as splitting it.
 	needsCores := load*float64(u.cores) > u.totalLoad
 	return load >= float64(auto.GetMaxRate()) && load >= busyFactor*others && needsCores && u.seen.leader(shard).GetQuieterHalfPercent() >= minQuieterHalf
 }

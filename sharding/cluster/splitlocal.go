@@ -49,7 +49,7 @@ func (p *pass) retireParents() (err error) {
 	if p.state.GetInitialShards() == 0 {
 		return nil
 	}
-	if r.shards.Len() != len(p.state.GetShards()) { // shards are only ever added
+	if r.shards.Len() != len(p.state.GetShards()) { // comparing the counts is enough, because the number of shards only grows
 		if r.shards, err = shardmap.Of(p.state); err != nil {
 			return err
 		}

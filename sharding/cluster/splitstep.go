@@ -56,7 +56,7 @@ func (c *Controller) stepSplits(ctx context.Context, state *nodev1.MetaState, se
 	changed, err = c.update(ctx, func(s *nodev1.MetaState) error {
 		p = nil
 		if s.GetVersion() != state.GetVersion() {
-			return errNothing // the reports may predate the change to the state
+			return errNothing // do nothing, because the nodes' reports may be older than this state
 		}
 		p = &splitPass{c: c, s: s, seen: seen, now: now, majority: map[splitPhase]time.Time{}}
 		if err := p.run(wanted); err != nil || len(p.events) > 0 {
@@ -104,7 +104,8 @@ func (p *splitPass) run(wanted []wantedSplit) error {
 		if !running(split) {
 			continue
 		}
-		// The nodes count as occupied even if this split finishes now, because their reports predate that.
+		// Mark the parent's nodes as occupied even if this split finishes now, because their reports were
+		// made before it finished.
 		parent := placeOf(p.s, split.GetParent())
 		p.occupy(parent)
 		if err := p.advance(split, parent); err != nil {
@@ -178,7 +179,7 @@ func (p *splitPass) advance(split *nodev1.Split, parent *nodev1.ShardPlacement) 
 		}
 		finishSplit(p.s, split)
 		p.note(split, "finished")
-	case needsRepair(p.s, p.seen, parent): // a repair needs the placement unfrozen
+	case needsRepair(p.s, p.seen, parent): // queue the split again, which unfreezes the placement for the repair
 		split.Phase, split.Children, split.Since = nodev1.Split_QUEUED, nil, p.now.UnixNano()
 		p.note(split, "queued again until the shard is repaired")
 	case p.prepared(split, parent):
@@ -188,8 +189,8 @@ func (p *splitPass) advance(split *nodev1.Split, parent *nodev1.ShardPlacement) 
 	return nil
 }
 
-// prepared reports whether the parent may be sealed. A replica with a problem, such as a full disk, holds the
-// split back, because this is the last moment at which it can be cancelled.
+// prepared reports whether the parent may be sealed. It returns false while any replica has a problem, such
+// as a full disk, because the split cannot be cancelled after this point.
 func (p *splitPass) prepared(split *nodev1.Split, parent *nodev1.ShardPlacement) bool {
 	ready := 0
 	for _, r := range parent.GetReplicas() {

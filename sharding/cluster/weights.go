@@ -45,7 +45,7 @@ func (o *observer) measure(seen *observation) {
 	for shard, r := range seen.leaders {
 		m := o.meters[shard]
 		switch {
-		case r.GetLiveBytes() == 0: // the leader has just been elected, or runs a version that reports no size
+		case r.GetLiveBytes() == 0: // skip a leader that reports no size: it was just elected, or runs an old version
 			continue
 		case m == nil:
 			m = &meter{}

@@ -36,7 +36,7 @@ func (d delegate) NotifyMsg(b []byte) {
 			d.g.logger.Debug("gossip: instance message dropped", slog.Any("error", err))
 			return
 		}
-		select { // a dropped message is sent again
+		select { // drop the message if the channel is full; the sender retries
 		case d.g.instances <- m:
 		default:
 		}
@@ -96,7 +96,7 @@ func (d delegate) AckPayload() []byte { return d.g.config.Clocks.Reading() }
 
 // NotifyPingComplete implements memberlist.PingDelegate.
 func (d delegate) NotifyPingComplete(n *memberlist.Node, roundTrip time.Duration, payload []byte) {
-	if m, ok := d.g.Lookup(n.Name); ok && m.Alive { // not a node of another cluster
+	if m, ok := d.g.Lookup(n.Name); ok && m.Alive { // ignore nodes of other clusters, which Lookup does not list as alive
 		d.g.config.Clocks.Probed(n.Name, roundTrip, payload)
 	}
 }
@@ -145,9 +145,9 @@ func (d delegate) NotifyMerge(peers []*memberlist.Node) error {
 	var refusal error
 	admissible := false
 	for _, n := range peers {
-		// The peer still lists this node's previous run at another address. memberlist reports a conflict
-		// only while that stale entry is alive, and accepts the new address only in a sync after the entry
-		// has died. Setting contested schedules such a sync.
+		// If the peer still lists this node's previous run at another address, set g.contested to schedule
+		// another sync. That is needed because memberlist reports a conflict only while the stale entry is
+		// alive, and accepts the new address only in a sync after that entry has died.
 		if n.Name == d.g.name && n.Address() != d.g.address.String() {
 			d.g.contested.Store(true)
 		}

@@ -47,8 +47,8 @@ type hints struct {
 	ended  func(shard uint32) bool // reports whether a shard has split; may be nil
 }
 
-// RetireHints forgets the hints of the shards for which ended is true, and ignores later ones. Otherwise the
-// last leader of a shard that has split would repeat its hint forever.
+// RetireHints forgets the hints of the shards for which the given function returns true, and ignores later
+// hints for those shards. Otherwise the last leader of a shard that has split would repeat its hint forever.
 func (g *Gossip) RetireHints(ended func(shard uint32) bool) {
 	t := g.hints
 	t.mu.Lock()
@@ -125,7 +125,7 @@ func appendText(b []byte, s string) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(s))), s...)
 }
 
-// reader decodes a message. After the first error, it sets bad and returns zero values.
+// reader decodes a message. After the first error, it sets r.bad and returns zero values.
 type reader struct {
 	b   []byte
 	bad bool

@@ -10,9 +10,9 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// instance is a message that identifies one process, either as the question of who uses a node name or as the
-// answer. Gossip cannot tell a second process with the same name from a stale entry of this node's previous
-// run, so the node asks the other address directly.
+// instance is a message that identifies one process. A node sends it to ask who else uses its node name, and
+// the other process sends one in reply. Gossip cannot tell a second process with the same name from a stale
+// entry of this node's previous run, so the node asks the other address directly.
 type instance struct {
 	kind    byte
 	name    string
@@ -112,7 +112,7 @@ func (g *Gossip) settleConflict(ctx context.Context, addr string) {
 		other, alive = g.ask(ctx, addr)
 	}
 	if !alive {
-		return // a stale entry of an earlier run, which the failure detector will remove
+		return // the entry is left from an earlier run, and the failure detector will remove it
 	}
 	if established && (g.started < other.started || (g.started == other.started && g.id < other.id)) {
 		g.logger.Error("gossip: another process uses this node's name", slog.String("address", addr))

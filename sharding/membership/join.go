@@ -54,9 +54,10 @@ func (j *joiner) urgent() bool {
 	return j.g.contested.Load() || len(j.g.config.Join) > 0 && t.size() == 1 || len(j.returned()) > 0
 }
 
-// returned lists the addresses of the members that have just come back, if others are still missing. Such a
-// member may reach a node whose link to this one is broken. That node can only refute its death once it hears of
-// it, so this node passes its view on instead of waiting for memberlist's periodic exchange.
+// returned lists the addresses of the members that have just come back, if other members are still missing.
+// This node syncs with them at once, instead of waiting for memberlist's periodic exchange. They may be able
+// to reach a missing member whose link to this node is broken. That member then learns that it is considered
+// dead, and can announce that it is alive.
 func (j *joiner) returned() []string {
 	if len(j.g.table.missing()) == 0 {
 		return nil
@@ -91,7 +92,8 @@ func (j *joiner) pause(ctx context.Context) bool {
 }
 
 // round tries to join all seeds and missing members at the same time. Only the first round waits for all its
-// attempts: an address that drops packets takes seconds to fail, and must not delay the next try at the others.
+// attempts. Later rounds do not, because an address that drops packets takes seconds to fail, and must not
+// delay the next attempt at the other addresses.
 func (j *joiner) round(ctx context.Context, first bool) {
 	var round sync.WaitGroup
 	attempt := func(name string, try func()) {
@@ -107,11 +109,11 @@ func (j *joiner) round(ctx context.Context, first bool) {
 		attempt("seed "+seed, func() { j.logSeed(ctx, seed, j.seed(ctx, seed, present, first)) })
 	}
 	addresses := append(j.g.table.missing(), j.returned()...)
-	if j.sync { // each member forgets this node's previous process in its own time
+	if j.sync { // sync with every live member, because each drops our stale entry at a different time
 		addresses = append(addresses, j.g.table.aliveSince(time.Time{})...)
 	}
 	for _, addr := range addresses {
-		attempt(addr, func() { _ = j.g.join(addr) }) // a member that stays away is expected
+		attempt(addr, func() { _ = j.g.join(addr) }) // ignore the error, because a missing member often stays unreachable
 	}
 	if first {
 		round.Wait()

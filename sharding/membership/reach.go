@@ -24,9 +24,9 @@ func keysDiffer(err error) bool {
 }
 
 // CutOff says why gossip gives this node too little information to route calls, or returns "". The node needs
-// the address of every leader, and must see a majority of the voters alive. A single node without gossip
-// therefore counts as cut off, while the others do not. If no voters are known yet, only a different gossip
-// key is reported.
+// the address of every leader, and must see a majority of the voters alive. If one node loses gossip, that
+// node therefore counts as cut off, and the other nodes do not. If no voters are known yet, CutOff reports
+// only a mismatch of gossip keys.
 func (g *Gossip) CutOff(leaders, voters []string) string {
 	missing := slices.DeleteFunc(slices.Clone(voters), func(name string) bool {
 		m, _ := g.Lookup(name)

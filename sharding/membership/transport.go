@@ -91,8 +91,8 @@ func listen(ctx context.Context, c Config, logger *log.Logger) (*transport, erro
 	return nil, fmt.Errorf("listen for gossip on %s: %w", c.Bind, err)
 }
 
-// advertised returns the address that other nodes should use. That is the configured one, or else the bind
-// address, or else a private address of this machine.
+// advertised returns the address that other nodes should use. It is the first of these that is available: the
+// configured address, the bind address, or a private address of this machine.
 func advertised(ctx context.Context, c Config, bound int) (netip.AddrPort, error) {
 	host, port, _ := splitPort(c.Bind)
 	if c.Advertise != "" {

@@ -39,7 +39,7 @@ func (c *backupFlags) with(ctx context.Context, std streams, cluster *adminclien
 	place := backup.Place{URL: c.To}
 	if c.KeyFile != nil {
 		place.KeyFile = *c.KeyFile
-		if place.KeyFile == "" { // probably an unset shell variable
+		if place.KeyFile == "" { // an empty value probably comes from an unset shell variable
 			return usage("--key-file is empty: name a file, or leave it out for a backup that is not encrypted")
 		}
 	}

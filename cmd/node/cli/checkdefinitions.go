@@ -71,7 +71,7 @@ func (c definitionsDeploy) compare(deployed *nodev1.DefinitionInfo) {
 	for _, warning := range info.GetWarnings() {
 		c.add(false, name, warning)
 	}
-	if len(info.GetProblems()) > 0 { // a definition without a type is invalid before the deploy too
+	if len(info.GetProblems()) > 0 { // blame the deploy only if the definition has a type; without one it is already invalid
 		c.add(deployed.GetType() != "", name, "its definition is not valid for this binary: "+info.GetProblems()[0])
 		return
 	}

@@ -178,8 +178,8 @@ func printSplits(w io.Writer, s *nodev1.StatusResponse) {
 	}
 }
 
-// withChildren returns the placed shards, each followed by those of its children that have a status, and the set
-// of the shards that have such children.
+// withChildren returns the shards in the placement. Each shard is followed by those of its children that have
+// a status. The second result is the set of the shards that have such children.
 func withChildren(meta *nodev1.MetaState, statuses map[uint32]*nodev1.ShardStatus) (places []*nodev1.ShardPlacement, sealed map[uint32]bool) {
 	children := map[uint32][]*nodev1.ShardPlacement{}
 	for _, split := range meta.GetSplits() {

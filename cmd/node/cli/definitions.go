@@ -122,7 +122,7 @@ func (c *definitionAction[C]) change(ctx context.Context, std streams, admin nod
 	if lagging := res.GetBehind(); len(lagging) > 0 {
 		fmt.Fprintf(std.err, "warning: %s may use the old definitions until the change is replicated to them\n", strings.Join(lagging, ", "))
 	} else if len(req.GetSet()) > 0 {
-		list, _ := adminclient.Definitions(ctx, admin, c.of.class(), "", false) // the change has succeeded, even if this call fails
+		list, _ := adminclient.Definitions(ctx, admin, c.of.class(), "", false) // ignore an error, because the change has already succeeded
 		printProblems(std.err, list)
 	}
 	return err
@@ -160,7 +160,7 @@ func printProblems(out io.Writer, list []*nodev1.DefinitionInfo) {
 	}
 }
 
-// lanes surveys the lanes, because a blocked lane affects the state shown for its sink.
+// lanes fetches the state of the lanes, because a blocked lane affects the state that is shown for its sink.
 func (c *definitionAction[C]) lanes(ctx context.Context, admin nodev1.AdminServiceClient) adminclient.Survey {
 	if c.of.class() != nodev1.Definition_SINK {
 		return adminclient.Survey{}

@@ -75,14 +75,15 @@ func (c *devCommand) Run(ctx context.Context, kinds definers, std streams) (err 
 		c.Cluster = "dev"
 	}
 	if c.ReadyFile != "" {
-		// An old file would tell a script that this cluster is ready.
+		// Remove the ready file of an earlier run, which would tell a script that this cluster is already
+		// ready.
 		if err := os.Remove(c.ReadyFile); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return fmt.Errorf("ready file: %w", err)
 		}
 	}
 	fmt.Fprintf(std.err, "starting %s with data in %s\n", count(c.Nodes, "node"), c.Dir)
 	level := new(slog.LevelVar)
-	level.Set(slog.LevelError) // a forming cluster logs many transient warnings
+	level.Set(slog.LevelError) // hide the transient warnings that a forming cluster logs
 	if c.Verbose {
 		level.Set(slog.LevelDebug)
 	}
@@ -109,7 +110,7 @@ func (c *devCommand) Run(ctx context.Context, kinds definers, std streams) (err 
 	select {
 	case <-ctx.Done():
 		if !c.Verbose {
-			level.Set(slog.LevelError) // stopping nodes warn that their peers are gone
+			level.Set(slog.LevelError) // hide the warnings of stopping nodes that their peers are gone
 		}
 		return nil
 	case err := <-failed:
@@ -123,8 +124,8 @@ func (c *devCommand) awaitUse(ctx context.Context, nodes []*node.Node, ready rea
 	if err := awaitReady(ctx, nodes, std.err); err != nil {
 		return err
 	}
-	// If the cluster requires tokens and none is given, listing the definitions would be logged as a refused
-	// call.
+	// Skip this step if the cluster requires tokens and there is nothing to define. The step lists the
+	// definitions, and without a token the node would log that as a refused call.
 	if c.Tokens == "" || c.Definitions != (devDefinitions{}) {
 		if err := define(ctx, std, ready.Nodes[0].GRPC, wanted); err != nil {
 			return err
@@ -153,7 +154,7 @@ func (c *devCommand) checkDir() error {
 	if held <= c.Nodes {
 		return nil
 	}
-	held += 1 - held%2 // round up to an odd number: the last node's directory may be lost
+	held += 1 - held%2 // clusters have an odd size, so round up in case the last node's directory is lost
 	return usage("this directory holds a cluster of %s (%s): give --nodes %d, or another --dir", count(held, "node"), strings.Join(names[:held], ", "), held)
 }
 
@@ -312,8 +313,9 @@ func (h withoutRaft) WithGroup(name string) slog.Handler {
 // settleFor limits the wait for leaderships to reach their preferred nodes.
 const settleFor = 10 * time.Second
 
-// settle waits until every shard is led by its preferred node. The cluster serves earlier, but leaderships
-// would move during the user's first commands. It does not wait if the cluster requires tokens.
+// settle waits until every shard is led by its preferred node. The cluster can serve before that, but
+// leaderships would then move during the user's first commands. If the cluster requires tokens, settle does
+// not wait.
 func (c *devCommand) settle(ctx context.Context, std streams, ready readyFile) error {
 	if c.Tokens != "" {
 		return nil
@@ -339,8 +341,8 @@ func (c *devCommand) settle(ctx context.Context, std streams, ready readyFile) e
 	}
 }
 
-// ignored returns a notice if --shards has no effect because the cluster was formed with another number, or
-// else "".
+// ignored returns a notice if --shards has no effect because the cluster was formed with another number of
+// shards. Otherwise it returns "".
 func (c *devCommand) ignored(shards int) string {
 	if c.Shards == 0 || int(c.Shards) == shards {
 		return ""
@@ -398,7 +400,7 @@ Ctrl-C stops the cluster; the data stays in %s.
 	return err
 }
 
-// handle reports whether there is a kind that handles a command.
+// handle reports whether the named kind is among d and handles the named command.
 func (d definers) handle(kind, command string) bool {
 	return slices.ContainsFunc(d, func(k entity.Definer) bool {
 		def := k.Definition()
@@ -411,7 +413,7 @@ func stopAll(nodes []*node.Node) error {
 	defer cancel()
 	var errs []error
 	for _, n := range nodes {
-		if err := n.Stop(ctx); !errors.Is(err, node.ErrUnfinished) { // an unfinished shutdown loses nothing
+		if err := n.Stop(ctx); !errors.Is(err, node.ErrUnfinished) { // ignore an unfinished shutdown, because it loses no data
 			errs = append(errs, err)
 		}
 	}

@@ -16,7 +16,8 @@ type devDefinitions struct {
 	SourceFile string `name:"sources" type:"path" placeholder:"FILE" help:"Set the sources in this JSON file at the start."`
 }
 
-// read returns a request for sinks and one for sources. Either may set nothing.
+// read reads the files, and returns one request for sinks and one for sources. A request can be without
+// definitions.
 func (d devDefinitions) read() ([]*nodev1.ChangeDefinitionsRequest, error) {
 	requests := []*nodev1.ChangeDefinitionsRequest{{Class: nodev1.Definition_SINK, Confirmed: true}, {Class: nodev1.Definition_SOURCE, Confirmed: true}}
 	for i, path := range []string{d.SinkFile, d.SourceFile} {
@@ -49,7 +50,7 @@ func define(ctx context.Context, std streams, address string, requests []*nodev1
 				fmt.Fprintf(std.err, "%s %s is %s\n", noun, change.GetName(), change.GetWhat())
 			}
 		}
-		list, _ := adminclient.Definitions(ctx, cluster.Admin(), req.GetClass(), "", false) // the cluster serves even if this call fails
+		list, _ := adminclient.Definitions(ctx, cluster.Admin(), req.GetClass(), "", false) // ignore an error, because the cluster works without this report
 		printProblems(std.err, list)
 	}
 	return nil

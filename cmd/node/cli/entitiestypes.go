@@ -35,7 +35,7 @@ func (c *entitiesTypesCommand) Run(ctx context.Context, std streams, cluster *ad
 	if err != nil {
 		return err
 	}
-	// A misspelled name must not look like a kind that has no old states left.
+	// Refuse an unknown kind. Otherwise a misspelled name would look like a kind that has no old states left.
 	if c.Kind != "" && len(res.GetKinds()) == 0 && !slices.Contains(status.GetKinds(), c.Kind) {
 		return usage("kind %q is not registered, and has no stored entities; registered: %s", c.Kind, strings.Join(status.GetKinds(), ", "))
 	}

@@ -40,7 +40,7 @@ func (c *healthCommand) Run(ctx context.Context, std streams) error {
 	if err := client.CheckAddress(c.HTTP); err != nil {
 		return &exitcode.UsageError{Err: fmt.Errorf("--http: %w", err)}
 	}
-	log.SetOutput(io.Discard) // net/http logs a line when a server sends data before the request
+	log.SetOutput(io.Discard) // silence net/http, which logs a line if a server sends data before the request
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(c.Wait, askTimeout))
 	defer cancel()
 	tick := time.NewTicker(200 * time.Millisecond)
@@ -78,12 +78,12 @@ func (c *healthCommand) ask(ctx context.Context) (ok bool, text string, err erro
 	if err != nil {
 		return false, "", err
 	}
-	res, err := (&http.Client{Transport: &http.Transport{DisableKeepAlives: true}}).Do(req) // a new transport ignores HTTP_PROXY
+	res, err := (&http.Client{Transport: &http.Transport{DisableKeepAlives: true}}).Do(req) // use a new transport, so that HTTP_PROXY is ignored
 	if err != nil {
 		if speaksFirst(ctx, c.HTTP) {
 			return false, "", fmt.Errorf("the server at %s does not speak HTTP: check that this is the node's HTTP port and not its gRPC port", c.HTTP)
 		}
-		if whole, ok := errors.AsType[*url.Error](err); ok { // unwrap it, because its text repeats the URL
+		if whole, ok := errors.AsType[*url.Error](err); ok { // unwrap the error, because its text repeats the URL
 			err = whole.Err
 		}
 		return false, "", fmt.Errorf("no node answers at %s: %s", c.HTTP, strings.ReplaceAll(dial.Reason(err), context.DeadlineExceeded.Error(), "timed out"))
@@ -102,7 +102,7 @@ func speaksFirst(ctx context.Context, addr string) bool {
 	}
 	defer func() { _ = conn.Close() }()
 	if deadline, ok := ctx.Deadline(); ok {
-		_ = conn.SetReadDeadline(deadline) // if this fails, so does the read
+		_ = conn.SetReadDeadline(deadline) // ignore the error, because the read would then fail too
 	}
 	frame := make([]byte, 9) // a frame's header: three bytes of length, the type, flags, the stream
 	_, err = io.ReadFull(conn, frame)

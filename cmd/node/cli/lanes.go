@@ -32,7 +32,7 @@ type laneFilter struct {
 	Reason      filterText `placeholder:"TEXT" help:"Only lanes whose reason contains this text."`
 }
 
-// filterText is the value of a filter; "" if the filter is not given.
+// filterText is the value of a filter flag. It is "" if the flag is not given.
 type filterText string
 
 // UnmarshalText implements encoding.TextUnmarshaler. It refuses an empty filter, so that an unset shell
@@ -62,8 +62,8 @@ func (f laneFilter) proto() (*nodev1.LaneFilter, error) {
 	return out, nil
 }
 
-// resolve converts the filter to its message. If --entity is given without --tenant, it uses the token's
-// tenant, because the same id can exist in every tenant.
+// resolve converts the flags to a LaneFilter message. If --entity is given without --tenant, it uses the
+// token's tenant, because the same id can exist in every tenant.
 func (f laneFilter) resolve(ctx context.Context, cluster *adminclient.Cluster) (*nodev1.LaneFilter, error) {
 	out, err := f.proto()
 	if err == nil && f.Entity != "" {
@@ -217,7 +217,8 @@ func (c *lanesShowCommand) lane() (name *nodev1.LaneName, err error) {
 	return name, err
 }
 
-// parseRef parses KIND/ID. what names the flag or argument, for the error message.
+// parseRef parses text of the form KIND/ID. The parameter "what" names the flag or argument in the error
+// message.
 func parseRef(what, tenant, text string) (*recordv1.Ref, error) {
 	kind, id, ok := strings.Cut(text, "/")
 	if !ok || kind == "" || id == "" {

@@ -12,8 +12,8 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// laneAction holds the flags of the subcommands that change lanes. Without --yes, those only list what they
-// would change.
+// laneAction holds the flags of the subcommands that change lanes. Without --yes, these subcommands only list
+// the lanes that they would change.
 type laneAction struct {
 	target     `embed:""`
 	laneFilter `embed:""`
@@ -83,7 +83,7 @@ func (c laneAction) destination(ctx context.Context, std streams, admin nodev1.A
 	res, err := admin.PauseDestination(ctx, req)
 	switch code := status.Code(err); {
 	case code == codes.Unimplemented || code == codes.InvalidArgument:
-		return nil // the node is of version 0.1, or the kind is unknown; listing the lanes reports more
+		return nil // ignore a node of version 0.1 or an unknown kind here; the listing of the lanes reports more
 	case err != nil:
 		return err
 	}
@@ -93,8 +93,8 @@ func (c laneAction) destination(ctx context.Context, std streams, admin nodev1.A
 	return nil
 }
 
-// change lists the lanes that have the status from and pass the filter. With --yes it changes each of them,
-// and continues if one fails.
+// change lists the lanes that pass the filter and whose status equals the parameter "from". With --yes it
+// changes each of those lanes, and continues if one change fails.
 func (c laneAction) change(ctx context.Context, std streams, admin nodev1.AdminServiceClient, what, from string, change adminclient.Change) error {
 	if c.empty() && !c.All {
 		return usage("say which lanes: --entity, --kind, --destination, --reason, --tenant, or --all")

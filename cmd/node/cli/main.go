@@ -60,7 +60,8 @@ type commands struct {
 	VersionFlag kong.VersionFlag `name:"version" help:"Print the version."`
 }
 
-// streams are where a subcommand writes: results to out, progress and logs to err.
+// streams holds the outputs of a subcommand. Results go to the field out, and progress and logs go to the
+// field err.
 type streams struct {
 	out, err io.Writer
 }
@@ -133,7 +134,7 @@ func (e embedder) run(ctx context.Context, args []string, std streams) error {
 	v := exitcode.ResultOf(err)
 	switch {
 	case !wantsObject(args) || out.any:
-	case slices.Equal(args[:2], []string{"entities", "watch"}): // it promises one object per line
+	case slices.Equal(args[:2], []string{"entities", "watch"}): // print one line, because a watch prints one object per line
 		err = errors.Join(err, json.NewEncoder(out).Encode(v))
 	default:
 		err = errors.Join(err, printJSON(out, v))

@@ -28,7 +28,7 @@ func (c *newCommand) Run(ctx context.Context, std streams) error {
 	}
 	if project.Tidy && !c.NoTidy {
 		fmt.Fprintln(std.err, "running go mod tidy")
-		if err := project.RunTidy(ctx, std.err); err != nil { // the project is complete, and the user can repeat this step
+		if err := project.RunTidy(ctx, std.err); err != nil { // only warn: the project is complete, and the user can repeat this step
 			fmt.Fprintf(std.err, "warning: go mod tidy failed (%v); run it yourself before you edit the project\n", err)
 		}
 	}

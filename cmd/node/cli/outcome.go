@@ -21,7 +21,8 @@ type keyFlags struct {
 	JSON        bool          `name:"json" help:"Print one JSON object: {\"state\",\"outcome\",\"rejection\",\"executed\",\"replayed\"}."`
 }
 
-// ask makes a call about the key. If the node refuses a short command name, ask repeats it with the full name.
+// ask makes a call about the key. If the node refuses a short command name, ask repeats the call with the
+// full name.
 func (k keyFlags) ask(ctx context.Context,
 	call func(ctx context.Context, kind, id, key, command string, opts ...client.KeyOptions) (*client.KeyOutcome, error),
 ) (*client.KeyOutcome, error) {

@@ -190,7 +190,8 @@ func restoredLine(s *nodev1.MetaState) string {
 	return line + "\n"
 }
 
-// warnOfLanes warns if the audit has found lanes whose ends disagree, because every backup inherits them.
+// warnOfLanes warns if the audit has found lanes whose emitter and destination disagree, because every backup
+// will contain that inconsistency.
 func warnOfLanes(ctx context.Context, cluster *adminclient.Cluster, warn func(string)) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()

@@ -9,8 +9,9 @@ import (
 	"writ/internal/commandjson"
 )
 
-// fullName resolves the short name of a command or query, which this binary may not know. It reads the full
-// name from refusal, a node's answer to a call with the short name.
+// fullName resolves the short name of a command or query whose type this binary might not know. It reads the
+// full name from the parameter "refusal", which is the error that a node returned for a call with the short
+// name.
 func fullName(name string, refusal error) (full string, ok bool) {
 	e, ok := errors.AsType[*client.Error](refusal)
 	if !ok || e.Reason != client.ReasonInvalid || strings.Contains(name, ".") {
@@ -19,7 +20,8 @@ func fullName(name string, refusal error) (full string, ok bool) {
 	if full := e.Details[grpcerr.FullNameDetail]; full != "" {
 		return full, true
 	}
-	// Nodes up to version 0.3.0 send no such detail, but list the kind's messages in a text that is fixed.
+	// Fall back to parsing the error's text. Nodes up to version 0.3.0 send no structured detail, but their
+	// text has a fixed form and lists the kind's messages.
 	_, listed, _ := strings.Cut(e.Message, " is not registered for this kind; registered: ")
 	full, err := commandjson.FullName(name, strings.Split(listed, ", "))
 	return full, err == nil && full != name

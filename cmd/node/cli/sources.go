@@ -49,7 +49,8 @@ func (c *sourceStatusCommand) Run(ctx context.Context, std streams, cluster *adm
 	if c.JSON {
 		return printMessage(std.out, res)
 	}
-	// Problems of the nodes, such as a missing secret, are not part of the source's stored state.
+	// Fetch the definition too, because it reports problems on the nodes, such as a missing secret. Those are
+	// not part of the source's stored state.
 	list, err := adminclient.Definitions(ctx, cluster.Admin(), nodev1.Definition_SOURCE, c.Name, false)
 	if err != nil {
 		return err
@@ -72,8 +73,8 @@ func (c *sourceStatusCommand) Run(ctx context.Context, std streams, cluster *adm
 	return printSource(std.out, res)
 }
 
-// sourceStatus fetches a source's status with all problems numbered from on. If from is 0, it fetches only
-// the latest ones.
+// sourceStatus fetches a source's status with all problems whose number is at least the parameter "from". If
+// that is 0, it fetches only the latest problems.
 func sourceStatus(ctx context.Context, service sourcev1.SourceServiceClient, name string, from uint64) (*sourcev1.StatusResponse, error) {
 	res, err := service.Status(ctx, &sourcev1.StatusRequest{Name: name, From: from})
 	total := res.GetIntake().GetUnreadable() + res.GetIntake().GetRejected()
@@ -91,7 +92,7 @@ func printSource(out io.Writer, res *sourcev1.StatusResponse) error {
 	switch commands := count(int(in.GetCommands()), "command"); {
 	case res.GetType() != "webhook":
 		fmt.Fprintf(out, "%s (%d rejected), %d unreadable, %d ignored", commands, in.GetRejected(), in.GetUnreadable(), in.GetIgnored())
-	case in.GetList() == nil && in.GetRejected()+in.GetUnreadable() > 0: // before format 4, other webhooks are not counted
+	case in.GetList() == nil && in.GetRejected()+in.GetUnreadable() > 0: // before format 4, only failed webhooks are counted
 		fmt.Fprintf(out, "%d rejected, %d unreadable", in.GetRejected(), in.GetUnreadable())
 	default:
 		fmt.Fprintf(out, "%d rejected, %d unreadable, %d ignored, %s", in.GetRejected(), in.GetUnreadable(), in.GetIgnored(), commands)
@@ -146,7 +147,7 @@ func openAndUnknown(p *sourcev1.Problem) bool {
 	return p.GetState() == sourcev1.Problem_OPEN && source.OutcomeUnknown(p)
 }
 
-// warnOfUnknown says that a retry has left out the problems whose outcome is unknown, if there are any.
+// warnOfUnknown prints a warning if a retry has left out problems because their outcome is unknown.
 func warnOfUnknown(out io.Writer, problems []*sourcev1.Problem) {
 	if n := len(slices.DeleteFunc(slices.Clone(problems), func(p *sourcev1.Problem) bool { return !openAndUnknown(p) })); n > 0 {
 		fmt.Fprintf(out, "%s may have taken effect, and a retry could execute them twice: check the entity and its receivers. "+
@@ -161,7 +162,7 @@ type problemSelection struct {
 	JSON    bool     `name:"json" help:"Print one JSON object."`
 }
 
-// problemsPerCall is the most problems that a node accepts in one request.
+// problemsPerCall is the maximum number of problems that a node accepts in one request.
 const problemsPerCall = 100
 
 func (s *problemSelection) check(all bool) error {

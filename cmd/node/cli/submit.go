@@ -166,8 +166,8 @@ func (c *submitCommand) command(types *adminclient.Types, std streams) (*anypb.A
 	return command, nil
 }
 
-// nameCommands replaces the error for an unknown command with a node's refusal, which lists the kind's
-// commands. It gets that from the Outcome call, which changes nothing.
+// nameCommands replaces the error for an unknown command with a node's error, which lists the kind's
+// commands. To get that error, it makes an Outcome call, which changes nothing.
 func (c *submitCommand) nameCommands(ctx context.Context, cl *client.Client, err error) error {
 	if !adminclient.IsUnknownType(err) {
 		return err

@@ -21,7 +21,7 @@ type csvFlags struct {
 	SkipColumn []string `sep:"none" placeholder:"HEADER" help:"With --csv: a column to ignore. Can be repeated."`
 }
 
-// needsCSV returns a given flag that requires --csv, or "" if there is none.
+// needsCSV returns the name of a flag that is set and requires --csv, or "" if there is none.
 func (f *csvFlags) needsCSV() string {
 	switch {
 	case f.IDColumn != "":

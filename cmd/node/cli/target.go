@@ -6,7 +6,7 @@ import (
 
 	"writ/actors/client"
 	adminclient "writ/internal/admin/client"
-	_ "writ/proto/writ/account/v1" // the example's messages need no reflection
+	_ "writ/proto/writ/account/v1" // link in the example's messages, so that they need no server reflection
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -70,7 +70,7 @@ type tenantTarget struct {
 
 // ProvideCluster adds the tenant.
 func (t *tenantTarget) ProvideCluster(std streams) (*adminclient.Cluster, error) {
-	if t.Tenant != nil && *t.Tenant == "" { // probably an unset shell variable
+	if t.Tenant != nil && *t.Tenant == "" { // an empty value probably comes from an unset shell variable
 		return nil, usage("--tenant is empty: name one, or leave it out for the token's own")
 	}
 	c, err := t.target.ProvideCluster(std)

@@ -47,8 +47,7 @@ func (c *timersListCommand) request() (*nodev1.ListTimersRequest, error) {
 	return req, nil
 }
 
-// Run implements the subcommand. Timers of one shard come in the order of their
-// time.
+// Run implements the subcommand. It lists the timers of each shard in the order of their due times.
 func (c *timersListCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
 	req, err := c.request()
 	if err == nil && c.Entity != "" {

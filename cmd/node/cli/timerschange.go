@@ -132,7 +132,8 @@ func (c *timersResetCommand) Run(ctx context.Context, std streams, admin nodev1.
 	return err
 }
 
-// changeTimers changes the timers that a listing finds, or those of them with a name, and counts them.
+// changeTimers applies an action to the timers that req lists, and returns their number. If name is not
+// empty, it changes only the timers with that name.
 func changeTimers(ctx context.Context, admin nodev1.AdminServiceClient, req *nodev1.ListTimersRequest, name string, action nodev1.ChangeTimerRequest_Action) (n int, err error) {
 	err = adminclient.EachShard(ctx, admin, func(shard uint32) error {
 		req.Shard, req.Limit = shard, adminclient.MaxListed
@@ -141,7 +142,7 @@ func changeTimers(ctx context.Context, admin nodev1.AdminServiceClient, req *nod
 			return err
 		}
 		for _, t := range list {
-			if name != "" && t.GetName() != name || req.GetAllProblems() && t.GetProblem() != "ahead" { // only a reset lists all problems
+			if name != "" && t.GetName() != name || req.GetAllProblems() && t.GetProblem() != "ahead" { // a reset lists all problems, but changes only timers that are ahead
 				continue
 			}
 			if _, err := admin.ChangeTimer(ctx, &nodev1.ChangeTimerRequest{Entity: t.GetEntity(), Name: t.GetName(), Action: action, Set: t.GetTimer().GetSet()}); err != nil {

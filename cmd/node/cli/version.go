@@ -27,7 +27,7 @@ func formatRange(newest uint32) string {
 	return fmt.Sprintf("%d to %d", format.Base, newest)
 }
 
-// versionText describes the binary. The commit has a line of its own, because scripts parse the first.
+// versionText describes the binary. The commit is on a separate line, because scripts parse the first line.
 func versionText() string {
 	build, _ := debug.ReadBuildInfo()
 	return fmt.Sprintf("writ %s (%s, %s/%s), formats %s\ncommit %s",
@@ -37,7 +37,8 @@ func versionText() string {
 // commit is set through the linker by "make build" and scripts/release.
 var commit string //nolint:gochecknoglobals // the linker can set only a variable
 
-// commitOf returns the commit that the linker set, or else the one that Go recorded in build, which may be nil.
+// commitOf returns the commit that the linker set. If there is none, it returns the commit that Go recorded
+// in the build information, which may be nil.
 func commitOf(linked string, build *debug.BuildInfo) string {
 	if linked != "" || build == nil {
 		return cmp.Or(linked, "unknown")

@@ -8,7 +8,7 @@ type browserFlags struct {
 	Hosts   []string `name:"http-hosts" env:"WRIT_HTTP_HOSTS" placeholder:"NAME" help:"Additional host names under which a node without tokens serves the HTTP API. localhost, the node's host name and IP addresses are always allowed."`
 }
 
-// webFlags say where a node takes commands over HTTP.
+// webFlags configure the addresses on which a node accepts commands over HTTP.
 type webFlags struct {
 	API      string `name:"http-api" type:"word" env:"WRIT_HTTP_API" placeholder:"on|off|ADDR" help:"Serve the HTTP API and the console: on (at the --http address), off, or a separate listen address. Default: on with --tokens, otherwise off."`
 	Hooks    string `type:"word" env:"WRIT_HOOKS" placeholder:"ADDR" help:"Separate listen address that serves only signed webhooks. Default: webhooks use the --http address."`

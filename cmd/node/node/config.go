@@ -69,9 +69,9 @@ type Config struct {
 	// Clock is the wall clock. The default is the machine's. While it is more than two seconds
 	// from the clocks of most other nodes, the node fires no timers and removes nothing by age.
 	Clock func() time.Time
-	// ClockStepHold is how long the node also holds back that work after Clock has jumped by more
-	// than two seconds, unless other nodes confirm the new time. The default is one minute. A test
-	// that advances Clock on purpose can set a negative value, which accepts a jump at once.
+	// ClockStepHold is how long the node fires no timers and removes nothing by age after Clock has jumped by
+	// more than two seconds, unless other nodes confirm the new time. The default is one minute. A test that
+	// advances Clock on purpose can set a negative value, so that the node accepts a jump at once.
 	ClockStepHold time.Duration
 	// FreeMin is the minimum free space on the data disk, in bytes. Below it, the node refuses commands and
 	// transfers its leaderships. The default is 256 MiB.

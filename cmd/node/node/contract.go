@@ -46,7 +46,7 @@ func (n *Node) checkStart() {
 	if p == nil {
 		return
 	}
-	ready, _ := p.Meta.Ready() // call first, because it does not vouch for a state that was read earlier
+	ready, _ := p.Meta.Ready() // call Ready before State, so that the state is at least as new as this answer
 	if ready {
 		p.CaughtUp() // records that the node has caught up
 	}

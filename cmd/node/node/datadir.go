@@ -9,8 +9,8 @@ import (
 )
 
 // watchDir returns an error, which stops the node, if the data directory was moved, deleted or replaced. The
-// node would otherwise acknowledge writes that no later start can find. It does the same if a restored
-// cluster has replaced this node's cluster.
+// node would otherwise acknowledge writes that no later start can find. watchDir also returns an error if a
+// restored cluster has replaced this node's cluster.
 func (n *Node) watchDir(ctx context.Context) error {
 	tick := time.NewTicker(disk.CheckEvery)
 	defer tick.Stop()

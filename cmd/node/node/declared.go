@@ -46,10 +46,11 @@ func (n *Node) reportMissing(ctx context.Context) {
 }
 
 const (
-	// resumeRest is the ratio of the pause after a pass to the time that the pass spent reading. It limits
-	// the cost for shards with many lanes that are parked for other reasons.
+	// resumeRest sets the pause after a pass over the lanes, as a multiple of the time that the pass spent
+	// reading. It limits the cost for shards with many lanes that are parked for other reasons.
 	resumeRest = 50
-	// resumedAtOnce is the number of lanes whose records may share a commit.
+	// resumedAtOnce is the number of lanes that are resumed concurrently, so that their records can share a
+	// commit.
 	resumedAtOnce = 128
 )
 

@@ -53,7 +53,7 @@ func statusOf(ok bool) int {
 func writeJSON(w http.ResponseWriter, status int, v any) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
-	// An error means that the client has disconnected.
+	// Ignore the error, which only means that the client has disconnected.
 	_ = json.NewEncoder(w).Encode(v)
 }
 

@@ -85,8 +85,8 @@ func fieldNames(v any) string {
 	return strings.Join(names, ", ")
 }
 
-// Validate checks each limit, and that the limits are consistent: every component must be able to carry what
-// the one before it admits.
+// Validate checks each limit, and checks that the limits are consistent: every component must be able to
+// handle the largest message that the component before it accepts.
 func (l Limits) Validate() error {
 	errs := []error{l.Entities.Validate(), l.Gateway.Validate(), entity.CheckLimit("store.Unflushed", l.Store.Unflushed)}
 	if l.Entities.Command < l.Gateway.Command {

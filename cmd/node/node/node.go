@@ -171,7 +171,7 @@ func (n *Node) open() (err error) {
 	n.local.Disk = disk.NewGuard(n.cfg.Dir, n.cfg.FreeMin, n.log, n.local.ShedLeaderships)
 	cannotFound := n.checkNewCluster()
 	if cannotFound != nil && len(n.cfg.InitialNodes) == 1 && len(n.cfg.Join) == 0 {
-		return cannotFound // there is no existing cluster that this node could find
+		return cannotFound // fail now, because this node has no other cluster to join
 	}
 	if err := n.bind(); err != nil {
 		return err
@@ -211,8 +211,9 @@ func (n *Node) openGossip() (err error) {
 		}
 		advertise = net.JoinHostPort(n.cfg.Advertise, port)
 	}
-	// A node that has only promised to form a cluster announces no cluster id. Otherwise nodes of another
-	// cluster would ignore it, and could not tell it why its cluster does not form.
+	// Announce the cluster id only if this node is already a member, and not if it has only promised to form
+	// the cluster. Nodes of another cluster ignore a node with a different id, so they could not tell this
+	// node why its cluster does not form.
 	clusterID := ""
 	if n.local.Identity.Member() {
 		clusterID = n.local.Identity.ClusterID()

@@ -6,8 +6,9 @@ import (
 	"writ/internal/platform/system"
 )
 
-// openFilesShare returns how many of the process's open files each of gRPC and HTTP may use. The rest is
-// reserved for stores and peers, because a log that cannot open its next file fails permanently.
+// openFilesShare returns the number of open files that the gRPC server may use, and likewise the HTTP server.
+// The rest of the process's limit is reserved for stores and peers, because a Raft log that cannot open its
+// next file fails permanently.
 func openFilesShare() int { return system.OpenFilesMax() / 4 }
 
 func (l *Limits) fitOpenFiles(log *slog.Logger) {

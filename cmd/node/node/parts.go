@@ -120,7 +120,7 @@ func (n *Node) openParts(formed cluster.Formed) (p *localnode.Parts, err error) 
 		BeforeSeal: p.BeforeSeal,
 		OnChild:    replicas.OpenChild,
 		OnSplitChange: func(parent uint32) {
-			n.local.Table.Sealed(parent) // the call records a seal in the routing table
+			n.local.Table.Sealed(parent) // called for its side effect: it records the seal in the routing table
 			n.routesChanged()
 		},
 		LogRetention: n.cfg.LogRetention,

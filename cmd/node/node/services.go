@@ -30,7 +30,7 @@ func (n *Node) openCatalog() {
 	n.catalog = query.New(query.Config{
 		Journals: n.journals, Forward: n.router.Route,
 		Maintain: func(ctx context.Context, shard uint32, ref entity.Ref, work *journalv1.Maintenance) (bool, error) {
-			return n.local.Parts().Runtime.Maintain(ctx, shard, ref, work) // called only for a shard that is led here, so Parts is not nil
+			return n.local.Parts().Runtime.Maintain(ctx, shard, ref, work) // Parts is not nil, because this node leads the shard
 		},
 		Registry: n.local.Registry, ClusterID: n.local.ClusterID, Map: n.local.Table.Map, Sealed: n.local.Table.Sealed, Format: n.local.ActiveFormat,
 		Replica: n.local.Searchable, Route: n.router.Search,

@@ -29,7 +29,7 @@ var ErrUnfinished = errors.New("the stop did not finish in time")
 func (n *Node) Stop(ctx context.Context) error {
 	n.stopOnce.Do(func() {
 		n.stopped = make(chan struct{})
-		go func() { // may never finish if a disk hangs
+		go func() { // run in a goroutine, because the stop never finishes if a disk hangs
 			defer close(n.stopped)
 			n.stopErr = n.stop(ctx)
 		}()
@@ -79,10 +79,10 @@ func (n *Node) stop(ctx context.Context) error {
 	drained.Go(func() { n.web.drain(calls) })
 	n.server.Shutdown(calls)
 	drained.Wait()
-	_ = n.auditLog.Flush(calls) // unwritten entries are still in the node's own log
+	_ = n.auditLog.Flush(calls) // ignore the error, because the entries are also in the node's own log
 	n.step.Store(stepGossip)
 	if err := n.local.Gossip.Leave(leaveTimeout); err != nil {
-		// The other nodes will detect the stop as a failure.
+		// Only warn, because the other nodes will detect the stop anyway, as a failure.
 		n.log.Warn("cannot announce the stop by gossip", slog.Any("error", err))
 	}
 	n.cancel()
@@ -91,7 +91,7 @@ func (n *Node) stop(ctx context.Context) error {
 	unbounded := context.WithoutCancel(ctx) // Stop enforces the caller's deadline
 	err := n.close(unbounded)
 	n.wg.Wait()
-	if p := n.local.Parts(); p != nil && closed == nil { // form opened the parts during the stop
+	if p := n.local.Parts(); p != nil && closed == nil { // close the parts if Node.form opened them during the stop
 		err = errors.Join(err, p.Close(unbounded))
 	}
 	n.log.Info("stopped")

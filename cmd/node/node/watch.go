@@ -69,8 +69,8 @@ const (
 )
 
 // These are the service names for gRPC health checks. The empty name, which a probe sends by default, also
-// reports liveness. It must not report readiness, because a restart does not restore a lost quorum, and would
-// interrupt a replica that is catching up.
+// reports liveness. It must not report readiness, because a failed liveness probe restarts the node. A
+// restart does not restore a lost quorum, and would interrupt a replica that is catching up.
 const (
 	healthAlive = "liveness"
 	healthStart = "startup"
@@ -101,7 +101,8 @@ func (n *Node) publishHealth() (ready bool) {
 	n.server.SetServing(healthStart, n.local.Parts() != nil)
 	n.server.SetServing(healthReady, r.Ready)
 	n.server.SetServing(writv1.EntityService_ServiceDesc.ServiceName, r.Ready)
-	// A shard that has split is serving if all its descendants are, so that probes that name it keep working.
+	// Report a shard that has split as serving if all its descendants are serving. Probes that name the old
+	// shard then keep working.
 	shards, serving := n.local.Table.Map(), map[uint32]bool{}
 	for _, shard := range shards.Shards() {
 		for at, ok := shard, true; ok; at, ok = shards.Tree().Parent(at) {

@@ -28,8 +28,9 @@ func (c *Cluster) SetSecret(name, value string) {
 	c.must(os.WriteFile(filepath.Join(c.secrets, name), []byte(value), 0o600))
 }
 
-// DefineSinks sets the definitions in the JSON text of a file, as "writ sinks set --yes" does. It
-// returns when the running nodes have them, and the lanes that waited for them have resumed.
+// DefineSinks defines the sinks that are given as the JSON text of a definition file, as "writ sinks set
+// --yes" does. It returns when the running nodes have the definitions, and the lanes that waited for those
+// sinks have resumed.
 func (c *Cluster) DefineSinks(file string) {
 	c.tb.Helper()
 	defined := c.define(nodev1.Definition_SINK, file)

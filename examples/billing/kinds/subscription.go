@@ -14,7 +14,7 @@ import (
 func row(month uint32) string { return fmt.Sprintf("%010d", month) }
 
 func (o Options) subscription() entity.Definer {
-	k := Subscriptions.Kind(entity.Window(4 * 24 * time.Hour)) // longer than the processor retries a webhook
+	k := Subscriptions.Kind(entity.Window(4 * 24 * time.Hour)) // keep keys for longer than the processor retries a webhook
 	Postings.Keep(k)
 	invoices.Keep(k)
 	usage.Keep(k)
@@ -33,7 +33,7 @@ func (o Options) subscription() entity.Definer {
 	})
 	quote.On(k, o.quoted)
 	Unsubscribe.Handle(k, func(c *entity.Context, s *v1.Subscription, _ *v1.Unsubscribe) (*v1.Subscription, error) {
-		err := running(c, s) // a rejection discards the changes below
+		err := running(c, s) // if this rejects the command, the changes that follow are discarded
 		end(c, s)
 		return s, err
 	})
@@ -118,7 +118,7 @@ func invoice(c *entity.Context, s *v1.Subscription, begins time.Time) {
 	s.Invoiced++
 	invoices.Put(c, row(s.Invoiced), &v1.Invoice{Month: s.Invoiced, BeginsAt: timestamppb.New(begins), AmountMinor: s.Plan.MonthlyMinor + s.Units*s.Plan.UnitMinor})
 	s.Units = 0
-	if s.Paid+1 == s.Invoiced { // otherwise an earlier invoice is open, and is collected first
+	if s.Paid+1 == s.Invoiced { // collect this invoice now, unless an earlier one is still open
 		collect(c, s)
 	}
 }
@@ -128,7 +128,7 @@ func invoice(c *entity.Context, s *v1.Subscription, begins time.Time) {
 func collect(c *entity.Context, s *v1.Subscription) {
 	if in, open := invoices.Get(c, row(s.Paid+1)); open && s.Status != v1.Status_ENDED {
 		charge := &v1.Charge{Reference: fmt.Sprintf("%s/%d", c.ID(), in.Month), Card: s.Card, AmountMinor: in.AmountMinor, CurrencyCode: s.Plan.Currency}
-		Charges.EmitWithKey(c, c.ID(), charge, fmt.Sprintf("%s/%d", charge.Reference, s.Declines)) // the key survives a restore
+		Charges.EmitWithKey(c, c.ID(), charge, fmt.Sprintf("%s/%d", charge.Reference, s.Declines)) // use an explicit key, which stays the same after a restore
 	}
 }
 
@@ -137,7 +137,7 @@ func (o Options) charged(c *entity.Context, s *v1.Subscription, a entity.Answer[
 	case a.Declined == nil:
 		s.Paid++
 		in, _ := invoices.Get(c, row(s.Paid))
-		in.Receipt = cmp.Or(a.Reply.Receipt, a.ID) // a call that an operator settled has no body
+		in.Receipt = cmp.Or(a.Reply.Receipt, a.ID) // use the call's id if an operator settled it, which leaves no body
 		invoices.Put(c, row(s.Paid), in)
 		Postings.Append(c, &v1.Posting{AmountMinor: in.AmountMinor, Currency: s.Plan.Currency})
 		if s.Status == v1.Status_PAST_DUE {

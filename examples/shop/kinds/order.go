@@ -69,7 +69,7 @@ func checkLines(c *entity.Context, lines []*shopv1.Line) error {
 
 func onReservation(c *entity.Context, o *shopv1.Order, r *shopv1.Reservation) error {
 	switch {
-	case o.GetStatus() != shopv1.Order_RESERVING: // cancelled meanwhile: the release is on its way
+	case o.GetStatus() != shopv1.Order_RESERVING: // the order was cancelled meanwhile, and has already released the stock
 	case !r.GetGranted():
 		o.Why = "sold out: " + c.Source().ID
 		end(c, o, shopv1.Order_CANCELLED, &shopv1.Totals{Cancelled: 1})
@@ -86,7 +86,7 @@ func pay(c *entity.Context, o *shopv1.Order, cmd *shopv1.Pay) (*shopv1.Order, er
 	if err := checkOpen(c, o); err != nil {
 		return nil, err
 	}
-	if o.GetStatus() == shopv1.Order_RESERVING { // a rejection would be stored as the key's final outcome
+	if o.GetStatus() == shopv1.Order_RESERVING { // ask for a retry, because a rejection would be final for this key
 		return nil, c.NotYet(50*time.Millisecond, "RESERVING", "the stock has not answered")
 	}
 	sale := &shopv1.Totals{Paid: 1}

@@ -68,8 +68,9 @@ type auditor struct {
 	repliesCounted, replyTimers uint64
 }
 
-// Run audits the content that a scan sees. It takes the keys that a packed file stores from the headers
-// of their generations. An error means that the audit could not be finished.
+// Run audits the content that a scan sees. For a packed file, it does not read the idempotency keys, but
+// takes their totals from the headers of their generations. An error means that the audit could not be
+// finished.
 func Run(scan *shardfile.Scan) (*Report, error) {
 	report := &Report{
 		Index:       scan.Header.Index,
@@ -228,7 +229,7 @@ func (a *auditor) addSource(source entity.Ref, numbered uint64) {
 		if a.source != (entity.Ref{}) {
 			v := codec.Entity{}
 			if f := a.Get(codec.StateBucket, codec.StateKey(a.source)); f.Exists() {
-				v, _ = codec.ParseEntity(f.Value) // a.entities has reported any error
+				v, _ = codec.ParseEntity(f.Value) // ignore the error, because auditor.entities has reported it
 			}
 			if v.Sequence-v.Retired != a.sourceN {
 				a.find("entity %v has emitted %d events, its lanes have numbered %d", a.source, v.Sequence-v.Retired, a.sourceN)
@@ -286,8 +287,8 @@ func (a *auditor) conclude() {
 			a.find("%s: counted %d, the counters say %d", c.what, c.counted, c.stored)
 		}
 	}
-	// A restored source repeats lane sequences in a higher epoch. The counter can then exceed the sum of the
-	// marks.
+	// Allow the counter to exceed the sum of the marks if a mark is from a later epoch. An emitter that was
+	// restored from a backup repeats lane sequences, and only the counter includes the repeated events.
 	if a.Applied > n.Applied || (a.epochs <= 1 && a.Applied != n.Applied) {
 		a.find("events applied: counted %d, the counters say %d", a.Applied, n.Applied)
 	}
@@ -335,7 +336,7 @@ func (a *auditor) purges() error {
 	a.Numbered, a.Confirmed, a.Skipped = a.Numbered+t.Numbered, a.Confirmed+t.Numbered, a.Skipped+t.Skipped
 	a.Applied += t.Applied
 	if t.Applied > 0 {
-		a.epochs = max(a.epochs, a.Header.Epoch) // the epoch of a removed mark is unknown
+		a.epochs = max(a.epochs, a.Header.Epoch) // assume the current epoch, because that of a removed mark is unknown
 	}
 	return err
 }

@@ -118,7 +118,8 @@ type reader struct {
 	err        error
 }
 
-// open verifies a block and prepares to read it. Until the first step, key is the block's low.
+// open verifies a block and prepares to read it. Until the first call of next, r.key is the lower end of the
+// block's key range.
 func (r *reader) open(seed uint32, bound, stored []byte) error {
 	r.rest, r.err = Verify(seed, bound, stored)
 	if r.err != nil {

@@ -16,8 +16,8 @@ type Checker struct {
 	chunks *boltcheck.Bucket
 	// bounds holds the bound of the last block that was read, by seed.
 	bounds map[uint32][]byte
-	// unclaimed is a checksum over the numbers of all chunks, minus the same checksum over those that
-	// references and garbage entries name. It ends at 0 if each chunk has exactly one owner.
+	// unclaimed is a checksum over the numbers of all stored chunks, minus the same checksum over the chunks
+	// that are listed in a reference or a garbage entry. It ends at 0 if each chunk has exactly one owner.
 	unclaimed uint64
 	digest    xxhash.Digest
 }

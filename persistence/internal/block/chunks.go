@@ -37,7 +37,8 @@ const (
 type Reference struct {
 	first uint64 // number of the first chunk
 	size  uint64 // of the value
-	// Hash is the hash of the pair, so that it can be overwritten or deleted without reading the chunks.
+	// Hash is the hash of the pair. It is stored here so that the pair can be overwritten or deleted without
+	// reading the chunks.
 	Hash uint64
 }
 
@@ -105,7 +106,7 @@ func (w *ChunkWriter) store(b codec.Bucket, key, value []byte) (_ Reference, err
 		}
 		w.chunks.SetFill(1)
 		if last, stored := w.chunks.Last(); last != nil {
-			_, err := Verify(chunkSeed, last, stored) // a corrupt number could overwrite other chunks
+			_, err := Verify(chunkSeed, last, stored) // verify the last number, because a corrupt one could make us overwrite chunks
 			codec.Must(err)
 			w.next = binary.BigEndian.Uint64(last) + 1
 		}

@@ -48,17 +48,18 @@ type Writer struct {
 }
 
 // Write merges changes into the blocks that contain their keys, beginning with the change at which the
-// iterator is positioned. Created must be true if this transaction has called Create for the bucket.
+// iterator is positioned. The parameter "created" must be true if this transaction has called Create for the
+// bucket.
 //
-// Write returns true if it has stopped at MaxDirty, after at least one change. The bucket is valid
-// then, and the caller must continue in a new transaction.
+// Write returns true if it has stopped at MaxDirty, after at least one change. The bucket is valid then, and
+// the caller must continue in a new transaction.
 func (w *Writer) Write(to *boltcheck.Bucket, seed uint32, created bool, change *Changes) (more bool, err error) {
 	w.to, w.seed = to, seed
 	from := &w.from
 	from.Reset(to, seed)
 	var joined [][]byte
 	for more = true; more; {
-		if created { // reads do not see the empty block that Create has written
+		if created { // start from an empty block, because reads do not see the one that Create wrote
 			from.block, from.bound = reader{}, []byte(lastBound)
 		} else {
 			w.key = append(w.key[:0], change.Key()...)
@@ -69,7 +70,9 @@ func (w *Writer) Write(to *boltcheck.Bucket, seed uint32, created bool, change *
 			if more, err = w.merge(change, more); err != nil {
 				return false, err
 			}
-			// A full transaction may have left out changes that sort before the merged pairs.
+			// Join the next block only if this one is too small and is not the last. Do not join it if the
+			// transaction is full, because merge may then have left out changes that sort before the next
+			// block's pairs.
 			if n := len(w.merged.pairs); n >= minBlock || string(from.bound) == lastBound || n > 0 && more && w.full() {
 				break
 			}

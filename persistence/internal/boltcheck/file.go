@@ -12,13 +12,15 @@ import (
 )
 
 const (
-	// maxBucketDepth allows for the generations inside the idem bucket.
+	// maxBucketDepth is the deepest nesting of buckets. Only the idem bucket has nested buckets, one for each
+	// key generation.
 	maxBucketDepth = 2
-	// A walk reads sibling pages with one call if they are at most maxGap pages apart, up to maxWindow
-	// pages at a time. The file may have readahead turned off.
+	// A walk reads sibling pages with one call if they are at most maxGap pages apart, up to maxWindow pages
+	// at a time. It does its own readahead, because the kernel's may be turned off for the file.
 	maxGap    = 8
 	maxWindow = 64
-	// noFreelist in a meta means that bbolt finds the free pages by scanning the file.
+	// noFreelist is the value in a meta page which says that no list of free pages is stored. bbolt then
+	// finds the free pages by scanning the file.
 	noFreelist = math.MaxUint64
 )
 
@@ -27,8 +29,8 @@ const (
 type File struct {
 	file io.ReaderAt
 	meta *meta
-	// used has a bit for every page that the current walk has reached. Unread has one for each leaf that
-	// WalkBranches has not read, so that its overflow pages are unknown.
+	// The set "used" has a bit for every page that the current walk has reached. The set "unread" has a bit
+	// for each leaf that WalkBranches has skipped, and whose overflow pages are therefore unknown.
 	used, unread bitset
 	// window holds the pages from windowStart on that were read ahead.
 	window      []byte
@@ -69,8 +71,8 @@ func (f *File) beginWalk() {
 	f.used, f.unread = make(bitset, f.meta.high()/64+1), make(bitset, f.meta.high()/64+1)
 }
 
-// Walk checks every page that is in use, and visits all pairs. It begins with the top-level bucket
-// named first, and continues with the others in the order of their names.
+// Walk checks every page that is in use, and visits all pairs. It begins with the top-level bucket given by
+// the parameter "first", and continues with the others in the order of their names.
 func (f *File) Walk(first string, visit Visitor) error {
 	f.beginWalk()
 	headers := map[string][]byte{}
@@ -99,9 +101,10 @@ func (f *File) Walk(first string, visit Visitor) error {
 	return nil
 }
 
-// WalkBranches checks the branch pages of all buckets, and notes which pages they refer to. It reads
-// only the first leaf of each bucket, except in the top-level bucket named nested, which holds further
-// buckets. Afterwards CheckFreelist is as reliable as after Walk.
+// WalkBranches checks the branch pages of all buckets, and notes which pages they refer to. It reads only the
+// first leaf of each bucket. The exception is the top-level bucket given by the parameter "nested", whose
+// leaves are all read because they hold further buckets. Afterwards CheckFreelist is as reliable as after
+// Walk.
 func (f *File) WalkBranches(nested string) error {
 	f.beginWalk()
 	skipLeaves := func(path []string) bool { return len(path) > 1 || path[0] != nested }
@@ -109,7 +112,7 @@ func (f *File) WalkBranches(nested string) error {
 	return w.page(f.meta.root(), nil, 0)
 }
 
-// walkBucket walks a bucket and those inside it. SkipLeaves may be nil.
+// walkBucket walks a bucket and the buckets inside it. The parameter skipLeaves may be nil.
 func (f *File) walkBucket(path []string, header []byte, visit Visitor, skipLeaves func(path []string) bool) error {
 	if len(path) > maxBucketDepth {
 		return errors.New("buckets are nested too deeply")
@@ -152,7 +155,8 @@ type walk struct {
 	last       []byte // the last key of the previous leaf
 }
 
-// page walks the subtree of a page. First is the key that its parent names, or nil for the root.
+// page walks the subtree of a page. The parameter "first" is the key under which the parent lists the page,
+// or nil for the root.
 func (w *walk) page(id uint64, first []byte, depth int) error {
 	if depth > maxTreeDepth {
 		return errTooDeep
@@ -212,12 +216,12 @@ func (f *File) readAhead(p page, i int, pages uint64) {
 	if first < last && last < f.meta.high() {
 		f.window, f.windowStart = make([]byte, (last+1-first)*size), first
 		if _, err := f.file.ReadAt(f.window, int64(first*size)); err != nil {
-			f.window = nil // reading the page itself will report the error
+			f.window = nil // ignore the error; it will occur again when the page itself is read
 		}
 	}
 }
 
-// readPages returns n pages from id on.
+// readPages returns n consecutive pages, starting at the given page id.
 func (f *File) readPages(id, n uint64) (page, error) {
 	size := f.meta.pageSize()
 	if at := id - f.windowStart; id >= f.windowStart && (at+n)*size <= uint64(len(f.window)) {
@@ -288,8 +292,8 @@ func (f *File) claim(id uint64) (page, error) {
 	return f.readRest(p)
 }
 
-// FreelistPages returns the number of pages that a stored list of free pages takes. The list may be one
-// page longer, because bbolt sizes it before it takes the list's own pages from it.
+// FreelistPages returns the number of pages that a stored list of free pages takes. The real list may be one
+// page longer, because bbolt computes its size before removing the pages that will hold the list.
 func FreelistPages(free, pageSize int64) int64 { return (pageHeaderSize+8*free)/pageSize + 1 }
 
 // CheckFreelist checks that the stored list of free pages names no page that is in use, because bbolt
@@ -323,8 +327,8 @@ func (f *File) CheckFreelist() error {
 	return nil
 }
 
-// checkNotOverflow checks that a free page is not an overflow page of an unread leaf. Such a leaf would
-// begin after the previous free page.
+// checkNotOverflow checks that a free page is not an overflow page of a leaf that WalkBranches has skipped.
+// It only needs to look at leaves that begin after previousFree, the previous free page.
 func (f *File) checkNotOverflow(id, previousFree uint64) error {
 	leaf := id - 1
 	for leaf > previousFree && !f.used.has(leaf) {

@@ -25,7 +25,7 @@ func (m *meta) root() uint64        { return order.Uint64(m[16:]) }
 func (m *meta) freelist() uint64    { return order.Uint64(m[32:]) }
 func (m *meta) transaction() uint64 { return order.Uint64(m[48:]) }
 
-// high returns the number of pages in use. Any page from there on is not part of the file.
+// high returns the number of pages in use. Pages with this id or a higher one are not part of the file.
 func (m *meta) high() uint64 { return order.Uint64(m[40:]) }
 
 func (m *meta) sum() uint64 {
@@ -49,8 +49,9 @@ func readMeta(file io.ReaderAt, at uint64) *meta {
 	return &m
 }
 
-// lastMeta returns the newer of the two metas, or nil if neither is valid. The second one's offset is
-// the page size. If the first one is torn, all page sizes are tried.
+// lastMeta returns the newer of the two meta pages, or nil if neither is valid. The second page begins at an
+// offset of one page size, which the first page records. If the first page is torn, lastMeta tries all page
+// sizes.
 func lastMeta(file io.ReaderAt, length int64) *meta {
 	first := readMeta(file, 0)
 	for size := uint64(1 << 10); size <= 1<<16 && 2*size <= uint64(length); size <<= 1 {

@@ -88,7 +88,8 @@ func (p page) search(key []byte) (int, bool) {
 	return sort.Find(p.count(), func(i int) int { return bytes.Compare(key, p.key(i)) })
 }
 
-// checkHeader checks that a page has the given id, and ends below page high.
+// checkHeader checks that a page has the given id, and that it ends within the pages in use, whose number is
+// given by "high".
 func (p page) checkHeader(id, high uint64) error {
 	switch {
 	case p.id() != id:
@@ -99,7 +100,8 @@ func (p page) checkHeader(id, high uint64) error {
 	return nil
 }
 
-// checkNode checks that a page is a branch or a leaf. Unless first is nil, it must be the page's first key.
+// checkNode checks that a page is a branch or a leaf. If the parameter "first" is not nil, the page's first
+// key must equal it.
 func (p page) checkNode(first []byte) error {
 	switch {
 	case p.flags() != pageBranch && !p.isLeaf():

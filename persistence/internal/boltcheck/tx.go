@@ -42,7 +42,8 @@ func Root(tx *bolt.Tx) *Bucket {
 	return b
 }
 
-// node returns a branch or leaf. First is the key that its parent names, or nil for a root.
+// node returns a branch or leaf. The parameter "first" is the key under which the parent lists the page, or
+// nil for a root.
 func (t *Tx) node(id uint64, first []byte) page {
 	p := t.page(id)
 	codec.Must(p.checkNode(first))
@@ -79,7 +80,7 @@ func (t *Tx) read(id uint64) page {
 		if t.branches == nil || len(t.branches) == maxCachedBranches {
 			t.branches = map[uint64]page{}
 		}
-		t.branches[id] = bytes.Clone(p) // p may be part of a larger window
+		t.branches[id] = bytes.Clone(p) // copy the page, because p may be part of a larger read buffer
 	}
 	return p
 }
@@ -131,8 +132,8 @@ func (b *Bucket) rootPage() page {
 // Cursor iterates over the pairs of a bucket. Its methods return a nil key after the last pair.
 type Cursor struct {
 	bucket *Bucket
-	// path holds the pages from the root to the current leaf. Real trees are a few levels deep. Only
-	// keys close to the maximum size, of which a branch holds two, can need deep.
+	// path holds the pages from the root to the current leaf. Its size is enough for usual trees. The slice
+	// "deep" holds any further levels, which occur only if keys are so large that a branch holds just two.
 	path  [6]step
 	deep  []step
 	depth int

@@ -4,7 +4,7 @@ import "writ/persistence/internal/codec"
 
 // Writable returns a writable bucket inside the writable bucket b, and creates it if necessary.
 func (b *Bucket) Writable(name []byte) (*Bucket, error) {
-	child := b.Bucket(name) // this validates the path to it
+	child := b.Bucket(name) // the lookup validates the pages on the path to the bucket
 	if child == nil {
 		child = &Bucket{tx: b.tx}
 	}

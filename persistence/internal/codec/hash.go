@@ -44,7 +44,7 @@ func ContentHash(m *recordv1.ShardMeta) uint64 {
 	for _, h := range m.Hashes {
 		b = binary.LittleEndian.AppendUint64(b, h)
 	}
-	if m.ChangeOffset != 0 || m.Seal != nil { // other headers must hash as they do in older versions
+	if m.ChangeOffset != 0 || m.Seal != nil { // hash these fields only if set, so that other headers hash as in older versions
 		b = binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(b, m.ChangeOffset), m.Seal.GetIndex())
 	}
 	for _, h := range m.KeyHorizons {

@@ -75,7 +75,7 @@ func (i Index) Prefix(kind string) string {
 }
 
 // IndexKeys returns an entity's keys in the indexes bucket, given the key of its record and its encoded index
-// values. Each of them ends with the same bytes as the key of the record.
+// values. Each returned key ends with the same bytes as the key of the record.
 func IndexKeys(key string, indexed []byte) (keys []string) {
 	values, _ := ParseIndexed(indexed) // validated by Apply
 	for _, v := range values {

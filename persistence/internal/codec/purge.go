@@ -2,14 +2,17 @@ package codec
 
 import "encoding/binary"
 
-// Fences form a step function over the hashes of source entities. The pair under a hash holds the fence for
+// A fence is the lowest stamp with which a delivery may begin a new lane. It stops late duplicates after the
+// lane's applied mark was purged.
+//
+// Fences are stored by ranges of the emitter's hash, called steps. The pair under a hash holds the fence for
 // all hashes after the previous pair, up to and including its own. A fence is raised for the whole range of
-// the source's shard, so it stays valid when either shard splits, and needs no shard map.
+// the emitter's shard, so it stays valid when either shard splits, and needs no shard map.
 
-// NoFence is the value of a step without a fence. It sorts before every stamp.
+// NoFence is the value of a hash range that has no fence. It sorts before every stamp.
 const NoFence = "\x00"
 
-// FenceKey returns the key of the step that ends at a hash.
+// FenceKey returns the key of the fence for the hash range that ends at the given hash.
 func FenceKey(hash uint64) string { return string(AppendNumber([]byte(PurgeFence), hash)) }
 
 // The purge bucket holds the pending work for removing deleted entities, and the few facts that must outlive
@@ -19,8 +22,8 @@ const (
 	PurgeDue = "d"
 	// PurgeLane is followed by the key of a lane that is closing, or whose destination has asked to close it.
 	PurgeLane = "l"
-	// PurgeFence is followed by a hash. A delivery with a stamp below the value may be a late duplicate for a
-	// lane whose mark was removed.
+	// PurgeFence is followed by a hash, and its value is a fence. A delivery whose stamp is below the fence
+	// may be a late duplicate for a lane whose applied mark was removed.
 	PurgeFence = "f"
 	// PurgeFloor is followed by a tenant and a kind. The value is the highest event sequence of any purged
 	// entity. New entities continue from there, so that a reused id does not repeat event ids.

@@ -32,15 +32,15 @@ type Copy struct {
 	step int64
 	// last holds the headers of the last flush.
 	last *shardfile.Batch
-	// The next three fields are the position. All buckets before bucket are copied, and so are its keys
-	// below next. For the idempotency keys of a packed file, next is a generation, and block is the
-	// first of its blocks that is not copied.
+	// The next three fields are the position of the copy. All buckets before c.bucket are copied, and so are
+	// the keys of c.bucket that sort before c.next. For the idempotency keys of a packed file, c.next is a
+	// generation, and c.block is the first block of that generation that is not copied yet.
 	bucket codec.Bucket
 	next   string
 	block  uint32
-	// blocks holds the number of blocks in each generation when the copy began, or nil if the file was
-	// plain. Steps copy only these blocks, and flushes write all later keys to the targets. Keys are
-	// appended, so a paced copy that followed them might never catch up.
+	// blocks holds the number of blocks that each generation had when the copy began, or nil if the file was
+	// plain. Steps copy only these blocks, and flushes write all later keys to the targets. If the steps had
+	// to copy the later keys too, a throttled copy might never catch up.
 	blocks map[uint64]uint32
 }
 
@@ -69,7 +69,8 @@ func NewSplit(children [2]codec.Child, step int64) *Copy {
 // Splits reports whether the copy has two targets.
 func (c *Copy) Splits() bool { return len(c.targets) == 2 }
 
-// Started reports whether Mirror has been called. The first batch must hold all statistics.
+// Started reports whether Mirror has been called. Until then, the caller must put all statistics into the
+// batch for Mirror, and not only the changed ones.
 func (c *Copy) Started() bool { return c.last != nil }
 
 // Done reports whether the targets hold everything that was flushed.
@@ -194,8 +195,8 @@ func (t *target) update(write func() (*shardfile.File, error)) error {
 	})
 }
 
-// guard runs an access to the target, and reports corruption as a plain error, because the source file
-// is healthy and its store must not fail.
+// guard runs an access to the target file, and reports corruption of that file as a plain error. A
+// CorruptionError would fail the store, although the store's own file is healthy.
 func (t *target) guard(access func() error) error {
 	if err := shardfile.Guard(t.path, access); err != nil {
 		return errors.New(err.Error())
@@ -232,7 +233,7 @@ func (c *Copy) read(from *shardfile.View) *memtable.Level {
 	add := func(key string, value []byte) {
 		l.Set(c.bucket, key, &memtable.Item{Value: value, Hash: codec.PairHash(&digest, c.bucket, key, value)})
 	}
-	// walk returns false if the step is full before the last key with the prefix.
+	// walk copies the keys with a prefix. It returns false if the step is full before all of them are copied.
 	walk := func(prefix string) bool {
 		at := from.Cursor(c.bucket, prefix)
 		for ok := at.Seek(c.next); ok; ok = at.Next() {

@@ -14,7 +14,8 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// ReadyFor reports whether the copy is done, and divides the hashes as the given children do.
+// ReadyFor reports whether the copy is done, and has divided the hash range at the same point as the given
+// children.
 func (c *Copy) ReadyFor(children [2]codec.Child) bool {
 	return c.Done() && children[0].Range.Last == c.middle
 }
@@ -31,7 +32,7 @@ func (c *Copy) FinishSplit(source *shardfile.File, last *shardfile.Batch, childr
 	})
 	if err == nil {
 		last.MaxDirty = c.last.MaxDirty
-		last.NoSync = true // the headers are written next, and their sync covers this write
+		last.NoSync = true // skip the sync, because the write of the headers follows and syncs both
 		err = c.write(last)
 	}
 	if err == nil {
@@ -63,8 +64,9 @@ func (t *target) finish(parent *shardfile.Batch, share portion, child codec.Chil
 	header.Counters, header.ChangeOffset = share.counters, codec.ChangeNumber(parent.Header)-share.counters.Changes
 	return t.write(&shardfile.Batch{
 		Level: share.pairs, Header: header, Generations: parent.Generations, Stats: t.tally.stats.TakeChanges(true),
-		// Final also has all generation headers rewritten. That is needed because a key of the other
-		// child may have advanced a generation's acceptance time since its header was written here.
+		// Setting Final also makes the write replace all generation headers. That is needed because a
+		// generation's last acceptance time also advances with keys that go to the other child, so the header
+		// in this file may be stale.
 		Final: func(keys *keyindex.Set) {
 			for _, b := range codec.BucketsOf(header.Format) {
 				header.Hashes[b-1] = t.tally.hash(b, keys)

@@ -13,8 +13,8 @@ import (
 // unowned is the data of a shard that belongs to no entity. Until a split finishes, all of it is in the
 // first target.
 type unowned struct {
-	// bounds holds the fences and the sequence floors. They were left by purged entities whose hashes
-	// are unknown, so both children need them.
+	// bounds holds the fences and the sequence floors, which purged entities have left behind. Both children
+	// need all of them, because the hashes of those entities are unknown.
 	bounds *memtable.Level
 	totals codec.PurgeTotals
 }
@@ -51,7 +51,8 @@ func (e *unowned) divide(parent *recordv1.ShardMeta, children []*target) [2]port
 	for _, x := range children[1].file.Keys().All() {
 		n.KeysLive += x.Keys
 	}
-	// Keys can outlive their purged entity. The child that holds such keys must count their commands.
+	// Idempotency keys can outlive their purged entity. If the second child holds such keys, move the count
+	// of their commands to that child, so that its audit finds one effect for each key.
 	if orphaned := n.KeysLive - min(n.KeysLive, n.Decided); orphaned > 0 {
 		n.Decided, e.totals.Decided = n.KeysLive, e.totals.Decided-orphaned
 		putPurgePair(low.pairs, codec.PurgeTotalsKey, e.totals.Encode())
@@ -64,8 +65,9 @@ func (e *unowned) divide(parent *recordv1.ShardMeta, children []*target) [2]port
 		rest.Set(f, protoreflect.ValueOfUint64(all.Get(f).Uint()-taken.Get(f).Uint()))
 	}
 	if parent.Epoch > 1 {
-		// No mark counts the events that a restored source has repeated. The audit tolerates that
-		// surplus only in a shard with marks from such a source, and those may be in the other child.
+		// Recompute the first child's count of applied events from its marks. The parent's counter also
+		// includes events that a restored emitter has repeated. The audit tolerates that surplus only in a
+		// shard that has marks from such an emitter, and those marks may be in the other child.
 		low.counters.Applied = children[0].tally.counters.Applied + e.totals.Applied
 	}
 	return [2]portion{low, high}

@@ -40,7 +40,8 @@ func (x *Index) ReadBlock(idem *boltcheck.Bucket, n uint32, visit Visitor) {
 	partsOf(idem, x.Generation).outcomes(n, visit)
 }
 
-// StoredBlocks returns the blocks of outcomes with from ≤ number < to, as slices of bbolt's memory map.
+// StoredBlocks returns the blocks of outcomes with from ≤ number < to. The results are slices of bbolt's
+// memory map.
 func (x *Index) StoredBlocks(idem *boltcheck.Bucket, from, to uint32) (blocks [][]byte) {
 	c, end := partsOf(idem, x.Generation).bucket.Cursor(), partKey(outcomePart, 0, to)
 	for key, b := c.Seek(partKey(outcomePart, 0, from)); key != nil && bytes.Compare(key, end) < 0; key, b = c.Next() {

@@ -12,9 +12,9 @@ import (
 // maxRun limits the entries of a merged run, and with it the memory of a merge. Such a run has 32 MiB.
 const maxRun = 1 << 21
 
-// mergePolicy decides when the newest runs of a generation are merged. There must be at least the given
-// number of runs, and the oldest of them must be at most multiple times as large as the others together. The
-// multiple limits how often an entry is rewritten.
+// mergePolicy decides when the newest runs of a generation are merged. A merge needs at least p.runs runs,
+// and the oldest of them must be at most p.multiple times as large as the others together. The second
+// condition limits how often an entry is rewritten.
 type mergePolicy struct {
 	runs     int
 	multiple float64
@@ -27,8 +27,8 @@ func growing() mergePolicy { return mergePolicy{runs: 4, multiple: 0.5} }
 // lookup tests only one filter per generation.
 func finished() mergePolicy { return mergePolicy{runs: 2, multiple: 32} }
 
-// from returns the position of the first run to merge with all later ones and the new entries. It returns
-// len(runs) if no merge is due.
+// from returns the position of the oldest run that must be merged. That run is merged with all later runs and
+// the new entries. The result is len(runs) if no merge is due.
 func (p mergePolicy) from(runs []*run, entries int) int {
 	from, count := len(runs), min(entries, 1)
 	for i, r := range slices.Backward(runs) {

@@ -16,11 +16,11 @@ const (
 	filterColumns = 13
 	bandRows      = 64
 	bandBytes     = filterColumns * 8
-	// bandEntries is the number of hashes per band. It leaves spare rows, because an overfull band passes
-	// every hash.
+	// bandEntries is the number of hashes per band. It is less than the number of rows, because an overfull
+	// band would match every hash.
 	bandEntries = 60
-	// maxBands is the number of bands of a full segment. There is one extra band, in which no selection
-	// begins.
+	// maxBands is the number of bands of a full segment. It includes one extra band at the end, for the rows
+	// of hashes whose first row is in the band before it.
 	maxBands = segmentEntries/bandEntries + 1
 )
 
@@ -73,7 +73,7 @@ func newRibbon(s segment, probeOf func(hash uint64) probe) ribbon {
 	var columns [filterColumns]uint64 // the 64 rows that were solved last
 	for row := len(f)/bandBytes*bandRows - 1; row >= 0; row-- {
 		equation, free := equations[row], uint64(0)
-		if equation == 0 { // any value will do, but zeros would pass every hash
+		if equation == 0 { // the row is unconstrained: fill it pseudorandomly, since zeros would match every hash
 			free = mix(uint64(row) + 1)
 		}
 		for c, later := range &columns {
@@ -97,7 +97,8 @@ func (f ribbon) mayHold(p probe) bool {
 	sums := 0
 	for c := range filterColumns {
 		sums |= bits.OnesCount64(binary.LittleEndian.Uint64(bands[8*c:])&low ^ binary.LittleEndian.Uint64(bands[bandBytes+8*c:])&high)
-		// One well-predicted branch lets the CPU fetch the next filter while it waits for this one.
+		// Return early at one column only. A single, well-predicted branch lets the CPU fetch the next filter
+		// while it waits for this one.
 		if c == 4 && sums&1 != 0 {
 			return false
 		}

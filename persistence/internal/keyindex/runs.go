@@ -13,13 +13,16 @@ import (
 	"writ/persistence/internal/codec"
 )
 
-// A run is an immutable, sorted list of entries. Each entry holds the hash of a key and the number of
-// the block with its outcome. Every flush adds one run to a generation, and runs of similar size are
-// merged (merge.go). A run is divided into segments, each with a filter (ribbon.go). With a day of
-// generations, one new key in 250 still passes some filter. A second, independent filter, which is
-// not kept in memory, then rules the key out with one page read. Reading the segment takes four.
+// A run is an immutable, sorted list of entries. Each entry holds the hash of a key and the number of the
+// block with its outcome. Every flush adds one run to a generation, and runs of similar size are merged
+// (merge.go).
 //
-// Runs depend on when a replica flushed, so the state hash covers only the keys.
+// A run is divided into segments, each with a filter (ribbon.go). With one day's worth of generations, one
+// new key in 250 is a false positive in some filter. A second, independent filter, which is not kept in
+// memory, then rules the key out with one page read. Reading the segment itself would take four page reads.
+//
+// The runs differ between replicas, because they depend on when a replica flushed. The state hash therefore
+// covers only the keys.
 const (
 	entrySize = 8 + 4
 	// segmentEntries is the size of a full segment. It is chosen so that two filters fill a page.
@@ -68,7 +71,7 @@ func KeyHash(tuple []byte) uint64 {
 // the upper ones select the shard and therefore vary less within it.
 func entityHash(name []byte) uint64 { return xxhash.Sum64(name) << 32 }
 
-// run is the part of a run that is kept in memory.
+// run holds the data about a run that is kept in memory.
 type run struct {
 	id      uint32
 	entries int
@@ -78,8 +81,9 @@ type run struct {
 	cached  atomic.Int64 // total size of the loaded filters
 }
 
-// cachedFilter holds the filter of one segment. It is an array of the full size, which all segments
-// but a run's last one need, because a slice would cost each lookup another cache miss per run.
+// cachedFilter holds the filter of one segment. It is an array instead of a slice, because a slice would cost
+// each lookup another CPU cache miss per run. That wastes little, since only the last segment of a run has a
+// smaller filter.
 type cachedFilter [maxBands * bandBytes]byte
 
 // readRun loads a run from its fences part, which holds the number of entries and then the fences.
@@ -95,7 +99,8 @@ func readRun(p parts, id uint32) *run {
 
 // firstSegment returns the first segment that can hold the given hash or a higher one.
 func (r *run) firstSegment(hash uint64) int {
-	// Hashes are spread evenly unless a few entities have most keys, so a guess is usually close.
+	// Guess the segment from the hash, to narrow the search. The guess is usually close, because hashes are
+	// spread evenly unless a few entities have most keys.
 	from, to := 0, len(r.fences)
 	guess := int(hash >> 32 * uint64(to) >> 32)
 	if low, high := max(guess-2, 0), min(guess+2, to-1); low < high && r.fences[low] < hash && hash <= r.fences[high] {

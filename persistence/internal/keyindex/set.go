@@ -14,8 +14,9 @@ import (
 type Set struct {
 	indexes []*Index // in ascending order of generation
 	filters *filterCache
-	// misses remembers hashes that passed no filter. A leader looks each new key up twice, before it
-	// runs the command and in Apply, and each lookup costs a CPU cache miss per run.
+	// misses remembers hashes that all filters have ruled out, which makes a second lookup cheap. A leader
+	// looks each new key up twice, before it runs the command and in Apply, and a full lookup costs a CPU
+	// cache miss per run.
 	misses [256]atomic.Uint64
 }
 
@@ -59,9 +60,9 @@ func (s *Set) Index(generation uint64) *Index {
 	return nil
 }
 
-// Write appends a level's idempotency keys to their generations, and merges runs. Generations up to
-// and including expired are left out. It returns the Set that is valid after the commit, and the
-// indexes whose headers the caller must store.
+// Write appends a level's idempotency keys to their generations, and merges runs. It leaves out the
+// generations whose number is at most the parameter "expired". It returns the Set that is valid after the
+// commit, and the indexes whose headers the caller must store.
 func (s *Set) Write(idem *boltcheck.Bucket, level *memtable.Level, expired uint64) (next *Set, changed []*Index, err error) {
 	next = s.Empty()
 	next.indexes = slices.DeleteFunc(slices.Clone(s.indexes), func(x *Index) bool { return x.Generation <= expired })
@@ -135,8 +136,9 @@ type candidate struct {
 	filter ribbon
 }
 
-// Find returns the encoded KeyRecord of a tuple, or nil. It ignores generations before oldest. It calls
-// idem for the file's idem bucket only if the filters in memory cannot rule the key out.
+// Find returns the encoded KeyRecord of a tuple, or nil. It ignores generations whose number is below the
+// parameter "oldest". The function idem returns the file's idem bucket; Find calls it only if the filters in
+// memory cannot rule the key out.
 func (s *Set) Find(idem func() *boltcheck.Bucket, oldest uint64, tuple []byte) []byte {
 	hash := KeyHash(tuple)
 	miss := &s.misses[hash%uint64(len(s.misses))]

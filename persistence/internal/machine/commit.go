@@ -7,7 +7,7 @@ import (
 	"writ/persistence/internal/shardfile"
 )
 
-// commit applies a commit that has passed its checks, using the plan that they have filled.
+// commit applies a commit that Machine.check has accepted. It uses the plan that the check has filled.
 func (sm *Machine) commit(c *logentry.Commit) {
 	p, n := &sm.plan, sm.Header.Counters
 	v := p.value
@@ -46,8 +46,8 @@ func (sm *Machine) commit(c *logentry.Commit) {
 	sm.putEntity(v)
 	for i := range c.Events {
 		event := &c.Events[i]
-		// No lookup is needed. The key is new, because even a removed lane between the same entities left no
-		// events.
+		// Write the event without looking its key up. The key is always new, because an earlier lane between
+		// the same entities had no events left when it was removed.
 		sm.put(codec.OutboxBucket, sm.eventKey(p.lanes[p.laneOf[i]].key, event.LaneSequence), codec.Clone(event.Raw), shardfile.Found{})
 	}
 	for i := range p.lanes {
@@ -66,7 +66,7 @@ func (sm *Machine) commit(c *logentry.Commit) {
 func (sm *Machine) mutate(m *logentry.Mutation) {
 	name := append(sm.key[:0], sm.plan.name...)
 	if m.Bucket == codec.TablesBucket {
-		sm.key = append(name, m.Subkey...) // without a length, so that entries sort by their keys
+		sm.key = append(name, m.Subkey...) // omit the length, so that table entries sort by their keys
 	} else {
 		sm.key = codec.AppendPart(name, m.Subkey)
 	}
@@ -127,7 +127,8 @@ func (sm *Machine) dropTables() {
 	}
 }
 
-// indexTimer updates the index of due times for a timer that changes from old to now. Nil means no timer.
+// indexTimer updates the index of due times when a timer changes. The parameters "old" and "now" are the
+// timer's previous and new value, and nil means that there is no timer.
 func (sm *Machine) indexTimer(key string, old, now []byte) {
 	before, had := codec.TimerDueKey(key, old)
 	after, has := codec.TimerDueKey(key, now)

@@ -12,14 +12,17 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// A kind's key horizon is the time up to which its commands may have had their keys forgotten. Each
-// kind has its own, so that a short window does not make the commands of other kinds look expired.
+// A kind's key horizon is a point in time: the idempotency keys of commands that were accepted up to then may
+// have expired. Each kind has its own horizon, so that one kind's short window does not make the commands of
+// other kinds look expired.
 
 const (
-	// maxAllowance is how far the clock of a client whose key was cancelled may be ahead, in
-	// nanoseconds. A key that is kept for less than four times as long gets a quarter of its lifetime.
+	// maxAllowance is the clock skew, in nanoseconds, that is allowed for a client whose key was cancelled.
+	// If the key is kept for less than four times maxAllowance, the allowance is a quarter of the key's
+	// lifetime instead.
 	maxAllowance = 60e9
-	// timerCommands starts the command type of a timer's key. No client can retry such a command.
+	// timerCommands is the prefix of the command type in a timer's idempotency key. No client can retry such
+	// a command.
 	timerCommands = "timer "
 )
 
@@ -44,7 +47,8 @@ func (sm *Machine) raiseHorizon(key *logentry.Key, undated bool) {
 	}
 }
 
-// sharedHorizon returns a horizon that covers all keys stored so far, whose kinds are not known.
+// sharedHorizon returns one horizon for all keys that have been stored so far. They share it because their
+// kinds are not known.
 func (sm *Machine) sharedHorizon() *recordv1.KeyHorizon {
 	h := &recordv1.KeyHorizon{Forgotten: sm.Header.ExpiredThrough}
 	for _, g := range sm.Generations {
@@ -57,7 +61,7 @@ func (sm *Machine) sharedHorizon() *recordv1.KeyHorizon {
 func (sm *Machine) horizonOfPlan(undated bool) *recordv1.KeyHorizon {
 	_, rest, _ := codec.CutPart(sm.plan.key) // cannot fail, because planEntity has built the key
 	kind, _, _ := codec.CutPart(rest)
-	kind = strings.ToValidUTF8(kind, "?") // otherwise the header could not be encoded
+	kind = strings.ToValidUTF8(kind, "?") // the header is a protobuf, whose strings must be valid UTF-8
 	for _, h := range sm.Header.KeyHorizons {
 		if h.Kind == kind && h.Undated == undated {
 			return h
@@ -68,7 +72,8 @@ func (sm *Machine) horizonOfPlan(undated bool) *recordv1.KeyHorizon {
 	return h
 }
 
-// advanceHorizons notes that the keys of all generations up to and including through are forgotten.
+// advanceHorizons records that keys have expired in all generations whose number is at most the parameter
+// "through".
 func (sm *Machine) advanceHorizons(through uint64) {
 	for _, h := range sm.Header.KeyHorizons {
 		n := 0

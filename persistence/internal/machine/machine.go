@@ -71,7 +71,8 @@ func (sm *Machine) Apply(v *shardfile.View, index, term uint64) []error {
 	if sm.entry.ChangesContent() && !sealed {
 		header.LogTime = max(header.LogTime, sm.entry.LogTime)
 	}
-	// The file's format follows the log, so a binary that could apply all entries can also read the file.
+	// Raise the file's format only to that of the applied entries, so that a binary that could apply all
+	// entries can also read the file.
 	if !sealed {
 		header.Format = max(header.Format, sm.entry.Format)
 	}
@@ -91,7 +92,7 @@ func (sm *Machine) applyRecord(r *logentry.Record, index, term uint64) error {
 		return SealedError(sm.Header.Shard)
 	}
 	if r.Body == logentry.BodyTermStart {
-		term = 0 // a leader proposes this record before it knows its term
+		term = 0 // expect term 0, because a leader proposes TermStart before it knows its term
 	}
 	if r.Epoch != sm.Header.Epoch || r.Term != term {
 		return refuse("term", "record of epoch %d, term %d in an entry of epoch %d, term %d",
@@ -140,8 +141,8 @@ func (sm *Machine) seal(encoded []byte, index, term uint64) error {
 	return nil
 }
 
-// put writes a pair, updates its bucket's hash, and returns the pair's hash. Old must be the result of
-// looking the key up, or the zero value if the key is known not to exist.
+// put writes a pair, updates its bucket's hash, and returns the pair's hash. The parameter "old" must be the
+// result of looking the key up, or the zero value if the key is known not to exist.
 func (sm *Machine) put(b codec.Bucket, key string, value []byte, old shardfile.Found) uint64 {
 	hash := codec.PairHash(sm.digest, b, key, value)
 	sm.Header.Hashes[b-1] += hash - old.Hash(sm.digest, b, key)
@@ -149,8 +150,8 @@ func (sm *Machine) put(b codec.Bucket, key string, value []byte, old shardfile.F
 	return hash
 }
 
-// delete removes a pair, if it exists, and updates its bucket's hash. Old must be the result of
-// looking the key up.
+// delete removes a pair, if it exists, and updates its bucket's hash. The parameter "old" must be the result
+// of looking the key up.
 func (sm *Machine) delete(b codec.Bucket, key string, old shardfile.Found) {
 	if old.Exists() {
 		sm.Header.Hashes[b-1] -= old.Hash(sm.digest, b, key)

@@ -39,8 +39,9 @@ func (sm *Machine) moveDue(due int64) {
 	}
 }
 
-// dueAfter returns the log time at which the leader must examine an entity after a commit, or 0. An entity
-// without a state is due once the keys from the time of that commit have expired.
+// dueAfter returns the log time at which the leader must consider an entity for expiry or removal after a
+// commit, or 0 for never. An entity without a state is due once the idempotency keys that existed at that
+// commit have expired.
 func (sm *Machine) dueAfter(c *logentry.Commit, v codec.Entity) int64 {
 	if v.State != nil {
 		return max(0, c.ExpireAt)
@@ -48,8 +49,8 @@ func (sm *Machine) dueAfter(c *logentry.Commit, v codec.Entity) int64 {
 	return codec.GenerationEnd(codec.GenerationOf(c.PurgeAt, sm.Header.GenerationWidth), sm.Header.GenerationWidth)
 }
 
-// recordUse starts the idle period of an entity that is due to expire, unless it has started already.
-// The leader needs that time to apply a changed ExpireIdle.
+// recordUse records the start of the idle period of an entity that is queued for expiry, unless the start is
+// already recorded. The leader needs that time to recompute the expiry if the kind's ExpireIdle changes.
 func (sm *Machine) recordUse(v *codec.Entity) {
 	if v.UsedAt == 0 && v.Due != 0 && v.State != nil && !v.IsLedger() && sm.Header.Format >= format.LastUse {
 		v.UsedAt = max(1, sm.Header.LogTime)
@@ -91,7 +92,7 @@ func (sm *Machine) purge(r *logentry.Purge) error {
 		}
 		v := p.value
 		if r.Due == 0 && v.IsLedger() && !sm.view.Cursor(codec.AppliedBucket, string(p.name)).First() {
-			return nil // its last mark was removed after the leader decided, so nothing would queue it again
+			return nil // keep the ledger queued: its last mark is already gone, so nothing would queue it again
 		}
 		v.Due = r.Due
 		sm.recordUse(&v)
@@ -102,8 +103,9 @@ func (sm *Machine) purge(r *logentry.Purge) error {
 	return refuse("record", "the record does not say what to do")
 }
 
-// closeLane stops a lane from accepting events, if it is empty and has delivered exactly acked events.
-// Otherwise it removes the lane from the queue, and the destination asks again later.
+// closeLane stops a lane from accepting events, if the lane is empty and its number of delivered events
+// equals the parameter "acked". Otherwise it removes the lane from the purge queue, and the destination asks
+// again later.
 func (sm *Machine) closeLane(key string, acked uint64) {
 	old, lane := sm.lane(key)
 	switch {
@@ -117,8 +119,8 @@ func (sm *Machine) closeLane(key string, acked uint64) {
 	}
 }
 
-// removeMark deletes the applied mark of a closing lane, and raises a fence that refuses late duplicates
-// instead.
+// removeMark deletes the applied mark of a closing lane. It also raises the fence, which refuses late
+// duplicates now that the mark is gone.
 func (sm *Machine) removeMark(key string, r *logentry.Purge) error {
 	old := sm.view.Get(codec.AppliedBucket, key)
 	mark, err := codec.ParseMark(old.Value)
@@ -127,7 +129,7 @@ func (sm *Machine) removeMark(key string, r *logentry.Purge) error {
 	case !old.Exists():
 		return nil
 	case bytes.Compare(mark.Opened, r.Fence) >= 0:
-		return nil // a late duplicate of the request; the mark belongs to a newer lane
+		return nil // ignore a late duplicate of the request, because this mark belongs to a newer lane
 	case mark.Sequence != r.Number:
 		return refuse("applied", "the lane has confirmed %d events, applied are %d", r.Number, mark.Sequence)
 	case !r.Sources.Contains(sharding.Hash(r.Other.Ref())):
@@ -136,7 +138,7 @@ func (sm *Machine) removeMark(key string, r *logentry.Purge) error {
 	sm.delete(codec.AppliedBucket, key, old)
 	sm.raiseFence(r.Sources, r.Fence)
 	sm.countPurged(func(t *codec.PurgeTotals) { t.Applied += mark.Sequence })
-	if v := sm.plan.value; v.IsLedger() { // a sink's entity is removed after its last mark
+	if v := sm.plan.value; v.IsLedger() { // queue a sink's ledger, which is removed after its last mark
 		v.Closed, v.Due = v.Closed+mark.Sequence, r.Due
 		sm.putEntity(v)
 	}

@@ -26,7 +26,7 @@ func (e Editor) RaiseLane(source, destination entity.Ref, applied uint64) error 
 		return err
 	}
 	lane.Numbered, lane.Acked = applied, applied
-	if lane.Status == recordv1.Lane_PARKED { // the refused event has just been deleted
+	if lane.Status == recordv1.Lane_PARKED { // resume the lane, because the refused event has just been deleted
 		lane.Status, lane.Reason = recordv1.Lane_ACTIVE, nil
 	}
 	sm.indexLane(key, &before, &lane)

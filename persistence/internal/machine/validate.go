@@ -246,7 +246,7 @@ func (sm *Machine) checkMarks(c *logentry.Commit) error {
 		switch {
 		case m.Skipped:
 			last.Skipped = m.LaneSequence
-		case m.LaneSequence <= last.Skipped: // a restored source has reused the sequence
+		case m.LaneSequence <= last.Skipped: // a restored emitter has reused the sequence of the skipped event
 			last.Skipped = 0
 		}
 	}

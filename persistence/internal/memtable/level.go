@@ -109,8 +109,8 @@ func (l *Level) Get(b codec.Bucket, key string) (*Item, bool) {
 // Sorted returns the pairs of a bucket in key order. The result is valid until the next write.
 func (l *Level) Sorted(b codec.Bucket) *btree.Map[string, *Item] { return l.memtables[b].sorted() }
 
-// Change gives a new value to an item that Get has returned. Unless a snapshot shares the item, it is
-// changed in place, which saves a second lookup.
+// Change gives a new value to an item that Get has returned. It modifies the item in place, which saves a
+// second lookup, unless a snapshot shares the item.
 func (l *Level) Change(b codec.Bucket, key string, it *Item, value []byte, hash uint64) {
 	if it.epoch != l.memtables[b].epoch {
 		l.Put(b, key, Item{Value: value, Hash: hash, Fresh: it.Fresh})

@@ -20,8 +20,8 @@ type memtable struct {
 	// is scanned constantly.
 	hashed bool
 	writes []keyedItem // oldest first; snapshots share them
-	// latest maps the hash of a key to the position in writes, counted from 1, of the last write with that
-	// hash. It holds no pointers, so the garbage collector does not scan it.
+	// latest maps the hash of a key to the last write with that hash, as a position in m.writes that is
+	// counted from 1. The map holds no pointers, so the garbage collector does not scan it.
 	latest map[uint64]int32
 	// epoch counts the snapshots. An item from an earlier epoch may be shared, and must not change.
 	epoch uint32
@@ -38,7 +38,8 @@ type keyedItem struct {
 	previous int32 // position of the previous write with the same hash, or 0
 }
 
-// indexSeed keeps clients from choosing keys that collide. No result depends on it.
+// indexSeed is random, so that clients cannot choose keys whose hashes collide. No result depends on the
+// seed.
 var indexSeed = maphash.MakeSeed() //nolint:gochecknoglobals // a constant of the process
 
 // get returns the item under a key, or nil.
@@ -60,7 +61,7 @@ func (m *memtable) find(key string, from int32) *Item {
 	return nil
 }
 
-// set stores an item, or removes the key if it is nil. It returns the item that was there, or nil.
+// set stores an item under a key. A nil item removes the key. The result is the previous item, or nil.
 func (m *memtable) set(key string, it *Item) (old *Item) {
 	switch {
 	case m.hashed:

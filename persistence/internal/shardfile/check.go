@@ -31,7 +31,7 @@ type checker struct {
 	packed            bool
 	verified          bool  // the whole file was read
 	length            int64 // of the file
-	// rewound is set if the file has an unfinished write. It shows the file without that write.
+	// rewound is set if the file has an unfinished write. It reads the file as it was before that write.
 	rewound *boltcheck.File
 	// unexpected describes an invalid entry of the meta bucket. It is reported only once the format is
 	// known, because a newer format may have more entries.
@@ -159,7 +159,7 @@ func (c *checker) pair(path []string, key, value []byte) error {
 func (c *checker) generationPair(n uint64, key, value []byte) error {
 	header := c.generationHeaders[n]
 	if header == nil && c.packed && c.Header.Format >= format.Chunks && n <= c.Header.ExpiredGeneration {
-		return nil // garbage that waits for Sweep
+		return nil // skip an expired generation, which Sweep will delete
 	}
 	if header == nil {
 		return fmt.Errorf("generation %d has no header", n)
@@ -172,7 +172,8 @@ func (c *checker) generationPair(n uint64, key, value []byte) error {
 		return c.runs[n].Read(key, value, func(tuple, record []byte) { c.countKey(g, tuple, record) })
 	}
 	if g.Keys == 0 {
-		// Leave space for more keys. The file's size limits the effect of a wrong header.
+		// Size the filter for twice the current keys, to leave space for more. Cap it by the file's size, in
+		// case the count in the header is corrupt.
 		g.ReserveBloom(min(2*header.Keys, uint64(c.length)/boltcheck.ElementSize))
 	}
 	c.Generations.AddToBloom(g, key)
@@ -182,7 +183,7 @@ func (c *checker) generationPair(n uint64, key, value []byte) error {
 
 func (c *checker) count(b codec.Bucket, key, value []byte) {
 	if b == codec.StateBucket && codec.IsEntityKey(string(key)) {
-		v, _ := codec.ParseEntity(value) // a corrupt value fails the comparison of the hashes
+		v, _ := codec.ParseEntity(value) // ignore the error, because a corrupt value also fails the hash comparison
 		c.Stats.Add(string(key), v, 1)
 	}
 	c.hashes[b] += codec.PairHash(&c.digest, b, string(key), value)
@@ -215,7 +216,7 @@ func (c *checker) meta(key string, value []byte) error {
 	}
 	header := &recordv1.ShardMeta{}
 	if err := readSummed(key, value, header); err != nil {
-		return fmt.Errorf("header %w", err) // not even its format can be trusted
+		return fmt.Errorf("header %w", err) // report corruption, because even the format in the header cannot be trusted
 	}
 	header.Sum = 0 // an older version may have left a stale checksum inside the message
 	c.Header = header

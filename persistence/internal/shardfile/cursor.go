@@ -43,7 +43,7 @@ type fileCursor interface {
 // levelCursor is a position in a level's tree.
 type levelCursor struct {
 	iter btree.MapIter[string, *memtable.Item]
-	// gaps is the level, if the cursor is in the tables bucket.
+	// gaps is the level whose empty ranges the cursor jumps over. It is set only in the tables bucket.
 	gaps *memtable.Level
 	used bool // the level has pairs in this bucket
 	ok   bool // false after the last pair
@@ -175,7 +175,8 @@ func (c *Cursor) settle() bool {
 		}
 		c.key, c.value, c.chunked = key, c.fileValue, at == 2 && c.blocks != nil && c.blocks.Chunked()
 		if at < 2 {
-			// Callers keep parts of the key, and those must not keep the level's slab in memory.
+			// Copy the key. Callers keep parts of it, which would otherwise keep the level's whole slab in
+			// memory.
 			c.key, c.value = strings.Clone(key), c.levels[at].iter.Value().Value
 		}
 		if c.value != nil {
@@ -189,7 +190,7 @@ func (c *Cursor) settle() bool {
 func (c *Cursor) skipDeleted(level int, key string) {
 	if level < len(c.levels) && c.levels[level].gaps != nil {
 		if end, ok := c.levels[level].gaps.GapEnd(key); ok {
-			c.seekFrom(level, end) // a newer level may have entries in the range
+			c.seekFrom(level, end) // do not move newer levels, which may have entries in the range
 			return
 		}
 	}

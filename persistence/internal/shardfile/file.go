@@ -155,7 +155,8 @@ func openBolt(path string, check func(*os.File) error) (*File, error) {
 	f := &File{path: path, MapSize: mapFor(path), closing: make(chan struct{}), views: &viewPool{}, savepoint: &savepointLock{}}
 	options := &bolt.Options{
 		Timeout: lockTimeout,
-		// Each write decides whether to store the list of free pages. Without it, Open scans the file.
+		// By default, do not store the list of free pages; each write can override this. If a file has no
+		// such list, Open scans the file for free pages.
 		NoFreelistSync: true,
 		// This type reuses the lowest pages first, which keeps the busy part of the file small.
 		FreelistType:    bolt.FreelistArrayType,
@@ -167,7 +168,7 @@ func openBolt(path string, check func(*os.File) error) (*File, error) {
 	}
 	return f, Guard(path, func() (err error) {
 		if f.db, err = bolt.Open(path, fileMode, options); err == nil {
-			// Without preallocation the file ends with its last page, so any truncation is noticed.
+			// Turn preallocation off, so that the file ends with its last page and any truncation is noticed.
 			f.db.AllocSize = 0
 		}
 		return err
@@ -180,7 +181,8 @@ func noCheck(*os.File) error { return nil }
 // only address space.
 func mapFor(path string) int {
 	info, err := os.Stat(path)
-	// Opening the file will report the error. A 32-bit system has no address space to spare.
+	// Use the minimum size if the file cannot be examined, because opening it will report the error. Do the
+	// same on a 32-bit system, which has no address space to spare.
 	if err != nil || info.Size() > math.MaxInt>>16 {
 		return minMapSize
 	}

@@ -46,7 +46,7 @@ func (want *Identity) mismatch(header *recordv1.ShardMeta) string {
 
 // Options configure [Open].
 type Options struct {
-	// Identity is compared with the file's header, unless it is nil.
+	// Identity, if it is not nil, is compared with the file's header.
 	Identity *Identity
 	// QuickOpen is the size from which a packed file is opened without a full check. With 0, every
 	// file is checked in full.

@@ -10,9 +10,9 @@ import (
 // because the next flush appends to their page.
 const keptOutcomes = 8
 
-// EvictOutcomes drops from the page cache the outcomes that f has and before has not, if the file is
-// larger than cacheBytes. Outcomes make up most of a file's growth, and only a retry reads one, so they
-// would displace entities for no benefit.
+// EvictOutcomes drops from the page cache the outcomes that were written since an earlier state of the file,
+// which is given as "before". It does so only if the file is larger than cacheBytes. Outcomes make up most of
+// a file's growth, and only a retry reads one, so they would displace entities for no benefit.
 func (f *File) EvictOutcomes(before *File, cacheBytes int64) {
 	v := NewView(f, nil, nil)
 	defer v.Close()

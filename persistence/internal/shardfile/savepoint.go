@@ -38,8 +38,9 @@ type savepointLock struct {
 
 // maxDirty returns the size at which a transaction ends.
 func (w *writer) maxDirty() int64 {
-	// Remapping the file would wait forever for the savepoint's read transaction. The map has enough space
-	// except on 32-bit systems, and for a plain file that has grown by many GiB since it was opened.
+	// Write everything in one transaction if the file might outgrow its memory map, because remapping would
+	// wait forever for the savepoint's read transaction. That happens only on 32-bit systems, and for a plain
+	// file that has grown by many GiB since it was opened.
 	if w.MaxDirty == 0 || 2*(w.tx.Size()+w.Level.Bytes()) > int64(w.file.MapSize) {
 		return math.MaxInt64
 	}
@@ -72,8 +73,8 @@ func (w *writer) putSavepoint() error {
 		return err
 	}
 	w.file.savepoint.Lock()
-	// Until the write ends, the header names a format that knows savepoints. An older binary then asks
-	// for a newer one, instead of serving the partial content or discarding the file as corrupt.
+	// Until the write ends, store a header with a format that supports savepoints. An older binary then
+	// refuses the file as too new, instead of serving the partial content or discarding the file as corrupt.
 	return errors.Join(
 		block.PutSummed(meta, savepointSeed, []byte(savepointKey), before.Savepoint()),
 		putHeader(w.root, &recordv1.ShardMeta{Format: max(format.Chunks, w.Header.Format)}))

@@ -33,8 +33,9 @@ type Scan struct {
 // scanStride is the number of steps between two checks whether a scan should end.
 const scanStride = 1024
 
-// NewScan begins a scan of the given levels, which must not change, on top of the file. The caller must
-// exclude writers during the call, and close the scan. The scan ends early if stopped returns an error.
+// NewScan begins a scan of the given levels on top of the file. The levels must not change. The caller must
+// exclude writers during the call, and close the scan. The scan ends early if the function "stopped" returns
+// an error.
 func NewScan(f *File, active, frozen *memtable.Level, summary *Summary, stopped func() error) (*Scan, error) {
 	s := &Scan{
 		View:        View{active: active, frozen: frozen, file: f},
@@ -91,8 +92,8 @@ func (s *Scan) PinnedShare() float64 {
 	return float64(db.Stats().PendingPageN) * float64(db.Info().PageSize) / float64(s.tx.Size())
 }
 
-// CheckFile makes a full check of the file as the scan sees it, except for its identity. It calls
-// pause, unless that is nil, between reads. It does not fill the page cache.
+// CheckFile makes a full check of the file as the scan sees it, but does not check the file's identity. If
+// the function "pause" is not nil, CheckFile calls it between reads. The check does not fill the page cache.
 func (s *Scan) CheckFile(pause func() error) error {
 	f, err := s.pinFile(pause)
 	if err != nil {
@@ -105,7 +106,7 @@ func (s *Scan) CheckFile(pause func() error) error {
 // copyChunk limits how much of a copy is in the page cache at a time.
 const copyChunk = 16 << 20
 
-// CopyFile copies the bytes of the file, as the scan sees it, to another file. The caller must sync it.
+// CopyFile copies the bytes of the file, as the scan sees it, to another file. The caller must sync the copy.
 func (s *Scan) CopyFile(to *os.File) error {
 	from, err := s.pinFile(nil)
 	if err != nil {
@@ -126,7 +127,7 @@ func (s *Scan) CopyFile(to *os.File) error {
 			}
 		}
 	}
-	return to.Truncate(from.size) // an earlier attempt may have copied more
+	return to.Truncate(from.size) // truncate, because an earlier attempt may have copied more
 }
 
 // pauseBytes is the amount of data that a pinnedFile reads between two pauses.

@@ -73,8 +73,9 @@ func entrySum(key string, message []byte) uint64 {
 	return codec.PairHash(new(xxhash.Digest), codec.MetaBucket, key, message)
 }
 
-// RewriteHeaders lets change modify the header and the generation headers of a file that is not open,
-// and stores them with valid checksums. Tests use it to make files that a check must refuse.
+// RewriteHeaders modifies the header and the generation headers of a file that is not open. It passes them to
+// the function "change", and then stores them with valid checksums. Tests use it to make files that a check
+// must refuse.
 func RewriteHeaders(path string, change func(*recordv1.ShardMeta, map[uint64]*recordv1.Generation)) error {
 	db, err := bolt.Open(path, fileMode, nil)
 	if err != nil {

@@ -6,8 +6,9 @@ import (
 	"writ/persistence/internal/codec"
 )
 
-// bbolt reads every page that it frees, and those of expired keys and old values are rarely cached. From
-// format 5 on, a write therefore leaves them in the file as garbage, and Sweep deletes them in small steps.
+// From format 5 on, a write does not delete expired keys and old values, but leaves them in the file as
+// garbage. Sweep deletes them later, in small steps. Deleting is slow, because bbolt reads every page that it
+// frees, and these pages are rarely cached.
 const (
 	// sweepParts is the number of pairs of an expired generation that one step deletes. Each costs at
 	// most one page read, and most are outcome blocks of up to 16 KiB.
@@ -32,7 +33,8 @@ func (f *File) Sweep(levelBytes int64) (*File, error) {
 		if err != nil {
 			return err
 		}
-		// A value of just over two chunks takes three, so allow for twice the level's size.
+		// Allow chunks for twice the level's size, because the last chunk of a value can be almost empty: a
+		// value of just over two chunks takes three.
 		moreChunks, err := block.Sweep(w.root, uint64(max(minSweepChunks, 2*levelBytes/block.ChunkSize)))
 		w.file.garbage = moreKeys || moreChunks
 		return err
@@ -69,8 +71,9 @@ func (w *writer) sweepGenerations() (more bool, err error) {
 	return true, err
 }
 
-// PrepareExpiry reads the pages that the next write needs in order to delete the generations up to and
-// including expired. In formats without Sweep, that lets the caller wait for the disk before the write.
+// PrepareExpiry reads the pages that the next write needs in order to delete all generations whose number is
+// at most the parameter "expired". In formats without Sweep, the caller can thus wait for the disk before the
+// write begins.
 func (f *File) PrepareExpiry(expired uint64) {
 	if f.sweeps() || f.empty || expired <= f.expired {
 		return

@@ -24,7 +24,7 @@ type View struct {
 	buckets        [codec.BucketCount + 1]*boltcheck.Bucket
 	// read counts the bytes that were read from blocks and chunks.
 	read int
-	// key and blocks are reused by every lookup in the file, for their buffers.
+	// key and blocks are reused by every lookup in the file, to avoid allocating new buffers.
 	key    []byte
 	blocks block.Cursor
 }
@@ -78,7 +78,8 @@ func (v *View) bucket(b codec.Bucket) *boltcheck.Bucket {
 	if v.buckets[b] == nil {
 		v.open()
 		v.buckets[b] = bucketIn(v.root, b)
-		// In a plain file, the buckets of later formats are created by their first write.
+		// A missing bucket means corruption. The exception is a plain file, in which the buckets of later
+		// formats do not exist until their first write.
 		if v.buckets[b] == nil && (v.file.packed || b < codec.TablesBucket) {
 			panic(block.ErrMissing)
 		}
@@ -103,7 +104,8 @@ type Found struct {
 	Value  []byte // nil if the key does not exist or is deleted
 	origin origin
 	item   *memtable.Item // set if a level has the key
-	// chunked is true if the file stores the value in chunks. Hash is then the hash of the pair.
+	// chunked is true if the file stores the value in chunks. The field "hash" then holds the hash of the
+	// pair.
 	chunked bool
 	hash    uint64
 }
@@ -133,8 +135,8 @@ func (v *View) Get(b codec.Bucket, key string) Found {
 	return f
 }
 
-// Probe is like Get for a caller that only overwrites or deletes the key, and must not use the value.
-// It does not read the chunks of a large value.
+// Probe is like Get, but does not read the chunks of a large value. It is for callers that only overwrite or
+// delete the key. They must not use the returned value.
 func (v *View) Probe(b codec.Bucket, key string) Found {
 	if it, ok := v.active.Get(b, key); ok {
 		return Found{Value: it.Value, origin: inActive, item: it}
@@ -174,8 +176,8 @@ func (v *View) load(reference []byte) []byte {
 	return value
 }
 
-// Put writes a pair with the given hash to the active level. Old must be the result of Get for the
-// key, or the zero value if the caller knows that the key does not exist.
+// Put writes a pair with the given hash to the active level. The parameter "old" must be the result of Get
+// for the key, or the zero value if the caller knows that the key does not exist.
 func (v *View) Put(b codec.Bucket, key string, value []byte, hash uint64, old Found) {
 	if b == codec.TablesBucket && !old.Exists() {
 		v.active.CutGap(key)
@@ -184,14 +186,16 @@ func (v *View) Put(b codec.Bucket, key string, value []byte, hash uint64, old Fo
 		v.active.Change(b, key, old.item, value, hash)
 		return
 	}
-	// A caller that skipped Get may have missed a deletion of the key in the active level.
+	// If the write replaces a deletion in the active level, take Fresh from that deletion. A caller that
+	// skipped Get does not know that an older level or the file may still hold the key.
 	it, deleted := v.active.Put(b, key, memtable.Item{Value: value, Hash: hash, Fresh: old.origin == absent})
 	if deleted != nil {
 		it.Fresh = deleted.Fresh
 	}
 }
 
-// Delete records the deletion of an existing key in the active level. Old must be the result of Get.
+// Delete records the deletion of an existing key in the active level. The parameter "old" must be the result
+// of Get.
 func (v *View) Delete(b codec.Bucket, key string, old Found) {
 	switch {
 	case old.origin != inActive:
@@ -203,8 +207,8 @@ func (v *View) Delete(b codec.Bucket, key string, old Found) {
 	}
 }
 
-// NoteGap must be called after table entries of one entity were deleted, with the first of their keys.
-// It records how far the empty range from there on extends, so that cursors can jump over it.
+// NoteGap records the empty key range that a deletion of table entries has left, so that cursors can jump
+// over it. Call it after table entries of one entity were deleted, with the first of the deleted keys.
 func (v *View) NoteGap(entity, key string) {
 	end := codec.PrefixEnd(entity)
 	if c := v.Cursor(codec.TablesBucket, entity); c.Seek(key) {

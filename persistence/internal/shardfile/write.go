@@ -32,8 +32,8 @@ type Batch struct {
 
 	// The remaining fields are for writes to the target of a copy.
 
-	// Replaced, if not nil, is called for each stored pair that is overwritten or deleted. Pages are
-	// then filled for keys that arrive in ascending order.
+	// Replaced, if not nil, is called for each stored pair that is overwritten or deleted. Setting it also
+	// makes the write fill pages more fully, because the keys of a copy arrive in ascending order.
 	Replaced func(b codec.Bucket, key, value []byte)
 	// Final, if not nil, is called after the pairs are written, and may still change Header. The
 	// headers of all generations are then rewritten, not only those of the changed ones.
@@ -191,8 +191,8 @@ func (w *writer) writeBuckets() error {
 	return err
 }
 
-// inSteps passes the changes of one bucket to write. As long as write reports that changes are left, it
-// commits the transaction and calls write again.
+// inSteps passes the changes of one bucket to the function "write". As long as that function reports that
+// changes are left, inSteps commits the transaction and calls the function again.
 func (w *writer) inSteps(b codec.Bucket, write func(*boltcheck.Bucket, *block.Changes) (more bool, _ error)) error {
 	change := w.Level.Sorted(b).Iter()
 	for more := change.First(); more; {
@@ -258,7 +258,8 @@ func (w *writer) dropGenerations() error {
 	return err
 }
 
-// expiredGenerations returns the names of the buckets of all generations up to and including expired.
+// expiredGenerations returns the bucket names of all generations whose number is at most the parameter
+// "expired".
 func expiredGenerations(root *boltcheck.Bucket, expired uint64) (names [][]byte) {
 	c, limit := bucketIn(root, codec.IdemBucket).Cursor(), codec.AppendNumber(nil, expired)
 	for name, _ := c.First(); name != nil && bytes.Compare(name, limit) <= 0; name, _ = c.Next() {

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// maxHeldLogs is how many times its usual size a log may grow for the sake of backups. A backup that renews
-// its hold but makes no progress must not fill the disk.
+// maxHeldLogs limits the growth of a log that backups are retaining, as a multiple of the log's usual size. A
+// backup that renews its hold but makes no progress must not fill the disk.
 const maxHeldLogs = 4
 
 // Hold retains the entries that one backup still has to read, until it expires.
@@ -15,8 +15,8 @@ type Hold struct {
 	until time.Time
 }
 
-// HoldsForChild returns the holds that a new child inherits, from its first entry on. The backups that follow
-// this log will also need the child's log, but do not know of the child yet.
+// HoldsForChild returns the holds that a new child inherits. Each of them begins at the child's first entry.
+// The backups that read this log will also need the child's log, but do not know of the child yet.
 func (l *Log) HoldsForChild(first uint64) map[string]Hold {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -27,8 +27,8 @@ func (l *Log) HoldsForChild(first uint64) map[string]Hold {
 	return inherited
 }
 
-// Keep retains the entries from first on for a time, and replaces the holder's previous hold. A first of 0
-// releases the hold.
+// Keep retains the entries from the index "first" on, for the given time. It replaces the holder's previous
+// hold. An index of 0 releases the hold.
 func (l *Log) Keep(holder string, first uint64, life time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -40,7 +40,8 @@ func (l *Log) Keep(holder string, first uint64, life time.Duration) {
 	maps.DeleteFunc(l.kept, func(_ string, k Hold) bool { return k.first == 0 || now.After(k.until) })
 }
 
-// firstHeld returns the lower of index and the first entry that a backup needs. The caller holds mu.
+// firstHeld returns the first entry that a backup needs, or the given index if that is lower. The caller
+// holds mu.
 func (l *Log) firstHeld(index uint64) uint64 {
 	for _, k := range l.kept {
 		if time.Now().Before(k.until) && k.first >= l.first && k.first >= l.sizes.before(maxHeldLogs*l.limit) {

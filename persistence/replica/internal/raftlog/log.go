@@ -26,8 +26,8 @@ type Log struct {
 	oversize chan struct{}
 
 	mu sync.Mutex
-	// The store has exactly the entries from first to last, once the batch in progress is
-	// committed. Both are 0 in an empty log.
+	// The fields first and last are the indexes of the first and last entry that the store has once the batch
+	// in progress is committed. Both are 0 in an empty log.
 	first, last uint64
 	sizes       logSizes
 	// pinned is the lowest index that the receiver of a snapshot needs. It applies until pinnedUntil.

@@ -35,7 +35,8 @@ func (l *Store) Scrub(ctx context.Context) error {
 		if failure := l.failure.Load(); failure != nil {
 			return *failure
 		}
-		// Each flush starts a write-ahead log in place of the oldest one that waits for reuse.
+		// Flush until all of the old write-ahead logs are gone. Each flush starts a new write-ahead log,
+		// which replaces the oldest one that pebble has kept for reuse.
 		old, err := l.writeAheadLogs()
 		for now := old; err == nil && slices.ContainsFunc(now, func(name string) bool { return slices.Contains(old, name) }); {
 			if err = l.Flush(ctx); err == nil {
@@ -45,7 +46,7 @@ func (l *Store) Scrub(ctx context.Context) error {
 		if err == nil {
 			err = l.db.Compact(ctx, []byte{}, bytes.Repeat([]byte{0xff}, logKeyLen+1), false)
 		}
-		// Replaced tables are deleted in the background.
+		// Wait until pebble has deleted the replaced tables, which it does in the background.
 		for err == nil && l.db.Metrics().Table.ObsoleteCount+l.db.Metrics().Table.ZombieCount > 0 {
 			pause.For(ctx, scrubPoll)
 			err = ctx.Err()

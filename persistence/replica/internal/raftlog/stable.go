@@ -18,8 +18,8 @@ const (
 	stableTerm     = "CurrentTerm"
 	stableVoteTerm = "LastVoteTerm"
 	stableVoteFor  = "LastVoteCand"
-	// stableCreated is written before the replica's file is created. A file without this mark has lost its
-	// log, and with it the replica's votes.
+	// stableCreated is a mark that is written before the replica's file is created. If the file exists
+	// without this mark, the replica has lost its log, and therefore its votes.
 	stableCreated = "writ/born"
 	// stableInstalled is the index of the last snapshot file that was installed. It is written before the
 	// file is swapped in, and explains why that file is ahead of the log.
@@ -94,10 +94,11 @@ func (l *Log) number(name string) uint64 {
 	return binary.BigEndian.Uint64(value)
 }
 
-// Installing records that a snapshot file at index is about to replace the file at replaced.
+// Installing records that a snapshot file with the given index is about to replace the current file, whose
+// index is the parameter "replaced".
 func (l *Log) Installing(index, replaced uint64) {
 	if !l.Installed(replaced) {
-		replaced = 0 // the log already covers that file
+		replaced = 0 // the old file needs no marker, because it is not ahead of the log
 	}
 	b := l.node.db.NewBatch()
 	l.setNumber(b, stableInstalled, index)

@@ -24,9 +24,9 @@ import (
 const (
 	MemTableBytes = 16 << 20
 	logCacheBytes = 8 << 20
-	// An entry lives until its shard's next flush, which may be half a minute away, so an earlier compaction
-	// would only copy it. This threshold starts a compaction after eight memtables, and logBaseBytes lets all
-	// live entries fit into one level.
+	// logCompactionThreshold starts a compaction only after eight memtables. An entry lives until its shard's
+	// next flush, which may be half a minute away, so an earlier compaction would only copy the entry.
+	// logBaseBytes lets all live entries fit into one level.
 	logCompactionThreshold = 16
 	logBaseBytes           = 1 << 30
 	logFormat              = pebble.FormatValueSeparation // the newest stable format of pebble 2.1
@@ -42,12 +42,12 @@ type FS = vfs.FS
 var errLogClosed = errors.New("the shared log is closed")
 
 // Store is the log store that all groups of a node share. It is safe for concurrent use. Its first failure is
-// final: every goroutine that uses it from then on is ended (see die).
+// final: every goroutine that uses it from then on is ended (see Store.die).
 //
-// pebble tells corruption in the write-ahead log from the torn end of a crash by later marks that record how
-// far the log was synced. Those marks leave out full 32 KiB blocks, so with large entries they miss most of
-// the newest file. Corruption there silently truncates the log, which package replica detects only if a shard
-// file is ahead of it.
+// To distinguish corruption in the write-ahead log from a write that a crash has torn, pebble uses marks that
+// record how far the log was synced. Those marks leave out full 32 KiB blocks, so with large entries they
+// miss most of the newest file. Corruption in that part silently truncates the log. Package replica detects
+// such a truncation only if a shard file is ahead of the log.
 type Store struct {
 	db      *pebble.DB
 	lock    *pebble.Lock
@@ -61,8 +61,9 @@ type Store struct {
 
 	scrubbing scrubbing
 
-	// committing serializes commits, so that the watchdog can time each one. appending is when the current
-	// commit began, relative to started, or 0 if there is none.
+	// The mutex "committing" serializes commits, so that the watchdog can time each one. The field
+	// "appending" is the time at which the current commit began, relative to l.started, or 0 if there is
+	// none.
 	committing sync.Mutex
 	appending  atomic.Int64
 }
@@ -187,8 +188,8 @@ func (l *Store) AppendingFor() time.Duration {
 	return time.Since(l.started) - time.Duration(began)
 }
 
-// must runs an operation on the store. If the operation fails or panics, must fails the store and ends the
-// calling goroutine.
+// must runs an operation on the store. If the operation fails or panics, the store is marked as failed and
+// the calling goroutine is ended.
 func (l *Store) must(what string, operation func() error) {
 	if l.failure.Load() != nil {
 		runtime.Goexit()

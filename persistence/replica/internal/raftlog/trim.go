@@ -12,17 +12,17 @@ import (
 const MinTrailing = 64
 
 // CatchUpLimit returns the index below which it is cheaper to send a follower a snapshot of the given size
-// than the log. If a follower's link is faster than the writes, it is above this index after installing a
-// snapshot, so it needs only one.
+// than the log. A follower whose link is faster than the rate of writes is above this index after it has
+// installed a snapshot, so it does not need a second snapshot.
 func (l *Log) CatchUpLimit(snapshotBytes int64) uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.sizes.before(snapshotBytes + maxHeldLogs*l.limit)
 }
 
-// FirstNeeded returns the first index that must stay when the log is trimmed to keep entries. The result is
-// lower if a restart needs the entries from floor on, or if a snapshot's receiver or a backup needs earlier
-// ones.
+// FirstNeeded returns the first index that must stay when the log is trimmed. The parameter "keep" is the
+// number of newest entries to keep. The result is lower if a restart needs earlier entries (those from the
+// index "floor" on), or if a snapshot's receiver or a backup needs them.
 func (l *Log) FirstNeeded(keep, floor uint64) uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -72,7 +72,8 @@ func (s *logSizes) add(last uint64, bytes int64) {
 	s.marks = append(s.marks, sizeMark{last, bytes})
 }
 
-// before returns the highest index that has at least keep bytes above it, or 0 if there is none.
+// before returns the highest index after which the log still has at least the given number of bytes, or 0 if
+// there is none.
 func (s *logSizes) before(keep int64) uint64 {
 	above := int64(0)
 	for _, mark := range slices.Backward(s.marks) {

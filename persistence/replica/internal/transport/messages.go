@@ -147,8 +147,8 @@ func (t *Transport) receive(ctx context.Context, conn net.Conn, peer hello) erro
 			t.config.Handler.Lost(node)
 		}
 	}()
-	// Send keepalives, so that the sender notices a dead connection. Its small messages would not fill a
-	// buffer, and TCP retries for minutes.
+	// Send keepalives, so that the sender notices a dead connection. Otherwise that would take minutes: the
+	// sender's small messages would not fill its socket buffer, and TCP would keep retrying.
 	go func() {
 		for pause.For(ctx, t.config.IdleTimeout/4) {
 			_, _ = conn.Write([]byte{0}) // if this fails, the read below fails too

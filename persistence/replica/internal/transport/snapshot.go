@@ -39,7 +39,8 @@ type Offer struct {
 	DryRun bool `json:",omitempty"`
 }
 
-// Ask asks whether the receiver of an offer would accept a snapshot of the offered size. It returns the refusal.
+// Ask asks whether the receiver of an offer would accept a snapshot of the offered size. If the receiver
+// would refuse, Ask returns the reason as an error.
 func (t *Transport) Ask(ctx context.Context, o Offer) error {
 	o.DryRun = true
 	conn, err := t.dial(ctx, o.To, forSnapshot)

@@ -41,8 +41,8 @@ type Handler interface {
 	ReceiveSnapshot(*Incoming) error
 	// Lost reports that the last connection from a node has ended.
 	Lost(node string)
-	// Preamble is called once for each outgoing connection. The transport calls the result before each
-	// batch of messages, and sends the returned envelope first if ok is set.
+	// Preamble is called once for each outgoing connection, and returns a function. The transport calls that
+	// function before each batch of messages. If ok is true, it sends the returned envelope before the batch.
 	Preamble(to sharding.Server) func() (e Envelope, ok bool)
 }
 
