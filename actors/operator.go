@@ -18,7 +18,8 @@ import (
 )
 
 // Delete deletes an entity of a shard that this node leads, without running a handler. It returns when the
-// deletion is committed. A journal ledger is not deleted: it only loses its counts of missing entries.
+// deletion is committed. The ledger of a read model is reset instead of deleted: it keeps its serving
+// revision, and loses its counts of missing entries.
 func (r *Runtime) Delete(ctx context.Context, number uint32, ref entity.Ref) (err error) {
 	c := admission.NewCall(ctx)
 	c.Work = activation.ForcedDeletion{}
@@ -48,8 +49,8 @@ func (r *Runtime) Maintain(ctx context.Context, number uint32, ref entity.Ref, w
 // UpdateLane resumes or pauses a lane, or skips its first event, on behalf of an operator. This node must
 // lead the shard of the lane's source. It returns when the change is committed.
 //
-// A skip is committed at the destination first, and then at the source. If the second commit is lost,
-// repeating the skip completes it, and so does the relay when the lane continues.
+// A skip is committed at the destination first, and then at the source. If the second commit is lost, the
+// skip is completed when the operator repeats it, or by the relay when the lane continues.
 func (r *Runtime) UpdateLane(ctx context.Context, number uint32, update *recordv1.LaneUpdate) (err error) {
 	switch update.GetChange().(type) {
 	case *recordv1.LaneUpdate_Resume, *recordv1.LaneUpdate_Pause, *recordv1.LaneUpdate_Skip:

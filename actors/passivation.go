@@ -12,9 +12,9 @@ import (
 
 // An activation stops without losing work as follows. The shard actor sends Retire and holds back new work;
 // all earlier work is ahead of Retire in the mailbox. The activation either answers Busy and receives the
-// held work, or answers Finished and is stopped. An activation that fails first reports Broken, bounces the
-// work that precedes Retire, and finishes when all its records have their results. The entity's next
-// activation starts only after Terminated.
+// held work, or answers Finished and is stopped. If an activation fails, it reports Broken, returns the calls
+// that it receives before Retire to the shard actor, and finishes when all its records have their results.
+// The entity's next activation starts only after Terminated.
 
 const (
 	// probationSize is the number of rarely used entities per shard that stay in memory. It is small because
@@ -76,8 +76,8 @@ func (e *entry) unused() bool {
 }
 
 // evictIfNeeded evicts up to two idle entities if the probation list is full or memory is short. It runs
-// before each new activation, so that memory is also bounded between two sweeps. Trying two lets it catch up
-// after a candidate was busy.
+// before each new activation, so that memory is also bounded between two sweeps. Evicting two for one new
+// activation makes up for earlier candidates that were busy and could not be evicted.
 func (s *shardActor) evictIfNeeded() {
 	for range 2 {
 		from := &s.probation
@@ -101,7 +101,7 @@ func (s *shardActor) evictIfNeeded() {
 }
 
 // sweep asks idle activations to stop, least recently used first. It picks all that have not been used since
-// oldest, and as many others as are needed to get within the limits.
+// the given time, and as many others as are needed to get within the limits.
 func (s *shardActor) sweep(oldest time.Time) {
 	over := s.excess()
 	for _, from := range []*list.List{&s.probation, &s.used} {
@@ -110,7 +110,9 @@ func (s *shardActor) sweep(oldest time.Time) {
 			if e.usedAt.After(oldest) && over.none() {
 				break
 			}
-			e.usedAt = s.now // ask it only once per sweep, whatever it answers
+			// Move the entry to the back of the list, so that this sweep does not visit it again even if it
+			// stays active.
+			e.usedAt = s.now
 			from.MoveToBack(e.place)
 			if e.unused() {
 				if !e.busy {
@@ -124,8 +126,10 @@ func (s *shardActor) sweep(oldest time.Time) {
 
 func (s *shardActor) retire(e *entry) {
 	e.state = ending
-	e.list.Remove(e.place) // it must not be picked again
-	s.markBusy(e, true)    // otherwise the next sweep would count it, and stop another one in its place
+	// Take the entry off its list, so that it is not picked for eviction again.
+	e.list.Remove(e.place)
+	// Stop counting the entry as idle. Otherwise the next sweep would evict another entity in its place.
+	s.markBusy(e, true)
 	s.rt.system.Send(e.pid, activation.Retire{WithEvents: e.evicted})
 }
 

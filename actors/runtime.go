@@ -50,7 +50,7 @@ type shard struct {
 	purgeFailures purge.Failures
 	// ended is closed when the shard actor has stopped.
 	ended chan struct{}
-	// left is closed when Drop has stopped waiting for a handler that does not return.
+	// left is closed when Drop gives up waiting for the shard actor, because a handler does not return.
 	left chan struct{}
 }
 
@@ -137,7 +137,8 @@ func (r *Runtime) shutdown(number uint32) *shard {
 		r.mu.Unlock()
 		return nil
 	}
-	// From here on no call is sent to the shard actor, and it answers all that it has received.
+	// Once the shard is removed from the map, no further call is sent to its actor. The actor answers all
+	// calls that it has already received.
 	delete(r.shards, number)
 	r.hosted.Add(-1)
 	r.mu.Unlock()

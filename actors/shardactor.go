@@ -31,8 +31,9 @@ type shardActor struct {
 	// children holds every activation that has not terminated, by the id of its PID. It includes those of
 	// earlier terms.
 	children map[string]*entry
-	// probation and used hold the serving entries, least recently used first. An entity starts in probation.
-	// It moves to used when it has received probationUses calls, spread over more than one tick.
+	// probation and used are the LRU lists of the serving entries, least recently used first. An entity
+	// starts in the probation list. It moves to the used list when it has received probationUses calls,
+	// spread over more than one tick.
 	probation, used list.List
 	// busy is the number of entries that are marked busy, and busyBytes is the size that their states had
 	// when they were marked.
@@ -213,7 +214,8 @@ func (s *shardActor) endTerm(now bool) {
 		s.rt.system.Send(e.pid, activation.Revoke{Now: now})
 		s.refuseHeld(e)
 	}
-	if now { // activations of earlier terms may still be waiting for their records
+	// Also tell the activations of earlier terms, which may still be waiting for their records.
+	if now {
 		for _, e := range s.children {
 			s.rt.system.Send(e.pid, activation.Revoke{Now: true})
 		}

@@ -24,10 +24,10 @@ const (
 // does not affect the cost of a takeover.
 type takeover struct {
 	queue    []entity.Ref // entities to start
-	later    []entity.Ref // entities to add to queue at the time due
+	later    []entity.Ref // the entities that are added to queue once the time in due is reached
 	due      time.Time
 	starting int
-	resumed  int        // number of entities that it has started and that may still be sending
+	resumed  int        // number of entities that the takeover has started and that may still be sending
 	rescan   bool       // set if entities with events were evicted, so all pages must be read again
 	after    entity.Ref // the position after which the next page begins
 	reading  bool
@@ -100,7 +100,8 @@ func (s *shardActor) started(c actor.Context, e *entry) {
 	}
 	e.starting = false
 	if e.state == orphaned {
-		return // it was counted by the takeover of an earlier term
+		// Leave the count alone, because the takeover of an earlier term counted this entry.
+		return
 	}
 	s.takeover.starting--
 	if s.leads() {

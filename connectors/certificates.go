@@ -16,8 +16,8 @@ type Certificates struct {
 	ClientKey  Secret `json:"client_key" format:"4"`
 }
 
-// ValidateTLS checks that the settings are consistent. secure says whether the connection uses TLS, and
-// enable tells the user how to turn it on.
+// ValidateTLS checks that the settings are consistent. The argument named secure says whether the connection
+// uses TLS. The argument named enable is a hint for the error message that tells the user how to turn TLS on.
 func (c Certificates) ValidateTLS(secure bool, enable string) error {
 	switch {
 	case (c.ClientCert == "") != (c.ClientKey == ""):

@@ -22,11 +22,10 @@ type Connector interface {
 	// Promise returns the connector's delivery properties, which depend only on
 	// its settings.
 	Promise() Promise
-	// Send makes one attempt to send the next events of one lane, in order, and
-	// returns no later than when ctx ends. It returns the results of the first
-	// n events, n >= 1. Only the last result may be something other than Taken
-	// or Replayed. The sink sends the remaining events again; if the promise
-	// has OpenMark, the connector must not have sent them.
+	// Send makes one attempt to send the next events of one lane, in order, and returns no later than when
+	// ctx ends. It returns the results of the first n events, n >= 1. Only the last result may be something
+	// other than Taken or Replayed. The sink passes the events without a result to a later Send. If
+	// Promise.OpenMark is set, the connector must not have sent those events.
 	Send(ctx context.Context, events []Event) []Result
 	// Check tests what Send needs (secrets, connection, destination and permissions) without
 	// any effect on the system. Nodes also call it periodically while a sink is idle.
@@ -56,8 +55,8 @@ type Promise struct {
 	// durably records each call as open before it makes the call. Otherwise an
 	// event whose outcome is unknown is simply sent again.
 	OpenMark bool
-	// KeyWindow is how long after its first attempt a call of unknown outcome may be
-	// repeated. With OpenMark, 0 means never.
+	// KeyWindow is how long after its first attempt a call of unknown outcome may be repeated. If OpenMark is
+	// set and KeyWindow is 0, such a call is never repeated.
 	KeyWindow time.Duration
 	// RetryFor is how long an event is tried before its lane parks, 0 for no limit.
 	RetryFor time.Duration
@@ -65,18 +64,19 @@ type Promise struct {
 	Timeout time.Duration
 	// Target names the receiver for an operator. It holds no secret.
 	Target string
-	// Duplicates describes in one clause what prevents duplicates. It is shown
-	// in the guarantee.
+	// Duplicates is a short phrase for operators that says what prevents duplicates at the receiver. It is
+	// shown in the cluster's report on the guarantee.
 	Duplicates string
 	// Secrets are the names of the secrets that every node needs.
 	Secrets []string
-	// MaxRepeats, if not 0, is how often an event of unknown outcome is sent again before its
+	// MaxRepeats, if not 0, is the number of times that an event of unknown outcome is sent again before its
 	// lane parks. RepeatAfter is the shortest time before each of these repetitions.
 	MaxRepeats  int
 	RepeatAfter time.Duration
 	// Format is the oldest cluster format whose nodes all understand the settings; 0 means any.
 	Format uint32
-	// SendsKey is set if the receiver deduplicates by Event.IdempotencyKey where there is one.
+	// SendsKey is set if the connector sends Event.IdempotencyKey, for events that have one, and the receiver
+	// deduplicates by that key.
 	SendsKey bool
 }
 
@@ -105,8 +105,9 @@ type Event struct {
 	// the same when a restored cluster emits the event again. It is printable ASCII of at most 255
 	// bytes, and empty for events from before format 4.
 	IdempotencyKey string
-	// Lineage is shared by all clusters that were restored from one another. Among them, the one with the
-	// highest SenderEpoch has replaced the others. SenderEpoch is 0 for a cluster that was never restored.
+	// Lineage is an id that an original cluster shares with all clusters that were restored from it. Within a
+	// lineage, the cluster with the highest SenderEpoch has replaced the others. SenderEpoch is 0 for a
+	// cluster that was never restored.
 	Lineage     string
 	SenderEpoch uint64
 }

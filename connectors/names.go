@@ -42,9 +42,10 @@ func (e *Event) IsRequest() bool { return e.Type == "writ.sink.v1.Request" }
 // KeyHeader is the header that carries the idempotency key to receivers that also get the event's id.
 const KeyHeader = "writ-idempotency-key"
 
-// Fence returns the name under which a receiver stores the highest SenderEpoch
-// of a lineage, next to its lane positions, and this sender's epoch as a
-// sortable string. The name cannot collide with a lane's.
+// Fence returns the data with which a receiver can refuse events from a cluster that a restore has replaced.
+// The receiver stores the highest epoch that it has seen under the returned name, next to the positions of
+// its lanes. The name cannot collide with a lane's name. epoch is the event's SenderEpoch as a sortable
+// string.
 func (e *Event) Fence() (name, epoch string) {
 	return "fence/" + Escape(e.Lineage, "."), fmt.Sprintf("%020d", e.SenderEpoch)
 }

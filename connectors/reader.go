@@ -13,10 +13,10 @@ type Reader interface {
 	Describe() (target string, secrets []string)
 	// Check returns the error that would keep Read from starting without a position, or nil.
 	Check(ctx context.Context) error
-	// Read calls take with the records after the positions. While the system is healthy but idle, it
-	// periodically calls take with no records. It returns the first error, or nil if it needs to be
-	// restarted. After an error that wraps [ErrStopped], it must not be called again until an operator allows
-	// it.
+	// Read passes the records that follow the given positions to the callback take. While the system is
+	// healthy but idle, Read periodically calls take with no records. Read returns the first error, or nil if
+	// the caller should call it again. After an error that wraps [ErrStopped], Read must not be called again
+	// until an operator allows it.
 	Read(ctx context.Context, positions map[string]string, take func([]Record) error) error
 }
 
@@ -41,15 +41,17 @@ func Stop(format string, args ...any) error {
 
 // Record is one incoming message.
 type Record struct {
-	// Stream names a partition or a table, and Position is where reading it continues after this record.
+	// Stream names the partition or table that the record comes from. Position is where to continue reading
+	// that stream after this record.
 	Stream, Position string
 	// Name tells an operator where to find the record. A record without a name
 	// only advances the position.
 	Name      string
 	Key, Type string
 	Body      []byte
-	// Err says why the record has no content. In a record without a Name, it reports that a part of the
-	// system cannot be read. The reader then repeats it in every call until the failure ends.
+	// Err says why the record has no content. If the record has no Name, Err reports that a part of the
+	// system, such as a partition, cannot be read. The reader then includes such a record in every batch
+	// until the failure ends.
 	Err error
 	// Headers are those of a Kafka record or a webhook. A webhook's names are in lower case.
 	Headers map[string]string

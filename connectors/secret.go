@@ -83,8 +83,9 @@ func (t Text) Read(secrets Secrets) (string, error) {
 // receivers quote the request.
 func Redact(text string, values ...string) string {
 	for _, value := range values {
+		// Look for the trimmed value, because HTTP trims header values in transit.
 		value = strings.TrimSpace(value)
-		if value == "" { // headers are trimmed in transit
+		if value == "" {
 			continue
 		}
 		// Also remove escaped forms. Base64 contains "/", "+" and "=", which URLs and the JSON encoders of

@@ -19,10 +19,9 @@ import (
 	"writ/internal/platform/socket"
 )
 
-// Decode reads a JSON object into the tagged fields of a struct, also those of
-// embedded structs. Unlike encoding/json it rejects unknown names, names in a
-// different case, and null. A field with a tag `need:"what it is"` may not be
-// empty. Errors do not quote values, which may be passwords in the wrong place.
+// Decode reads a JSON object into the tagged fields of a struct, also those of embedded structs. Unlike
+// encoding/json it rejects unknown names, names in a different case, and null. A field with the tag
+// `need:"what it is"` is required. Errors do not quote values, which may be passwords in the wrong place.
 func Decode(object []byte, into any) error {
 	var given map[string]json.RawMessage
 	if json.Unmarshal(object, &given) != nil || given == nil {

@@ -22,7 +22,8 @@ type Attempt struct {
 	sink   *sink
 	rows   []*recordv1.Row
 	events []connectors.Event
-	// call belongs to the first event. Its InDoubt field refers only to earlier attempts.
+	// call is the ledger's call for the first event. Its InDoubt field says whether an earlier attempt may
+	// have taken effect, and does not cover this attempt.
 	call *sinkv1.Call
 	// expires is the time after which repeating the call is unsafe, or zero if there is no such time.
 	expires time.Time
@@ -56,7 +57,9 @@ func (a *Attempt) Send(ctx context.Context) {
 		r.Reason = k.printable(r.Reason)
 		k.breaker.record(*r)
 		k.throttle.record(a.tenant(), *r)
-		if r.Outcome.Done() || ctx.Err() == nil { // a change of leader is not the receiver's failure
+		// Do not count a failure if ctx has ended. That happens at a change of leader, which is not the
+		// receiver's fault.
+		if r.Outcome.Done() || ctx.Err() == nil {
 			k.health.called(*r)
 		}
 		k.cfg.Count(k.name, r.Outcome, i == 0 && a.call.GetInDoubt())
@@ -75,7 +78,9 @@ func (a *Attempt) send(ctx context.Context) (results []connectors.Result) {
 	for _, row := range a.rows[1:] {
 		e, err := k.event(row)
 		if err != nil {
-			break // Begin refuses this event once it is the first in its lane
+			// Send only the events before this one. Begin refuses this event later, when it is the first in
+			// its lane.
+			break
 		}
 		a.events = append(a.events, e)
 	}
@@ -84,7 +89,8 @@ func (a *Attempt) send(ctx context.Context) (results []connectors.Result) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(k.promise.Timeout, defaultTimeout))
 	defer cancel()
-	defer func() { // without this, a panic would crash each leader of the shard in turn
+	// Recover from a panic in the connector, which would otherwise crash each leader of the shard in turn.
+	defer func() {
 		if p := recover(); p != nil {
 			results = []connectors.Result{connectors.Unknown.Because("the connector panicked: %v", p)}
 		}
@@ -127,7 +133,8 @@ func (a *Attempt) End(l *sinkv1.Ledger) Step {
 		case guarded(call) && !knowsKey(r.Answer):
 			return k.unknown(d, call, "the refusal of its repetition says nothing of the earlier attempt")
 		case r.Answer != nil && k.cfg.answers(row) && (guarded(call) || !call.GetInDoubt()):
-			// If an earlier attempt is in doubt, a refusal covers it only if the receiver recognized the key.
+			// The refusal is final, so end the call. Either no earlier attempt is in doubt, or the receiver
+			// recognized the key, which means that its refusal applies to the earlier attempts too.
 			d.decide(call, sinkv1.Call_REFUSED)
 		default:
 			call.State = sinkv1.Call_REFUSED
@@ -160,6 +167,7 @@ func (k *sink) postpone(d draft, call *sinkv1.Call, r connectors.Result) error {
 	}
 	call.NotBefore = k.cfg.Clock().Add(wait).UnixNano()
 	call.InDoubt = call.GetInDoubt() || r.Outcome == connectors.Unknown
-	d.keep(call) // cannot fail for a guarded call, which is already in the ledger
+	// Ignore the result. keep cannot fail for a guarded call, because such a call is already in the ledger.
+	d.keep(call)
 	return k.retry(wait, call)
 }

@@ -57,7 +57,9 @@ func (b *breaker) admit() (time.Duration, string) {
 func (b *breaker) record(r connectors.Result) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if r.Throttled { // the throttle handles rate limits, per tenant
+	if r.Throttled {
+		// Do not count a rate limit as a failure. The throttle handles rate limits, separately for each
+		// tenant.
 		return
 	}
 	if r.Outcome.Done() || r.Outcome == connectors.Refused {

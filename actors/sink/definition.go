@@ -17,7 +17,7 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// every is the wildcard for all tenants, or for all events of a kind.
+// every is the wildcard in a sink's definition that matches all tenants, or all events of a kind.
 const every = "*"
 
 // definition is the parsed definition of a sink.
@@ -164,7 +164,9 @@ func (s *Set) Describe(name, text string, state *nodev1.MetaState) (*nodev1.Defi
 	if d.rate > 0 || d.concurrency > 0 {
 		needed = max(needed, format.SinkSettings)
 	}
-	if state.GetActiveFormat() < needed { // older nodes would stop sending
+	// Refuse a setting that the active format does not support, because older nodes would stop sending to the
+	// sink.
+	if state.GetActiveFormat() < needed {
 		return nil, fmt.Errorf(`it uses a setting that needs format %d: run this version on all nodes, then "writ cluster upgrade"`, needed)
 	}
 	return d.info(connector.Promise()), nil

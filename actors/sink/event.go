@@ -44,7 +44,8 @@ func idOf(s *nodev1.MetaState, row *recordv1.Row) string {
 const maxKey = 255
 
 // idempotencyKey returns a key that depends on the event's cause, so that a restored cluster derives the same
-// key. It is empty for an event without a cause. Like that of the id, the derivation must never change.
+// key. It is empty for an event without a cause. Receivers remember these keys, so the derivation must never
+// change.
 func idempotencyKey(s *nodev1.MetaState, row *recordv1.Row) string {
 	to := row.GetDestination()
 	switch {
@@ -53,7 +54,8 @@ func idempotencyKey(s *nodev1.MetaState, row *recordv1.Row) string {
 	case row.GetKey() == "":
 		return uuid(appendTexts(make([]byte, 0, 128), "cause", lineage.Of(s).ID, string(row.GetCause()), to.GetKind(), to.GetId()))
 	}
-	// Tenants run the same handlers and may share a receiver, but must not share keys.
+	// Append the tenant to the key, unless it is the default tenant. Tenants run the same handlers and may
+	// share a receiver, so their keys would otherwise collide.
 	key := connectors.Escape(row.GetKey(), "/.:")
 	if to.GetTenant() != "default" {
 		key += "@" + connectors.Escape(to.GetTenant(), ".")
@@ -103,7 +105,9 @@ func (k *sink) event(row *recordv1.Row) (connectors.Event, error) {
 	if err := proto.Unmarshal(row.GetEvent().GetData(), message); err != nil {
 		return e, err
 	}
-	if path, found := entity.DropReserved(message); found { // JSON would silently drop the unknown field
+	// Refuse an event with a field that this node does not know, because the conversion to JSON would
+	// silently drop the field.
+	if path, found := entity.DropReserved(message); found {
 		return e, fmt.Errorf("field %.200s: %w", path, protoregistry.NotFound)
 	}
 	if r, ok := message.(*sinkv1.Request); ok {
@@ -115,7 +119,9 @@ func (k *sink) event(row *recordv1.Row) (connectors.Event, error) {
 		return e, err
 	}
 	var body bytes.Buffer
-	err = json.Compact(&body, text) // protojson varies its spaces from build to build
+	// Remove all whitespace, so that every attempt sends the same bytes. protojson varies its whitespace from
+	// build to build.
+	err = json.Compact(&body, text)
 	e.Body = body.Bytes()
 	return e, err
 }
@@ -131,14 +137,15 @@ func (k *sink) digest(e *connectors.Event) []byte {
 }
 
 const (
-	// maxEcho is the largest event that its answer includes.
+	// maxEcho is the maximum size of an event that is copied into its answer.
 	maxEcho = entity.MaxAnsweredRequest
 	// maxAnswers is the number of answers of maximum size that fit into one log record.
 	maxAnswers = 16
 )
 
-// answers reports whether an event's emitter gets an answer. Copies that an operator subscribed to get none,
-// because the kind does not know of them and would misinterpret the answers.
+// answers reports whether an event's emitter gets an answer. There is no answer for a copy that a sink gets
+// through a subscription, because the emitting kind does not know of the copy and would misinterpret the
+// answer.
 func (c *Config) answers(row *recordv1.Row) bool {
 	def := c.Registry.Kind(row.GetSource().GetKind())
 	return !row.GetCopy() && def != nil && def.WantsAnswer(row.GetDestination().GetKind(), row.GetEvent().GetType())
@@ -159,7 +166,8 @@ func (c *Config) answer(row *recordv1.Row, call *sinkv1.Call, reply *connectors.
 	}
 	if reply != nil {
 		a.Status, a.Body, a.Cut, a.Headers = uint32(reply.Status), reply.Body, reply.Cut, map[string]string{}
-		for name, value := range reply.Headers { // protobuf strings must be UTF-8
+		// Make the headers valid UTF-8, which protobuf requires of strings.
+		for name, value := range reply.Headers {
 			a.Headers[strings.ToValidUTF8(name, "?")] = strings.ToValidUTF8(value, "?")
 		}
 	}

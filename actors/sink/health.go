@@ -18,7 +18,8 @@ const (
 	// A sink is not ready after this many failed calls in a row.
 	failuresUnready = 3
 	// callFailureTTL is how long a failed call keeps a sink from being ready. It is longer than the delay
-	// between two attempts, so without a newer failure the event was skipped or has moved to another node.
+	// between two attempts. If no newer failure occurs in that time, the event must have been skipped or
+	// moved to another node.
 	callFailureTTL = maxBackoff + time.Minute
 	// probeInterval is how often an idle sink is checked, as long as its status is being requested.
 	probeInterval = time.Minute
@@ -64,8 +65,9 @@ func (h *health) called(r connectors.Result) {
 func (h *health) checked(problem string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	// A check cannot detect every cause of failed calls. A passing check therefore clears them only if the
-	// previous check failed too.
+	// Clear the failed calls only if this check passed and the previous check failed, which shows that
+	// something was fixed. A passing check alone proves little, because a check cannot detect every cause of
+	// failed calls.
 	if problem == "" && h.checkError != "" {
 		h.failures, h.callFailure = 0, ""
 	}
@@ -127,7 +129,8 @@ func (k *sink) check(ctx context.Context) (err error) {
 	}
 	defer k.inUse.Leave()
 	defer func() {
-		if p := recover(); p != nil { // a probe has no caller that would recover
+		// Turn a panic into an error, because a background check has no caller that would recover from it.
+		if p := recover(); p != nil {
 			err = fmt.Errorf("the connector panicked: %v", p)
 		}
 		problem := ""

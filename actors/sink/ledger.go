@@ -76,12 +76,13 @@ func pending(l *sinkv1.Ledger, id string) (found *sinkv1.Call) {
 	return found
 }
 
-// pendingOf returns a copy of an event's pending call, or else a new call. k may be nil.
+// pendingOf returns a copy of an event's pending call, or else a new call. The sink k may be nil.
 func pendingOf(l *sinkv1.Ledger, s *nodev1.MetaState, k *sink, row *recordv1.Row) *sinkv1.Call {
 	fresh := newCall(s, k, row)
 	for _, call := range l.GetPending() {
-		// The call may have begun with another connector, so either id can match. The emitter is compared
-		// too, because emitters can share a named key.
+		// Match the call by either the event's id or its idempotency key, because the call may have begun
+		// with a connector that used the other one. Compare the emitter too, because several emitters can
+		// choose the same key.
 		if id := call.GetEventId(); sameEmitter(call, fresh) && (id == fresh.GetIdempotencyKey() || id == idOf(s, row)) {
 			return proto.CloneOf(call)
 		}
@@ -137,8 +138,9 @@ func (d draft) keep(call *sinkv1.Call) bool {
 	return true
 }
 
-// end moves a call to the ledger's ended ones, which nothing expires. It drops the call's body and
-// its reason, because a receiver's error text may quote personal data.
+// end moves a call from the ledger's pending calls to its list of ended calls. It drops the call's body and
+// its reason, because a receiver's error text may quote personal data and the entries of that list do not
+// expire with time.
 func (d draft) end(call *sinkv1.Call, state sinkv1.Call_State) {
 	d.drop(call)
 	call.State, call.NotBefore, call.Revision, call.Body, call.Reason = state, 0, 0, nil, ""
@@ -173,7 +175,8 @@ func Settle(l *sinkv1.Ledger, req *nodev1.SettleCallRequest) (*sinkv1.Ledger, er
 	case call.GetState() != sinkv1.Call_UNKNOWN:
 		return nil, entity.Errorf(entity.Invalid, "the call of event %s is %s: only an unknown one can be settled", call.GetEventId(), call.GetState())
 	}
-	// A settled call stays guarded until its event is marked as applied, so that the verdict is not dropped.
+	// Record the verdict. A call that is settled as taken or refused stays guarded until its event is marked
+	// as applied, so that a full ledger cannot drop the verdict.
 	call.State, call.Settled, call.NotBefore, call.Reason = state, true, 0, ""
 	if state == sinkv1.Call_OPEN {
 		call.InDoubt, call.FirstAt, call.LastAt, call.UnknownAttempts, call.Body = false, 0, 0, 0, nil

@@ -15,13 +15,13 @@ import (
 const (
 	// defaultConcurrency limits a node's concurrent calls to one sink, and thereby its connections.
 	defaultConcurrency = 256
-	// horizon is how far ahead a call's start may be scheduled. Later calls wait in their lanes, where a
-	// change of leader does not put them in doubt.
+	// horizon is how far ahead a call's start may be scheduled. A call that would start later is not admitted
+	// yet. It waits in its lane, where a change of leader cannot make its outcome unknown.
 	horizon = time.Second
 	// At least minQueue attempts may wait for a free slot, so that slots are not idle while lanes back off.
 	minQueue = 32
-	// ticketTTL is the time after which an unsent attempt is assumed to have been dropped with its
-	// activation.
+	// ticketTTL is how long an admitted attempt keeps its place in the limiter without being sent. After that
+	// time, the limiter assumes that the attempt was dropped with its activation.
 	ticketTTL = 5 * time.Second
 )
 
@@ -41,20 +41,20 @@ func (s *schedule) reserve(calls int, rate float64) time.Time {
 	return start
 }
 
-// burst returns how many events one attempt may send, which is the rate's allowance for 50 ms.
+// burst returns how many events one attempt may send, which is the number that the rate allows in 50 ms.
 func burst(rate float64) int { return max(1, int(rate/20)) }
 
 // limiter enforces one node's share of a sink's "rate" and "concurrency".
 type limiter struct {
 	rate     float64       // events per second; 0 for no limit
 	slots    chan struct{} // one element for each call under way
-	capacity int           // maximum number of tickets; 0 for no limit
+	capacity int           // maximum number of admitted attempts; 0 for no limit
 
 	mu sync.Mutex
-	// An attempt waits for a commit between being admitted and being sent. A slow commit would bunch up the
-	// calls, so they are spaced at both points.
+	// admitted and sent space out the attempts when they are admitted and again when they are sent. An
+	// attempt waits for a commit in between, and a slow commit would otherwise release many calls at once.
 	admitted, sent schedule
-	tickets        map[*Attempt]time.Time // admitted attempts, with their expiry until they are sent
+	tickets        map[*Attempt]time.Time // the admitted attempts; those not yet sent have an expiry time
 }
 
 // sharers returns the number of nodes among which the limits are divided.
@@ -72,7 +72,9 @@ func (k *sink) newLimiter() *limiter {
 	if k.concurrency > 0 {
 		slots = max(1, k.concurrency/k.nodes)
 		l.capacity = slots + max(slots, minQueue)
-		if k.promise.OpenMark && k.promise.KeyWindow == 0 { // a change of leader parks every admitted call, so admit few
+		if k.promise.OpenMark && k.promise.KeyWindow == 0 {
+			// Admit only a few attempts in advance. This sink cannot repeat a call, so a change of leader
+			// parks the lane of every admitted attempt.
 			l.capacity = 2 * slots
 		}
 		if k.concurrency < k.nodes {
@@ -112,7 +114,8 @@ func (l *limiter) admit(a *Attempt) (wait time.Duration, reason string) {
 
 var errConcurrency = errors.New(`the sink has reached its "concurrency"`)
 
-// acquire waits for a slot and for the attempt's turn. Call release, also after an error.
+// acquire waits until a slot for a concurrent call is free and the rate limit lets the attempt start. The
+// caller must call release, even after an error.
 func (l *limiter) acquire(ctx context.Context, a *Attempt) (release func(), err error) {
 	release = func() {}
 	if l.capacity > 0 {
@@ -141,7 +144,7 @@ func (l *limiter) acquire(ctx context.Context, a *Attempt) (release func(), err 
 	return release, sleepUntil(ctx, start)
 }
 
-// cancel releases an attempt's ticket.
+// cancel gives up an admitted attempt's place in the limiter.
 func (l *limiter) cancel(a *Attempt) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -13,9 +13,9 @@ import (
 )
 
 // originCluster returns the cluster that emitted an event, and the event's epoch there. The event's id
-// derives from these, so that a receiver recognizes it after a restore. An event that may never have been
-// committed belongs to the cluster that recovered it, because the old cluster may have given its id to
-// another event.
+// derives from these, so that a receiver recognizes it after a restore. If a forced recovery kept an event
+// that may never have been committed, the event counts as emitted by the recovered cluster, because the old
+// cluster may have given its id to another event.
 func originCluster(s *nodev1.MetaState, row *recordv1.Row) (cluster string, epoch uint64) {
 	epoch, salvaged := row.GetEpoch(), row.GetSalvaged() == recordv1.Row_ITSELF
 	for _, r := range s.GetRestores() {
@@ -37,8 +37,8 @@ func repeated(row *recordv1.Row, r *nodev1.Restore) bool {
 }
 
 // earliestCall returns the earliest time at which the former cluster can have made an event's call. That is
-// never before the backup's cut, because the ledger would record an earlier call. A command that arrived
-// after the restore may be a retry of any age.
+// never before the backup's cut, because the ledger would record an earlier call. If the event's command
+// arrived after the restore, it may be a retry of a command of any age, so the result is the time of the cut.
 func earliestCall(row *recordv1.Row, r *nodev1.Restore) int64 {
 	if row.GetCausedAt() == 0 && row.GetAcceptedAt() > r.GetRestoredAt() {
 		return r.GetCutAt()
@@ -84,7 +84,8 @@ func (k *sink) markInDoubt(restores []*nodev1.Restore, call *sinkv1.Call, row *r
 		}
 	}
 	if park != "" {
-		call.RequestSha256 = make([]byte, sha256.Size) // matches no request, so a replay of the lane parks again
+		// Store a digest that matches no request, so that the lane is parked again if an operator replays it.
+		call.RequestSha256 = make([]byte, sha256.Size)
 	}
 	return park
 }

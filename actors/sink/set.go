@@ -57,7 +57,7 @@ type sink struct {
 	name     string
 	stored   *nodev1.Definition
 	declared bool              // the binary's declaration was merged into stored
-	lineage  *nodev1.MetaState // for originCluster, whose result is the same in every state
+	lineage  *nodev1.MetaState // a state to pass to originCluster; any state gives the same result
 	broken   error             // why this node has no connector
 	out      connectors.Connector
 	promise  connectors.Promise
@@ -67,7 +67,8 @@ type sink struct {
 	throttle throttle
 	breaker  breaker
 	health   health
-	// inUse admits calls. It is closed when the revision is replaced.
+	// inUse tracks the calls that use this revision's connector. It is closed to new calls when the revision
+	// is replaced.
 	inUse longlock.Gate
 }
 
@@ -143,7 +144,8 @@ func (s *Set) Close() {
 	s.closing.Wait()
 }
 
-// Any reports whether the cluster has a sink, or the node cannot tell yet. A nil set has none.
+// Any reports whether the cluster has a sink. It also returns true while the node does not know the
+// definitions yet. It returns false for a nil set.
 func (s *Set) Any() bool {
 	if s == nil {
 		return false
@@ -152,7 +154,8 @@ func (s *Set) Any() bool {
 	return v.state == nil || len(v.sinks) > 0
 }
 
-// MayBe reports whether a kind is a sink, or the node cannot tell yet. A nil set has none.
+// MayBe reports whether a kind is a sink. It also returns true while the node does not know the definitions
+// yet. It returns false for a nil set.
 func (s *Set) MayBe(kind string) bool {
 	if s == nil {
 		return false
@@ -183,7 +186,9 @@ func (s *Set) Subscribers(source entity.Ref, event, to string) (names []string, 
 		return nil, nil
 	}
 	v := s.view()
-	if v.state == nil { // continuing would lose the copies permanently
+	if v.state == nil {
+		// The definitions are not known yet, so fail. Continuing without subscribers would lose their copies
+		// permanently.
 		return nil, s.errUnsure()
 	}
 	for _, k := range v.subscribers[source.Kind] {

@@ -45,8 +45,8 @@ func (k *sink) transientError(wait time.Duration, format string, args ...any) *e
 	return entity.Errorf(entity.NotExecuted, "sink %s on node %s: %s", k.name, k.cfg.Node, fmt.Sprintf(format, args...)).Retry(min(wait, maxLaneSleep))
 }
 
-// retry returns the transient error for a failed call. Operators read it, so it does not say "not executed"
-// if the call is in doubt.
+// retry returns the transient error for a failed call. Operators read the error, so its message avoids the
+// words "not executed" if the call may have taken effect.
 func (k *sink) retry(wait time.Duration, call *sinkv1.Call) error {
 	err := k.transientError(wait, "attempt %d: %s", call.GetAttempts(), call.GetReason())
 	if call.GetInDoubt() {
@@ -118,7 +118,9 @@ func (k *sink) dropAll(d draft, rows []*recordv1.Row) Step {
 // begin prepares an attempt, or returns a step that delays or parks the lane.
 func (k *sink) begin(d draft, call *sinkv1.Call, rows []*recordv1.Row, keepBody bool) Step {
 	first, err := k.eventOf(call, rows[0])
-	if errors.Is(err, protoregistry.NotFound) { // the lane waits for this node's upgrade
+	if errors.Is(err, protoregistry.NotFound) {
+		// This node does not know the event's type. Refuse it as unknown, which makes the lane wait for the
+		// node's upgrade.
 		return Step{Refusal: refusal(nodev1.Refusal_UNKNOWN_KIND, "node %s does not know event %s: %v", k.cfg.Node, first.Type, err)}
 	} else if err != nil {
 		return Step{Refusal: refusal(nodev1.Refusal_UNDELIVERABLE, "event %s cannot be written as JSON: %v", first.Type, err)}
@@ -127,7 +129,8 @@ func (k *sink) begin(d draft, call *sinkv1.Call, rows []*recordv1.Row, keepBody 
 	if k.repeatsExhausted(call) {
 		return k.unknown(d, call, fmt.Sprintf("it has been sent %d times", call.GetUnknownAttempts()))
 	}
-	if k.promise.MaxRepeats > 0 && !d.hasRoom(call) { // the ledger has no space to count its repetitions
+	if k.promise.MaxRepeats > 0 && !d.hasRoom(call) {
+		// The call's repetitions are counted in the ledger, so wait until the ledger has space for it.
 		return k.full()
 	}
 	first.InDoubt = call.GetInDoubt()
@@ -144,11 +147,13 @@ func (k *sink) begin(d draft, call *sinkv1.Call, rows []*recordv1.Row, keepBody 
 			return k.unknown(d, call, fmt.Sprintf("it was tried for %v", limit))
 		}
 		why := refusal(nodev1.Refusal_UNDELIVERABLE, "it was tried for %v: %s", limit, call.GetReason())
-		d.end(call, sinkv1.Call_REFUSED) // a replay of the lane gets the full retry period again
+		// End the call, so that a replay of the lane starts a new call with the full retry period.
+		d.end(call, sinkv1.Call_REFUSED)
 		return Step{Ledger: d.Ledger, Refusal: why}
 	}
-	// Skip the wait if the definition has changed, which may have fixed the cause. Also skip a wait that is
-	// longer than any backoff, which comes from a former leader's clock.
+	// Wait until the call's backoff is over, with two exceptions. Do not wait if the definition has changed,
+	// which may have fixed the cause. Do not wait if the delay is longer than any backoff, because then a
+	// former leader's clock was wrong.
 	if wait := time.Duration(call.GetNotBefore() - now); wait > 0 && wait <= maxRetryAfter && call.GetRevision() == k.stored.GetRevision() {
 		return Step{Trouble: k.retry(wait, call)}
 	}
@@ -156,7 +161,8 @@ func (k *sink) begin(d draft, call *sinkv1.Call, rows []*recordv1.Row, keepBody 
 		if !d.hasRoom(call) {
 			return k.full()
 		}
-		a.rows = rows[:1] // a crash puts all events of an open call in doubt, so send only one
+		// Send only one event, because a crash would leave the outcome of every event in the call unknown.
+		a.rows = rows[:1]
 	}
 	if wait, reason := k.admit(a); wait > 0 {
 		if call.GetInDoubt() {
@@ -200,8 +206,9 @@ func (k *sink) repeatsExhausted(call *sinkv1.Call) bool {
 	return k.promise.MaxRepeats > 0 && int(call.GetUnknownAttempts()) > k.promise.MaxRepeats
 }
 
-// repeatable returns how much longer the receiver recognizes a guarded call, or the reason why it might not.
-// It leaves a tenth of the key window as a margin for clock skew and network delay.
+// repeatable returns how much longer a call whose outcome is unknown can safely be repeated, which is as long
+// as the receiver remembers its key. If a repetition is not safe, it returns the reason instead. It leaves a
+// tenth of the key window as a margin for clock skew and network delay.
 func (k *sink) repeatable(call *sinkv1.Call, e *connectors.Event, now int64) (left time.Duration, whyNot string) {
 	window := k.promise.KeyWindow
 	margin := window / 10
@@ -227,7 +234,9 @@ func (k *sink) full() Step {
 // unknown parks the lane of a call that may have taken effect.
 func (k *sink) unknown(d draft, call *sinkv1.Call, why string) Step {
 	call.State = sinkv1.Call_UNKNOWN
-	if !d.keep(call) { // the ledger can be full after a restore; wait, since only a stored call can be settled
+	if !d.keep(call) {
+		// The ledger is full, which can happen after a restore. Wait for space instead of parking the lane,
+		// because an operator can settle only a call that is in the ledger.
 		return k.full()
 	}
 	return Step{Ledger: d.Ledger, Refusal: refusal(nodev1.Refusal_UNKNOWN_EFFECT,

@@ -31,8 +31,8 @@ type tenantThrottle struct {
 	reason                 string
 	rate                   float64 // calls per second until slowUntil
 	schedule               schedule
-	// accepted counts the calls that were accepted in the Unix second given by second, and before counts
-	// those of the previous second.
+	// second is the current time in Unix seconds. accepted counts the calls that the receiver accepted in
+	// that second, and the field named before counts the calls of the previous second.
 	second           int64
 	accepted, before float64
 }

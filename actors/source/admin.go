@@ -43,9 +43,9 @@ func (s *Sources) Status(ctx context.Context, req *sourcev1.StatusRequest) (*sou
 	return res, err
 }
 
-// listed returns problems, starting at a number. Problems from before format 4 stay in their pages until a
-// timer has moved them to the list. Timers wait while a restored cluster is paused, so listed also reads the
-// pages.
+// listed returns a source's problems, starting at the given number. Before format 4, problems were stored in
+// separate entities called pages, and a timer moves them to the intake's own list. That timer may not have
+// run yet, for example while a restored cluster is paused, so listed also reads the pages.
 func (s *Sources) listed(ctx context.Context, intake entity.Ref, in *sourcev1.Intake, from uint64) ([]*sourcev1.Problem, error) {
 	list := in.GetList()
 	if list == nil {
@@ -60,7 +60,9 @@ func (s *Sources) listed(ctx context.Context, intake entity.Ref, in *sourcev1.In
 		if len(older) > 0 {
 			next := older[len(older)-1].GetNumber() + 1
 			newer, err := s.readProblems(ctx, intake, &sourcev1.ListProblems{From: next})
-			if len(newer) > 0 && newer[0].GetNumber() > next && next <= last { // more pages must be read first
+			if len(newer) > 0 && newer[0].GetNumber() > next && next <= last {
+				// Leave out the newer problems for now, because pages that have not been read yet hold
+				// problems that come before them.
 				newer = nil
 			}
 			return append(older, newer...), err
@@ -94,7 +96,7 @@ func (s *Sources) readPages(ctx context.Context, intake entity.Ref, next, last u
 			return nil, err
 		}
 		found := slices.DeleteFunc(page.GetProblems(), func(p *sourcev1.Problem) bool { return p.GetNumber() < next })
-		if len(found) == 0 { // the page has not received them yet
+		if len(found) == 0 { // these problems have not arrived at the page's entity yet
 			break
 		}
 		problems, next = append(problems, found...), found[len(found)-1].GetNumber()+1
@@ -102,9 +104,9 @@ func (s *Sources) readPages(ctx context.Context, intake entity.Ref, next, last u
 	return problems, nil
 }
 
-// Retry passes the records of open problems through the current routes again, in the given
-// order. Problems that are not open, or have no record, are returned as they are. So are problems
-// whose outcome is unknown, unless the request asks to repeat them.
+// Retry passes the records of open problems through the current routes again, in the given order. Problems
+// that are not open, or have no record, are returned as they are. Problems whose outcome is unknown are also
+// returned unchanged, unless the request asks to repeat them.
 func (s *Sources) Retry(ctx context.Context, req *sourcev1.RetryRequest) (*sourcev1.RetryResponse, error) {
 	state, err := s.find(req.GetName())
 	if err != nil {
@@ -163,7 +165,9 @@ func (s *Sources) retry(ctx context.Context, d *definition, p *sourcev1.Problem)
 		return err
 	}
 	rejectedBefore := h.report.GetOutcome() == sourcev1.Report_REJECTED && h.report.GetReplayed() && p.GetRejected()
-	newlyUnknown := OutcomeUnknown(h.report.GetProblem()) && !OutcomeUnknown(p) // the operator has not agreed to repeat it
+	// If the outcome has only now turned out to be unknown, do not send the command again, because the
+	// operator has not agreed to repeat it.
+	newlyUnknown := OutcomeUnknown(h.report.GetProblem()) && !OutcomeUnknown(p)
 	if rejectedBefore && !newlyUnknown && h.command != nil && bytes.Equal(h.report.GetKey(), p.GetKey()) {
 		// The entity would replay the rejection stored under that key, so the command is sent as an event
 		// instead.

@@ -190,7 +190,8 @@ func (s *Sources) checkWindows(d *definition, contract *nodev1.Contract) error {
 	if d.verifier == nil {
 		return nil
 	}
-	// Anyone who has seen a request can repeat it for as long as its signature is valid.
+	// Require a window that covers the sender's retries and also the time for which a signature is valid,
+	// because anyone who has seen a request can repeat it during that time.
 	horizon := time.Duration(d.verifier.RetryHorizon)
 	need := horizon + 2*webhook.Tolerance
 	for _, r := range d.allRoutes() {
@@ -204,7 +205,9 @@ func (s *Sources) checkWindows(d *definition, contract *nodev1.Contract) error {
 
 // CheckContract refuses a contract whose windows are too short for a source.
 func (s *Sources) CheckContract(contract *nodev1.Contract, sources map[string]*nodev1.Definition) error {
-	state := &nodev1.MetaState{Sources: sources, ActiveFormat: format.Declarations} // declared routes count even before they are in effect
+	// Use a format that supports declarations, so that routes declared in code are checked even before the
+	// cluster's format is raised.
+	state := &nodev1.MetaState{Sources: sources, ActiveFormat: format.Declarations}
 	for name, stored := range sources {
 		if d, err := s.parse(state, name, s.Declarations().Complete(state, name, stored.GetJson())); err == nil {
 			if err := s.checkWindows(d, contract); err != nil {
@@ -258,7 +261,8 @@ func (s *Sources) Consequences(name, old, next string) []string {
 	case was.intake != now.intake:
 		return []string{"another tenant has its own positions and keys: what was taken already may be executed there, too"}
 	}
-	// A type that gets its first route may have used the route "*" until now.
+	// Check the types of both the old and the new definition, because a type that gets its first route may
+	// have used the route "*" before.
 	for _, t := range slices.AppendSeq(slices.Collect(maps.Keys(was.routes)), maps.Keys(now.routes)) {
 		for _, r := range was.routesOf(t) {
 			sameScope := func(n *route) bool {

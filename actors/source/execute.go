@@ -24,7 +24,9 @@ func execute(def *entity.Definition, c *entity.Context, state, event proto.Messa
 	if h == nil {
 		return c.Reject(entity.NotFound, "UNKNOWN_COMMAND", "this node does not know the command %s", name)
 	}
-	command := h.Type.New().Interface() // name may be a former name, whose message this binary lacks
+	// Decode into the handler's own type. The carried command may have a former name, whose message type this
+	// binary lacks.
+	command := h.Type.New().Interface()
 	if err := proto.Unmarshal(carried.GetCommand().GetValue(), command); err != nil {
 		return c.Reject(entity.NotFound, "UNKNOWN_COMMAND", "this node cannot decode the command %s", name)
 	}

@@ -15,8 +15,8 @@ import (
 
 // Listings, checks, the console and the metrics all take a source's health from this file.
 
-// healthTimeout bounds the read of an intake. It is short enough for the console, which asks twice, to show a
-// fault before its own timeout.
+// healthTimeout limits the read of an intake. The console reads twice, and both reads must end before the
+// console's own timeout so that it can show the fault.
 const healthTimeout = 2 * time.Second
 
 // localFault returns the reason why this node cannot serve a source, or nil. It makes no network calls.
@@ -37,8 +37,9 @@ func (s *Sources) localFault(state *nodev1.MetaState, name string) error {
 	return nil
 }
 
-// currentFailure returns the failure that the source's reader has stored. It returns "" if the failure is
-// outdated because no reader is running, unless the source is stopped.
+// currentFailure returns the failure that the source's reader has stored. If no reader is running, the
+// failure is outdated and currentFailure returns "". The exception is a failure that has stopped the source,
+// which is always returned.
 func currentFailure(d *definition, stored *nodev1.Definition, in *sourcev1.Intake) string {
 	if d.verifier != nil || stored.GetPaused() && !isStop(in.GetFailure()) {
 		return ""

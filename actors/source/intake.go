@@ -20,8 +20,8 @@ const intakeKind = "writ.intake"
 // NewRegistry calls [entity.NewRegistry], and adds the kinds that sources need. It also makes every kind
 // handle the event that carries a source's command.
 func NewRegistry(kinds ...entity.Definer) (*entity.Registry, error) {
-	// The window is long so that these kinds never have the shortest one, which limits the allowed clock
-	// skew.
+	// Give the internal kinds a long window. The shortest window of any kind limits the allowed clock skew,
+	// and these kinds must not be the ones that lower that limit.
 	options := []entity.KindOption{entity.Internal(), entity.Window(365 * 24 * time.Hour)}
 	k := entity.NewKind[*sourcev1.Intake](intakeKind, options...)
 	entity.Handle(k, command((*intake).takeBatch), entity.AtLeastOnce())
@@ -106,7 +106,9 @@ func (in *intake) takeBatch(b *sourcev1.Batch) error {
 			in.add(conflict(c))
 		case keyNew:
 			in.Commands++
-			var earlier *sourcev1.Problem // the problem of an earlier, unreadable copy
+			// An earlier copy of this record may have been unreadable and left an open problem. Executing the
+			// command resolves that problem.
+			var earlier *sourcev1.Problem
 			if c.GetKey() != nil {
 				earlier = in.findOpen(c.GetKey(), c.GetIdentity())
 			}
@@ -116,7 +118,8 @@ func (in *intake) takeBatch(b *sourcev1.Batch) error {
 	return nil
 }
 
-// send emits a command to its entity. If resolves is not nil, executing the command resolves that problem.
+// send emits a command to its entity. The second argument is a problem that counts as resolved once the
+// command is executed, or nil.
 func (in *intake) send(c *sourcev1.Command, resolves *sourcev1.Problem) {
 	if resolves != nil {
 		c = proto.CloneOf(c)
@@ -126,8 +129,8 @@ func (in *intake) send(c *sourcev1.Command, resolves *sourcev1.Problem) {
 	in.c.Emit(entity.To(c.GetKind(), c.GetId()), c)
 }
 
-// refused lists a command that its entity did not complete. If the command was a retry, refused reopens its
-// problem.
+// refused adds a problem for a command that its entity did not complete. If the command was an operator's
+// retry, it reopens the existing problem instead.
 func (in *intake) refused(p *sourcev1.Problem) error {
 	listed := in.get(p.GetNumber())
 	if listed != nil {
@@ -181,7 +184,9 @@ var errConflict = errors.New("its idempotency key was already used for a command
 
 func conflict(c *sourcev1.Command) *sourcev1.Problem {
 	p := refusal(c, errConflict)
-	p.Conflict, p.Key, p.Identity = true, nil, nil // executing another record with this key does not resolve the problem
+	// Clear the key and the identity, so that executing another record with the same key does not resolve
+	// this problem.
+	p.Conflict, p.Key, p.Identity = true, nil, nil
 	return p
 }
 
@@ -219,7 +224,8 @@ func (in *intake) report(r *sourcev1.Report) (*sourcev1.ReportReply, error) {
 			in.rememberKey(r.GetKey(), &sourcev1.SeenKey{Problem: in.addOrUpdate(own, r.GetProblem()).GetNumber()})
 		} else if own.GetNumber() != listed.GetProblem() {
 			in.resolve(own, sourcev1.Problem_DUPLICATE)
-		} else if isOpen(own) && OutcomeUnknown(r.GetProblem()) && !OutcomeUnknown(own) { // the first report was lost
+		} else if isOpen(own) && OutcomeUnknown(r.GetProblem()) && !OutcomeUnknown(own) {
+			// The report that the outcome is unknown was lost the first time, so record it now.
 			in.update(own, r.GetProblem())
 		}
 	}

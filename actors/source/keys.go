@@ -14,8 +14,8 @@ import (
 // stores the records' keys itself, and checks them in the commit that emits the commands.
 const (
 	seenKeys entity.Table[*sourcev1.SeenKey] = "keys"
-	// keysByAge orders the keys by age. Its table key is the key clock's value when the key was stored,
-	// followed by the key.
+	// keysByAge orders the stored idempotency keys by age. The key of each entry is the value that the
+	// intake's KeyClock had when the idempotency key was stored, followed by the idempotency key.
 	keysByAge entity.Table[*emptypb.Empty] = "keys-by-age"
 
 	// maxClockStep limits how much keys age between two messages. It keeps them from expiring early after a
@@ -49,7 +49,9 @@ func (in *intake) rememberKey(key []byte, seen *sourcev1.SeenKey) {
 	seenKeys.Put(in.c, string(key), seen)
 }
 
-// useKey takes a command's key if it is free. retried is the problem that an operator retries, or nil.
+// useKey marks a command's idempotency key as used if it is free, and reports whether the key was new, a
+// duplicate or a conflict. If an operator is retrying a problem, the second argument is that problem;
+// otherwise it is nil.
 func (in *intake) useKey(c *sourcev1.Command, retried *sourcev1.Problem) keyUse {
 	switch seen := in.seenKey(c.GetKey()); {
 	case seen == nil, retried != nil && in.freeForRetry(c.GetKey(), seen, retried):
@@ -61,8 +63,9 @@ func (in *intake) useKey(c *sourcev1.Command, retried *sourcev1.Problem) keyUse 
 	return keyConflict
 }
 
-// freeForRetry reports whether a retry may use a key that is taken. It may if the key's command was
-// refused. If that command's outcome is unknown, only the retry of its own problem may.
+// freeForRetry reports whether an operator's retry can use a key that is already in use. It can if the
+// earlier command with that key was refused. If the earlier command's outcome is unknown, the key is free
+// only for a retry of that command's own problem.
 func (in *intake) freeForRetry(key []byte, seen *sourcev1.SeenKey, retried *sourcev1.Problem) bool {
 	if OutcomeUnknown(retried) && bytes.Equal(key, retried.GetKey()) {
 		return true
@@ -89,7 +92,8 @@ func (in *intake) ageKeys(adding int) {
 	case elapsed >= time.Second:
 		in.KeyClock, in.KeyClockAt = in.GetKeyClock()+uint64(min(elapsed, maxClockStep)/time.Second), in.now()
 	}
-	// A key may have been stored up to a second before the clock's next step.
+	// Add a second to the window. The key clock advances in whole seconds, so a key can be up to a second
+	// younger than the clock says.
 	window := uint64(in.GetRetention().GetKeys().GetSeconds()) + 1
 	if in.GetKeyClock() <= window {
 		return

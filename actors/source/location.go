@@ -71,8 +71,8 @@ type message struct {
 	connectors.Record
 	body    *commandjson.Value
 	badBody error
-	// webhook is set if the names of headers are in lower case. embedded is set if a string that contains a
-	// JSON object is treated as that object.
+	// webhook is set if the record is a webhook, whose header names are in lower case. embedded is set if a
+	// string that contains a JSON object is treated as that object.
 	webhook, embedded bool
 }
 
@@ -148,7 +148,9 @@ func (m *message) name(l location, what string) (string, error) {
 		return "", err
 	case v == nil || v.Sort == commandjson.Null:
 		return "", fmt.Errorf("its %s is missing: %w", what, errNothingAt(l))
-	case v.Text == "" || v.Sort == commandjson.Number && strings.ContainsAny(v.Text, ".eE"): // 7.0 and 7 would name different entities
+	case v.Text == "" || v.Sort == commandjson.Number && strings.ContainsAny(v.Text, ".eE"):
+		// Refuse an empty value, and a number with a fraction or an exponent, because 7.0 and 7 would name
+		// different entities.
 		return "", fmt.Errorf("the %s at %s must be a text or a whole number", what, l)
 	}
 	return v.Text, nil

@@ -39,8 +39,8 @@ func problemCount(s *sourcev1.Intake) uint64 { return s.GetUnreadable() + s.GetR
 
 func isOpen(p *sourcev1.Problem) bool { return p != nil && p.GetState() == sourcev1.Problem_OPEN }
 
-// configure sets the retention. On its first call it creates the list, which starts the migration of the
-// pages into it.
+// configure sets the retention. On its first call it also creates the intake's list of problems, and starts
+// to move the problems from before format 4 into that list.
 func (in *intake) configure(r *sourcev1.Retention) {
 	if in.GetList() == nil {
 		in.List = &sourcev1.ProblemList{CreatedAt: in.now(), Pages: (problemCount(in.Intake) + pageSize - 1) / pageSize}
@@ -106,7 +106,7 @@ func (in *intake) update(listed, latest *sourcev1.Problem) {
 		listed.Key = key
 	}
 	mergeReason(listed, latest)
-	// Rejected is never cleared, because it shows that the entity has stored an outcome under the key.
+	// Keep Rejected set once it is set, because it shows that the entity has stored an outcome under the key.
 	listed.Rejected = listed.GetRejected() || latest.GetRejected()
 	listed.State, listed.Content, listed.Conflict = sourcev1.Problem_OPEN, latest.GetContent(), latest.GetConflict()
 	listed.Original, listed.UpdatedAt = latest.GetOriginal(), in.now()
@@ -200,7 +200,8 @@ func (in *intake) trim() {
 	budget := in.GetRetention().GetStep()
 	for _, p := range problemTable.Range(in.c, "", "") {
 		listed := p.GetAt().AsTime()
-		if created := list.GetCreatedAt().AsTime(); listed.Before(created) { // it was migrated from a page
+		if created := list.GetCreatedAt().AsTime(); listed.Before(created) {
+			// The problem was migrated from a page, so count its retention from the creation of the list.
 			listed = created
 		}
 		due, forgotten := listed.Add(in.GetRetention().GetProblems().AsDuration()), p.GetNumber() <= list.GetForgetThrough()
@@ -227,7 +228,8 @@ func (in *intake) trim() {
 	}
 }
 
-// sweep handles the intake's timer. It asks the next pages to send their problems, and triggers trim.
+// sweep handles the intake's timer. It asks the next few pages, which hold the problems from before format 4,
+// to send their problems to the intake. It also triggers trim.
 func (in *intake) sweep(*sourcev1.Sweep) error {
 	list := in.GetList()
 	for end := min(list.GetPages(), list.GetPagesAsked()+uint64(in.GetRetention().GetStep())); list.GetPagesAsked() < end; list.PagesAsked++ {
@@ -310,7 +312,8 @@ func pageKind(options []entity.KindOption) entity.Definer {
 		s.Problems = append(s.Problems, p)
 		return nil
 	})
-	// Lanes keep their order, so the page has received all its problems before this event.
+	// On a Sweep, a page sends its problems to the intake and deletes itself. No problem can arrive later,
+	// because lanes keep their order.
 	entity.On(k, func(c *entity.Context, s *sourcev1.Problems, _ *sourcev1.Sweep) error {
 		c.Emit(entity.To(intakeKind, c.Source().ID), proto.CloneOf(s))
 		c.Delete()

@@ -71,7 +71,7 @@ func (s *Sources) Run(ctx context.Context) {
 }
 
 // Behind returns the name of a running source that this node has not yet read to its end, or "" if there is
-// none. It considers only the sources whose intakes among accepts.
+// none. It considers only the sources for whose intake the given filter returns true.
 func (s *Sources) Behind(among func(entity.Ref) bool) string {
 	state := s.cfg.Meta()
 	for _, name := range slices.Sorted(maps.Keys(state.GetSources())) {
@@ -98,8 +98,8 @@ func (s *Sources) serve(ctx context.Context, state *nodev1.MetaState, name strin
 		if err != nil {
 			continue
 		}
-		// Every webhook's report includes the retention, so a webhook source needs it here only if it has
-		// problems.
+		// Store the retention in the intake if it has changed. Skip that for a webhook source without
+		// problems, because the report of each webhook includes the retention anyway.
 		if extended(state) && broken == nil && !proto.Equal(in.GetRetention(), d.retention) && (d.reader != nil || problemCount(in) > 0) {
 			if s.submit(ctx, d.intake, "", &sourcev1.Report{Retention: d.retention}, nil) != nil {
 				continue
@@ -115,7 +115,9 @@ func (s *Sources) serve(ctx context.Context, state *nodev1.MetaState, name strin
 		r := &reading{sources: s, definition: d, extended: extended(state), batches: in.GetBatches(), failure: in.GetFailure()}
 		if err = broken; err == nil {
 			notifying := connectors.WithCaughtUp(withRestore(ctx, state, in), func() {
-				if r.failure == "" { // otherwise a partition cannot be read
+				// Count the source as caught up only if it has no failure. A failure here means that one of
+				// its partitions cannot be read.
+				if r.failure == "" {
 					s.caughtUp.Store(name, true)
 					atEnd.reset()
 				}
@@ -178,8 +180,9 @@ func failureOf(name string, err error) string {
 // format, and only failureOf writes it.
 const stopMark = "stopped: "
 
-// isStop reports whether a stored failure lasts until an operator ends it. A stop is marked inside the text,
-// so that every format can store it. Version 0.2.0 wrote the second form.
+// isStop reports whether a stored failure has stopped the source until an operator lets it continue. Such a
+// failure is marked in its text instead of in a field, so that every format can store it. The second text
+// that isStop looks for is the one that version 0.2.0 wrote.
 func isStop(failure string) bool {
 	return strings.HasPrefix(failure, stopMark) || strings.Contains(failure, " is not the one that was read so far")
 }

@@ -54,7 +54,7 @@ func recordOf(p *sourcev1.Problem) connectors.Record {
 }
 
 // convert returns the command or the problem for a record, or neither if the record is ignored. Unless
-// extended is set, they have only the fields that nodes of format 3 know.
+// extended is set, the results have only the fields that nodes of format 3 know.
 func (d *definition) convert(r connectors.Record, limits Limits, extended bool) (*sourcev1.Command, *sourcev1.Problem) {
 	t, err := d.translate(r, limits)
 	if err != nil {

@@ -87,9 +87,9 @@ func isCompound(v commandjson.Value) bool {
 	return v.Sort == commandjson.List || v.Sort == commandjson.Object
 }
 
-// hold reports whether all conditions hold. It returns an error if none fails but one cannot be decided,
-// because its value is missing or has another type. Otherwise a wrong location would silently ignore every
-// record.
+// hold reports whether all conditions are true for a record. If no condition is false but one cannot be
+// evaluated, because its value is missing or has another type, hold returns an error. Without that error, a
+// wrong location in a definition would silently make the source ignore every record.
 func (c conditions) hold(m *message) (bool, error) {
 	var undecided error
 	for _, one := range c {
@@ -191,7 +191,9 @@ func (r *route) parse(text []byte, registry *entity.Registry) (err error) {
 		}
 		unset[name] = nil
 	}
-	if _, err := r.build(protoregistry.GlobalTypes, unset); err != nil { // reports wrong names and constants once, instead of for every record
+	// Build a trial command, so that wrong field names and constants are reported now instead of for every
+	// record.
+	if _, err := r.build(protoregistry.GlobalTypes, unset); err != nil {
 		return err
 	}
 	return connectors.OneOf("unknown_fields", r.Unknown, "ignore", "reject")
@@ -256,7 +258,8 @@ func (r *route) commandOfObject(types commandjson.Types, m *message) (*anypb.Any
 	}
 	isField := func(name string) bool { return commandjson.Field(r.message, name) != nil }
 	if r.Unknown == "ignore" && len(v.Names) > 0 && r.message.Fields().Len() > len(r.Constants) && !slices.ContainsFunc(v.Names, isField) {
-		// The object is probably an envelope. Ignoring all its fields would execute an empty command.
+		// Refuse an object that has none of the command's fields. It is probably an envelope around the real
+		// data, and ignoring all its fields would execute an empty command.
 		return nil, fmt.Errorf(`none of its fields (%.200s) is a field of %s: point the route's "fields" at them, or write "fields": {}`, strings.Join(v.Names, ", "), r.Command)
 	}
 	if len(r.Constants) == 0 || v.Sort != commandjson.Object {

@@ -50,8 +50,9 @@ type Limits struct {
 	Rows, Entries int
 }
 
-// record returns the maximum size of one record in bytes. A batch ends once it reaches this size, so it stays
-// below Message even with one more command and that command's stored record.
+// record returns the maximum size of one record in bytes. A batch also ends once it reaches this size. The
+// size is a quarter of Message, so that a batch still fits after its last command and the stored copy of that
+// command's record are added.
 func (l Limits) record() int { return l.Message / 4 }
 
 // batch returns the maximum number of records in a batch.
@@ -67,7 +68,7 @@ type Sources struct {
 	refusals refusals
 	parsed   sync.Map // name → parsed
 	caughtUp sync.Map // set of the names of sources that were read to their end
-	lag      sync.Map // name → *stopwatch since the reader on this node last reached the end
+	lag      sync.Map // maps a source's name to a *stopwatch, reset whenever its reader reaches the end
 }
 
 type parsed struct {

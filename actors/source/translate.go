@@ -62,7 +62,8 @@ func (d *definition) choose(m *message) (*route, error) {
 	}
 	routes, known := d.routes[recordType]
 	if !known && !d.legacy && d.hasNamedRoutes() {
-		// Such a record could be of any type, so "*" must neither ignore nor execute it.
+		// Refuse a record without a type instead of passing it to the route "*". The record could be of any
+		// type, so it is not safe to ignore it or to execute it.
 		if strings.TrimSpace(recordType) == "" {
 			return nil, fmt.Errorf(`it has no type at %s: say where the type is with the source's setting "type"`, cmp.Or(d.typeAt.text, "the default location"))
 		}
@@ -120,7 +121,8 @@ func (d *definition) entityID(r *route, m *message, maxSize int) (id string, err
 }
 
 func (d *definition) idempotencyKey(r *route, m *message) (string, error) {
-	// A Writ sink may write an event to Kafka twice. Both copies have the event's id.
+	// Use the event's id as the key of a record that a Writ sink wrote. A sink may write an event to Kafka
+	// twice, and both copies have the same id.
 	if r.Key == nil && !d.legacy && d.system == "kafka" && m.Headers["writ-sequence"] != "" {
 		return m.Headers["id"], nil
 	}

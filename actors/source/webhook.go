@@ -29,7 +29,9 @@ func (s *Sources) Receive(ctx context.Context, name string, header http.Header, 
 		return nil, errStarting()
 	}
 	if state.GetSources()[name] == nil {
-		if s.Declarations()[name] != "" { // its sender must keep retrying
+		if s.Declarations()[name] != "" {
+			// The source is declared in code but not defined yet. Return a temporary error, so that the
+			// sender keeps retrying.
 			return nil, entity.Errorf(entity.NotExecuted, "the source is not defined yet").Retry(time.Minute)
 		}
 		return nil, errNoWebhook(name)
@@ -73,7 +75,8 @@ func (s *Sources) receive(ctx context.Context, state *nodev1.MetaState, name str
 	if p := h.report.GetProblem(); extended(state) {
 		err = s.submit(ctx, d.intake, "", h.report, reply)
 	} else if p != nil {
-		key := fmt.Sprintf("%t:%x", p.GetRejected(), sha256.Sum256([]byte(id))) // the key makes sure that it is listed only once
+		// Derive an idempotency key from the webhook's id, so that the problem is listed only once.
+		key := fmt.Sprintf("%t:%x", p.GetRejected(), sha256.Sum256([]byte(id)))
 		basic := &sourcev1.Problem{Record: p.GetRecord(), Rejected: p.GetRejected(), Reason: p.GetReason(), Content: p.GetContent()}
 		if err = s.submit(ctx, d.intake, key, basic, nil); entity.ReasonOf(err) == entity.KeyReused {
 			err = nil
@@ -155,7 +158,9 @@ func (s *Sources) deliver(ctx context.Context, d *definition, id string, record 
 	h.describe(record, t.key != "", d.format)
 	if p := h.report.GetProblem(); p != nil {
 		p.Original, p.Identity, p.Key = original, h.report.GetIdentity(), h.report.GetKey()
-		if p.GetConflict() { // executing another record with this key does not resolve the problem
+		if p.GetConflict() {
+			// Do not link the problem to its key, because executing another record with the same key does not
+			// resolve it.
 			p.Key = nil
 		}
 	}
@@ -202,7 +207,9 @@ func (s *Sources) send(ctx context.Context, intake entity.Ref, key string, c *so
 	res, err := s.cfg.Service.SubmitAs(ctx, intake.Tenant, entity.Caller{Source: intake.ID}, &writv1.SubmitRequest{
 		Entity: &writv1.EntityRef{Kind: c.GetKind(), Id: c.GetId()}, IdempotencyKey: key, Command: c.GetCommand(),
 	})
-	if entity.ReasonOf(err) == entity.Cancelled { // its HTTP status, 410, would make the sender stop permanently
+	// Replace the error for a cancelled key, because its HTTP status, 410, would make the sender stop
+	// permanently.
+	if entity.ReasonOf(err) == entity.Cancelled {
 		err = entity.Errorf(entity.Invalid, "its key was cancelled")
 	}
 	if e, ok := errors.AsType[*entity.Error](err); ok && e.Details[entity.WaitsFor] != "" {
@@ -218,7 +225,8 @@ func (s *Sources) earlierOutcome(ctx context.Context, tenant string, t translati
 	res, err := s.forward(ctx, &nodev1.ForwardRequest{Tenant: tenant, Call: &nodev1.ForwardRequest_Outcome{Outcome: &writv1.OutcomeRequest{
 		Entity: &writv1.EntityRef{Kind: t.route.Kind, Id: t.id}, CommandType: t.route.Command, IdempotencyKeyBytes: []byte(key),
 	}}})
-	if unreadable(err) { // no command can have had such a key
+	if unreadable(err) {
+		// The key or the id is invalid, so no earlier command can have been executed with it.
 		return nil, nil
 	}
 	if err != nil || res.GetOutcome().GetState() == writv1.OutcomeResponse_IN_FLIGHT {

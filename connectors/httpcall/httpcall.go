@@ -32,7 +32,9 @@ type caller struct {
 	settings
 	*web.Client
 	secrets connectors.Secrets
-	legacy  bool // every 4xx that is not retried declines, and 409 is always unknown
+	// legacy selects the defaults from before format 4: every 4xx status that is not retried declines the
+	// request, and 409 always means that the outcome is unknown.
+	legacy bool
 }
 
 // Stripe uses the first spelling of this header, and Writ's own API uses the second.
@@ -127,8 +129,9 @@ func (c *caller) classify(reply *web.Reply, inDoubt bool) connectors.Result {
 	case reply.OK():
 		return connectors.Result{Outcome: connectors.Taken, Answer: &reply.Answer}
 	case status >= 500, status < 200, status == http.StatusFound, status == http.StatusSeeOther:
-		// These statuses can occur after the call has taken effect. If the receiver has stored the response,
-		// every retry gets it again, so the lane parks.
+		// Report an unknown outcome, because these statuses can occur after the call has taken effect. Park
+		// the lane if the receiver has stored this response or forbids a retry, because retrying would not
+		// change the answer.
 		result := reply.Failure(connectors.Unknown)
 		result.Park = reply.Replayed || retry == "false"
 		return result
@@ -157,8 +160,8 @@ func unread(status int) bool {
 	}, status)
 }
 
-// declines reports whether a status is the receiver's decision about the event. The others can
-// come from a wrong URL, a proxy or a retired API version.
+// declines reports whether a status is the receiver's decision about the event. Other error statuses can come
+// from a wrong URL, a proxy or a retired API version.
 func (c *caller) declines(status int) bool {
 	if c.Declined != nil {
 		return slices.Contains(c.Declined, status)

@@ -27,7 +27,8 @@ func (p *producer) CheckSamples(ctx context.Context, samples []connectors.Event)
 	if err != nil {
 		return err
 	}
-	if err := client.Ping(ctx); err != nil { // Ping fails at once, whereas other requests are retried
+	// Test the connection with Ping first, because it fails at once, whereas other requests are retried.
+	if err := client.Ping(ctx); err != nil {
 		return err
 	}
 	template := connectors.Template(strings.NewReplacer("{position}", "*", "{date}", "*").Replace(string(p.Topic)))
@@ -78,7 +79,8 @@ func writable(topic kmsg.MetadataResponseTopic) error {
 	if err := kerr.ErrorForCode(topic.ErrorCode); err != nil {
 		return err
 	}
-	// The set is negative or empty if the broker does not report permissions.
+	// Check the permission only if the broker reports permissions. If it does not, AuthorizedOperations is
+	// zero or negative.
 	if allowed := topic.AuthorizedOperations; allowed > 0 && allowed&(1<<kmsg.ACLOperationWrite|1<<kmsg.ACLOperationAll) == 0 {
 		return errors.New("this user lacks the permission WRITE")
 	}

@@ -53,13 +53,14 @@ func Open(settings []byte, secrets connectors.Secrets) (connectors.Connector, er
 	p.client = sync.OnceValues(func() (*kgo.Client, error) {
 		// The client's defaults are acks=all and the same key partitioner as in Java.
 		return kgo.NewClient(append(p.Options(secrets),
-			kgo.AllowAutoTopicCreation(), // if the brokers allow it, as for Java's producer
+			kgo.AllowAutoTopicCreation(), // as in Java's producer; the brokers must allow it too
 			kgo.ProducerLinger(0),
 			kgo.ProducerBatchCompression(p.codec),
 			// Fail early with the cause. The sink retries, and shows the cause to the operator.
 			kgo.RecordRetries(3),
-			// After an idempotent producer gives up on a record, it may reuse its sequence number. The broker
-			// then acknowledges the next record without appending it.
+			// Turn off Kafka's idempotent producer, which can lose a record. After it gives up on one record,
+			// it may reuse that sequence number, and the broker then acknowledges the next record without
+			// appending it.
 			kgo.DisableIdempotentWrite(),
 		)...)
 	})
@@ -97,7 +98,8 @@ func (p *producer) Send(ctx context.Context, events []connectors.Event) []connec
 		if !topicForm.MatchString(topic) {
 			return connectors.Unfit(fmt.Errorf("topic %q: %s", topic, topicRule))
 		}
-		// The value is never nil, which would delete the key from a compacted topic.
+		// Make sure that the value is not nil, because a nil value would delete the key from a compacted
+		// topic.
 		record := &kgo.Record{Topic: topic, Key: []byte(e.Key), Value: append([]byte{}, e.Body...), Timestamp: e.Time}
 		for name, value := range e.Metadata {
 			record.Headers = append(record.Headers, kgo.RecordHeader{Key: name, Value: []byte(value)})

@@ -52,9 +52,11 @@ func (r *reader) Describe() (string, []string) {
 // open connects and looks the topic up. The caller closes the topic's client.
 func (r *reader) open(ctx context.Context) (*topic, error) {
 	client, err := kgo.NewClient(append(r.Options(r.secrets),
-		kgo.ConsumeResetOffset(kgo.NoResetOffset()), // a reset would skip or repeat records
+		kgo.ConsumeResetOffset(kgo.NoResetOffset()), // fail on an invalid offset; a reset would skip or repeat records
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxBytes(4<<20),
-		kgo.KeepControlRecords(), // otherwise the position would stop before a control record, whose expiry would look like data loss
+		// Fetch control records too, so that the position moves past them. Otherwise it would stop before a
+		// control record, and that record's expiry would look like data loss.
+		kgo.KeepControlRecords(),
 	)...)
 	if err != nil {
 		return nil, err
@@ -121,7 +123,8 @@ func (r *reader) Read(ctx context.Context, positions map[string]string, take fun
 	if err != nil {
 		return err
 	}
-	if missing := t.unavailable(); missing != nil { // the other partitions are still read
+	if missing := t.unavailable(); missing != nil {
+		// Report the partitions that have no leader, and continue to read the others.
 		inner := take
 		take = func(records []connectors.Record) error {
 			return inner(append(records, connectors.Record{Err: missing}))
@@ -146,10 +149,13 @@ func (r *reader) Read(ctx context.Context, positions map[string]string, take fun
 	}
 }
 
-// resume returns the offset at which each partition with a leader continues. The marks are records that store
-// the start of new partitions, and report ranges that expired unread.
+// resume returns the offset at which to continue reading each partition that has a leader. It also returns
+// marks, which are records without content. A mark either stores the starting position of a new partition, or
+// reports a range of offsets that expired before it was read.
 func (r *reader) resume(ctx context.Context, t *topic, positions map[string]string) (offsets map[int32]kgo.Offset, marks []connectors.Record, err error) {
-	var starts map[int32]int64 // partitions that are added later are read whole
+	// Apply the configured start only when the topic is read for the first time. Partitions that are added
+	// later are read from their beginning.
+	var starts map[int32]int64
 	if positions[t.stream(0)] == "" && r.Start != "earliest" {
 		if starts, err = t.find(ctx, r.start); err != nil {
 			return nil, nil, err
@@ -212,7 +218,9 @@ func (t *topic) poll(ctx context.Context, take func([]connectors.Record) error) 
 				return fmt.Errorf("read %s: %w", t.stream(e.Partition), e.Err)
 			}
 		}
-		if len(t.backlog) == 0 { // the reader has caught up again once it reaches these end offsets
+		if len(t.backlog) == 0 {
+			// The previous backlog has been read, so take the current end offsets as the next one. The reader
+			// counts as caught up again when it reaches them.
 			fetches.EachPartition(func(p kgo.FetchTopicPartition) {
 				if len(p.Records) > 0 {
 					t.backlog[p.Partition] = p.LastStableOffset
@@ -233,7 +241,8 @@ func (t *topic) poll(ctx context.Context, take func([]connectors.Record) error) 
 			return err
 		}
 	}
-	if idle { // the remaining offsets hold no records
+	if idle {
+		// No record has arrived, so the offsets left in the backlog hold none, and the reader has caught up.
 		clear(t.backlog)
 	}
 	return nil

@@ -21,8 +21,9 @@ const (
 	// These are the special timestamps and the isolation levels of a ListOffsets request.
 	earliest, latest       = -2, -1
 	uncommitted, committed = 0, 1
-	// positionForm holds the next offset, the leader's epoch and the topic's id. The epoch reveals that the
-	// log was truncated below the offset, and the id that the topic was recreated.
+	// positionForm is the format of a stored position: the next offset, the leader's epoch and the topic's
+	// id. The epoch lets the reader detect that the log was truncated below the offset. The id lets it detect
+	// that the topic was recreated.
 	positionForm = "offset %d epoch %d topic %x"
 )
 
@@ -66,7 +67,8 @@ func lookUp(ctx context.Context, client *kgo.Client, name string) (*topic, error
 
 func (t *topic) partitions() int32 { return int32(len(t.leaders)) }
 
-// sameAs reports whether the same partitions of the same topic can be read.
+// sameAs reports whether two versions of the metadata describe the same topic, with the same partitions
+// available for reading.
 func (t *topic) sameAs(other *topic) bool {
 	return t.id == other.id && slices.EqualFunc(t.leaders, other.leaders, func(a, b int32) bool { return a < 0 == (b < 0) })
 }
@@ -203,7 +205,8 @@ func parsePlace(text string) (place, error) {
 	return place{offsets: offsets}, nil
 }
 
-// find returns the offsets of a place. A group or a list may leave partitions out.
+// find returns the offset in each partition at which a place starts. If the place is a consumer group or a
+// list of offsets, the result may lack some partitions.
 func (t *topic) find(ctx context.Context, to place) (offsets map[int32]int64, err error) {
 	if err := t.unavailable(); err != nil {
 		return nil, err

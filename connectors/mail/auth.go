@@ -22,7 +22,9 @@ func (l *login) Start(server *smtp.ServerInfo) (mechanism string, initial []byte
 	case !server.TLS && !slices.Contains([]string{"localhost", "127.0.0.1", "::1"}, server.Name):
 		return "", nil, errors.New(`credentials are not sent over an unencrypted connection: set "tls"`)
 	case l.token && slices.Contains(offered, "XOAUTH2"):
-		l.responses = []string{""} // a challenge describes an error, and must be acknowledged
+		// With XOAUTH2, the server sends a challenge only to report an error. The client must acknowledge it
+		// with an empty response.
+		l.responses = []string{""}
 		return "XOAUTH2", []byte(l.initial()), nil
 	case !l.token && slices.Contains(offered, "PLAIN"):
 		return "PLAIN", []byte(l.initial()), nil
@@ -48,7 +50,8 @@ func (l *login) Next(_ []byte, more bool) ([]byte, error) {
 	if len(l.responses) == 0 {
 		return nil, errors.New("the server sent an unexpected login challenge")
 	}
-	response := append([]byte{}, l.responses[0]...) // nil would end the exchange
+	// Make sure that the response is not nil, because net/smtp ends the exchange on a nil response.
+	response := append([]byte{}, l.responses[0]...)
 	l.responses = l.responses[1:]
 	return response, nil
 }

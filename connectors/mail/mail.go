@@ -213,7 +213,9 @@ func (m *mailer) greet(c *client, auth *login) error {
 // deliver sends a mail to all of its recipients or to none, so that it has one outcome.
 func (m *mailer) deliver(c *client, e *connectors.Event) connectors.Result {
 	var l letter
-	if len(m.To) > 0 { // the sink has fixed recipients, and mails them any event
+	if len(m.To) > 0 {
+		// The sink's definition has fixed recipients, so the event need not describe a mail. Any event is
+		// mailed to them.
 		l = letter{To: m.To, Subject: fmt.Sprintf("%s %d from %s", e.Type, e.Sequence, e.Source()), Text: string(e.Body)}
 	} else if err := connectors.Decode(e.Body, &l); err != nil {
 		return connectors.Unfit(fmt.Errorf(`the sink has no "to", and the event is not a valid mail: %w`, err))

@@ -40,7 +40,8 @@ func (a *addresses) UnmarshalText(text []byte) (err error) {
 	}
 	for _, address := range *a {
 		if host := domain(address); strings.ContainsFunc(host, func(r rune) bool { return r > '~' }) {
-			ascii, err := idna.Lookup.ToASCII(host) // not every server offers SMTPUTF8
+			// Convert the domain to ASCII, because not every server supports SMTPUTF8.
+			ascii, err := idna.Lookup.ToASCII(host)
 			if err != nil {
 				return fmt.Errorf("the domain of an address is not valid: %w", err)
 			}
@@ -118,7 +119,9 @@ func encodeSubject(text string) string {
 		return text
 	}
 	var words []string
-	for chunk := range slices.Chunk([]rune(text), 9) { // at most 36 bytes, for lines of 76
+	// Encode nine runes at a time. They take at most 36 bytes, which keeps an encoded line within 76
+	// characters.
+	for chunk := range slices.Chunk([]rune(text), 9) {
 		words = append(words, "=?utf-8?b?"+base64.StdEncoding.EncodeToString([]byte(string(chunk)))+"?=")
 	}
 	return strings.Join(words, "\r\n ")

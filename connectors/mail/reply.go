@@ -29,7 +29,8 @@ const (
 	afterData // the server may have accepted the mail
 )
 
-// failure classifies an error. Only a reply about the recipient or the size declines the mail.
+// failure converts an SMTP error into a result. The mail counts as declined only if the server's reply is
+// about a recipient or about the mail's size.
 func failure(err error, at stage) connectors.Result {
 	reply, replied := errors.AsType[*textproto.Error](err)
 	if !replied || reply.Code < 400 {

@@ -12,8 +12,8 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// queryTimeout bounds each request of a check. The server does not answer a request that the user may not
-// make.
+// queryTimeout limits each request of a check. It is needed because the server never answers a request for
+// which the user lacks permission.
 const queryTimeout = 3 * time.Second
 
 // Check tests that the user may publish to the subject, and that a stream accepts its messages. It publishes
@@ -70,8 +70,8 @@ func accepts(info *nats.StreamInfo) error {
 	return nil
 }
 
-// mayPublish asks the server for the user's permissions, which it reports from NATS 2.10 on.
-// Without an answer it reports true.
+// mayPublish reports whether the user is allowed to publish to the subject. It asks the server for the user's
+// permissions, which NATS 2.10 and later report. If the server does not answer, mayPublish returns true.
 func mayPublish(ctx context.Context, conn *nats.Conn, subject []string) bool {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()

@@ -151,8 +151,9 @@ func (p *publisher) Send(ctx context.Context, events []connectors.Event) []conne
 		refusal, refused := errors.AsType[*nats.APIError](err)
 		switch {
 		case err == nil && ack.Duplicate && ack.Sequence == 0, refused && refusal.ErrorCode == duplicateInProcess:
-			// A replicated stream records an id before it stores the message, and NATS 2.10 keeps the id if
-			// storing fails. A retry is stored once the duplicate window has passed.
+			// The stream reports a duplicate, but has not stored the message. A replicated stream records an
+			// id before it stores the message, and NATS 2.10 keeps the id if storing fails. Keep retrying,
+			// because the message is stored once the duplicate window has passed.
 			return connectors.Unknown.Because("the stream knows the message's id but has not stored it, perhaps because it is full: retrying until its duplicate window has passed")
 		case err == nil && ack.Duplicate:
 			return connectors.Result{Outcome: connectors.Replayed}
@@ -165,7 +166,8 @@ func (p *publisher) Send(ctx context.Context, events []connectors.Event) []conne
 		case refused:
 			return connectors.Trouble.Because("%v", err)
 		}
-		// The server reports a missing permission on the connection, and does not answer the request.
+		// Prefer the connection's last error. If a permission is missing, the server reports that on the
+		// connection and leaves the request unanswered.
 		if !deniedCheck(conn) {
 			err = cmp.Or(conn.LastError(), err)
 		}

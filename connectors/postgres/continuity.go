@@ -31,8 +31,9 @@ type tableState struct {
 	wal, replayed int64
 }
 
-// snapshot returns the finished transactions up to the table's newest row, or up to atLeast if that is later.
-// Later transactions wrote no rows, so it does no harm if the server loses them in a crash or a failover.
+// snapshot returns the set of finished transactions, cut off after the transaction of the table's newest row,
+// or at atLeast if that is later. The transactions that are cut off wrote no rows, so it does no harm if the
+// server loses them in a crash or a failover.
 func (t *tableState) snapshot(atLeast int64) snapshot {
 	return t.finished.below(max(t.newest+1, atLeast))
 }
@@ -59,8 +60,10 @@ func (c *cursor) probe(ctx context.Context) error {
 			return err
 		}
 	}
-	// A table that is rewritten looks empty to older snapshots, so each transaction locks the table
-	// before it takes its snapshot. A user with permissions on single columns may not do that.
+	// lockSQL builds the statement with which each transaction locks the table before it takes its snapshot.
+	// The lock is needed because a table that is rewritten looks empty to older snapshots. The result is
+	// empty for a user who has permissions only on single columns, because such a user is not allowed to lock
+	// the table.
 	const lockSQL = `select case when has_table_privilege(t, 'select') then '; lock table ' || t::text || ' in access share mode' else '' end
 		from cast($1::text as regclass) t`
 	if err := c.conn.QueryRow(ctx, lockSQL, c.table).Scan(&c.lock); err != nil {
@@ -72,8 +75,8 @@ func (c *cursor) probe(ctx context.Context) error {
 
 // inspectTable returns the table's quoted name, the server's identity, and whether the table's definition is
 // safe to read. The reader would skip a row whose txid or id is null, made up or repeated, so the definition
-// must prevent those. The primary key of a partitioned table must include the partition key, so there the
-// id's default has to keep ids unique.
+// must prevent those. The primary key of a partitioned table must include the partition key, so it cannot
+// enforce unique ids. For such a table, the default value of the id column must keep them unique.
 const inspectTable = `
 select t::text, %s, (select oid::int8 from pg_database where datname = current_database()),
 	extract(epoch from date_trunc('second', pg_postmaster_start_time()))::int8,
@@ -119,8 +122,9 @@ func (c *cursor) inspect(ctx context.Context) (*tableState, error) {
 		return nil, fmt.Errorf("the server's snapshot %.100q is malformed", current)
 	}
 	t.oldest = oldest.next
-	// If view could not lock the table, this statement does. Until then the table can be truncated or
-	// recreated, which no snapshot hides, so the table's identity is read only here.
+	// Read the table's identity only now, when the table is certainly locked: this statement takes the lock
+	// if cursor.view could not. Before that, the table can be truncated or recreated, and a snapshot does not
+	// protect against either.
 	if err := c.conn.QueryRow(ctx, `select coalesce((select txid::text::int8 from `+t.quoted+` o order by o.txid desc limit 1), -1),
 		t::oid::int8, coalesce(pg_relation_filenode(t)::int8, 0) from cast($1::text as regclass) t`, t.quoted).Scan(&t.newest, &o.table, &o.file); err != nil {
 		return nil, err
@@ -190,9 +194,10 @@ func (c *cursor) verify(ctx context.Context, t *tableState) error {
 	return nil
 }
 
-// verifyAnchor stops the source if an anchor row is missing or different after a restart, a failover or a
-// rewrite of the table. Without such an interruption, the application has deleted the row, and the anchor is
-// dropped.
+// verifyAnchor checks that an anchor, which is a row that was read earlier, is still in the table. If the row
+// is missing or different after a restart, a failover or a rewrite of the table, commits may have been lost,
+// so verifyAnchor stops the source. Without such an interruption, it assumes that the application deleted the
+// row, and drops the anchor.
 func (c *cursor) verifyAnchor(ctx context.Context, t *tableState, a *anchor, interrupted, unproven bool) error {
 	if a.txid == 0 {
 		return nil
@@ -232,8 +237,9 @@ func (c *cursor) readAnchor(ctx context.Context, t *tableState, selection string
 	return a, err
 }
 
-// checkAfterRestore reports rows that were deleted after the backup from which Writ was restored. A
-// clean-up deletes the oldest rows first, so no unread row is missing while the highest anchor exists.
+// checkAfterRestore reports rows that were deleted after the backup from which Writ was restored.
+// Applications delete the oldest rows first, so if the row with the highest id that was read still exists, no
+// unread row is missing.
 func (c *cursor) checkAfterRestore(ctx context.Context, t *tableState) error {
 	epoch := connectors.RestoreEpoch(ctx)
 	if epoch <= c.at.epoch {

@@ -41,9 +41,11 @@ type cursor struct {
 	// url is the connection string of conn, and connected is when conn was opened.
 	url       string
 	connected time.Time
-	// doubts are findings that do not stop the source. next reports them as one problem.
+	// doubts holds signs of lost rows that are not certain enough to stop the source. The method next reports
+	// them together as one problem.
 	doubts []error
-	// full is set if next has returned before it reached the end of a snapshot.
+	// full is set if the last call of the method next stopped early, for example at a full page, so that its
+	// snapshot may have more rows.
 	full bool
 }
 
@@ -69,7 +71,8 @@ func (c *cursor) view(ctx context.Context, fn func(context.Context, *tableState)
 	})
 }
 
-// next returns the next page of records. held is set if committed rows must wait for an older transaction.
+// next returns the next page of records. The result named held is not nil if committed rows cannot be read
+// until an older transaction ends.
 func (c *cursor) next(ctx context.Context) (records []connectors.Record, held, err error) {
 	c.full = false
 	err = c.view(ctx, func(ctx context.Context, t *tableState) (err error) {
@@ -116,7 +119,7 @@ func (c *cursor) nextBySnapshot(ctx context.Context, t *tableState) ([]connector
 	return records, err
 }
 
-// page reads the next rows that at.reading adds to at.done.
+// page reads the next page of rows whose transactions are in the snapshot at.reading but not in at.done.
 func (c *cursor) page(ctx context.Context, t *tableState) ([]connectors.Record, error) {
 	added := c.at.done.outside() + " and " + c.at.reading.inside()
 	from := c.at.id
@@ -180,7 +183,8 @@ func (c *cursor) fetch(ctx context.Context, t *tableState, selection string, adv
 	return records, rows.Err()
 }
 
-// seek sets the position so that the committed rows before a place count as read.
+// seek moves the position to the given place, such as "latest". The committed rows before that place then
+// count as read.
 func (c *cursor) seek(ctx context.Context, to string) error {
 	first, err := firstID(to)
 	if err != nil {

@@ -8,7 +8,8 @@ import (
 	"strings"
 )
 
-// snapshot is a set of finished transactions: those below next, except the running ones.
+// snapshot is a set of finished transactions. It contains every txid that is lower than the field next,
+// except those in the field running.
 type snapshot struct {
 	next    int64
 	running []int64
@@ -68,8 +69,8 @@ func (s snapshot) outside() string {
 // origin identifies the table that a position belongs to. A field is zero if its value is unknown.
 type origin struct {
 	server, database, table int64
-	// timeline changes in a failover, started at a restart, and file when the table is rewritten. Each change
-	// may be harmless, or may mean that commits were lost.
+	// timeline changes in a failover, started changes when the server restarts, and file changes when the
+	// table is rewritten. Each change may be harmless, or may mean that commits were lost.
 	timeline, started, file int64
 }
 
@@ -90,16 +91,18 @@ func (a *anchor) sameContent(row anchor) bool {
 	return a.payload == row.payload && (a.routing == 0 || a.routing == row.routing)
 }
 
-// position records which rows were read: all rows of the transactions in done, and the rows up to id of the
-// other transactions in reading.
+// position records which rows have been read, by means of two snapshots. All rows of the transactions in the
+// snapshot done have been read. The snapshot reading is later; of the transactions that it adds, the rows up
+// to and including the field id have been read.
 type position struct {
 	done, reading snapshot
 	id            int64
 	origin        origin
-	// highest is the row with the highest id, latest the one that was read last.
+	// highest identifies the row with the highest id that was read. latest identifies the row that was read
+	// last.
 	highest, latest anchor
-	// byTxid is set if rows are read in the order of (txid, id). In that case, reading is one transaction
-	// ahead of done.
+	// byTxid is set if rows are read in the order of (txid, id). In that case, the snapshot in the field
+	// reading ends one transaction after the snapshot in the field done.
 	byTxid bool
 	// wal is the end of the server's write-ahead log when the latest row was read, or 0 if unknown.
 	wal int64
@@ -151,7 +154,8 @@ func (p *position) moveTo(txid, id int64) {
 }
 
 func (p *position) String() string {
-	// Users may delete the rows below this txid, so it must not be higher than the anchors' txids.
+	// The position shows a txid below which users may delete rows. Keep that txid at or below those of the
+	// anchors, so that their rows are not deleted.
 	txid, snapshots := p.done.oldest(), ""
 	if !p.byTxid {
 		snapshots = fmt.Sprintf(snapshotForm, p.done, p.reading)
@@ -174,7 +178,7 @@ func (p *position) passed(txid, id int64) bool {
 	return p.done.has(txid) || p.reading.has(txid) && id <= p.id
 }
 
-// passedSQL returns the SQL condition that is equivalent to passed.
+// passedSQL returns an SQL condition that is true for the same rows as [position.passed].
 func (p *position) passedSQL() string {
 	return fmt.Sprintf("(%s or %s and id <= %d)", p.done.inside(), p.reading.inside(), p.id)
 }

@@ -178,8 +178,9 @@ func rollback(ctx context.Context, conn *pgconn.PgConn) {
 	}
 }
 
-// failure returns a refusal if the event caused the error, and otherwise a result with the given outcome. A
-// missing table or permission is not a refusal, so that lanes continue without a replay once it is fixed.
+// failure converts an error into a result. The result is a refusal if the event caused the error, and
+// otherwise has the given outcome. A missing table or permission is not a refusal, so that lanes keep
+// retrying and continue by themselves once an operator has fixed it.
 func failure(err error, otherwise connectors.Outcome) connectors.Result {
 	state := sqlState(err)
 	switch state[:min(len(state), 2)] {

@@ -120,10 +120,12 @@ func (r *reader) refresh(ctx context.Context, c *cursor) error {
 	if err != nil {
 		return err
 	}
-	// A pooler in transaction mode does not keep named prepared statements.
+	// Avoid named prepared statements, because a connection pooler in transaction mode does not keep them.
 	config.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeExec
 	if c.conn != nil {
-		c.close(ctx) // first, because the user may be limited to one connection
+		// Close the old connection before opening the new one, because the user may be limited to one
+		// connection.
+		c.close(ctx)
 	}
 	conn, err := pgx.ConnectConfig(ctx, config.ConnConfig)
 	if err != nil {
@@ -174,7 +176,8 @@ func (r *reader) Read(ctx context.Context, positions map[string]string, take fun
 			if !c.full {
 				snapshots++
 			}
-			// The first snapshot to be completed may be the old one of the stored position.
+			// Report that the reader has caught up only from the second completed snapshot on. The first may
+			// be an old snapshot that came from the stored position.
 			if !c.full && snapshots > 1 && err == nil {
 				connectors.CaughtUp(ctx)
 			}

@@ -15,10 +15,11 @@ import (
 	"writ/connectors"
 )
 
-// script adds an entry unless the lane has already reached its position. It runs atomically, so a stream gets
-// no duplicates even if lanes share it or it is trimmed. Redis does not roll back a script that fails
-// halfway, so an HSET that changes nothing first tests that the final HSET will work. The field ARGV[3] holds
-// the epoch of the latest restored cluster, and the script returns -1 to an earlier cluster.
+// script is the Lua script that adds an event to a stream, unless the stored position of the event's lane
+// shows that it was added before. It runs atomically, so a stream gets no duplicates even if lanes share it
+// or it is trimmed. Redis does not roll back a script that fails halfway, so the script begins with an HSET
+// that changes nothing, to test that its final HSET will work. The hash field named by ARGV[3] holds the
+// epoch of the latest restored cluster. The script returns -1 if the sender's epoch is lower.
 const script = `
 local latest = redis.call('HGET', KEYS[2], ARGV[3]) or string.rep('0', #ARGV[4])
 if latest > ARGV[4] then return -1 end
@@ -32,7 +33,8 @@ return 1`
 
 // checkScript tests the commands that script uses, without writing anything. The writes have invalid
 // arguments, which Redis notices only after it has checked permissions, memory and that it is not a replica.
-// ARGV[3] is set if the keys are only examples, which an ACL need not allow.
+// ARGV[3] is set if the keys are only examples. An ACL that denies access to such keys does not fail the
+// check.
 const checkScript = `
 for _, command in ipairs({{'HGET', ARGV[2], ''}, {'HSET', ARGV[2], '', '', ''}, {'XADD', ARGV[1], '0-0', '', ''}}) do
 	local reply = redis.pcall(unpack(command))
@@ -61,7 +63,7 @@ type adder struct {
 	connectors.Certificates
 
 	secrets connectors.Secrets
-	idle    chan *conn // nil is a free slot in which a connection may be opened
+	idle    chan *conn // the connection pool; a nil element is a free slot for a new connection
 }
 
 // Open implements [connectors.Open].

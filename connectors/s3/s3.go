@@ -169,7 +169,8 @@ func (b *bucket) call(ctx context.Context, method, key, query string, header htt
 		return nil, connectors.Trouble.Because("%v", err)
 	}
 	request := web.Request{Request: r}
-	if method == http.MethodPut { // S3's errors for a PUT quote the request
+	if method == http.MethodPut {
+		// Redact the credentials from the reply, because S3's errors for a PUT quote the request.
 		request.Secrets = []string{credentials.SecretKey, credentials.SessionToken}
 		if b.AccessKey.Secret != "" {
 			request.Secrets = append(request.Secrets, credentials.AccessKey)
@@ -192,8 +193,11 @@ func (b *bucket) CheckSamples(ctx context.Context, samples []connectors.Event) e
 	switch reply, failure := b.call(ctx, http.MethodHead, "", "", http.Header{}, nil); {
 	case reply == nil:
 		return errors.New(failure.Reason)
-	case !reply.OK() && reply.Status != http.StatusForbidden: // 403 is fine: only this request needs s3:ListBucket
-		b.chain.Reset() // a reply to HEAD does not say whether the credentials have expired
+	case !reply.OK() && reply.Status != http.StatusForbidden:
+		// Status 403 is accepted, because this request needs s3:ListBucket and the sink itself does not.
+		// Discard the cached credentials, because a reply to HEAD has no body that would say whether they
+		// have expired.
+		b.chain.Reset()
 		return fmt.Errorf(`the bucket answers %d %s: check "url", "region" and the credentials`, reply.Status, http.StatusText(reply.Status))
 	}
 	sample := samples[0]

@@ -23,7 +23,7 @@ const maxV1a = 4
 type key struct {
 	shared  []byte
 	public  ed25519.PublicKey
-	private ed25519.PrivateKey // nil unless the secret is the sender's own
+	private ed25519.PrivateKey // set only if the secret is a private key, which can also sign
 }
 
 // standardKey reads a secret of Standard Webhooks.

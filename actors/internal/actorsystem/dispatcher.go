@@ -10,15 +10,15 @@ import (
 // handlers have grown. A worker moves from one mailbox to the next without sleeping, which is much cheaper
 // than waking a goroutine for each.
 //
-// While mailboxes are queued, one worker has always been woken and has not taken a mailbox yet. Handlers that
-// block therefore never delay other actors, however many of them there are.
+// Whenever mailboxes are queued, the dispatcher makes sure that one more worker is waking up to take one.
+// Handlers that block therefore never delay other actors, however many of them there are.
 type dispatcher struct {
 	wg sync.WaitGroup
 
 	mu     sync.Mutex
 	queue  small.Queue[runner]
 	called bool
-	idle   []chan struct{} // wakes the sleeping workers, most recently used first
+	idle   []chan struct{} // the channels that wake the sleeping workers; the most recently used worker is woken first
 	closed bool
 }
 

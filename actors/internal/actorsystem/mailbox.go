@@ -12,9 +12,9 @@ import (
 // throughput is the number of messages after which a mailbox lets other goroutines run.
 const throughput = 300
 
-// mailbox is an unbounded actor.Mailbox that takes one allocation, and usually none per message. protoactor's
-// own mailbox takes five, plus two per message, which is a lot for an actor that lives for one command.
-// System messages overtake user messages.
+// mailbox is an unbounded actor.Mailbox that needs one allocation to create, and usually none per message.
+// protoactor's own mailbox needs five to create, plus two per message, which is a lot for an actor that lives
+// for one command. System messages overtake user messages.
 type mailbox struct {
 	dispatcher *dispatcher
 	invoker    actor.MessageInvoker

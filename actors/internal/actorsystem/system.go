@@ -38,9 +38,10 @@ func New(log *slog.Logger) *System {
 	system := actor.NewActorSystem(actor.WithLoggerFactory(func(*actor.ActorSystem) *slog.Logger {
 		return slog.New(quiet{log.Handler()})
 	}))
-	// By default the process registry is spread over 32,768 maps, which take ten megabytes once all
-	// are used and cause a cache miss for every spawn. A single bucket still has 32 locks. The two
-	// processes that the system has already registered are never looked up by name.
+	// Shrink the process registry to a single bucket, which still has 32 locks. By default the registry is
+	// spread over 32,768 maps, which take ten megabytes once all are used and cause a cache miss for every
+	// spawn. Shrinking may lose the two processes that the system has already registered, but nothing looks
+	// them up by name.
 	buckets := &system.ProcessRegistry.LocalPIDs.LocalPIDs
 	*buckets = append((*buckets)[:0:0], (*buckets)[0])
 	return &System{proto: system}
@@ -64,7 +65,9 @@ const rootPrefix = "shard-"
 
 // SpawnRoot starts an actor that has no parent.
 func (s *System) SpawnRoot(a actor.Actor) (*actor.PID, error) {
-	own := s.newSpawner() // not pooled: the root restarts its children with the same producer
+	// Give the root actor a spawner of its own instead of a pooled one. protoactor restarts a failed root
+	// actor by calling the same producer again.
+	own := s.newSpawner()
 	own.next = a
 	return s.proto.Root.SpawnNamed(own.props, rootPrefix+s.name())
 }

@@ -21,7 +21,8 @@ type Call struct {
 	Deadline time.Time
 	Size     int64         // in bytes, as counted by the gauges
 	Metrics  ports.Metrics // counts the refusal, if there is one
-	// The answer goes to Done if that is set, and otherwise to Reply, which must have a buffer.
+	// If Done is set, it is called with the answer. Otherwise the answer is sent on Reply, which must be a
+	// buffered channel.
 	Reply chan Answer
 	Done  func(Answer)
 
@@ -100,7 +101,8 @@ func (c *Call) EnterEntity(g *Gauge, limits *config.Limits) (full *Bound) {
 // EnterWait moves the call from the gauges of work in progress to a gauge of waiting calls, so that
 // it cannot cause commands to be refused. It returns the limit that the call would exceed, or nil.
 func (c *Call) EnterWait(g *Gauge, items Bound, limits *config.Limits) (full *Bound) {
-	if c.shard != g { // otherwise the call already waited in an earlier activation
+	// Move the call unless g already counts it, which is the case if it waited in an earlier activation.
+	if c.shard != g {
 		full = g.enter(c.Size, items, Bound{"ShardBytes", limits.ShardBytes})
 		if full != nil {
 			return full

@@ -14,13 +14,14 @@ type Bound struct {
 	Max   int64
 }
 
-// enter counts one more item and returns nil, or returns the bound that the item would exceed. The only item
-// in a gauge may have any size.
+// enter counts one more item and returns nil, or returns the bound that the item would exceed. An empty gauge
+// accepts an item of any size.
 func (g *Gauge) enter(size int64, maxItems, maxBytes Bound) (full *Bound) {
 	n, sum := g.items.Add(1), g.bytes.Add(size)
 	switch {
 	case n > maxItems.Max:
-		full = new(maxItems) // copied here, so that only a refusal allocates
+		// Copy the bound here instead of taking the parameter's address, so that only a refusal allocates.
+		full = new(maxItems)
 	case sum > maxBytes.Max && n > 1:
 		full = new(maxBytes)
 	default:

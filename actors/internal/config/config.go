@@ -31,8 +31,8 @@ type Config struct {
 	Map func() sharding.Map
 	// Sinks holds the sinks. If it is nil, no event leaves the cluster.
 	Sinks *sink.Set
-	// Journals must be the Keeper that the caller of Runtime.Maintain uses. If it is nil, the runtime creates
-	// one.
+	// Journals maintains journals and read models. It must be the same Keeper that the caller of
+	// Runtime.Maintain uses. If it is nil, the runtime creates one.
 	Journals *journal.Keeper
 	// Limits are DefaultLimits if left zero.
 	Limits Limits
@@ -65,10 +65,9 @@ type Config struct {
 	// MaxAttempts is the number of refused deliveries after which a lane is
 	// parked. Default 8.
 	MaxAttempts int
-	// UpgradePatience is how long to wait for an upgrade before parking a lane
-	// whose destination node does not know the event, or a timer whose node
-	// does not know the command. It restarts with each leader of the source.
-	// Default 1 h.
+	// UpgradePatience is how long to wait for a node to be upgraded if it does not know an event or a timer's
+	// command. After that time, the lane or the timer is parked. A lane's wait starts again whenever the
+	// emitter's shard gets a new leader. Default 1 h.
 	UpgradePatience time.Duration
 	// MaxCrashes is the number of times that an event, a timer, a command or a
 	// query may crash the process before its lane or the timer is parked, or
@@ -82,9 +81,8 @@ type Config struct {
 	Patience time.Duration
 	// Passivation is how long an entity stays in memory unused. Default 5 min.
 	Passivation time.Duration
-	// Tick is the interval of the shard actors' housekeeping. Default 1 s, less
-	// for a short Passivation. In virtual time a longer one lets days pass
-	// quickly.
+	// Tick is the interval of the shard actors' housekeeping. The default is 1 s, or less if Passivation is
+	// short. Tests in virtual time set a longer interval, so that simulated days pass quickly.
 	Tick time.Duration
 	// Admit is called before every client call. If it returns an error, which must be an *entity.Error, the
 	// call is refused with it. It may be nil.
@@ -219,8 +217,10 @@ func (c *Config) WindowOf(def *entity.Definition) time.Duration {
 // else a forgotten key could make new commands look old.
 func (c *Config) Slack(def *entity.Definition) time.Duration { return c.WindowOf(def) / 4 }
 
-// Allowance returns how far a client's clock may be ahead when its command first arrives after the
-// cancellation of its key has been forgotten.
+// Allowance returns the margin for clients' clocks that is added to the time up to which a kind's keys may
+// have been forgotten. It matters if a command first arrives after the cancellation of its key has been
+// forgotten: the command is still refused, as long as its client's clock is ahead by no more than the
+// allowance.
 func (c *Config) Allowance(def *entity.Definition) time.Duration {
 	return min(time.Minute, c.Slack(def))
 }
@@ -249,14 +249,16 @@ func (c *Config) TickInterval() time.Duration {
 // DefaultMaxCrashes is the default of Config.MaxCrashes.
 const DefaultMaxCrashes = 3
 
-// TimersHeld returns the reason why this node must not fire timers, time out replies or expire
-// entities now, or "" if it may. Call it after reading the clock, so that no step of the clock can
-// fall between the two.
+// TimersHeld returns the reason why this node must not fire timers, time out replies or expire entities now,
+// or "" if it may. Read the clock first and call TimersHeld afterwards. In the other order, the clock could
+// step after the check, and the caller would use a wrong time.
 func (c *Config) TimersHeld() string {
 	switch {
 	case c.ClockIsSuspect():
 		return "node " + c.Node + ` does not trust its clock: see "writ cluster status"`
-	case lineage.TimersHeld(c.Restore()): // a timeout must not overtake the event that cancels it
+	case lineage.TimersHeld(c.Restore()):
+		// Hold timers after a restore, so that a timeout cannot fire before the event that would cancel it
+		// has been delivered.
 		return `timers are held after a restore: see "writ cluster status"`
 	}
 	return ""

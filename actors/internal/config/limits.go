@@ -35,8 +35,8 @@ type Limits struct {
 	Text int
 	// Hops is the length of a chain of events after which its lane is parked.
 	Hops int
-	// Outbox is the number of an entity's unacknowledged outbox events above
-	// which its commands are refused; events are still handled.
+	// Outbox limits an entity's unacknowledged outbox events. Above this number, the entity's commands are
+	// refused, but incoming events are still handled.
 	Outbox int
 	// ShardCalls and ShardBytes bound the work in progress in one shard; calls
 	// and deliveries are counted separately. EntityCalls and EntityBytes do the

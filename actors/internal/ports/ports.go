@@ -21,14 +21,14 @@ type Leadership interface {
 	// LogTime returns the shard's current log time in nanoseconds.
 	LogTime() int64
 	// Propose submits a record to the log and never blocks. It calls done exactly once, in the order of the
-	// proposals. nil means that the record is committed and applied, NOT_EXECUTED that it never will be, and
-	// OUTCOME_UNKNOWN that either is possible.
+	// proposals. done gets nil if the record is committed and applied, NOT_EXECUTED if it never will be, and
+	// OUTCOME_UNKNOWN if either is possible.
 	Propose(rec *recordv1.Record, done func(error))
 	// ProposeWithin is like Propose, but the record may wait up to timeout for other records to share its log
 	// entry.
 	ProposeWithin(timeout time.Duration, rec *recordv1.Record, done func(error))
-	// Barrier calls done after the results of all earlier proposals. nil means that this node was still the
-	// leader at some moment after the call.
+	// Barrier calls done after the results of all earlier proposals. done gets nil if this node was still the
+	// leader at some moment after Barrier was called.
 	Barrier(done func(error))
 	// Load returns the number and size of the records that are queued or in flight.
 	Load() (records, bytes int)
@@ -59,9 +59,10 @@ type Store interface {
 	// none.
 	DueTimers(after string, until int64, limit int, yield func(position string, ref entity.Ref, name string, t *recordv1.Timer)) (next int64, err error)
 	Expirable(logTime int64) (throughGeneration uint64, ok bool)
-	// KeyHorizon returns the times up to which a kind's commands may have had their keys forgotten, for
-	// commands with and without issued_at. Both include the allowance for clients' clocks. shared does
-	// not, and covers the keys of all kinds that were stored before format 5.
+	// KeyHorizon returns the times up to which the idempotency keys of a kind's commands may have been
+	// forgotten. The result dated is for commands with issued_at, and undated is for those without. Both
+	// include the allowance for clients' clocks. The result shared covers the keys of all kinds that were
+	// stored before format 5, and does not include that allowance.
 	KeyHorizon(kind string) (dated, undated, shared int64)
 	// AppliedLogTime returns the log time from which a new leader would continue, and whether any
 	// idempotency keys are stored.
@@ -75,7 +76,8 @@ type Store interface {
 	Fence(source entity.Ref) ([]byte, error)
 	SequenceFloor(ref entity.Ref) (uint64, error)
 	DueEntities(logTime int64, limit int) ([]entity.Ref, error)
-	// NextDue returns the earliest log time at which an entity is due, or 0.
+	// NextDue returns the earliest log time at which an entity is due to expire or to be purged, or 0 if
+	// there is none.
 	NextDue() (int64, error)
 	// ScanDue yields the due times of up to limit entities of the wanted kinds, and returns the position
 	// at which to continue, or "" at the end.
@@ -111,9 +113,10 @@ type Freshness func(shard uint32) (logIndex uint64, age time.Duration)
 
 // Metrics receives the runtime's counts. It is called from many goroutines and must not block.
 type Metrics interface {
-	// Add increases a counter by n. The label is an entity.Reason for Refused, the kind of refusal for
-	// Attempts and Parks, a class of lateness for TimersFired and TimersSkipped, the step for PurgeSteps, and
-	// what ended the reply for RepliesCompleted. It is empty for other counters.
+	// Add increases a counter by n. The label depends on the counter. For Refused it is an entity.Reason. For
+	// Attempts and Parks it is the kind of refusal. For TimersFired and TimersSkipped it says how late the
+	// timer was. For PurgeSteps it is the step, and for RepliesCompleted it says what ended the reply. It is
+	// empty for all other counters.
 	Add(counter Counter, label string, n int)
 }
 
@@ -172,8 +175,8 @@ type InFlightJournal interface {
 	// since it was last handled successfully. It includes the crashes on other
 	// nodes that this node knows of.
 	Crashes(what string) int
-	// Count returns true once for each such crash on this node. The caller then
-	// records the attempt in the Raft log.
+	// Count reports whether this message has crashed this node and that crash has not been counted yet. It
+	// returns true only once per crash, and the caller must then record a failed attempt in the Raft log.
 	Count(what string) bool
 }
 

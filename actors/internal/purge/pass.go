@@ -26,7 +26,8 @@ import (
 // laneName identifies a lane.
 type laneName struct{ source, destination entity.Ref }
 
-// pass is one round over the entities and lanes that are due. It runs in its own goroutine.
+// pass is one run of the purger over the entities and lanes that are due for removal. It runs in its own
+// goroutine.
 type pass struct {
 	Shard
 	cfg    *config.Config
@@ -49,7 +50,8 @@ func (p *pass) run(ctx context.Context) error {
 	if err := p.plan(); err != nil {
 		return err
 	}
-	// Take the fence after the plan, so that every event that the plan saw acknowledged has a lower stamp.
+	// Create the fence (see relay/stamp.go) only after planning. Every event that the plan saw as
+	// acknowledged was then sent with a stamp below the fence.
 	fence := p.sender.NewFence(p.Leadership)
 	p.expire(ctx)
 	_, asked := p.send(ctx, p.requests)
@@ -115,8 +117,9 @@ func (p *pass) planEntity(ref entity.Ref) error {
 	case err != nil:
 		return err
 	case def == nil && ledger != nil && len(sources) > 0:
-		step.Due = 0 // a sink's entity is due again when its next mark is removed
-	case def == nil && len(ledger.GetPending()) > 0: // a sink's entity waits for its open calls
+		// Clear the due time. A sink's entity becomes due again when one of its applied marks is removed.
+		step.Due = 0
+	case def == nil && len(ledger.GetPending()) > 0: // keep a sink's entity while it has open calls
 	case def == nil && ledger != nil, rec.GetState() == nil && def != nil && def.PurgesDeleted():
 		step.Step = recordv1.Purge_REMOVE_ENTITY
 		for _, to := range destinations {
@@ -125,16 +128,18 @@ func (p *pass) planEntity(ref entity.Ref) error {
 		for _, from := range sources {
 			p.requests = append(p.requests, requestFor(&recordv1.Purge{Step: recordv1.Purge_QUEUE_LANE}, from, ref))
 		}
-	case def == nil: // a node with a newer version may know the kind
+	case def == nil:
+		// Keep an entity of an unknown kind, because a node with a newer binary may know the kind.
 	case rec.GetState() != nil && def.IdleExpiry() > 0:
 		if due, known := p.idleDue(def, rec); known && due > p.Leadership.LogTime() { // ExpireIdle was raised
 			step.Due = due
 			break
 		}
-		// If the entity is deleted, its version increases and the RESCHEDULE step is refused.
+		// Ask the activation to delete the entity. The RESCHEDULE step is proposed as well, but takes effect
+		// only if the deletion fails, because a deletion changes the entity's version.
 		p.idle = append(p.idle, &admission.Call{Ref: ref, Work: &IdleExpiry{Version: rec.GetVersion()}})
 	default:
-		step.Due = 0 // the kind does not have the option any more
+		step.Due = 0 // the kind is not configured to remove this entity
 	}
 	p.entities = append(p.entities, step)
 	return nil
@@ -184,8 +189,9 @@ func (p *pass) closeLanes(ctx context.Context, fence []byte) error {
 			requests = append(requests, requestFor(step, name.destination, name.source))
 		}
 	}
-	// Confirm the leadership. A deposed leader may have read a lane that its successor closed, and its own
-	// fence would be too low for that lane.
+	// Confirm the leadership before the fence is used. A deposed leader may have read a lane that its
+	// successor has closed, and the deposed leader's fence would be too low to keep out that lane's late
+	// events.
 	if err := p.await(ctx, 1, func(_ int, done func(error)) { p.Leadership.Barrier(done) }); err != nil {
 		return err
 	}
@@ -205,8 +211,8 @@ func (p *pass) closeLanes(ctx context.Context, fence []byte) error {
 	return errors.Join(failed, p.propose(ctx, steps))
 }
 
-// requestFor builds the request that asks the shard of the entity to for a step. It travels as the delivery
-// of an empty event.
+// requestFor builds the request that asks another shard to carry out a purge step on one of its entities. The
+// request is encoded as the delivery of an empty event between the two given entities.
 func requestFor(step *recordv1.Purge, to, from entity.Ref) *nodev1.DeliverRequest {
 	return &nodev1.DeliverRequest{Purge: step, Rows: []*recordv1.Row{{Source: protoref.Of(from), Destination: protoref.Of(to), LaneSequence: 1}}}
 }
@@ -294,8 +300,9 @@ func (p *pass) await(ctx context.Context, n int, start func(i int, done func(err
 	return failed
 }
 
-// expire asks the activations of the idle entities to delete them, because an activation may be serving reads
-// of its entity. If a deletion fails, the entity's RESCHEDULE step takes effect.
+// expire deletes the idle entities through their activations. It does not bypass them as the other steps do,
+// because an activation may be serving reads of its entity. If a deletion fails, the entity's RESCHEDULE step
+// takes effect instead.
 func (p *pass) expire(ctx context.Context) {
 	for page := range slices.Chunk(p.idle, maxExpiring) {
 		_ = p.await(ctx, len(page), func(i int, done func(error)) {

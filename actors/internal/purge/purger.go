@@ -42,11 +42,12 @@ const (
 	warnEvery = time.Minute
 	// maxExpiring limits the number of idle entities that are being deleted at once.
 	maxExpiring = 128
-	// fenceAge is how long a pass waits before it uses its fence, so that few live deliveries have an older
-	// stamp and must be sent again.
+	// fenceAge is how long a pass waits between creating its fence and using it. The wait lets unrelated
+	// deliveries that are in transit arrive first. The fence would otherwise refuse them, and they would have
+	// to be sent again.
 	fenceAge = 500 * time.Millisecond
 	// minPurgeRetry and maxPurgeRetry bound the delay before an entity that still has lanes is checked again.
-	// Within these bounds, the delay is one slice of its window.
+	// Within these bounds, the delay is one slice of the kind's idempotency window (see nanos.WindowSlices).
 	minPurgeRetry = 2 * time.Second
 	maxPurgeRetry = time.Hour
 )
@@ -153,8 +154,8 @@ func (p *Purger) Stop() {
 	}
 }
 
-// expireKeys proposes a record that removes the idempotency keys whose window has passed. If there are
-// none, it may still propose an empty one to commit the log time.
+// expireKeys proposes a record that removes the idempotency keys whose window has passed. If there are none,
+// it may still propose a record that removes nothing, to commit the log time.
 func (p *Purger) expireKeys() {
 	if p.expiring {
 		return
@@ -173,9 +174,10 @@ func (p *Purger) expireKeys() {
 	p.Leadership.Propose(rec, func(error) { p.system.Send(p.Actor, &Message{from: p}) })
 }
 
-// mustCommitLogTime reports whether an idle shard has gone too long without committing its log time
-// while something waits for that time to pass. A new leader continues from the last committed value,
-// so nothing would ever expire on an idle shard whose leader changes more often than the wait is long.
+// mustCommitLogTime reports whether an idle shard must write a record only to commit its log time. That is
+// the case if the last commit is too old and something is waiting to expire. A new leader continues from the
+// last committed log time, so without such records nothing might ever expire on an idle shard whose leader
+// changes often.
 func (p *Purger) mustCommitLogTime(now int64) bool {
 	applied, hasKeys := p.Store.AppliedLogTime()
 	tick := p.cfg.TickInterval()
@@ -212,7 +214,7 @@ func (p *Purger) startPass() {
 // IdleExpiry is the work of a call that deletes an idle entity, provided that it is still at Version.
 type IdleExpiry struct{ Version uint64 }
 
-// Request is the work of a call in which another shard asks for a step.
+// Request is the work of a call in which another shard asks this shard to carry out a purge step.
 type Request struct {
 	Step *recordv1.Purge
 	// From is the entity at the other end of the lane.

@@ -22,8 +22,8 @@ const maxReviewed = 1024
 type review struct {
 	needed   bool   // set if any kind has ExpireIdle or PurgeDeleted
 	position string // where the next page begins
-	// format is the active format at the start of the review. A later one needs a new review, because
-	// it records more about each entity.
+	// format is the active format at the start of the review. If the format is raised, the review starts
+	// again, because the newer format records more about each entity.
 	format uint32
 	done   bool
 }
@@ -78,9 +78,9 @@ func (p *pass) correctedDue(def *entity.Definition, rec *recordv1.EntityRecord, 
 	return 0
 }
 
-// idleDue returns the log time at which an entity expires under its kind's current ExpireIdle. If its
-// last use is not recorded, the idle period starts now. known is false if the active format cannot
-// record that, so that the stored due time has to stand.
+// idleDue returns the log time at which an entity expires under its kind's current ExpireIdle. If its last
+// use is not recorded, the idle period starts now. known is false if the active format does not record the
+// time of last use. The caller must then keep the stored due time.
 func (p *pass) idleDue(def *entity.Definition, rec *recordv1.EntityRecord) (due int64, known bool) {
 	return nanos.Expiry(cmp.Or(rec.GetUsedAt(), p.Leadership.LogTime()), def.IdleExpiry()), p.cfg.Format() >= format.LastUse
 }

@@ -19,10 +19,11 @@ type Change struct {
 	Err    error // the commit result
 }
 
-// SkipAtDestination makes the destination of a lane mark the lane's first event as applied and skipped. This
-// must precede the lane's own record, because copies of the event may still be in a mailbox or on the
-// network, and whichever arrives first decides. taken is false if there is nothing to mark; the state machine
-// then refuses the lane's record, or finds the skip already done.
+// SkipAtDestination makes the destination of a lane mark the lane's first event as applied and skipped. Call
+// it before committing the skip to the lane's record at the emitter. Copies of the event may still be in a
+// mailbox or on the network, so only the destination can decide whether the event is applied or skipped.
+// taken is false if there is no event to mark. The state machine then either refuses the change of the lane's
+// record, or finds that the skip is already done.
 func SkipAtDestination(
 	ctx context.Context, cfg *config.Config, store ports.Store, source, destination entity.Ref, sequence uint64,
 ) (taken bool, err error) {

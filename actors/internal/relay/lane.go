@@ -151,11 +151,14 @@ func (r *relay) sent(j *job) {
 	if n := j.answer.GetSkipped(); n > l.state.acked && n <= j.last {
 		skipped, j.err = unrecordedSkip(r.Store, r.Ref, l.to, n)
 	}
-	if j.err == nil && !j.answer.GetGap() { // after a gap nothing was applied, whatever the answer's number says
+	// Ignore the position in an answer that reports a gap, because none of the events were applied.
+	if j.err == nil && !j.answer.GetGap() {
 		// Count only events that were sent, because the destination's position may stem from before a
 		// restore.
 		through := min(j.answer.GetApplied(), j.last)
-		if skipped != 0 { // the skip must be committed before the event is acknowledged, or it would not be counted
+		if skipped != 0 {
+			// Stop before the skipped event. The skip must be committed before that event is acknowledged, or
+			// the skip would not be counted.
 			through = min(through, skipped-1)
 		}
 		l.applied = max(l.applied, through)
@@ -163,7 +166,8 @@ func (r *relay) sent(j *job) {
 	switch applied := j.answer.GetApplied(); {
 	case j.outdated.Load():
 	case errors.Is(j.err, errEventGone):
-		// A later leader may have acknowledged the event.
+		// The event is missing from the outbox. Reload the lane, because a later leader may have acknowledged
+		// the event. If it has not, park the lane.
 		r.reload(l)
 		if l.state.acked < j.from {
 			r.decide(l, &verdict{sequence: j.from, park: true, reason: errEventGone.Error()})
@@ -184,9 +188,9 @@ func (r *relay) sent(j *job) {
 	}
 }
 
-// unrecordedSkip checks an event that the destination has skipped. It returns the event's sequence if the
-// outbox still holds the payload, which means that the operator's skip has not reached the lane's own record.
-// Otherwise it returns 0.
+// unrecordedSkip checks whether an event that the destination has skipped is also skipped at the emitter. If
+// the outbox still holds the event's payload, the skip has not been recorded there, and unrecordedSkip
+// returns the event's sequence. Otherwise it returns 0.
 func unrecordedSkip(store ports.Store, source, destination entity.Ref, sequence uint64) (uint64, error) {
 	events, err := store.Rows(source, destination, sequence, 1, 0)
 	switch {
@@ -280,7 +284,8 @@ func (r *relay) awaitUpgrade(l *Lane, reason string) bool {
 
 // decide blocks the lane until a verdict is committed.
 func (r *relay) decide(l *Lane, d *verdict) {
-	r.Errors.forget(r, l) // the lane's record will hold the reason
+	// Clear the lane's transient error, because the lane's record will hold the reason for the verdict.
+	r.Errors.forget(r, l)
 	l.verdict = d
 	if l.writing {
 		r.flushNow()

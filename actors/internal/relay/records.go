@@ -68,7 +68,8 @@ func (l *Lane) stopAckTimer() {
 func (r *relay) settle(l *Lane, d *verdict) {
 	switch {
 	case l.state.status != recordv1.Lane_ACTIVE || d.sequence <= l.state.acked && !d.park:
-		l.verdict = nil // an earlier record with an unknown result has already settled it
+		// Drop the verdict, because an earlier record whose result was unknown has already carried it out.
+		l.verdict = nil
 	case d.skip:
 		r.propose(l, &recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Skip{Skip: d.sequence}})
 	case d.park || int(l.state.attempts) >= r.maxAttempts(d):
@@ -98,8 +99,8 @@ func (r *relay) propose(l *Lane, u *recordv1.LaneUpdate) {
 		r.Leadership.Propose(rec, then)
 		return
 	}
-	// An acknowledgement waits for a log entry that is written anyway. If it is lost, the events are sent and
-	// acknowledged again, without effect.
+	// Let an acknowledgement wait, so that it can share a log entry with other records. Losing it does no
+	// harm: the events are sent again, and the destination acknowledges them as duplicates.
 	r.Leadership.ProposeWithin(ackBatchDelay, rec, then)
 }
 
@@ -121,7 +122,8 @@ func (r *relay) written(m *written) {
 		r.cfg.Logger.Debug("a lane update failed", r.attr(), slog.Any("error", m.err))
 		r.backOff(l, 0).transient = true
 		l.writeFailed = true
-		r.reload(l) // the record may have taken effect all the same
+		// Read the lane again, because the record may have taken effect despite the error.
+		r.reload(l)
 	}
 	r.step(l)
 }
@@ -134,7 +136,9 @@ func (r *relay) committed(l *Lane, u *recordv1.LaneUpdate) {
 	case *recordv1.LaneUpdate_Attempt:
 		l.state.attempts = change.Attempt.GetCount()
 		r.cfg.Metrics.Add(ports.Attempts, d.kind.String(), 1)
-		if int(l.state.attempts) < r.maxAttempts(d) && !r.stopped() { // otherwise settle parks the lane
+		// If attempts are left, retry after a pause. Otherwise keep the verdict, so that settle parks the
+		// lane.
+		if int(l.state.attempts) < r.maxAttempts(d) && !r.stopped() {
 			l.verdict = nil
 			r.backOff(l, 0)
 		}

@@ -40,8 +40,8 @@ type Counts struct {
 	Relaying atomic.Int64
 }
 
-// Messages to a relay. It also accepts a *recordv1.Commit whose events are committed, and a *Change,
-// which it sends back to its owner with the commit result.
+// These are the messages to a relay. A relay also accepts a *recordv1.Commit, which passes it newly committed
+// events, and a *Change. It sends each *Change back to its activation with the commit result.
 type (
 	// WaitingLanes lists the destinations of the undelivered events that an activation found at its start.
 	WaitingLanes []entity.Ref
@@ -66,16 +66,17 @@ type relay struct {
 	// lanes holds all busy lanes, and up to MaxIdleLanes others.
 	lanes   small.Map[entity.Ref, *Lane]
 	records int // number of records in flight
-	// ending is set when the relay starts nothing new. It stops when its records have their results.
+	// ending is set once the relay must start no new work. The relay then stops as soon as its records in
+	// flight have their results.
 	ending atomic.Bool
 	ended  bool
 	// reports is set while the relay still has to tell its owner that it has drained the outbox.
 	reports bool
 }
 
-// New returns the actor that drains an entity's outbox. If report is set, the relay sends
-// MaybeIdle to its owner the first time that the outbox is empty. first may be nil; otherwise it
-// saves the relay from reading that lane.
+// New returns the actor that drains an entity's outbox. If report is set, the relay sends MaybeIdle to its
+// owner the first time that the outbox is empty. first is a lane that the caller has already read from the
+// store, or nil.
 func New(s *Sender, source Source, report bool, first *Lane) actor.Actor {
 	r := &relay{Source: source, cfg: s.cfg, sender: s, reports: report}
 	if first != nil {
@@ -87,8 +88,9 @@ func New(s *Sender, source Source, report bool, first *Lane) actor.Actor {
 // tell sends a message to the relay itself. It may be called from any goroutine.
 func (r *relay) tell(message any) { r.sender.system.Send(r.self, message) }
 
-// MaxIdleLanes limits the number of an entity's idle lanes that stay in memory. Keeping some helps an entity
-// that emits to the same destinations repeatedly, but others emit to ever new ones.
+// MaxIdleLanes limits the number of an entity's idle lanes that stay in memory. Keeping idle lanes helps an
+// entity that emits to the same destinations repeatedly. The limit is needed because other entities keep
+// emitting to new destinations.
 const MaxIdleLanes = 64
 
 // Receive handles one message. If the store or this package's own code fails, the relay stops, and so does
@@ -168,8 +170,9 @@ func (r *relay) work(message any) {
 	}
 }
 
-// taken removes a message of the activation from Counts.Relaying. It must be called after the lanes that the
-// message made busy have been counted. Work that a stopped relay leaves undone stays counted.
+// taken decrements Counts.Relaying for a message from the activation that the relay has handled. It must be
+// called after the lanes that the message made busy have been counted. A stopped relay does not decrement the
+// count, so its unfinished work stays visible.
 func (r *relay) taken() {
 	if !r.stopped() {
 		r.Counts.Relaying.Add(-1)
@@ -236,7 +239,8 @@ func (r *relay) grow(events []*recordv1.Row) {
 	for _, event := range events {
 		if l := r.lanes.Get(protoref.Entity(event.GetDestination())); l != nil &&
 			l.state.numbered >= event.GetLaneSequence() && l.quiescent() {
-			// Either the event has been delivered already, or the lane was purged and starts again from 1.
+			// Read the lane again, because it already covers this event's number. Either the event has been
+			// delivered already, or the lane was purged and its numbering starts again from 1.
 			l.state, _ = r.read(l.to)
 			l.applied = l.state.acked
 		}
@@ -249,8 +253,8 @@ func (r *relay) grow(events []*recordv1.Row) {
 	}
 }
 
-// step proposes the record and queues the delivery that are due in a lane. It must be called after every
-// change of the lane.
+// step advances a lane: it proposes the lane's next record and queues its next delivery, if either is due. It
+// must be called after every change of the lane.
 func (r *relay) step(l *Lane, fresh ...*recordv1.Row) {
 	if r.stopped() {
 		return

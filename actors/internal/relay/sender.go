@@ -28,8 +28,9 @@ const (
 	MaxBatchLanes = 256
 	maxBatchBytes = 1 << 20
 	maxLaneEvents = 512
-	// smallLaneBytes limits a lane's delivery when memory is scarce: while the delivery is queued, and on a
-	// route whose unanswered events have used half of its budget.
+	// smallLaneBytes is a lower size limit for one lane's delivery, which saves memory. It applies while the
+	// delivery is queued, and when the unanswered events of its route have used half of the route's memory
+	// budget.
 	smallLaneBytes = 2 << 10
 )
 
@@ -40,7 +41,7 @@ var (
 )
 
 // job is the delivery of a lane's next events. The sender owns it from Sender.queue until it sends it back to
-// the relay, which happens once. The sender never accesses the field lane.
+// the relay, which happens once. Only the relay may access the job's lane field.
 type job struct {
 	relay   *relay
 	lane    *Lane
@@ -105,8 +106,8 @@ type route struct {
 	recipients map[entity.Ref]*recipient // the recipients that have jobs queued or in flight
 	ready      []*recipient              // the recipients that can send a queued job, in round-robin order
 	open       int                       // number of batches in flight
-	planned    bool                      // set from when the route joins a send slot until its batch is packed
-	alone      sendSlot                  // the slot for batches that share their call with no other route
+	planned    bool                      // set while the route waits in a send slot for its next batch to be packed
+	alone      sendSlot                  // the route's own send slot, used if its batches are not bundled with others
 }
 
 // recipient holds the deliveries to one entity.
@@ -209,7 +210,9 @@ func (s *Sender) pack(r *route) *batch {
 
 // read loads a job's events, unless it has them already, and keeps only those of the first event's epoch.
 func (j *job) read(bytes int) error {
-	j.stamp = stampOf(j.relay.Leadership, j.relay.sender.ticks.Load()) // taken first, while the relay is still running
+	// Take the stamp before checking that the relay is running. A stopped relay must never send with a stamp
+	// that was taken after it stopped.
+	j.stamp = stampOf(j.relay.Leadership, j.relay.sender.ticks.Load())
 	if j.relay.stopped() {
 		return context.Canceled
 	}
@@ -227,7 +230,9 @@ func (j *job) read(bytes int) error {
 		}
 		j.events = events
 	}
-	if j.outdated.Load() { // checked after the read, so that no event emitted after a pause is sent
+	// Check only after the read. Otherwise an event that was emitted after an operator paused the lane could
+	// be sent.
+	if j.outdated.Load() {
 		return context.Canceled
 	}
 	for i, event := range j.events {

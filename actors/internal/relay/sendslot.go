@@ -9,13 +9,13 @@ import (
 
 // These constants pace the batches.
 const (
-	// batchDelay is the minimum time that an event waits. It leaves the CPUs free for the callers that have
-	// just been answered.
+	// batchDelay is the minimum time that an event waits before it is sent. The delay leaves the CPUs free to
+	// answer the clients whose commands have just been committed.
 	batchDelay = time.Millisecond
-	// The interval between two batches is eventInterval for each event in the first one, limited by
-	// minInterval and maxInterval. Events that travel together share a call, a record and a sync, which
-	// leaves more capacity for commands. Waiting gains little if there are few events, and nothing if there
-	// is a backlog.
+	// After a batch is sent, the next one waits for eventInterval per event in the sent batch, but for at
+	// least minInterval and at most maxInterval. The wait lets more events share a call, a record and a sync,
+	// which leaves more capacity for commands. Waiting gains little if there are few events, and nothing if
+	// there is a backlog.
 	minInterval   = 4 * time.Millisecond
 	maxInterval   = 12 * time.Millisecond
 	eventInterval = time.Millisecond

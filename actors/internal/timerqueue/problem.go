@@ -18,7 +18,8 @@ const (
 const (
 	// LateAfter is how long a timer must be overdue to count as late.
 	LateAfter = time.Minute
-	// aheadAfter is how far in the future a timer's SetAt must lie for the timer to count as ahead.
+	// aheadAfter is how far in the future a timer's SetAt must lie before the timer is reported as ahead,
+	// which means that it was set by a clock that was too fast.
 	aheadAfter = time.Minute
 	// RejectedPrefix begins the stored reason of a timer whose command was rejected. It is part of the
 	// storage format and must never change.

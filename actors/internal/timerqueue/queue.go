@@ -21,8 +21,8 @@ type Firing struct {
 	Set  uint64
 }
 
-// EarliestFiring returns the earliest time at which a timer may fire in a term. A timer that was set in
-// another term waits for skew longer.
+// EarliestFiring returns the earliest time at which a timer may fire in a term. For a timer that was set in
+// another term, it adds skew to allow for a difference between the two leaders' clocks.
 func EarliestFiring(timer *recordv1.Timer, term uint64, skew time.Duration) int64 {
 	if timer.GetTerm() == term {
 		return timer.GetNext()
@@ -37,8 +37,8 @@ const (
 	timerPage = 128
 	// retryTimer is the delay before a refused firing, or a pass that could not start, is tried again.
 	retryTimer = time.Second
-	// slowTimers is how long a pass waits for firing timers to finish before it sets the slowest entity
-	// aside.
+	// slowTimers is how long a pass waits for firing timers to finish before it marks one entity as slow and
+	// continues without it (see relieve).
 	slowTimers = time.Second
 )
 
@@ -63,11 +63,12 @@ type Queue struct {
 	again        bool      // set if another pass must follow this one
 	position     string
 	earliestLeft int64 // the earliest due time among the timers that the pass has not fired
-	// firing holds the timers that are firing. The value is true if a pass has skipped the timer meanwhile.
-	// It may have been moved or set again, so another pass must follow.
+	// firing holds the timers that are firing. A timer's value is true if a pass has skipped it because it
+	// was firing. Such a timer may have been moved or set again, so another pass must follow when it has
+	// finished.
 	firing map[timerID]bool
-	// fires counts the firing timers of each entity. slow holds the entities that relieve has set aside. Its
-	// value is true if a pass has skipped one of the entity's timers.
+	// fires counts the firing timers of each entity. slow holds the entities that relieve has marked as slow.
+	// An entity's value in slow is true if a pass has skipped one of its timers.
 	fires map[entity.Ref]int
 	slow  map[entity.Ref]bool
 	// uncompared holds the schedules whose timers have not been compared with their declarations in this

@@ -28,16 +28,18 @@ type Client struct {
 	Scopes       []string          `json:"scopes"`
 	Params       map[string]string `json:"params"`
 
-	cache chan grant // empty while a token is being requested, so that lanes share one request
+	// cache holds the current token. It is empty while a token is being requested, so other lanes wait for
+	// that request instead of making their own.
+	cache chan grant
 }
 
 // grant is a token and the credentials that obtained it.
 type grant struct {
 	id, secret string
 	token      *oauth2.Token
-	// issued is when the token was obtained, and rejected when a receiver first rejected it.
+	// issued is when the token was obtained. rejected is when a receiver first rejected the token.
 	issued, rejected time.Time
-	// futile counts the tokens directly before this one that were rejected while they were fresh.
+	// futile is the number of consecutive earlier tokens that a receiver rejected although they were new.
 	futile int
 }
 
@@ -157,6 +159,8 @@ func (c *Client) Rejected(token string) {
 			g.rejected = time.Now()
 		}
 		c.cache <- g
-	default: // the cache is in use; the next rejection of this token is recorded
+	default:
+		// Another goroutine is using the cache. Skip this rejection; if the token is still in use, its next
+		// rejection is recorded.
 	}
 }

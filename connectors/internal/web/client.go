@@ -129,7 +129,8 @@ func (c *Client) Do(r Request) (*Reply, connectors.Result) {
 		Body:    []byte(body[:min(len(body), connectors.AnswerMax)]),
 		Cut:     err != nil || max(len(raw), len(body)) > connectors.AnswerMax,
 	}}
-	response.Header.Del("Set-Cookie") // a session is a credential
+	// Drop cookies, because a session cookie is a credential and the response may be stored.
+	response.Header.Del("Set-Cookie")
 	for name, values := range response.Header {
 		value := connectors.Redact(strings.Join(values, ", "), r.Secrets...)
 		reply.Headers[strings.ToLower(name)] = strings.ToValidUTF8(value, "?")

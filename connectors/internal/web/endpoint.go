@@ -197,7 +197,8 @@ func (p *Endpoint) Apply(r Request, e *connectors.Event) error {
 func extend(u *url.URL, reference string) error {
 	path, query, _ := strings.Cut(reference, "?")
 	plain, err := url.PathUnescape(path)
-	// Some servers treat a backslash as "/", and ignore the rest of a segment after ";".
+	// Split the path at backslashes and semicolons too, to find every ".." segment. Some servers treat a
+	// backslash as "/", and ignore the rest of a segment after ";".
 	segments := strings.FieldsFunc(plain, func(r rune) bool { return strings.ContainsRune(`/\;`, r) })
 	if err != nil || strings.Contains(path, "//") || slices.Contains(segments, "..") || slices.Contains(segments, ".") {
 		return fmt.Errorf(`the path %q must stay below the sink's "url": no host, "//", "." or "..", and "%%" written as %%25`, reference)
