@@ -37,7 +37,8 @@ func demo(ctx context.Context, t audience) {
 	t.Logf("Starting PostgreSQL, a Kafka broker, a mail server, a card processor and three nodes.")
 	s := newStage(t)
 	url, db := s.startPostgres(ctx)
-	_, err := db.Exec(ctx, "create table orders (id text, status text, cents bigint)") // the table has no primary key, so a duplicate would be visible
+	// The table has no primary key, so a duplicate would be visible.
+	_, err := db.Exec(ctx, "create table orders (id text, status text, cents bigint)")
 	s.must(err)
 	broker, smtp, web := s.startKafka(), s.listen(), s.listen()
 	s.startCluster(ctx, url)

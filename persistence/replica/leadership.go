@@ -133,8 +133,9 @@ func (r *Replica) lead(term uint64) {
 	defer l.batcher.close()
 	defer l.end(errLost)
 	deposed := func(now consensus.Role) bool { return !now.Leads || now.Term != term }
-	// Store the leadership before checking the term. The view shows a later term before the applier gets an
-	// entry of that term, so either this check sees the term or supersede sees the leadership.
+	// Store the leadership before checking the term, so that a later term is never missed. The group's view
+	// shows a later term before the applier gets an entry of that term. Therefore either this check sees the
+	// term, or group.supersede sees the leadership and ends it.
 	r.leadership.Store(l)
 	if deposed(r.view().Role) {
 		return

@@ -112,7 +112,9 @@ func (w *rollbackDetector) announce(to Server, before *stampsSent) (e transport.
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	now := stampsSent{opened: true}
-	if w.cleared[to.Node] { // Send our stamp only after checking the peer's record, which an older copy must not overwrite.
+	// Send this node's stamp only after checking the one that the peer remembers. Otherwise an older copy of
+	// the directory could overwrite the stamp that would expose it.
+	if w.cleared[to.Node] {
 		now.stamp = w.synced
 	}
 	peer := w.stamps.Peers[to.Node]

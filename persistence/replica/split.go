@@ -320,7 +320,8 @@ func (s *splitter) prepare(children [2]persistence.Child) error {
 		reserved.use(min(written, live) - (live - reserved.left))
 		_, grown := r.store.FileBytes()
 		s.report(func(st *SplitStatus) { st.Percent = max(st.Percent, uint32(99*min(written, grown)/max(grown, 1))) })
-		_ = r.host.splitPacer.Throttle(s.unsealed, time.Since(resumed)) // ignore the error: after the seal, Throttle fails at once and so ends the throttling
+		// Ignore the error: after the seal, Throttle fails at once and so ends the throttling.
+		_ = r.host.splitPacer.Throttle(s.unsealed, time.Since(resumed))
 		resumed = time.Now()
 		if wanted, _ := s.order(); wanted == nil && r.store.Seal() == nil {
 			return errSplitCancelled

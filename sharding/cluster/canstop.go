@@ -25,8 +25,9 @@ type StopView struct {
 }
 
 // CheckStop reports whether every Raft group that a node takes part in would keep a majority of healthy,
-// caught-up voters without that node. A voter that does not answer counts as unhealthy. A node that does not
-// answer is not assumed to be stopped already, because the caller may be on the minority side of a partition.
+// caught-up voters without that node. A voter that does not answer counts as unhealthy. The check applies
+// even if the node to be stopped does not answer, because the caller may be on the minority side of a
+// partition.
 func CheckStop(ctx context.Context, node string, view StopView) (*nodev1.StopCheck, error) {
 	nodes := slices.Sorted(maps.Keys(view.State().GetNodes()))
 	if !slices.Contains(nodes, node) {

@@ -122,7 +122,8 @@ func (c *definitionAction[C]) change(ctx context.Context, std streams, admin nod
 	if lagging := res.GetBehind(); len(lagging) > 0 {
 		fmt.Fprintf(std.err, "warning: %s may use the old definitions until the change is replicated to them\n", strings.Join(lagging, ", "))
 	} else if len(req.GetSet()) > 0 {
-		list, _ := adminclient.Definitions(ctx, admin, c.of.class(), "", false) // ignore an error, because the change has already succeeded
+		// Ignore an error, because the change has already succeeded.
+		list, _ := adminclient.Definitions(ctx, admin, c.of.class(), "", false)
 		printProblems(std.err, list)
 	}
 	return err

@@ -50,7 +50,8 @@ func define(ctx context.Context, std streams, address string, requests []*nodev1
 				fmt.Fprintf(std.err, "%s %s is %s\n", noun, change.GetName(), change.GetWhat())
 			}
 		}
-		list, _ := adminclient.Definitions(ctx, cluster.Admin(), req.GetClass(), "", false) // ignore an error, because the cluster works without this report
+		// Ignore an error, because the cluster works without this report.
+		list, _ := adminclient.Definitions(ctx, cluster.Admin(), req.GetClass(), "", false)
 		printProblems(std.err, list)
 	}
 	return nil

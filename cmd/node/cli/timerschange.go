@@ -142,7 +142,8 @@ func changeTimers(ctx context.Context, admin nodev1.AdminServiceClient, req *nod
 			return err
 		}
 		for _, t := range list {
-			if name != "" && t.GetName() != name || req.GetAllProblems() && t.GetProblem() != "ahead" { // a reset lists all problems, but changes only timers that are ahead
+			// A reset lists all problems, but changes only timers that are ahead.
+			if name != "" && t.GetName() != name || req.GetAllProblems() && t.GetProblem() != "ahead" {
 				continue
 			}
 			if _, err := admin.ChangeTimer(ctx, &nodev1.ChangeTimerRequest{Entity: t.GetEntity(), Name: t.GetName(), Action: action, Set: t.GetTimer().GetSet()}); err != nil {

@@ -128,7 +128,8 @@ func invoice(c *entity.Context, s *v1.Subscription, begins time.Time) {
 func collect(c *entity.Context, s *v1.Subscription) {
 	if in, open := invoices.Get(c, row(s.Paid+1)); open && s.Status != v1.Status_ENDED {
 		charge := &v1.Charge{Reference: fmt.Sprintf("%s/%d", c.ID(), in.Month), Card: s.Card, AmountMinor: in.AmountMinor, CurrencyCode: s.Plan.Currency}
-		Charges.EmitWithKey(c, c.ID(), charge, fmt.Sprintf("%s/%d", charge.Reference, s.Declines)) // use an explicit key, which stays the same after a restore
+		// Use an explicit key, which stays the same after a restore.
+		Charges.EmitWithKey(c, c.ID(), charge, fmt.Sprintf("%s/%d", charge.Reference, s.Declines))
 	}
 }
 
