@@ -30,8 +30,7 @@ type Deposit struct {
 	AmountMinor int64                  `protobuf:"varint,1,opt,name=amount_minor,json=amountMinor,proto3" json:"amount_minor,omitempty"`
 	// ISO 4217 code, three capital letters, e.g. EUR.
 	Currency string `protobuf:"bytes,2,opt,name=currency,proto3" json:"currency,omitempty"`
-	// Free text for people, e.g. an invoice number; at most 4,096 bytes. It goes
-	// with the posting.
+	// Free text, such as an invoice number, of at most 4,096 bytes. It is copied to the posting.
 	Reference     string `protobuf:"bytes,3,opt,name=reference,proto3" json:"reference,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -93,8 +92,7 @@ type Withdraw struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	AmountMinor int64                  `protobuf:"varint,1,opt,name=amount_minor,json=amountMinor,proto3" json:"amount_minor,omitempty"`
 	Currency    string                 `protobuf:"bytes,2,opt,name=currency,proto3" json:"currency,omitempty"`
-	// Free text for people, e.g. an invoice number; at most 4,096 bytes. It goes
-	// with the posting.
+	// Free text, such as an invoice number, of at most 4,096 bytes. It is copied to the posting.
 	Reference     string `protobuf:"bytes,3,opt,name=reference,proto3" json:"reference,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -151,16 +149,15 @@ func (x *Withdraw) GetReference() string {
 	return ""
 }
 
-// Transfer debits this account and credits another one of the same tenant.
-// A refused credit comes back and is refunded.
+// Transfer debits this account and credits another one of the same tenant. If the other account
+// refuses the credit, the money is refunded.
 type Transfer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The id of the account to credit, at most 255 bytes.
 	To          string `protobuf:"bytes,1,opt,name=to,proto3" json:"to,omitempty"`
 	AmountMinor int64  `protobuf:"varint,2,opt,name=amount_minor,json=amountMinor,proto3" json:"amount_minor,omitempty"`
 	Currency    string `protobuf:"bytes,3,opt,name=currency,proto3" json:"currency,omitempty"`
-	// Free text for people, e.g. an invoice number; at most 4,096 bytes. It goes
-	// with the posting.
+	// Free text, such as an invoice number, of at most 4,096 bytes. It is copied to the posting.
 	Reference     string `protobuf:"bytes,4,opt,name=reference,proto3" json:"reference,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -231,8 +228,8 @@ type Balance struct {
 	Currency    string                 `protobuf:"bytes,2,opt,name=currency,proto3" json:"currency,omitempty"`
 	// Transfers whose credit is not confirmed yet.
 	PendingTransfers uint64 `protobuf:"varint,3,opt,name=pending_transfers,json=pendingTransfers,proto3" json:"pending_transfers,omitempty"`
-	// Money of those transfers. It has left the balance and may come back, so the
-	// account reserves capacity for it.
+	// The amount of those transfers. It has left the balance but may be refunded, so the account keeps
+	// enough headroom to take it back.
 	InFlightMinor int64 `protobuf:"varint,4,opt,name=in_flight_minor,json=inFlightMinor,proto3" json:"in_flight_minor,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -466,7 +463,7 @@ func (x *CreditRefused) GetReason() string {
 // Posted tells the statement that an account's balance changed.
 type Posted struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Positive: money came to the account; negative: it left.
+	// Positive for money that the account received, negative for money that it paid.
 	AmountMinor int64  `protobuf:"varint,1,opt,name=amount_minor,json=amountMinor,proto3" json:"amount_minor,omitempty"`
 	Currency    string `protobuf:"bytes,2,opt,name=currency,proto3" json:"currency,omitempty"`
 	// Day of the posting, UTC, YYYY-MM-DD.
@@ -541,8 +538,8 @@ type Total struct {
 	// The sum, clamped to the range of an int64. If it was clamped, read exact.
 	AmountMinor int64  `protobuf:"varint,1,opt,name=amount_minor,json=amountMinor,proto3" json:"amount_minor,omitempty"`
 	Postings    uint64 `protobuf:"varint,2,opt,name=postings,proto3" json:"postings,omitempty"`
-	// The sum in decimal. Set only if amount_minor cannot hold it: one account always
-	// fits, but a tenant may have many.
+	// The sum as a decimal number. It is set only if it overflows amount_minor, which the total of many
+	// accounts can do.
 	Exact         string `protobuf:"bytes,3,opt,name=exact,proto3" json:"exact,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

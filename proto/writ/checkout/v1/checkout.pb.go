@@ -157,14 +157,14 @@ func (x *Place) GetEmail() string {
 	return ""
 }
 
-// Order is the state of an order, and the event that tells how it has ended.
+// Order is the state of an order. It is also the event that reports the order's final status.
 type Order struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Status      Order_Status           `protobuf:"varint,1,opt,name=status,proto3,enum=writ.checkout.v1.Order_Status" json:"status,omitempty"`
 	Item        string                 `protobuf:"bytes,2,opt,name=item,proto3" json:"item,omitempty"`
 	AmountMinor int64                  `protobuf:"varint,3,opt,name=amount_minor,json=amountMinor,proto3" json:"amount_minor,omitempty"`
 	Email       string                 `protobuf:"bytes,4,opt,name=email,proto3" json:"email,omitempty"`
-	// What the processor last said of the charge or refund, such as "requires_action".
+	// The latest status that the processor reported for the charge or refund, such as "requires_action".
 	PaymentStatus string `protobuf:"bytes,5,opt,name=payment_status,json=paymentStatus,proto3" json:"payment_status,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -235,8 +235,8 @@ func (x *Order) GetPaymentStatus() string {
 	return ""
 }
 
-// PaymentUpdate reports how a charge or refund has ended that the processor had left pending.
-// A webhook source sends it. Kind "order".
+// PaymentUpdate reports the result of a charge or refund that the processor had left pending. A
+// webhook source sends it to the kind "order".
 type PaymentUpdate struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Refund bool                   `protobuf:"varint,1,opt,name=refund,proto3" json:"refund,omitempty"`

@@ -407,12 +407,12 @@ func (x *CopyShardResponse) GetFrame() []byte {
 type ReadLogRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Of    *ShardHistory          `protobuf:"bytes,1,opt,name=of,proto3" json:"of,omitempty"`
-	// Both are included.
+	// The range of log indexes to read, inclusive.
 	First uint64 `protobuf:"varint,2,opt,name=first,proto3" json:"first,omitempty"`
 	Last  uint64 `protobuf:"varint,3,opt,name=last,proto3" json:"last,omitempty"`
-	// The node whose replica is read in place of the leader's. It is set if the
-	// shard has split, or if its leader lacks the entries. If first is above last,
-	// the replica must be sealed, and the response has only seal_index.
+	// The node whose replica to read instead of the leader's. It is set if the shard has split, or if
+	// its leader lacks the entries. If first is greater than last, the replica must be sealed, and the
+	// response has only seal_index.
 	Node          string `protobuf:"bytes,70,opt,name=node,proto3" json:"node,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -480,11 +480,11 @@ type ReadLogResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// A Zstandard frame of length-prefixed LogEntry messages.
 	Frame []byte `protobuf:"bytes,1,opt,name=frame,proto3" json:"frame,omitempty"`
-	// The last entry in it, which may be before the one asked for.
+	// The index of the last entry in the frame. It may be lower than the requested one.
 	Last uint64 `protobuf:"varint,2,opt,name=last,proto3" json:"last,omitempty"`
-	// The log does not have the first entry.
+	// Set if the log no longer has the first requested entry.
 	Gone bool `protobuf:"varint,3,opt,name=gone,proto3" json:"gone,omitempty"`
-	// The entry that has sealed the shard; see ReadLogRequest.node.
+	// The index of the entry that sealed the shard. See ReadLogRequest.node.
 	SealIndex     uint64 `protobuf:"varint,70,opt,name=seal_index,json=sealIndex,proto3" json:"seal_index,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -548,7 +548,7 @@ func (x *ReadLogResponse) GetSealIndex() uint64 {
 	return 0
 }
 
-// LogEntry is also a format of the archive.
+// LogEntry is one entry of a shard's Raft log. Backups store it in this encoding too.
 type LogEntry struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Shard uint32                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
@@ -623,11 +623,11 @@ type KeepLogRequest struct {
 	Node  string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
 	// A request replaces the previous one with the same holder.
 	Holder string `protobuf:"bytes,2,opt,name=holder,proto3" json:"holder,omitempty"`
-	// The first index to keep, by initial shard; 0: none. An empty list releases
-	// the logs of all shards.
+	// The first index to keep for each initial shard, or 0 to keep nothing. An empty list releases the
+	// logs of all shards.
 	First []uint64 `protobuf:"varint,3,rep,packed,name=first,proto3" json:"first,omitempty"`
-	// The same for shards that come from splits. One that is not named keeps what
-	// it has inherited from its parent.
+	// The first index to keep for each shard that a split created. A shard that is not listed keeps the
+	// hold that it inherited from its parent.
 	FirstOfChildren map[uint32]uint64 `protobuf:"bytes,70,rep,name=first_of_children,json=firstOfChildren,proto3" json:"first_of_children,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache

@@ -46,7 +46,8 @@ type BackupServiceClient interface {
 	ReadLog(ctx context.Context, in *ReadLogRequest, opts ...grpc.CallOption) (*ReadLogResponse, error)
 	// KeepLog makes one node retain log entries for a minute.
 	KeepLog(ctx context.Context, in *KeepLogRequest, opts ...grpc.CallOption) (*KeepLogResponse, error)
-	// NoteBackup tells the cluster what is in the archive, for its metrics.
+	// NoteBackup reports the times of the latest backup and archived log, which the cluster exports as
+	// metrics.
 	NoteBackup(ctx context.Context, in *NoteBackupRequest, opts ...grpc.CallOption) (*NoteBackupResponse, error)
 }
 
@@ -144,7 +145,8 @@ type BackupServiceServer interface {
 	ReadLog(context.Context, *ReadLogRequest) (*ReadLogResponse, error)
 	// KeepLog makes one node retain log entries for a minute.
 	KeepLog(context.Context, *KeepLogRequest) (*KeepLogResponse, error)
-	// NoteBackup tells the cluster what is in the archive, for its metrics.
+	// NoteBackup reports the times of the latest backup and archived log, which the cluster exports as
+	// metrics.
 	NoteBackup(context.Context, *NoteBackupRequest) (*NoteBackupResponse, error)
 	mustEmbedUnimplementedBackupServiceServer()
 }

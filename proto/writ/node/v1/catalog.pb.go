@@ -31,7 +31,7 @@ type SearchRequest struct {
 	ClusterId string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	Shard     uint32                 `protobuf:"varint,2,opt,name=shard,proto3" json:"shard,omitempty"`
 	Tenant    string                 `protobuf:"bytes,3,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// Only the leader may answer, once a majority has confirmed it.
+	// If set, only the leader may answer, after a majority has confirmed its leadership.
 	Leader bool `protobuf:"varint,4,opt,name=leader,proto3" json:"leader,omitempty"`
 	// Types that are valid to be assigned to Call:
 	//
@@ -221,14 +221,14 @@ func (*SearchRequest_Journal) isSearchRequest_Call() {}
 
 func (*SearchRequest_Projection) isSearchRequest_Call() {}
 
-// UsagePlace is how far a shard's storage has been counted; empty at the start.
+// UsagePlace is the position up to which a shard's storage has been counted. It is empty at the start.
 type UsagePlace struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Tenant string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	Kind   string                 `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
 	// The last entity that is counted.
 	Id string `protobuf:"bytes,3,opt,name=id,proto3" json:"id,omitempty"`
-	// The first key of its tables that is not counted; empty if all are.
+	// The first key of that entity's tables that has not been counted. It is empty if all have been.
 	Entry         []byte `protobuf:"bytes,4,opt,name=entry,proto3" json:"entry,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -460,7 +460,7 @@ type SearchList struct {
 	// The revision of the index in the caller's binary.
 	Revision uint32     `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
 	After    *ListPlace `protobuf:"bytes,3,opt,name=after,proto3" json:"after,omitempty"`
-	// 0: only count.
+	// The maximum number of entities to return. With 0, they are only counted.
 	Limit         uint32 `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`
 	Bytes         uint32 `protobuf:"varint,5,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	States        bool   `protobuf:"varint,6,opt,name=states,proto3" json:"states,omitempty"`
@@ -682,15 +682,16 @@ type ChangePlace struct {
 	// The first undelivered change. 0 means that the entities that predate change
 	// numbers are undelivered too.
 	Next uint64 `protobuf:"varint,2,opt,name=next,proto3" json:"next,omitempty"`
-	// During a scan of all entities: the last id, and the value that next will
-	// have afterwards.
+	// During a scan of all entities, id is the last id that was delivered, and then is the value that
+	// next takes when the scan ends.
 	Id   string `protobuf:"bytes,3,opt,name=id,proto3" json:"id,omitempty"`
 	Then uint64 `protobuf:"varint,4,opt,name=then,proto3" json:"then,omitempty"`
-	// A replica that has not applied this change could return older states than
-	// were already delivered.
+	// The latest change that the stream has seen. A replica that has not applied it could return older
+	// states than those already delivered.
 	Seen uint64 `protobuf:"varint,5,opt,name=seen,proto3" json:"seen,omitempty"`
-	// In a cursor of a whole kind: the shard, or 0 if the place's position is its
-	// number. The place also holds for all descendants of that shard.
+	// In the cursor of a whole kind, the shard that this place belongs to. 0 means that the shard's
+	// number equals the place's index in the list. The place is also valid for all descendants of the
+	// shard.
 	Shard         uint32 `protobuf:"varint,6,opt,name=shard,proto3" json:"shard,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -821,14 +822,15 @@ func (x *ChangeCursor) GetShards() []*ChangePlace {
 	return nil
 }
 
-// SearchResponse has the fields that its call needs.
+// SearchResponse answers a SearchRequest. Only the fields for the requested call are set.
 type SearchResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Entities []*v1.Entity           `protobuf:"bytes,1,rep,name=entities,proto3" json:"entities,omitempty"`
 	Count    uint64                 `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
 	// Where to continue; unset at the end.
 	Last *ListPlace `protobuf:"bytes,3,opt,name=last,proto3" json:"last,omitempty"`
-	// Entities that the index lacks, and those of them for which its function has failed.
+	// The number of entities that are missing from the index, and how many of them are missing because
+	// the index function failed.
 	Unindexed     uint64                  `protobuf:"varint,4,opt,name=unindexed,proto3" json:"unindexed,omitempty"`
 	Failed        uint64                  `protobuf:"varint,5,opt,name=failed,proto3" json:"failed,omitempty"`
 	AgeNanos      int64                   `protobuf:"varint,6,opt,name=age_nanos,json=ageNanos,proto3" json:"age_nanos,omitempty"`
@@ -973,10 +975,10 @@ type ProjectionPart struct {
 	// Entities with entries that this revision has not folded, or that are not
 	// indexed yet.
 	Behind uint64 `protobuf:"varint,3,opt,name=behind,proto3" json:"behind,omitempty"`
-	// The read model's entities, by the revision that they show. Those with
-	// garbage count as 0.
+	// The number of the read model's entities, by the revision that their state holds. Entities that
+	// still have old data to delete are counted under 0.
 	Shown map[uint32]uint64 `protobuf:"bytes,4,rep,name=shown,proto3" json:"shown,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
-	// Why an entity or a lane cannot get on.
+	// The reason why an entity or a lane is stuck.
 	Problem       string `protobuf:"bytes,5,opt,name=problem,proto3" json:"problem,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -77,7 +77,7 @@ func (Definition_Class) EnumDescriptor() ([]byte, []int) {
 // Definition is a sink or a source in the meta group.
 type Definition struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// A JSON object. It names secrets and holds none.
+	// The definition as a JSON object. It refers to secrets by name, and never contains one.
 	Json   string `protobuf:"bytes,1,opt,name=json,proto3" json:"json,omitempty"`
 	Paused bool   `protobuf:"varint,2,opt,name=paused,proto3" json:"paused,omitempty"`
 	// The version of the meta state that last changed the definition.
@@ -155,17 +155,17 @@ type DefinitionInfo struct {
 	// The connector, such as "kafka", and the system that it connects to.
 	Type   string `protobuf:"bytes,3,opt,name=type,proto3" json:"type,omitempty"`
 	Target string `protobuf:"bytes,4,opt,name=target,proto3" json:"target,omitempty"`
-	// What prevents duplicates.
+	// A description of how duplicates are prevented.
 	Promise string `protobuf:"bytes,5,opt,name=promise,proto3" json:"promise,omitempty"`
 	// Names of the secrets that it needs.
 	Secrets []string `protobuf:"bytes,6,rep,name=secrets,proto3" json:"secrets,omitempty"`
-	// Why it does not work.
+	// The reasons why the sink or source does not work.
 	Problems []string `protobuf:"bytes,7,rep,name=problems,proto3" json:"problems,omitempty"`
-	// What needs attention although it works, such as an unsafe default of an earlier release.
+	// Issues that need attention although it works, such as an unsafe default of version 0.2.0.
 	Warnings []string `protobuf:"bytes,8,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	// The node's binary declares it, but no operator has defined it. definition is unset.
 	Missing bool `protobuf:"varint,90,opt,name=missing,proto3" json:"missing,omitempty"`
-	// The definition laid over the binary's declaration. Empty if no declaration is in effect.
+	// The definition merged with the binary's declaration. It is empty if no declaration is in effect.
 	EffectiveJson string `protobuf:"bytes,91,opt,name=effective_json,json=effectiveJson,proto3" json:"effective_json,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -276,7 +276,7 @@ type ListDefinitionsRequest struct {
 	Class Definition_Class       `protobuf:"varint,1,opt,name=class,proto3,enum=writ.node.v1.Definition_Class" json:"class,omitempty"`
 	// The node whose view to return; by default, the node that is called.
 	Node string `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
-	// Empty: all.
+	// The definition to return. If it is empty, all are returned.
 	Name string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
 	// Also test the connection to the external systems, without any effect on
 	// them.
@@ -396,7 +396,7 @@ type ChangeDefinitionsRequest struct {
 	Remove []string          `protobuf:"bytes,3,rep,name=remove,proto3" json:"remove,omitempty"`
 	Pause  []string          `protobuf:"bytes,4,rep,name=pause,proto3" json:"pause,omitempty"`
 	Resume []string          `protobuf:"bytes,5,rep,name=resume,proto3" json:"resume,omitempty"`
-	// Without it, changes that have consequences are only described.
+	// Unless this is set, changes that have consequences are only described, and not made.
 	Confirmed     bool `protobuf:"varint,6,opt,name=confirmed,proto3" json:"confirmed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -602,8 +602,8 @@ type SettleCallRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The sink's entity.
 	Entity *v1.Ref `protobuf:"bytes,1,opt,name=entity,proto3" json:"entity,omitempty"`
-	// The values in the ledger, so that the decision cannot apply to a later
-	// attempt.
+	// The call's event id and attempt count, as the ledger shows them. They keep the decision from
+	// applying to a later attempt.
 	EventId  string `protobuf:"bytes,2,opt,name=event_id,json=eventId,proto3" json:"event_id,omitempty"`
 	Attempts uint32 `protobuf:"varint,3,opt,name=attempts,proto3" json:"attempts,omitempty"`
 	// TAKEN: the call took effect. OPEN: it did not, and must be retried.
@@ -762,7 +762,7 @@ func (x *EraseCallReasonsRequest) GetShard() uint32 {
 
 type EraseCallReasonsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Sinks whose ledgers still hold such texts, because the sinks are not defined.
+	// The sinks whose ledgers still hold error texts, because those sinks are not defined.
 	UndefinedSinks []string `protobuf:"bytes,1,rep,name=undefined_sinks,json=undefinedSinks,proto3" json:"undefined_sinks,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -853,7 +853,7 @@ func (x *CountCallsRequest) GetShard() uint32 {
 type CountCallsResponse struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	BySink map[string]*v11.Counts `protobuf:"bytes,1,rep,name=by_sink,json=bySink,proto3" json:"by_sink,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// Events that those ledgers count, and whose applied marks were purged.
+	// By sink, the number of events that the ledgers count and whose applied marks have been purged.
 	ClosedBySink map[string]uint64 `protobuf:"bytes,2,rep,name=closed_by_sink,json=closedBySink,proto3" json:"closed_by_sink,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	// All events in the shard whose applied marks were purged.
 	Purged        uint64 `protobuf:"varint,3,opt,name=purged,proto3" json:"purged,omitempty"`

@@ -28,11 +28,11 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// MeshService is for nodes alone, as NodeService is.
+// MeshService is for nodes only, like NodeService.
 type MeshServiceClient interface {
-	// Tunnel carries one connection from the caller to a third node, which the caller cannot
-	// reach itself. The first request names the address, and the first response is empty
-	// and says that the connection stands. All further frames carry its bytes.
+	// Tunnel carries one connection from the caller to a third node, which the caller cannot reach
+	// directly. The first request names the address. The first response is empty, and confirms that the
+	// connection is open. All further frames carry the connection's bytes.
 	Tunnel(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[TunnelFrame, TunnelFrame], error)
 }
 
@@ -61,11 +61,11 @@ type MeshService_TunnelClient = grpc.BidiStreamingClient[TunnelFrame, TunnelFram
 // All implementations must embed UnimplementedMeshServiceServer
 // for forward compatibility.
 //
-// MeshService is for nodes alone, as NodeService is.
+// MeshService is for nodes only, like NodeService.
 type MeshServiceServer interface {
-	// Tunnel carries one connection from the caller to a third node, which the caller cannot
-	// reach itself. The first request names the address, and the first response is empty
-	// and says that the connection stands. All further frames carry its bytes.
+	// Tunnel carries one connection from the caller to a third node, which the caller cannot reach
+	// directly. The first request names the address. The first response is empty, and confirms that the
+	// connection is open. All further frames carry the connection's bytes.
 	Tunnel(grpc.BidiStreamingServer[TunnelFrame, TunnelFrame]) error
 	mustEmbedUnimplementedMeshServiceServer()
 }

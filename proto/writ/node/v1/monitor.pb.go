@@ -239,7 +239,7 @@ func (x *NodeActivity) GetLinks() []*Link {
 // Sample describes one interval of a node.
 type Sample struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Seconds from the end of the interval to the answer. Unlike a timestamp, this does not
+	// The seconds from the end of the interval to this response. Unlike a timestamp, an age does not
 	// depend on the nodes' clocks.
 	Age float32 `protobuf:"fixed32,1,opt,name=age,proto3" json:"age,omitempty"`
 	// Commands per second that clients have sent to this node, and how many of those
