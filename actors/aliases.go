@@ -64,6 +64,7 @@ const (
 	EntitiesExpired  = ports.EntitiesExpired
 	PurgeSteps       = ports.PurgeSteps
 	PurgeFailures    = ports.PurgeFailures
+	IdleLanesRemoved = ports.IdleLanesRemoved
 	RepliesDeferred  = ports.RepliesDeferred
 	RepliesCompleted = ports.RepliesCompleted
 	ReplyAge         = ports.ReplyAge

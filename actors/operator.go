@@ -63,11 +63,15 @@ func (r *Runtime) UpdateLane(ctx context.Context, number uint32, update *recordv
 	}
 	destination := protoref.Entity(update.GetDestination())
 	if sequence := update.GetSkip(); sequence != 0 {
-		store := r.storeOf(number)
-		if store == nil {
+		s := r.shard(number)
+		if s == nil {
 			return activation.ErrNoReplica(r.cfg.Node, number)
 		}
-		taken, err := relay.SkipAtDestination(ctx, &r.cfg, store, source, destination, sequence)
+		leadership := s.latestLeadership.Load()
+		if leadership == nil {
+			return entity.Errorf(entity.NotExecuted, "node %s does not lead shard %d: repeat the skip", r.cfg.Node, number)
+		}
+		taken, err := r.sender.SkipAtDestination(ctx, *leadership, s.Store, source, destination, sequence)
 		if err != nil {
 			return err
 		}

@@ -13,6 +13,7 @@ import (
 
 	"writ/actors"
 	"writ/actors/entity"
+	"writ/internal/format"
 	"writ/internal/util/protoref"
 	"writ/internal/util/wait"
 	"writ/persistence"
@@ -137,11 +138,15 @@ func (n *hostileNetwork) replay(last int) {
 // ever sent may arrive again. Each event is applied once, no two share an id, and nothing is left.
 func TestPurgeUnderLateCopies(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(6) {
+	for seed := range uint64(9) {
 		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {
 			inVirtualTime(t, func(t *testing.T) {
 				t.Helper()
-				w := newWorld(t, worldConfig{shards: 3, kinds: purgeKinds(entity.PurgeDeleted()), generation: purgeWindow / 24, change: func(c *actors.Config) {
+				active := format.Purge // every lane is closed
+				if seed >= 6 {
+					active = format.Max // the purge races with the removal of idle lanes
+				}
+				w := newWorld(t, worldConfig{shards: 3, format: active, kinds: purgeKinds(entity.PurgeDeleted()), generation: purgeWindow / 24, change: func(c *actors.Config) {
 					c.Window = func(string) time.Duration { return purgeWindow }
 				}})
 				random := rand.New(rand.NewPCG(seed, 0))
@@ -176,7 +181,7 @@ func TestPurgeUnderLateCopies(t *testing.T) {
 				if entities, lanes, marks := w.leftovers(); entities != 1 || lanes+marks != 0 {
 					t.Errorf("%d entities, %d lanes and %d marks are left; want the ledger alone", entities, lanes, marks)
 				}
-				if removed := w.metrics.get("purge_steps REMOVE_LANE"); removed < 4*purgeOrders {
+				if removed := w.metrics.get("purge_steps REMOVE_LANE") + w.metrics.get("idle_lanes_removed source"); removed < 4*purgeOrders {
 					t.Errorf("only %d lanes were removed: too few began again", removed)
 				}
 			})
@@ -220,7 +225,7 @@ func TestDeletedEntitiesStayWithoutTheOption(t *testing.T) {
 		w := newWorld(t, worldConfig{kinds: purgeKinds()})
 		w.must(ref("order", "1"), "k", &num{Value: 1})
 		pause(10 * purgeWindow)
-		if entities, lanes, marks := w.leftovers(); entities != 2 || lanes != 1 || marks != 1 || w.stores[0].UsesPurge() {
+		if entities, lanes, marks := w.leftovers(); entities != 2 || lanes+marks != 0 {
 			t.Errorf("%d entities, %d lanes and %d marks are left", entities, lanes, marks)
 		}
 	})

@@ -48,6 +48,8 @@ type shard struct {
 	// These tell operators why timers do not fire and why lanes cannot be purged.
 	timerRefusals timerqueue.Refusals
 	purgeFailures purge.Failures
+	// latestLeadership is nil until this node first leads the shard. The leadership may have ended since.
+	latestLeadership atomic.Pointer[Leadership]
 	// ended is closed when the shard actor has stopped.
 	ended chan struct{}
 	// left is closed when Drop gives up waiting for the shard actor, because a handler does not return.

@@ -185,6 +185,7 @@ func (s *shardActor) begin(leadership Leadership) {
 		return
 	}
 	s.leadership, s.epoch, s.term = leadership, epoch, term
+	s.shard.latestLeadership.Store(&leadership)
 	// The callback needs no cleanup, because every Leadership ends. Its message is ignored if a later term
 	// has begun or the shard actor has stopped.
 	context.AfterFunc(leadership.Context(), func() { s.rt.system.Send(s.shard.shardActor, &leadershipEnded{leadership}) })

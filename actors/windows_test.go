@@ -214,7 +214,7 @@ func TestExpiryOnAnIdleShardThatRestarts(t *testing.T) {
 func TestLaneThatCannotBePurgedIsListed(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		t.Helper()
-		w := newWorld(t, worldConfig{kinds: purgeKinds(entity.PurgeDeleted())})
+		w := newWorld(t, worldConfig{kinds: purgeKinds(entity.PurgeDeleted()), format: format.Purge})
 		w.transport.set(func(req *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
 			if req.GetPurge().GetStep() == recordv1.Purge_REMOVE_MARK {
 				return nil, errors.New("the mark is behind")

@@ -35,10 +35,10 @@ func (s *Store) SequenceFloor(ref entity.Ref) (floor uint64, err error) {
 	return floor, err
 }
 
-// PurgedEvents returns the number of applied events whose marks were removed.
+// PurgedEvents returns the number of events whose applied marks were removed with a deleted entity.
 func (s *Store) PurgedEvents() (n uint64, err error) {
 	err = s.readPurge(func(v *shardfile.View) error {
-		n = v.PurgeTotals().Applied
+		n = v.PurgeTotals().Applied - v.PurgeNumber(codec.PurgeIdleAppliedKey)
 		return nil
 	})
 	return n, err

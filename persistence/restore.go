@@ -5,9 +5,11 @@ import (
 	"fmt"
 
 	"writ/actors/entity"
+	"writ/persistence/internal/codec"
 	"writ/persistence/internal/machine"
 	"writ/persistence/internal/shardfile"
 	recordv1 "writ/proto/writ/record/v1"
+	"writ/sharding"
 )
 
 // Orphan is a shard file that belongs to no replica and is being restored into a new cluster. Unlike
@@ -98,4 +100,35 @@ func (o Orphan) LastAccepted() int64 {
 		last = max(last, g.AcceptedLast)
 	}
 	return last
+}
+
+// AdvanceMark moves the destination's mark forward to a position, without counting any event. A lane
+// needs this if its earlier events were counted by a mark that has been removed.
+func (o Orphan) AdvanceMark(name LaneName, position uint64) error {
+	return o.edit(func(e machine.Editor) error { return e.AdvanceMark(name.Source, name.Destination, position) })
+}
+
+// ParkLane stops a lane until an operator acts.
+func (o Orphan) ParkLane(name LaneName, reason string) error {
+	return o.edit(func(e machine.Editor) error {
+		e.ParkLane(name.Source, name.Destination, reason)
+		return nil
+	})
+}
+
+// MarksRemovedThrough returns a log time of a source's shard, or 0. This shard may have removed the marks
+// of the source's lanes that were last used at or before that time, but of no others.
+func (o Orphan) MarksRemovedThrough(source entity.Ref) (logTime int64, err error) {
+	hash := sharding.Hash(source)
+	err = o.readPurge(func(v *shardfile.View) error {
+		c := v.Cursor(codec.PurgeBucket, codec.PurgeSourceHorizon)
+		for ok := c.First(); ok; ok = c.Next() {
+			hashes := c.Key()[len(codec.PurgeSourceHorizon):]
+			if codec.ReadNumber(hashes) <= hash && hash <= codec.ReadNumber(hashes[codec.NumberSize:]) {
+				logTime = max(logTime, int64(codec.ReadNumber(string(c.Value()))))
+			}
+		}
+		return nil
+	})
+	return logTime, err
 }

@@ -46,7 +46,11 @@ func (w *World) Emit(from, to entity.Address, event proto.Message) {
 	w.inject(from, func(commit *recordv1.Commit, stored *recordv1.EntityRecord) error {
 		name := laneOf(pending)
 		lane, err := w.store.Lane(name.Source, name.Destination)
-		pending.Sequence, pending.LaneSequence, pending.AcceptedAt = stored.GetSourceSequence()+1, lane.GetNumbered()+1, time.Now().UnixNano()
+		last := lane.GetNumbered()
+		if lane == nil && err == nil && stored != nil {
+			last, err = w.store.LaneFloor(name.Source)
+		}
+		pending.Sequence, pending.LaneSequence, pending.AcceptedAt = stored.GetSourceSequence()+1, last+1, time.Now().UnixNano()
 		commit.Rows = []*recordv1.Row{pending}
 		return err
 	})

@@ -28,7 +28,7 @@ type runLog struct {
 	mu         sync.Mutex
 	steps      []string
 	events     []*recordv1.Row
-	eventTypes map[persistence.LaneName][]string // the types of each lane's events, in order
+	eventTypes map[lanePosition]string
 	logged     []string
 	strict     bool
 	expected   map[string]bool // the texts passed to ExpectFault; true once such a fault has occurred
@@ -37,7 +37,7 @@ type runLog struct {
 
 func newRunLog(t *testing.T) *runLog {
 	t.Helper()
-	return &runLog{t: t, eventTypes: map[persistence.LaneName][]string{}, expected: map[string]bool{}, reported: map[string]bool{}}
+	return &runLog{t: t, eventTypes: map[lanePosition]string{}, expected: map[string]bool{}, reported: map[string]bool{}}
 }
 
 // ExpectFault tolerates later faults whose message contains the given text. The
@@ -103,7 +103,7 @@ func (j *runLog) committed(rec *recordv1.Record) {
 	defer j.mu.Unlock()
 	for _, event := range rec.GetCommit().GetRows() {
 		j.events = append(j.events, event)
-		j.eventTypes[laneOf(event)] = append(j.eventTypes[laneOf(event)][:event.GetLaneSequence()-1], event.GetEvent().GetType())
+		j.eventTypes[lanePosition{laneOf(event), event.GetLaneSequence()}] = event.GetEvent().GetType()
 	}
 }
 
@@ -153,7 +153,7 @@ func (j *runLog) describe(rec *recordv1.Record) string {
 	}
 	for _, mark := range commit.GetApplied() {
 		lane := persistence.LaneName{Source: protoref.Entity(mark.GetSource()), Destination: ref}
-		did = append(did, fmt.Sprintf("applied %s from %v", j.eventTypes[lane][mark.GetLaneSequence()-1], lane.Source))
+		did = append(did, fmt.Sprintf("applied %s from %v", j.eventTypes[lanePosition{lane, mark.GetLaneSequence()}], lane.Source))
 	}
 	if slices.ContainsFunc(commit.GetMutations(), func(m *recordv1.Mutation) bool { return !m.GetDelete() && entity.IsReplyTimer(string(m.GetSubkey())) }) {
 		did = append(did, "deferred a reply")
@@ -209,4 +209,10 @@ func (h logHandler) Handle(_ context.Context, r slog.Record) error {
 		h.runLog.fault(line)
 	}
 	return nil
+}
+
+// lanePosition identifies an event by its place in its lane.
+type lanePosition struct {
+	lane     persistence.LaneName
+	position uint64
 }

@@ -59,6 +59,13 @@ type step struct {
 // applied mark, and then the source removes the lane.
 const purgeSequence = math.MaxUint64
 
+// idleRemoval returns the step in which a source removes an idle lane. The destination removes its mark only
+// after that. The sequence counts down from purgeSequence, so that it cannot be an event's.
+func idleRemoval(lane *recordv1.IdleLane) step {
+	source, destination := protoref.Entity(lane.GetSource()), protoref.Entity(lane.GetDestination())
+	return step{source, destination, purgeSequence - lane.GetPosition(), false}
+}
+
 // position identifies a log entry. shard is an index into the cut's list of shards, and not a shard number.
 type position struct {
 	shard int
@@ -97,6 +104,14 @@ func (c *causes) add(shard int, e *nodev1.LogEntry) error {
 		case recordv1.Purge_REMOVE_MARK:
 			need(step{ref(p.GetOther()), ref(p.GetEntity()), purgeSequence, false})
 			c.done[step{ref(p.GetOther()), ref(p.GetEntity()), purgeSequence, true}] = at
+		case recordv1.Purge_REMOVE_IDLE_LANES:
+			for _, lane := range p.GetLanes() {
+				c.done[idleRemoval(lane)] = at
+			}
+		case recordv1.Purge_REMOVE_IDLE_MARKS:
+			for _, lane := range p.GetLanes() {
+				need(idleRemoval(lane))
+			}
 		case recordv1.Purge_REMOVE_LANE:
 			need(step{ref(p.GetEntity()), ref(p.GetOther()), purgeSequence, true})
 		}

@@ -162,3 +162,18 @@ func TestCutKeepsTheOrderOfASwitch(t *testing.T) {
 		}
 	}
 }
+
+// A cut that has the removal of a mark also has the removal of its idle lane, and so the acknowledgement.
+func TestCutRemovesAnIdleLaneBeforeItsMark(t *testing.T) {
+	t.Parallel()
+	lanes := []*recordv1.IdleLane{{Source: &recordv1.Ref{Kind: "k", Id: "0"}, Destination: &recordv1.Ref{Kind: "k", Id: "1"}, Position: 3}}
+	c := newCauses()
+	for shard, step := range []recordv1.Purge_Step{recordv1.Purge_REMOVE_IDLE_LANES, recordv1.Purge_REMOVE_IDLE_MARKS} {
+		record := &recordv1.Record{Body: &recordv1.Record_Purge{Purge: &recordv1.Purge{Step: step, Lanes: lanes}}}
+		data, err := proto.Marshal(&recordv1.Entry{Records: []*recordv1.Record{record}})
+		must(t, errors.Join(err, c.add(shard, &nodev1.LogEntry{Shard: uint32(shard), Index: 2, Data: data})))
+	}
+	if cut, err := c.cut([][notes]uint64{{1, 1, 2, 2}, {1, 2, 2, 2}}); !slices.Equal(cut, []uint64{2, 2}) || err != nil {
+		t.Errorf("the cut is %v (%v), and lacks the removal of the lane", cut, err)
+	}
+}

@@ -310,7 +310,7 @@ func (r *rebuild) checkSource(end *nodev1.AuditLane) error {
 
 func (r *rebuild) checkDestination(end *nodev1.AuditLane) error {
 	from, to := protoref.Entity(end.GetSource()), protoref.Entity(end.GetDestination())
-	lane, err := r.stores[r.owners.Locate(from)].Lane(from, to)
+	lane, err := verify.SourceEnd(r.stores[r.owners.Locate(from)], persistence.LaneName{Source: from, Destination: to})
 	if err == nil && end.GetApplied() > lane.GetNumbered() {
 		err = fmt.Errorf("lane %q → %q is applied up to %d, but numbered only up to %d", from, to, end.GetApplied(), lane.GetNumbered())
 	}

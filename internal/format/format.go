@@ -64,6 +64,9 @@ const (
 	KeyHorizons uint32 = 5
 	// LastUse is the first format in which an entity that expires when idle records its last use.
 	LastUse uint32 = 5
+	// IdleLanes is the first format in which idle lanes and their marks are removed, so that a lane can
+	// begin at any position.
+	IdleLanes uint32 = 5
 	// Chunks is the first format whose shard files store large values in chunks, and delete obsolete data in
 	// steps.
 	Chunks uint32 = 5

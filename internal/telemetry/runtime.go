@@ -37,9 +37,10 @@ func counterHelp() map[actors.Counter]struct{ help, label string } {
 		actors.HandlersHung: {"Handlers that did not return in time; the log names them.", ""},
 		actors.LoadFailures: {"Activations that could not read their entity; the log names it.", ""},
 
-		actors.EntitiesExpired: {"Idle entities that were deleted.", ""},
-		actors.PurgeSteps:      {"Steps in the removal of deleted entities and their lanes, by step.", "step"},
-		actors.PurgeFailures:   {"Passes of a purge that left work undone, for example because a shard had no leader.", ""},
+		actors.EntitiesExpired:  {"Idle entities that were deleted.", ""},
+		actors.PurgeSteps:       {"Steps in the removal of deleted entities and their lanes, by step.", "step"},
+		actors.PurgeFailures:    {"Passes of a purge that left work undone, for example because a shard had no leader.", ""},
+		actors.IdleLanesRemoved: {"Idle lanes whose removal was committed, by end: source or destination. A lane that is used at that very moment stays, but is counted.", "end"},
 
 		actors.RepliesDeferred:  {"Commands that deferred their reply.", ""},
 		actors.RepliesCompleted: {"Deferred replies that have ended, by what ended them: a handler, their deadline, or the deletion of their entity.", "by"},

@@ -127,8 +127,11 @@ func (p *pass) compare(ctx context.Context, here map[laneEnd]*nodev1.AuditLane) 
 						return err
 					}
 					claimed = min(claimed, Claimed(side, there[name].GetApplied()))
+					if q.class == Lost && side.GetBase() >= claimed { // it was removed, and has begun again
+						claimed = 0
+					}
 				}
-				p.recordEnd(end, claimed, there[name])
+				p.recordEnd(end, claimed, here[end].GetBase(), there[name])
 			}
 		}
 	}
@@ -168,23 +171,29 @@ func Claimed(end *nodev1.AuditLane, applied uint64) uint64 {
 	if end.GetClosing() && applied == 0 {
 		return 0
 	}
+	if end.GetApplied() == 0 && end.GetConfirmed() == end.GetBase() { // the lane has had no event acknowledged
+		return 0
+	}
 	return max(end.GetApplied(), end.GetConfirmed()) // only one of the two is set
 }
 
 // recordEnd adds, updates or clears the finding for one end of a lane.
-func (p *pass) recordEnd(end laneEnd, here uint64, other *nodev1.AuditLane) {
+func (p *pass) recordEnd(end laneEnd, here, base uint64, other *nodev1.AuditLane) {
 	there, text := other.GetApplied(), "lost: lane %s confirmed up to %d, but applied only up to %d"
 	if end.class == Phantom {
 		there, text = other.GetNumbered(), "phantom: lane %s applied up to %d, but only %d events were numbered"
 	}
 	now := laneFinding{events: excess(here, there)}
+	if end.class == Lost { // the positions before the lane began are not its events
+		now.events = excess(here, max(there, base))
+	}
 	if from, to := end.Source, end.Destination; now.events > 0 {
 		now.text = fmt.Sprintf(text, fmt.Sprintf("%s: %s/%q → %s/%q", from.Tenant, from.Kind, from.ID, to.Kind, to.ID), here, there)
 	}
 	if sum := p.requested; sum != nil {
 		if end.class == Phantom {
 			sum.Phantoms += now.events
-			sum.Marked[end.Destination.Kind] += here
+			sum.Marked[end.Destination.Kind] += excess(here, base)
 			sum.Skipped[end.Destination.Kind] += other.GetSkipped()
 		} else {
 			sum.Lost += now.events
@@ -273,14 +282,24 @@ func endOf(store *persistence.Store, at persistence.LaneName, asDestination bool
 		mark, err := store.Applied(at.Destination, at.Source)
 		return describe(at, nil, mark), err
 	}
+	return SourceEnd(store, at)
+}
+
+// SourceEnd returns the source's end of a lane. If the lane is not stored, it may have been removed before
+// its mark, and Numbered is then the highest position that it can have had.
+func SourceEnd(store *persistence.Store, at persistence.LaneName) (*nodev1.AuditLane, error) {
 	lane, err := store.Lane(at.Source, at.Destination)
-	return describe(at, lane, nil), err
+	end := describe(at, lane, nil)
+	if lane == nil && err == nil {
+		end.Numbered, err = store.LaneFloor(at.Source)
+	}
+	return end, err
 }
 
 func describe(at persistence.LaneName, lane *recordv1.Lane, mark *recordv1.Applied) *nodev1.AuditLane {
 	return &nodev1.AuditLane{
 		Source: protoref.Of(at.Source), Destination: protoref.Of(at.Destination), Applied: mark.GetLaneSequence(),
 		Numbered: lane.GetNumbered(), Confirmed: lane.GetConfirmed(), Skipped: lane.GetSkipped(), Pending: lane.GetNumbered() - lane.GetConfirmed(),
-		Closing: lane.GetClosing(),
+		Closing: lane.GetClosing(), Base: max(lane.GetBase(), mark.GetBase()),
 	}
 }

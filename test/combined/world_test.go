@@ -82,6 +82,7 @@ func run(ctx context.Context, p plan, dir string) {
 		w.endFaults()
 		w.pass(2 * time.Minute) // for harm that lasts longer than its cause
 		w.settle()
+		w.countIdleLanes()
 	}()
 	<-done
 	w.mu.Lock()

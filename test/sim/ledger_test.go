@@ -32,9 +32,9 @@ type ledger struct {
 	rows     map[string]uint64 // by lane, the last number
 	marks    map[string]uint64
 	sent     map[string]uint64 // by lane and number, the sum of a row
-	// mayRestart are the entities and marks that a purge may have removed, purged the lanes that one has.
-	mayRestart, purged map[string]bool
-	sealed             [allShards]bool
+	// mayRestart holds the entities that a purge may have removed, and idle the lanes.
+	mayRestart, idle map[string]bool
+	sealed           [allShards]bool
 }
 
 // stamp is a key that has taken effect.
@@ -68,7 +68,7 @@ func newLedger() *ledger {
 	return &ledger{
 		facts: map[position]fact{}, keys: map[string]stamp{}, versions: map[string]uint64{}, counts: map[string]int64{},
 		timers: map[string]alarm{}, rows: map[string]uint64{}, marks: map[string]uint64{}, sent: map[string]uint64{},
-		mayRestart: map[string]bool{}, purged: map[string]bool{},
+		mayRestart: map[string]bool{}, idle: map[string]bool{},
 	}
 }
 
@@ -122,11 +122,16 @@ func (l *ledger) purge(p *peer, step *recordv1.Purge) {
 	switch step.GetStep() { //nolint:exhaustive // the others remove nothing
 	case recordv1.Purge_REMOVE_ENTITY:
 		l.mayRestart[own] = true
-	case recordv1.Purge_REMOVE_MARK:
-		l.mayRestart[other+" to "+own] = true
 	case recordv1.Purge_REMOVE_LANE:
-		l.rows[own+" to "+other], l.purged[own+" to "+other] = 0, true
+		l.idle[own+" to "+other] = true
 		p.world.count("lanes purged")
+	case recordv1.Purge_REMOVE_IDLE_LANES:
+		for _, lane := range step.GetLanes() {
+			l.idle[nameOf(lane.GetSource())+" to "+nameOf(lane.GetDestination())] = true
+			p.world.count("idle lanes removed")
+		}
+	case recordv1.Purge_REMOVE_IDLE_MARKS:
+		p.world.count("idle marks removed")
 	}
 }
 
@@ -240,6 +245,11 @@ func (l *ledger) commit(p *peer, index uint64, c *recordv1.Commit) {
 	}
 	for _, r := range c.GetRows() {
 		lane := laneOf(r)
+		// The first position of a lane, also of one that was removed, may be up to its event's number.
+		if n := r.GetLaneSequence(); (l.idle[lane] || l.rows[lane] == 0) && n > l.rows[lane] && n <= r.GetSequence() {
+			l.rows[lane] = n - 1
+		}
+		delete(l.idle, lane)
 		l.rows[lane]++
 		if r.GetLaneSequence() != l.rows[lane] {
 			p.fail("lane %s: row %d follows %d", lane, r.GetLaneSequence(), l.rows[lane]-1)
@@ -247,8 +257,9 @@ func (l *ledger) commit(p *peer, index uint64, c *recordv1.Commit) {
 	}
 	for _, m := range c.GetApplied() {
 		lane := nameOf(m.GetSource()) + " to " + entityName
-		if l.restarts(lane) && m.GetLaneSequence() == 1 {
-			l.marks[lane] = 0
+		if m.GetOpens() && m.GetLaneSequence() > l.marks[lane] {
+			l.marks[lane] = m.GetLaneSequence() - 1
+			p.world.count("lanes opened again")
 		}
 		l.marks[lane]++
 		if m.GetLaneSequence() != l.marks[lane] {
@@ -309,10 +320,7 @@ func (l *ledger) send(w *world, rows []*recordv1.Row) {
 		if err != nil {
 			w.fail("%v", err)
 		}
-		names := []string{fmt.Sprint(laneOf(r), ", event ", r.GetSequence())}
-		if !l.purged[laneOf(r)] {
-			names = append(names, fmt.Sprint(laneOf(r), " ", r.GetLaneSequence()))
-		}
+		names := []string{fmt.Sprint(laneOf(r), ", event ", r.GetSequence()), fmt.Sprint(laneOf(r), " ", r.GetLaneSequence())}
 		if _, again := l.sent[names[0]]; again {
 			w.count("rows sent again")
 		}

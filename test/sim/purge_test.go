@@ -18,13 +18,15 @@ import (
 
 const (
 	orderKind, tillKind = "order", "till"
+	tellerKind          = "teller"
 	tillID              = "all"
 	orderIDs            = 3
 )
 
 // orders are deleted, purged and created again, while any delivery that was ever sent to or from
 // one may arrive again. An order passes each text that it gets to the till and is deleted. The till
-// passes the texts of its commands to orders, and keeps those that come back.
+// passes the texts of its commands to orders, and keeps those that come back. Tellers pass their texts to
+// the till too, but live forever, so their lanes are removed when they are idle.
 func (w *world) orders() action {
 	type text = wrapperspb.StringValue
 	order := entity.NewKind[*text](orderKind, entity.Window(guestWindow), entity.PurgeDeleted())
@@ -46,10 +48,17 @@ func (w *world) orders() action {
 		return nil
 	})
 
+	teller := entity.NewKind[*text](tellerKind, entity.Window(guestWindow))
+	entity.Handle(teller, func(c *entity.Context, _, m *text) (*text, error) {
+		c.Emit(entity.To(guestKind, "none"), wrapperspb.Bool(true)) // so that positions differ from event numbers
+		c.Emit(entity.To(tillKind, tillID), m)
+		return m, nil
+	})
+
 	var mu sync.Mutex
 	var placed []string // a command's text is its key
 	return action{
-		kinds: []entity.Definer{order, till},
+		kinds: []entity.Definer{order, till, teller},
 		load:  w.placeOrders,
 		applied: func(_ *peer, r *recordv1.Record) {
 			if c := r.GetCommit(); c.GetKey() != nil && ofOrders(c.GetEntity()) {
@@ -63,6 +72,12 @@ func (w *world) orders() action {
 				ref := refOf(orderKind, fmt.Sprint(i))
 				if rec, err := w.storeOf(ref).Entity(ref); rec != nil || err != nil {
 					return true // each must be purged in the end
+				}
+				from, to := refOf(tellerKind, fmt.Sprint(i)), refOf(tillKind, tillID)
+				lane, err := w.storeOf(from).Lane(from, to)
+				mark, unread := w.storeOf(to).Applied(to, from)
+				if lane != nil || mark != nil || err != nil || unread != nil {
+					return true // each must be removed in the end
 				}
 			}
 			return false
@@ -84,7 +99,9 @@ func (w *world) orders() action {
 	}
 }
 
-func ofOrders(ref *recordv1.Ref) bool { return ref.GetKind() == orderKind || ref.GetKind() == tillKind }
+func ofOrders(ref *recordv1.Ref) bool {
+	return slices.Contains([]string{orderKind, tillKind, tellerKind}, ref.GetKind())
+}
 
 // placeOrders sends bursts of commands, with time for a purge between them. Purges take long, so
 // only one world in three has them. A purge asks several shards from racing goroutines, so the
@@ -102,6 +119,9 @@ func (w *world) placeOrders() {
 			if w.roll(dice, 3) == 0 {
 				v.kind, v.id = tillKind, tillID
 			}
+			w.admit(dice, v)
+			v.kind, v.id, v.key, v.issued = tellerKind, id, "teller"+v.key, time.Now()
+			v.text = v.key
 			w.admit(dice, v)
 		}
 		w.sendAgain(fmt.Sprint(burst))

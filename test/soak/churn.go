@@ -16,7 +16,7 @@ import (
 	"writ/cmd/node/cli"
 )
 
-// churnNodeEnv makes this binary a node with the kinds of the row churn.
+// churnNodeEnv makes this binary a node with the kinds of the rows churn and transfers.
 const churnNodeEnv = "WRIT_SOAK_NODE"
 
 const churnWindow = 10 * time.Second
@@ -35,7 +35,7 @@ func serveChurn() {
 		total.Value += n.GetValue()
 		return nil
 	})
-	cli.Main(order, ledger)
+	cli.Main(order, ledger, walletKind())
 }
 
 // churn checks that deleted entities leave nothing behind.
@@ -85,6 +85,12 @@ func (n *node) churnRound(ctx context.Context, round int) (_ map[string]float64,
 	if err := work.Wait(); err != nil {
 		return nil, err
 	}
+	return n.settled(ctx, n.churn)
+}
+
+// settled waits until the window has passed and the node is idle, and returns its metrics. It fails unless
+// the node has applied the given number of events since its start.
+func (n *node) settled(ctx context.Context, events int) (map[string]float64, error) {
 	// Nothing is left to do when no key is remembered and a whole window changes no shard.
 	var m map[string]float64
 	if err := n.await(ctx, churnWindow, func() bool {
@@ -94,8 +100,8 @@ func (n *node) churnRound(ctx context.Context, round int) (_ map[string]float64,
 	}); err != nil {
 		return nil, fmt.Errorf("wait for keys and entities to be forgotten: %w", err)
 	}
-	if applied := m["writ_events_applied_total"]; applied != float64(n.churn) {
-		return nil, fmt.Errorf("%.0f events were applied, want %d", applied, n.churn)
+	if applied := m["writ_events_applied_total"]; applied != float64(events) {
+		return nil, fmt.Errorf("%.0f events were applied, want %d", applied, events)
 	}
 	return n.flushed(ctx)
 }

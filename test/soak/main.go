@@ -25,6 +25,7 @@ type options struct {
 	writ, peers, dir, out string
 	port, memoryMB        int
 	entities, keys, churn int
+	transfers             int
 	duration, brief       time.Duration
 	// survival: judge only what does not depend on the machine's speed.
 	survival bool
@@ -43,6 +44,7 @@ func rows() []row {
 		{"restart", "2,000,000 remembered keys, -brief of load, SIGKILL and a restart", restart},
 		{"disk", "disk space per remembered command, after -brief of load on 1,000 entities", disk},
 		{"churn", "three rounds in which -churn new entities emit an event and are deleted", churn},
+		{"transfers", "four rounds of -transfers random transfers among 20,000 entities that live forever", transfers},
 		{"shards", "three nodes with 8 and with 64 shards, twice in turns, each under a sixth of -brief of load", manyShards},
 		{"idle", "CPU time of three nodes with 256 shards and no clients, over a third of -brief", idle},
 		{"one-node", "the long run of make peers: one node and PostgreSQL", peers("-long", "-only", "one node|PostgreSQL")},
@@ -67,6 +69,7 @@ func main() {
 	flag.IntVar(&o.entities, "entities", 1_000_000, "accounts that the load chooses from")
 	flag.IntVar(&o.keys, "keys", 50_000_000, "remembered keys that the row keys starts with")
 	flag.IntVar(&o.churn, "churn", 300_000, "entities in each round of the row churn")
+	flag.IntVar(&o.transfers, "transfers", 400_000, "transfers in each round of the row transfers")
 	flag.DurationVar(&o.duration, "duration", 20*time.Minute, "load of the rows steady and keys")
 	flag.DurationVar(&o.brief, "brief", time.Minute, "load of the rows restart and disk")
 	flag.BoolVar(&o.survival, "survival", false, "fail only on kills, refusals and wrong results, not on speed")
@@ -105,8 +108,8 @@ func run(ctx context.Context, o options, names string, w io.Writer) error {
 	if err != nil {
 		return err
 	}
-	if min(o.duration, o.brief) < 4*time.Second || min(o.entities, o.keys, o.churn) < 1 || o.memoryMB < 0 {
-		return errors.New("-duration and -brief must be at least 4s, and -entities, -keys and -churn at least 1")
+	if min(o.duration, o.brief) < 4*time.Second || min(o.entities, o.keys, o.churn, o.transfers) < 1 || o.memoryMB < 0 {
+		return errors.New("-duration and -brief must be at least 4s, and -entities, -keys, -churn and -transfers at least 1")
 	}
 	if err := os.MkdirAll(o.out, 0o755); err != nil {
 		return err

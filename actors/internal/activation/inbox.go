@@ -123,6 +123,7 @@ func (in *inbox) lane(ref entity.Ref) (*inboundLane, error) {
 // mark returns the applied mark that records an event as applied.
 func (s *inboundLane) mark(event *recordv1.Row) *recordv1.AppliedMark {
 	mark := &recordv1.AppliedMark{Source: event.GetSource(), Epoch: event.GetEpoch(), LaneSequence: event.GetLaneSequence(), Skipped: event.GetEvent() == nil}
+	mark.Opens = event.GetOpens()
 	if s.current == 0 {
 		mark.Opened = s.opened
 	}
@@ -147,7 +148,7 @@ func (s *inboundLane) orderOf(event *recordv1.Row) eventOrder {
 		return next
 	case n <= s.current:
 		return known
-	case n == s.current+1 && event.GetEpoch() >= s.epoch:
+	case (n == s.current+1 || event.GetOpens()) && event.GetEpoch() >= s.epoch:
 		return next
 	default:
 		return beyond

@@ -30,10 +30,6 @@ type outbox struct {
 	used     bool        // set if the relay has had work since the last check
 	check    *time.Timer // triggers the next check; nil if the relay reports by itself when it is idle
 	hadRelay bool        // set if this activation has started a relay before
-	// first caches one lane that was read before the first relay started, so that the relay need not read it
-	// again. The copy cannot become stale, because only a relay changes a lane, and the relay is told about
-	// new events.
-	first *relay.Lane
 	// changes holds the operators' calls that the relay has not answered yet.
 	changes  map[*relay.Change]*admission.Call
 	stopping bool // set if the relay has been asked to stop
@@ -74,14 +70,32 @@ func (o *outbox) lastNumber(to entity.Ref) (uint64, error) {
 	if err != nil {
 		return 0, a.errRead("lane", err)
 	}
-	if !o.hadRelay && o.first == nil {
-		o.first = relay.NewLane(to, stored)
+	if stored == nil {
+		return o.newLaneBase()
 	}
 	if stored.GetClosing() {
 		return 0, entity.Errorf(entity.NotExecuted,
 			`the entity's former lane to %v is being purged: retry with the same key; if this persists, "writ lanes list" says why`, to)
 	}
 	return stored.GetNumbered(), nil
+}
+
+// newLaneBase returns the position after which a new lane begins. If the entity may have had a lane to the
+// same destination before, that is the number of its latest event, which no position has exceeded. Call it
+// after finding the lane absent, so that no removal can fall between the two reads.
+func (o *outbox) newLaneBase() (uint64, error) {
+	a := o.a
+	if a.sequence == 0 {
+		return 0, nil
+	}
+	floor, err := a.shard.Store.LaneFloor(a.ref)
+	switch {
+	case err != nil:
+		return 0, a.errRead("lane", err)
+	case floor == 0:
+		return 0, nil
+	}
+	return a.sequence, nil
 }
 
 // proposed records the sequence numbers of the events in a proposed commit.
@@ -144,12 +158,12 @@ func (o *outbox) startRelay(c actor.Context) {
 	r := relay.New(a.node.sender, relay.Source{
 		Ref: a.ref, Name: a.name, Owner: a.self, Leadership: a.leadership,
 		Store: a.shard.Store, Counts: &a.usage.Counts, Errors: &a.shard.TransientErrors,
-	}, !o.hadRelay, o.first)
+	}, !o.hadRelay)
 	o.used = o.hadRelay
 	if o.hadRelay {
 		o.checkRelayLater()
 	}
-	o.hadRelay, o.first = true, nil
+	o.hadRelay = true
 	var err error
 	if o.relay, err = a.node.system.Spawn(c, r); err != nil {
 		a.cfg.Logger.Error("cannot start a relay", a.attr(), slog.Any("error", err))

@@ -84,6 +84,17 @@ type Store interface {
 	ScanDue(from string, limit int, wanted func(kind string) bool, yield func(entity.Ref, *recordv1.EntityRecord)) (string, error)
 	QueuedLanes(afterSource, afterDestination entity.Ref, limit int, yield func(source, destination entity.Ref)) error
 	Peers(ref entity.Ref, limit int) (destinations, sources []entity.Ref, err error)
+
+	// LaneFloor returns a position that no removed lane of an entity has exceeded, or 0 if the entity's new
+	// lanes begin at 1.
+	LaneFloor(source entity.Ref) (uint64, error)
+	// LanesRemovedThrough returns the latest log time at which any removed idle lane was used.
+	LanesRemovedThrough() (int64, error)
+	// ScanIdle visits up to limit drained lanes, or marks, and yields those for which idle returns true,
+	// with the number of bytes that their removal rewrites. It returns the position at which to continue,
+	// or "" at the end.
+	ScanIdle(marks bool, from string, limit int, idle func(source, destination entity.Ref, usedAt int64) bool,
+		yield func(lane *recordv1.IdleLane, rewritten int)) (string, error)
 }
 
 // Transport carries a batch of events to the leader of their destinations' shard.
@@ -141,9 +152,10 @@ const (
 	HandlersHung Counter = "handlers_hung"
 	LoadFailures Counter = "entity_load_failures"
 
-	EntitiesExpired Counter = "entities_expired"
-	PurgeSteps      Counter = "purge_steps"
-	PurgeFailures   Counter = "purge_failures"
+	EntitiesExpired  Counter = "entities_expired"
+	PurgeSteps       Counter = "purge_steps"
+	PurgeFailures    Counter = "purge_failures"
+	IdleLanesRemoved Counter = "idle_lanes_removed"
 
 	RepliesDeferred  Counter = "replies_deferred"
 	RepliesCompleted Counter = "replies_completed"

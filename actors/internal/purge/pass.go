@@ -147,13 +147,18 @@ func (p *pass) planEntity(ref entity.Ref) error {
 
 // retryTime returns the log time at which an entity that cannot be removed yet is checked again.
 func retryTime(cfg *config.Config, leadership ports.Leadership, def *entity.Definition) int64 {
-	window := config.DefaultWindow
-	if def != nil {
-		window = cfg.WindowOf(def)
-	} else if cfg.Window != nil {
-		window = cfg.Window("")
+	return nanos.Add(leadership.LogTime(), min(max(windowOf(cfg, def)/nanos.WindowSlices, minPurgeRetry), maxPurgeRetry))
+}
+
+// windowOf returns the window of a kind, or the default window if def is nil.
+func windowOf(cfg *config.Config, def *entity.Definition) time.Duration {
+	switch {
+	case def != nil:
+		return cfg.WindowOf(def)
+	case cfg.Window != nil:
+		return cmp.Or(cfg.Window(""), config.DefaultWindow)
 	}
-	return nanos.Add(leadership.LogTime(), min(max(window/nanos.WindowSlices, minPurgeRetry), maxPurgeRetry))
+	return config.DefaultWindow
 }
 
 // closeLanes closes the planned lanes, has their destinations remove the applied marks, and removes the

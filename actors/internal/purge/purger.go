@@ -77,8 +77,9 @@ type Purger struct {
 	cancel context.CancelFunc
 	// resume is where the next pass continues among the queued lanes, so that lanes whose destination
 	// is down do not starve the others.
-	resume laneName
-	review review
+	resume  laneName
+	review  review
+	sweeper sweeper
 	// nextDue is the log time at which the next entity is due, as the last pass found it, or 0.
 	nextDue int64
 	// agesJournals is set if some kind removes journal entries by their age in log time.
@@ -93,6 +94,8 @@ type Message struct {
 	from *Purger
 	// pass is the pass that has ended, or nil if the message reports the result of an Expire record.
 	pass *pass
+	// sweep is the page of a sweep that has ended. If it is set, pass is nil.
+	sweep *sweepPage
 }
 
 // New returns the purger of a new term.
@@ -112,18 +115,21 @@ func New(cfg *config.Config, system *actorsystem.System, sender *relay.Sender, s
 func (p *Purger) Tick() {
 	p.expireKeys()
 	p.startPass()
+	p.startSweepPage()
 }
 
 // Receive handles a message. Messages from the purgers of earlier terms are ignored.
 func (p *Purger) Receive(m *Message) {
 	switch {
 	case m.from != p:
+	case m.sweep != nil:
+		p.endSweepPage(m.sweep)
 	case m.pass == nil:
 		p.expiring = false
 	default:
 		p.cancel, p.resume = nil, m.pass.after
 		p.review, p.nextDue = m.pass.review, m.pass.nextDue
-		p.report(m.pass.err)
+		p.report(m.pass.err, &p.failingSince, "deleted entities")
 		if m.pass.more && m.pass.err == nil {
 			p.startPass()
 		}
@@ -131,19 +137,18 @@ func (p *Purger) Receive(m *Message) {
 }
 
 // report counts a failed pass. While passes keep failing, it logs the reason every warnEvery.
-func (p *Purger) report(err error) {
+func (p *Purger) report(err error, failingSince *time.Time, work string) {
 	if err == nil || shardmap.IsSealed(err) {
-		p.failingSince = time.Time{}
+		*failingSince = time.Time{}
 		return
 	}
 	p.cfg.Metrics.Add(ports.PurgeFailures, "", 1)
 	switch {
-	case p.failingSince.IsZero():
-		p.failingSince = time.Now()
-	case time.Since(p.failingSince) >= warnEvery:
-		p.failingSince = time.Now()
-		p.cfg.Logger.Warn("deleted entities cannot be purged", slog.Uint64("shard", uint64(p.Number)),
-			slog.Any("error", err))
+	case failingSince.IsZero():
+		*failingSince = time.Now()
+	case time.Since(*failingSince) >= warnEvery:
+		*failingSince = time.Now()
+		p.cfg.Logger.Warn("a purge keeps failing", slog.String("work", work), slog.Uint64("shard", uint64(p.Number)), slog.Any("error", err))
 	}
 }
 
@@ -151,6 +156,9 @@ func (p *Purger) report(err error) {
 func (p *Purger) Stop() {
 	if p.cancel != nil {
 		p.cancel()
+	}
+	if p.sweeper.cancel != nil {
+		p.sweeper.cancel()
 	}
 }
 
@@ -207,7 +215,7 @@ func (p *Purger) startPass() {
 	p.system.Go(func() {
 		defer cancel()
 		pass.err = pass.run(ctx)
-		p.system.Send(p.Actor, &Message{p, pass})
+		p.system.Send(p.Actor, &Message{from: p, pass: pass})
 	})
 }
 
@@ -225,6 +233,9 @@ type Request struct {
 func (p *Purger) Take(c *admission.Call, req *Request) {
 	step := &recordv1.Purge{Step: req.Step.GetStep(), Entity: protoref.Of(c.Ref), Other: protoref.Of(req.From)}
 	switch step.GetStep() { //nolint:exhaustive // a shard takes the others by itself
+	case recordv1.Purge_FIND_REMOVED_LANES:
+		p.system.Go(func() { p.findRemoved(c, req.Step.GetLanes()) })
+		return
 	case recordv1.Purge_QUEUE_LANE:
 	case recordv1.Purge_REMOVE_MARK:
 		step.Number, step.Fence = req.Step.GetNumber(), req.Step.GetFence()

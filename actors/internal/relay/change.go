@@ -5,7 +5,6 @@ import (
 	"context"
 
 	"writ/actors/entity"
-	"writ/actors/internal/config"
 	"writ/actors/internal/ports"
 	"writ/actors/internal/small"
 	nodev1 "writ/proto/writ/node/v1"
@@ -24,9 +23,10 @@ type Change struct {
 // mailbox or on the network, so only the destination can decide whether the event is applied or skipped.
 // taken is false if there is no event to mark. The state machine then either refuses the change of the lane's
 // record, or finds that the skip is already done.
-func SkipAtDestination(
-	ctx context.Context, cfg *config.Config, store ports.Store, source, destination entity.Ref, sequence uint64,
+func (s *Sender) SkipAtDestination(
+	ctx context.Context, leadership ports.Leadership, store ports.Store, source, destination entity.Ref, sequence uint64,
 ) (taken bool, err error) {
+	cfg, stamp := s.cfg, stampOf(leadership, s.ticks.Load()) // before the lane is read, as in job.read
 	lane, err := store.Lane(source, destination)
 	if err != nil || lane.GetConfirmed()+1 != sequence {
 		return false, err
@@ -38,7 +38,7 @@ func SkipAtDestination(
 	events[0].Event = nil
 	ctx, cancel := context.WithTimeout(ctx, cfg.SendTimeout)
 	defer cancel()
-	answer, err := DeliverOne(ctx, cfg.Courier, &nodev1.DeliverRequest{Rows: events})
+	answer, err := DeliverOne(ctx, cfg.Courier, &nodev1.DeliverRequest{Rows: withOpening(events, lane), Stamp: stamp})
 	switch {
 	case err != nil:
 		return false, entity.Errorf(entity.OutcomeUnknown,
@@ -60,7 +60,7 @@ func DeliverOne(
 ) (answer *nodev1.DeliverResponse, transient error) {
 	req := &nodev1.DeliverBatchRequest{Shard: lane.GetShard(), Lanes: []*nodev1.DeliverRequest{lane}}
 	err := by.DeliverBatch(ctx, req, func(_ int, a *nodev1.DeliverResponse, err error) { answer, transient = a, err })
-	if answer == nil {
+	if answer == nil || transient != nil {
 		return nil, cmp.Or(transient, err, ErrNoAnswer)
 	}
 	return answer, nil

@@ -56,14 +56,9 @@ type Lane struct {
 	busy  bool     // set while the lane is counted in Counts.Relaying
 }
 
-// NewLane returns the lane to a destination, given its stored record, which may be nil.
-func NewLane(to entity.Ref, stored *recordv1.Lane) *Lane {
-	state := stateOf(stored)
-	return &Lane{to: to, state: state, applied: state.acked}
-}
-
 // laneState mirrors a lane's stored record.
 type laneState struct {
+	base     uint64 // the position after which the lane began
 	numbered uint64
 	acked    uint64
 	attempts uint32
@@ -79,7 +74,7 @@ func (l laneState) open() bool {
 func IsOpen(stored *recordv1.Lane) bool { return stateOf(stored).open() }
 
 func stateOf(l *recordv1.Lane) laneState {
-	return laneState{l.GetNumbered(), l.GetConfirmed(), l.GetAttempts(), l.GetStatus()}
+	return laneState{l.GetBase(), l.GetNumbered(), l.GetConfirmed(), l.GetAttempts(), l.GetStatus()}
 }
 
 // pause delays the next delivery of a lane. When its timer fires, it is sent to the relay as a message.
@@ -176,8 +171,8 @@ func (r *relay) sent(j *job) {
 		r.failedTransiently(l, j.err)
 	case skipped > l.applied:
 		r.decide(l, &verdict{sequence: skipped, skip: true})
-	case j.answer.GetRefusal() != nil && applied == l.applied:
-		r.refused(l, applied+1, j.answer.GetRefusal())
+	case j.answer.GetRefusal() != nil && max(applied, j.base) == l.applied:
+		r.refused(l, l.applied+1, j.answer.GetRefusal())
 	case j.answer.GetGap() && applied+1 < j.from:
 		r.decide(l, &verdict{sequence: applied + 1, park: true, reason: fmt.Sprintf(
 			"the destination has applied only %d events, but had acknowledged %d: it has lost data", applied, j.from-1)})

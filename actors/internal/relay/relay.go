@@ -75,14 +75,9 @@ type relay struct {
 }
 
 // New returns the actor that drains an entity's outbox. If report is set, the relay sends MaybeIdle to its
-// owner the first time that the outbox is empty. first is a lane that the caller has already read from the
-// store, or nil.
-func New(s *Sender, source Source, report bool, first *Lane) actor.Actor {
-	r := &relay{Source: source, cfg: s.cfg, sender: s, reports: report}
-	if first != nil {
-		r.lanes.Set(first.to, first)
-	}
-	return r
+// owner the first time that the outbox is empty.
+func New(s *Sender, source Source, report bool) actor.Actor {
+	return &relay{Source: source, cfg: s.cfg, sender: s, reports: report}
 }
 
 // tell sends a message to the relay itself. It may be called from any goroutine.
@@ -228,28 +223,35 @@ func (r *relay) read(to entity.Ref) (laneState, bool) {
 
 // reload replaces a lane's state with its record in the store.
 func (r *relay) reload(l *Lane) {
-	if state, ok := r.read(l.to); ok {
-		r.acknowledged(l, state.acked)
-		l.state = state
+	state, ok := r.read(l.to)
+	if !ok {
+		return
 	}
+	if state.numbered == 0 || state.base > l.state.acked {
+		// The lane that the relay knew was removed, so all its events were acknowledged.
+		r.acknowledged(l, l.state.numbered)
+		l.state.acked, l.applied = state.base, state.base
+	}
+	r.acknowledged(l, state.acked)
+	l.state = state
 }
 
 // grow adds the events of a commit to their lanes.
 func (r *relay) grow(events []*recordv1.Row) {
 	for _, event := range events {
-		if l := r.lanes.Get(protoref.Entity(event.GetDestination())); l != nil &&
-			l.state.numbered >= event.GetLaneSequence() && l.quiescent() {
-			// Read the lane again, because it already covers this event's number. Either the event has been
-			// delivered already, or the lane was purged and its numbering starts again from 1.
+		switch l, n := r.lanes.Get(protoref.Entity(event.GetDestination())), event.GetLaneSequence(); {
+		case l == nil: // the store has the event, unless it has been acknowledged
+		case n == l.state.numbered+1 && l.state.numbered > 0:
+			l.state.numbered = n
+		case l.quiescent(): // the event was delivered already, or the lane was removed and begins again
 			l.state, _ = r.read(l.to)
 			l.applied = l.state.acked
+		case n > l.state.numbered: // the lane was removed before the relay heard of its last acknowledgement
+			r.reload(l)
 		}
 	}
-	// Go backwards, so that each lane's last event is known before the lane is sent.
 	for _, event := range slices.Backward(events) {
-		l := r.lane(protoref.Entity(event.GetDestination()))
-		l.state.numbered = max(l.state.numbered, event.GetLaneSequence())
-		r.step(l, event)
+		r.step(r.lane(protoref.Entity(event.GetDestination())), event)
 	}
 }
 

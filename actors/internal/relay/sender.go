@@ -54,6 +54,7 @@ type job struct {
 	outdated atomic.Bool
 
 	stamp     []byte
+	base      uint64 // the position after which the stored lane began
 	recipient *recipient
 	bytes     int64
 	spans     []trace.Span
@@ -216,6 +217,16 @@ func (j *job) read(bytes int) error {
 	if j.relay.stopped() {
 		return context.Canceled
 	}
+	// The store must show the first event as unacknowledged after the stamp was taken. Otherwise the stamp
+	// could be above the fence that has replaced the lane's mark.
+	stored, err := j.relay.Store.Lane(j.relay.Ref, j.to)
+	if err != nil {
+		return fmt.Errorf("read the lane: %w", err)
+	}
+	if j.from <= stored.GetConfirmed() || j.from > stored.GetNumbered() {
+		return errEventGone
+	}
+	j.base = stored.GetBase()
 	if j.events == nil {
 		limit := maxLaneEvents
 		if j.attempt > 1 {
@@ -235,6 +246,7 @@ func (j *job) read(bytes int) error {
 	if j.outdated.Load() {
 		return context.Canceled
 	}
+	j.events = withOpening(j.events, stored)
 	for i, event := range j.events {
 		if event.GetEpoch() != j.events[0].GetEpoch() {
 			j.events = j.events[:i]
@@ -351,4 +363,16 @@ func (s *Sender) Close() {
 	}
 	s.mu.Unlock()
 	s.wg.Wait()
+}
+
+// withOpening sets Opens in the first event if it is the first of a lane that does not begin at 1. It
+// returns a copy in that case, because events are shared.
+func withOpening(events []*recordv1.Row, lane *recordv1.Lane) []*recordv1.Row {
+	if lane.GetBase() == 0 || events[0].GetLaneSequence() != lane.GetBase()+1 {
+		return events
+	}
+	events = slices.Clone(events)
+	events[0] = proto.CloneOf(events[0])
+	events[0].Opens = true
+	return events
 }

@@ -185,7 +185,7 @@ func (c *lanesShowCommand) Run(ctx context.Context, std streams, admin nodev1.Ad
 	}
 	lane := res.GetLane().GetLane()
 	fmt.Fprintf(std.out, "%s: %s numbered, %d confirmed, %d skipped, %s\n", lane.GetStatus(),
-		count(lane.GetNumbered(), "event"), lane.GetConfirmed(), lane.GetSkipped(), count(lane.GetAttempts(), "refused attempt"))
+		count(lane.GetNumbered()-lane.GetBase(), "event"), lane.GetConfirmed()-lane.GetBase(), lane.GetSkipped(), count(lane.GetAttempts(), "refused attempt"))
 	if lane.GetReason() != "" {
 		fmt.Fprintf(std.out, "reason: %s\n", oneLine(lane.GetReason()))
 	}

@@ -83,6 +83,14 @@ func printMissing(w io.Writer, r *restore.Report) {
 		fmt.Fprintf(w, "- In %s, events that only the source or only the destination has recorded. The lanes keep working; correct the affected entities with commands.\n", count(len(r.Lanes), "lane"))
 	}
 	printFirst(w, r.Lanes)
+	if len(r.PossiblyApplied) > 0 {
+		fmt.Fprintf(w, "- In %s, the record of whether the waiting events were applied. These lanes are parked: check each destination, then skip or replay the events.\n",
+			count(len(r.PossiblyApplied), "lane"))
+	}
+	printFirst(w, r.PossiblyApplied)
+	if r.LanesMayBeIncomplete {
+		fmt.Fprintln(w, "- If a shard is older than the others by more than an idempotency window, events that cannot be listed, because their lanes were removed as idle.")
+	}
 	if len(r.ReadModels) > 0 {
 		fmt.Fprintf(w, "- Correct results of %s, which commands cannot fix. To rebuild a read model from its journals, raise its revision.\n",
 			count(len(r.ReadModels), "read model"))

@@ -281,11 +281,11 @@ func (x *explainer) entity(ctx context.Context, ref *recordv1.Ref, seen *nodev1.
 	x.ledger(seen.GetLedger())
 	x.timers(ctx, ref, seen.GetShard())
 	for _, l := range seen.GetIncoming() {
-		x.say(0, "Incoming from %s: %s applied.", NameOf(l.GetSource()), events(l.GetApplied()))
+		x.say(0, "Incoming from %s: %s applied.", NameOf(l.GetSource()), events(l.GetApplied()-l.GetBase()))
 	}
 	for _, l := range seen.GetOutgoing() {
 		lane := l.GetLane()
-		x.say(0, "Outgoing to %s: %s emitted, %d acknowledged, %d skipped.", NameOf(l.GetDestination()), events(lane.GetNumbered()), lane.GetConfirmed(), lane.GetSkipped())
+		x.say(0, "Outgoing to %s: %s emitted, %d acknowledged, %d skipped.", NameOf(l.GetDestination()), events(lane.GetNumbered()-lane.GetBase()), lane.GetConfirmed()-lane.GetBase(), lane.GetSkipped())
 		if hop := x.draw(ctx, ref, l.GetDestination(), l, lane.GetNumbered()); len(l.GetRows()) > 0 {
 			x.say(1, "%s", hop.why)
 		}

@@ -212,7 +212,14 @@ func TestExplainWhatStillWaits(t *testing.T) {
 	if got := out.String(); !strings.Contains(got, "Positions 4 to 5 in its lane to account/b: applied once.") || !strings.Contains(got, "\nNothing that was checked is waiting, but not everything could be checked: the lane from account/a to account/b is not among those that are shown; account/a has more outgoing lanes than the 1 that are shown.\n") {
 		t.Errorf("nothing waits in a lane that is not shown:\n%s", got)
 	}
-	from.Outgoing, from.Cut = shown, false
+	// The lane is missing from a complete listing.
+	from.Cut = false
+	out.Reset()
+	x.emitted(t.Context(), ref("a"), from, outcome)
+	if got := out.String(); !strings.Contains(got, "account/b: acknowledged; the lane was removed afterwards.") {
+		t.Errorf("a removed lane has delivered its events:\n%s", got)
+	}
+	from.Outgoing = shown
 	from.Outgoing[0] = lane("b", 5, 5, 0)
 	// Many sources of a destination are no reason to doubt: nothing of what it emits is
 	// missing. Many destinations are.

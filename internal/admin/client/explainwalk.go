@@ -56,8 +56,13 @@ func (x *explainer) walk(ctx context.Context, ref *recordv1.Ref, seen *nodev1.In
 		}
 		last := e.GetLaneSequence() + uint64(e.GetRows()) - 1
 		open := laneTo(seen, to)
+		progress := delivered(open, last, there.GetApplied())
+		if open == nil && !seen.GetCut() || open.GetLane().GetBase() >= last { // only a drained lane is removed
+			progress = "acknowledged; the lane was removed afterwards"
+			open = &nodev1.InspectedLane{Destination: to, Lane: &recordv1.Lane{Numbered: last, Confirmed: last}}
+		}
 		lane := open.GetLane()
-		x.say(1, "%s in its lane to %s: %s.", positionsOf(e), NameOf(to), delivered(open, last, there.GetApplied()))
+		x.say(1, "%s in its lane to %s: %s.", positionsOf(e), NameOf(to), progress)
 		hop := x.draw(ctx, ref, to, open, last)
 		own[hop] = last
 		hop.Maybe, hop.Via = false, cmp.Or(hop.event, events(uint64(e.GetRows())))
@@ -139,13 +144,13 @@ func (x *explainer) onward(ctx context.Context, depth int, at *recordv1.Ref, see
 	for _, l := range seen.GetOutgoing() {
 		to, lane := l.GetDestination(), l.GetLane()
 		pending := lane.GetNumbered() - lane.GetConfirmed()
-		w.numbered += lane.GetNumbered()
+		w.numbered += lane.GetNumbered() - lane.GetBase()
 		text := "all acknowledged"
 		if pending > 0 {
 			text = events(pending) + wait(pending)
 			w.waits(at, to, pending)
 		}
-		x.say(depth, "%s has emitted %s to %s: %s.", NameOf(at), events(lane.GetNumbered()), NameOf(to), text)
+		x.say(depth, "%s has emitted %s to %s: %s.", NameOf(at), events(lane.GetNumbered()-lane.GetBase()), NameOf(to), text)
 		hop := x.causalTrace.lane(at, to)
 		if hop.State == "" {
 			x.draw(ctx, at, to, l, lane.GetNumbered()).Maybe = true

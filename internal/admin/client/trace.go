@@ -90,7 +90,7 @@ func (x *explainer) draw(ctx context.Context, from, to *recordv1.Ref, l *nodev1.
 	switch {
 	case l == nil:
 	case lane.GetConfirmed() >= last:
-		hop.State, hop.Via, hop.Text, hop.event = Confirmed, events(last), "", ""
+		hop.State, hop.Via, hop.Text, hop.event = Confirmed, events(last-lane.GetBase()), "", ""
 		if lane.GetSkipped() > 0 {
 			hop.Text = fmt.Sprintf("An operator has skipped %s in this lane.", events(lane.GetSkipped()))
 		}

@@ -59,7 +59,7 @@ func Inspect(store *persistence.Store, def *entity.Definition, ref entity.Ref, r
 			res.CutIncoming = true
 			break
 		}
-		res.Incoming = append(res.Incoming, &nodev1.AuditLane{Source: protoref.Of(m.Source), Destination: protoref.Of(ref), Applied: m.Mark.GetLaneSequence()})
+		res.Incoming = append(res.Incoming, &nodev1.AuditLane{Source: protoref.Of(m.Source), Destination: protoref.Of(ref), Applied: m.Mark.GetLaneSequence(), Base: m.Mark.GetBase()})
 	}
 	return err
 }

@@ -206,7 +206,7 @@ func (h *history) outgoing() error {
 	for _, l := range limited(h, "outgoing", lanes) {
 		lane := &writv1.ShowResponse_Lane{
 			Entity: &writv1.EntityRef{Kind: l.Destination.Kind, Id: l.Destination.ID},
-			Events: l.Lane.GetNumbered(), Waiting: l.Lane.GetNumbered() - l.Lane.GetConfirmed(), Status: l.Lane.GetStatus().String(),
+			Events: l.Lane.GetNumbered() - l.Lane.GetBase(), Waiting: l.Lane.GetNumbered() - l.Lane.GetConfirmed(), Status: l.Lane.GetStatus().String(),
 		}
 		events, err := h.store.Rows(h.ref, l.Destination, 0, 1, 0)
 		if err != nil {
@@ -223,7 +223,7 @@ func (h *history) outgoing() error {
 func (h *history) incoming() error {
 	marks, err := h.store.MarksOf(h.ref, h.limit+1)
 	for _, m := range limited(h, "incoming", marks) {
-		h.Incoming = append(h.Incoming, &writv1.ShowResponse_Lane{Entity: &writv1.EntityRef{Kind: m.Source.Kind, Id: m.Source.ID}, Events: m.Mark.GetLaneSequence()})
+		h.Incoming = append(h.Incoming, &writv1.ShowResponse_Lane{Entity: &writv1.EntityRef{Kind: m.Source.Kind, Id: m.Source.ID}, Events: m.Mark.GetLaneSequence() - m.Mark.GetBase()})
 	}
 	return err
 }

@@ -17,6 +17,10 @@ import (
 type stores struct {
 	shards sharding.Map
 	open   []persistence.Orphan
+	// force is set if the shards may be of different ages.
+	force bool
+	// floors holds the lane floors that sources had before one of their lanes was raised, which moves the floor.
+	floors map[entity.Ref]uint64
 }
 
 func (all stores) of(ref entity.Ref) persistence.Orphan {
@@ -28,11 +32,25 @@ func (all stores) of(ref entity.Ref) persistence.Orphan {
 // for each. It always advances the end that lags, and never rewinds the other end. A sequence number is
 // therefore never used for two events, and a new event is never mistaken for a duplicate.
 func (all stores) reconcile(ctx context.Context, store persistence.Orphan, r *Report) error {
-	err := verify.EachEnd(store.Store, true, func(end *nodev1.AuditLane) error {
+	removed, err := store.LanesRemovedThrough()
+	if err != nil {
+		return err
+	}
+	r.LanesMayBeIncomplete = r.LanesMayBeIncomplete || all.force && removed > 0
+	err = verify.EachEnd(store.Store, true, func(end *nodev1.AuditLane) error {
 		name := nameOf(end)
-		lane, err := all.of(name.Source).Lane(name.Source, name.Destination)
+		lane, err := verify.SourceEnd(all.of(name.Source).Store, name)
+		floor, raised := all.floors[name.Source]
+		if raised && lane.GetConfirmed()+lane.GetPending() == 0 { // the lane is not stored
+			lane.Numbered = floor
+		}
 		if err != nil || end.GetApplied() <= lane.GetNumbered() {
 			return cmp.Or(err, ctx.Err())
+		}
+		if !raised {
+			if all.floors[name.Source], err = all.of(name.Source).LaneFloor(name.Source); err != nil {
+				return err
+			}
 		}
 		r.addLane(name, AtSource, lane.GetNumbered()+1, end.GetApplied())
 		return all.of(name.Source).RaiseLane(name, end.GetApplied())
@@ -43,14 +61,45 @@ func (all stores) reconcile(ctx context.Context, store persistence.Orphan, r *Re
 	return verify.EachEnd(store.Store, false, func(end *nodev1.AuditLane) error {
 		name := nameOf(end)
 		mark, err := all.of(name.Destination).Applied(name.Destination, name.Source)
+		if err == nil && mark == nil && all.force {
+			if settled, err := all.settleRemovedMark(end, r); settled || err != nil {
+				return err
+			}
+		}
 		applied, confirmed := mark.GetLaneSequence(), end.GetConfirmed()
 		r.addWaiting(name.Destination.Kind, end.GetNumbered()-min(max(applied, confirmed), end.GetNumbered()))
 		if err != nil || verify.Claimed(end, applied) <= applied {
 			return cmp.Or(err, ctx.Err())
 		}
+		applied = max(applied, end.GetBase()) // the positions before the lane began are not its events
 		r.addLane(name, AtDestination, applied+1, confirmed)
-		return errors.Join(all.of(name.Destination).RaiseMark(name, confirmed), store.CountSkipped(name, confirmed-applied))
+		destination := all.of(name.Destination)
+		return errors.Join(destination.AdvanceMark(name, applied), destination.RaiseMark(name, confirmed),
+			store.CountSkipped(name, confirmed-applied))
 	})
+}
+
+// doubtReason is the reason with which settleRemovedMark parks a lane.
+const doubtReason = "POSSIBLY_APPLIED: the destination's recovered data is newer than this lane's, and no longer " +
+	"records whether the waiting events were applied: check the destination, then skip or replay each event"
+
+// settleRemovedMark handles a lane without a mark if the source's data is so old that the destination may
+// have removed the mark since. The acknowledged events were then applied. Whether the waiting events were
+// applied is unknown, so their lane is parked. settled is false if the mark cannot have been removed.
+func (all stores) settleRemovedMark(end *nodev1.AuditLane, r *Report) (settled bool, err error) {
+	name := nameOf(end)
+	source, destination := all.of(name.Source), all.of(name.Destination)
+	through, err := destination.MarksRemovedThrough(name.Source)
+	logTime, _ := source.AppliedLogTime()
+	if err != nil || through == 0 || through < logTime || end.GetClosing() {
+		return false, err
+	}
+	if end.GetPending() > 0 {
+		r.addPossiblyApplied(name, end.GetConfirmed()+1, end.GetNumbered())
+		r.addWaiting(name.Destination.Kind, end.GetPending())
+		err = source.ParkLane(name, doubtReason)
+	}
+	return true, errors.Join(err, destination.AdvanceMark(name, end.GetConfirmed()))
 }
 
 func nameOf(end *nodev1.AuditLane) persistence.LaneName {

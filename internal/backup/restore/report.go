@@ -35,6 +35,11 @@ type Report struct {
 	Sources   []string          `json:"sources"`
 	TimersDue uint64            `json:"timers_due"`
 	Lanes     []Lane            `json:"lanes"`
+	// PossiblyApplied lists the lanes that were parked because their waiting events may have been applied.
+	PossiblyApplied []Lane `json:"possibly_applied,omitempty"`
+	// LanesMayBeIncomplete is true if the shards may be of different ages, and some have removed idle lanes.
+	// Lanes cannot list an event that only such a lane had recorded.
+	LanesMayBeIncomplete bool `json:"lanes_may_be_incomplete,omitempty"`
 	// ReadModels lists the read models that no longer match their journals, because a lane in the field Lanes
 	// leads to them.
 	ReadModels []ReadModel `json:"read_models"`
@@ -111,6 +116,9 @@ type Lane struct {
 }
 
 func (l Lane) String() string {
+	if l.MissingAt == "" {
+		return fmt.Sprintf("%q → %q of tenant %q, events %d to %d", l.Source, l.Destination, l.Tenant, l.First, l.Last)
+	}
 	return fmt.Sprintf("%q → %q of tenant %q, whose %s lacks events %d to %d", l.Source, l.Destination, l.Tenant, l.MissingAt, l.First, l.Last)
 }
 
@@ -129,6 +137,12 @@ func newReport(m *Material) *Report {
 func (r *Report) addLane(name persistence.LaneName, missingAt string, first, last uint64) {
 	from, to := name.Source, name.Destination
 	r.Lanes = append(r.Lanes, Lane{from.Tenant, from.Kind + "/" + from.ID, to.Kind + "/" + to.ID, missingAt, first, last, name})
+}
+
+func (r *Report) addPossiblyApplied(name persistence.LaneName, first, last uint64) {
+	from, to := name.Source, name.Destination
+	lane := Lane{from.Tenant, from.Kind + "/" + from.ID, to.Kind + "/" + to.ID, "", first, last, name}
+	r.PossiblyApplied = append(r.PossiblyApplied, lane)
 }
 
 func (r *Report) addWaiting(kind string, events uint64) {

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"writ/actors/entity"
 	"writ/internal/lineage"
 	"writ/persistence"
 	"writ/persistence/replica"
@@ -152,6 +153,7 @@ func examine(ctx context.Context, m *Material, shards sharding.Map, force bool) 
 		all.open = append(all.open, store)
 	}
 	r = newReport(m)
+	all.force, all.floors = r.Forced || force, map[entity.Ref]uint64{}
 	for _, store := range all.open {
 		if err := all.reconcile(ctx, store, r); err != nil {
 			return nil, err

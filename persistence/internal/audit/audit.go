@@ -187,8 +187,8 @@ func (a *auditor) lanes() error {
 		if next != lane.Numbered+1 {
 			a.find("lane %q: %d events are in the outbox, should be %d", key, next-lane.Acked-1, lane.Pending())
 		}
-		a.Numbered += lane.Numbered
-		a.Confirmed += lane.Acked
+		a.Numbered += lane.Events()
+		a.Confirmed += lane.Acked - lane.Base
 		a.Skipped += lane.Skipped
 		if lane.Status == recordv1.Lane_PARKED {
 			a.Parked++
@@ -199,7 +199,7 @@ func (a *auditor) lanes() error {
 		if lane.Closing && !a.Get(codec.PurgeBucket, codec.PurgeLane+key).Exists() {
 			a.find("lane %q is closing, but not queued", key)
 		}
-		a.addSource(source, lane.Numbered)
+		a.addSource(source, lane.Events())
 		return nil
 	})
 	if err != nil {
@@ -247,7 +247,7 @@ func (a *auditor) marks() error {
 			a.find("applied mark %q cannot be read", key)
 			return nil
 		}
-		a.Applied += v.Sequence
+		a.Applied += v.Events()
 		a.epochs = max(a.epochs, v.Epoch)
 		return nil
 	})

@@ -30,6 +30,13 @@ const (
 	PurgeFloor = "s"
 	// PurgeTotalsKey is the key of the PurgeTotals.
 	PurgeTotalsKey = "t"
+	// PurgeIdleAppliedKey holds the part of PurgeTotals.Applied that the marks of idle lanes had counted.
+	PurgeIdleAppliedKey = "a"
+	// PurgeOwnHorizonKey holds the latest log time at which any idle lane that the shard has removed was used.
+	PurgeOwnHorizonKey = "h"
+	// PurgeSourceHorizon is followed by the first and the last hash of another shard. The value is that
+	// shard's own horizon when it last allowed marks to be removed here. A forced recovery needs it.
+	PurgeSourceHorizon = "g"
 )
 
 // PurgeTotals sums the counters of all purged entities, lanes and marks. The audit adds them to its recount.

@@ -85,7 +85,12 @@ type Lane struct {
 	Reason                   []byte
 	Attempts                 uint64
 	Closing                  bool
+	Base                     uint64
+	UsedAt                   int64
 }
+
+// Events returns the number of events that the lane has had.
+func (v Lane) Events() uint64 { return v.Numbered - v.Base }
 
 // Pending returns the number of the lane's events in the outbox.
 func (v Lane) Pending() uint64 { return v.Numbered - v.Acked }
@@ -109,6 +114,10 @@ func ParseLane(b []byte) (v Lane, err error) {
 			v.Attempts = s.Uint()
 		case 7:
 			v.Closing = s.Flag()
+		case 8:
+			v.Base = s.Uint()
+		case 9:
+			v.UsedAt = int64(s.Uint())
 		default:
 			s.Unknown()
 		}
@@ -126,14 +135,20 @@ func (v Lane) Encode() []byte {
 	if len(v.Reason) > 0 {
 		b = wire.AppendBytes(b, 5, v.Reason)
 	}
-	return wire.AppendUint(wire.AppendUint(b, 6, v.Attempts), 7, protowire.EncodeBool(v.Closing))
+	b = wire.AppendUint(wire.AppendUint(b, 6, v.Attempts), 7, protowire.EncodeBool(v.Closing))
+	return wire.AppendUint(wire.AppendUint(b, 8, v.Base), 9, uint64(v.UsedAt))
 }
 
 // Mark is a decoded recordv1.Applied, which records how far a destination has applied a lane.
 type Mark struct {
 	Epoch, Sequence, Skipped uint64
 	Opened                   []byte
+	Base                     uint64
+	UsedAt                   int64
 }
+
+// Events returns the number of applied events that the mark has counted.
+func (v Mark) Events() uint64 { return v.Sequence - v.Base }
 
 // ParseMark decodes a value of the applied bucket.
 func ParseMark(b []byte) (v Mark, err error) {
@@ -148,6 +163,10 @@ func ParseMark(b []byte) (v Mark, err error) {
 			v.Skipped = s.Uint()
 		case 4:
 			v.Opened = s.Bytes()
+		case 5:
+			v.Base = s.Uint()
+		case 6:
+			v.UsedAt = int64(s.Uint())
 		default:
 			s.Unknown()
 		}
@@ -157,12 +176,12 @@ func ParseMark(b []byte) (v Mark, err error) {
 
 // Encode returns the mark as it is stored.
 func (v Mark) Encode() []byte {
-	b := wire.AppendUint(make([]byte, 0, 16), 1, v.Epoch)
+	b := wire.AppendUint(make([]byte, 0, 24+len(v.Opened)), 1, v.Epoch)
 	b = wire.AppendUint(wire.AppendUint(b, 2, v.Sequence), 3, v.Skipped)
 	if len(v.Opened) > 0 {
 		b = wire.AppendBytes(b, 4, v.Opened)
 	}
-	return b
+	return wire.AppendUint(wire.AppendUint(b, 5, v.Base), 6, uint64(v.UsedAt))
 }
 
 // EncodeKeyRecord builds a KeyRecord from an encoded Key and an encoded Outcome.

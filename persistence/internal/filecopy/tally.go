@@ -66,8 +66,8 @@ func (t *tally) count(b codec.Bucket, key string, value []byte, sign int64) {
 		t.stats.Add(key, v, sign)
 	case b == codec.LanesBucket:
 		lane, _ := codec.ParseLane(value)
-		n.Numbered += times * lane.Numbered
-		n.Confirmed += times * lane.Acked
+		n.Numbered += times * lane.Events()
+		n.Confirmed += times * (lane.Acked - lane.Base)
 		n.Skipped += times * lane.Skipped
 		if lane.Status == recordv1.Lane_PARKED {
 			n.LanesParked += times
@@ -76,6 +76,6 @@ func (t *tally) count(b codec.Bucket, key string, value []byte, sign int64) {
 		n.RowsPending += times
 	case b == codec.AppliedBucket:
 		mark, _ := codec.ParseMark(value)
-		n.Applied += times * mark.Sequence
+		n.Applied += times * mark.Events()
 	}
 }

@@ -13,8 +13,8 @@ import (
 // unowned is the data of a shard that belongs to no entity. Until a split finishes, all of it is in the
 // first target.
 type unowned struct {
-	// bounds holds the fences and the sequence floors, which purged entities have left behind. Both children
-	// need all of them, because the hashes of those entities are unknown.
+	// bounds holds the fences, the sequence floors and the horizons. They were left by removed entities and
+	// lanes whose hashes are unknown, so both children need them.
 	bounds *memtable.Level
 	totals codec.PurgeTotals
 }
@@ -27,7 +27,7 @@ type portion struct {
 
 func readUnowned(v *shardfile.View) *unowned {
 	e := &unowned{bounds: memtable.NewLevel(), totals: v.PurgeTotals()}
-	for _, prefix := range [...]string{codec.PurgeFence, codec.PurgeFloor} {
+	for _, prefix := range [...]string{codec.PurgeFence, codec.PurgeFloor, codec.PurgeOwnHorizonKey, codec.PurgeSourceHorizon} {
 		c := v.Cursor(codec.PurgeBucket, prefix)
 		for ok := c.First(); ok; ok = c.Next() {
 			putPurgePair(e.bounds, c.Key(), codec.Clone(c.Value()))

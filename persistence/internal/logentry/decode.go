@@ -110,6 +110,7 @@ type Mark struct {
 	Epoch, LaneSequence uint64
 	Skipped             bool
 	Opened              []byte
+	Opens               bool
 }
 
 // LaneUpdate changes the source's side of a lane.
@@ -399,6 +400,8 @@ func (m *Mark) decode(b []byte) error {
 			m.Skipped = s.Flag()
 		case 5:
 			m.Opened = s.Bytes()
+		case 6:
+			m.Opens = s.Flag()
 		default:
 			s.Unknown()
 		}
@@ -525,12 +528,37 @@ func (r *Reindex) decode(b []byte) (err error) {
 
 // Purge is one step in the removal of an entity, a lane or a mark.
 type Purge struct {
-	Step          recordv1.Purge_Step
-	Entity, Other codec.Name
-	Number        uint64
-	Due           int64
-	Fence         []byte
-	Sources       sharding.Range
+	Step           recordv1.Purge_Step
+	Entity, Other  codec.Name
+	Number         uint64
+	Due            int64
+	Fence          []byte
+	Sources        sharding.Range
+	Lanes          []IdleLane
+	RemovedThrough int64
+}
+
+// IdleLane is a decoded recordv1.IdleLane.
+type IdleLane struct {
+	Source, Destination codec.Name
+	Position            uint64
+}
+
+func (l *IdleLane) decode(b []byte) (err error) {
+	s := wire.Scanner{Rest: b}
+	for s.Next() && err == nil {
+		switch s.Number {
+		case 1:
+			l.Source, err = decodeName(s.Bytes())
+		case 2:
+			l.Destination, err = decodeName(s.Bytes())
+		case 3:
+			l.Position = s.Uint()
+		default:
+			s.Unknown()
+		}
+	}
+	return errors.Join(err, s.Err)
 }
 
 func (p *Purge) decode(b []byte) (err error) {
@@ -549,6 +577,12 @@ func (p *Purge) decode(b []byte) (err error) {
 			p.Due = int64(s.Uint())
 		case 6:
 			p.Fence = s.Bytes()
+		case 8:
+			var lane IdleLane
+			err = lane.decode(s.Item())
+			p.Lanes = append(p.Lanes, lane)
+		case 9:
+			p.RemovedThrough = int64(s.Uint())
 		case 50:
 			p.Sources.First = s.Uint()
 		case 51:

@@ -102,7 +102,7 @@ func fromProto(t *testing.T, r *recordv1.Record) Record {
 			d.Commit.Events = append(d.Commit.Events, Event{n(r.Source), n(r.Destination), r.Epoch, r.Sequence, r.LaneSequence, raw(r)})
 		}
 		for _, a := range c.Applied {
-			d.Commit.Marks = append(d.Commit.Marks, Mark{n(a.Source), a.Epoch, a.LaneSequence, a.Skipped, a.Opened})
+			d.Commit.Marks = append(d.Commit.Marks, Mark{n(a.Source), a.Epoch, a.LaneSequence, a.Skipped, a.Opened, a.Opens})
 		}
 	case *recordv1.Record_Lane:
 		d.Body = BodyLane
@@ -116,7 +116,10 @@ func fromProto(t *testing.T, r *recordv1.Record) Record {
 	case *recordv1.Record_Purge:
 		p := b.Purge
 		d.Body = BodyPurge
-		d.Purge = Purge{p.Step, n(p.Entity), n(p.Other), p.Number, p.Due, p.Fence, sharding.Range{First: p.SourceFirst, Last: p.SourceLast}}
+		d.Purge = Purge{p.Step, n(p.Entity), n(p.Other), p.Number, p.Due, p.Fence, sharding.Range{First: p.SourceFirst, Last: p.SourceLast}, nil, p.RemovedThrough}
+		for _, lane := range p.Lanes {
+			d.Purge.Lanes = append(d.Purge.Lanes, IdleLane{n(lane.Source), n(lane.Destination), lane.Position})
+		}
 	case *recordv1.Record_Seal:
 		d.Body, d.Seal = BodySeal, raw(b.Seal)
 	case *recordv1.Record_Note:

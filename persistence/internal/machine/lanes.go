@@ -79,7 +79,7 @@ func (sm *Machine) ack(key string, lane *codec.Lane, through uint64) error {
 		sm.delete(codec.OutboxBucket, event, sm.view.Get(codec.OutboxBucket, event))
 	}
 	events := through - lane.Acked
-	lane.Acked, lane.Attempts = through, 0
+	lane.Acked, lane.Attempts, lane.UsedAt = through, 0, sm.useTime()
 	if lane.Status == recordv1.Lane_ACTIVE {
 		lane.Reason = nil // the reason belonged to an event that is now deleted
 	}

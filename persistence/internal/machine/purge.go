@@ -61,6 +61,14 @@ func (sm *Machine) purge(r *logentry.Purge) error {
 	if sm.Header.Format < format.Purge {
 		return refuse("record", "format %d has no purges", sm.Header.Format)
 	}
+	switch {
+	case sm.Header.Format < format.IdleLanes:
+	case r.Step == recordv1.Purge_REMOVE_IDLE_LANES:
+		sm.removeIdleLanes(r.Lanes)
+		return nil
+	case r.Step == recordv1.Purge_REMOVE_IDLE_MARKS:
+		return sm.removeIdleMarks(r)
+	}
 	if err := sm.planEntity(r.Entity); err != nil {
 		return err
 	}
@@ -98,7 +106,8 @@ func (sm *Machine) purge(r *logentry.Purge) error {
 		sm.recordUse(&v)
 		sm.putEntity(v)
 		return nil
-	case recordv1.Purge_STEP_UNSPECIFIED:
+	case recordv1.Purge_STEP_UNSPECIFIED, recordv1.Purge_REMOVE_IDLE_LANES, recordv1.Purge_FIND_REMOVED_LANES,
+		recordv1.Purge_REMOVE_IDLE_MARKS:
 	}
 	return refuse("record", "the record does not say what to do")
 }
@@ -137,9 +146,9 @@ func (sm *Machine) removeMark(key string, r *logentry.Purge) error {
 	}
 	sm.delete(codec.AppliedBucket, key, old)
 	sm.raiseFence(r.Sources, r.Fence)
-	sm.countPurged(func(t *codec.PurgeTotals) { t.Applied += mark.Sequence })
+	sm.countPurged(func(t *codec.PurgeTotals) { t.Applied += mark.Events() })
 	if v := sm.plan.value; v.IsLedger() { // queue a sink's ledger, which is removed after its last mark
-		v.Closed, v.Due = v.Closed+mark.Sequence, r.Due
+		v.Closed, v.Due = v.Closed+mark.Events(), r.Due
 		sm.putEntity(v)
 	}
 	return nil
@@ -152,9 +161,9 @@ func (sm *Machine) removeLane(key string) error {
 	}
 	sm.delete(codec.LanesBucket, key, old)
 	sm.setPurge(codec.PurgeLane+key, nil)
-	sm.countPurged(func(t *codec.PurgeTotals) { t.Numbered, t.Skipped = t.Numbered+lane.Numbered, t.Skipped+lane.Skipped })
+	sm.countPurged(func(t *codec.PurgeTotals) { t.Numbered, t.Skipped = t.Numbered+lane.Events(), t.Skipped+lane.Skipped })
 	v := sm.plan.value
-	v.Retired += lane.Numbered
+	v.Retired += lane.Events()
 	sm.putEntity(v)
 	return nil
 }

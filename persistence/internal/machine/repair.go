@@ -2,6 +2,7 @@ package machine
 
 import (
 	"writ/actors/entity"
+	"writ/internal/format"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/shardfile"
 	recordv1 "writ/proto/writ/record/v1"
@@ -21,11 +22,15 @@ func (sm *Machine) Edit(v *shardfile.View) Editor {
 func (e Editor) RaiseLane(source, destination entity.Ref, applied uint64) error {
 	sm, key := e.sm, codec.LaneKey(source, destination)
 	old, lane := sm.lane(key)
+	if !old.Exists() && sm.Header.Format >= format.IdleLanes {
+		lane.Base = min(sm.view.LaneFloor(codec.StateKey(source)), applied-1)
+		lane.Numbered, lane.Acked = lane.Base, lane.Base
+	}
 	before, more := lane, applied-lane.Numbered
 	if err := sm.ack(key, &lane, lane.Numbered); err != nil {
 		return err
 	}
-	lane.Numbered, lane.Acked = applied, applied
+	lane.Numbered, lane.Acked, lane.UsedAt = applied, applied, sm.useTime()
 	if lane.Status == recordv1.Lane_PARKED { // resume the lane, because the refused event has just been deleted
 		lane.Status, lane.Reason = recordv1.Lane_ACTIVE, nil
 	}
@@ -36,6 +41,9 @@ func (e Editor) RaiseLane(source, destination entity.Ref, applied uint64) error 
 
 	old = sm.view.Get(codec.StateBucket, codec.StateKey(source))
 	record, err := codec.ParseEntity(old.Value)
+	if !old.Exists() {
+		record.Sequence, record.Retired = lane.Base, lane.Base
+	}
 	record.Sequence += more
 	sm.put(codec.StateBucket, codec.StateKey(source), record.Encode(), old)
 	return err
@@ -65,4 +73,26 @@ func (e Editor) CountSkipped(source, destination entity.Ref, events uint64) {
 func (e Editor) PutEntity(ref entity.Ref, record []byte) {
 	key := codec.StateKey(ref)
 	e.sm.put(codec.StateBucket, key, record, e.sm.view.Get(codec.StateBucket, key))
+}
+
+// AdvanceMark moves a lane's mark forward to a position, without counting any event as applied or skipped.
+func (e Editor) AdvanceMark(source, destination entity.Ref, position uint64) error {
+	sm, key := e.sm, codec.LaneKey(destination, source)
+	old := sm.view.Get(codec.AppliedBucket, key)
+	mark, err := codec.ParseMark(old.Value)
+	if position > mark.Sequence {
+		mark.Epoch, mark.Sequence, mark.Base = max(mark.Epoch, 1), position, mark.Base+position-mark.Sequence
+		sm.put(codec.AppliedBucket, key, mark.Encode(), old)
+	}
+	return err
+}
+
+// ParkLane stops an existing lane until an operator acts.
+func (e Editor) ParkLane(source, destination entity.Ref, reason string) {
+	sm, key := e.sm, codec.LaneKey(source, destination)
+	old, lane := sm.lane(key)
+	before := lane
+	lane.Status, lane.Reason = recordv1.Lane_PARKED, []byte(reason)
+	sm.indexLane(key, &before, &lane)
+	sm.put(codec.LanesBucket, key, lane.Encode(), old)
 }

@@ -169,6 +169,12 @@ func (sm *Machine) checkEvents(c *logentry.Commit) error {
 		if lane.Closing {
 			return refuse("lane", "event %d goes into a lane that is closing", i)
 		}
+		// A new lane may continue after the positions of one that was removed.
+		if lane.Numbered == 0 && sm.Header.Format >= format.IdleLanes &&
+			event.LaneSequence > 0 && event.LaneSequence <= event.Sequence {
+			lane.Base = event.LaneSequence - 1
+			lane.Numbered, lane.Acked = lane.Base, lane.Base
+		}
 		if event.LaneSequence != lane.Numbered+1 {
 			return refuse("lane", "event %d has lane sequence %d, the lane's last is %d", i, event.LaneSequence, lane.Numbered)
 		}
@@ -233,6 +239,10 @@ func (sm *Machine) checkMarks(c *logentry.Commit) error {
 		}
 		last := &p.marks[at].value
 		next := last.Sequence + 1
+		if m.Opens && m.LaneSequence > next { // the source may have learned of format 5 before this leader
+			last.Base += m.LaneSequence - next
+			next = m.LaneSequence
+		}
 		fits := m.LaneSequence == next && m.Epoch >= last.Epoch
 		restored := m.Epoch > last.Epoch && m.LaneSequence >= 1 && m.LaneSequence < next
 		if !fits && !restored {
@@ -242,7 +252,8 @@ func (sm *Machine) checkMarks(c *logentry.Commit) error {
 		if last.Sequence == 0 {
 			last.Opened = m.Opened
 		}
-		last.Epoch, last.Sequence = m.Epoch, m.LaneSequence
+		last.Epoch, last.Sequence, last.UsedAt = m.Epoch, m.LaneSequence, sm.useTime()
+		last.Base = min(last.Base, m.LaneSequence-1) // a restored source may have moved the mark back
 		switch {
 		case m.Skipped:
 			last.Skipped = m.LaneSequence

@@ -30,3 +30,23 @@ func (v *View) FenceAt(hash uint64) []byte {
 	}
 	return []byte(codec.NoFence)
 }
+
+// PurgeNumber returns the number that the purge bucket holds under a key, or 0.
+func (v *View) PurgeNumber(key string) uint64 {
+	return codec.ReadNumber(string(v.Get(codec.PurgeBucket, key).Value))
+}
+
+// LaneFloor returns a position that no removed lane of the entity with the given key has exceeded. It is 0
+// if the entity cannot have had such a lane.
+func (v *View) LaneFloor(stateKey string) uint64 {
+	stored := v.Get(codec.StateBucket, stateKey)
+	if !stored.Exists() {
+		return v.SequenceFloor(stateKey)
+	}
+	record, err := codec.ParseEntity(stored.Value)
+	codec.Must(err)
+	if record.Retired == 0 {
+		return 0
+	}
+	return record.Sequence
+}

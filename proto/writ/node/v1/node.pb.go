@@ -699,7 +699,9 @@ type DeliverResponse struct {
 	// The row applied + 1 was refused; the rows after it were not tried.
 	Refusal *Refusal `protobuf:"bytes,3,opt,name=refusal,proto3" json:"refusal,omitempty"`
 	// The latest row that was skipped there, 0 for none: no handler has seen it.
-	Skipped       uint64 `protobuf:"varint,4,opt,name=skipped,proto3" json:"skipped,omitempty"`
+	Skipped uint64 `protobuf:"varint,4,opt,name=skipped,proto3" json:"skipped,omitempty"`
+	// The answer to the purge step FIND_REMOVED_LANES.
+	Purge         *v11.Purge `protobuf:"bytes,5,opt,name=purge,proto3" json:"purge,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -760,6 +762,13 @@ func (x *DeliverResponse) GetSkipped() uint64 {
 		return x.Skipped
 	}
 	return 0
+}
+
+func (x *DeliverResponse) GetPurge() *v11.Purge {
+	if x != nil {
+		return x.Purge
+	}
+	return nil
 }
 
 // DeliverBatchRequest is what a node has for one shard.
@@ -4023,7 +4032,9 @@ type AuditLane struct {
 	// As a destination.
 	Applied uint64 `protobuf:"varint,7,opt,name=applied,proto3" json:"applied,omitempty"`
 	// As a source: the destination may have removed its mark.
-	Closing       bool `protobuf:"varint,8,opt,name=closing,proto3" json:"closing,omitempty"`
+	Closing bool `protobuf:"varint,8,opt,name=closing,proto3" json:"closing,omitempty"`
+	// The number of positions that this end has not counted as events, because the lane began after them.
+	Base          uint64 `protobuf:"varint,9,opt,name=base,proto3" json:"base,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4112,6 +4123,13 @@ func (x *AuditLane) GetClosing() bool {
 		return x.Closing
 	}
 	return false
+}
+
+func (x *AuditLane) GetBase() uint64 {
+	if x != nil {
+		return x.Base
+	}
+	return 0
 }
 
 type DiskProbeRequest struct {
@@ -7077,12 +7095,13 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\tterm_hint\x18\x03 \x01(\x04R\btermHint\x12'\n" +
 	"\x04rows\x18\x04 \x03(\v2\x13.writ.record.v1.RowR\x04rows\x12\x14\n" +
 	"\x05stamp\x18\x05 \x01(\fR\x05stamp\x12+\n" +
-	"\x05purge\x18\x06 \x01(\v2\x15.writ.record.v1.PurgeR\x05purge\"\x88\x01\n" +
+	"\x05purge\x18\x06 \x01(\v2\x15.writ.record.v1.PurgeR\x05purge\"\xb5\x01\n" +
 	"\x0fDeliverResponse\x12\x18\n" +
 	"\aapplied\x18\x01 \x01(\x04R\aapplied\x12\x10\n" +
 	"\x03gap\x18\x02 \x01(\bR\x03gap\x12/\n" +
 	"\arefusal\x18\x03 \x01(\v2\x15.writ.node.v1.RefusalR\arefusal\x12\x18\n" +
-	"\askipped\x18\x04 \x01(\x04R\askipped\"\xd6\x01\n" +
+	"\askipped\x18\x04 \x01(\x04R\askipped\x12+\n" +
+	"\x05purge\x18\x05 \x01(\v2\x15.writ.record.v1.PurgeR\x05purge\"\xd6\x01\n" +
 	"\x13DeliverBatchRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x14\n" +
@@ -7451,7 +7470,7 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x05error\x18\x04 \x01(\tR\x05error\"P\n" +
 	"\x11AuditLanesRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12%\n" +
-	"\x0eas_destination\x18\x02 \x01(\bR\rasDestination\"\x91\x02\n" +
+	"\x0eas_destination\x18\x02 \x01(\bR\rasDestination\"\xa5\x02\n" +
 	"\tAuditLane\x12+\n" +
 	"\x06source\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06source\x125\n" +
 	"\vdestination\x18\x02 \x01(\v2\x13.writ.record.v1.RefR\vdestination\x12\x1a\n" +
@@ -7460,7 +7479,8 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\askipped\x18\x05 \x01(\x04R\askipped\x12\x18\n" +
 	"\apending\x18\x06 \x01(\x04R\apending\x12\x18\n" +
 	"\aapplied\x18\a \x01(\x04R\aapplied\x12\x18\n" +
-	"\aclosing\x18\b \x01(\bR\aclosing\"B\n" +
+	"\aclosing\x18\b \x01(\bR\aclosing\x12\x12\n" +
+	"\x04base\x18\t \x01(\x04R\x04base\"B\n" +
 	"\x10DiskProbeRequest\x12\x18\n" +
 	"\asamples\x18\x01 \x01(\rR\asamples\x12\x14\n" +
 	"\x05pause\x18\x02 \x01(\x03R\x05pause\"A\n" +
@@ -7903,187 +7923,188 @@ var file_writ_node_v1_node_proto_depIdxs = []int32{
 	116, // 7: writ.node.v1.DeliverRequest.rows:type_name -> writ.record.v1.Row
 	117, // 8: writ.node.v1.DeliverRequest.purge:type_name -> writ.record.v1.Purge
 	12,  // 9: writ.node.v1.DeliverResponse.refusal:type_name -> writ.node.v1.Refusal
-	7,   // 10: writ.node.v1.DeliverBatchRequest.lanes:type_name -> writ.node.v1.DeliverRequest
-	9,   // 11: writ.node.v1.DeliverBatchRequest.bundle:type_name -> writ.node.v1.DeliverBatchRequest
-	11,  // 12: writ.node.v1.DeliverBatchResponse.answers:type_name -> writ.node.v1.LaneAnswer
-	8,   // 13: writ.node.v1.LaneAnswer.answer:type_name -> writ.node.v1.DeliverResponse
-	118, // 14: writ.node.v1.LaneAnswer.trouble:type_name -> google.rpc.Status
-	0,   // 15: writ.node.v1.Refusal.kind:type_name -> writ.node.v1.Refusal.Kind
-	39,  // 16: writ.node.v1.ReportResponse.shards:type_name -> writ.node.v1.ShardStatus
-	119, // 17: writ.node.v1.ReportResponse.broken_links:type_name -> writ.node.v1.Link
-	95,  // 18: writ.node.v1.MetaState.nodes:type_name -> writ.node.v1.MetaState.NodesEntry
-	27,  // 19: writ.node.v1.MetaState.shards:type_name -> writ.node.v1.ShardPlacement
-	29,  // 20: writ.node.v1.MetaState.contract:type_name -> writ.node.v1.Contract
-	25,  // 21: writ.node.v1.MetaState.paused:type_name -> writ.node.v1.PausedDestination
-	24,  // 22: writ.node.v1.MetaState.backups:type_name -> writ.node.v1.BackupTimes
-	120, // 23: writ.node.v1.MetaState.restores:type_name -> writ.node.v1.Restore
-	96,  // 24: writ.node.v1.MetaState.sinks:type_name -> writ.node.v1.MetaState.SinksEntry
-	97,  // 25: writ.node.v1.MetaState.sources:type_name -> writ.node.v1.MetaState.SourcesEntry
-	23,  // 26: writ.node.v1.MetaState.crashes:type_name -> writ.node.v1.CrashCount
-	121, // 27: writ.node.v1.MetaState.audit_log:type_name -> writ.node.v1.AuditLog
-	22,  // 28: writ.node.v1.MetaState.splits:type_name -> writ.node.v1.Split
-	122, // 29: writ.node.v1.MetaState.auto_split:type_name -> writ.node.v1.AutoSplit
-	1,   // 30: writ.node.v1.Split.phase:type_name -> writ.node.v1.Split.Phase
-	27,  // 31: writ.node.v1.Split.children:type_name -> writ.node.v1.ShardPlacement
-	2,   // 32: writ.node.v1.NodeEntry.state:type_name -> writ.node.v1.NodeEntry.State
-	28,  // 33: writ.node.v1.ShardPlacement.replicas:type_name -> writ.node.v1.ReplicaPlacement
-	98,  // 34: writ.node.v1.Contract.window_by_kind:type_name -> writ.node.v1.Contract.WindowByKindEntry
-	21,  // 35: writ.node.v1.MetaCommand.next:type_name -> writ.node.v1.MetaState
-	31,  // 36: writ.node.v1.MetaCommand.patch:type_name -> writ.node.v1.Patch
-	32,  // 37: writ.node.v1.Patch.fields:type_name -> writ.node.v1.FieldPatch
-	33,  // 38: writ.node.v1.FieldPatch.runs:type_name -> writ.node.v1.ListRun
-	31,  // 39: writ.node.v1.FieldPatch.patch:type_name -> writ.node.v1.Patch
-	99,  // 40: writ.node.v1.KindSchema.commands:type_name -> writ.node.v1.KindSchema.CommandsEntry
-	100, // 41: writ.node.v1.KindSchema.queries:type_name -> writ.node.v1.KindSchema.QueriesEntry
-	101, // 42: writ.node.v1.KindSchema.journals:type_name -> writ.node.v1.KindSchema.JournalsEntry
-	37,  // 43: writ.node.v1.KindSchema.options:type_name -> writ.node.v1.KindOptions
-	102, // 44: writ.node.v1.KindOptions.retentions:type_name -> writ.node.v1.KindOptions.RetentionsEntry
-	103, // 45: writ.node.v1.KindOptions.key_names:type_name -> writ.node.v1.KindOptions.KeyNamesEntry
-	104, // 46: writ.node.v1.KindOptions.tables:type_name -> writ.node.v1.KindOptions.TablesEntry
-	21,  // 47: writ.node.v1.StatusResponse.meta:type_name -> writ.node.v1.MetaState
-	39,  // 48: writ.node.v1.StatusResponse.shards:type_name -> writ.node.v1.ShardStatus
-	40,  // 49: writ.node.v1.StatusResponse.members:type_name -> writ.node.v1.MemberStatus
-	123, // 50: writ.node.v1.StatusResponse.warnings:type_name -> writ.v1.Precondition
-	35,  // 51: writ.node.v1.StatusResponse.stop_check:type_name -> writ.node.v1.StopCheck
-	124, // 52: writ.node.v1.StatusResponse.splits:type_name -> writ.node.v1.SplitStatus
-	39,  // 53: writ.node.v1.StatusResponse.children:type_name -> writ.node.v1.ShardStatus
-	106, // 54: writ.node.v1.StatusResponse.schemas:type_name -> writ.node.v1.StatusResponse.SchemasEntry
-	125, // 55: writ.node.v1.ShardStatus.split:type_name -> writ.node.v1.SplitProgress
-	44,  // 56: writ.node.v1.AuditShardResponse.replicas:type_name -> writ.node.v1.ReplicaHash
-	43,  // 57: writ.node.v1.AuditShardResponse.lanes:type_name -> writ.node.v1.LaneComparison
-	107, // 58: writ.node.v1.LaneComparison.marked:type_name -> writ.node.v1.LaneComparison.MarkedEntry
-	108, // 59: writ.node.v1.LaneComparison.skipped:type_name -> writ.node.v1.LaneComparison.SkippedEntry
-	126, // 60: writ.node.v1.AuditLane.source:type_name -> writ.record.v1.Ref
-	126, // 61: writ.node.v1.AuditLane.destination:type_name -> writ.record.v1.Ref
-	52,  // 62: writ.node.v1.ListLanesRequest.filter:type_name -> writ.node.v1.LaneFilter
-	81,  // 63: writ.node.v1.ListLanesRequest.after:type_name -> writ.node.v1.LaneName
-	126, // 64: writ.node.v1.LaneInfo.source:type_name -> writ.record.v1.Ref
-	126, // 65: writ.node.v1.LaneInfo.destination:type_name -> writ.record.v1.Ref
-	127, // 66: writ.node.v1.LaneInfo.lane:type_name -> writ.record.v1.Lane
-	81,  // 67: writ.node.v1.ShowLaneRequest.lane:type_name -> writ.node.v1.LaneName
-	53,  // 68: writ.node.v1.ShowLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
-	116, // 69: writ.node.v1.ShowLaneResponse.rows:type_name -> writ.record.v1.Row
-	81,  // 70: writ.node.v1.ChangeLaneRequest.lane:type_name -> writ.node.v1.LaneName
-	3,   // 71: writ.node.v1.ChangeLaneRequest.verb:type_name -> writ.node.v1.ChangeLaneRequest.Verb
-	53,  // 72: writ.node.v1.ChangeLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
-	52,  // 73: writ.node.v1.ListOutboxRequest.filter:type_name -> writ.node.v1.LaneFilter
-	116, // 74: writ.node.v1.OutboxRow.row:type_name -> writ.record.v1.Row
-	128, // 75: writ.node.v1.OutboxRow.status:type_name -> writ.record.v1.Lane.Status
-	126, // 76: writ.node.v1.ChangeTimerRequest.entity:type_name -> writ.record.v1.Ref
-	4,   // 77: writ.node.v1.ChangeTimerRequest.action:type_name -> writ.node.v1.ChangeTimerRequest.Action
-	126, // 78: writ.node.v1.TimerInfo.entity:type_name -> writ.record.v1.Ref
-	129, // 79: writ.node.v1.TimerInfo.timer:type_name -> writ.record.v1.Timer
-	67,  // 80: writ.node.v1.ListCrashesResponse.crashes:type_name -> writ.node.v1.Crash
-	2,   // 81: writ.node.v1.SetNodeStateRequest.state:type_name -> writ.node.v1.NodeEntry.State
-	109, // 82: writ.node.v1.SetContractRequest.window_by_kind:type_name -> writ.node.v1.SetContractRequest.WindowByKindEntry
-	29,  // 83: writ.node.v1.SetContractResponse.contract:type_name -> writ.node.v1.Contract
-	25,  // 84: writ.node.v1.PauseDestinationRequest.destination:type_name -> writ.node.v1.PausedDestination
-	25,  // 85: writ.node.v1.PauseDestinationResponse.paused:type_name -> writ.node.v1.PausedDestination
-	126, // 86: writ.node.v1.LaneName.source:type_name -> writ.record.v1.Ref
-	126, // 87: writ.node.v1.LaneName.destination:type_name -> writ.record.v1.Ref
-	81,  // 88: writ.node.v1.LookupLanesRequest.lanes:type_name -> writ.node.v1.LaneName
-	46,  // 89: writ.node.v1.LookupLanesResponse.lanes:type_name -> writ.node.v1.AuditLane
-	23,  // 90: writ.node.v1.NoteCrashesRequest.counts:type_name -> writ.node.v1.CrashCount
-	130, // 91: writ.node.v1.GuaranteeResponse.guarantee:type_name -> writ.v1.Guarantee
-	126, // 92: writ.node.v1.InspectRequest.entity:type_name -> writ.record.v1.Ref
-	126, // 93: writ.node.v1.InspectRequest.source:type_name -> writ.record.v1.Ref
-	131, // 94: writ.node.v1.InspectResponse.entity:type_name -> writ.record.v1.EntityRecord
-	132, // 95: writ.node.v1.InspectResponse.key:type_name -> writ.record.v1.KeyRecord
-	92,  // 96: writ.node.v1.InspectResponse.outgoing:type_name -> writ.node.v1.InspectedLane
-	46,  // 97: writ.node.v1.InspectResponse.incoming:type_name -> writ.node.v1.AuditLane
-	133, // 98: writ.node.v1.InspectResponse.ledger:type_name -> writ.sink.v1.Ledger
-	129, // 99: writ.node.v1.InspectResponse.pending:type_name -> writ.record.v1.Timer
-	126, // 100: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
-	127, // 101: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
-	116, // 102: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
-	26,  // 103: writ.node.v1.MetaState.NodesEntry.value:type_name -> writ.node.v1.NodeEntry
-	134, // 104: writ.node.v1.MetaState.SinksEntry.value:type_name -> writ.node.v1.Definition
-	134, // 105: writ.node.v1.MetaState.SourcesEntry.value:type_name -> writ.node.v1.Definition
-	105, // 106: writ.node.v1.KindOptions.RetentionsEntry.value:type_name -> writ.node.v1.KindOptions.Retention
-	36,  // 107: writ.node.v1.StatusResponse.SchemasEntry.value:type_name -> writ.node.v1.KindSchema
-	5,   // 108: writ.node.v1.NodeService.Forward:input_type -> writ.node.v1.ForwardRequest
-	9,   // 109: writ.node.v1.NodeService.DeliverBatch:input_type -> writ.node.v1.DeliverBatchRequest
-	13,  // 110: writ.node.v1.NodeService.Promise:input_type -> writ.node.v1.PromiseRequest
-	15,  // 111: writ.node.v1.NodeService.Register:input_type -> writ.node.v1.RegisterRequest
-	17,  // 112: writ.node.v1.NodeService.ReplicaStatus:input_type -> writ.node.v1.ReplicaStatusRequest
-	19,  // 113: writ.node.v1.NodeService.Report:input_type -> writ.node.v1.ReportRequest
-	82,  // 114: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
-	84,  // 115: writ.node.v1.NodeService.NoteCrashes:input_type -> writ.node.v1.NoteCrashesRequest
-	86,  // 116: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
-	135, // 117: writ.node.v1.NodeService.Search:input_type -> writ.node.v1.SearchRequest
-	34,  // 118: writ.node.v1.AdminService.Status:input_type -> writ.node.v1.StatusRequest
-	41,  // 119: writ.node.v1.AdminService.AuditShard:input_type -> writ.node.v1.AuditShardRequest
-	45,  // 120: writ.node.v1.AdminService.AuditLanes:input_type -> writ.node.v1.AuditLanesRequest
-	47,  // 121: writ.node.v1.AdminService.DiskProbe:input_type -> writ.node.v1.DiskProbeRequest
-	51,  // 122: writ.node.v1.AdminService.ListLanes:input_type -> writ.node.v1.ListLanesRequest
-	71,  // 123: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
-	73,  // 124: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
-	136, // 125: writ.node.v1.AdminService.Split:input_type -> writ.node.v1.SplitRequest
-	48,  // 126: writ.node.v1.AdminService.CompactReplica:input_type -> writ.node.v1.CompactReplicaRequest
-	93,  // 127: writ.node.v1.AdminService.PurgeLog:input_type -> writ.node.v1.PurgeLogRequest
-	75,  // 128: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
-	137, // 129: writ.node.v1.AdminService.Resume:input_type -> writ.node.v1.ResumeRequest
-	77,  // 130: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
-	88,  // 131: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
-	54,  // 132: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
-	56,  // 133: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
-	79,  // 134: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
-	60,  // 135: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
-	61,  // 136: writ.node.v1.AdminService.ChangeTimer:input_type -> writ.node.v1.ChangeTimerRequest
-	63,  // 137: writ.node.v1.AdminService.DeleteEntities:input_type -> writ.node.v1.DeleteEntitiesRequest
-	66,  // 138: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
-	69,  // 139: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
-	58,  // 140: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
-	90,  // 141: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
-	138, // 142: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
-	139, // 143: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
-	140, // 144: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
-	141, // 145: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
-	142, // 146: writ.node.v1.AdminService.EraseCallReasons:input_type -> writ.node.v1.EraseCallReasonsRequest
-	6,   // 147: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
-	10,  // 148: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
-	14,  // 149: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
-	16,  // 150: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
-	18,  // 151: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
-	20,  // 152: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
-	83,  // 153: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
-	85,  // 154: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
-	87,  // 155: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
-	143, // 156: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
-	38,  // 157: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
-	42,  // 158: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
-	46,  // 159: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
-	50,  // 160: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
-	53,  // 161: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
-	72,  // 162: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
-	74,  // 163: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
-	144, // 164: writ.node.v1.AdminService.Split:output_type -> writ.node.v1.SplitResponse
-	49,  // 165: writ.node.v1.AdminService.CompactReplica:output_type -> writ.node.v1.CompactReplicaResponse
-	94,  // 166: writ.node.v1.AdminService.PurgeLog:output_type -> writ.node.v1.PurgeLogResponse
-	76,  // 167: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
-	145, // 168: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
-	78,  // 169: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
-	89,  // 170: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
-	55,  // 171: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
-	57,  // 172: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
-	80,  // 173: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
-	65,  // 174: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
-	62,  // 175: writ.node.v1.AdminService.ChangeTimer:output_type -> writ.node.v1.ChangeTimerResponse
-	64,  // 176: writ.node.v1.AdminService.DeleteEntities:output_type -> writ.node.v1.DeleteEntitiesResponse
-	68,  // 177: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
-	70,  // 178: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
-	59,  // 179: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
-	91,  // 180: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
-	146, // 181: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
-	147, // 182: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
-	148, // 183: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
-	149, // 184: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
-	150, // 185: writ.node.v1.AdminService.EraseCallReasons:output_type -> writ.node.v1.EraseCallReasonsResponse
-	147, // [147:186] is the sub-list for method output_type
-	108, // [108:147] is the sub-list for method input_type
-	108, // [108:108] is the sub-list for extension type_name
-	108, // [108:108] is the sub-list for extension extendee
-	0,   // [0:108] is the sub-list for field type_name
+	117, // 10: writ.node.v1.DeliverResponse.purge:type_name -> writ.record.v1.Purge
+	7,   // 11: writ.node.v1.DeliverBatchRequest.lanes:type_name -> writ.node.v1.DeliverRequest
+	9,   // 12: writ.node.v1.DeliverBatchRequest.bundle:type_name -> writ.node.v1.DeliverBatchRequest
+	11,  // 13: writ.node.v1.DeliverBatchResponse.answers:type_name -> writ.node.v1.LaneAnswer
+	8,   // 14: writ.node.v1.LaneAnswer.answer:type_name -> writ.node.v1.DeliverResponse
+	118, // 15: writ.node.v1.LaneAnswer.trouble:type_name -> google.rpc.Status
+	0,   // 16: writ.node.v1.Refusal.kind:type_name -> writ.node.v1.Refusal.Kind
+	39,  // 17: writ.node.v1.ReportResponse.shards:type_name -> writ.node.v1.ShardStatus
+	119, // 18: writ.node.v1.ReportResponse.broken_links:type_name -> writ.node.v1.Link
+	95,  // 19: writ.node.v1.MetaState.nodes:type_name -> writ.node.v1.MetaState.NodesEntry
+	27,  // 20: writ.node.v1.MetaState.shards:type_name -> writ.node.v1.ShardPlacement
+	29,  // 21: writ.node.v1.MetaState.contract:type_name -> writ.node.v1.Contract
+	25,  // 22: writ.node.v1.MetaState.paused:type_name -> writ.node.v1.PausedDestination
+	24,  // 23: writ.node.v1.MetaState.backups:type_name -> writ.node.v1.BackupTimes
+	120, // 24: writ.node.v1.MetaState.restores:type_name -> writ.node.v1.Restore
+	96,  // 25: writ.node.v1.MetaState.sinks:type_name -> writ.node.v1.MetaState.SinksEntry
+	97,  // 26: writ.node.v1.MetaState.sources:type_name -> writ.node.v1.MetaState.SourcesEntry
+	23,  // 27: writ.node.v1.MetaState.crashes:type_name -> writ.node.v1.CrashCount
+	121, // 28: writ.node.v1.MetaState.audit_log:type_name -> writ.node.v1.AuditLog
+	22,  // 29: writ.node.v1.MetaState.splits:type_name -> writ.node.v1.Split
+	122, // 30: writ.node.v1.MetaState.auto_split:type_name -> writ.node.v1.AutoSplit
+	1,   // 31: writ.node.v1.Split.phase:type_name -> writ.node.v1.Split.Phase
+	27,  // 32: writ.node.v1.Split.children:type_name -> writ.node.v1.ShardPlacement
+	2,   // 33: writ.node.v1.NodeEntry.state:type_name -> writ.node.v1.NodeEntry.State
+	28,  // 34: writ.node.v1.ShardPlacement.replicas:type_name -> writ.node.v1.ReplicaPlacement
+	98,  // 35: writ.node.v1.Contract.window_by_kind:type_name -> writ.node.v1.Contract.WindowByKindEntry
+	21,  // 36: writ.node.v1.MetaCommand.next:type_name -> writ.node.v1.MetaState
+	31,  // 37: writ.node.v1.MetaCommand.patch:type_name -> writ.node.v1.Patch
+	32,  // 38: writ.node.v1.Patch.fields:type_name -> writ.node.v1.FieldPatch
+	33,  // 39: writ.node.v1.FieldPatch.runs:type_name -> writ.node.v1.ListRun
+	31,  // 40: writ.node.v1.FieldPatch.patch:type_name -> writ.node.v1.Patch
+	99,  // 41: writ.node.v1.KindSchema.commands:type_name -> writ.node.v1.KindSchema.CommandsEntry
+	100, // 42: writ.node.v1.KindSchema.queries:type_name -> writ.node.v1.KindSchema.QueriesEntry
+	101, // 43: writ.node.v1.KindSchema.journals:type_name -> writ.node.v1.KindSchema.JournalsEntry
+	37,  // 44: writ.node.v1.KindSchema.options:type_name -> writ.node.v1.KindOptions
+	102, // 45: writ.node.v1.KindOptions.retentions:type_name -> writ.node.v1.KindOptions.RetentionsEntry
+	103, // 46: writ.node.v1.KindOptions.key_names:type_name -> writ.node.v1.KindOptions.KeyNamesEntry
+	104, // 47: writ.node.v1.KindOptions.tables:type_name -> writ.node.v1.KindOptions.TablesEntry
+	21,  // 48: writ.node.v1.StatusResponse.meta:type_name -> writ.node.v1.MetaState
+	39,  // 49: writ.node.v1.StatusResponse.shards:type_name -> writ.node.v1.ShardStatus
+	40,  // 50: writ.node.v1.StatusResponse.members:type_name -> writ.node.v1.MemberStatus
+	123, // 51: writ.node.v1.StatusResponse.warnings:type_name -> writ.v1.Precondition
+	35,  // 52: writ.node.v1.StatusResponse.stop_check:type_name -> writ.node.v1.StopCheck
+	124, // 53: writ.node.v1.StatusResponse.splits:type_name -> writ.node.v1.SplitStatus
+	39,  // 54: writ.node.v1.StatusResponse.children:type_name -> writ.node.v1.ShardStatus
+	106, // 55: writ.node.v1.StatusResponse.schemas:type_name -> writ.node.v1.StatusResponse.SchemasEntry
+	125, // 56: writ.node.v1.ShardStatus.split:type_name -> writ.node.v1.SplitProgress
+	44,  // 57: writ.node.v1.AuditShardResponse.replicas:type_name -> writ.node.v1.ReplicaHash
+	43,  // 58: writ.node.v1.AuditShardResponse.lanes:type_name -> writ.node.v1.LaneComparison
+	107, // 59: writ.node.v1.LaneComparison.marked:type_name -> writ.node.v1.LaneComparison.MarkedEntry
+	108, // 60: writ.node.v1.LaneComparison.skipped:type_name -> writ.node.v1.LaneComparison.SkippedEntry
+	126, // 61: writ.node.v1.AuditLane.source:type_name -> writ.record.v1.Ref
+	126, // 62: writ.node.v1.AuditLane.destination:type_name -> writ.record.v1.Ref
+	52,  // 63: writ.node.v1.ListLanesRequest.filter:type_name -> writ.node.v1.LaneFilter
+	81,  // 64: writ.node.v1.ListLanesRequest.after:type_name -> writ.node.v1.LaneName
+	126, // 65: writ.node.v1.LaneInfo.source:type_name -> writ.record.v1.Ref
+	126, // 66: writ.node.v1.LaneInfo.destination:type_name -> writ.record.v1.Ref
+	127, // 67: writ.node.v1.LaneInfo.lane:type_name -> writ.record.v1.Lane
+	81,  // 68: writ.node.v1.ShowLaneRequest.lane:type_name -> writ.node.v1.LaneName
+	53,  // 69: writ.node.v1.ShowLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
+	116, // 70: writ.node.v1.ShowLaneResponse.rows:type_name -> writ.record.v1.Row
+	81,  // 71: writ.node.v1.ChangeLaneRequest.lane:type_name -> writ.node.v1.LaneName
+	3,   // 72: writ.node.v1.ChangeLaneRequest.verb:type_name -> writ.node.v1.ChangeLaneRequest.Verb
+	53,  // 73: writ.node.v1.ChangeLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
+	52,  // 74: writ.node.v1.ListOutboxRequest.filter:type_name -> writ.node.v1.LaneFilter
+	116, // 75: writ.node.v1.OutboxRow.row:type_name -> writ.record.v1.Row
+	128, // 76: writ.node.v1.OutboxRow.status:type_name -> writ.record.v1.Lane.Status
+	126, // 77: writ.node.v1.ChangeTimerRequest.entity:type_name -> writ.record.v1.Ref
+	4,   // 78: writ.node.v1.ChangeTimerRequest.action:type_name -> writ.node.v1.ChangeTimerRequest.Action
+	126, // 79: writ.node.v1.TimerInfo.entity:type_name -> writ.record.v1.Ref
+	129, // 80: writ.node.v1.TimerInfo.timer:type_name -> writ.record.v1.Timer
+	67,  // 81: writ.node.v1.ListCrashesResponse.crashes:type_name -> writ.node.v1.Crash
+	2,   // 82: writ.node.v1.SetNodeStateRequest.state:type_name -> writ.node.v1.NodeEntry.State
+	109, // 83: writ.node.v1.SetContractRequest.window_by_kind:type_name -> writ.node.v1.SetContractRequest.WindowByKindEntry
+	29,  // 84: writ.node.v1.SetContractResponse.contract:type_name -> writ.node.v1.Contract
+	25,  // 85: writ.node.v1.PauseDestinationRequest.destination:type_name -> writ.node.v1.PausedDestination
+	25,  // 86: writ.node.v1.PauseDestinationResponse.paused:type_name -> writ.node.v1.PausedDestination
+	126, // 87: writ.node.v1.LaneName.source:type_name -> writ.record.v1.Ref
+	126, // 88: writ.node.v1.LaneName.destination:type_name -> writ.record.v1.Ref
+	81,  // 89: writ.node.v1.LookupLanesRequest.lanes:type_name -> writ.node.v1.LaneName
+	46,  // 90: writ.node.v1.LookupLanesResponse.lanes:type_name -> writ.node.v1.AuditLane
+	23,  // 91: writ.node.v1.NoteCrashesRequest.counts:type_name -> writ.node.v1.CrashCount
+	130, // 92: writ.node.v1.GuaranteeResponse.guarantee:type_name -> writ.v1.Guarantee
+	126, // 93: writ.node.v1.InspectRequest.entity:type_name -> writ.record.v1.Ref
+	126, // 94: writ.node.v1.InspectRequest.source:type_name -> writ.record.v1.Ref
+	131, // 95: writ.node.v1.InspectResponse.entity:type_name -> writ.record.v1.EntityRecord
+	132, // 96: writ.node.v1.InspectResponse.key:type_name -> writ.record.v1.KeyRecord
+	92,  // 97: writ.node.v1.InspectResponse.outgoing:type_name -> writ.node.v1.InspectedLane
+	46,  // 98: writ.node.v1.InspectResponse.incoming:type_name -> writ.node.v1.AuditLane
+	133, // 99: writ.node.v1.InspectResponse.ledger:type_name -> writ.sink.v1.Ledger
+	129, // 100: writ.node.v1.InspectResponse.pending:type_name -> writ.record.v1.Timer
+	126, // 101: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
+	127, // 102: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
+	116, // 103: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
+	26,  // 104: writ.node.v1.MetaState.NodesEntry.value:type_name -> writ.node.v1.NodeEntry
+	134, // 105: writ.node.v1.MetaState.SinksEntry.value:type_name -> writ.node.v1.Definition
+	134, // 106: writ.node.v1.MetaState.SourcesEntry.value:type_name -> writ.node.v1.Definition
+	105, // 107: writ.node.v1.KindOptions.RetentionsEntry.value:type_name -> writ.node.v1.KindOptions.Retention
+	36,  // 108: writ.node.v1.StatusResponse.SchemasEntry.value:type_name -> writ.node.v1.KindSchema
+	5,   // 109: writ.node.v1.NodeService.Forward:input_type -> writ.node.v1.ForwardRequest
+	9,   // 110: writ.node.v1.NodeService.DeliverBatch:input_type -> writ.node.v1.DeliverBatchRequest
+	13,  // 111: writ.node.v1.NodeService.Promise:input_type -> writ.node.v1.PromiseRequest
+	15,  // 112: writ.node.v1.NodeService.Register:input_type -> writ.node.v1.RegisterRequest
+	17,  // 113: writ.node.v1.NodeService.ReplicaStatus:input_type -> writ.node.v1.ReplicaStatusRequest
+	19,  // 114: writ.node.v1.NodeService.Report:input_type -> writ.node.v1.ReportRequest
+	82,  // 115: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
+	84,  // 116: writ.node.v1.NodeService.NoteCrashes:input_type -> writ.node.v1.NoteCrashesRequest
+	86,  // 117: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
+	135, // 118: writ.node.v1.NodeService.Search:input_type -> writ.node.v1.SearchRequest
+	34,  // 119: writ.node.v1.AdminService.Status:input_type -> writ.node.v1.StatusRequest
+	41,  // 120: writ.node.v1.AdminService.AuditShard:input_type -> writ.node.v1.AuditShardRequest
+	45,  // 121: writ.node.v1.AdminService.AuditLanes:input_type -> writ.node.v1.AuditLanesRequest
+	47,  // 122: writ.node.v1.AdminService.DiskProbe:input_type -> writ.node.v1.DiskProbeRequest
+	51,  // 123: writ.node.v1.AdminService.ListLanes:input_type -> writ.node.v1.ListLanesRequest
+	71,  // 124: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
+	73,  // 125: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
+	136, // 126: writ.node.v1.AdminService.Split:input_type -> writ.node.v1.SplitRequest
+	48,  // 127: writ.node.v1.AdminService.CompactReplica:input_type -> writ.node.v1.CompactReplicaRequest
+	93,  // 128: writ.node.v1.AdminService.PurgeLog:input_type -> writ.node.v1.PurgeLogRequest
+	75,  // 129: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
+	137, // 130: writ.node.v1.AdminService.Resume:input_type -> writ.node.v1.ResumeRequest
+	77,  // 131: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
+	88,  // 132: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
+	54,  // 133: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
+	56,  // 134: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
+	79,  // 135: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
+	60,  // 136: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
+	61,  // 137: writ.node.v1.AdminService.ChangeTimer:input_type -> writ.node.v1.ChangeTimerRequest
+	63,  // 138: writ.node.v1.AdminService.DeleteEntities:input_type -> writ.node.v1.DeleteEntitiesRequest
+	66,  // 139: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
+	69,  // 140: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
+	58,  // 141: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
+	90,  // 142: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
+	138, // 143: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
+	139, // 144: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
+	140, // 145: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
+	141, // 146: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
+	142, // 147: writ.node.v1.AdminService.EraseCallReasons:input_type -> writ.node.v1.EraseCallReasonsRequest
+	6,   // 148: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
+	10,  // 149: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
+	14,  // 150: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
+	16,  // 151: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
+	18,  // 152: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
+	20,  // 153: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
+	83,  // 154: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
+	85,  // 155: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
+	87,  // 156: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
+	143, // 157: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
+	38,  // 158: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
+	42,  // 159: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
+	46,  // 160: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
+	50,  // 161: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
+	53,  // 162: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
+	72,  // 163: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
+	74,  // 164: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
+	144, // 165: writ.node.v1.AdminService.Split:output_type -> writ.node.v1.SplitResponse
+	49,  // 166: writ.node.v1.AdminService.CompactReplica:output_type -> writ.node.v1.CompactReplicaResponse
+	94,  // 167: writ.node.v1.AdminService.PurgeLog:output_type -> writ.node.v1.PurgeLogResponse
+	76,  // 168: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
+	145, // 169: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
+	78,  // 170: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
+	89,  // 171: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
+	55,  // 172: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
+	57,  // 173: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
+	80,  // 174: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
+	65,  // 175: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
+	62,  // 176: writ.node.v1.AdminService.ChangeTimer:output_type -> writ.node.v1.ChangeTimerResponse
+	64,  // 177: writ.node.v1.AdminService.DeleteEntities:output_type -> writ.node.v1.DeleteEntitiesResponse
+	68,  // 178: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
+	70,  // 179: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
+	59,  // 180: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
+	91,  // 181: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
+	146, // 182: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
+	147, // 183: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
+	148, // 184: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
+	149, // 185: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
+	150, // 186: writ.node.v1.AdminService.EraseCallReasons:output_type -> writ.node.v1.EraseCallReasonsResponse
+	148, // [148:187] is the sub-list for method output_type
+	109, // [109:148] is the sub-list for method input_type
+	109, // [109:109] is the sub-list for extension type_name
+	109, // [109:109] is the sub-list for extension extendee
+	0,   // [0:109] is the sub-list for field type_name
 }
 
 func init() { file_writ_node_v1_node_proto_init() }

@@ -170,6 +170,14 @@ const (
 	Purge_REMOVE_ENTITY Purge_Step = 5
 	// Sets when the entity at version number is due.
 	Purge_RESCHEDULE Purge_Step = 6
+	// From format 5 on: removes each of lanes that is active, drained, and still at its position.
+	Purge_REMOVE_IDLE_LANES Purge_Step = 7
+	// From format 5 on, and never in the log: asks the shard of the sources which of lanes it has
+	// removed. The answer is a REMOVE_IDLE_MARKS step.
+	Purge_FIND_REMOVED_LANES Purge_Step = 8
+	// From format 5 on: removes the mark of each of lanes that is still at its position, and raises
+	// the fence.
+	Purge_REMOVE_IDLE_MARKS Purge_Step = 9
 )
 
 // Enum value maps for Purge_Step.
@@ -182,15 +190,21 @@ var (
 		4: "REMOVE_LANE",
 		5: "REMOVE_ENTITY",
 		6: "RESCHEDULE",
+		7: "REMOVE_IDLE_LANES",
+		8: "FIND_REMOVED_LANES",
+		9: "REMOVE_IDLE_MARKS",
 	}
 	Purge_Step_value = map[string]int32{
-		"STEP_UNSPECIFIED": 0,
-		"QUEUE_LANE":       1,
-		"CLOSE_LANE":       2,
-		"REMOVE_MARK":      3,
-		"REMOVE_LANE":      4,
-		"REMOVE_ENTITY":    5,
-		"RESCHEDULE":       6,
+		"STEP_UNSPECIFIED":   0,
+		"QUEUE_LANE":         1,
+		"CLOSE_LANE":         2,
+		"REMOVE_MARK":        3,
+		"REMOVE_LANE":        4,
+		"REMOVE_ENTITY":      5,
+		"RESCHEDULE":         6,
+		"REMOVE_IDLE_LANES":  7,
+		"FIND_REMOVED_LANES": 8,
+		"REMOVE_IDLE_MARKS":  9,
 	}
 )
 
@@ -270,7 +284,7 @@ func (x Outcome_Decision) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Outcome_Decision.Descriptor instead.
 func (Outcome_Decision) EnumDescriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{17, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{18, 0}
 }
 
 type Lane_Status int32
@@ -319,7 +333,7 @@ func (x Lane_Status) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Lane_Status.Descriptor instead.
 func (Lane_Status) EnumDescriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{28, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{29, 0}
 }
 
 // CatchUp says what becomes of the times that a timer has missed.
@@ -370,7 +384,7 @@ func (x Timer_CatchUp) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Timer_CatchUp.Descriptor instead.
 func (Timer_CatchUp) EnumDescriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{29, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{30, 0}
 }
 
 // Ref names an entity. The tenant is part of the identity everywhere.
@@ -589,6 +603,9 @@ type Row struct {
 	// The idempotency key that the handler gave to the event; from format 4 on.
 	Key      string       `protobuf:"bytes,14,opt,name=key,proto3" json:"key,omitempty"`
 	Salvaged Row_Salvaged `protobuf:"varint,15,opt,name=salvaged,proto3,enum=writ.record.v1.Row_Salvaged" json:"salvaged,omitempty"`
+	// From format 5 on, and only in a delivery: this is the first event of a lane whose base is not 0.
+	// All earlier events between the two entities have been applied.
+	Opens bool `protobuf:"varint,16,opt,name=opens,proto3" json:"opens,omitempty"`
 	// From format 4 on: the pending reply that the event follows from.
 	Awaited       *Awaited `protobuf:"bytes,40,opt,name=awaited,proto3" json:"awaited,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -728,6 +745,13 @@ func (x *Row) GetSalvaged() Row_Salvaged {
 		return x.Salvaged
 	}
 	return Row_SALVAGED_UNSPECIFIED
+}
+
+func (x *Row) GetOpens() bool {
+	if x != nil {
+		return x.Opens
+	}
+	return false
 }
 
 func (x *Row) GetAwaited() *Awaited {
@@ -1513,10 +1537,15 @@ type Purge struct {
 	Due    int64                  `protobuf:"varint,5,opt,name=due,proto3" json:"due,omitempty"`
 	Fence  []byte                 `protobuf:"bytes,6,opt,name=fence,proto3" json:"fence,omitempty"`
 	// The hash range of the shard that took the fence, both ends included.
-	SourceFirst   uint64 `protobuf:"varint,50,opt,name=source_first,json=sourceFirst,proto3" json:"source_first,omitempty"`
-	SourceLast    uint64 `protobuf:"varint,51,opt,name=source_last,json=sourceLast,proto3" json:"source_last,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	SourceFirst uint64 `protobuf:"varint,50,opt,name=source_first,json=sourceFirst,proto3" json:"source_first,omitempty"`
+	SourceLast  uint64 `protobuf:"varint,51,opt,name=source_last,json=sourceLast,proto3" json:"source_last,omitempty"`
+	// The steps for idle lanes use this list instead of entity, other and number.
+	Lanes []*IdleLane `protobuf:"bytes,8,rep,name=lanes,proto3" json:"lanes,omitempty"`
+	// With REMOVE_IDLE_MARKS: the latest used_at of any lane that the sources' shard has removed, in
+	// that shard's log time.
+	RemovedThrough int64 `protobuf:"varint,9,opt,name=removed_through,json=removedThrough,proto3" json:"removed_through,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Purge) Reset() {
@@ -1605,6 +1634,81 @@ func (x *Purge) GetSourceLast() uint64 {
 	return 0
 }
 
+func (x *Purge) GetLanes() []*IdleLane {
+	if x != nil {
+		return x.Lanes
+	}
+	return nil
+}
+
+func (x *Purge) GetRemovedThrough() int64 {
+	if x != nil {
+		return x.RemovedThrough
+	}
+	return 0
+}
+
+// IdleLane names a lane and the position of its last event.
+type IdleLane struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Source        *Ref                   `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
+	Destination   *Ref                   `protobuf:"bytes,2,opt,name=destination,proto3" json:"destination,omitempty"`
+	Position      uint64                 `protobuf:"varint,3,opt,name=position,proto3" json:"position,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *IdleLane) Reset() {
+	*x = IdleLane{}
+	mi := &file_writ_record_v1_record_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *IdleLane) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*IdleLane) ProtoMessage() {}
+
+func (x *IdleLane) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_record_v1_record_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use IdleLane.ProtoReflect.Descriptor instead.
+func (*IdleLane) Descriptor() ([]byte, []int) {
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *IdleLane) GetSource() *Ref {
+	if x != nil {
+		return x.Source
+	}
+	return nil
+}
+
+func (x *IdleLane) GetDestination() *Ref {
+	if x != nil {
+		return x.Destination
+	}
+	return nil
+}
+
+func (x *IdleLane) GetPosition() uint64 {
+	if x != nil {
+		return x.Position
+	}
+	return 0
+}
+
 // Commit is one decision of one entity: everything in it takes effect, or
 // nothing does. It raises the entity's version by one, rejections too.
 type Commit struct {
@@ -1640,7 +1744,7 @@ type Commit struct {
 
 func (x *Commit) Reset() {
 	*x = Commit{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[15]
+	mi := &file_writ_record_v1_record_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1652,7 +1756,7 @@ func (x *Commit) String() string {
 func (*Commit) ProtoMessage() {}
 
 func (x *Commit) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[15]
+	mi := &file_writ_record_v1_record_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1665,7 +1769,7 @@ func (x *Commit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Commit.ProtoReflect.Descriptor instead.
 func (*Commit) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{15}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Commit) GetEntity() *Ref {
@@ -1784,7 +1888,7 @@ type Key struct {
 
 func (x *Key) Reset() {
 	*x = Key{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[16]
+	mi := &file_writ_record_v1_record_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1796,7 +1900,7 @@ func (x *Key) String() string {
 func (*Key) ProtoMessage() {}
 
 func (x *Key) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[16]
+	mi := &file_writ_record_v1_record_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1809,7 +1913,7 @@ func (x *Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Key.ProtoReflect.Descriptor instead.
 func (*Key) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{16}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Key) GetCommandType() string {
@@ -1881,7 +1985,7 @@ type Outcome struct {
 
 func (x *Outcome) Reset() {
 	*x = Outcome{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[17]
+	mi := &file_writ_record_v1_record_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1893,7 +1997,7 @@ func (x *Outcome) String() string {
 func (*Outcome) ProtoMessage() {}
 
 func (x *Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[17]
+	mi := &file_writ_record_v1_record_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1906,7 +2010,7 @@ func (x *Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outcome.ProtoReflect.Descriptor instead.
 func (*Outcome) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{17}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Outcome) GetDecision() Outcome_Decision {
@@ -2000,7 +2104,7 @@ type Emitted struct {
 
 func (x *Emitted) Reset() {
 	*x = Emitted{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[18]
+	mi := &file_writ_record_v1_record_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2012,7 +2116,7 @@ func (x *Emitted) String() string {
 func (*Emitted) ProtoMessage() {}
 
 func (x *Emitted) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[18]
+	mi := &file_writ_record_v1_record_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2025,7 +2129,7 @@ func (x *Emitted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Emitted.ProtoReflect.Descriptor instead.
 func (*Emitted) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{18}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Emitted) GetKind() string {
@@ -2065,14 +2169,16 @@ type AppliedMark struct {
 	// An operator skipped the row: no handler has seen it, and none ever will.
 	Skipped bool `protobuf:"varint,4,opt,name=skipped,proto3" json:"skipped,omitempty"`
 	// As in Applied.
-	Opened        []byte `protobuf:"bytes,5,opt,name=opened,proto3" json:"opened,omitempty"`
+	Opened []byte `protobuf:"bytes,5,opt,name=opened,proto3" json:"opened,omitempty"`
+	// As in Row.
+	Opens         bool `protobuf:"varint,6,opt,name=opens,proto3" json:"opens,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *AppliedMark) Reset() {
 	*x = AppliedMark{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[19]
+	mi := &file_writ_record_v1_record_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2084,7 +2190,7 @@ func (x *AppliedMark) String() string {
 func (*AppliedMark) ProtoMessage() {}
 
 func (x *AppliedMark) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[19]
+	mi := &file_writ_record_v1_record_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2097,7 +2203,7 @@ func (x *AppliedMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppliedMark.ProtoReflect.Descriptor instead.
 func (*AppliedMark) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{19}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *AppliedMark) GetSource() *Ref {
@@ -2135,6 +2241,13 @@ func (x *AppliedMark) GetOpened() []byte {
 	return nil
 }
 
+func (x *AppliedMark) GetOpens() bool {
+	if x != nil {
+		return x.Opens
+	}
+	return false
+}
+
 // LaneUpdate changes the sending side of one lane. It does not raise the
 // source's version, so it never conflicts with a command in flight.
 type LaneUpdate struct {
@@ -2156,7 +2269,7 @@ type LaneUpdate struct {
 
 func (x *LaneUpdate) Reset() {
 	*x = LaneUpdate{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[20]
+	mi := &file_writ_record_v1_record_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2168,7 +2281,7 @@ func (x *LaneUpdate) String() string {
 func (*LaneUpdate) ProtoMessage() {}
 
 func (x *LaneUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[20]
+	mi := &file_writ_record_v1_record_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2181,7 +2294,7 @@ func (x *LaneUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneUpdate.ProtoReflect.Descriptor instead.
 func (*LaneUpdate) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{20}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *LaneUpdate) GetSource() *Ref {
@@ -2316,7 +2429,7 @@ type Attempt struct {
 
 func (x *Attempt) Reset() {
 	*x = Attempt{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[21]
+	mi := &file_writ_record_v1_record_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2328,7 +2441,7 @@ func (x *Attempt) String() string {
 func (*Attempt) ProtoMessage() {}
 
 func (x *Attempt) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[21]
+	mi := &file_writ_record_v1_record_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2341,7 +2454,7 @@ func (x *Attempt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attempt.ProtoReflect.Descriptor instead.
 func (*Attempt) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{21}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Attempt) GetLaneSequence() uint64 {
@@ -2376,7 +2489,7 @@ type Park struct {
 
 func (x *Park) Reset() {
 	*x = Park{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[22]
+	mi := &file_writ_record_v1_record_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2388,7 +2501,7 @@ func (x *Park) String() string {
 func (*Park) ProtoMessage() {}
 
 func (x *Park) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[22]
+	mi := &file_writ_record_v1_record_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2401,7 +2514,7 @@ func (x *Park) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Park.ProtoReflect.Descriptor instead.
 func (*Park) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{22}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Park) GetLaneSequence() uint64 {
@@ -2428,7 +2541,7 @@ type Pause struct {
 
 func (x *Pause) Reset() {
 	*x = Pause{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[23]
+	mi := &file_writ_record_v1_record_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2440,7 +2553,7 @@ func (x *Pause) String() string {
 func (*Pause) ProtoMessage() {}
 
 func (x *Pause) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[23]
+	mi := &file_writ_record_v1_record_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2453,7 +2566,7 @@ func (x *Pause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pause.ProtoReflect.Descriptor instead.
 func (*Pause) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{23}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Pause) GetReason() string {
@@ -2474,7 +2587,7 @@ type Expire struct {
 
 func (x *Expire) Reset() {
 	*x = Expire{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[24]
+	mi := &file_writ_record_v1_record_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2486,7 +2599,7 @@ func (x *Expire) String() string {
 func (*Expire) ProtoMessage() {}
 
 func (x *Expire) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[24]
+	mi := &file_writ_record_v1_record_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2499,7 +2612,7 @@ func (x *Expire) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Expire.ProtoReflect.Descriptor instead.
 func (*Expire) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{24}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Expire) GetThroughGeneration() uint64 {
@@ -2540,7 +2653,7 @@ type EntityRecord struct {
 
 func (x *EntityRecord) Reset() {
 	*x = EntityRecord{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[25]
+	mi := &file_writ_record_v1_record_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2552,7 +2665,7 @@ func (x *EntityRecord) String() string {
 func (*EntityRecord) ProtoMessage() {}
 
 func (x *EntityRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[25]
+	mi := &file_writ_record_v1_record_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2565,7 +2678,7 @@ func (x *EntityRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EntityRecord.ProtoReflect.Descriptor instead.
 func (*EntityRecord) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{25}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *EntityRecord) GetVersion() uint64 {
@@ -2663,7 +2776,7 @@ type KeyRecord struct {
 
 func (x *KeyRecord) Reset() {
 	*x = KeyRecord{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[26]
+	mi := &file_writ_record_v1_record_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2675,7 +2788,7 @@ func (x *KeyRecord) String() string {
 func (*KeyRecord) ProtoMessage() {}
 
 func (x *KeyRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[26]
+	mi := &file_writ_record_v1_record_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2688,7 +2801,7 @@ func (x *KeyRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyRecord.ProtoReflect.Descriptor instead.
 func (*KeyRecord) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{26}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *KeyRecord) GetKey() *Key {
@@ -2713,14 +2826,19 @@ type Applied struct {
 	// Lane sequence of the latest row that was skipped; 0: none.
 	Skipped uint64 `protobuf:"varint,3,opt,name=skipped,proto3" json:"skipped,omitempty"`
 	// If the source had a fence here when the lane began: the stamp of its first delivery.
-	Opened        []byte `protobuf:"bytes,4,opt,name=opened,proto3" json:"opened,omitempty"`
+	Opened []byte `protobuf:"bytes,4,opt,name=opened,proto3" json:"opened,omitempty"`
+	// From format 5 on: the number of positions up to lane_sequence that this mark has not counted,
+	// because a lane began after them.
+	Base uint64 `protobuf:"varint,5,opt,name=base,proto3" json:"base,omitempty"`
+	// From format 5 on: the log time at which the latest event was applied.
+	UsedAt        int64 `protobuf:"varint,6,opt,name=used_at,json=usedAt,proto3" json:"used_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Applied) Reset() {
 	*x = Applied{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[27]
+	mi := &file_writ_record_v1_record_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2732,7 +2850,7 @@ func (x *Applied) String() string {
 func (*Applied) ProtoMessage() {}
 
 func (x *Applied) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[27]
+	mi := &file_writ_record_v1_record_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2745,7 +2863,7 @@ func (x *Applied) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Applied.ProtoReflect.Descriptor instead.
 func (*Applied) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{27}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Applied) GetEpoch() uint64 {
@@ -2776,6 +2894,20 @@ func (x *Applied) GetOpened() []byte {
 	return nil
 }
 
+func (x *Applied) GetBase() uint64 {
+	if x != nil {
+		return x.Base
+	}
+	return 0
+}
+
+func (x *Applied) GetUsedAt() int64 {
+	if x != nil {
+		return x.UsedAt
+	}
+	return 0
+}
+
 // Lane is the value of the bucket lanes, by (source, destination).
 type Lane struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2790,14 +2922,18 @@ type Lane struct {
 	// Refused deliveries of the row confirmed + 1.
 	Attempts uint32 `protobuf:"varint,6,opt,name=attempts,proto3" json:"attempts,omitempty"`
 	// The lane takes no more rows, and its destination may have removed the mark.
-	Closing       bool `protobuf:"varint,7,opt,name=closing,proto3" json:"closing,omitempty"`
+	Closing bool `protobuf:"varint,7,opt,name=closing,proto3" json:"closing,omitempty"`
+	// From format 5 on: the position after which the lane began. It has had numbered - base events.
+	Base uint64 `protobuf:"varint,8,opt,name=base,proto3" json:"base,omitempty"`
+	// From format 5 on: the log time of the latest acknowledgement.
+	UsedAt        int64 `protobuf:"varint,9,opt,name=used_at,json=usedAt,proto3" json:"used_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Lane) Reset() {
 	*x = Lane{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[28]
+	mi := &file_writ_record_v1_record_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2809,7 +2945,7 @@ func (x *Lane) String() string {
 func (*Lane) ProtoMessage() {}
 
 func (x *Lane) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[28]
+	mi := &file_writ_record_v1_record_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2822,7 +2958,7 @@ func (x *Lane) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lane.ProtoReflect.Descriptor instead.
 func (*Lane) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{28}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Lane) GetNumbered() uint64 {
@@ -2874,6 +3010,20 @@ func (x *Lane) GetClosing() bool {
 	return false
 }
 
+func (x *Lane) GetBase() uint64 {
+	if x != nil {
+		return x.Base
+	}
+	return 0
+}
+
+func (x *Lane) GetUsedAt() int64 {
+	if x != nil {
+		return x.UsedAt
+	}
+	return 0
+}
+
 // Timer is the value of the bucket timers, by (entity, name), as the data of a
 // Payload whose type is this message. Apply keeps an index by next beside it.
 type Timer struct {
@@ -2920,7 +3070,7 @@ type Timer struct {
 
 func (x *Timer) Reset() {
 	*x = Timer{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[29]
+	mi := &file_writ_record_v1_record_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2932,7 +3082,7 @@ func (x *Timer) String() string {
 func (*Timer) ProtoMessage() {}
 
 func (x *Timer) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[29]
+	mi := &file_writ_record_v1_record_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2945,7 +3095,7 @@ func (x *Timer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Timer.ProtoReflect.Descriptor instead.
 func (*Timer) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{29}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Timer) GetSet() uint64 {
@@ -3092,7 +3242,7 @@ type DeferredReply struct {
 
 func (x *DeferredReply) Reset() {
 	*x = DeferredReply{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[30]
+	mi := &file_writ_record_v1_record_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3104,7 +3254,7 @@ func (x *DeferredReply) String() string {
 func (*DeferredReply) ProtoMessage() {}
 
 func (x *DeferredReply) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[30]
+	mi := &file_writ_record_v1_record_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3117,7 +3267,7 @@ func (x *DeferredReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeferredReply.ProtoReflect.Descriptor instead.
 func (*DeferredReply) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{30}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *DeferredReply) GetKey() *Key {
@@ -3169,7 +3319,7 @@ type Awaited struct {
 
 func (x *Awaited) Reset() {
 	*x = Awaited{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[31]
+	mi := &file_writ_record_v1_record_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3181,7 +3331,7 @@ func (x *Awaited) String() string {
 func (*Awaited) ProtoMessage() {}
 
 func (x *Awaited) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[31]
+	mi := &file_writ_record_v1_record_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3194,7 +3344,7 @@ func (x *Awaited) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Awaited.ProtoReflect.Descriptor instead.
 func (*Awaited) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{31}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Awaited) GetKind() string {
@@ -3269,7 +3419,7 @@ type ShardMeta struct {
 
 func (x *ShardMeta) Reset() {
 	*x = ShardMeta{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[32]
+	mi := &file_writ_record_v1_record_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3281,7 +3431,7 @@ func (x *ShardMeta) String() string {
 func (*ShardMeta) ProtoMessage() {}
 
 func (x *ShardMeta) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[32]
+	mi := &file_writ_record_v1_record_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3294,7 +3444,7 @@ func (x *ShardMeta) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardMeta.ProtoReflect.Descriptor instead.
 func (*ShardMeta) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{32}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ShardMeta) GetFormat() uint32 {
@@ -3463,7 +3613,7 @@ type KeyHorizon struct {
 
 func (x *KeyHorizon) Reset() {
 	*x = KeyHorizon{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[33]
+	mi := &file_writ_record_v1_record_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3475,7 +3625,7 @@ func (x *KeyHorizon) String() string {
 func (*KeyHorizon) ProtoMessage() {}
 
 func (x *KeyHorizon) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[33]
+	mi := &file_writ_record_v1_record_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3488,7 +3638,7 @@ func (x *KeyHorizon) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyHorizon.ProtoReflect.Descriptor instead.
 func (*KeyHorizon) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{33}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *KeyHorizon) GetKind() string {
@@ -3549,7 +3699,7 @@ type Counters struct {
 
 func (x *Counters) Reset() {
 	*x = Counters{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[34]
+	mi := &file_writ_record_v1_record_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3561,7 +3711,7 @@ func (x *Counters) String() string {
 func (*Counters) ProtoMessage() {}
 
 func (x *Counters) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[34]
+	mi := &file_writ_record_v1_record_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3574,7 +3724,7 @@ func (x *Counters) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Counters.ProtoReflect.Descriptor instead.
 func (*Counters) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{34}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Counters) GetChanges() uint64 {
@@ -3668,7 +3818,7 @@ type Generation struct {
 
 func (x *Generation) Reset() {
 	*x = Generation{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[35]
+	mi := &file_writ_record_v1_record_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3680,7 +3830,7 @@ func (x *Generation) String() string {
 func (*Generation) ProtoMessage() {}
 
 func (x *Generation) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[35]
+	mi := &file_writ_record_v1_record_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3693,7 +3843,7 @@ func (x *Generation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Generation.ProtoReflect.Descriptor instead.
 func (*Generation) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{35}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Generation) GetKeys() uint64 {
@@ -3757,7 +3907,7 @@ type KindStats struct {
 
 func (x *KindStats) Reset() {
 	*x = KindStats{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[36]
+	mi := &file_writ_record_v1_record_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3769,7 +3919,7 @@ func (x *KindStats) String() string {
 func (*KindStats) ProtoMessage() {}
 
 func (x *KindStats) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[36]
+	mi := &file_writ_record_v1_record_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3782,7 +3932,7 @@ func (x *KindStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KindStats.ProtoReflect.Descriptor instead.
 func (*KindStats) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{36}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *KindStats) GetLive() int64 {
@@ -3820,7 +3970,7 @@ type Seal_Child struct {
 
 func (x *Seal_Child) Reset() {
 	*x = Seal_Child{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[37]
+	mi := &file_writ_record_v1_record_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3832,7 +3982,7 @@ func (x *Seal_Child) String() string {
 func (*Seal_Child) ProtoMessage() {}
 
 func (x *Seal_Child) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[37]
+	mi := &file_writ_record_v1_record_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3891,7 +4041,7 @@ type Timer_Calendar struct {
 
 func (x *Timer_Calendar) Reset() {
 	*x = Timer_Calendar{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[38]
+	mi := &file_writ_record_v1_record_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3903,7 +4053,7 @@ func (x *Timer_Calendar) String() string {
 func (*Timer_Calendar) ProtoMessage() {}
 
 func (x *Timer_Calendar) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[38]
+	mi := &file_writ_record_v1_record_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3916,7 +4066,7 @@ func (x *Timer_Calendar) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Timer_Calendar.ProtoReflect.Descriptor instead.
 func (*Timer_Calendar) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{29, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{30, 0}
 }
 
 func (x *Timer_Calendar) GetCron() string {
@@ -3960,7 +4110,7 @@ type KindStats_Index struct {
 
 func (x *KindStats_Index) Reset() {
 	*x = KindStats_Index{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[39]
+	mi := &file_writ_record_v1_record_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3972,7 +4122,7 @@ func (x *KindStats_Index) String() string {
 func (*KindStats_Index) ProtoMessage() {}
 
 func (x *KindStats_Index) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[39]
+	mi := &file_writ_record_v1_record_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3985,7 +4135,7 @@ func (x *KindStats_Index) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KindStats_Index.ProtoReflect.Descriptor instead.
 func (*KindStats_Index) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{36, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{37, 0}
 }
 
 func (x *KindStats_Index) GetName() string {
@@ -4032,7 +4182,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\aEventId\x12+\n" +
 	"\x06source\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06source\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x1a\n" +
-	"\bsequence\x18\x03 \x01(\x04R\bsequence\"\xf1\x04\n" +
+	"\bsequence\x18\x03 \x01(\x04R\bsequence\"\x87\x05\n" +
 	"\x03Row\x12+\n" +
 	"\x06source\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06source\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x1a\n" +
@@ -4050,7 +4200,8 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x05cause\x18\f \x01(\fR\x05cause\x12\x1b\n" +
 	"\tcaused_at\x18\r \x01(\x03R\bcausedAt\x12\x10\n" +
 	"\x03key\x18\x0e \x01(\tR\x03key\x128\n" +
-	"\bsalvaged\x18\x0f \x01(\x0e2\x1c.writ.record.v1.Row.SalvagedR\bsalvaged\x121\n" +
+	"\bsalvaged\x18\x0f \x01(\x0e2\x1c.writ.record.v1.Row.SalvagedR\bsalvaged\x12\x14\n" +
+	"\x05opens\x18\x10 \x01(\bR\x05opens\x121\n" +
 	"\aawaited\x18( \x01(\v2\x17.writ.record.v1.AwaitedR\aawaited\">\n" +
 	"\bSalvaged\x12\x18\n" +
 	"\x14SALVAGED_UNSPECIFIED\x10\x00\x12\n" +
@@ -4117,7 +4268,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\aReindex\x12+\n" +
 	"\x06entity\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06entity\x12\x18\n" +
 	"\achanged\x18\x02 \x01(\x04R\achanged\x12\x18\n" +
-	"\aindexed\x18\x03 \x01(\fR\aindexed\"\x9d\x03\n" +
+	"\aindexed\x18\x03 \x01(\fR\aindexed\"\xbc\x04\n" +
 	"\x05Purge\x12.\n" +
 	"\x04step\x18\x01 \x01(\x0e2\x1a.writ.record.v1.Purge.StepR\x04step\x12+\n" +
 	"\x06entity\x18\x02 \x01(\v2\x13.writ.record.v1.RefR\x06entity\x12)\n" +
@@ -4127,7 +4278,9 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x05fence\x18\x06 \x01(\fR\x05fence\x12!\n" +
 	"\fsource_first\x182 \x01(\x04R\vsourceFirst\x12\x1f\n" +
 	"\vsource_last\x183 \x01(\x04R\n" +
-	"sourceLast\"\x81\x01\n" +
+	"sourceLast\x12.\n" +
+	"\x05lanes\x18\b \x03(\v2\x18.writ.record.v1.IdleLaneR\x05lanes\x12'\n" +
+	"\x0fremoved_through\x18\t \x01(\x03R\x0eremovedThrough\"\xc7\x01\n" +
 	"\x04Step\x12\x14\n" +
 	"\x10STEP_UNSPECIFIED\x10\x00\x12\x0e\n" +
 	"\n" +
@@ -4138,7 +4291,14 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\vREMOVE_LANE\x10\x04\x12\x11\n" +
 	"\rREMOVE_ENTITY\x10\x05\x12\x0e\n" +
 	"\n" +
-	"RESCHEDULE\x10\x06J\x04\b\a\x10\b\"\xc5\x04\n" +
+	"RESCHEDULE\x10\x06\x12\x15\n" +
+	"\x11REMOVE_IDLE_LANES\x10\a\x12\x16\n" +
+	"\x12FIND_REMOVED_LANES\x10\b\x12\x15\n" +
+	"\x11REMOVE_IDLE_MARKS\x10\tJ\x04\b\a\x10\b\"\x8a\x01\n" +
+	"\bIdleLane\x12+\n" +
+	"\x06source\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06source\x125\n" +
+	"\vdestination\x18\x02 \x01(\v2\x13.writ.record.v1.RefR\vdestination\x12\x1a\n" +
+	"\bposition\x18\x03 \x01(\x04R\bposition\"\xc5\x04\n" +
 	"\x06Commit\x12+\n" +
 	"\x06entity\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06entity\x12!\n" +
 	"\fbase_version\x18\x02 \x01(\x04R\vbaseVersion\x126\n" +
@@ -4185,13 +4345,14 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12#\n" +
 	"\rlane_sequence\x18\x03 \x01(\x04R\flaneSequence\x12\x12\n" +
-	"\x04rows\x18\x04 \x01(\rR\x04rows\"\xa7\x01\n" +
+	"\x04rows\x18\x04 \x01(\rR\x04rows\"\xbd\x01\n" +
 	"\vAppliedMark\x12+\n" +
 	"\x06source\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06source\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12#\n" +
 	"\rlane_sequence\x18\x03 \x01(\x04R\flaneSequence\x12\x18\n" +
 	"\askipped\x18\x04 \x01(\bR\askipped\x12\x16\n" +
-	"\x06opened\x18\x05 \x01(\fR\x06opened\"\xd6\x02\n" +
+	"\x06opened\x18\x05 \x01(\fR\x06opened\x12\x14\n" +
+	"\x05opens\x18\x06 \x01(\bR\x05opens\"\xd6\x02\n" +
 	"\n" +
 	"LaneUpdate\x12+\n" +
 	"\x06source\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06source\x125\n" +
@@ -4230,12 +4391,14 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\areplies\x18( \x01(\x04R\areplies\"e\n" +
 	"\tKeyRecord\x12%\n" +
 	"\x03key\x18\x01 \x01(\v2\x13.writ.record.v1.KeyR\x03key\x121\n" +
-	"\aoutcome\x18\x02 \x01(\v2\x17.writ.record.v1.OutcomeR\aoutcome\"v\n" +
+	"\aoutcome\x18\x02 \x01(\v2\x17.writ.record.v1.OutcomeR\aoutcome\"\xa3\x01\n" +
 	"\aApplied\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12#\n" +
 	"\rlane_sequence\x18\x02 \x01(\x04R\flaneSequence\x12\x18\n" +
 	"\askipped\x18\x03 \x01(\x04R\askipped\x12\x16\n" +
-	"\x06opened\x18\x04 \x01(\fR\x06opened\"\x8b\x02\n" +
+	"\x06opened\x18\x04 \x01(\fR\x06opened\x12\x12\n" +
+	"\x04base\x18\x05 \x01(\x04R\x04base\x12\x17\n" +
+	"\aused_at\x18\x06 \x01(\x03R\x06usedAt\"\xb8\x02\n" +
 	"\x04Lane\x12\x1a\n" +
 	"\bnumbered\x18\x01 \x01(\x04R\bnumbered\x12\x1c\n" +
 	"\tconfirmed\x18\x02 \x01(\x04R\tconfirmed\x12\x18\n" +
@@ -4243,7 +4406,9 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x06status\x18\x04 \x01(\x0e2\x1b.writ.record.v1.Lane.StatusR\x06status\x12\x16\n" +
 	"\x06reason\x18\x05 \x01(\tR\x06reason\x12\x1a\n" +
 	"\battempts\x18\x06 \x01(\rR\battempts\x12\x18\n" +
-	"\aclosing\x18\a \x01(\bR\aclosing\",\n" +
+	"\aclosing\x18\a \x01(\bR\aclosing\x12\x12\n" +
+	"\x04base\x18\b \x01(\x04R\x04base\x12\x17\n" +
+	"\aused_at\x18\t \x01(\x03R\x06usedAt\",\n" +
 	"\x06Status\x12\n" +
 	"\n" +
 	"\x06ACTIVE\x10\x00\x12\n" +
@@ -4385,7 +4550,7 @@ func file_writ_record_v1_record_proto_rawDescGZIP() []byte {
 }
 
 var file_writ_record_v1_record_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_writ_record_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 40)
+var file_writ_record_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 41)
 var file_writ_record_v1_record_proto_goTypes = []any{
 	(Bucket)(0),             // 0: writ.record.v1.Bucket
 	(Row_Salvaged)(0),       // 1: writ.record.v1.Row.Salvaged
@@ -4408,31 +4573,32 @@ var file_writ_record_v1_record_proto_goTypes = []any{
 	(*IndexValue)(nil),      // 18: writ.record.v1.IndexValue
 	(*Reindex)(nil),         // 19: writ.record.v1.Reindex
 	(*Purge)(nil),           // 20: writ.record.v1.Purge
-	(*Commit)(nil),          // 21: writ.record.v1.Commit
-	(*Key)(nil),             // 22: writ.record.v1.Key
-	(*Outcome)(nil),         // 23: writ.record.v1.Outcome
-	(*Emitted)(nil),         // 24: writ.record.v1.Emitted
-	(*AppliedMark)(nil),     // 25: writ.record.v1.AppliedMark
-	(*LaneUpdate)(nil),      // 26: writ.record.v1.LaneUpdate
-	(*Attempt)(nil),         // 27: writ.record.v1.Attempt
-	(*Park)(nil),            // 28: writ.record.v1.Park
-	(*Pause)(nil),           // 29: writ.record.v1.Pause
-	(*Expire)(nil),          // 30: writ.record.v1.Expire
-	(*EntityRecord)(nil),    // 31: writ.record.v1.EntityRecord
-	(*KeyRecord)(nil),       // 32: writ.record.v1.KeyRecord
-	(*Applied)(nil),         // 33: writ.record.v1.Applied
-	(*Lane)(nil),            // 34: writ.record.v1.Lane
-	(*Timer)(nil),           // 35: writ.record.v1.Timer
-	(*DeferredReply)(nil),   // 36: writ.record.v1.DeferredReply
-	(*Awaited)(nil),         // 37: writ.record.v1.Awaited
-	(*ShardMeta)(nil),       // 38: writ.record.v1.ShardMeta
-	(*KeyHorizon)(nil),      // 39: writ.record.v1.KeyHorizon
-	(*Counters)(nil),        // 40: writ.record.v1.Counters
-	(*Generation)(nil),      // 41: writ.record.v1.Generation
-	(*KindStats)(nil),       // 42: writ.record.v1.KindStats
-	(*Seal_Child)(nil),      // 43: writ.record.v1.Seal.Child
-	(*Timer_Calendar)(nil),  // 44: writ.record.v1.Timer.Calendar
-	(*KindStats_Index)(nil), // 45: writ.record.v1.KindStats.Index
+	(*IdleLane)(nil),        // 21: writ.record.v1.IdleLane
+	(*Commit)(nil),          // 22: writ.record.v1.Commit
+	(*Key)(nil),             // 23: writ.record.v1.Key
+	(*Outcome)(nil),         // 24: writ.record.v1.Outcome
+	(*Emitted)(nil),         // 25: writ.record.v1.Emitted
+	(*AppliedMark)(nil),     // 26: writ.record.v1.AppliedMark
+	(*LaneUpdate)(nil),      // 27: writ.record.v1.LaneUpdate
+	(*Attempt)(nil),         // 28: writ.record.v1.Attempt
+	(*Park)(nil),            // 29: writ.record.v1.Park
+	(*Pause)(nil),           // 30: writ.record.v1.Pause
+	(*Expire)(nil),          // 31: writ.record.v1.Expire
+	(*EntityRecord)(nil),    // 32: writ.record.v1.EntityRecord
+	(*KeyRecord)(nil),       // 33: writ.record.v1.KeyRecord
+	(*Applied)(nil),         // 34: writ.record.v1.Applied
+	(*Lane)(nil),            // 35: writ.record.v1.Lane
+	(*Timer)(nil),           // 36: writ.record.v1.Timer
+	(*DeferredReply)(nil),   // 37: writ.record.v1.DeferredReply
+	(*Awaited)(nil),         // 38: writ.record.v1.Awaited
+	(*ShardMeta)(nil),       // 39: writ.record.v1.ShardMeta
+	(*KeyHorizon)(nil),      // 40: writ.record.v1.KeyHorizon
+	(*Counters)(nil),        // 41: writ.record.v1.Counters
+	(*Generation)(nil),      // 42: writ.record.v1.Generation
+	(*KindStats)(nil),       // 43: writ.record.v1.KindStats
+	(*Seal_Child)(nil),      // 44: writ.record.v1.Seal.Child
+	(*Timer_Calendar)(nil),  // 45: writ.record.v1.Timer.Calendar
+	(*KindStats_Index)(nil), // 46: writ.record.v1.KindStats.Index
 }
 var file_writ_record_v1_record_proto_depIdxs = []int32{
 	6,  // 0: writ.record.v1.EventId.source:type_name -> writ.record.v1.Ref
@@ -4441,18 +4607,18 @@ var file_writ_record_v1_record_proto_depIdxs = []int32{
 	7,  // 3: writ.record.v1.Row.event:type_name -> writ.record.v1.Payload
 	8,  // 4: writ.record.v1.Row.parent:type_name -> writ.record.v1.EventId
 	1,  // 5: writ.record.v1.Row.salvaged:type_name -> writ.record.v1.Row.Salvaged
-	37, // 6: writ.record.v1.Row.awaited:type_name -> writ.record.v1.Awaited
+	38, // 6: writ.record.v1.Row.awaited:type_name -> writ.record.v1.Awaited
 	11, // 7: writ.record.v1.Entry.records:type_name -> writ.record.v1.Record
 	12, // 8: writ.record.v1.Record.term_start:type_name -> writ.record.v1.TermStart
-	21, // 9: writ.record.v1.Record.commit:type_name -> writ.record.v1.Commit
-	26, // 10: writ.record.v1.Record.lane:type_name -> writ.record.v1.LaneUpdate
-	30, // 11: writ.record.v1.Record.expire:type_name -> writ.record.v1.Expire
+	22, // 9: writ.record.v1.Record.commit:type_name -> writ.record.v1.Commit
+	27, // 10: writ.record.v1.Record.lane:type_name -> writ.record.v1.LaneUpdate
+	31, // 11: writ.record.v1.Record.expire:type_name -> writ.record.v1.Expire
 	13, // 12: writ.record.v1.Record.checkpoint:type_name -> writ.record.v1.Checkpoint
 	19, // 13: writ.record.v1.Record.reindex:type_name -> writ.record.v1.Reindex
 	20, // 14: writ.record.v1.Record.purge:type_name -> writ.record.v1.Purge
 	14, // 15: writ.record.v1.Record.seal:type_name -> writ.record.v1.Seal
 	15, // 16: writ.record.v1.Record.note:type_name -> writ.record.v1.Note
-	43, // 17: writ.record.v1.Seal.children:type_name -> writ.record.v1.Seal.Child
+	44, // 17: writ.record.v1.Seal.children:type_name -> writ.record.v1.Seal.Child
 	0,  // 18: writ.record.v1.Mutation.bucket:type_name -> writ.record.v1.Bucket
 	6,  // 19: writ.record.v1.Mutation.entity:type_name -> writ.record.v1.Ref
 	7,  // 20: writ.record.v1.Mutation.value:type_name -> writ.record.v1.Payload
@@ -4461,45 +4627,48 @@ var file_writ_record_v1_record_proto_depIdxs = []int32{
 	2,  // 23: writ.record.v1.Purge.step:type_name -> writ.record.v1.Purge.Step
 	6,  // 24: writ.record.v1.Purge.entity:type_name -> writ.record.v1.Ref
 	6,  // 25: writ.record.v1.Purge.other:type_name -> writ.record.v1.Ref
-	6,  // 26: writ.record.v1.Commit.entity:type_name -> writ.record.v1.Ref
-	16, // 27: writ.record.v1.Commit.mutations:type_name -> writ.record.v1.Mutation
-	22, // 28: writ.record.v1.Commit.key:type_name -> writ.record.v1.Key
-	23, // 29: writ.record.v1.Commit.outcome:type_name -> writ.record.v1.Outcome
-	9,  // 30: writ.record.v1.Commit.rows:type_name -> writ.record.v1.Row
-	25, // 31: writ.record.v1.Commit.applied:type_name -> writ.record.v1.AppliedMark
-	32, // 32: writ.record.v1.Commit.completed:type_name -> writ.record.v1.KeyRecord
-	3,  // 33: writ.record.v1.Outcome.decision:type_name -> writ.record.v1.Outcome.Decision
-	7,  // 34: writ.record.v1.Outcome.reply:type_name -> writ.record.v1.Payload
-	24, // 35: writ.record.v1.Outcome.emitted:type_name -> writ.record.v1.Emitted
-	6,  // 36: writ.record.v1.AppliedMark.source:type_name -> writ.record.v1.Ref
-	6,  // 37: writ.record.v1.LaneUpdate.source:type_name -> writ.record.v1.Ref
-	6,  // 38: writ.record.v1.LaneUpdate.destination:type_name -> writ.record.v1.Ref
-	27, // 39: writ.record.v1.LaneUpdate.attempt:type_name -> writ.record.v1.Attempt
-	28, // 40: writ.record.v1.LaneUpdate.park:type_name -> writ.record.v1.Park
-	29, // 41: writ.record.v1.LaneUpdate.pause:type_name -> writ.record.v1.Pause
-	7,  // 42: writ.record.v1.EntityRecord.state:type_name -> writ.record.v1.Payload
-	22, // 43: writ.record.v1.KeyRecord.key:type_name -> writ.record.v1.Key
-	23, // 44: writ.record.v1.KeyRecord.outcome:type_name -> writ.record.v1.Outcome
-	4,  // 45: writ.record.v1.Lane.status:type_name -> writ.record.v1.Lane.Status
-	7,  // 46: writ.record.v1.Timer.message:type_name -> writ.record.v1.Payload
-	6,  // 47: writ.record.v1.Timer.destination:type_name -> writ.record.v1.Ref
-	5,  // 48: writ.record.v1.Timer.catch_up:type_name -> writ.record.v1.Timer.CatchUp
-	44, // 49: writ.record.v1.Timer.calendar:type_name -> writ.record.v1.Timer.Calendar
-	36, // 50: writ.record.v1.Timer.reply:type_name -> writ.record.v1.DeferredReply
-	37, // 51: writ.record.v1.Timer.awaited:type_name -> writ.record.v1.Awaited
-	22, // 52: writ.record.v1.DeferredReply.key:type_name -> writ.record.v1.Key
-	23, // 53: writ.record.v1.DeferredReply.outcome:type_name -> writ.record.v1.Outcome
-	7,  // 54: writ.record.v1.DeferredReply.carrier:type_name -> writ.record.v1.Payload
-	6,  // 55: writ.record.v1.DeferredReply.carried_from:type_name -> writ.record.v1.Ref
-	40, // 56: writ.record.v1.ShardMeta.counters:type_name -> writ.record.v1.Counters
-	14, // 57: writ.record.v1.ShardMeta.seal:type_name -> writ.record.v1.Seal
-	39, // 58: writ.record.v1.ShardMeta.key_horizons:type_name -> writ.record.v1.KeyHorizon
-	45, // 59: writ.record.v1.KindStats.indexes:type_name -> writ.record.v1.KindStats.Index
-	60, // [60:60] is the sub-list for method output_type
-	60, // [60:60] is the sub-list for method input_type
-	60, // [60:60] is the sub-list for extension type_name
-	60, // [60:60] is the sub-list for extension extendee
-	0,  // [0:60] is the sub-list for field type_name
+	21, // 26: writ.record.v1.Purge.lanes:type_name -> writ.record.v1.IdleLane
+	6,  // 27: writ.record.v1.IdleLane.source:type_name -> writ.record.v1.Ref
+	6,  // 28: writ.record.v1.IdleLane.destination:type_name -> writ.record.v1.Ref
+	6,  // 29: writ.record.v1.Commit.entity:type_name -> writ.record.v1.Ref
+	16, // 30: writ.record.v1.Commit.mutations:type_name -> writ.record.v1.Mutation
+	23, // 31: writ.record.v1.Commit.key:type_name -> writ.record.v1.Key
+	24, // 32: writ.record.v1.Commit.outcome:type_name -> writ.record.v1.Outcome
+	9,  // 33: writ.record.v1.Commit.rows:type_name -> writ.record.v1.Row
+	26, // 34: writ.record.v1.Commit.applied:type_name -> writ.record.v1.AppliedMark
+	33, // 35: writ.record.v1.Commit.completed:type_name -> writ.record.v1.KeyRecord
+	3,  // 36: writ.record.v1.Outcome.decision:type_name -> writ.record.v1.Outcome.Decision
+	7,  // 37: writ.record.v1.Outcome.reply:type_name -> writ.record.v1.Payload
+	25, // 38: writ.record.v1.Outcome.emitted:type_name -> writ.record.v1.Emitted
+	6,  // 39: writ.record.v1.AppliedMark.source:type_name -> writ.record.v1.Ref
+	6,  // 40: writ.record.v1.LaneUpdate.source:type_name -> writ.record.v1.Ref
+	6,  // 41: writ.record.v1.LaneUpdate.destination:type_name -> writ.record.v1.Ref
+	28, // 42: writ.record.v1.LaneUpdate.attempt:type_name -> writ.record.v1.Attempt
+	29, // 43: writ.record.v1.LaneUpdate.park:type_name -> writ.record.v1.Park
+	30, // 44: writ.record.v1.LaneUpdate.pause:type_name -> writ.record.v1.Pause
+	7,  // 45: writ.record.v1.EntityRecord.state:type_name -> writ.record.v1.Payload
+	23, // 46: writ.record.v1.KeyRecord.key:type_name -> writ.record.v1.Key
+	24, // 47: writ.record.v1.KeyRecord.outcome:type_name -> writ.record.v1.Outcome
+	4,  // 48: writ.record.v1.Lane.status:type_name -> writ.record.v1.Lane.Status
+	7,  // 49: writ.record.v1.Timer.message:type_name -> writ.record.v1.Payload
+	6,  // 50: writ.record.v1.Timer.destination:type_name -> writ.record.v1.Ref
+	5,  // 51: writ.record.v1.Timer.catch_up:type_name -> writ.record.v1.Timer.CatchUp
+	45, // 52: writ.record.v1.Timer.calendar:type_name -> writ.record.v1.Timer.Calendar
+	37, // 53: writ.record.v1.Timer.reply:type_name -> writ.record.v1.DeferredReply
+	38, // 54: writ.record.v1.Timer.awaited:type_name -> writ.record.v1.Awaited
+	23, // 55: writ.record.v1.DeferredReply.key:type_name -> writ.record.v1.Key
+	24, // 56: writ.record.v1.DeferredReply.outcome:type_name -> writ.record.v1.Outcome
+	7,  // 57: writ.record.v1.DeferredReply.carrier:type_name -> writ.record.v1.Payload
+	6,  // 58: writ.record.v1.DeferredReply.carried_from:type_name -> writ.record.v1.Ref
+	41, // 59: writ.record.v1.ShardMeta.counters:type_name -> writ.record.v1.Counters
+	14, // 60: writ.record.v1.ShardMeta.seal:type_name -> writ.record.v1.Seal
+	40, // 61: writ.record.v1.ShardMeta.key_horizons:type_name -> writ.record.v1.KeyHorizon
+	46, // 62: writ.record.v1.KindStats.indexes:type_name -> writ.record.v1.KindStats.Index
+	63, // [63:63] is the sub-list for method output_type
+	63, // [63:63] is the sub-list for method input_type
+	63, // [63:63] is the sub-list for extension type_name
+	63, // [63:63] is the sub-list for extension extendee
+	0,  // [0:63] is the sub-list for field type_name
 }
 
 func init() { file_writ_record_v1_record_proto_init() }
@@ -4518,7 +4687,7 @@ func file_writ_record_v1_record_proto_init() {
 		(*Record_Seal)(nil),
 		(*Record_Note)(nil),
 	}
-	file_writ_record_v1_record_proto_msgTypes[20].OneofWrappers = []any{
+	file_writ_record_v1_record_proto_msgTypes[21].OneofWrappers = []any{
 		(*LaneUpdate_Confirm)(nil),
 		(*LaneUpdate_Attempt)(nil),
 		(*LaneUpdate_Park)(nil),
@@ -4532,7 +4701,7 @@ func file_writ_record_v1_record_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_record_v1_record_proto_rawDesc), len(file_writ_record_v1_record_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   40,
+			NumMessages:   41,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1,0 +1,276 @@
+package actors_test
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"writ/actors"
+	"writ/actors/entity"
+	"writ/internal/format"
+	"writ/internal/util/protoref"
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+const (
+	idleWindow = 2 * time.Second
+	// idleTime is long enough for both ends of an idle lane to be removed.
+	idleTime = 5 * idleWindow
+	wallets  = 8
+)
+
+// newWalletWorld starts a world of wallets. A command n sends the amount n to wallet n % wallets, which
+// rejects it if it is negative.
+func newWalletWorld(t *testing.T, c worldConfig) *world {
+	t.Helper()
+	k := entity.NewKind[*num]("wallet", entity.Window(idleWindow))
+	entity.Handle(k, func(c *entity.Context, s, n *num) (*num, error) {
+		c.Emit(entity.To("wallet", wallet(n.GetValue()).ID), n)
+		return s, nil
+	})
+	entity.On(k, func(_ *entity.Context, s, n *num) error {
+		if n.GetValue() < 0 {
+			return errors.New("the amount is negative")
+		}
+		s.Value += n.GetValue()
+		return nil
+	})
+	c.kinds, c.generation = []entity.Definer{k}, idleWindow/8
+	return newWorld(t, c)
+}
+
+func wallet(n int64) entity.Ref { return ref("wallet", fmt.Sprint(max(n, -n)%wallets)) }
+
+func (w *world) wantLeftovers(lanes, marks int) {
+	w.t.Helper()
+	if _, l, m := w.leftovers(); l != lanes || m != marks {
+		w.t.Fatalf("%d lanes and %d marks are left, want %d and %d", l, m, lanes, marks)
+	}
+}
+
+func (w *world) wantBalance(of entity.Ref, want int64) {
+	w.t.Helper()
+	if got, _ := w.read(of); got != want {
+		w.t.Errorf("%v has the balance %d, want %d", of, got, want)
+	}
+}
+
+// Lanes are removed and opened again while leaders change, and while every request that was ever sent may
+// arrive again. No command is refused, each event is applied once, and nothing is left after any round.
+func TestIdleLanesUnderLateCopies(t *testing.T) {
+	t.Parallel()
+	for seed := range uint64(4) {
+		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {
+			inVirtualTime(t, func(t *testing.T) {
+				t.Helper()
+				w, random := newWalletWorld(t, worldConfig{shards: 3}), rand.New(rand.NewPCG(seed, 0))
+				network := &hostileNetwork{w: w, random: rand.New(rand.NewPCG(seed, 1)), events: map[string]int64{}}
+				w.transport.set(network.carry)
+				want, sent := map[entity.Ref]int64{}, uint64(0)
+				for range 3 {
+					for range 40 {
+						from := wallet(random.Int64N(3))
+						for range 1 + random.IntN(3) {
+							sent++
+							n := int64(sent)*wallets + random.Int64N(4)
+							w.must(from, fmt.Sprint(n), &num{Value: n})
+							want[wallet(n)] += n
+						}
+						if shard := random.IntN(20); shard < 3 {
+							w.leaderships[shard].end(nil)
+							w.lead(shard)
+						}
+						pause(time.Duration(random.Int64N(int64(idleWindow))))
+						network.replay(60)
+					}
+					pause(4 * idleTime)
+					network.replay(len(network.sent))
+					for to, sum := range want {
+						w.wantBalance(to, sum)
+					}
+					w.wantLeftovers(0, 0)
+				}
+				var numbered, applied uint64
+				for _, store := range w.stores {
+					audit, _ := store.Audit(t.Context()) // leftovers has checked the error
+					numbered, applied = numbered+audit.Numbered, applied+audit.Applied
+				}
+				if numbered != sent || applied != sent {
+					t.Errorf("the audit counts %d events emitted and %d applied, want %d", numbered, applied, sent)
+				}
+				if removed := w.metrics.get("idle_lanes_removed destination"); removed < 50 {
+					t.Errorf("only %d marks were removed: too few lanes began again", removed)
+				}
+			})
+		})
+	}
+}
+
+// The source removes its end without the destination, and takes commands all the while.
+func TestIdleLanesWhileTheDestinationIsDown(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		t.Helper()
+		w := newWalletWorld(t, worldConfig{})
+		w.must(wallet(0), "first", &num{Value: 1})
+		pause(idleWindow / 2)
+		w.wantLeftovers(1, 1)
+		w.transport.set(func(*nodev1.DeliverRequest, deliverFunc) (*nodev1.DeliverResponse, error) {
+			return nil, errors.New("the network is down")
+		})
+		pause(idleTime)
+		w.wantLeftovers(0, 1)
+		w.must(wallet(0), "other", &num{Value: 2})
+		w.must(wallet(0), "second", &num{Value: 9})
+		pause(idleTime)
+		w.wantLeftovers(2, 1)
+		w.transport.set(nil)
+		pause(idleTime)
+		w.wantBalance(wallet(1), 10)
+		w.wantLeftovers(0, 0)
+	})
+}
+
+// A mark stays while its lane is stored, because the source may send an event again whose answer was lost.
+func TestIdleMarkOutlivesItsLane(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		t.Helper()
+		w := newWalletWorld(t, worldConfig{change: func(c *actors.Config) { c.Retry = actors.Retry{First: time.Second, Most: time.Second} }})
+		w.transport.set(func(req *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
+			answer, err := deliver()
+			if req.GetPurge() == nil {
+				return nil, errors.New("the answer is lost")
+			}
+			return answer, err
+		})
+		w.must(wallet(0), "first", &num{Value: 1})
+		pause(2 * idleTime)
+		w.wantBalance(wallet(1), 1)
+		w.wantLeftovers(1, 1)
+	})
+}
+
+// A shard answers only for its own entities, and only while it can confirm that it leads.
+func TestIdleQuestionNeedsTheOwnersLeader(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		t.Helper()
+		w := newWalletWorld(t, worldConfig{shards: 2})
+		own, foreign := wallet(0), wallet(1)
+		for i := int64(2); w.shard(foreign) == w.shard(own); i++ {
+			foreign = wallet(i)
+		}
+		req := &nodev1.DeliverRequest{
+			Shard: w.shard(own),
+			Rows:  []*recordv1.Row{{Source: protoref.Of(foreign), Destination: protoref.Of(own), LaneSequence: 1}},
+			Purge: &recordv1.Purge{Step: recordv1.Purge_FIND_REMOVED_LANES, Lanes: []*recordv1.IdleLane{
+				{Source: protoref.Of(own), Destination: protoref.Of(foreign), Position: 1},
+				{Source: protoref.Of(foreign), Destination: protoref.Of(own), Position: 1},
+			}},
+		}
+		answer, err := w.rt.Deliver(t.Context(), req)
+		if lanes := answer.GetPurge().GetLanes(); err != nil || len(lanes) != 1 || protoref.Entity(lanes[0].GetSource()) != own {
+			t.Errorf("the shard reports %v as removed (%v), want its own lane alone", lanes, err)
+		}
+		leadership := w.leaderships[w.shard(own)]
+		leadership.hold()
+		time.AfterFunc(time.Second, func() { leadership.end(nil) })
+		if answer, err := w.rt.Deliver(t.Context(), req); err == nil {
+			t.Errorf("a deposed leader answered %v", answer)
+		}
+	})
+}
+
+// The first event of a lane that has begun again can be refused, park its lane, and be skipped.
+func TestIdleLaneBeginsAgainWithARefusedEvent(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		t.Helper()
+		w, from, to := newWalletWorld(t, worldConfig{}), wallet(0), wallet(1)
+		w.must(from, "first", &num{Value: 1})
+		w.must(from, "other", &num{Value: 2})
+		pause(idleTime)
+		w.wantLeftovers(0, 0)
+		w.must(from, "refused", &num{Value: -1})
+		w.must(from, "last", &num{Value: 9})
+		pause(idleTime)
+		if lane := w.lane(from, to); lane.GetStatus() != recordv1.Lane_PARKED || lane.GetBase() != 2 || lane.GetAttempts() == 0 {
+			t.Fatalf("the lane is %v, want it parked after position 2", lane)
+		}
+		for _, update := range []*recordv1.LaneUpdate{
+			{Change: &recordv1.LaneUpdate_Skip{Skip: 3}}, {Change: &recordv1.LaneUpdate_Resume{Resume: true}},
+		} {
+			update.Source, update.Destination = protoref.Of(from), protoref.Of(to)
+			if err := w.rt.UpdateLane(t.Context(), 0, update); err != nil {
+				t.Fatal(err)
+			}
+		}
+		pause(idleTime)
+		w.wantBalance(to, 10)
+		w.wantLeftovers(0, 0)
+	})
+}
+
+// An activation that remembers a lane's position goes on from there, although the lane has been removed.
+func TestIdleLaneOfABusyEntity(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		t.Helper()
+		w := newWalletWorld(t, worldConfig{})
+		for round := range 3 {
+			w.must(wallet(0), fmt.Sprint(round), &num{Value: 1})
+			for i := range 40 {
+				w.must(wallet(0), fmt.Sprint(round, "-", i), &num{Value: 2})
+				pause(idleTime / 40)
+			}
+			w.wantLeftovers(1, 1)
+		}
+		w.wantBalance(wallet(1), 3)
+	})
+}
+
+// staleLanes reports every lane as absent while it is set, as the store does after a removal.
+type staleLanes struct {
+	actors.Store
+	removed *atomic.Bool
+}
+
+func (s staleLanes) Lane(source, destination entity.Ref) (*recordv1.Lane, error) {
+	if s.removed.Load() {
+		return nil, nil //nolint:nilnil // the store's answer for an absent lane
+	}
+	return s.Store.Lane(source, destination)
+}
+
+// A relay that has an event in memory does not send it if the store has no lane for it any more.
+func TestIdleLaneIsNotSentFromMemory(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		t.Helper()
+		var removed atomic.Bool
+		w := newWalletWorld(t, worldConfig{wrap: func(s actors.Store) actors.Store { return staleLanes{s, &removed} }})
+		for i := range 3 { // the relay of an entity that emits repeatedly stays
+			w.must(wallet(0), fmt.Sprint(i), &num{Value: 1})
+			pause(100 * time.Millisecond)
+		}
+		removed.Store(true)
+		w.must(wallet(0), "last", &num{Value: 1})
+		pause(100 * time.Millisecond)
+		w.wantBalance(wallet(1), 3)
+	})
+}
+
+func TestIdleLanesOfAnEarlierFormat(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		t.Helper()
+		w := newWalletWorld(t, worldConfig{format: format.IdleLanes - 1})
+		w.must(wallet(0), "first", &num{Value: 1})
+		pause(idleTime)
+		w.wantLeftovers(1, 1)
+		w.format.Store(format.IdleLanes)
+		pause(idleTime)
+		w.wantLeftovers(0, 0)
+		w.must(wallet(0), "second", &num{Value: 9})
+		pause(time.Second)
+		w.wantBalance(wallet(1), 10)
+	})
+}

@@ -1,0 +1,90 @@
+package persistence
+
+import (
+	"strings"
+
+	"writ/actors/entity"
+	"writ/internal/format"
+	"writ/internal/util/protoref"
+	"writ/persistence/internal/codec"
+	"writ/persistence/internal/shardfile"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// LaneFloor returns a position that no removed lane of an entity has exceeded. A destination may still have
+// the mark of such a lane, so a new lane must begin after that position. LaneFloor returns 0 if the entity's
+// new lanes begin at 1.
+func (s *Store) LaneFloor(source entity.Ref) (floor uint64, err error) {
+	err = s.readPurge(func(v *shardfile.View) error {
+		if s.machine.Header.Format >= format.IdleLanes {
+			floor = v.LaneFloor(codec.StateKey(source))
+		}
+		return nil
+	})
+	return floor, err
+}
+
+// LanesRemovedThrough returns the latest log time at which any idle lane that the shard has removed was used.
+func (s *Store) LanesRemovedThrough() (logTime int64, err error) {
+	err = s.readPurge(func(v *shardfile.View) error {
+		logTime = int64(v.PurgeNumber(codec.PurgeOwnHorizonKey))
+		return nil
+	})
+	return logTime, err
+}
+
+// ScanIdle calls yield for each active and drained lane for which idle returns true. If marks is set, it
+// visits the applied marks instead of the lanes. It starts at position from ("" for the beginning), visits
+// at most limit records, and returns the position at which to continue, or "" at the end.
+//
+// rewritten is the size of the entity record that removing the lane rewrites. It is 0 for a mark, and for a
+// lane that has the same source as the previous one.
+func (s *Store) ScanIdle(
+	marks bool, from string, limit int,
+	idle func(source, destination entity.Ref, usedAt int64) bool, yield func(lane *recordv1.IdleLane, rewritten int),
+) (next string, err error) {
+	bucket, previous := codec.LanesBucket, entity.Ref{}
+	if marks {
+		bucket = codec.AppliedBucket
+	}
+	err = s.inSteps(bucket, "", from, func(v *shardfile.View, c *shardfile.Cursor) (string, error) {
+		key := strings.Clone(c.Key())
+		limit--
+		if limit < 0 {
+			next = key
+			return "", nil
+		}
+		source, destination, _, err := codec.CutLane(key)
+		if err != nil {
+			return "", err
+		}
+		if marks {
+			source, destination = destination, source
+		}
+		position, usedAt, err := restingPosition(marks, c.Value())
+		if err != nil || position == 0 || !idle(source, destination, usedAt) {
+			return key + "\x00", err
+		}
+		rewritten := 0
+		if !marks && source != previous {
+			previous, rewritten = source, len(v.Get(codec.StateBucket, codec.StateKey(source)).Value)
+		}
+		yield(&recordv1.IdleLane{Source: protoref.Of(source), Destination: protoref.Of(destination), Position: position}, rewritten)
+		return key + "\x00", nil
+	}, codec.StateBucket)
+	return next, err
+}
+
+// restingPosition returns the last position and the last use of a stored mark or lane. The position is 0 for
+// a lane that holds events, is stopped, or is closing.
+func restingPosition(isMark bool, value []byte) (position uint64, usedAt int64, err error) {
+	if isMark {
+		mark, err := codec.ParseMark(value)
+		return mark.Sequence, mark.UsedAt, err
+	}
+	lane, err := codec.ParseLane(value)
+	if lane.Pending() > 0 || lane.Status != recordv1.Lane_ACTIVE || lane.Closing {
+		return 0, 0, err
+	}
+	return lane.Numbered, lane.UsedAt, err
+}

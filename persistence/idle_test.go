@@ -1,0 +1,141 @@
+package persistence_test
+
+import (
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"testing"
+
+	"writ/actors/entity"
+	"writ/internal/format"
+	"writ/persistence"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+func newIdleShard(t *testing.T) *shard {
+	t.Helper()
+	s := newShard(t, create(t, config(t)))
+	s.format, s.logTime = format.IdleLanes, 100
+	return s
+}
+
+// transfer applies the whole life of one event. A lane that is not stored begins as an activation begins it.
+func (s *shard) transfer(from, to entity.Ref) (position uint64) {
+	s.tb.Helper()
+	name := [2]entity.Ref{from, to}
+	lane, _ := s.Lane(from, to) // a failed read would have the commit refused
+	if lane == nil {
+		s.lanes[name], _ = s.LaneFloor(from)
+	}
+	s.must(s.command(from, "", to))
+	position = s.lanes[name]
+	r, c := s.commit(to)
+	c.Applied = []*recordv1.AppliedMark{{Source: refOf(from), Epoch: 1, LaneSequence: position, Opens: lane == nil}}
+	s.must(r, s.confirm(from, to, position))
+	return position
+}
+
+func (s *shard) removeIdle(step recordv1.Purge_Step, lanes ...*recordv1.IdleLane) {
+	s.tb.Helper()
+	s.must(s.purgeStep(&recordv1.Purge{Step: step, Lanes: lanes, Fence: []byte{7}, SourceLast: math.MaxUint64, RemovedThrough: 100}))
+}
+
+// sweep removes all lanes and marks that are at rest.
+func (s *shard) sweep() {
+	s.tb.Helper()
+	for _, step := range []recordv1.Purge_Step{recordv1.Purge_REMOVE_IDLE_LANES, recordv1.Purge_REMOVE_IDLE_MARKS} {
+		for from, more := "", true; more; more = from != "" {
+			var lanes []*recordv1.IdleLane
+			var err error
+			from, err = s.ScanIdle(step == recordv1.Purge_REMOVE_IDLE_MARKS, from, 100,
+				func(_, _ entity.Ref, _ int64) bool { return true }, func(l *recordv1.IdleLane, _ int) { lanes = append(lanes, l) })
+			if err != nil {
+				s.tb.Fatal(err)
+			}
+			s.removeIdle(step, lanes...)
+		}
+	}
+}
+
+func TestIdleLanesLeaveTheContentFlat(t *testing.T) {
+	t.Parallel()
+	const seed, entities, transfers = 1, 200, 1500
+	s, random := newIdleShard(t), rand.New(rand.NewPCG(seed, 0))
+	var sizes []int64
+	for round := range uint64(4) {
+		for range transfers {
+			s.transfer(ref(fmt.Sprint(random.IntN(entities))), ref(fmt.Sprint(random.IntN(entities))))
+		}
+		s.sweep()
+		flush(t, s.Store)
+		a := audit(t, s.Store)
+		if want := (round + 1) * transfers; a.Numbered != want || a.Confirmed != want || a.Applied != want {
+			t.Errorf("seed %d: the audit has %+v, want %d events", seed, a, want)
+		}
+		_, live := s.FileBytes()
+		sizes = append(sizes, live)
+	}
+	if sizes[3] > sizes[0]*11/10 {
+		t.Errorf("seed %d: the content grows from round to round: %v bytes", seed, sizes)
+	}
+	if purged, err := s.PurgedEvents(); purged != 0 || err != nil {
+		t.Errorf("%d events count as purged with an entity (%v), which would suspend the audit of sinks", purged, err)
+	}
+}
+
+// A removal that arrives after its lane has changed leaves that lane alone.
+func TestIdleRemovalIsCheckedAtApply(t *testing.T) {
+	t.Parallel()
+	s, from := newIdleShard(t), ref("from")
+	at := func(to string, position uint64) *recordv1.IdleLane {
+		return &recordv1.IdleLane{Source: refOf(from), Destination: refOf(ref(to)), Position: position}
+	}
+	for _, to := range []string{"idle", "moved", "moved", "paused", "waiting"} {
+		s.transfer(from, ref(to))
+	}
+	s.must(s.command(from, "", ref("waiting")), s.update(from, ref("paused"), &recordv1.LaneUpdate_Pause{Pause: &recordv1.Pause{}}))
+	s.removeIdle(recordv1.Purge_REMOVE_IDLE_LANES, at("idle", 1), at("moved", 1), at("paused", 1), at("waiting", 2), at("unknown", 0))
+	if lanes, err := lanesOf(s.Store, from); len(lanes) != 3 || lanes[ref("idle")] != nil || err != nil {
+		t.Errorf("the lanes are %v (%v), want all but the idle one", lanes, err)
+	}
+	if position := s.transfer(from, ref("idle")); position != 7 {
+		t.Errorf("the lane begins again at %d, want the number of its event", position)
+	}
+	s.removeIdle(recordv1.Purge_REMOVE_IDLE_MARKS, at("idle", 1))
+	if mark, err := s.Applied(ref("idle"), from); mark.GetLaneSequence() != 7 || err != nil {
+		t.Errorf("the mark of the newer lane is %v (%v)", mark, err)
+	}
+	r, c := s.commit(ref("idle"))
+	c.Applied = []*recordv1.AppliedMark{{Source: refOf(from), Epoch: 1, LaneSequence: 9}}
+	if s.try(r)[0] == nil {
+		t.Error("an event that opens no lane has jumped over a gap")
+	}
+	audit(t, s.Store)
+}
+
+func TestIdleLanesAcrossASplit(t *testing.T) {
+	t.Parallel()
+	s := newIdleShard(t)
+	low, high := inHalf(0, "low"), inHalf(1, "high")
+	for round := range 2 {
+		s.transfer(low, high)
+		s.transfer(high, low)
+		if round == 0 {
+			s.sweep()
+		}
+	}
+	s.must(sealIn(1, childrenOf(t)))
+	var numbered, applied uint64
+	for i, child := range halve(t, s.Store) {
+		a := audit(t, child)
+		numbered, applied = numbered+a.Numbered, applied+a.Applied
+		own, _ := child.LanesRemovedThrough()
+		others, _ := persistence.Orphan{Store: child}.MarksRemovedThrough(low)
+		if purged, err := child.PurgedEvents(); own != 100 || others != 100 || purged != 0 || err != nil {
+			t.Errorf("child %d has the horizons %d and %d, and %d purged events (%v)", i, own, others, purged, err)
+		}
+	}
+	if numbered != 4 || applied != 4 {
+		t.Errorf("the children count %d events emitted and %d applied, want 4", numbered, applied)
+	}
+}
