@@ -38,7 +38,7 @@ const (
 	Projection_REBUILDING Projection_State = 3
 	// The newest revision is complete, and is replacing the former one.
 	Projection_SWITCHING Projection_State = 4
-	// It cannot go on until someone acts.
+	// The projection cannot continue until an operator fixes the cause.
 	Projection_STUCK Projection_State = 5
 	// The newest revision lacks entries that were removed, and the kind does not
 	// allow gaps.
@@ -648,8 +648,8 @@ type ShowResponse struct {
 	Age             *durationpb.Duration `protobuf:"bytes,9,opt,name=age,proto3" json:"age,omitempty"`
 	// The tables that have entries. Empty for callers without the permission view.
 	Tables []string `protobuf:"bytes,90,rep,name=tables,proto3" json:"tables,omitempty"`
-	// A page of the table that was asked for. If more names "entries", next_key
-	// is the table_from of the next page.
+	// One page of the requested table. If the field "more" includes "entries", next_key is the
+	// table_from of the next page.
 	Entries       []*ShowResponse_Entry `protobuf:"bytes,91,rep,name=entries,proto3" json:"entries,omitempty"`
 	NextKey       []byte                `protobuf:"bytes,92,opt,name=next_key,json=nextKey,proto3" json:"next_key,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -997,8 +997,8 @@ type ReadJournalResponse struct {
 	Entries []*JournalEntry        `protobuf:"bytes,1,rep,name=entries,proto3" json:"entries,omitempty"`
 	// Continues after this page, even if it is empty.
 	Cursor string `protobuf:"bytes,2,opt,name=cursor,proto3" json:"cursor,omitempty"`
-	// The journal now holds the entries first_sequence to last_sequence. Those
-	// before were removed. It is empty if first_sequence is the greater one.
+	// The journal holds the entries first_sequence to last_sequence, and earlier ones have been removed.
+	// It is empty if first_sequence is greater than last_sequence.
 	FirstSequence uint64 `protobuf:"varint,3,opt,name=first_sequence,json=firstSequence,proto3" json:"first_sequence,omitempty"`
 	LastSequence  uint64 `protobuf:"varint,4,opt,name=last_sequence,json=lastSequence,proto3" json:"last_sequence,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1199,8 +1199,8 @@ type Projection struct {
 	ServingRevision uint32 `protobuf:"varint,4,opt,name=serving_revision,json=servingRevision,proto3" json:"serving_revision,omitempty"`
 	// The newest revision of any shard leader, or of the node that answers.
 	Revision uint32 `protobuf:"varint,5,opt,name=revision,proto3" json:"revision,omitempty"`
-	// The entities that have the journals or belong to the read model, and those
-	// of them that have work left.
+	// entities counts the entities that have the journals or belong to the read model. behind counts
+	// those of them that have work left.
 	Entities uint64 `protobuf:"varint,6,opt,name=entities,proto3" json:"entities,omitempty"`
 	Behind   uint64 `protobuf:"varint,7,opt,name=behind,proto3" json:"behind,omitempty"`
 	// Entries that were removed before the newest revision got them.

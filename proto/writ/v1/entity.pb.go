@@ -201,9 +201,8 @@ type SubmitRequest struct {
 	// 1 to 255 bytes of UTF-8. May come as metadata "idempotency-key" instead.
 	IdempotencyKey string     `protobuf:"bytes,2,opt,name=idempotency_key,json=idempotencyKey,proto3" json:"idempotency_key,omitempty"`
 	Command        *anypb.Any `protobuf:"bytes,3,opt,name=command,proto3" json:"command,omitempty"`
-	// When the client first sent this command. Needed to refuse a retry that is
-	// older than what Writ remembers instead of executing it again. The same in
-	// every retry.
+	// The time at which the client first sent this command. It must be the same in every retry. With it,
+	// Writ refuses a retry whose key may have been forgotten, instead of executing it again.
 	IssuedAt *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=issued_at,json=issuedAt,proto3" json:"issued_at,omitempty"`
 	// Copied into the answer; useful in SubmitStream.
 	Tag uint64 `protobuf:"varint,5,opt,name=tag,proto3" json:"tag,omitempty"`
@@ -211,13 +210,12 @@ type SubmitRequest struct {
 	IfVersion *uint64 `protobuf:"varint,6,opt,name=if_version,json=ifVersion,proto3,oneof" json:"if_version,omitempty"`
 	// Answer ABORTED, IN_FLIGHT at once if the key is being executed, or its reply is deferred.
 	NoWait bool `protobuf:"varint,7,opt,name=no_wait,json=noWait,proto3" json:"no_wait,omitempty"`
-	// A key of any bytes, instead of idempotency_key. May come as metadata
-	// "idempotency-key-bin" instead. Keys are compared by their bytes, whichever way
-	// they came.
+	// A binary key, as an alternative to idempotency_key. It may also be sent as the metadata
+	// "idempotency-key-bin". Keys are compared by their bytes, however they were sent.
 	IdempotencyKeyBytes []byte `protobuf:"bytes,8,opt,name=idempotency_key_bytes,json=idempotencyKeyBytes,proto3" json:"idempotency_key_bytes,omitempty"`
 	// Only in SubmitStream.
 	Control *StreamControl `protobuf:"bytes,9,opt,name=control,proto3" json:"control,omitempty"`
-	// The tenant of this command, in place of that of its call or stream.
+	// The tenant of this command. It overrides the tenant of the call or stream.
 	Tenant        *string `protobuf:"bytes,10,opt,name=tenant,proto3,oneof" json:"tenant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -334,8 +332,8 @@ type SubmitResponse struct {
 	// The entity's version after the command.
 	Version uint64 `protobuf:"varint,4,opt,name=version,proto3" json:"version,omitempty"`
 	Tag     uint64 `protobuf:"varint,5,opt,name=tag,proto3" json:"tag,omitempty"`
-	// In SubmitStream: the error that Submit would return, a rejection or a refusal.
-	// In OutcomeResponse: a rejection.
+	// In SubmitStream, this is the error that Submit would return, either a rejection or a refusal. In
+	// OutcomeResponse, it is the rejection.
 	Rejection *status.Status `protobuf:"bytes,6,opt,name=rejection,proto3" json:"rejection,omitempty"`
 	// Only on a shared stream, in place of an outcome.
 	Notice        *StreamNotice `protobuf:"bytes,7,opt,name=notice,proto3" json:"notice,omitempty"`
@@ -702,9 +700,9 @@ func (x *OutcomeResponse) GetOutcome() *SubmitResponse {
 // gRPC gives a call.
 type StreamControl struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// In the first message, which holds no command: the stream is shared. The node
-	// answers with a StreamNotice, or with a refusal if it does not share streams. On a
-	// shared stream, commands have tags that differ from each other and from 0.
+	// Set in the first message, which holds no command, to request a shared stream. The node answers
+	// with a StreamNotice, or with a refusal if it does not share streams. On a shared stream, each
+	// command needs a unique tag other than 0.
 	Hello bool `protobuf:"varint,1,opt,name=hello,proto3" json:"hello,omitempty"`
 	// For how long the caller waits for this command; 0: as long as the stream lasts.
 	TimeoutNanos int64 `protobuf:"varint,2,opt,name=timeout_nanos,json=timeoutNanos,proto3" json:"timeout_nanos,omitempty"`
@@ -767,7 +765,7 @@ func (x *StreamControl) GetAbandon() bool {
 	return false
 }
 
-// StreamNotice is a message of the node on a shared stream. It has the tag 0.
+// StreamNotice is a control message that the node sends on a shared stream, with the tag 0.
 type StreamNotice struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// In the answer to hello: how many commands may be in progress on the stream.
@@ -775,7 +773,8 @@ type StreamNotice struct {
 	// The node is shutting down. It still answers every command that it receives;
 	// close the stream soon.
 	Closing bool `protobuf:"varint,2,opt,name=closing,proto3" json:"closing,omitempty"`
-	// In the answer to hello, and now and then while commands come.
+	// The current routes. They are sent in the answer to hello, and occasionally while the stream
+	// carries commands.
 	Routes        *Routes `protobuf:"bytes,3,opt,name=routes,proto3" json:"routes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -23,7 +23,7 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Restore is the step from one cluster to the next, by a backup or by forced recovery.
+// Restore records the creation of this cluster from a former one, by a backup or by forced recovery.
 type Restore struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The former cluster. Events of lower epochs were emitted there or earlier,
@@ -31,14 +31,14 @@ type Restore struct {
 	FormerClusterId string `protobuf:"bytes,1,opt,name=former_cluster_id,json=formerClusterId,proto3" json:"former_cluster_id,omitempty"`
 	// The epoch of all shards after the restore.
 	Epoch uint64 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	// The times of the cut (0 after a forced recovery) and of the restore, in
-	// Unix nanoseconds. What the former cluster did between them is not known.
+	// The times of the cut and of the restore, in Unix nanoseconds. cut_at is 0 after a forced recovery.
+	// It is unknown what the former cluster did between the two.
 	CutAt      int64 `protobuf:"varint,3,opt,name=cut_at,json=cutAt,proto3" json:"cut_at,omitempty"`
 	RestoredAt int64 `protobuf:"varint,4,opt,name=restored_at,json=restoredAt,proto3" json:"restored_at,omitempty"`
 	// No operator has resumed the cluster yet.
 	Paused bool `protobuf:"varint,5,opt,name=paused,proto3" json:"paused,omitempty"`
-	// What the restore paused. Anything that was paused before stays paused on
-	// resume.
+	// The sinks and sources that the restore paused. Those that were already paused stay paused when the
+	// cluster is resumed.
 	PausedSinks   []string `protobuf:"bytes,6,rep,name=paused_sinks,json=pausedSinks,proto3" json:"paused_sinks,omitempty"`
 	PausedSources []string `protobuf:"bytes,7,rep,name=paused_sources,json=pausedSources,proto3" json:"paused_sources,omitempty"`
 	// SHA-256 of each sink's definition at the cut.
@@ -50,7 +50,7 @@ type Restore struct {
 	ResumedAt int64 `protobuf:"varint,10,opt,name=resumed_at,json=resumedAt,proto3" json:"resumed_at,omitempty"`
 	// Timers wait until lanes and sources have caught up.
 	TimersHeld bool `protobuf:"varint,11,opt,name=timers_held,json=timersHeld,proto3" json:"timers_held,omitempty"`
-	// What they wait for, once the cluster is resumed.
+	// The reason why the timers are still held after the cluster was resumed.
 	WaitingFor string `protobuf:"bytes,12,opt,name=waiting_for,json=waitingFor,proto3" json:"waiting_for,omitempty"`
 	// The former cluster derived the idempotency keys of its calls from their causes.
 	StableKeys    bool `protobuf:"varint,13,opt,name=stable_keys,json=stableKeys,proto3" json:"stable_keys,omitempty"`

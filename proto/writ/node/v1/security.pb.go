@@ -157,11 +157,12 @@ func (x *WhoAmIResponse) GetExpires() int64 {
 	return 0
 }
 
-// Order is an entry of the audit log: calls of one method by one caller at one node, with
-// the same outcome, within a minute.
+// Order is an entry of the audit log. It covers the calls of one method that one caller made at one
+// node within a minute, with the same outcome.
 type Order struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Unix nanoseconds, by the clock of the node. With the node, first names the entry.
+	// The times of the first and the last call, in Unix nanoseconds by the node's clock. first and node
+	// together identify the entry.
 	First int64  `protobuf:"varint,1,opt,name=first,proto3" json:"first,omitempty"`
 	Last  int64  `protobuf:"varint,2,opt,name=last,proto3" json:"last,omitempty"`
 	Node  string `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"`
@@ -386,8 +387,8 @@ type ListOrdersResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The newest first.
 	Orders []*Order `protobuf:"bytes,1,rep,name=orders,proto3" json:"orders,omitempty"`
-	// The number of entries that were dropped because the log was full, and of
-	// those beyond the limit.
+	// dropped counts the entries that were dropped because the log was full. more counts those beyond
+	// the request's limit.
 	Dropped       uint64 `protobuf:"varint,2,opt,name=dropped,proto3" json:"dropped,omitempty"`
 	More          uint32 `protobuf:"varint,3,opt,name=more,proto3" json:"more,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -704,7 +705,8 @@ func (x *OwnKeysRequest) GetClusterId() string {
 	return ""
 }
 
-// NodeKeys is what one node uses. Certificates and keys are named by the start of a SHA-256.
+// NodeKeys describes the certificates, keys and tokens that one node uses. A certificate or key is
+// identified by a prefix of its SHA-256.
 type NodeKeys struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Node  string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
@@ -718,7 +720,7 @@ type NodeKeys struct {
 	Authorities []string `protobuf:"bytes,6,rep,name=authorities,proto3" json:"authorities,omitempty"`
 	// Open connections without TLS, while it is optional.
 	PlainConnections uint32 `protobuf:"varint,7,opt,name=plain_connections,json=plainConnections,proto3" json:"plain_connections,omitempty"`
-	// The first one is in use.
+	// The gossip keys that the node accepts. It encrypts with the first one.
 	GossipKeys []string `protobuf:"bytes,8,rep,name=gossip_keys,json=gossipKeys,proto3" json:"gossip_keys,omitempty"`
 	Tokens     uint32   `protobuf:"varint,9,opt,name=tokens,proto3" json:"tokens,omitempty"`
 	// Sent only between nodes, because it could be used to guess weak tokens.

@@ -39,12 +39,13 @@ type SecurityServiceClient interface {
 	WhoAmI(ctx context.Context, in *WhoAmIRequest, opts ...grpc.CallOption) (*WhoAmIResponse, error)
 	// ListOrders reads the audit log.
 	ListOrders(ctx context.Context, in *ListOrdersRequest, opts ...grpc.CallOption) (*ListOrdersResponse, error)
-	// Keys makes all nodes reload their key files, and compares what they then
-	// use.
+	// Keys makes all nodes reload their key files, and then compares their certificates, keys and
+	// tokens.
 	Keys(ctx context.Context, in *KeysRequest, opts ...grpc.CallOption) (*KeysResponse, error)
 	// OwnKeys is for nodes only: it returns what the called node uses.
 	OwnKeys(ctx context.Context, in *OwnKeysRequest, opts ...grpc.CallOption) (*NodeKeys, error)
-	// NoteOrders is for nodes: the leader of the meta group writes to the audit log.
+	// NoteOrders is for nodes only. It asks the leader of the meta group to add entries to the audit
+	// log.
 	NoteOrders(ctx context.Context, in *NoteOrdersRequest, opts ...grpc.CallOption) (*NoteOrdersResponse, error)
 }
 
@@ -116,12 +117,13 @@ type SecurityServiceServer interface {
 	WhoAmI(context.Context, *WhoAmIRequest) (*WhoAmIResponse, error)
 	// ListOrders reads the audit log.
 	ListOrders(context.Context, *ListOrdersRequest) (*ListOrdersResponse, error)
-	// Keys makes all nodes reload their key files, and compares what they then
-	// use.
+	// Keys makes all nodes reload their key files, and then compares their certificates, keys and
+	// tokens.
 	Keys(context.Context, *KeysRequest) (*KeysResponse, error)
 	// OwnKeys is for nodes only: it returns what the called node uses.
 	OwnKeys(context.Context, *OwnKeysRequest) (*NodeKeys, error)
-	// NoteOrders is for nodes: the leader of the meta group writes to the audit log.
+	// NoteOrders is for nodes only. It asks the leader of the meta group to add entries to the audit
+	// log.
 	NoteOrders(context.Context, *NoteOrdersRequest) (*NoteOrdersResponse, error)
 	mustEmbedUnimplementedSecurityServiceServer()
 }

@@ -145,7 +145,7 @@ type TenantUse struct {
 	Tenant string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	Stored *TenantStorage         `protobuf:"bytes,2,opt,name=stored,proto3" json:"stored,omitempty"`
 	Load   *TenantLoad            `protobuf:"bytes,3,opt,name=load,proto3" json:"load,omitempty"`
-	// From the token table of the node that was asked.
+	// The tenant's limits, from the token table of the node that was called.
 	Limits        *TenantLimits `protobuf:"bytes,4,opt,name=limits,proto3" json:"limits,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

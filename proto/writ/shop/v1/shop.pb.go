@@ -132,7 +132,7 @@ func (x *Stock) GetReserved() int64 {
 	return 0
 }
 
-// Count says what was found on the shelf.
+// Count sets the quantity that was counted on the shelf.
 type Count struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	OnHand        int64                  `protobuf:"varint,1,opt,name=on_hand,json=onHand,proto3" json:"on_hand,omitempty"`
@@ -177,7 +177,7 @@ func (x *Count) GetOnHand() int64 {
 	return 0
 }
 
-// Reserve asks a stock to keep something for the order that sends it.
+// Reserve asks a stock to reserve a quantity for the order that sends it.
 type Reserve struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Quantity      int64                  `protobuf:"varint,1,opt,name=quantity,proto3" json:"quantity,omitempty"`
@@ -584,7 +584,8 @@ func (x *Cancel) GetWhy() string {
 	return ""
 }
 
-// Totals is the state of kind "sales", since its last closing, and the event that adds to it.
+// Totals is the state of the kind "sales", which counts since the last day was closed. It is also the
+// event that adds to that state.
 type Totals struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Paid          int64                  `protobuf:"varint,1,opt,name=paid,proto3" json:"paid,omitempty"`
@@ -645,7 +646,7 @@ func (x *Totals) GetAmountMinor() int64 {
 	return 0
 }
 
-// CloseDay comes from the schedule of the sales.
+// CloseDay is the command that the schedule of the kind "sales" sends.
 type CloseDay struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -682,8 +683,8 @@ func (*CloseDay) Descriptor() ([]byte, []int) {
 	return file_writ_shop_v1_shop_proto_rawDescGZIP(), []int{11}
 }
 
-// Report asks for the sum of the closed days with from ≤ day < to, each as 2026-12-31.
-// An empty one leaves that end open.
+// Report asks for the sum of the closed days from "from", inclusive, to "to", exclusive. Dates are
+// written as 2026-12-31, and an empty one leaves that end of the range open.
 type Report struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	From          string                 `protobuf:"bytes,1,opt,name=from,proto3" json:"from,omitempty"`

@@ -195,7 +195,8 @@ func (x *StatusRequest) GetFrom() uint64 {
 	return 0
 }
 
-// StatusResponse lists some of the problems: ask again from the next number.
+// StatusResponse holds one page of problems. To get the next page, ask again from the following
+// number.
 type StatusResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Intake   *Intake                `protobuf:"bytes,1,opt,name=intake,proto3" json:"intake,omitempty"`
@@ -498,9 +499,9 @@ func (x *ForgetResponse) GetForgotten() uint64 {
 type SeekRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// "current", or what the setting "start" takes.
+	// The new position: "current", or any value that the setting "start" accepts.
 	To string `protobuf:"bytes,2,opt,name=to,proto3" json:"to,omitempty"`
-	// Without it, the change is only described.
+	// Unless this is set, the change is only described, and not made.
 	Confirmed     bool `protobuf:"varint,3,opt,name=confirmed,proto3" json:"confirmed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -638,9 +639,11 @@ type Intake struct {
 	// Records that were dropped because their idempotency key had been used.
 	Duplicates uint64     `protobuf:"varint,9,opt,name=duplicates,proto3" json:"duplicates,omitempty"`
 	Retention  *Retention `protobuf:"bytes,10,opt,name=retention,proto3" json:"retention,omitempty"`
-	// While this is not set, problems go to pages: entities with the state Problems.
+	// The summary of the problems in the intake's tables. While it is unset, problems are stored in
+	// pages, which are entities with the state Problems.
 	List *ProblemList `protobuf:"bytes,11,opt,name=list,proto3" json:"list,omitempty"`
-	// The seconds by which idempotency keys age, and when they were last advanced.
+	// The clock by which idempotency keys expire, in seconds, and the time at which it was last
+	// advanced.
 	KeyClock      uint64                 `protobuf:"varint,12,opt,name=key_clock,json=keyClock,proto3" json:"key_clock,omitempty"`
 	KeyClockAt    *timestamppb.Timestamp `protobuf:"bytes,13,opt,name=key_clock_at,json=keyClockAt,proto3" json:"key_clock_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -773,7 +776,7 @@ type Retention struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Problems *durationpb.Duration   `protobuf:"bytes,1,opt,name=problems,proto3" json:"problems,omitempty"`
 	Keys     *durationpb.Duration   `protobuf:"bytes,2,opt,name=keys,proto3" json:"keys,omitempty"`
-	// The number of problems or pages that one message may remove, by the node's limits.
+	// The number of problems or pages that one message may remove. It derives from the node's limits.
 	Step          uint32 `protobuf:"varint,3,opt,name=step,proto3" json:"step,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -841,8 +844,8 @@ type ProblemList struct {
 	Expired uint64 `protobuf:"varint,4,opt,name=expired,proto3" json:"expired,omitempty"`
 	// Problems up to this number are being deleted.
 	ForgetThrough uint64 `protobuf:"varint,5,opt,name=forget_through,json=forgetThrough,proto3" json:"forget_through,omitempty"`
-	// When the list was created, and how many pages there were, have been asked for their
-	// problems, and have answered.
+	// These fields track the migration of problems from pages: when the list was created, how many pages
+	// existed, how many were asked for their problems, and how many have answered.
 	CreatedAt     *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=created_at,json=createdAt,proto3" json:"created_at,omitempty"`
 	Pages         uint64                 `protobuf:"varint,7,opt,name=pages,proto3" json:"pages,omitempty"`
 	PagesAsked    uint64                 `protobuf:"varint,8,opt,name=pages_asked,json=pagesAsked,proto3" json:"pages_asked,omitempty"`
@@ -944,7 +947,7 @@ func (x *ProblemList) GetPagesAnswered() uint64 {
 	return 0
 }
 
-// Batch is a command for an intake: what was read, and the positions after it.
+// Batch is a command for an intake. It holds the records that were read, and the positions after them.
 type Batch struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Intake.batches as the reader knows it. With any other number the batch is rejected.
@@ -1238,7 +1241,8 @@ type Problem struct {
 	Number uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
 	At     *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=at,proto3" json:"at,omitempty"`
 	Record string                 `protobuf:"bytes,3,opt,name=record,proto3" json:"record,omitempty"`
-	// Its entity answered with a rejection; see also outcome_unknown. Otherwise it could not be read.
+	// Set if the entity rejected the record's command; see also outcome_unknown. Otherwise the record
+	// was unreadable.
 	Rejected bool   `protobuf:"varint,4,opt,name=rejected,proto3" json:"rejected,omitempty"`
 	Reason   string `protobuf:"bytes,5,opt,name=reason,proto3" json:"reason,omitempty"`
 	// The beginning of the record, or of its command.
@@ -1251,7 +1255,8 @@ type Problem struct {
 	Retries  uint32 `protobuf:"varint,10,opt,name=retries,proto3" json:"retries,omitempty"`
 	// When the state or the reason last changed.
 	UpdatedAt *timestamppb.Timestamp `protobuf:"bytes,11,opt,name=updated_at,json=updatedAt,proto3" json:"updated_at,omitempty"`
-	// For the intake only: as in Command, and the bytes that the problem counts for.
+	// Only the intake uses these fields. The first three are as in Command, and size is the problem's
+	// share of the list's byte limit.
 	Original *Record `protobuf:"bytes,12,opt,name=original,proto3" json:"original,omitempty"`
 	Key      []byte  `protobuf:"bytes,13,opt,name=key,proto3" json:"key,omitempty"`
 	Identity []byte  `protobuf:"bytes,14,opt,name=identity,proto3" json:"identity,omitempty"`
@@ -1456,7 +1461,7 @@ type Report struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Retention *Retention             `protobuf:"bytes,1,opt,name=retention,proto3" json:"retention,omitempty"`
 	Outcome   Report_Outcome         `protobuf:"varint,2,opt,name=outcome,proto3,enum=writ.source.v1.Report_Outcome" json:"outcome,omitempty"`
-	// The entity had decided on its key before.
+	// Set if the entity replayed a stored outcome for the webhook's key.
 	Replayed bool `protobuf:"varint,3,opt,name=replayed,proto3" json:"replayed,omitempty"`
 	// As in Command.
 	Identity []byte `protobuf:"bytes,4,opt,name=identity,proto3" json:"identity,omitempty"`
