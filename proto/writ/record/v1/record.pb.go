@@ -582,7 +582,7 @@ type Row struct {
 	Epoch       uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	Sequence    uint64                 `protobuf:"varint,3,opt,name=sequence,proto3" json:"sequence,omitempty"`
 	Destination *Ref                   `protobuf:"bytes,4,opt,name=destination,proto3" json:"destination,omitempty"`
-	// The event's number within its lane, counted from 1 without gaps.
+	// The event's position in its lane. Positions are consecutive, and begin after the lane's base.
 	LaneSequence uint64   `protobuf:"varint,5,opt,name=lane_sequence,json=laneSequence,proto3" json:"lane_sequence,omitempty"`
 	Event        *Payload `protobuf:"bytes,6,opt,name=event,proto3" json:"event,omitempty"`
 	// Wall clock of the leader that accepted the command, Unix nanoseconds.
