@@ -106,7 +106,7 @@ func (c *contents) fail(err error) bool {
 	}
 	c.state.failure = fmt.Errorf("%w: %w", ErrFailed, err)
 	attrs := []any{slog.Uint64("shard", uint64(c.cfg.Shard)), slog.Any("error", err)}
-	if corruption, ok := errors.AsType[*Damage](err); ok && corruption.Stack != nil {
+	if corruption, ok := errors.AsType[*CorruptionError](err); ok && corruption.Stack != nil {
 		attrs = append(attrs, slog.String("stack", string(corruption.Stack)))
 	}
 	c.cfg.Logger.Error("store has failed", attrs...)
@@ -127,7 +127,7 @@ func (c *contents) failAndReport(err error) {
 // failIfCorrupt fails the store if err reports corruption, and returns err. If the store kept running, the
 // replica would stay leader and forever refuse the commands that need the corrupt page.
 func (c *contents) failIfCorrupt(err error) error {
-	if _, corrupt := errors.AsType[*Damage](err); corrupt {
+	if _, corrupt := errors.AsType[*CorruptionError](err); corrupt {
 		c.failAndReport(err)
 	}
 	return err

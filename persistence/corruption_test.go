@@ -56,9 +56,9 @@ func wantDamage(t *testing.T, cfg persistence.Config) {
 		_ = s.Close()
 	}
 	for what, err := range map[string]error{"open": openErr, "verify": verifyErr} {
-		var d *persistence.Damage
+		var d *persistence.CorruptionError
 		if !errors.As(err, &d) || d.Path != cfg.Path || d.What == "" {
-			t.Errorf("%s: %v, want a *Damage", what, err)
+			t.Errorf("%s: %v, want a *CorruptionError", what, err)
 		}
 	}
 	if openErr != nil {
@@ -154,7 +154,7 @@ func TestEveryDamagedPageIsNoticed(t *testing.T) {
 			t.Fatal(err)
 		}
 		s, err := persistence.Open(cfg)
-		var d *persistence.Damage
+		var d *persistence.CorruptionError
 		switch {
 		case err == nil:
 			if s.Dump() != want {
@@ -164,7 +164,7 @@ func TestEveryDamagedPageIsNoticed(t *testing.T) {
 		case errors.As(err, &d):
 			noticed++
 		default:
-			t.Errorf("%s: %v, want a *Damage", what, err)
+			t.Errorf("%s: %v, want a *CorruptionError", what, err)
 		}
 		_ = os.Remove(cfg.Path)
 	}
@@ -244,7 +244,7 @@ func TestIdentityIsChecked(t *testing.T) {
 			other := cfg
 			change(&other)
 			_, err := persistence.Open(other)
-			if _, ok := errors.AsType[*persistence.Damage](err); !ok {
+			if _, ok := errors.AsType[*persistence.CorruptionError](err); !ok {
 				t.Errorf("opened: %v", err)
 			}
 			_, err = persistence.Verify(other.Path, other)
@@ -291,7 +291,7 @@ func TestANewerFileIsNoDamage(t *testing.T) {
 	_, verifyErr := persistence.Verify(cfg.Path, cfg)
 	for _, err := range []error{openErr, verifyErr} {
 		var newer *format.NewerError
-		var damage *persistence.Damage
+		var damage *persistence.CorruptionError
 		if !errors.As(err, &newer) || newer.Format != format.Max+1 || errors.As(err, &damage) {
 			t.Errorf("got %v", err)
 		}
@@ -327,7 +327,7 @@ func TestCountersInTheHeadAreChecked(t *testing.T) {
 func TestOpenErrorsThatAreNotDamage(t *testing.T) {
 	t.Parallel()
 	cfg := config(t)
-	var d *persistence.Damage
+	var d *persistence.CorruptionError
 	if _, err := persistence.Open(cfg); !errors.Is(err, os.ErrNotExist) || errors.As(err, &d) {
 		t.Errorf("no file: %v", err)
 	}
@@ -368,7 +368,7 @@ func TestFileCutWhileOpen(t *testing.T) {
 	if err := os.Truncate(cfg.Path, int64(2*os.Getpagesize())); err != nil {
 		t.Fatal(err)
 	}
-	var d *persistence.Damage
+	var d *persistence.CorruptionError
 	if _, err := st.Entity(ref("from1")); !errors.As(err, &d) {
 		t.Errorf("entity: %v", err)
 	}
@@ -404,7 +404,7 @@ func TestFileCutBeforeAFlush(t *testing.T) {
 	if err := st.WaitFlushed(t.Context(), s.index); !errors.Is(err, persistence.ErrFailed) {
 		t.Errorf("flushed into a cut file: %v", err)
 	}
-	var d *persistence.Damage
+	var d *persistence.CorruptionError
 	if err := <-failed; !errors.As(err, &d) {
 		t.Errorf("reported %v", err)
 	}

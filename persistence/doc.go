@@ -28,7 +28,7 @@
 // # Splits
 //
 // A Seal record ends a store: it refuses every later record and read, and its content is final. A
-// [Halving] divides the content between the files of two children, mostly before the seal.
+// [Split] divides the content between the files of two children, mostly before the seal.
 //
 // # Invariants
 //
@@ -41,7 +41,7 @@
 //
 // # Failures
 //
-// A corrupt file is reported as a [*Damage], and never crashes the process. A full check reads every
+// A corrupt file is reported as a [*CorruptionError], and never crashes the process. A full check reads every
 // page, compares the content with its hashes, and verifies all checksums. [Open] makes that check,
 // unless [Config.QuickOpen] leaves it to [Store.Scrub]. Each read of a packed file verifies the blocks
 // that it uses.

@@ -206,8 +206,8 @@ func KeyHash(ref entity.Ref, commandType, key string) uint64 {
 	return keyindex.KeyHash(codec.AppendPart(codec.AppendPart(codec.AppendRef(nil, ref), commandType), key))
 }
 
-// BeginHalvingInSteps is BeginHalving with steps of so many bytes.
-func (s *Store) BeginHalvingInSteps(children [2]Child, step int64) (*Halving, error) {
+// BeginSplitInSteps is BeginSplit with steps of so many bytes.
+func (s *Store) BeginSplitInSteps(children [2]Child, step int64) (*Split, error) {
 	return s.flusher.beginSplit(children, step)
 }
 

@@ -90,7 +90,7 @@ func (f *flipped) readable(s *persistence.Store, what string) map[string]bool {
 	ids := map[string]bool{}
 	for id, want := range f.states {
 		record, err := s.Entity(ref(id))
-		if _, corrupt := errors.AsType[*persistence.Damage](err); corrupt {
+		if _, corrupt := errors.AsType[*persistence.CorruptionError](err); corrupt {
 			continue
 		}
 		if err != nil || !bytes.Equal(record.GetState().GetData(), want) {
@@ -115,7 +115,7 @@ func (f *flipped) try(what string, at int, patch []byte, whileOpen bool) {
 		corrupt()
 	}
 	s, err := persistence.Open(f.cfg)
-	if _, refused := errors.AsType[*persistence.Damage](err); refused && !whileOpen {
+	if _, refused := errors.AsType[*persistence.CorruptionError](err); refused && !whileOpen {
 		return
 	}
 	noError(f.t, err)
@@ -205,7 +205,7 @@ func TestUsedPageInTheFreelistIsFound(t *testing.T) {
 			_, err := file.WriteAt(binary.NativeEndian.AppendUint64(nil, used), int64(at))
 			noError(t, err)
 			s, err := persistence.Open(f.cfg)
-			if _, ok := errors.AsType[*persistence.Damage](err); !ok {
+			if _, ok := errors.AsType[*persistence.CorruptionError](err); !ok {
 				_ = s.Close()
 				t.Fatalf("the file was opened although page %d is listed as free: %v", used, err)
 			}

@@ -36,8 +36,8 @@ type Which int
 const (
 	// EveryLane selects all stored lanes.
 	EveryLane Which = iota
-	// StandingLanes selects the lanes that are parked or paused.
-	StandingLanes
+	// StoppedLanes selects the lanes that are parked or paused.
+	StoppedLanes
 	// OpenLanes selects the lanes that have unacknowledged events, or are parked or paused.
 	OpenLanes
 )
@@ -45,9 +45,9 @@ const (
 // LanesOf returns up to limit lanes after a position, ordered by source and destination.
 func (s *Store) LanesOf(which Which, at LaneName, limit int) ([]LaneState, error) {
 	in := [][]codec.Bucket{
-		EveryLane:     {codec.LanesBucket},
-		StandingLanes: {codec.ParkedBucket},
-		OpenLanes:     {codec.ParkedBucket, codec.OutboxBucket},
+		EveryLane:    {codec.LanesBucket},
+		StoppedLanes: {codec.ParkedBucket},
+		OpenLanes:    {codec.ParkedBucket, codec.OutboxBucket},
 	}
 	return s.lanes("", at, limit, in[which]...)
 }
@@ -142,9 +142,9 @@ func (c *contents) walk(
 	}, also...)
 }
 
-// OldestRow returns the earliest acceptance time of any waiting event in an active lane, in Unix nanoseconds,
+// OldestEvent returns the earliest acceptance time of any waiting event in an active lane, in Unix nanoseconds,
 // or 0 if there is none. It reads the first event of each such lane, in steps that do not block Apply.
-func (s *Store) OldestRow(ctx context.Context) (acceptedAt int64, err error) {
+func (s *Store) OldestEvent(ctx context.Context) (acceptedAt int64, err error) {
 	err = s.inSteps(codec.OutboxBucket, "", "", func(v *shardfile.View, c *shardfile.Cursor) (string, error) {
 		lane := c.Key()[:len(c.Key())-codec.NumberSize]
 		active := activeLane(v, lane)

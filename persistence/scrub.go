@@ -14,7 +14,7 @@ import (
 type Pause func() error
 
 // Scrub checks the whole file as a full [Open] does, while Apply continues. It does not fill the page
-// cache. If it finds a *[Damage], the store fails.
+// cache. If it finds a *[CorruptionError], the store fails.
 //
 // Flushes cannot reuse pages during a scrub, so a busy file grows. Once it has grown by a quarter, the
 // scrub stops calling pause.

@@ -98,7 +98,7 @@ func TestNoAnswerFromDamagedData(t *testing.T) {
 			}
 			_ = s.Close()
 		}
-		if _, damage := errors.AsType[*persistence.Damage](err); damage != (fullCheck != nil) {
+		if _, damage := errors.AsType[*persistence.CorruptionError](err); damage != (fullCheck != nil) {
 			t.Errorf("seed %d, byte %d: found %v, a full check finds %v", seed, at, err, fullCheck)
 		}
 	}

@@ -110,7 +110,7 @@ func TestLanesOf(t *testing.T) {
 			flush(t, s.Store)
 		}
 	}
-	for which, want := range map[persistence.Which][]string{persistence.StandingLanes: standing, persistence.OpenLanes: holding} {
+	for which, want := range map[persistence.Which][]string{persistence.StoppedLanes: standing, persistence.OpenLanes: holding} {
 		for _, step := range []int{1, 2, 7, 100} {
 			var got []string
 			for at := (persistence.LaneName{}); ; {
@@ -145,7 +145,7 @@ func TestOldestRow(t *testing.T) {
 	s := newShard(t, create(t, config(t)))
 	oldest := func() int64 {
 		t.Helper()
-		at, err := s.OldestRow(t.Context())
+		at, err := s.OldestEvent(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}

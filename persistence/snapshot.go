@@ -27,7 +27,7 @@ func (s *Store) CopyFile(dir string) (path string, meta *recordv1.ShardMeta, err
 			err = errors.Join(err, os.Remove(path))
 		}
 	}
-	if corruption, ok := errors.AsType[*Damage](err); ok {
+	if corruption, ok := errors.AsType[*CorruptionError](err); ok {
 		corruption.Path = s.cfg.Path
 	}
 	if err != nil {
@@ -57,7 +57,7 @@ func (c *contents) copyFile(dir string) (path string, err error) {
 // Replace installs a received snapshot file, which must be in the same file system as the shard file.
 // It verifies the snapshot, writes this replica's generation into it, and renames it over the shard
 // file, so that content and index change atomically. Unflushed changes are dropped. An error before
-// the rename, including a *[Damage] of the snapshot, leaves the store unchanged.
+// the rename, including a *[CorruptionError] of the snapshot, leaves the store unchanged.
 //
 // Replace waits for a running flush and for the readers of the old file.
 func (s *Store) Replace(path string) error {

@@ -135,7 +135,7 @@ func TestReplaceRefused(t *testing.T) {
 	}
 	for _, path := range []string{empty, half, cut, foreign.Path, filepath.Join(dir, "nowhere")} {
 		err := s.Replace(path)
-		var d *persistence.Damage
+		var d *persistence.CorruptionError
 		missing := errors.Is(err, os.ErrNotExist)
 		if err == nil || errors.As(err, &d) == missing {
 			if path != foreign.Path { // it is in use

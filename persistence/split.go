@@ -45,14 +45,14 @@ func (s *Store) Seal() *recordv1.Seal { return s.seal.Load() }
 // which the store refuses every record and read. [Refused] returns "sealed" for that error.
 func (s *Store) CheckSeal() error { return s.checkSeal() }
 
-// Halving divides a store's content between the files of two children, by entity hash, while Apply
+// Split divides a store's content between the files of two children, by entity hash, while Apply
 // continues. After the initial copy, every flush keeps both files up to date, so little is left to
-// write when the shard is sealed. [Halving.Finish] gives the files the same content on every replica,
+// write when the shard is sealed. [Split.Finish] gives the files the same content on every replica,
 // no matter when the copy began.
 //
 // An error deletes the files and leaves the store unchanged, unless the copy has found corruption.
 // Installing a snapshot or closing the store also ends the copy.
-type Halving struct {
+type Split struct {
 	flusher *flusher
 	copying *copying
 }
@@ -60,70 +60,70 @@ type Halving struct {
 // Halve writes the files of both children without pauses. If the store is not sealed, the caller must
 // not apply entries meanwhile, and the store is divided as if its last entry were the seal.
 func (s *Store) Halve(ctx context.Context, children [2]Child) error {
-	h, err := s.BeginHalving(children)
+	sp, err := s.BeginSplit(children)
 	if err == nil {
-		err = h.Copy(ctx, func() error { return nil })
+		err = sp.Copy(ctx, func() error { return nil })
 	}
 	if err == nil {
-		err = h.Finish(children)
+		err = sp.Finish(children)
 	}
 	return err
 }
 
-// BeginHalving creates the files of two children, whose generations and configurations may still
+// BeginSplit creates the files of two children, whose generations and configurations may still
 // change. It ends any compaction or split that is in progress.
-func (s *Store) BeginHalving(children [2]Child) (*Halving, error) {
+func (s *Store) BeginSplit(children [2]Child) (*Split, error) {
 	return s.flusher.beginSplit(children, splitStep)
 }
 
-func (f *flusher) beginSplit(children [2]Child, step int64) (*Halving, error) {
+func (f *flusher) beginSplit(children [2]Child, step int64) (*Split, error) {
 	if !codec.Divides(children, f.cfg.Shard, f.cfg.Range) {
 		return nil, fmt.Errorf("split shard file: shards %d (%v) and %d (%v) do not divide shard %d (%v)",
 			children[0].Shard, children[0].Range, children[1].Shard, children[1].Range, f.cfg.Shard, f.cfg.Range)
 	}
-	h := &Halving{f, &copying{Copy: filecopy.NewSplit(children, step)}}
-	if err := h.abortOn(f.do(func() error {
+	sp := &Split{f, &copying{Copy: filecopy.NewSplit(children, step)}}
+	if err := sp.abortOn(f.do(func() error {
 		f.endCopy(errSplitting)
-		return f.beginCopy(h.copying)
+		return f.beginCopy(sp.copying)
 	})); err != nil {
 		return nil, err
 	}
-	return h, nil
+	return sp, nil
 }
 
 // abortOn ends the copy if err is not nil.
-func (h *Halving) abortOn(err error) error {
+func (sp *Split) abortOn(err error) error {
 	if err == nil {
 		return nil
 	}
-	h.flusher.abortCopy(h.copying, err)
+	sp.flusher.abortCopy(sp.copying, err)
 	return fmt.Errorf("split shard file: %w", err)
 }
 
 // Abort deletes the files, unless they are finished.
-func (h *Halving) Abort() { h.flusher.abortCopy(h.copying, errAborted) }
+func (sp *Split) Abort() { sp.flusher.abortCopy(sp.copying, errAborted) }
 
 // Copy copies the remaining content, and verifies that both files add up to the store's hashes.
-func (h *Halving) Copy(ctx context.Context, pause Pause) error {
-	return h.abortOn(h.flusher.copyAll(ctx, h.copying, pause))
+func (sp *Split) Copy(ctx context.Context, pause Pause) error {
+	return sp.abortOn(sp.flusher.copyAll(ctx, sp.copying, pause))
 }
 
 // Sync flushes the store, which also updates both files. It fails if the copy has ended.
-func (h *Halving) Sync() error {
-	return h.abortOn(h.flusher.do(func() error {
-		h.flusher.flush()
-		return h.copying.err
+func (sp *Split) Sync() error {
+	return sp.abortOn(sp.flusher.do(func() error {
+		sp.flusher.flush()
+		return sp.copying.err
 	}))
 }
 
 // Bytes returns the current size of both files.
-func (h *Halving) Bytes() int64 { return h.copying.Bytes() }
+func (sp *Split) Bytes() int64 { return sp.copying.Bytes() }
 
 // Finish turns the copied files into the children's first snapshots: complete shard files, synced and
 // closed. Their index and term are one higher than those of the seal.
-func (h *Halving) Finish(children [2]Child) error {
-	f, c := h.flusher, h.copying
-	return h.abortOn(f.do(func() error {
+func (sp *Split) Finish(children [2]Child) error {
+	f, c := sp.flusher, sp.copying
+	return sp.abortOn(f.do(func() error {
 		if c.ended || !c.ReadyFor(children) || !codec.Divides(children, f.cfg.Shard, f.cfg.Range) {
 			return cmp.Or(c.err, errors.New("the files of these children are not ready"))
 		}

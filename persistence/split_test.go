@@ -113,7 +113,7 @@ func TestHalvingLaw(t *testing.T) {
 			at := dice.IntN(sealAt)
 			l.play(t, parent, 0, at)
 			children := childrenOf(t)
-			halving, err := parent.BeginHalvingInSteps(children, 4<<10)
+			halving, err := parent.BeginSplitInSteps(children, 4<<10)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -252,7 +252,7 @@ func TestSealedStoreRefuses(t *testing.T) {
 		note(s.Entity(ref("a")))
 		note(s.Key(ref("a"), "test.Do", []byte("k")))
 		note(s.LanesOf(persistence.EveryLane, persistence.LaneName{}, 1))
-		note(s.OldestRow(t.Context()))
+		note(s.OldestEvent(t.Context()))
 		note(s.Changes(ref("a"), new(place), func(persistence.Selected) bool { return true }))
 		note(s.Select(persistence.Selection{}, persistence.Place{}, func(persistence.Selected) bool { return true }))
 		_, _, pinned := s.PinEntity(t.Context(), ref("a"))
@@ -444,15 +444,15 @@ func TestHalvingEnds(t *testing.T) {
 	t.Parallel()
 	s := newShard(t, create(t, config(t)))
 	s.must(s.command(ref("a"), "k"))
-	for name, end := range map[string]func(*persistence.Halving) error{
-		"abort": func(h *persistence.Halving) error { h.Abort(); return nil },
-		"snapshot": func(*persistence.Halving) error {
+	for name, end := range map[string]func(*persistence.Split) error{
+		"abort": func(h *persistence.Split) error { h.Abort(); return nil },
+		"snapshot": func(*persistence.Split) error {
 			path, _, err := s.CopyFile(t.TempDir())
 			return errors.Join(err, s.Replace(path))
 		},
 	} {
 		children := childrenOf(t)
-		h, err := s.BeginHalving(children)
+		h, err := s.BeginSplit(children)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -489,7 +489,7 @@ func TestHalvesMustAddUp(t *testing.T) {
 	children := childrenOf(t)
 	err = damaged.Halve(t.Context(), children)
 	_, left := os.Stat(children[0].Path)
-	if _, ok := errors.AsType[*persistence.Damage](err); !ok || !failed || left == nil {
+	if _, ok := errors.AsType[*persistence.CorruptionError](err); !ok || !failed || left == nil {
 		t.Errorf("error %v, failed: %t, file: %v", err, failed, left)
 	}
 }

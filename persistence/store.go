@@ -25,8 +25,8 @@ var ErrClosed = errors.New("store is closed")
 // that was applied before the failure can still be read.
 var ErrFailed = errors.New("store has failed")
 
-// Damage is the error for a shard file that is corrupt, or that belongs to another shard.
-type Damage = shardfile.CorruptionError
+// CorruptionError is the error for a shard file that is corrupt, or that belongs to another shard.
+type CorruptionError = shardfile.CorruptionError
 
 // Store holds one shard's data: a bbolt file, and in memory the changes since the last flush.
 //
@@ -70,7 +70,7 @@ func newHeader(cfg Config) *recordv1.ShardMeta {
 }
 
 // Open opens a shard file and checks its integrity and identity. That reads the whole file, unless
-// [Config.QuickOpen] applies. The error is a *[Damage] if the file itself is at fault. Other errors may
+// [Config.QuickOpen] applies. The error is a *[CorruptionError] if the file itself is at fault. Other errors may
 // be transient, for example if the file does not exist or is in use.
 func Open(cfg Config) (*Store, error) {
 	cfg = cfg.withDefaults()

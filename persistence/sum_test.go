@@ -107,8 +107,8 @@ func TestEveryBitOfTheHeadsIsNoticed(t *testing.T) {
 			at := start + bit/8
 			write(content[at]^1<<(bit%8), at)
 			_, err := persistence.Verify(cfg.Path, cfg)
-			if d, ok := errors.AsType[*persistence.Damage](err); !ok || d.Path != cfg.Path {
-				t.Errorf("%q, byte %d, bit %d: %v, want a *Damage", key, bit/8, bit%8, err)
+			if d, ok := errors.AsType[*persistence.CorruptionError](err); !ok || d.Path != cfg.Path {
+				t.Errorf("%q, byte %d, bit %d: %v, want a *CorruptionError", key, bit/8, bit%8, err)
 			}
 			write(content[at], at)
 		}

@@ -22,7 +22,7 @@ func (d corruption) Is(target error) bool { return target == errCorrupt }
 
 // IsDamage reports whether an error is caused by corrupt content in an archive, so that a retry cannot help.
 func IsDamage(err error) bool {
-	_, inShard := errors.AsType[*persistence.Damage](err)
+	_, inShard := errors.AsType[*persistence.CorruptionError](err)
 	return inShard || errors.Is(err, errCorrupt)
 }
 

@@ -97,7 +97,7 @@ func (m *sinkMetrics) parkedLanes() (unknown, refused map[string]float64) {
 		if r.Leadership() == nil || store == nil {
 			continue
 		}
-		lanes, _ := store.LanesOf(persistence.StandingLanes, persistence.LaneName{}, maxParkedCounted) // the store reports its own errors
+		lanes, _ := store.LanesOf(persistence.StoppedLanes, persistence.LaneName{}, maxParkedCounted) // the store reports its own errors
 		for _, l := range lanes {
 			switch {
 			case l.Lane.GetStatus() != recordv1.Lane_PARKED:

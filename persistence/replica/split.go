@@ -154,7 +154,7 @@ type splitter struct {
 	// retiring is when Retire first found that a backup still needs the replica.
 	retiring time.Time
 
-	childFiles *persistence.Halving // used only by the goroutine; nil until the files are ready
+	childFiles *persistence.Split // used only by the goroutine; nil until the files are ready
 }
 
 func newSplitter(r *Replica) *splitter {
@@ -310,7 +310,7 @@ func (s *splitter) prepare(children [2]persistence.Child) error {
 	for i := range children {
 		children[i].Path = s.childPath(children[i].Shard)
 	}
-	childFiles, err := r.store.BeginHalving(children)
+	childFiles, err := r.store.BeginSplit(children)
 	if err != nil {
 		return err
 	}

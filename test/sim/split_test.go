@@ -110,7 +110,7 @@ func (n *node) followMeta() {
 
 // halves is a replica's part in the split of its shard. A crash loses it.
 type halves struct {
-	prepared *persistence.Halving
+	prepared *persistence.Split
 	// proposed is the leadership that has a seal on its way.
 	proposed *leadership
 	bearing  bool
@@ -154,7 +154,7 @@ func (p *peer) halve() {
 	children := p.children()
 	err := errors.Join(os.RemoveAll(children[0].Path), os.RemoveAll(children[1].Path))
 	if err == nil {
-		p.halves.prepared, err = p.store.BeginHalving(children)
+		p.halves.prepared, err = p.store.BeginSplit(children)
 	}
 	if err == nil {
 		err = p.halves.prepared.Copy(context.Background(), func() error { return nil })

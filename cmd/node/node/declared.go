@@ -90,7 +90,7 @@ func (n *Node) resumeLanes(ctx context.Context, p *localnode.Parts) {
 func (n *Node) resumeShard(ctx context.Context, p *localnode.Parts, shard uint32, store *persistence.Store) (reading time.Duration) {
 	for at := (persistence.LaneName{}); ctx.Err() == nil; {
 		began := time.Now()
-		page, err := store.LanesOf(persistence.StandingLanes, at, resumedAtOnce)
+		page, err := store.LanesOf(persistence.StoppedLanes, at, resumedAtOnce)
 		reading += time.Since(began)
 		if err != nil || len(page) == 0 {
 			break

@@ -115,7 +115,7 @@ func (w *Watcher) findOldestEvents(ctx context.Context) {
 			oldest[r.Shard()] = at
 			continue
 		}
-		at, err := store.OldestRow(ctx)
+		at, err := store.OldestEvent(ctx)
 		switch {
 		case err != nil: // the store is closing, or has already reported its error
 		case at == 0:

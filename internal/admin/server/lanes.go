@@ -37,7 +37,7 @@ func (s Lanes) List(req *nodev1.ListLanesRequest, send func(*nodev1.LaneInfo) er
 	which := persistence.OpenLanes
 	switch {
 	case req.GetParkedOnly():
-		which = persistence.StandingLanes
+		which = persistence.StoppedLanes
 	case req.GetDrained():
 		which = persistence.EveryLane
 	}

@@ -121,7 +121,7 @@ func (s *Service) projectionPart(shard uint32, store *persistence.Store, m journ
 			}
 		}
 	}
-	lanes, err := store.LanesOf(persistence.StandingLanes, persistence.LaneName{Source: entity.Ref{Tenant: m.Tenant}}, maxStoppedLanes)
+	lanes, err := store.LanesOf(persistence.StoppedLanes, persistence.LaneName{Source: entity.Ref{Tenant: m.Tenant}}, maxStoppedLanes)
 	for _, l := range lanes {
 		if l.Destination.Tenant == m.Tenant && (l.Destination.Kind == m.Kind || l.Destination.Kind == journal.LedgerKind) {
 			state := "paused"

@@ -57,7 +57,7 @@ func Quarantinef(text string, args ...any) error {
 // QuarantineReason reports whether an error means that a replica's data is corrupt, and returns the reason.
 func QuarantineReason(err error) (reason string, ok bool) {
 	var q *quarantineError
-	var d *persistence.Damage
+	var d *persistence.CorruptionError
 	switch {
 	case errors.As(err, &q):
 		return q.reason, true
