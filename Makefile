@@ -249,11 +249,9 @@ backup-cost: ## What backups take from 64 clients; three minutes on a quiet mach
 sim: ## Simulated clusters under virtual time, SEEDS=300, or SEED= for one of them
 	SIM_SEEDS=$(or $(SEEDS),300) SIM_SEED=$(SEED) go test -vet=off -count=1 -timeout=30m -run '^TestSeeds' ./test/sim ./persistence/consensus
 
-COMBINED_SEEDS ?= 1,2,3,4,5,6
-
 .PHONY: combined
 combined: ## The generated test of the whole product: fixed seeds, or new ones for COMBINED_DURATION=1h
-	COMBINED_SEEDS=$(COMBINED_SEEDS) go test -vet=off -count=1 -timeout=0 ./test/combined
+	COMBINED_SEEDS=$(or $(COMBINED_SEEDS),fixed) go test -vet=off -count=1 -timeout=0 ./test/combined
 
 .PHONY: faults
 faults: ## Kill processes at every named boundary, lose messages and commit results there

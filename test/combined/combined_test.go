@@ -21,7 +21,7 @@ import (
 )
 
 const (
-	seedsVariable    = "COMBINED_SEEDS"    // comma-separated seeds to run
+	seedsVariable    = "COMBINED_SEEDS"    // comma-separated seeds to run, or "fixed"
 	stepsVariable    = "COMBINED_STEPS"    // comma-separated numbers of the steps to keep
 	durationVariable = "COMBINED_DURATION" // run new seeds for this long
 	shortenVariable  = "COMBINED_SHORTEN"  // the maximum number of reruns that shorten a failed plan
@@ -51,6 +51,12 @@ func TestCombined(t *testing.T) {
 		}
 		start := time.Now()
 		for seed := uint64(start.UnixMilli()); time.Since(start) < duration; seed++ {
+			run(seed)
+		}
+		return
+	}
+	if os.Getenv(seedsVariable) == "fixed" {
+		for _, seed := range fixedSeeds() {
 			run(seed)
 		}
 		return

@@ -10,8 +10,12 @@ import (
 	"time"
 )
 
-// stepsPerSeed is the number of actions in a plan before it is shortened.
-const stepsPerSeed = 16
+const (
+	// stepsPerSeed is the number of actions in a plan before it is shortened.
+	stepsPerSeed = 16
+	// numberOfSizes is the number of cluster sizes that newPlan chooses from.
+	numberOfSizes = 3
+)
 
 // plan is what a seed has chosen. Each step has its own random numbers, so removing a step does not
 // change the choices of the others.
@@ -41,6 +45,23 @@ func newPlan(seed uint64) plan {
 		p.steps = append(p.steps, step{number + 1, pick(r, enabled...)})
 	}
 	return p
+}
+
+// fixedSeeds returns the seeds of the short form: the lowest ones that together have every action and
+// every size of cluster.
+func fixedSeeds() (seeds []uint64) {
+	actions, sizes := map[string]bool{}, map[int]bool{}
+	for seed := uint64(1); len(actions) < len(allActions()) || len(sizes) < numberOfSizes; seed++ {
+		p, before := newPlan(seed), len(actions)+len(sizes)
+		sizes[p.nodes] = true
+		for _, s := range p.steps {
+			actions[s.action.name] = true
+		}
+		if len(actions)+len(sizes) > before {
+			seeds = append(seeds, seed)
+		}
+	}
+	return seeds
 }
 
 // only returns the plan with the steps whose numbers are in a comma-separated list.
