@@ -218,9 +218,25 @@ func drain(w *world, r *rand.Rand) {
 	w.toggle(faultDuration(r), "cluster drain --wait 0 "+name, "cluster drain --undo "+name)
 }
 
+// pauseCommands returns the subcommands that pause delivery, with %s in place of "pause" or "resume".
+func pauseCommands() []string {
+	return []string{"sinks %s " + sinkName, "sources %s " + sourceName, "lanes %s --destination account --yes"}
+}
+
 func pauseDelivery(w *world, r *rand.Rand) {
-	command := pick(r, "sinks %s "+sinkName, "sources %s "+sourceName, "lanes %s --destination account --yes")
+	defer w.begin(paused)()
+	command := pick(r, pauseCommands()...)
 	w.toggle(faultDuration(r), fmt.Sprintf(command, "pause"), fmt.Sprintf(command, "resume"))
+}
+
+// resumeDelivery ends the pauses that a restore may have brought back. They outlast "writ cluster resume".
+func (w *world) resumeDelivery() {
+	if !w.ever(paused) {
+		return
+	}
+	for _, command := range pauseCommands() {
+		w.must(w.eventually(time.Second, func() error { return w.writ(strings.Fields(fmt.Sprintf(command, "resume"))...).err() }))
+	}
 }
 
 func changeContract(w *world, r *rand.Rand) {

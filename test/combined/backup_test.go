@@ -170,6 +170,7 @@ func (w *world) replaceCluster(first *machine, args []string, loss func(restoreR
 		}
 		return nil
 	}))
+	w.resumeDelivery()
 	w.settledAt = time.Now()
 	w.startArchive()
 	w.pass(time.Second) // new requests must be issued after the fence time

@@ -26,6 +26,8 @@ const (
 	clockBelieved
 	// logDiscarded means that Raft log entries may be gone from all replicas.
 	logDiscarded
+	// paused means that an operator had paused a sink, a source or lanes.
+	paused
 	// splitting means that a split was requested and had not finished.
 	splitting
 	// rolledBack covers the time from a restore's cut to its resume. Commands of that time may be lost.
