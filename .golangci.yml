@@ -537,7 +537,9 @@ linters:
       # The test kit sleeps in virtual time.
       - {path: '^actors/entitytest/', linters: [forbidigo], text: 'synctest'}
       # Commands, events and queries are declared as variables.
-      - {path: '^examples/(shop|billing)/', linters: [gochecknoglobals]}
+      - {path: '^examples/(shop|billing|trip)/', linters: [gochecknoglobals]}
+      # internal/entityext reaches these embedded fields through a generic function.
+      - {path: '^actors/entity/', linters: [unused], text: '(kind|handler|context)Part is unused'}
       # Examples print: their output is what is compared.
       - {path: 'example_test\.go', linters: [forbidigo], text: 'slog'}
       # Clock and randomness are banned only where the bytes must be the same on every replica.

@@ -37,8 +37,10 @@ func (empty) DueTimers(string, int64, int, func(string, entity.Ref, string, *rec
 	return 0, nil
 }
 
-func (empty) Expirable(int64) (uint64, bool)                                        { return 0, false }
-func (empty) KeyHorizon(string) (int64, int64, int64)                               { return 0, 0, 0 }
+func (empty) Expirable(int64) (uint64, bool) { return 0, false }
+
+func (empty) KeyHorizon(string) (int64, int64, int64) { return 0, 0, 0 }
+
 func (empty) AppliedLogTime() (int64, bool)                                         { return 0, false }
 func (instant) Propose(_ *recordv1.Record, done func(error))                        { done(nil) }
 func (instant) ProposeWithin(_ time.Duration, _ *recordv1.Record, done func(error)) { done(nil) }

@@ -132,7 +132,7 @@ func boxTable[V proto.Message](k entity.Definer) func(c *entity.Context, n int64
 			table.Put(c, "", numbered[V](n))
 		}
 		var zero V
-		if e, _ := c.FirstEntry("count\x00", "count\x01"); e != nil && e.Type != string(proto.MessageName(zero)) { //nolint:staticcheck // Get would fail the world
+		if e, _ := c.FirstEntry("count\x00", "count\x01"); e != nil && e.Type != string(proto.MessageName(zero)) { // Get would fail the world
 			return -1
 		}
 		stored, _ := table.Get(c, "")

@@ -4,8 +4,6 @@ import (
 	"regexp"
 	"strings"
 
-	"google.golang.org/protobuf/proto"
-
 	"writ/actors/entity"
 	"writ/internal/format"
 	sourcev1 "writ/proto/writ/source/v1"
@@ -29,7 +27,7 @@ func OutcomeUnknown(p *sourcev1.Problem) bool {
 func markRejected(p *sourcev1.Problem, rejection *entity.Rejection, active uint32) *sourcev1.Problem {
 	p.Rejected = true
 	if active >= format.UnknownOutcomes {
-		p.OutcomeUnknown = proto.Bool(entity.Unfinished(rejection.Reason))
+		p.OutcomeUnknown = new(entity.Unfinished(rejection.Reason))
 	}
 	return p
 }
@@ -49,7 +47,7 @@ func mergeReason(listed, latest *sourcev1.Problem) {
 // flagUnknown sets outcome_unknown in a response, also for problems that were stored without it.
 func flagUnknown(problems []*sourcev1.Problem) []*sourcev1.Problem {
 	for _, p := range problems {
-		p.OutcomeUnknown = proto.Bool(OutcomeUnknown(p))
+		p.OutcomeUnknown = new(OutcomeUnknown(p))
 	}
 	return problems
 }

@@ -24,8 +24,10 @@ func TestUnknownOutcomeIsNotRepeated(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				record := &sourcev1.Record{Key: []byte("a"), Type: []byte("plain"), Body: []byte(fiveEuros),
-					Headers: []*sourcev1.Record_Header{{Name: []byte("id"), Value: []byte("k")}}}
+				record := &sourcev1.Record{
+					Key: []byte("a"), Type: []byte("plain"), Body: []byte(fiveEuros),
+					Headers: []*sourcev1.Record_Header{{Name: []byte("id"), Value: []byte("k")}},
+				}
 				command, _ := d.convert(recordOf(&sourcev1.Problem{Original: record}), smallLimits, true)
 				command.Format = active
 				b.must(&sourcev1.Report{Retention: shortRetention})

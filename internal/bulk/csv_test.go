@@ -120,7 +120,7 @@ func TestPacerAllowsNoBurst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPacer(10)
 		p.wait(t.Context())
-		time.Sleep(time.Hour)
+		<-time.After(time.Hour) // virtual time
 		start := time.Now()
 		var senders sync.WaitGroup
 		for range 21 {

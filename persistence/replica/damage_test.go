@@ -18,8 +18,6 @@ import (
 	"writ/actors/entity"
 )
 
-func errorsAs[T error](err error, to *T) bool { return errors.As(err, to) }
-
 func TestDamageQuarantinesTheReplica(t *testing.T) {
 	t.Parallel()
 	for _, damage := range []struct {

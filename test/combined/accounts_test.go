@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -100,9 +101,7 @@ func (a *accounts) kinds(r release) []entity.Definer {
 	entity.On(k, func(*entity.Context, *v1.Account, *v1.Visit) error { return nil })
 	a.effects.Read(k, func(c *entity.Context, _ *v1.Account, _ *v1.ListEffects) (*v1.Effects, error) {
 		all := &v1.Effects{ByCause: map[string]*v1.Effect{}}
-		for cause, effect := range effectTable.Range(c, "", "~") {
-			all.ByCause[cause] = effect
-		}
+		maps.Insert(all.ByCause, effectTable.Range(c, "", "~"))
 		return all, nil
 	})
 	return []entity.Definer{k}

@@ -91,7 +91,7 @@ func TestClients(t *testing.T) {
 	})
 	cluster.Kill("n1")
 	each("failover", func(d driver) {
-		for _, id := range strings.Fields("a b c d") {
+		for id := range strings.FieldsSeq("a b c d") {
 			d.equal("balance", d.ok(deposit(d.name+"-failover-"+id, "", 5)).Value.Amount, "5")
 		}
 	})
@@ -230,7 +230,7 @@ func deferredReplies(d driver) {
 func lists(d driver) {
 	prefix := d.name + "-list&"
 	var want, got []string
-	for _, suffix := range strings.Fields("a b c d e") {
+	for suffix := range strings.FieldsSeq("a b c d e") {
 		d.ok(deposit(prefix+suffix, "k", 7))
 		want = append(want, prefix+suffix+"=7")
 	}

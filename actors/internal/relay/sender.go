@@ -292,9 +292,7 @@ func (s *Sender) send(node string, batches ...*batch) {
 // end fails the jobs of a batch that have not been answered, and closes the batch.
 func (s *Sender) end(p *batch, err error) {
 	for _, j := range p.jobs {
-		switch {
-		case j == nil:
-		default:
+		if j != nil {
 			s.finish(p.route, j, nil, cmp.Or(err, ErrNoAnswer))
 		}
 	}

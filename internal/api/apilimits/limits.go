@@ -100,8 +100,7 @@ const (
 	// StreamWindow and ConnectionWindow are fixed flow-control windows, in bytes. gRPC's dynamic windows
 	// send a ping for almost every call on an otherwise idle connection, which costs two more messages
 	// and wake-ups on each side.
-	StreamWindow     = 1 << 20
-	ConnectionWindow = 4 << 20
+	StreamWindow, ConnectionWindow = 1 << 20, 4 << 20
 	// MinPingInterval is the shortest interval at which the server accepts keepalive pings.
 	MinPingInterval = 5 * time.Second
 )

@@ -92,10 +92,7 @@ func (s *Service) RunJournals(ctx context.Context) {
 		case working:
 			pause = roundPause
 		case waiting:
-			pause = 2 * pause
-			if pause > max(maxRoundPause, s.cfg.JournalsEvery) {
-				pause = max(maxRoundPause, s.cfg.JournalsEvery)
-			}
+			pause = min(2*pause, max(maxRoundPause, s.cfg.JournalsEvery))
 		case idle:
 			pause = every
 		}

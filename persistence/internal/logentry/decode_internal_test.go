@@ -56,7 +56,7 @@ func everyRecord() []*recordv1.Record {
 func fromProto(t *testing.T, r *recordv1.Record) Record {
 	t.Helper()
 	n := func(r *recordv1.Ref) codec.Name {
-		return codec.Name{[]byte(r.GetTenant()), []byte(r.GetKind()), []byte(r.GetId())}
+		return codec.Name{Tenant: []byte(r.GetTenant()), Kind: []byte(r.GetKind()), ID: []byte(r.GetId())}
 	}
 	raw := func(m proto.Message) []byte {
 		b, err := proto.Marshal(m)
