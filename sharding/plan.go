@@ -58,8 +58,9 @@ const (
 // BaseWeight is the weight of a replica, and of a leadership, of a shard that is empty and idle.
 const BaseWeight = 8
 
-// Weight is a shard's weight in addition to [BaseWeight]. Size counts for every replica. Load counts for
-// every replica, and also for the leadership.
+// Weight is the extra cost of a shard, on top of [BaseWeight], by which the planner balances the nodes. Size
+// and Load are both added to the weight of each of the shard's replicas. Only Load is added to the weight of
+// its leadership.
 type Weight struct{ Size, Load uint32 }
 
 // View is the input of [Next] and [Steps]. Shard numbers need not be contiguous.
@@ -69,7 +70,7 @@ type View struct {
 	Replication int
 	// Phases has the phase of each shard. A missing shard counts as settled.
 	Phases map[uint32]Phase
-	// Broken holds the generations of replicas that will never work again.
+	// Broken is the set of replicas that will never work again, identified by their generation numbers.
 	Broken map[uint64]bool
 	// MaxMoving limits the number of shards that move at the same time. Less than 1 counts as 1.
 	MaxMoving int
@@ -173,9 +174,9 @@ func Steps(v View, limit int, nextGeneration func() uint64) (changes []Change) {
 	return changes
 }
 
-// planner holds a view in sorted form, with totals that it updates after each change. Each of its stages
-// yields changes one at a time. The caller must apply each change with planner.set before the stage
-// continues.
+// planner holds a [View] in sorted form, with per-node totals that it updates after each change. Its stages,
+// such as replaceLost and spreadLoad, are iterators that yield one change at a time. The caller must apply
+// each change with planner.set before it continues the iteration.
 type planner struct {
 	View
 	shards []*shard // sorted by number
@@ -326,8 +327,9 @@ func (p *planner) mayMove(s *shard) bool {
 		!slices.ContainsFunc(s.members, func(m member) bool { return m.healthy && !p.free(m.host) })
 }
 
-// leader returns the host that should lead, which is the one with the least leadership weight. It returns nil
-// if no member may lead.
+// leader returns the host that should lead the shard with the given number. Among the members that may lead,
+// it picks the one whose current leaderships have the lowest total weight. It returns nil if no member may
+// lead.
 func (p *planner) leader(number uint32, members []member) (best *host) {
 	for _, m := range members {
 		if h := m.host; m.mayLead() && (best == nil || h.leads.weight < best.leads.weight ||
@@ -338,9 +340,10 @@ func (p *planner) leader(number uint32, members []member) (best *host) {
 	return best
 }
 
-// best returns the best usable host for a new replica of a shard, given the replicas to keep, or nil. It
-// prefers the zone with the fewest of those replicas, then a host that can take another move, then the least
-// weight, and then the highest score.
+// best returns the best usable host for a new replica of the shard s, or nil if there is none. The parameter
+// "keep" lists the shard's replicas that stay, and "allow", if not nil, filters the hosts. In this order,
+// best prefers the zone with the fewest of those replicas, a host that is below its limit of concurrent
+// moves, the lowest total weight, and the highest rendezvous hash.
 func (p *planner) best(s *shard, keep []member, allow func(*host) bool) (best *host) {
 	for _, h := range p.usable {
 		if holds(keep, h) || (allow != nil && !allow(h)) {

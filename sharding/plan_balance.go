@@ -7,18 +7,20 @@ import (
 	"slices"
 )
 
-// tolerance keeps small differences from causing moves, because weights are only estimates. A node may be
-// heavier than another by 1/tolerance of its extra weight, which is the part that comes from the size and
-// load of its shards. If there is no extra weight, the counts are balanced exactly.
+// tolerance keeps small differences in weight from causing moves, because weights are only estimates. A
+// node's weight may exceed another's by 1/tolerance of its extra weight, which is the part that comes from
+// the size and load of its shards. If all shards are empty and idle, there is no extra weight, and the
+// numbers of replicas are balanced exactly.
 const tolerance = 16
 
-// exceeds reports whether b is so much heavier than the other burden that it is worth moving the given weight
-// there. Every such move lowers the sum of the squared weights, so balancing terminates.
+// exceeds reports whether b is so much heavier than "other" that a replica or leadership of the given weight
+// should move from b's host to the other host. Every such move lowers the sum of the hosts' squared weights,
+// so balancing terminates.
 func (b burden) exceeds(other burden, weight int64) bool {
 	return b.weight-other.weight > weight+(b.weight-b.count*BaseWeight)/tolerance
 }
 
-// spreadZones moves replicas into zones in which their shards have fewer replicas.
+// spreadZones yields changes that spread each shard's replicas more evenly over the zones.
 func (p *planner) spreadZones(yield func(*shard, Change) bool) {
 	if !p.mayRebalance() {
 		return
@@ -55,7 +57,7 @@ func (p *planner) spreadLoad(yield func(*shard, Change) bool) {
 	if !p.mayRebalance() {
 		return
 	}
-	widest := int64(0) // the largest weight difference that a move can reduce, now or once its hosts are free
+	widest := int64(0) // the largest weight difference so far that a move can reduce, even if that move has to wait for others
 	for _, pair := range p.imbalances() {
 		from, to := pair.from, pair.to
 		switch free := p.free(from) && p.free(to); {
@@ -91,10 +93,10 @@ func (p *planner) imbalances() (found []imbalance) {
 	return found
 }
 
-// movable picks the shard whose replica should move between two hosts now. It skips moves that would worsen
-// the spread over zones. It prefers the shard that leaves the smallest weight difference, then one that is
-// not led from the source, and then the highest score. The result "possible" is true if there is any
-// candidate, even one that must wait for other moves.
+// movable picks a replica to move from the host "from" to the host "to" now, and returns it with its shard.
+// It skips moves that would worsen the spread over zones. It prefers the shard that leaves the smallest
+// weight difference, then one whose preferred leader is not on "from", and then the highest rendezvous hash.
+// The result "possible" is true if there is any candidate, even one that must wait for other moves.
 func (p *planner) movable(from, to *host) (best *shard, replica member, possible bool) {
 	gap := from.replicas.weight - to.replicas.weight
 	rest := func(s *shard) int64 { return max(gap-2*s.weight, 2*s.weight-gap) }
@@ -119,8 +121,9 @@ func (p *planner) movable(from, to *host) (best *shard, replica member, possible
 	return best, replica, possible
 }
 
-// mayRebalance reports whether balancing may start. Every shard must have all the replicas that it can have,
-// and the number of moving shards must be below MaxMoving.
+// mayRebalance reports whether moves that only improve the balance may start. Repairs come first, so it
+// returns false while a shard has no leader, or lacks a healthy replica that some node could hold. It also
+// returns false if the number of moving shards has reached MaxMoving.
 func (p *planner) mayRebalance() bool {
 	return p.moving < max(p.MaxMoving, 1) && !slices.ContainsFunc(p.shards, func(s *shard) bool {
 		return s.phase == Leaderless || s.phase == Unformed || s.healthy() < p.Replication && s.healthy() < p.attainable(s)
@@ -151,7 +154,7 @@ func (p *planner) spreadLeaders(yield func(*shard, Change) bool) {
 func (p *planner) nextTransfer() (*shard, *host) {
 	sources := slices.Clone(p.usable)
 	slices.SortStableFunc(sources, func(a, b *host) int { return cmp.Compare(b.leads.weight, a.leads.weight) })
-	seen := map[*host]bool{} // all searches share it, because a lighter source fails wherever a heavier one has failed
+	seen := map[*host]bool{} // visited hosts, shared by all searches: a host that cannot relieve a heavier source cannot relieve a lighter one
 	for _, source := range sources {
 		if seen[source] || !source.leads.exceeds(sources[len(sources)-1].leads, BaseWeight) {
 			continue
@@ -163,10 +166,11 @@ func (p *planner) nextTransfer() (*shard, *host) {
 	return nil, nil
 }
 
-// lastHop searches breadth first for the nearest host that should take over a leadership from the source
-// host. The leadership can pass directly, or through a chain of transfers between other hosts. lastHop
-// returns the last transfer of the chain. Making that one first ensures that no host ever leads more than the
-// heaviest host did.
+// lastHop finds a leadership transfer that helps to relieve the host "source", and returns the shard and its
+// new leader. It searches breadth first for the nearest host that is light enough to lead one more shard.
+// That host may be reachable only through a chain, in which each host passes one leadership to the next.
+// lastHop returns the last transfer of the chain, because making that one first keeps the hosts in between
+// from becoming overloaded.
 //
 // If leaderships differ in weight, lastHop considers only direct transfers, because a host in the middle of a
 // chain would gain a different weight than it gives up.
@@ -191,7 +195,8 @@ func (p *planner) lastHop(source *host, seen map[*host]bool) (*shard, *host) {
 	return nil, nil
 }
 
-// even applies all balancing steps at once. It is only for placements that are not in use yet.
+// even balances zones, load and leaders until nothing is left to improve, without waiting for any move to
+// finish. It must be used only on an initial placement, whose replicas do not exist yet.
 func (p *planner) even() {
 	for changed := true; changed; {
 		changed = false

@@ -6,8 +6,10 @@ import (
 	"slices"
 )
 
-// replaceLost replaces lost replicas. If no node can take the substitute, a replica on a dead node stays,
-// because the node may return. A replica on a node that is permanently gone is dropped.
+// replaceLost yields changes that replace lost replicas: those that are broken, or whose node is dead,
+// removed or replaced. If no node can take a substitute, a replica on a dead node stays in the placement,
+// because the node may return. A replica on a node that is permanently gone is dropped even without a
+// substitute.
 func (p *planner) replaceLost(yield func(*shard, Change) bool) {
 	for _, s := range p.byUrgency(func(s *shard) bool { return s.healthy() < len(s.members) }) {
 		// The limits on moves do not apply to a shard that is already moving.
@@ -50,7 +52,7 @@ func (p *planner) substitute(s *shard, keep []member, lost member) *host {
 	return p.best(s, keep, nil)
 }
 
-// addMissing raises the number of replicas of a shard by one.
+// addMissing yields changes that add one replica to each shard that has fewer than the replication factor.
 func (p *planner) addMissing(yield func(*shard, Change) bool) {
 	for _, s := range p.byUrgency(func(s *shard) bool { return len(s.members) < p.Replication }) {
 		if !p.mayMove(s) {

@@ -43,7 +43,7 @@ func cell(i, n uint32) Range {
 // the entity's shard until a shard splits; after that, use [Map.Locate].
 func Locate(n uint32, ref entity.Ref) uint32 { return locate(n, Hash(ref)) }
 
-// locate is ⌊h · n / 2^64⌋.
+// locate returns the index of the range in Split(n) that contains the hash h, which is ⌊h · n / 2^64⌋.
 func locate(n uint32, h uint64) uint32 {
 	high, _ := bits.Mul64(h, uint64(n))
 	return uint32(high)

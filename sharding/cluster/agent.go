@@ -28,9 +28,9 @@ type Agent struct {
 
 const (
 	agentInterval = time.Second
-	// After calmSteps steps in a row with no work, no error and no call of Poke, the interval is multiplied
-	// by calmIntervals. That saves traffic, because each step of the controller asks all nodes about their
-	// replicas.
+	// The agent slows down when it is idle. Once the number of consecutive steps with no work, no error and
+	// no call of Poke reaches calmSteps, the interval is multiplied by calmIntervals. That saves traffic,
+	// because each step of the controller asks all nodes about their replicas.
 	calmSteps, calmIntervals = 10, 3
 	// agentBusyInterval is the pause after a step that may have more to do.
 	agentBusyInterval = 20 * time.Millisecond
@@ -57,7 +57,8 @@ func (a *Agent) steps() []stepFunc {
 	return []stepFunc{a.config.Registrar.Step, a.config.Controller.Step, a.config.Reconciler.Step}
 }
 
-// Run runs the steps until the context ends, and returns when all of them have returned.
+// Run calls the Step methods of the registrar, the controller and the reconciler repeatedly, until the
+// context ends. It returns when all three have stopped.
 func (a *Agent) Run(ctx context.Context) {
 	var group sync.WaitGroup
 	for i, step := range a.steps() {

@@ -13,8 +13,8 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// maxFollowerLag is how long a replica may take to apply what its leader has applied, and still count
-// as caught up.
+// maxFollowerLag is how far, in time, a follower may lag behind its leader in applying the log and still
+// count as caught up.
 const maxFollowerLag = 500 * time.Millisecond
 
 // StopView is what [CheckStop] needs to know about the cluster.
@@ -64,7 +64,8 @@ type stopCheck struct {
 	earlier, later map[string]*nodev1.ReportResponse
 }
 
-// reasons returns one reason for each group that needs the node.
+// reasons returns one message for each Raft group that prevents the node from stopping, because the group has
+// no leader or would lose its majority.
 func (c stopCheck) reasons(state *nodev1.MetaState, metaVoters, metaLearners []string) (reasons []string) {
 	if reason := c.checkMeta(state, metaVoters, metaLearners); reason != "" {
 		reasons = append(reasons, "the meta group "+reason)
@@ -131,9 +132,10 @@ func (c stopCheck) checkShard(p *nodev1.ShardPlacement) string {
 	})
 }
 
-// checkMajority says why a group would lack a majority without the node, or returns "". If the node
-// is joining the group, it counts as a voter, because it can be promoted at any moment. The function
-// problem says what is wrong with a voter that has answered, or returns "".
+// checkMajority returns the reason why a Raft group would lack a majority if c.node stopped, or "" if it
+// would keep one. If c.node is in the list "joining", it counts as a voter, because it can be promoted at any
+// moment. The function "problem" is called for each other voter that has answered, and returns why that voter
+// is unhealthy, or "".
 func (c stopCheck) checkMajority(voters, joining []string, problem func(node string) string) string {
 	if !slices.Contains(voters, c.node) && !slices.Contains(joining, c.node) {
 		return ""

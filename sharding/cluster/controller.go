@@ -28,8 +28,9 @@ type ControllerConfig struct {
 	Shards      uint32
 	Replication int
 	Contract    *nodev1.Contract
-	// GenerationWidth is the span of log time whose idempotency keys expire together. It is fixed for all
-	// shards when the cluster is formed. Zero selects the replicas' default.
+	// GenerationWidth is the length of the time intervals into which idempotency keys are grouped by their
+	// expiry time. The keys of one interval are deleted together. The value is fixed for all shards when the
+	// cluster is formed. Zero selects the replicas' default.
 	GenerationWidth time.Duration
 	// Grace is how long a node may be unreachable before its replicas are placed elsewhere. The default is
 	// five minutes.
@@ -70,7 +71,7 @@ type Controller struct {
 	notice   *notice
 	observer *observer
 	splits   *splitter
-	settled  *situation // the last situation that needed no steps
+	settled  *situation // the planner's last input for which it found nothing to do
 }
 
 // NewController makes a controller.
@@ -79,8 +80,10 @@ func NewController(c ControllerConfig) *Controller {
 	return &Controller{config: c, notice: newNotice(c.Logger), observer: newObserver(), splits: &splitter{notice: newNotice(c.Logger)}}
 }
 
-// Register adds a node to the registry, or names the leader that can. A new incarnation of a known name
-// replaces the old one, which loses its replicas and its vote in the meta group.
+// Register adds a node to the registry. If this node does not lead the meta group, the response instead names
+// the leader, which the caller should ask. If the name is already registered with another incarnation
+// (another data directory), the new incarnation replaces the old one, which loses its replicas and its vote
+// in the meta group.
 func (c *Controller) Register(ctx context.Context, req *nodev1.RegisterRequest) (*nodev1.RegisterResponse, error) {
 	state := c.config.Meta.State()
 	switch {
@@ -123,8 +126,9 @@ func (c *Controller) MoveShard(ctx context.Context, req *nodev1.MoveShardRequest
 // State says what the controller is waiting for, or returns "".
 func (c *Controller) State() string { return c.notice.text() }
 
-// Step takes the next steps, and reports whether there may be more to do immediately. Errors are transient:
-// the next Step tries again.
+// Step runs one iteration of the control loop: it observes the nodes, and then updates the meta group's
+// members, the splits and the placement. It does nothing unless this node leads the meta group. It reports
+// whether there may be more to do immediately. Errors are transient: the next Step tries again.
 func (c *Controller) Step(ctx context.Context) (more bool, err error) {
 	if !c.config.Meta.IsLeader() {
 		c.observer.forget()
@@ -132,7 +136,7 @@ func (c *Controller) Step(ctx context.Context) (more bool, err error) {
 		c.notice.set("")
 		return false, nil
 	}
-	voters, learners := c.config.Members.Members() // read first, so that the state is at least as new as the members
+	voters, learners := c.config.Members.Members() // read the members before the state, so that the state is at least as new as they are
 	state := c.config.Meta.State()
 	if state.GetClusterId() == "" {
 		return c.update(ctx, c.begin)
@@ -233,7 +237,8 @@ func generations(s *nodev1.MetaState) func() uint64 {
 	}
 }
 
-// planNodes returns the nodes that may hold replicas, with their observed health. The observation may be nil.
+// planNodes returns the nodes that may hold replicas, as input for the planner. It takes their health from
+// the parameter "seen". If that is nil, all nodes count as healthy.
 func planNodes(s *nodev1.MetaState, seen *observation) []sharding.Node {
 	if seen == nil {
 		seen = &observation{}

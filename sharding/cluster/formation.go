@@ -62,8 +62,8 @@ type Formation struct {
 	notice   *notice
 }
 
-// NewFormation validates the list of initial nodes, and checks that it matches any promise that the node has
-// already made.
+// NewFormation validates the list of initial nodes and returns a Formation. It fails if the node has already
+// promised to form a cluster with a different list.
 func NewFormation(c FormationConfig) (*Formation, error) {
 	if c.Interval <= 0 {
 		c.Interval = formationInterval
@@ -147,7 +147,8 @@ func (f *Formation) step(ctx context.Context) (formed Formed, done bool, err err
 	return Formed{ClusterID: r.ClusterID, Bootstrap: r.Bootstrap}, true, nil
 }
 
-// obstacle returns CannotFound as a suffix for a notice, or "" if it is nil.
+// obstacle returns the text of FormationConfig.CannotFound, for appending to a status message, or "" if that
+// error is nil.
 func (f *Formation) obstacle() string {
 	if f.config.CannotFound == nil {
 		return ""
@@ -159,9 +160,10 @@ func (f *Formation) obstacle() string {
 // cluster id.
 func (f *Formation) first(name string) bool { return len(f.list) > 0 && f.list[0] == name }
 
-// begin starts the formation on the first node, while that node's disk is empty. The disk may have been
-// wiped, so begin generates a cluster id only after every listed node has said that it belongs to no cluster.
-// If one of them remembers a promise, begin reuses that id.
+// begin starts forming a cluster. It runs on the first of the initial nodes, as long as that node has no
+// cluster id. The node's disk may have been wiped, so begin generates a cluster id only after every other
+// initial node has said that it belongs to no cluster. If one of them has already promised to form a cluster
+// with the same list, begin reuses that cluster's id.
 func (f *Formation) begin(ctx context.Context, r identityRecord) (bool, error) {
 	answers := f.ask(ctx, &nodev1.PromiseRequest{From: r.Name})
 	var waiting []string
@@ -202,8 +204,9 @@ func (f *Formation) begin(ctx context.Context, r identityRecord) (bool, error) {
 	return f.collect(ctx, f.config.Identity.snapshot())
 }
 
-// collect asks every listed node for its promise. When all have promised, it stores the servers to bootstrap.
-// The meta group must not start before that.
+// collect asks every other initial node to promise that it will form this cluster and no other. When all have
+// promised, it stores the meta group's first configuration in the node's identity. The meta group must not
+// start before that.
 func (f *Formation) collect(ctx context.Context, r identityRecord) (bool, error) {
 	hash, err := hex.DecodeString(f.listHash)
 	if err != nil {
@@ -233,7 +236,7 @@ func (f *Formation) collect(ctx context.Context, r identityRecord) (bool, error)
 	return true, nil
 }
 
-// answer is one listed node's answer to a request for its promise.
+// answer holds an initial node's response to a Promise call, or the error of that call.
 type answer struct {
 	node    string
 	promise *nodev1.PromiseResponse

@@ -11,7 +11,8 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// lead takes one step for a group that this node leads.
+// lead makes at most one change to the members or the leader of a shard's Raft group, to bring the group
+// closer to its placement. This node must be the group's leader. It reports whether it made a change.
 func (p *pass) lead(place *nodev1.ShardPlacement, here *nodev1.ShardStatus) (bool, error) {
 	group := p.r.config.Replicas.Group(place.GetShard())
 	fit := here.GetState() == stateServing
@@ -19,9 +20,9 @@ func (p *pass) lead(place *nodev1.ShardPlacement, here *nodev1.ShardStatus) (boo
 		return false, nil
 	}
 	voters, learners := group.Members()
-	// Check whether the group has a replica that is newer than this node's meta state. If so, the state is
-	// stale and must not be used to remove members. The node then waits for a newer state, or transfers the
-	// leadership if it cannot catch up with the meta group.
+	// Check whether the group has a member that this node's meta state does not know yet. If so, the meta
+	// state is stale and must not be used to remove members. The node then waits for a newer state, or
+	// transfers the leadership if it cannot catch up with the meta group.
 	old := slices.ContainsFunc(slices.Concat(voters, learners), func(s Server) bool { return p.older(s.Generation) })
 	if len(voters) == 0 || old && fit && p.ready {
 		return false, nil
@@ -40,9 +41,9 @@ func (p *pass) lead(place *nodev1.ShardPlacement, here *nodev1.ShardStatus) (boo
 	p.meet(voters)
 	var step groupStep
 	if fit && !old {
-		step = nextGroupStep(v) // calls no other node if the group matches its placement
+		step = nextGroupStep(v) // this makes no network calls if the group already matches its placement
 	} else {
-		step = v.transferLeadership() // give up the leadership: this node's state is stale, or it is unfit (a full disk, say)
+		step = v.transferLeadership() // give up the leadership, because this node's meta state is stale or its disk is nearly full
 	}
 	ctx, cancel := context.WithTimeout(p.ctx, changeTimeout)
 	defer cancel()
@@ -78,8 +79,9 @@ func (p *pass) lead(place *nodev1.ShardPlacement, here *nodev1.ShardStatus) (boo
 	return true, nil
 }
 
-// mayTransfer enforces a pause between two attempts to transfer a shard's leadership. The pause does not
-// apply after the meta state has changed, so an operator's request takes effect at once.
+// mayTransfer reports whether the shard's leadership may be transferred now, and if so records the attempt.
+// Attempts must be at least TransferPause apart, unless the meta state's version has changed in between, so
+// that an operator's request takes effect at once.
 func (r *Reconciler) mayTransfer(shard uint32, version uint64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -203,13 +205,15 @@ func (v groupView) unwantedVoters() []Server {
 	return list
 }
 
-// pending reports whether a wanted replica has no vote yet.
+// pending reports whether any replica in the placement is not a voter yet.
 func (v groupView) pending() bool {
 	return slices.ContainsFunc(v.placed, func(s Server) bool { return !slices.Contains(v.voters, s) })
 }
 
-// addMissing adds a placed replica as a learner. A group can have only one replica per node, so it first
-// removes an older one on the same node, which is corrupt or belongs to a former incarnation.
+// addMissing returns the next step towards adding a replica that is in the placement but not in the group.
+// Normally that step adds it as a learner. A group can have only one replica per node, so an older replica on
+// the same node is removed first. Such a replica is corrupt, or belongs to a previous data directory of the
+// node.
 func (v groupView) addMissing() (groupStep, bool) {
 	for _, w := range v.placed {
 		if v.member(w) {
@@ -243,8 +247,8 @@ func (v groupView) mayRemove(s Server) bool {
 	return rest > 0 && healthy > rest/2
 }
 
-// transferLeadership transfers the leadership to a caught-up voter that stays in the group, preferably the preferred
-// one.
+// transferLeadership returns a step that transfers the leadership to a caught-up voter that is in the
+// placement. It picks the preferred node if that one qualifies, and returns an empty step if no voter does.
 func (v groupView) transferLeadership() groupStep {
 	var to Server
 	for _, s := range v.voters {
@@ -261,9 +265,9 @@ func (v groupView) transferLeadership() groupStep {
 	return groupStep{groupTransfer, to}
 }
 
-// preferredLeader transfers the leadership to the preferred node, once that node has been answering for long
-// enough. If the preferred node is unreachable or lagging, a draining leader transfers to any other node that
-// may lead.
+// preferredLeader returns a step that transfers the leadership to the preferred node, once that node has been
+// answering for ReconcilerConfig.Steady. If the preferred node is unreachable or lagging and this node is
+// draining, it picks any caught-up voter that is not draining.
 func (v groupView) preferredLeader() groupStep {
 	if v.preferred == v.self.Node {
 		return groupStep{}

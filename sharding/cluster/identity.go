@@ -107,7 +107,8 @@ func (id *Identity) load(name string) error {
 		return err
 	}
 	id.record = record
-	// Test that the directory is writable now, before a promise depends on it.
+	// Rewrite the identity file to test that the directory is writable. It is better to fail now than later,
+	// while a cluster is being formed.
 	if err := id.write(record); err != nil {
 		return err
 	}
@@ -170,16 +171,17 @@ func (id *Identity) NoteFormat(active uint32) error {
 // ClusterID returns the cluster that the node belongs to or has promised to form, or "".
 func (id *Identity) ClusterID() string { return id.snapshot().ClusterID }
 
-// Member reports whether the node has taken part in its cluster.
+// Member reports whether the node has become a member of its cluster. It is false if the node has only
+// promised to form one.
 func (id *Identity) Member() bool { return id.snapshot().Member }
 
-// HeldData reports whether this incarnation has ever had a Raft log. If it has and the log is missing, the
-// node has lost its votes and acknowledgements.
+// HeldData reports whether the node has created a Raft log since it got its current incarnation. If so and
+// the log is missing, the node has forgotten its votes and the entries that it acknowledged.
 func (id *Identity) HeldData() bool { return id.snapshot().HeldData }
 
-// NoteData permanently records that this incarnation has a Raft log. Call it after the log has been created
-// and before anything is written to the log. With that order, a crash cannot make a new log look lost, and
-// the loss of a log that has content is always detected.
+// NoteData permanently records that this incarnation of the node has a Raft log. Call it after creating the
+// log and before writing to it. If it were called earlier, a crash could make a log that never existed look
+// lost. If it were called later, the loss of a log with entries could go undetected.
 func (id *Identity) NoteData() error {
 	return id.change(func(r *identityRecord) error {
 		r.HeldData = true
@@ -217,7 +219,8 @@ func (id *Identity) snapshot() identityRecord {
 	return r
 }
 
-// change applies step to a copy of the record, and writes the result if it differs.
+// change calls the function "step" to modify a copy of the identity record. If the copy then differs from the
+// record, change writes it to disk and makes it the current record.
 func (id *Identity) change(step func(*identityRecord) error) error {
 	id.mu.Lock()
 	defer id.mu.Unlock()
@@ -238,8 +241,8 @@ func (r identityRecord) equal(other identityRecord) bool {
 	return same && r.ClusterID == other.ClusterID && r.ListHash == other.ListHash && r.Member == other.Member
 }
 
-// promise binds the node to one cluster and one list of initial nodes. It fails if the node is already bound
-// to another.
+// promise records on disk that the node has agreed to form the given cluster, with the list of initial nodes
+// whose hash is listHash. It fails if the node has already agreed to a different cluster or list.
 func (id *Identity) promise(clusterID, listHash string) error {
 	return id.change(func(r *identityRecord) error {
 		if r.ClusterID != "" && (r.ClusterID != clusterID || r.ListHash != listHash) {
@@ -250,7 +253,8 @@ func (id *Identity) promise(clusterID, listHash string) error {
 	})
 }
 
-// found records that all initial nodes have promised, and stores the meta group's first servers.
+// found stores the meta group's first configuration. The node that founds the cluster calls it once all
+// initial nodes have promised to take part.
 func (id *Identity) found(bootstrap []Server) error {
 	return id.change(func(r *identityRecord) error {
 		if r.Member || r.ClusterID == "" {
@@ -261,7 +265,8 @@ func (id *Identity) found(bootstrap []Server) error {
 	})
 }
 
-// join makes the node a member of the cluster, and clears the servers to bootstrap.
+// join records that the node is a member of the given cluster. It also clears the stored bootstrap
+// configuration of the meta group, which is no longer needed.
 func (id *Identity) join(clusterID string) error {
 	return id.change(func(r *identityRecord) error {
 		if r.ClusterID != "" && r.ClusterID != clusterID {

@@ -13,8 +13,9 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// joinAny joins the cluster that the live members belong to, if there is exactly one such cluster. Otherwise
-// it does nothing. An initial node then keeps waiting for the first listed node to ask for its promise.
+// joinAny joins the cluster that the live nodes in gossip belong to, if there is exactly one such cluster.
+// Otherwise it only updates the status message. If this is one of the initial nodes, it then keeps waiting
+// for the first of them to ask it to form a cluster.
 func (f *Formation) joinAny(ctx context.Context, r identityRecord) (bool, error) {
 	clusters := map[string]bool{}
 	for _, m := range f.config.Directory.Members() {
@@ -38,7 +39,8 @@ func (f *Formation) joinAny(ctx context.Context, r identityRecord) (bool, error)
 	return false, nil
 }
 
-// unseen returns a suffix for a notice that lists the initial nodes that gossip does not see, or "".
+// unseen returns text that lists the initial nodes that are not alive in gossip, for appending to a status
+// message. It returns "" if all are alive.
 func (f *Formation) unseen() string {
 	var missing []string
 	members := f.config.Directory.Members()
@@ -53,8 +55,8 @@ func (f *Formation) unseen() string {
 	return "; not seen in gossip: " + strings.Join(missing, ", ")
 }
 
-// join registers this node, whose disk is empty, with an existing cluster. If the cluster knows the node's
-// name, the node becomes a new incarnation of it.
+// join registers this node, whose disk is empty, with an existing cluster. If a node of the same name is
+// already registered, this one replaces it as a new incarnation.
 func (f *Formation) join(ctx context.Context, r identityRecord, clusterID string) (bool, error) {
 	req := &nodev1.RegisterRequest{Node: r.Name, Incarnation: r.Incarnation, Zone: f.config.Zone, FormatMax: f.config.FormatMax}
 	var members []string
@@ -81,9 +83,10 @@ func (f *Formation) join(ctx context.Context, r identityRecord, clusterID string
 	return true, nil
 }
 
-// rejoin registers a new incarnation after the previous one has lost its log. It asks only members of the
-// node's own cluster, ignores the list of initial nodes, and never forms a cluster. If there are no other
-// nodes, or most of them have lost their logs too, it waits until an operator steps in.
+// rejoin registers this node with its cluster again, under a new incarnation, after the node has lost its
+// Raft log. It asks only members of that cluster, ignores the list of initial nodes, and never forms a new
+// cluster. If there are no other nodes, or most of them have lost their logs too, the node keeps waiting
+// until an operator steps in.
 func (f *Formation) rejoin(ctx context.Context, r identityRecord) (bool, error) {
 	req := &nodev1.RegisterRequest{
 		Node: r.Name, Incarnation: r.Incarnation, Zone: f.config.Zone, FormatMax: f.config.FormatMax, Replaces: r.Loss.Former,

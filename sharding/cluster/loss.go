@@ -63,7 +63,7 @@ func (id *Identity) NoteLoss(reason string) error {
 	return id.change(func(r *identityRecord) error {
 		switch {
 		case r.Loss != nil && !r.Loss.Quarantined:
-			return nil // noted already
+			return nil // the loss is already recorded
 		case r.ClusterID == "":
 			return errors.New("the node belongs to no cluster that it could rejoin")
 		case r.rejoins():
@@ -79,8 +79,8 @@ func (id *Identity) NoteLoss(reason string) error {
 	})
 }
 
-// Loss returns why the node is waiting to rejoin its cluster, and where its former data is. ok is false if
-// the node is not waiting.
+// Loss returns why the node's data was moved to quarantine, and the directory that now holds that data. The
+// result ok is true only while the node is waiting to rejoin its cluster.
 func (id *Identity) Loss() (reason, directory string, ok bool) {
 	r := id.snapshot()
 	if !r.rejoins() {
@@ -151,8 +151,8 @@ func (id *Identity) move(name, to string) error {
 	return nil
 }
 
-// leave handles a directory that cannot be moved because it is a mount point or a link. It fails until an
-// operator has emptied the directory.
+// leave handles a data subdirectory that cannot be moved to quarantine because it is a mount point or a
+// symbolic link. It leaves the directory in place, and returns an error until an operator has emptied it.
 func (id *Identity) leave(from, to string) error {
 	empty, err := isEmpty(from)
 	switch {
@@ -161,8 +161,8 @@ func (id *Identity) leave(from, to string) error {
 	case !empty:
 		return fmt.Errorf("data directory %s: the content of %s is damaged and cannot be moved to quarantine, because that is a mount point or a link: move all its content to %s or elsewhere, keep the directory or link itself, and restart the node", id.dir, from, to)
 	}
-	// Sync the removal, or the old log could reappear after a power failure and be taken for the new
-	// incarnation's.
+	// Sync the directory to make the operator's deletions durable. Otherwise the old log could reappear after
+	// a power failure, and be mistaken for the new incarnation's log.
 	if err := durable.SyncDir(from); err != nil {
 		return dirError(id.dir, err)
 	}
@@ -175,8 +175,8 @@ func isEmpty(dir string) (bool, error) {
 	return !slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() != "lost+found" }), err
 }
 
-// explain writes the reason for the quarantine, and the identity that belongs to the data, into the
-// quarantine directory.
+// explain writes two files into the quarantine directory "to": one with the reason for the quarantine, and a
+// copy of the identity that the node had when it wrote the data.
 func (id *Identity) explain(to string, r identityRecord) error {
 	text := fmt.Sprintf("Moved to quarantine by node %s of cluster %s, incarnation %s, for this reason:\n\n%s\n\nThe node rejoins its cluster and replicates from the other nodes. Keep this directory until that\nhas finished. See \"Damage to a file\" in docs/operate/disks.md.\n",
 		r.Name, r.ClusterID, r.Loss.Former, r.Loss.Reason)
@@ -212,9 +212,9 @@ func (id *Identity) Quarantine() ([]string, error) {
 	return list, nil
 }
 
-// Prune deletes all quarantine directories except the oldest, the newest, and that of the current loss.
-// Otherwise a faulty disk would fill up with corrupt copies. The oldest is kept because it usually holds the
-// most data.
+// Prune deletes all quarantine directories except the oldest, the newest, and the one created for the log
+// loss that the node is still recovering from. Otherwise a faulty disk would fill up with corrupt copies. The
+// oldest is kept because it usually holds the most data.
 func (id *Identity) Prune() error {
 	list, err := id.Quarantine()
 	if err != nil {

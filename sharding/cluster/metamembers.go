@@ -11,8 +11,9 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// manageMembers makes one change to the meta group's members, if one is needed. The given meta state must be
-// at least as new as the lists of members. Otherwise a newly registered incarnation would be removed.
+// manageMembers makes one change to the meta group's members, if one is needed. The parameter "state" must
+// have been read after voters and learners. Otherwise a node that has just registered a new incarnation could
+// look outdated, and be removed.
 func (c *Controller) manageMembers(ctx context.Context, voters, learners []Server, state *nodev1.MetaState, seen *observation) error {
 	if len(voters) == 0 {
 		return nil // no configuration is committed yet
@@ -182,9 +183,9 @@ func (v memberView) votesInZoneOf(s Server) (n int) {
 	return n
 }
 
-// deadVotersHurt reports whether removing the dead voters would let the group tolerate more failures. That is
-// not the case with one dead voter out of three, for example. The dead node then keeps its vote, because it
-// may return with its data.
+// deadVotersHurt reports whether removing the dead voters would let the group tolerate more failures. For
+// example, it returns false if one of three voters is dead. That node then keeps its vote, because it may
+// return with its data.
 func (v memberView) deadVotersHurt() bool {
 	living := 0
 	for _, s := range v.voters {
@@ -201,8 +202,9 @@ func (v memberView) named(node string) bool {
 	return slices.ContainsFunc(v.voters, is) || slices.ContainsFunc(v.learners, is)
 }
 
-// gone reports whether a server must leave the group, because its node has a new incarnation, or was removed
-// and has dropped its replicas. A node that has not registered yet stays.
+// gone reports whether the server s must leave the meta group. That is the case if its node has since
+// registered with another incarnation, or if the node was removed from the cluster and has dropped its shard
+// replicas. A node that has not registered yet stays.
 func (v memberView) gone(s Server) bool {
 	e := v.nodes[s.Node]
 	switch {

@@ -16,16 +16,16 @@ type observation struct {
 	reports map[string][]*nodev1.ShardStatus // by node; nodes that did not answer are missing
 	meta    map[string]metaReport            // by node, like reports
 	dead    map[string]bool                  // nodes that have been unreachable for longer than the grace period
-	broken  map[uint64]bool                  // generations of replicas in quarantine
+	broken  map[uint64]bool                  // the replicas that are in quarantine, identified by their generation numbers
 	sick    map[string]bool                  // nodes whose replicas are corrupted repeatedly
 	// unreachable holds the nodes whose gRPC port no other node can reach. They may win elections, but
 	// commands and events would not reach them.
 	unreachable map[string]bool
-	// The maps "replicas" and "leaders" are indexes of the reports. If several replicas claim to lead a
-	// shard, the second map holds the one with the highest term.
+	// The fields "replicas" and "leaders" index the reports for quick lookup, by node and shard, and by
+	// shard. If several replicas claim to lead a shard, "leaders" holds the one with the highest term.
 	replicas map[site]*nodev1.ShardStatus
 	leaders  map[uint32]*nodev1.ShardStatus
-	usage    map[uint32]usage // for the shards that have a leader
+	usage    map[uint32]usage // the size and load of each shard that has a leader
 }
 
 // metaReport is a node's report about its replica of the meta group.
@@ -35,8 +35,9 @@ type metaReport struct {
 	cores   int    // the node's CPU cores
 }
 
-// observer keeps the history that a single observation lacks. It is reset with every change of leadership, so
-// a new leader gives every node the full grace period.
+// observer keeps what must be remembered between observations: when each node was last seen, which replicas
+// were quarantined, and the load of each shard. It is reset whenever the meta group's leader changes, so a
+// new leader gives every node the full grace period.
 type observer struct {
 	mu     sync.Mutex
 	seen   map[string]time.Time // by name#incarnation: when last seen
@@ -145,8 +146,8 @@ func allNodes(state *nodev1.MetaState) []sharding.Node {
 	return nodes
 }
 
-// since returns how long a node has not been seen. The parameter "now" is true if the node is seen at this
-// moment. The first call for a node counts as a sighting.
+// since returns the time since the node identified by key was last seen. Pass true for "now" if the node is
+// seen at this moment. The first call for a node starts its timer, and returns 0.
 func (o *observer) since(key string, now bool) time.Duration {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -241,7 +242,8 @@ func (seen *observation) leader(shard uint32) *nodev1.ShardStatus { return seen.
 // led reports whether a shard has a leader in this observation.
 func (seen *observation) led(shard uint32) bool { return seen.leader(shard) != nil }
 
-// phase compares a shard's group with its placement.
+// phase returns a shard's phase, such as settled or moving, by comparing the observed members of its Raft
+// group with the placement p.
 func (seen *observation) phase(p *nodev1.ShardPlacement) sharding.Phase {
 	if !p.GetFormed() {
 		return sharding.Unformed

@@ -30,7 +30,8 @@ func (s *situation) equal(other *situation) bool {
 	return other != nil && s.state == other.state && slices.Equal(s.nodes, other.nodes) && maps.Equal(s.phases, other.phases) && maps.Equal(s.broken, other.broken)
 }
 
-// phases lists the shards that are not settled.
+// phases returns the phase of each shard that is unformed, leaderless, moving or splitting. Shards whose Raft
+// group matches their placement are left out.
 func phases(s *nodev1.MetaState, seen *observation) map[uint32]sharding.Phase {
 	all := map[uint32]sharding.Phase{}
 	for _, p := range s.GetShards() {
@@ -74,8 +75,9 @@ func (c *Controller) plan(now *situation) plan {
 	return next
 }
 
-// place updates the meta state with newly observed facts about the shards. If there are none, it applies the
-// next placement steps instead. It reports whether it changed the meta state.
+// place makes one update to the shard placement in the meta state, and reports whether it changed anything.
+// If a shard has elected its first leader, or its measured weight has changed, the update records that.
+// Otherwise it applies the planner's next steps.
 func (c *Controller) place(ctx context.Context, state *nodev1.MetaState, seen *observation) (more bool, err error) {
 	formed := func(p *nodev1.ShardPlacement) bool { return !p.GetFormed() && seen.led(p.GetShard()) }
 	weights := c.observer.reweigh(state)

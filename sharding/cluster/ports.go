@@ -12,8 +12,9 @@ import (
 // Server permanently identifies one replica by its node, the node's incarnation and a unique generation.
 type Server = sharding.Server
 
-// MetaGeneration is the generation of every replica of the meta group. It can be constant because an
-// incarnation has only one such replica.
+// MetaGeneration is the generation number of every replica of the meta group. Generation numbers distinguish
+// successive replicas of a group on the same node. A constant is enough here, because a node's meta replica
+// is replaced only together with the node's incarnation.
 const MetaGeneration = 1
 
 // MaxMetaVoters is the maximum number of voters in the meta group. All other nodes are learners.
@@ -72,8 +73,8 @@ type MetaMembers interface {
 	TransferLeadership(ctx context.Context, to string) error
 }
 
-// Placements gives the reconciler the meta state. Ready reports whether that state is at least as new as the
-// meta group's was when this node started.
+// Placements gives the reconciler access to this node's copy of the meta state. Ready reports whether that
+// copy includes every change that the meta group had committed when this node started.
 type Placements interface {
 	State() *nodev1.MetaState
 	Ready() (ok bool, reason string)
@@ -85,14 +86,16 @@ type ReplicaConfig struct {
 	Range      sharding.Range
 	Epoch      uint64
 	Generation uint64
-	// GenerationWidth is the same for every replica of the cluster.
+	// GenerationWidth is the length of the time intervals in which idempotency keys expire together. It is
+	// the same for every replica in the cluster.
 	GenerationWidth time.Duration
 	// Bootstrap is the group's first configuration, which is the same for all its replicas. It is empty for a
 	// group that has already been formed.
 	Bootstrap []Server
 }
 
-// ErrOutOfDate means that the node's meta state is older than one that the node has already acted on.
+// ErrOutOfDate means that the node's copy of the meta state is stale: it asks for a replica that the node has
+// already dropped on the basis of a newer state.
 var ErrOutOfDate = errors.New("the placement known here is out of date")
 
 // Replicas manages this node's shard replicas. Calls for different shards can be concurrent.
@@ -107,7 +110,7 @@ type Replicas interface {
 	// that were on disk when the node started and have not been dropped since, and returns 0 if there is
 	// none.
 	Kept(shard uint32, epoch uint64) uint64
-	// Drop shuts a replica down and deletes what it holds.
+	// Drop shuts down this node's replica of a shard and deletes its data.
 	Drop(shard uint32) error
 	// Statuses describes the replicas that are open.
 	Statuses() []*nodev1.ShardStatus

@@ -10,7 +10,8 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// These are the names and values of the details in a refusal to promise.
+// These are the keys and values of the error details with which [Formation.Promise] refuses a request. They
+// tell the caller which cluster the refusing node is already bound to.
 const (
 	detailCluster  = "cluster"
 	detailBound    = "bound"
@@ -39,7 +40,8 @@ func (f *Formation) Promise(_ context.Context, req *nodev1.PromiseRequest) (*nod
 	return &nodev1.PromiseResponse{Node: r.Name, Incarnation: r.Incarnation, Zone: f.config.Zone}, nil
 }
 
-// checkPromise returns the reason to refuse a promise, or nil.
+// checkPromise returns an error if this node must refuse the request to form a cluster, and nil if it may
+// agree.
 func (f *Formation) checkPromise(r identityRecord, req *nodev1.PromiseRequest) error {
 	sameList := hex.EncodeToString(req.GetListHash()) == f.listHash
 	switch {
@@ -75,8 +77,8 @@ func (f *Formation) refuse(r identityRecord, format string, args ...any) error {
 
 func (f *Formation) listed(name string) bool { return slices.Contains(f.list, name) }
 
-// elsewhere looks for a live node that belongs to a cluster other than the given one, and returns that
-// cluster's id, or "". It ignores the initial nodes, because their cluster id may name a cluster that was
+// elsewhere returns the cluster id of a live node that belongs to a cluster other than "except", or "" if
+// there is no such node. It ignores the initial nodes, because their cluster id may name a cluster that was
 // never formed.
 func (f *Formation) elsewhere(except string) string {
 	for _, m := range f.config.Directory.Members() {
@@ -87,7 +89,8 @@ func (f *Formation) elsewhere(except string) string {
 	return ""
 }
 
-// binding describes the cluster that a node is already bound to, according to its refusal.
+// binding describes the cluster that another node has already joined or promised to form. It is read from the
+// error with which that node refused a Promise call.
 type binding struct{ state, clusterID, listHash string }
 
 func boundTo(err error) binding {

@@ -52,8 +52,9 @@ type Reconciler struct {
 	config ReconcilerConfig
 	notice *notice
 	shards sharding.Map // the shard map that retireParents caches
-	// own caches the placements that concern this node. The cache is valid while the meta state equals ownOf
-	// and the set of open shards equals ownOpen. Only Step uses these fields.
+	// The field "own" caches the result of pass.own: the placements of the shards that this node has or
+	// should have. The cache is valid while the meta state is still ownOf and the set of open shards is still
+	// ownOpen. Only Step uses these fields.
 	own     []*nodev1.ShardPlacement
 	ownOf   *nodev1.MetaState
 	ownOpen map[uint32]bool
@@ -93,8 +94,9 @@ func NewReconciler(c ReconcilerConfig) *Reconciler {
 // State returns the last step's error as text, or "".
 func (r *Reconciler) State() string { return r.notice.text() }
 
-// Step takes one step for every shard that concerns this node, and reports whether there may be more to do
-// immediately. Errors are transient: the next Step tries again.
+// Step makes at most one change for each shard that this node has or should have, such as opening its replica
+// or promoting a learner. It reports whether there may be more to do immediately. Errors are transient: the
+// next Step tries again.
 func (r *Reconciler) Step(ctx context.Context) (more bool, err error) {
 	ready, _ := r.config.Placements.Ready() // call Ready before State, so that the state is at least as new as this answer
 	state := r.config.Placements.State()
@@ -120,7 +122,8 @@ func (r *Reconciler) Step(ctx context.Context) (more bool, err error) {
 	return slices.Contains(moved, true), err
 }
 
-// pass holds the data of one Step, so that each node is asked only once.
+// pass holds the data of one call of [Reconciler.Step]. It caches the reports of other nodes, so that each
+// node is asked only once per call.
 type pass struct {
 	r     *Reconciler
 	ctx   context.Context //nolint:containedctx // of one call of Step
@@ -153,8 +156,9 @@ func (p *pass) own() []*nodev1.ShardPlacement {
 	return r.own
 }
 
-// meet requests a report from each node that is not known to be answering. That starts the node's
-// ReconcilerConfig.Steady period early, so that a later leadership transfer to the node need not wait for it.
+// meet requests a report from the node of each given server, unless that node is already known to answer. A
+// node must have been answering for ReconcilerConfig.Steady before it can receive a leadership. Asking now
+// starts that period early, so that a later transfer is not delayed.
 func (p *pass) meet(servers []Server) {
 	for _, s := range servers {
 		p.r.mu.Lock()
@@ -202,7 +206,8 @@ func (r *Reconciler) steady(node string) bool {
 	return ok && time.Since(since) >= r.config.Steady
 }
 
-// shard takes a step for one shard.
+// shard makes at most one change for the given shard. It opens, reopens or drops the local replica or, if
+// this node is the leader, changes the Raft group. It reports whether there may be more to do immediately.
 func (p *pass) shard(place *nodev1.ShardPlacement) (bool, error) {
 	localReplica := p.localReplica(place)
 	here := reportOf(p.local, place.GetShard())
@@ -236,8 +241,8 @@ func (p *pass) shard(place *nodev1.ShardPlacement) (bool, error) {
 	return false, nil // the node is stopping, and transfers its leaderships anyway
 }
 
-// older reports whether the meta state predates the placement of a replica generation. That happens after a
-// restart, while the node replays the meta group's log.
+// older reports whether this node's meta state is too old to know the replica with the given generation
+// number. That happens after a restart, while the node replays the meta group's log.
 func (p *pass) older(generation uint64) bool { return generation > p.state.GetReplicaGeneration() }
 
 // localReplica returns the replica of a shard that the placement assigns to this node, or nil.
@@ -297,7 +302,7 @@ func (r *Reconciler) mayReopen(shard uint32) bool {
 	defer r.mu.Unlock()
 	now := time.Now()
 	s, seen := r.reopen[shard]
-	first := !seen || now.Sub(s.next) > 2*maxReopenPause // also start over after a long time without failures
+	first := !seen || now.Sub(s.next) > 2*maxReopenPause // also reset the backoff after a long time without failures
 	switch {
 	case first:
 		s.delays = backoff.ExponentialBackOff{InitialInterval: reopenPause, Multiplier: 2, MaxInterval: maxReopenPause}
@@ -332,9 +337,10 @@ func (p *pass) drop(place *nodev1.ShardPlacement, here *nodev1.ShardStatus) (boo
 	return true, nil
 }
 
-// excluded reports whether the shard's current leader has a configuration without this node. It asks the
-// nodes of the placement and follows their leader hints, because the leader may itself be outside the
-// placement. A leader counts only if it is at least as current as the local replica.
+// excluded reports whether the shard's current leader has removed this node from the Raft group. To find the
+// leader, it asks the nodes in the placement and then any node that they name as leader, because the leader
+// may itself be outside the placement. It trusts a leader only if that leader's term and applied index are at
+// least those of the local replica.
 func (p *pass) excluded(place *nodev1.ShardPlacement, here *nodev1.ShardStatus) bool {
 	self := p.r.config.Node
 	nodes := []string{here.GetLeader()}

@@ -64,9 +64,9 @@ func (r *Registrar) Step(ctx context.Context) (more bool, err error) {
 	case errors.As(err, &refusal) && refusal.Reason == entity.Denied:
 		r.notice.set("the registry refuses this node: " + refusal.Message)
 	case known:
-		// The node is registered, so report no problem. It made the call above only because it knows no meta
-		// leader, which can mean that it was removed and gets no more updates. The call was not refused, so
-		// there is no sign of a removal.
+		// Report no problem, because the node is registered. It tried to register again only because it knows
+		// no meta leader, which is also what a removed node would see. A removed node would have been
+		// refused, and this one was not.
 		r.notice.set("")
 		return false, nil
 	case err != nil:

@@ -34,7 +34,8 @@ func register(s *nodev1.MetaState, req *nodev1.RegisterRequest, alive bool) erro
 	case old.GetIncarnation() == incarnation:
 		state = old.GetState()
 	case req.GetClusterId() != "":
-		// The node was a member, but another incarnation has replaced it since.
+		// Refuse the node: it was a member, but a node with the same name and another data directory has
+		// since replaced it.
 		return entity.Errorf(entity.Denied, "node %s now runs on another data directory (incarnation %s): clear this one, which is out of date", name, old.GetIncarnation())
 	case replaces != "" && old.GetState() == nodev1.NodeEntry_REMOVED:
 		return entity.Errorf(entity.Denied, "node %s has been removed: stop it and clear its data directory to let it join again", name)
@@ -43,7 +44,7 @@ func register(s *nodev1.MetaState, req *nodev1.RegisterRequest, alive bool) erro
 	case alive && old.GetState() != nodev1.NodeEntry_REMOVED:
 		return entity.Errorf(entity.NotExecuted, "node %s is alive as incarnation %s: two processes must not use the same name", name, old.GetIncarnation())
 	case replaces != "":
-		state = old.GetState() // keep a drain in effect
+		state = old.GetState() // keep the node's state, so that a draining node is still draining after it has lost its log
 	}
 	if s.Nodes == nil {
 		s.Nodes = map[string]*nodev1.NodeEntry{}
@@ -89,9 +90,9 @@ func anyActiveBut(s *nodev1.MetaState, name string) bool {
 	return false
 }
 
-// moveShard applies an operator's request to move a replica between two nodes or, if no source is given, to
-// move the leadership. A request that names both nodes is never treated as a leadership move, because the
-// caller would wait forever for the replica to leave.
+// moveShard applies an operator's request to move a shard's replica from one node to another. If the request
+// has no From node, it moves only the leadership. A request with both nodes is never treated as a leadership
+// move, because the caller would wait forever for the replica to leave the From node.
 func moveShard(s *nodev1.MetaState, req *nodev1.MoveShardRequest) error {
 	place := placeOf(s, req.GetShard())
 	to := s.GetNodes()[req.GetTo()]
@@ -162,7 +163,7 @@ func replicasOf(place sharding.Placement) []*nodev1.ReplicaPlacement {
 	return list
 }
 
-// apply writes a step of the plan into the state.
+// apply replaces the replicas and the preferred leader of one shard in the meta state with those in place.
 func apply(s *nodev1.MetaState, place sharding.Placement) error {
 	for _, p := range s.GetShards() {
 		if p.GetShard() == place.Shard {

@@ -32,15 +32,16 @@ func checkRestored(dir string) error {
 type Restoring struct {
 	// Self is the node's replica of the meta group.
 	Self Server
-	// Work is an empty directory on the same disk.
+	// Work is the path of an empty scratch directory inside the data directory, for the restore's temporary
+	// files.
 	Work string
 
 	id    *Identity
 	again bool // an earlier restore did not finish
 }
 
-// BeginRestore locks a data directory for a restore. The directory must hold no node, except one from a
-// restore that did not finish.
+// BeginRestore locks a data directory for a restore. It refuses a directory that already holds a node's data,
+// unless that data is left from an unfinished restore, in which case it deletes the data.
 func BeginRestore(dir, name string) (*Restoring, error) {
 	id, err := lockDir(dir)
 	if err != nil {
@@ -94,7 +95,8 @@ func (r *Restoring) Finish(clusterID string, activeFormat uint32) error {
 	return r.unmark()
 }
 
-// Withdraw ends a preview of a restore, which has written only to Work.
+// Withdraw ends a preview of a restore, which has written only to Work. It removes the marker of an
+// unfinished restore from the data directory, unless an earlier restore had left that marker there.
 func (r *Restoring) Withdraw() error {
 	if r.again {
 		return nil
@@ -109,8 +111,8 @@ func (r *Restoring) unmark() error {
 // Close deletes Work and unlocks the data directory.
 func (r *Restoring) Close() error { return errors.Join(os.RemoveAll(r.Work), r.id.Close()) }
 
-// OpenStopped reads the identity in a directory without changing it, and keeps its node from
-// starting until Close.
+// OpenStopped reads the identity of a stopped node from its data directory, without changing anything. It
+// locks the directory, so that the node cannot start until Close is called.
 func OpenStopped(dir string) (*Identity, error) {
 	record, err := readIdentity(filepath.Join(dir, identityFile))
 	if errors.Is(err, fs.ErrNotExist) {

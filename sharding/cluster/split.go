@@ -154,7 +154,8 @@ func placeOf(s *nodev1.MetaState, shard uint32) *nodev1.ShardPlacement {
 	return nil
 }
 
-// startSplit places the children on the parent's nodes.
+// startSplit moves a split to the phase PREPARING, and assigns the replicas of the two child shards to the
+// same nodes as the parent's.
 func startSplit(s *nodev1.MetaState, split *nodev1.Split, parent *nodev1.ShardPlacement, now time.Time) {
 	tree, next := shardmap.Tree(s), generations(s)
 	low, high := tree.Children(parent.GetShard())
@@ -172,7 +173,7 @@ func startSplit(s *nodev1.MetaState, split *nodev1.Split, parent *nodev1.ShardPl
 
 // finishSplit replaces the parent with its children in the placement.
 func finishSplit(s *nodev1.MetaState, split *nodev1.Split) {
-	s.InitialShards = uint32(shardmap.Tree(s)) // set this first, because until then the tree is derived from the number of shards
+	s.InitialShards = uint32(shardmap.Tree(s)) // store the initial number of shards before adding any, because while it is unset it is taken to be the current number
 	parent := placeOf(s, split.GetParent())
 	for _, child := range split.GetChildren() {
 		child.Formed = true
@@ -186,7 +187,8 @@ func finishSplit(s *nodev1.MetaState, split *nodev1.Split) {
 	}
 }
 
-// widest returns the shards with the widest ranges, which should split next to keep the ranges even.
+// widest returns the shards with the widest hash ranges, which should split next to keep the ranges even. A
+// shard that is queued to split or is splitting counts as already split.
 func widest(s *nodev1.MetaState) (list []*nodev1.ShardPlacement) {
 	tree, least := shardmap.Tree(s), sharding.MaxNumber
 	for _, p := range s.GetShards() {

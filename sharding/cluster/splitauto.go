@@ -18,8 +18,9 @@ const (
 	// replicasPerCore is the number of replicas per CPU core at which automatic splits stop, because even
 	// idle replicas use CPU time.
 	replicasPerCore = 64
-	// A shard counts as busy if it has busyFactor times the average load of the others, and each half of its
-	// range has at least minQuieterHalf percent of that load.
+	// A shard is split for its load only if that load is at least busyFactor times the average of the other
+	// shards. In addition, each half of its hash range must carry at least minQuieterHalf percent of the
+	// load, or a split would not spread it.
 	busyFactor     = 3
 	minQuieterHalf = 25
 	// lopsidedFactor is used to estimate how much data a split cannot divide. Hashes spread entities evenly.
@@ -63,8 +64,9 @@ func changeAutoSplit(s *nodev1.MetaState, change *nodev1.AutoSplitChange) error 
 	return nil
 }
 
-// SplitsWithheld counts the shards that should split automatically because of their size or load, but that a
-// limit prevents from splitting. It is 0 unless this node leads the meta group.
+// SplitsWithheld returns the number of shards that are large or busy enough for an automatic split, but
+// cannot split because a limit is reached, such as [MaxShards]. It returns 0 unless this node leads the meta
+// group.
 func (c *Controller) SplitsWithheld() int { return int(c.splits.withheld.Load()) }
 
 // wantedSplit is a shard that should split automatically.
@@ -138,8 +140,8 @@ func activeNodes(s *nodev1.MetaState, seen *observation) (nodes, cores int) {
 	return nodes, cores
 }
 
-// calm reports whether every replica is in place and serving. Automatic splits wait for that, because repairs
-// and moves have priority on the disks.
+// calm reports whether every replica is where the placement wants it, and is serving. Automatic splits wait
+// for that, so that they do not compete with repairs and moves for disk bandwidth.
 func calm(s *nodev1.MetaState, seen *observation) bool {
 	for _, place := range s.GetShards() {
 		if running(splitOf(s, place.GetShard())) {
@@ -170,7 +172,8 @@ func splitObstacle(s *nodev1.MetaState, seen *observation, place *nodev1.ShardPl
 	return ""
 }
 
-// shardUsage compares each shard with the others.
+// shardUsage holds the cluster-wide figures against which a shard's size and load are compared, to decide
+// whether it should split.
 type shardUsage struct {
 	seen *observation
 	tree sharding.Tree
@@ -200,7 +203,7 @@ func newShardUsage(s *nodev1.MetaState, seen *observation) shardUsage {
 // entities.
 func (u shardUsage) divisibleBytes(shard uint32) int64 {
 	if u.shards == 1 && u.seen.leader(shard).GetQuieterHalfPercent() < minQuieterHalf {
-		return 0 // a lone shard has no size to compare with, so take uneven writes as a sign of a large entity
+		return 0 // The only shard has no others to compare its size with. Its writes go mostly to one half of its range, so assume that one large entity holds the data.
 	}
 	return min(u.seen.usage[shard].Bytes, lopsidedFactor*u.usualBytes>>u.tree.Depth(shard))
 }
@@ -208,8 +211,8 @@ func (u shardUsage) divisibleBytes(shard uint32) int64 {
 func (u shardUsage) busy(shard uint32, auto *nodev1.AutoSplit) bool {
 	load := u.seen.usage[shard].Load
 	others := (u.totalLoad - load) / float64(max(1, u.shards-1))
-	// Split only a shard that has more than one CPU core's share of the total load. For a smaller load,
-	// moving the shard helps as much as splitting it.
+	// Split a shard only if its load exceeds the cluster's average load per CPU core. Below that, moving the
+	// shard to another node helps as much as splitting it.
 	needsCores := load*float64(u.cores) > u.totalLoad
 	return load >= float64(auto.GetMaxRate()) && load >= busyFactor*others && needsCores && u.seen.leader(shard).GetQuieterHalfPercent() >= minQuieterHalf
 }

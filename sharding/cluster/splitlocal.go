@@ -9,8 +9,9 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// LocalSplits controls the splits of this node's replicas. The replicas then prepare, seal and start the
-// children by themselves.
+// LocalSplits tells this node's replicas which splits are running. The replicas then carry out each split by
+// themselves: they copy the parent's data, seal the parent so that it accepts no more writes, and start the
+// children.
 type LocalSplits interface {
 	// SetSplits sets the list of running splits. A split that is missing from the list is cancelled, unless
 	// its parent is already sealed.
@@ -21,8 +22,9 @@ type LocalSplits interface {
 	Retire(shard uint32) (gone bool, err error)
 }
 
-// splits passes the running splits to the local replicas, and deletes the parents of finished splits. It
-// returns the children that are open here but not in the placement yet, so that a failed one gets reopened.
+// splits tells the local replicas which splits are running, and deletes the parent shards of finished splits.
+// It returns the placements of the child shards that are open on this node while their split is still
+// running. The caller reconciles those like any other shard, so that a failed child is reopened.
 func (p *pass) splits() (children []*nodev1.ShardPlacement, err error) {
 	local := p.r.config.Splits
 	if local == nil {

@@ -17,8 +17,8 @@ const (
 	// maxReplicaWait is the longest time that a split waits for the remaining replicas once a majority is
 	// ready.
 	maxReplicaWait = time.Minute
-	// splitWatch is how long the controller polls rapidly after a phase begins. Most phases end within that
-	// time.
+	// splitWatch is how long the controller polls at a short interval after a split has entered a new phase.
+	// Most phases end within that time.
 	splitWatch = 2 * time.Second
 )
 
@@ -189,8 +189,9 @@ func (p *splitPass) advance(split *nodev1.Split, parent *nodev1.ShardPlacement) 
 	return nil
 }
 
-// prepared reports whether the parent may be sealed. It returns false while any replica has a problem, such
-// as a full disk, because the split cannot be cancelled after this point.
+// prepared reports whether enough replicas have copied the parent's data for the split to proceed to sealing
+// the parent. It returns false while any replica has a problem, such as a full disk, because the split cannot
+// be cancelled after this point.
 func (p *splitPass) prepared(split *nodev1.Split, parent *nodev1.ShardPlacement) bool {
 	ready := 0
 	for _, r := range parent.GetReplicas() {
@@ -208,8 +209,9 @@ func (p *splitPass) prepared(split *nodev1.Split, parent *nodev1.ShardPlacement)
 	return ready == len(parent.GetReplicas()) || p.waitedEnough(split)
 }
 
-// childrenEstablished reports whether the children are established, so that the parent can be dropped. A child's leader
-// proves that a majority has that child on disk. The remaining nodes then start empty replicas, which receive
+// childrenEstablished reports whether the parent shard can be dropped. Both children must have a leader,
+// which proves that a majority has each child on disk. It also waits a limited time for the other reachable
+// nodes to open their children. A node that has not done so by then starts with empty replicas, which receive
 // snapshots.
 func (p *splitPass) childrenEstablished(split *nodev1.Split) bool {
 	all := true
@@ -225,8 +227,9 @@ func (p *splitPass) childrenEstablished(split *nodev1.Split) bool {
 	return all || p.waitedEnough(split)
 }
 
-// waitedEnough reports whether a split has waited long enough for a minority of its replicas. The wait starts
-// over unless waitedEnough is called in every step.
+// waitedEnough reports whether a split may proceed without its slowest replicas, because a majority has been
+// ready for long enough. The first call starts the wait. The wait starts over if a controller step passes
+// without a call.
 func (p *splitPass) waitedEnough(split *nodev1.Split) bool {
 	key := splitPhase{split.GetChildren()[0].GetReplicas()[0].GetGeneration(), split.GetPhase()}
 	since, ok := p.c.splits.majority[key]

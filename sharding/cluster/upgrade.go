@@ -12,7 +12,8 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// activeFormat is the active format of a state.
+// activeFormat returns the data format that the cluster writes, according to the meta state s. If none is
+// set, that is the base format.
 func activeFormat(s *nodev1.MetaState) uint32 { return max(s.GetActiveFormat(), format.Base) }
 
 // formatMax returns the newest format that a node reads, given the value that it announces. Zero means the

@@ -10,19 +10,20 @@ import (
 )
 
 const (
-	// A shard with baseBytes, or with baseLoad changes per second, weighs twice as much as an
-	// empty and idle one.
+	// These constants scale a shard's weight, by which the planner balances the nodes. A shard weighs twice
+	// as much as an empty, idle one if its size is baseBytes, or if its changes per second equal baseLoad.
 	baseBytes = 128 << 20
 	baseLoad  = 500
 	// loadWindow is the time over which load is averaged.
 	loadWindow = time.Minute
-	// A stored weight is replaced only after the measured one has differed from it by more than weightMargin
-	// for all of weightDelay. That keeps noise and short bursts from moving shards.
+	// A shard's weight in the meta state is updated only if the measured weight has differed from it by more
+	// than the fraction weightMargin, continuously for the duration weightDelay. That keeps noise and short
+	// bursts from moving shards.
 	weightMargin = 0.25
 	weightDelay  = 5 * time.Minute
 )
 
-// usage is a shard's bytes in use, and its changes per second over about loadWindow.
+// usage holds a shard's size in bytes and its load in changes per second, averaged over about loadWindow.
 type usage struct {
 	Bytes int64
 	Load  float64
@@ -36,7 +37,8 @@ type meter struct {
 	differs time.Time // since when the stored weight has been inaccurate, or zero
 }
 
-// measure updates the meters, and drops those of shards that are no longer reported.
+// measure updates the size and load of each shard from its leader's report, and stores the results in
+// seen.usage. It forgets the shards that have not been reported for loadWindow.
 func (o *observer) measure(seen *observation) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -23,15 +23,16 @@ type Member struct {
 	Gossip    string
 	Zone      string
 	ClusterID string // empty if the node belongs to no cluster yet
-	// Position identifies a restored cluster's place in the history of restores. It is empty until such a
-	// cluster is resumed.
+	// Position says where this node's cluster stands in the chain of clusters that were restored from one
+	// another, so that the nodes of a replaced cluster can recognize their successor. It is set only once a
+	// restored cluster has been resumed.
 	Position string
 	Alive    bool // according to this node's failure detector
 }
 
 // Clocks compares the members' wall clocks by means of gossip's probes. Its methods must not block.
 type Clocks interface {
-	// Reading returns the bytes that this node attaches to its answer to a probe.
+	// Reading returns this node's encoded clock reading, which gossip attaches to its answer to a probe.
 	Reading() []byte
 	// Probed receives a member's answer to a probe. The reading is empty if the member attaches none.
 	Probed(member string, roundTrip time.Duration, reading []byte)
@@ -55,7 +56,8 @@ type Config struct {
 	// Advertise is the host:port at which other nodes reach this one. The default is the bind address or, if
 	// that is unspecified, a private address of the machine.
 	Advertise string
-	// Join holds the seeds, host:port. Names are resolved again at every attempt.
+	// Join lists the seeds: the gossip addresses, as host:port, of the nodes to contact first. Host names are
+	// resolved again at every attempt.
 	Join []string
 	// RejoinInterval is the time between attempts to find lost members, with 25% jitter. The default is 10
 	// seconds.
@@ -72,8 +74,8 @@ const (
 	defaultRejoinInterval = 10 * time.Second
 	resolveTimeout        = 3 * time.Second
 	maxNameBytes          = 128
-	// foreignNodeTTL is how many rejoin intervals a node of another cluster is remembered for. Such nodes are
-	// not probed, and are seen only when one side tries to join the other.
+	// foreignNodeTTL is how long a node of another cluster is remembered, as a multiple of the rejoin
+	// interval. Such nodes are not probed, and are seen only when one side tries to join the other.
 	foreignNodeTTL = 3
 )
 

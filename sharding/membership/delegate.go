@@ -145,9 +145,10 @@ func (d delegate) NotifyMerge(peers []*memberlist.Node) error {
 	var refusal error
 	admissible := false
 	for _, n := range peers {
-		// If the peer still lists this node's previous run at another address, set g.contested to schedule
-		// another sync. That is needed because memberlist reports a conflict only while the stale entry is
-		// alive, and accepts the new address only in a sync after that entry has died.
+		// Schedule another sync, by setting g.contested, if the peer still lists this node at the address
+		// that it had before a restart. The peer's memberlist accepts the new address only in a sync that
+		// happens after it has marked the old entry as dead. NotifyConflict cannot schedule that sync,
+		// because it is called only while the old entry is alive.
 		if n.Name == d.g.name && n.Address() != d.g.address.String() {
 			d.g.contested.Store(true)
 		}

@@ -37,14 +37,14 @@ type Gossip struct {
 	changed   chan struct{}      // signals a change of members or hints
 	poke      chan struct{}      // wakes the rejoin loop
 	conflicts chan string        // the address of another process that claims this node's name
-	instances chan instance      // incoming questions and answers about the name
-	settle    chan chan struct{} // requests that all known conflicts be resolved
+	instances chan instance      // incoming messages that ask or answer which process uses this node's name
+	settle    chan chan struct{} // asks watchName to resolve all known name conflicts, and then to close the channel that was sent
 	failed    chan error         // receives at most one error
 	settled   chan struct{}      // closed after the first join round
 
 	contested   atomic.Bool // another address has claimed this node's name
-	established atomic.Bool // this process has secured the name
-	nameLost    atomic.Bool // another process has won the name
+	established atomic.Bool // the first join round has ended, and no other process was found with this node's name
+	nameLost    atomic.Bool // another process has this node's name and keeps it, so this one must exit
 
 	keyring  memberlist.Keyring
 	otherKey sync.Map // the set of gossip addresses whose last answer could not be decrypted

@@ -24,8 +24,8 @@ type instance struct {
 const (
 	askAttempts = 5
 	askInterval = 200 * time.Millisecond
-	// yieldGrace is how long an established process waits for a new one with the same name to exit. The new
-	// process gives up as soon as it finds its name taken.
+	// yieldGrace is how long a process that already holds a node name waits for a newly started process with
+	// the same name to exit. The new process gives up as soon as it finds the name taken.
 	yieldGrace = 3 * time.Second
 )
 
@@ -49,8 +49,8 @@ func (g *Gossip) instance(kind byte) instance {
 	return instance{kind: kind, name: g.name, id: g.id, started: g.started, reply: g.address.String()}
 }
 
-// watchName answers questions about this node's name, and resolves conflicts over it. It is the only reader
-// of instance messages.
+// watchName answers other processes that ask who uses this node's name, and resolves conflicts in which two
+// processes claim that name. Only its goroutine reads g.instances.
 func (g *Gossip) watchName(ctx context.Context) {
 	for {
 		select {
@@ -148,8 +148,9 @@ func (g *Gossip) ask(ctx context.Context, addr string) (instance, bool) {
 	return instance{}, false
 }
 
-// answerFor answers questions for the duration d, and returns false if the context ends first. Without an
-// answer, the other process would mistake this one for a stale entry and keep running.
+// answerFor keeps answering other processes that ask who uses this node's name, for the duration d. It
+// returns false if the context ends first. Without an answer, a second process with this name would assume
+// that this one has exited, and would keep running.
 func (g *Gossip) answerFor(ctx context.Context, d time.Duration) bool {
 	timer := time.NewTimer(d)
 	defer timer.Stop()

@@ -45,10 +45,13 @@ type joiner struct {
 // still hold a stale entry of this node's previous run.
 const fastRejoinInterval = time.Second
 
-// returnWindow is how long a member that has come back is asked about the members that are still missing.
+// returnWindow is how long this node keeps syncing with a member that has just come back, while other members
+// are still missing. See joiner.returned.
 const returnWindow = 10 * time.Second
 
-// urgent reports whether rounds should follow each other at fastRejoinInterval.
+// urgent reports whether the next attempt to join should come after fastRejoinInterval instead of the normal
+// interval. That is the case if this node's name is listed at another address, if no seed has been reached,
+// or if a member has just come back while others are missing.
 func (j *joiner) urgent() bool {
 	t := j.g.table
 	return j.g.contested.Load() || len(j.g.config.Join) > 0 && t.size() == 1 || len(j.returned()) > 0
@@ -65,7 +68,9 @@ func (j *joiner) returned() []string {
 	return j.g.table.aliveSince(time.Now().Add(-returnWindow))
 }
 
-// pause waits for the next round, give or take a quarter of the interval. It ends early if a round becomes urgent.
+// pause waits until the next round of join attempts is due, which is after the rejoin interval with 25%
+// jitter. It ends early if this node's metadata changes or joiner.urgent becomes true. It returns false if
+// the context ends.
 func (j *joiner) pause(ctx context.Context) bool {
 	jitter := func(d time.Duration) time.Duration { return d - d/4 + rand.N(d/2+1) }
 	due := time.NewTimer(jitter(j.g.config.RejoinInterval))
@@ -78,7 +83,7 @@ func (j *joiner) pause(ctx context.Context) bool {
 			if err := j.g.list.UpdateNode(time.Second); err != nil {
 				j.g.logger.Debug("gossip: this node's updated entry has not been broadcast yet", slog.Any("error", err))
 			}
-			j.sync = true // fetch the hints that were dropped while the cluster id was unknown
+			j.sync = true // sync with all members, to fetch the leader hints that were dropped while this node had no cluster id
 			return true
 		case <-time.After(jitter(fastRejoinInterval)):
 			if !j.urgent() {

@@ -23,10 +23,10 @@ func keysDiffer(err error) bool {
 	return err != nil && (strings.Contains(err.Error(), "could decrypt") || strings.Contains(err.Error(), "encryption is"))
 }
 
-// CutOff says why gossip gives this node too little information to route calls, or returns "". The node needs
-// the address of every leader, and must see a majority of the voters alive. If one node loses gossip, that
-// node therefore counts as cut off, and the other nodes do not. If no voters are known yet, CutOff reports
-// only a mismatch of gossip keys.
+// CutOff returns the reason why this node knows too little from gossip to route calls, or "" if it knows
+// enough. The node must know the address of every node in leaders, and must see a majority of voters as
+// alive. Requiring only a majority means that a node that loses gossip reports itself as cut off, while the
+// others do not. If voters is empty, CutOff also reports any peers whose gossip key differs.
 func (g *Gossip) CutOff(leaders, voters []string) string {
 	missing := slices.DeleteFunc(slices.Clone(voters), func(name string) bool {
 		m, _ := g.Lookup(name)

@@ -27,7 +27,8 @@ type transport struct {
 	block func(addr string) bool
 }
 
-// gossipNetwork is a test's [socket.Network] that also carries gossip.
+// gossipNetwork is implemented by a simulated [socket.Network] in tests, if that network can also carry
+// gossip traffic.
 type gossipNetwork interface {
 	ListenGossip(address string) (memberlist.NodeAwareTransport, error)
 }

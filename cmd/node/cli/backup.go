@@ -34,7 +34,8 @@ type backupFlags struct {
 	JSON           bool `name:"json" help:"Print one JSON object per backup."`
 }
 
-// with opens the archive, connects to the cluster, and calls do.
+// with validates the flags, opens the backup archive and connects to the cluster. It then calls the function
+// "do" with the archive and the backup options.
 func (c *backupFlags) with(ctx context.Context, std streams, cluster *adminclient.Cluster, do func(*backup.Archive, backup.Options) error) error {
 	place := backup.Place{URL: c.To}
 	if c.KeyFile != nil {
@@ -64,7 +65,8 @@ func (c *backupFlags) with(ctx context.Context, std streams, cluster *adminclien
 	})
 }
 
-// pruneAndReport removes old backups after a new one was created, and reports both.
+// pruneAndReport removes the old backups that the retention flags no longer keep. It then prints a summary of
+// the new backup, given by cut, and lists the removed ones.
 func (c *backupFlags) pruneAndReport(ctx context.Context, out io.Writer, archive *backup.Archive, cut *backup.Cut) error {
 	var pruned *backup.Pruned
 	rules, err := c.retention()

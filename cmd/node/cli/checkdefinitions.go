@@ -17,8 +17,8 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// checkDefinitions adds to the report how a deploy of these kinds would affect the cluster's sinks and
-// sources.
+// checkDefinitions adds entries to report that say how the cluster's sinks and sources would be affected if
+// the kinds in registry were deployed.
 func checkDefinitions(ctx context.Context, admin nodev1.AdminServiceClient, registry *entity.Registry, report *deploycheck.Report) error {
 	status, err := admin.Status(ctx, &nodev1.StatusRequest{})
 	if err != nil {
@@ -71,7 +71,7 @@ func (c definitionsDeploy) compare(deployed *nodev1.DefinitionInfo) {
 	for _, warning := range info.GetWarnings() {
 		c.add(false, name, warning)
 	}
-	if len(info.GetProblems()) > 0 { // blame the deploy only if the definition has a type; without one it is already invalid
+	if len(info.GetProblems()) > 0 { // count it as a breaking change only if the definition has a type; without one, it was invalid before this deploy
 		c.add(deployed.GetType() != "", name, "its definition is not valid for this binary: "+info.GetProblems()[0])
 		return
 	}

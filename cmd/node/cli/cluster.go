@@ -87,7 +87,7 @@ func printWarnings(w io.Writer, s *nodev1.StatusResponse) {
 		}
 	}
 	if len(offsets) > 1 {
-		spread := time.Time{}.Add(slices.Max(offsets)).Sub(time.Time{}.Add(slices.Min(offsets))) // saturates
+		spread := time.Time{}.Add(slices.Max(offsets)).Sub(time.Time{}.Add(slices.Min(offsets))) // Time.Sub saturates instead of overflowing
 		fmt.Fprintf(w, "clocks of %d nodes differ by up to %v\n", len(offsets), spread.Round(time.Millisecond))
 	}
 }

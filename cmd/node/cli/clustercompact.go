@@ -48,8 +48,9 @@ func (c *clusterCompactCommand) Run(ctx context.Context, std streams, cluster *a
 	return nil
 }
 
-// eraseCallReasons removes the receivers' error texts that versions up to 0.3.0 left in the ledgers
-// of sinks. It runs before the compaction, which then removes their bytes.
+// eraseCallReasons removes error texts from the sinks' records of their calls, if --purge-log is given.
+// Versions up to 0.3.0 stored the error texts of external systems there. It runs before the compaction, so
+// that the compaction also removes those bytes from the shard files.
 func (c *clusterCompactCommand) eraseCallReasons(
 	ctx context.Context, std streams, admin nodev1.AdminServiceClient, tree sharding.Tree, replicas []compactedReplica,
 ) error {
@@ -138,7 +139,8 @@ func (c *clusterCompactCommand) purgeLogs(ctx context.Context, std streams, admi
 	return nil
 }
 
-// remaining lists the selected replicas that are not done. --shard also selects a shard's descendants.
+// remaining returns the replicas that match --shard and --node and are not in the list "done". If a shard in
+// --shard has split, the shards that it has split into match too.
 func (c *clusterCompactCommand) remaining(meta *nodev1.MetaState, done []compactedReplica) (list []compactedReplica) {
 	tree := shardmap.Tree(meta)
 	for _, p := range meta.GetShards() {

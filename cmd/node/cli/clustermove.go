@@ -64,7 +64,9 @@ func (c *clusterRemoveCommand) Run(ctx context.Context, std streams, cluster *ad
 	})
 }
 
-// setState sets a node's state, and waits until left returns 0. If left is nil, it does not wait.
+// setState asks the cluster to set a node's state. It then polls the cluster's status until the function
+// "left", which counts the shards that still have to move, returns 0. If that function is nil, setState does
+// not wait.
 func (f waitFlags) setState(ctx context.Context, std streams, w *adminclient.Observer, node string, state nodev1.NodeEntry_State, left func(s *nodev1.StatusResponse, node string) (int, error)) error {
 	admin, err := w.Connect(ctx)
 	if err != nil {
@@ -140,7 +142,8 @@ func (c *clusterMoveCommand) Run(ctx context.Context, std streams, cluster *admi
 	return c.report(std, done, result, err)
 }
 
-// await waits until left returns 0, and shows a progress bar on a terminal.
+// await polls the cluster's status until the function "left", which counts the remaining work, returns 0, or
+// until --wait has passed. On a terminal, it shows a progress bar.
 func (f waitFlags) await(ctx context.Context, std streams, what string, w *adminclient.Observer, left func(*nodev1.StatusResponse) (int, error)) (adminclient.Progress, error) {
 	total, bar := 0, progress(std.err, 1, what)
 	defer func() { _ = bar.Finish() }()

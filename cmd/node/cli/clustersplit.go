@@ -98,7 +98,8 @@ func (c *clusterSplitCommand) request() (*nodev1.SplitRequest, error) {
 // splitReportEvery is the interval between progress reports on slow splits.
 const splitReportEvery = 5 * time.Second
 
-// follow waits for the requested splits, and reports what delays them.
+// follow waits until the requested splits have finished, and prints the result. Meanwhile it periodically
+// prints what each split is waiting for.
 func (c *clusterSplitCommand) follow(ctx context.Context, std streams, w *adminclient.Observer) error {
 	var last *nodev1.MetaState
 	reported := time.Now()
@@ -178,8 +179,9 @@ func printSplits(w io.Writer, s *nodev1.StatusResponse) {
 	}
 }
 
-// withChildren returns the shards in the placement. Each shard is followed by those of its children that have
-// a status. The second result is the set of the shards that have such children.
+// withChildren returns the placements of all shards, for display. If a shard is being split and its children
+// already appear in statuses, the children's placements follow the parent's. The result "sealed" is the set
+// of those parents.
 func withChildren(meta *nodev1.MetaState, statuses map[uint32]*nodev1.ShardStatus) (places []*nodev1.ShardPlacement, sealed map[uint32]bool) {
 	children := map[uint32][]*nodev1.ShardPlacement{}
 	for _, split := range meta.GetSplits() {

@@ -161,7 +161,8 @@ func printProblems(out io.Writer, list []*nodev1.DefinitionInfo) {
 	}
 }
 
-// lanes fetches the state of the lanes, because a blocked lane affects the state that is shown for its sink.
+// lanes fetches the state of the cluster's lanes, because the state shown for a sink depends on whether a
+// lane to it is blocked. For sources, it returns an empty result.
 func (c *definitionAction[C]) lanes(ctx context.Context, admin nodev1.AdminServiceClient) adminclient.Survey {
 	if c.of.class() != nodev1.Definition_SINK {
 		return adminclient.Survey{}

@@ -118,14 +118,14 @@ func (c *devCommand) Run(ctx context.Context, kinds definers, std streams) (err 
 	}
 }
 
-// awaitUse waits until all shards serve, sets the definitions, writes the ready file, and waits until the
-// leaders have settled.
+// awaitUse prepares the cluster for use. It waits until all shards serve, defines the sinks and sources,
+// writes the ready file, and waits until each shard is led by its preferred node.
 func (c *devCommand) awaitUse(ctx context.Context, nodes []*node.Node, ready readyFile, wanted []*nodev1.ChangeDefinitionsRequest, std streams) error {
 	if err := awaitReady(ctx, nodes, std.err); err != nil {
 		return err
 	}
-	// Skip this step if the cluster requires tokens and there is nothing to define. The step lists the
-	// definitions, and without a token the node would log that as a refused call.
+	// Skip the call to define if the cluster requires tokens and there is nothing to define. That call also
+	// lists the definitions, and without a token the node would log a refused call.
 	if c.Tokens == "" || c.Definitions != (devDefinitions{}) {
 		if err := define(ctx, std, ready.Nodes[0].GRPC, wanted); err != nil {
 			return err
@@ -147,7 +147,7 @@ func (c *devCommand) checkDir() error {
 	held := 0
 	for i := range maxNodes {
 		names = append(names, fmt.Sprintf("n%d", i+1))
-		if _, err := os.Stat(filepath.Join(c.Dir, names[i], "node.json")); err == nil { // the node's identity
+		if _, err := os.Stat(filepath.Join(c.Dir, names[i], "node.json")); err == nil { // every node's data directory has this identity file
 			held = i + 1
 		}
 	}
@@ -215,7 +215,8 @@ func unready(r node.Readiness) string {
 	return text.String()
 }
 
-// start starts all nodes at once: none of them can form the cluster alone.
+// start starts all nodes without waiting for any of them to become ready, because no node can form the
+// cluster without the others.
 func (c *devCommand) start(ctx context.Context, kinds definers, logs io.Writer, level slog.Leveler) (readyFile, []*node.Node, error) {
 	if c.Tokens != "" && c.GossipKey == "" && c.GossipKeyFile == "" { // all nodes run in this process, so a random key will do
 		c.GossipKey = base64.StdEncoding.EncodeToString([]byte(rand.Text())[:16])
@@ -279,8 +280,9 @@ func (c *devCommand) logger(logs io.Writer, id string, level slog.Leveler) *slog
 	return slog.New(withoutRaft{log.Handler()})
 }
 
-// withoutRaft drops Raft's own warnings. They are frequent on a busy machine, and Writ logs its own warning
-// for any consequence, such as a shard without a leader.
+// withoutRaft is a log handler that drops the Raft library's messages below the error level. Its warnings are
+// frequent on a busy machine, and Writ logs its own warning for any consequence, such as a shard without a
+// leader.
 type withoutRaft struct{ slog.Handler }
 
 // Handle implements slog.Handler.
@@ -299,7 +301,8 @@ func (h withoutRaft) WithAttrs(attrs []slog.Attr) slog.Handler {
 	return withoutRaft{h.Handler.WithAttrs(attrs)}
 }
 
-// handlerLines passes on the info-level messages of users' handlers, while Writ itself logs only warnings.
+// handlerLines is the log handler for messages from users' command and event handlers. It lets them through
+// from the info level up, although Writ's own messages are shown only from the warning level up.
 type handlerLines struct{ slog.Handler }
 
 // Enabled implements slog.Handler.

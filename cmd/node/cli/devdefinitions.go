@@ -10,14 +10,14 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// devDefinitions are the files of definitions that dev loads.
+// devDefinitions holds the flags that name the files of sink and source definitions that "writ dev" loads.
 type devDefinitions struct {
 	SinkFile   string `name:"sinks" type:"path" placeholder:"FILE" help:"Set the sinks in this JSON file at the start, as \"writ sinks set --yes\" does. With --tokens, it uses the token in WRIT_TOKEN."`
 	SourceFile string `name:"sources" type:"path" placeholder:"FILE" help:"Set the sources in this JSON file at the start."`
 }
 
-// read reads the files, and returns one request for sinks and one for sources. A request can be without
-// definitions.
+// read reads the definition files, and returns one request for sinks and one for sources. If a file is not
+// given, its request contains no definitions.
 func (d devDefinitions) read() ([]*nodev1.ChangeDefinitionsRequest, error) {
 	requests := []*nodev1.ChangeDefinitionsRequest{{Class: nodev1.Definition_SINK, Confirmed: true}, {Class: nodev1.Definition_SOURCE, Confirmed: true}}
 	for i, path := range []string{d.SinkFile, d.SourceFile} {
@@ -35,7 +35,8 @@ func (d devDefinitions) read() ([]*nodev1.ChangeDefinitionsRequest, error) {
 	return requests, nil
 }
 
-// define sets the definitions, and reports those that do not work or are still missing.
+// define sends the sink and source definitions in requests to the node at address. It then prints the
+// definitions that have problems, and those that a kind declares but nobody has defined.
 func define(ctx context.Context, std streams, address string, requests []*nodev1.ChangeDefinitionsRequest) error {
 	cluster := adminclient.NewCluster(adminclient.Config{Addresses: []string{address}, Token: os.Getenv("WRIT_TOKEN")})
 	defer cluster.Close()

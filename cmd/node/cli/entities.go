@@ -27,7 +27,8 @@ type entitiesCommand struct {
 	Watch entitiesWatchCommand `cmd:"" help:"Stream the changes to a kind, or to one entity."`
 }
 
-// anyKind names a kind whose state type this binary may not have.
+// anyKind is the name of a kind with any state type. The command line uses it because this binary may not
+// have the Go type of the kind's state.
 type anyKind = entity.Name[proto.Message]
 
 // selectionFlags select entities of a kind.
@@ -62,7 +63,8 @@ func (f *selectionFlags) options() client.ListOptions {
 	}
 }
 
-// caveats warns that a result may be stale or incomplete.
+// caveats prints the age of a result that was read with --stale, and a warning if the index that was used
+// does not cover all entities yet.
 func caveats(w io.Writer, stale bool, age time.Duration, unindexed uint64) {
 	if stale {
 		fmt.Fprintf(w, "this result was current %v ago\n", age.Round(time.Millisecond))

@@ -48,8 +48,8 @@ func (e *escaping) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// unescaped returns the writer beneath an escaping one. Progress displays use it, because they move the
-// cursor and show no user text.
+// unescaped returns the underlying writer if w is an *escaping, and otherwise w. Progress bars write to it
+// directly, because they need control characters to move the cursor, and they print no text from users.
 func unescaped(w io.Writer) io.Writer {
 	if e, ok := w.(*escaping); ok {
 		return e.to

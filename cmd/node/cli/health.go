@@ -34,7 +34,7 @@ const askTimeout = 5 * time.Second
 // Run implements the subcommand.
 func (c *healthCommand) Run(ctx context.Context, std streams) error {
 	if c.HTTP == "" {
-		written, _ := os.ReadFile(c.AddressFile) // "writ dev" writes none
+		written, _ := os.ReadFile(c.AddressFile) // ignore the error and use the default address, because "writ dev" writes no address file
 		c.HTTP = cmp.Or(strings.TrimSpace(string(written)), "127.0.0.1:7401")
 	}
 	if err := client.CheckAddress(c.HTTP); err != nil {
@@ -105,7 +105,7 @@ func speaksFirst(ctx context.Context, addr string) bool {
 	if deadline, ok := ctx.Deadline(); ok {
 		_ = conn.SetReadDeadline(deadline) // ignore the error, because the read would then fail too
 	}
-	frame := make([]byte, 9) // a frame's header: three bytes of length, the type, flags, the stream
+	frame := make([]byte, 9) // an HTTP/2 frame header: length (3 bytes), type (1), flags (1) and stream id (4)
 	_, err = io.ReadFull(conn, frame)
 	const settings = 4
 	return err == nil && frame[3] == settings

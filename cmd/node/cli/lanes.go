@@ -117,7 +117,8 @@ type laneTable struct {
 	json   bool
 	lanes  int
 	events uint64
-	// shown limits the number of lines; 0 means no limit. note, if set, replaces the reason of the next lane.
+	// The field "shown" is the maximum number of lanes to print, or 0 for no limit. If the field "note" is
+	// not empty, the method add prints it in the REASON column instead of the lane's own reason.
 	shown int
 	note  string
 }

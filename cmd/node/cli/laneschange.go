@@ -83,7 +83,7 @@ func (c laneAction) destination(ctx context.Context, std streams, admin nodev1.A
 	res, err := admin.PauseDestination(ctx, req)
 	switch code := status.Code(err); {
 	case code == codes.Unimplemented || code == codes.InvalidArgument:
-		return nil // ignore a node of version 0.1 or an unknown kind here; the listing of the lanes reports more
+		return nil // ignore a node of version 0.1, which lacks this call, and an unknown kind, which the caller reports when it lists the lanes
 	case err != nil:
 		return err
 	}
@@ -93,8 +93,9 @@ func (c laneAction) destination(ctx context.Context, std streams, admin nodev1.A
 	return nil
 }
 
-// change lists the lanes that pass the filter and whose status equals the parameter "from". With --yes it
-// changes each of those lanes, and continues if one change fails.
+// change applies an action to the lanes that match the filter flags and have a suitable status, and continues
+// if it fails for one lane. Without --yes, it only lists those lanes. The parameters "what" and "from"
+// describe the action and that status in the output.
 func (c laneAction) change(ctx context.Context, std streams, admin nodev1.AdminServiceClient, what, from string, change adminclient.Change) error {
 	if c.empty() && !c.All {
 		return usage("say which lanes: --entity, --kind, --destination, --reason, --tenant, or --all")
@@ -119,7 +120,8 @@ func (c laneAction) change(ctx context.Context, std streams, admin nodev1.AdminS
 	for _, l := range lanes {
 		table.note = ""
 		if !c.Yes || change.SkipsOnly() {
-			// With --yes an error is ignored here, because repeating a skip is harmless.
+			// Check whether the lane's first event has already been skipped. With --yes, ignore an error from
+			// this check, because repeating a skip is harmless.
 			if table.note, err = adminclient.SkippedFirst(ctx, admin, l); err != nil && !c.Yes {
 				return err
 			}

@@ -20,7 +20,8 @@ import (
 	"writ/internal/exitcode"
 )
 
-// commands is the command line. Each subcommand has its own file; --help lists them in this order.
+// commands defines all top-level subcommands for the Kong parser. Each subcommand has its own file, and
+// --help lists them in this order.
 type commands struct {
 	New newCommand `cmd:"" group:"Get started" help:"Create a project with example kinds that is ready to run."`
 	Dev devCommand `cmd:"" group:"Get started" help:"Run a local cluster in this process, for development."`
@@ -144,7 +145,7 @@ func (e embedder) run(ctx context.Context, args []string, std streams) error {
 
 var noDuration = regexp.MustCompile(`expected duration but got ("[^"]*"): time: .*?duration "[^"]*"`)
 
-// parse parses the arguments and runs what they name.
+// parse parses the arguments and runs the subcommand that they select.
 func parse(parser *kong.Kong, args []string) error {
 	if err := readSettings(); err != nil {
 		return err
@@ -168,7 +169,8 @@ func parse(parser *kong.Kong, args []string) error {
 // writing "=", but that would not help: no flag accepts a negative number.
 var negative = regexp.MustCompile(`^(--[a-z-]+): expected (?:duration|u?int|float) value but got "(-[0-9][^"]*)" .*`)
 
-// actionOf returns the subcommand whose arguments did not parse, followed by a space.
+// actionOf returns the name of the subcommand that caused the parse error err, followed by a space. It
+// returns "" if no subcommand was recognized.
 func actionOf(err error) string {
 	parse, ok := errors.AsType[*kong.ParseError](err)
 	if !ok || parse.Context == nil || parse.Context.Selected() == nil {

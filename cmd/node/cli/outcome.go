@@ -21,8 +21,9 @@ type keyFlags struct {
 	JSON        bool          `name:"json" help:"Print one JSON object: {\"state\",\"outcome\",\"rejection\",\"executed\",\"replayed\"}."`
 }
 
-// ask makes a call about the key. If the node refuses a short command name, ask repeats the call with the
-// full name.
+// ask looks up or cancels the idempotency key in the flags, by running the parameter "call", which is
+// Client.Outcome or Client.Cancel. If the node refuses a short name in --command, ask tries again with the
+// full message name.
 func (k keyFlags) ask(ctx context.Context,
 	call func(ctx context.Context, kind, id, key, command string, opts ...client.KeyOptions) (*client.KeyOutcome, error),
 ) (*client.KeyOutcome, error) {
@@ -78,7 +79,7 @@ func keyJSON(types *adminclient.Types, res *client.KeyOutcome) keyResult {
 	}
 	out := keyResult{State: res.State.String()}
 	known := map[client.KeyState]string{client.Executed: "yes", client.Cancelled: "no"}
-	out.Executed = or(known[res.State], "unknown") // a command with the key may still be on its way
+	out.Executed = or(known[res.State], "unknown") // report any other state as unknown, because a command with this key may still be in flight
 	if res.Outcome != nil {
 		out.Outcome, out.Replayed = outcomeJSON(types, res.Outcome), res.Outcome.Replayed
 	}

@@ -11,10 +11,12 @@ import (
 	"writ/internal/exitcode"
 )
 
-// MainWith is [Main] for a program with flags of its own. flags points to a struct whose
-// exported fields become flags of serve and dev, with the tags of github.com/alecthomas/kong:
-// help, default, env, required and others. kinds is called after they are parsed, and only by a
-// subcommand that needs kinds; its error ends the program as a wrong command line does.
+// MainWith is like [Main], for a program that has flags of its own. The parameter "flags" points to
+// a struct whose exported fields become flags of the subcommands serve, dev and check. The fields
+// take the struct tags of github.com/alecthomas/kong, such as help, default, env and required.
+//
+// The function "kinds" is called after the flags are parsed, and only by a subcommand that needs
+// the kinds. If it returns an error, the program exits with status 2, as for invalid arguments.
 //
 //	var flags struct {
 //		PayWithin time.Duration `default:"15m" env:"SHOP_PAY_WITHIN" help:"Time to pay."`
@@ -24,9 +26,10 @@ import (
 // Give all nodes of a cluster the same values.
 func MainWith(flags any, kinds func() ([]entity.Definer, error)) { embedder{flags, kinds}.main() }
 
-// embedder is what a program adds to the command line.
+// embedder holds what a program passes to [Main] or [MainWith]: its own flags, and a function that returns
+// its kinds.
 type embedder struct {
-	flags any // nil: none
+	flags any // a pointer to a struct of additional flags, or nil
 	kinds func() ([]entity.Definer, error)
 }
 

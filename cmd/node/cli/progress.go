@@ -68,7 +68,7 @@ func (m *meter) Add() {
 	fmt.Fprintf(m.out, "%d%s commands %s\n", m.done, of, m.what)
 }
 
-// Aside clears the bar, and calls write to print something else.
+// Aside clears the progress bar and then calls write, so that the output of write does not mix with the bar.
 func (m *meter) Aside(write func()) {
 	if m.bar != nil {
 		_ = m.bar.Clear()

@@ -127,7 +127,7 @@ func (c *clusterRecoverCommand) Run(ctx context.Context, std streams) error {
 	return errors.Join(c.restore(ctx, std, restore.Config{Preview: !c.Yes, EmptyShards: c.EmptyShards}, source), survivors.Close())
 }
 
-// clusterResumeCommand ends the pause after a restore.
+// clusterResumeCommand resumes events, sinks, sources and timers, which are paused after a restore.
 type clusterResumeCommand struct {
 	statusFlags `embed:""`
 	RepeatCalls bool          `help:"Make the calls that the old cluster may already have made, instead of parking them as unknown. They may take effect twice."`

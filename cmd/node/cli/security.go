@@ -21,7 +21,8 @@ type securityCommand struct {
 	Whoami whoamiCommand         `cmd:"" help:"Show the permissions of a token."`
 }
 
-// askSecurity asks the first node that answers.
+// askSecurity calls a method of the security service, given as "call", and returns the response of the first
+// node that answers.
 func askSecurity[Req, Res any](ctx context.Context, cluster *adminclient.Cluster, req *Req,
 	call func(nodev1.SecurityServiceClient, context.Context, *Req, ...grpc.CallOption) (*Res, error),
 ) (*Res, error) {

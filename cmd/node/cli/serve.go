@@ -114,8 +114,8 @@ func (c *serveCommand) Run(ctx context.Context, kinds definers, std streams) err
 	var last time.Time
 	for {
 		recreate, err := c.serve(ctx, config)
-		// Restart the node within this process if it asks for that, because there may be no supervisor to
-		// restart the process.
+		// Restart the node within this process if it has stopped because its log is corrupt. There may be no
+		// supervisor that would restart the process.
 		if !recreate || ctx.Err() != nil || time.Since(last) < recreateDelay {
 			return err
 		}

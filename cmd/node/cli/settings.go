@@ -17,8 +17,9 @@ import (
 // This file makes settings tolerant of how people write them in shells, env files and Compose files. An empty
 // variable counts as unset, and spaces around names and addresses are ignored.
 
-// secrets lists the variables whose value can come from a file, named by the same variable with the suffix
-// _FILE. Anyone who inspects a container can see its environment.
+// secrets lists the environment variables whose value can be read from a file instead. The file's path is
+// given in a variable with the suffix _FILE, such as WRIT_TOKEN_FILE. A file is safer, because anyone who can
+// inspect a container can see its environment.
 var secrets = []string{"WRIT_TOKEN"} //nolint:gochecknoglobals // a constant list
 
 // readSettings unsets empty variables and loads secrets from their files, before the flags are parsed.

@@ -40,7 +40,8 @@ func printSink(ctx context.Context, admin nodev1.AdminServiceClient, out io.Writ
 	return nil
 }
 
-// sinksSettleCommand lists calls of unknown outcome, or settles one.
+// sinksSettleCommand lists a sink's calls whose outcome is unknown, or lets the operator state whether one of
+// them took effect.
 type sinksSettleCommand struct {
 	target      `embed:""`
 	Name        string `arg:"" help:"Name of the sink."`

@@ -73,8 +73,8 @@ func (c *sourceStatusCommand) Run(ctx context.Context, std streams, cluster *adm
 	return printSource(std.out, res)
 }
 
-// sourceStatus fetches a source's status with all problems whose number is at least the parameter "from". If
-// that is 0, it fetches only the latest problems.
+// sourceStatus fetches a source's status together with its problems, which are the numbered records that it
+// could not process. It fetches all problems from the number "from" on, or only the latest ones if that is 0.
 func sourceStatus(ctx context.Context, service sourcev1.SourceServiceClient, name string, from uint64) (*sourcev1.StatusResponse, error) {
 	res, err := service.Status(ctx, &sourcev1.StatusRequest{Name: name, From: from})
 	total := res.GetIntake().GetUnreadable() + res.GetIntake().GetRejected()
@@ -155,7 +155,8 @@ func warnOfUnknown(out io.Writer, problems []*sourcev1.Problem) {
 	}
 }
 
-// problemSelection names some problems of a source.
+// problemSelection holds the arguments that name a source and, by number, some of its problems (records that
+// it could not process).
 type problemSelection struct {
 	Name    string   `arg:"" help:"Name of the source."`
 	Numbers []uint64 `arg:"" optional:"" name:"problem" help:"Numbers of problems, from \"writ sources status\"."`

@@ -138,7 +138,7 @@ func (f *jsonFlag) Decode(ctx *kong.DecodeContext) error {
 // IsBool implements kong.BoolMapperValue: the flag may stand alone.
 func (f *jsonFlag) IsBool() bool { return true }
 
-// command makes the command from its type and the fields in --json.
+// command builds the command's message from the type in --command and the fields in --json or --data.
 func (c *submitCommand) command(types *adminclient.Types, std streams) (*anypb.Any, error) {
 	fields, err := commandjson.Parse([]byte(or(c.JSON.body, "{}")))
 	if err != nil {
@@ -166,8 +166,9 @@ func (c *submitCommand) command(types *adminclient.Types, std streams) (*anypb.A
 	return command, nil
 }
 
-// nameCommands replaces the error for an unknown command with a node's error, which lists the kind's
-// commands. To get that error, it makes an Outcome call, which changes nothing.
+// nameCommands returns a more helpful error if err says that the command's type is unknown: the node's own
+// error, which lists the kind's commands. It provokes that error with an Outcome call, which changes nothing.
+// Other errors are returned unchanged.
 func (c *submitCommand) nameCommands(ctx context.Context, cl *client.Client, err error) error {
 	if !adminclient.IsUnknownType(err) {
 		return err

@@ -36,7 +36,8 @@ func (f *csvFlags) needsCSV() string {
 	return ""
 }
 
-// csvLayout checks the flags that describe the file. It returns nil for a file of JSON objects.
+// csvLayout validates the CSV flags, and returns the mapping from the file's columns to commands. Without
+// --csv, the file holds JSON objects, and csvLayout returns nil.
 func (c *submitCommand) csvLayout(ctx context.Context, cl *client.Client, types *adminclient.Types) (*bulk.CSV, error) {
 	switch {
 	case !c.CSV:

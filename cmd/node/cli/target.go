@@ -10,9 +10,10 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// target holds the flags that say how to reach the cluster. A subcommand that embeds it can declare
-// parameters of Run with the types that the Provide methods return, and Kong injects them. The
-// clients connect at their first call, so Run can validate its flags first. AfterRun closes them.
+// target holds the flags that say how to reach the cluster. If a subcommand embeds it, the subcommand's Run
+// method can take the results of the Provide methods as parameters, and the Kong parser passes them in. These
+// clients do not connect until their first call, so Run can validate its flags first. AfterRun closes the
+// clients.
 type target struct {
 	Addr     []string `default:"127.0.0.1:7400" env:"WRIT_ADDR" help:"gRPC addresses of nodes, as host:port. One is enough; give several to fail over."`
 	Token    string   `env:"WRIT_TOKEN" help:"Bearer token, if the cluster requires one."`
@@ -21,7 +22,8 @@ type target struct {
 	cluster *adminclient.Cluster
 }
 
-// AfterApply checks the addresses before anything waits for an answer from them.
+// AfterApply validates the addresses in --addr, so that a malformed one fails at once instead of after a
+// timeout.
 func (t *target) AfterApply() error {
 	for _, addr := range t.Addr {
 		if err := client.CheckAddress(addr); err != nil {
@@ -62,13 +64,15 @@ func (t *target) AfterRun() error {
 	return nil
 }
 
-// tenantTarget is the target of a subcommand that acts for one tenant.
+// tenantTarget adds the flag --tenant to the connection flags, for subcommands that act on behalf of one
+// tenant.
 type tenantTarget struct {
 	target `embed:""`
 	Tenant *string `placeholder:"TENANT" help:"Act for this tenant instead of the token's own. The token must have permission for it."`
 }
 
-// ProvideCluster adds the tenant.
+// ProvideCluster returns the connection to the cluster, set up to act for the tenant in --tenant if that flag
+// is given.
 func (t *tenantTarget) ProvideCluster(std streams) (*adminclient.Cluster, error) {
 	if t.Tenant != nil && *t.Tenant == "" { // an empty value probably comes from an unset shell variable
 		return nil, usage("--tenant is empty: name one, or leave it out for the token's own")

@@ -9,7 +9,8 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// tenantsCommand shows use by tenant, and removes tenants.
+// tenantsCommand groups the subcommands that show each tenant's resource usage and delete a tenant's
+// entities.
 type tenantsCommand struct {
 	List   tenantsListCommand   `cmd:"" default:"withargs" help:"List tenants with their storage, load and limits, the largest first."`
 	Remove tenantsRemoveCommand `cmd:"" help:"Delete all entities of a tenant."`

@@ -91,7 +91,8 @@ func (c *timersListCommand) Run(ctx context.Context, std streams, admin nodev1.A
 	return table.Flush()
 }
 
-// timerColumns are the columns after a timer's name.
+// timerColumns returns the cells of a timer's row in "writ timers list", from the column DUE to the column
+// REASON.
 func timerColumns(t *nodev1.TimerInfo) []any {
 	timer := t.GetTimer()
 	late, every := "-", cmp.Or(adminclient.TimerRepeats(timer), "-")

@@ -9,7 +9,7 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// oneTimer names a timer.
+// oneTimer holds the flags that identify a single timer: its tenant, entity and name.
 type oneTimer struct {
 	target `embed:""`
 	Tenant string `help:"Tenant of the entity. Default: the token's own."`
@@ -95,7 +95,8 @@ func (c *timersRetryCommand) Run(ctx context.Context, std streams, admin nodev1.
 	return err
 }
 
-// timersResetCommand resets one repeating timer, or many that are too far ahead.
+// timersResetCommand moves repeating timers back to their next occurrence, after a wrong clock has scheduled
+// them too far in the future.
 type timersResetCommand struct {
 	target `embed:""`
 	Tenant string `help:"Only timers of this tenant. Default: all tenants, but with --entity the token's own."`
@@ -142,7 +143,8 @@ func changeTimers(ctx context.Context, admin nodev1.AdminServiceClient, req *nod
 			return err
 		}
 		for _, t := range list {
-			// A reset lists all problems, but changes only timers that are ahead.
+			// Skip timers with another name. For a reset, the list contains timers with any kind of problem,
+			// so also skip those that are not scheduled too far ahead.
 			if name != "" && t.GetName() != name || req.GetAllProblems() && t.GetProblem() != "ahead" {
 				continue
 			}

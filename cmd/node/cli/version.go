@@ -19,7 +19,8 @@ func (versionCommand) Run(std streams) error {
 	return err
 }
 
-// formatRange describes the formats that a binary reads, given the newest one.
+// formatRange returns the range of data formats that a binary can read, such as "1 to 4", given the newest of
+// them.
 func formatRange(newest uint32) string {
 	if newest <= format.Base {
 		return fmt.Sprint(format.Base)

@@ -47,8 +47,8 @@ type Config struct {
 	// formed.
 	Shards uint32
 	// Window is the minimum time for which idempotency keys are remembered, and RetryHorizon is how long
-	// clients may retry with one key. They become the contract of a new cluster. Once the cluster is formed,
-	// its stored contract applies instead.
+	// clients may retry with one key. A new cluster stores both as its deduplication settings (its contract).
+	// Once the cluster is formed, the stored values apply and these fields do not.
 	Window, RetryHorizon time.Duration
 	// Kinds are the entity kinds that the node serves. The default is the built-in example, package account.
 	Kinds []entity.Definer
@@ -66,12 +66,13 @@ type Config struct {
 	LogRetention time.Duration
 	// Limits defaults to [DefaultLimits].
 	Limits Limits
-	// Clock is the wall clock. The default is the machine's. While it is more than two seconds
-	// from the clocks of most other nodes, the node fires no timers and removes nothing by age.
+	// Clock is the wall clock. The default is the machine's. While it differs by more than two seconds from
+	// the clocks of most other nodes, the node neither fires timers nor deletes expired data.
 	Clock func() time.Time
-	// ClockStepHold is how long the node fires no timers and removes nothing by age after Clock has jumped by
-	// more than two seconds, unless other nodes confirm the new time. The default is one minute. A test that
-	// advances Clock on purpose can set a negative value, so that the node accepts a jump at once.
+	// ClockStepHold is how long the node distrusts Clock after Clock has jumped by more than two seconds,
+	// unless other nodes confirm the new time. During that time, the node neither fires timers nor deletes
+	// expired data. The default is one minute. A test that advances Clock on purpose can set a negative
+	// value, so that the node accepts a jump at once.
 	ClockStepHold time.Duration
 	// FreeMin is the minimum free space on the data disk, in bytes. Below it, the node refuses commands and
 	// transfers its leaderships. The default is 256 MiB.
@@ -95,7 +96,7 @@ const (
 	maxFreeMin           = 1 << 60
 	defaultGrace         = 5 * time.Minute
 	defaultAuditInterval = 5 * time.Second
-	generationsPerWindow = 24 // the number of key generations in the default window
+	generationsPerWindow = 24 // idempotency keys expire in batches, and a window spans this many batches
 )
 
 func (c Config) withDefaults() Config {
@@ -186,7 +187,8 @@ func (c Config) Validate() error {
 	return errors.Join(append(errs, c.keys().Validate())...)
 }
 
-// generationWidth returns the span of log time whose keys expire together.
+// generationWidth returns the length of the time intervals into which idempotency keys are grouped by their
+// expiry time. The keys of one interval are deleted together.
 func (c Config) generationWidth() time.Duration {
 	return max(time.Duration(c.defaultContract().GetWindow())/generationsPerWindow, 100*time.Millisecond)
 }

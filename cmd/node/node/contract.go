@@ -48,7 +48,7 @@ func (n *Node) checkStart() {
 	}
 	ready, _ := p.Meta.Ready() // call Ready before State, so that the state is at least as new as this answer
 	if ready {
-		p.CaughtUp() // records that the node has caught up
+		p.CaughtUp() // called for its side effect: it records that the node has caught up with the meta group
 	}
 	state := p.Meta.State()
 	contract, shards := state.GetContract(), uint32(shardmap.Tree(state))

@@ -25,7 +25,8 @@ func (c Config) connectors() map[string]connectors.Open {
 	return known
 }
 
-// reportMissing logs the declared sinks and sources that are not defined, once the node knows the definitions.
+// reportMissing logs a warning for each sink or source that a kind declares in code but that no operator has
+// defined. It first waits until the node has received the cluster's definitions.
 func (n *Node) reportMissing(ctx context.Context) {
 	state := n.local.CurrentMeta()
 	for ; state == nil && len(n.sinks.Declarations())+len(n.sources.Declarations()) > 0; state = n.local.CurrentMeta() {
@@ -46,17 +47,18 @@ func (n *Node) reportMissing(ctx context.Context) {
 }
 
 const (
-	// resumeRest sets the pause after a pass over the lanes, as a multiple of the time that the pass spent
-	// reading. It limits the cost for shards with many lanes that are parked for other reasons.
+	// resumeRest throttles resumeLanes: after scanning the stopped lanes, it pauses for at least this many
+	// times as long as the scan spent reading. That limits the cost on shards with many parked lanes that it
+	// cannot resume.
 	resumeRest = 50
 	// resumedAtOnce is the number of lanes that are resumed concurrently, so that their records can share a
 	// commit.
 	resumedAtOnce = 128
 )
 
-// resumeLanes resumes the lanes that were parked because their sink was not defined. It runs when the set of
-// sinks changes. It also runs periodically, to catch lanes that were being parked at that moment and shards
-// that had another leader.
+// resumeLanes resumes the lanes that were parked because their sink was not defined. It scans for them
+// whenever the set of sinks changes. It also scans periodically, because a scan misses lanes that are parked
+// just after it, and shards that this node begins to lead later.
 func (n *Node) resumeLanes(ctx context.Context, p *localnode.Parts) {
 	var names []string
 	again := time.NewTimer(retryInterval)
@@ -85,8 +87,8 @@ func (n *Node) resumeLanes(ctx context.Context, p *localnode.Parts) {
 	}
 }
 
-// resumeShard resumes the eligible lanes of one shard, and returns the time that it spent reading. A lane
-// that cannot be resumed stays parked until the next pass.
+// resumeShard resumes those lanes of one shard that were parked for a sink that is now defined. It returns
+// the time that it spent reading the store. A lane that cannot be resumed stays parked until the next scan.
 func (n *Node) resumeShard(ctx context.Context, p *localnode.Parts, shard uint32, store *persistence.Store) (reading time.Duration) {
 	for at := (persistence.LaneName{}); ctx.Err() == nil; {
 		began := time.Now()

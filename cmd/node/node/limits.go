@@ -38,14 +38,16 @@ func DefaultLimits() Limits {
 	return Limits{Entities: actors.DefaultLimits(), Gateway: apilimits.DefaultLimits(), Store: StoreLimits{Unflushed: 128 << 20}}
 }
 
-// maxUnflushed returns the amount of unflushed data at which a replica fails. It is higher than the limit at
-// which commands are refused, to leave space for the proposals in flight and for events, which are never
-// refused. The log that a lagging replica catches up on must also fit between two flushes.
+// maxUnflushed returns how many bytes a replica may hold in memory, not yet written to its file, before the
+// replica fails. This is higher than Store.Unflushed, at which commands are refused, to leave space for
+// proposals in flight and for events, which are never refused. It must also be enough for a lagging replica
+// to apply the whole retained log between two flushes.
 func (l Limits) maxUnflushed() int64 {
 	return max(minUnflushedLimit, l.Store.Unflushed+2*int64(l.Entities.ProposalBytes))
 }
 
-// minUnflushedLimit is several times the size of the log that a replica retains.
+// minUnflushedLimit is the lower bound of maxUnflushed. It is several times the size of the Raft log that a
+// replica retains.
 const minUnflushedLimit = 256 << 20
 
 // names returns the limits on names and keys that the gateway enforces.

@@ -14,8 +14,9 @@ import (
 // corrupt data to quarantine, and rejoins its cluster.
 var ErrMemoryLost = errors.New("the node must start again")
 
-// recordCorruption records log corruption in the data directory, for the next start. It returns other errors
-// unchanged.
+// recordCorruption checks whether err reports a corrupt Raft log. If so, it records that in the data
+// directory, so that the next start moves the data to quarantine, and returns an error that asks for a
+// restart. It returns other errors unchanged.
 func (n *Node) recordCorruption(err error) error {
 	loss, lost := errors.AsType[*replica.LogCorruptionError](err)
 	if !lost {

@@ -148,7 +148,8 @@ func Start(_ context.Context, cfg Config) (*Node, error) {
 	return n, nil
 }
 
-// open opens everything that does not need a cluster.
+// open opens the components that can run before the node has joined a cluster, such as the data directory,
+// the listeners, gossip and the gateway.
 func (n *Node) open() (err error) {
 	if err := n.openKeys(); err != nil {
 		return err
@@ -211,9 +212,10 @@ func (n *Node) openGossip() (err error) {
 		}
 		advertise = net.JoinHostPort(n.cfg.Advertise, port)
 	}
-	// Announce the cluster id only if this node is already a member, and not if it has only promised to form
-	// the cluster. Nodes of another cluster ignore a node with a different id, so they could not tell this
-	// node why its cluster does not form.
+	// Announce the cluster id in gossip only if this node is already a member, and not if it has merely
+	// promised to form that cluster. Gossip ignores nodes that announce a different id. If another cluster
+	// already exists, this node would then never hear of it, and could not report why its own cluster does
+	// not form.
 	clusterID := ""
 	if n.local.Identity.Member() {
 		clusterID = n.local.Identity.ClusterID()
@@ -288,7 +290,8 @@ func (n *Node) openGateway() (err error) {
 	return n.openWeb(healthHandler(n.Readiness, func() bool { return n.local.Parts() != nil }, n.local.NeedsRestart, n.metrics.Registry))
 }
 
-// check reports a component's fatal error through Failed. It ignores nil and cancellation.
+// check sends a component's fatal error to the channel that [Node.Failed] returns. It ignores nil and
+// context.Canceled.
 func (n *Node) check(err error) {
 	if err == nil || errors.Is(err, context.Canceled) {
 		return

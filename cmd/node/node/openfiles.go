@@ -6,9 +6,9 @@ import (
 	"writ/internal/platform/system"
 )
 
-// openFilesShare returns the number of open files that the gRPC server may use, and likewise the HTTP server.
-// The rest of the process's limit is reserved for stores and peers, because a Raft log that cannot open its
-// next file fails permanently.
+// openFilesShare returns how many file descriptors the gRPC server and the HTTP server may each use: a
+// quarter of the process's limit. The rest is reserved for data files and connections to other nodes, because
+// a Raft log that cannot open its next file fails permanently.
 func openFilesShare() int { return system.OpenFilesMax() / 4 }
 
 func (l *Limits) fitOpenFiles(log *slog.Logger) {

@@ -56,7 +56,7 @@ func (n *Node) watchMeta(ctx context.Context, p *localnode.Parts) {
 		case n.metaChanged <- struct{}{}:
 		default:
 		}
-		n.routesChanged() // a paused destination may have been resumed
+		n.routesChanged() // wake event delivery, because this change may have resumed a paused destination
 		if err := n.local.AnnounceResumed(); err != nil {
 			n.log.Warn("cannot tell the old cluster's nodes that they are replaced", slog.Any("error", err))
 		}
@@ -71,8 +71,8 @@ func (n *Node) watchMeta(ctx context.Context, p *localnode.Parts) {
 // retryInterval is the pause before a failed background task is retried.
 const retryInterval = 10 * time.Second
 
-// onChange calls do after every change until the context ends. If do fails, onChange retries it after a
-// pause, because there may be no further change.
+// onChange calls the function "do" each time the channel from "changed" fires, until the context ends. If a
+// call fails, onChange repeats it after retryInterval, because no further change may come to trigger it.
 func onChange(ctx context.Context, changed func() <-chan struct{}, do func() error) {
 	again := time.NewTimer(retryInterval)
 	again.Stop()
@@ -120,7 +120,7 @@ func (n *Node) openParts(formed cluster.Formed) (p *localnode.Parts, err error) 
 		BeforeSeal: p.BeforeSeal,
 		OnChild:    replicas.OpenChild,
 		OnSplitChange: func(parent uint32) {
-			n.local.Table.Sealed(parent) // called for its side effect: it records the seal in the routing table
+			n.local.Table.Sealed(parent) // called for its side effect: it records in the routing table that the parent shard is sealed
 			n.routesChanged()
 		},
 		LogRetention: n.cfg.LogRetention,

@@ -42,7 +42,8 @@ func (n *Node) Stop(ctx context.Context) error {
 	}
 }
 
-// These describe the slow steps of a stop, for the error of one that times out.
+// These constants name the steps of a stop that can be slow. If Stop times out, its error includes the name
+// of the current step.
 const (
 	stepTransfer = "transferring leaderships"
 	stepCalls    = "finishing calls in progress"
@@ -88,10 +89,10 @@ func (n *Node) stop(ctx context.Context) error {
 	n.cancel()
 	n.step.Store(stepFiles)
 	closed := n.local.Parts()
-	unbounded := context.WithoutCancel(ctx) // Stop enforces the caller's deadline
+	unbounded := context.WithoutCancel(ctx) // close the files without a deadline, because Stop itself returns when the caller's deadline passes
 	err := n.close(unbounded)
 	n.wg.Wait()
-	if p := n.local.Parts(); p != nil && closed == nil { // close the parts if Node.form opened them during the stop
+	if p := n.local.Parts(); p != nil && closed == nil { // close the components that Node.form has opened while the node was stopping
 		err = errors.Join(err, p.Close(unbounded))
 	}
 	n.log.Info("stopped")
@@ -123,7 +124,7 @@ func (n *Node) close(ctx context.Context) error {
 		n.tracing.Close(ctx)
 	}
 	if n.journal != nil {
-		n.journal.Close() // before the data directory is unlocked
+		n.journal.Close() // close the crash journal before Identity.Close unlocks the data directory
 	}
 	if n.local.Identity != nil {
 		errs = append(errs, n.local.Identity.Close())

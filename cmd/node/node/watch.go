@@ -24,8 +24,8 @@ func (n *Node) watchGossip(ctx context.Context) {
 	}
 }
 
-// routesChanged wakes everything that waits for a leader. It wakes calls at once, and background components
-// through spreadRoutes.
+// routesChanged signals that a shard's leader or a node's address may have changed. It immediately wakes the
+// calls that are waiting for a leader, and asks spreadRoutes to wake the background components.
 func (n *Node) routesChanged() {
 	n.router.Wake()
 	select {
@@ -34,8 +34,8 @@ func (n *Node) routesChanged() {
 	}
 }
 
-// gatherRoutes is the minimum time between two wake-ups of the components that iterate over all shards. It
-// batches the many leader changes that follow a node's failure.
+// gatherRoutes is the minimum time between two wake-ups by spreadRoutes. The components that it wakes iterate
+// over all shards, so the many leader changes that follow a node's failure are handled in batches.
 const gatherRoutes = 20 * time.Millisecond
 
 // spreadRoutes wakes the background components after routes have changed. It reacts to the first change at

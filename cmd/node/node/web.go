@@ -46,7 +46,8 @@ func (c WebConfig) serveProfiles(mux *http.ServeMux, api *httpapi.API) {
 	}
 }
 
-// apiPlace says whether the API is on the HTTP port, or has an address of its own.
+// apiPlace returns where the HTTP API is served. The result "shared" is true if it is served on the node's
+// HTTP port, and "own" is its separate address if it has one. If neither is set, the API is off.
 func (c Config) apiPlace() (shared bool, own string) {
 	switch strings.ToLower(c.Web.API) {
 	case "":
@@ -60,7 +61,7 @@ func (c Config) apiPlace() (shared bool, own string) {
 }
 
 func (c Config) browsers() httpapi.Browsers {
-	machine, _ := os.Hostname() // without a host name, only the configured names are accepted
+	machine, _ := os.Hostname() // ignore the error: the machine's host name is then simply not among the allowed hosts
 	return httpapi.Browsers{Origins: c.Web.Origins, Hosts: append([]string{machine, c.Advertise}, c.Web.Hosts...), Tokens: c.Tokens != ""}
 }
 

@@ -18,7 +18,8 @@ import (
 
 // Counts holds the totals of an audit over all shards.
 type Counts struct {
-	// Effects is the number of commands that were decided under a key, including the commands of timers.
+	// Effects is the number of commands whose outcome was committed under an idempotency key, including the
+	// commands that timers sent.
 	Effects uint64
 	// Applied is the number of events that their destinations have applied.
 	Applied uint64
@@ -67,8 +68,9 @@ func (c *Cluster) Leader(of entity.Address) (name string) {
 	return name
 }
 
-// quiesced repeats the audit until two rounds agree. One round is not enough, because a shard may have sent
-// an event to another shard after that one was counted.
+// quiesced repeats the audit until no events are pending and two consecutive audits count the same number of
+// emitted events. It returns the last report. One audit is not enough, because a shard that was already
+// counted may receive an event from one that is counted later.
 func (c *Cluster) quiesced() (report *adminclient.AuditReport) {
 	c.tb.Helper()
 	c.eventually(func(ctx context.Context, admin nodev1.AdminServiceClient) (err error) {

@@ -44,7 +44,8 @@ func Start(tb testing.TB, size int, kinds func() []entity.Definer, changes ...fu
 	if size < 1 {
 		tb.Fatalf("a cluster of %d nodes: it needs one, and three to outlive a kill", size)
 	}
-	// The cluster's name is unique, because another test may reuse the port of a killed node.
+	// Give the cluster a unique name, so that its nodes ignore those of another test, which may reuse the
+	// port of a killed node.
 	c := &Cluster{tb: tb, name: "test-" + client.NewKey(), dir: tb.TempDir(), members: map[string]*member{}, kinds: kinds, changes: changes}
 	c.secrets = filepath.Join(c.dir, "secrets")
 	for i := range size {
@@ -64,8 +65,8 @@ func (c *Cluster) must(err error) {
 	}
 }
 
-// connect creates the client. It knows each node by the address of its first start, and dials the node's
-// current port instead.
+// connect creates the client. A node's port changes when it restarts, so the client is configured with each
+// node's first address, and a custom dialer maps that address to the current one.
 func (c *Cluster) connect() {
 	c.tb.Helper()
 	var first []string

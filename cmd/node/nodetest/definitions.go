@@ -44,7 +44,8 @@ func (c *Cluster) DefineSinks(file string) {
 	})
 }
 
-// DefineSources is DefineSinks for sources.
+// DefineSources defines the sources that are given as the JSON text of a definition file, as "writ sources
+// set --yes" does.
 func (c *Cluster) DefineSources(file string) {
 	c.tb.Helper()
 	c.define(nodev1.Definition_SOURCE, file)
@@ -71,11 +72,12 @@ func (c *Cluster) unlessInvalid(err error) error {
 	return err
 }
 
-// Webhook signs a webhook with the source's secret and posts it to a running node. headers are
-// additional headers, as "Name: value". As a sender would, it retries after status 429 and 5xx.
+// Webhook signs a webhook with the secret of the named source, and posts it to a running node. Each element
+// of headers is an additional header, as "Name: value". Like a real sender, Webhook retries after status 429
+// and 5xx.
 //
-// The error is nil if the webhook is executed, was executed before, or is ignored. If the handler
-// rejects the command, it is an *entity.Rejection with only the reason, because a sender gets no details.
+// The error is nil if the webhook is executed, was executed before, or is ignored. If the handler rejects the
+// command, the error is an *entity.Rejection that has only its Reason set, because a sender gets no details.
 func (c *Cluster) Webhook(name, id, body string, headers ...string) (outcome error) {
 	c.tb.Helper()
 	c.eventually(func(ctx context.Context, admin nodev1.AdminServiceClient) error {

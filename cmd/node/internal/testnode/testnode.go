@@ -26,7 +26,8 @@ func Config(dir, cluster, name string, initial []string) node.Config {
 	}
 }
 
-// Logger writes to a file whose end is printed if the test fails.
+// Logger returns a logger for the named node that writes to a temporary file. If the test fails, the last
+// part of that file is printed.
 func Logger(tb testing.TB, name string) *slog.Logger {
 	tb.Helper()
 	file, err := os.Create(filepath.Join(tb.TempDir(), name+".log"))
