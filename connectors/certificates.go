@@ -28,7 +28,8 @@ func (c Certificates) ValidateTLS(secure bool, enable string) error {
 	return nil
 }
 
-// SecretNames returns the [Names] of the certificates and of the additional secrets.
+// SecretNames returns the names of the secrets that the TLS settings refer to, together with those in more.
+// Settings that were left out are skipped.
 func (c Certificates) SecretNames(more ...Secret) []string {
 	return Names(append(more, c.CA, c.ClientCert, c.ClientKey)...)
 }

@@ -19,13 +19,13 @@ type Open func(settings []byte, secrets Secrets) (Connector, error)
 
 // Connector sends events to one external system. Many lanes use it at once.
 type Connector interface {
-	// Promise returns the connector's delivery properties, which depend only on
-	// its settings.
+	// Promise describes how the sink must retry calls and what prevents duplicates at the receiver. The
+	// result depends only on the connector's settings.
 	Promise() Promise
-	// Send makes one attempt to send the next events of one lane, in order, and returns no later than when
-	// ctx ends. It returns the results of the first n events, n >= 1. Only the last result may be something
-	// other than Taken or Replayed. The sink passes the events without a result to a later Send. If
-	// Promise.OpenMark is set, the connector must not have sent those events.
+	// Send makes one attempt to send events, which are the next events of one lane, in order. It must return
+	// when ctx ends, at the latest. It may stop early, and returns a result for each of the first n events, n
+	// >= 1. All results but the last must be Taken or Replayed. The sink passes the remaining events to a
+	// later Send. If Promise.OpenMark is set, the connector must not have sent any of those remaining events.
 	Send(ctx context.Context, events []Event) []Result
 	// Check tests what Send needs (secrets, connection, destination and permissions) without
 	// any effect on the system. Nodes also call it periodically while a sink is idle.
@@ -36,8 +36,9 @@ type Connector interface {
 
 // SampleChecker is a Connector whose destination depends on the event.
 type SampleChecker interface {
-	// CheckSamples is called instead of Check. Each sample stands for events that the sink will
-	// get; a field that is not known in advance is empty.
+	// CheckSamples is called instead of Check, and tests the destinations of the sample events. Each sample
+	// represents one group of events that the sink expects. Its fields that are not known in advance are
+	// empty.
 	CheckSamples(ctx context.Context, samples []Event) error
 }
 
@@ -48,15 +49,16 @@ type Legacy interface {
 	UseLegacyDefaults() (warnings []string)
 }
 
-// Promise describes how the external system handles an event that it receives
-// twice.
+// Promise describes a connector to its sink: how the external system handles an event that it receives twice,
+// and which timeouts, retry limits and secrets apply.
 type Promise struct {
-	// OpenMark is set if resending is safe only within KeyWindow. The sink then
-	// durably records each call as open before it makes the call. Otherwise an
-	// event whose outcome is unknown is simply sent again.
+	// OpenMark makes the sink durably record that a call is in progress before it makes the call, so that an
+	// interrupted call is detected after a crash. Set it if resending is safe only within KeyWindow. If it is
+	// not set, an event whose outcome is unknown is simply sent again.
 	OpenMark bool
-	// KeyWindow is how long after its first attempt a call of unknown outcome may be repeated. If OpenMark is
-	// set and KeyWindow is 0, such a call is never repeated.
+	// KeyWindow is how long the receiver remembers a call's idempotency key. A call whose outcome is unknown
+	// may be repeated only for this long after its first attempt. If OpenMark is set and KeyWindow is 0, such
+	// a call is never repeated.
 	KeyWindow time.Duration
 	// RetryFor is how long an event is tried before its lane parks, 0 for no limit.
 	RetryFor time.Duration
@@ -98,12 +100,12 @@ type Event struct {
 	Method, Path string
 	Headers      map[string]string
 	TraceParent  string // the W3C traceparent, or empty
-	// InDoubt is set if an earlier attempt may have taken effect. It is reliable only if the
-	// promise has OpenMark.
+	// InDoubt is set if an earlier attempt may have taken effect. It is reliable only if Promise.OpenMark is
+	// set, because attempts are otherwise not recorded durably.
 	InDoubt bool
-	// IdempotencyKey is named by the emitter or derived from the event's cause. Unlike ID, it is
-	// the same when a restored cluster emits the event again. It is printable ASCII of at most 255
-	// bytes, and empty for events from before format 4.
+	// IdempotencyKey is the key that the emitter passed to EmitWithKey, or one derived from whatever caused
+	// the event. Unlike ID, it is the same when a restored cluster emits the event again. It is printable
+	// ASCII of at most 255 bytes, and empty for events from before format 4.
 	IdempotencyKey string
 	// Lineage is an id that an original cluster shares with all clusters that were restored from it. Within a
 	// lineage, the cluster with the highest SenderEpoch has replaced the others. SenderEpoch is 0 for a
@@ -137,7 +139,8 @@ type Result struct {
 	Outcome Outcome
 	// Reason is for an operator, and empty if the outcome is Done.
 	Reason string
-	// Park is set on a refusal or an unknown outcome if retrying cannot help.
+	// Park tells the sink to stop the lane until an operator intervenes, because retrying cannot help. It
+	// applies to the outcomes Refused and Unknown.
 	Park bool
 	// RetryAfter is the delay that the receiver requested. It applies to all
 	// lanes of the event's tenant, or with LaneOnly to the event's lane.

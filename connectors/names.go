@@ -39,18 +39,20 @@ func (e *Event) Position() string { return fmt.Sprintf("%010d-%020d", e.Epoch, e
 // IsRequest reports whether the emitter wrote the body itself, which then need not be JSON.
 func (e *Event) IsRequest() bool { return e.Type == "writ.sink.v1.Request" }
 
-// KeyHeader is the header that carries the idempotency key to receivers that also get the event's id.
+// KeyHeader is the header in which brokers and webhook receivers get Event.IdempotencyKey. The event's id is
+// sent in a separate header.
 const KeyHeader = "writ-idempotency-key"
 
-// Fence returns the data with which a receiver can refuse events from a cluster that a restore has replaced.
-// The receiver stores the highest epoch that it has seen under the returned name, next to the positions of
-// its lanes. The name cannot collide with a lane's name. epoch is the event's SenderEpoch as a sortable
-// string.
+// Fence returns a fencing token, with which a receiver can refuse events from a cluster that a restore has
+// replaced. epoch is the event's SenderEpoch as a sortable string. The receiver stores the highest epoch that
+// it has seen under the key name, and refuses events with a lower one. It can store that key beside the
+// positions of lanes, because name never equals a lane's name.
 func (e *Event) Fence() (name, epoch string) {
 	return "fence/" + Escape(e.Lineage, "."), fmt.Sprintf("%020d", e.SenderEpoch)
 }
 
-// Replaced returns the result for an event that a receiver has refused because of its [Event.Fence].
+// Replaced returns the result for an event that the receiver refused because it has seen a higher epoch (see
+// [Event.Fence]). That means that a restored cluster has replaced this one.
 func (e *Event) Replaced() Result {
 	name, _ := e.Fence()
 	return Trouble.Because("this cluster was replaced: the receiver has had events from a cluster that was restored later. Stop this cluster, or remove %s at the receiver if the other one was abandoned", name)

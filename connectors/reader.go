@@ -11,7 +11,8 @@ import (
 type Reader interface {
 	// Describe returns the topic or table that is read, and the names of the required secrets.
 	Describe() (target string, secrets []string)
-	// Check returns the error that would keep Read from starting without a position, or nil.
+	// Check tests that Read could start with no stored position. It returns the error that Read would get, or
+	// nil.
 	Check(ctx context.Context) error
 	// Read passes the records that follow the given positions to the callback take. While the system is
 	// healthy but idle, Read periodically calls take with no records. Read returns the first error, or nil if
@@ -23,7 +24,8 @@ type Reader interface {
 // Seeker is a [Reader] whose position an operator can choose.
 type Seeker interface {
 	Reader
-	// Verify returns the error that would keep Read from continuing at the positions, or nil.
+	// Verify tests that Read could continue at the given positions. It returns the error that Read would get,
+	// or nil.
 	Verify(ctx context.Context, positions map[string]string) error
 	// Seek returns new positions at which reading continues at the given place. The place is "earliest",
 	// "latest", or a text in the reader's own notation. An empty position removes the stored one.
@@ -49,9 +51,9 @@ type Record struct {
 	Name      string
 	Key, Type string
 	Body      []byte
-	// Err says why the record has no content. If the record has no Name, Err reports that a part of the
-	// system, such as a partition, cannot be read. The reader then includes such a record in every batch
-	// until the failure ends.
+	// Err says why the record's content could not be read. If Name is empty, Err instead reports that a part
+	// of the system, such as a partition, cannot be read. The reader then includes such a record in every
+	// batch until the failure ends.
 	Err error
 	// Headers are those of a Kafka record or a webhook. A webhook's names are in lower case.
 	Headers map[string]string
@@ -65,9 +67,9 @@ func WithCaughtUp(ctx context.Context, notify func()) context.Context {
 	return context.WithValue(ctx, caughtUpKey{}, notify)
 }
 
-// CaughtUp calls the function given to [WithCaughtUp]. A reader calls it each time it reaches the end
-// of its system. A restored cluster holds its timers until the first call, and the source's lag is the
-// time since the latest one.
+// CaughtUp calls the function given to [WithCaughtUp]. A reader calls it each time it has read all available
+// records. A restored cluster keeps its timers from firing until the first call, and the source's lag is the
+// time since the latest call.
 func CaughtUp(ctx context.Context) {
 	if notify, ok := ctx.Value(caughtUpKey{}).(func()); ok {
 		notify()

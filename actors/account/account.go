@@ -88,9 +88,9 @@ func creditRefused(c *entity.Context, b *accountv1.Balance, refused *accountv1.C
 	return nil
 }
 
-// settle removes one transfer from the account's pending transfers. Writ guarantees that the transfer is
-// pending, so a missing one is not a business failure. In that case settle rejects the event, which parks its
-// lane.
+// settle subtracts a finished transfer from the account's pending transfers and its money in flight. If no
+// such transfer is pending, settle rejects the event, which parks its lane. That cannot happen for a business
+// reason: it means that Writ's exactly-once guarantee was violated.
 func settle(c *entity.Context, b *accountv1.Balance, m money) error {
 	if b.GetPendingTransfers() == 0 || b.GetInFlightMinor() < m.GetAmountMinor() {
 		return c.Reject(entity.FailedPrecondition, "NOTHING_PENDING",
@@ -102,11 +102,11 @@ func settle(c *entity.Context, b *accountv1.Balance, m money) error {
 	return nil
 }
 
-// post tells the statement that this account's balance has changed.
+// post emits a Posted event, which tells the statement that this account's balance has changed.
 //
-// Day comes from the clock, so it can differ when a restored cluster repeats the command. Do not put a date
-// from the clock into a request to an http sink, whose receiver expects the same body under the same key.
-// Take such a date from the command instead.
+// The event's Day comes from the clock, so it can differ when a restored cluster executes the command again.
+// Do not copy this pattern for a request to an http sink, because its receiver expects a repeated idempotency
+// key to come with the same body. Take the date from the command there.
 func post(c *entity.Context, amount int64, currency, reference string) {
 	Posted.Emit(c, StatementID, &accountv1.Posted{
 		AmountMinor: amount,

@@ -84,7 +84,8 @@ func wellFormed(m money) Reason {
 	return ""
 }
 
-// payable checks the receiver of a transfer.
+// payable returns the rule that a transfer from payer to receiver would break, or "" if the receiver's id is
+// acceptable.
 func payable(payer, receiver string) Reason {
 	switch receiver {
 	case "":
@@ -98,7 +99,8 @@ func payable(payer, receiver string) Reason {
 	return ""
 }
 
-// referable checks the free text of a command.
+// referable returns ReferenceTooLong if the command's free-text reference exceeds maxReference, and ""
+// otherwise.
 func referable(cmd interface{ GetReference() string }) Reason {
 	if len(cmd.GetReference()) > maxReference {
 		return ReferenceTooLong
@@ -106,8 +108,9 @@ func referable(cmd interface{ GetReference() string }) Reason {
 	return ""
 }
 
-// first returns the first broken rule. Its arguments are all evaluated, so credit or debit may have changed
-// the state. That is safe, because a rejection discards the changes.
+// first returns the first of reasons that is not empty. Go evaluates all arguments before the call, so credit
+// or debit may have changed the balance even though an earlier check failed. That is safe, because a
+// rejection discards the handler's changes.
 func first(reasons ...Reason) Reason {
 	for _, why := range reasons {
 		if why != "" {

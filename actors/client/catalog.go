@@ -29,7 +29,7 @@ type ListOptions struct {
 	Partial bool
 	// Deleted includes deleted entities.
 	Deleted bool
-	// Stale lets any replica answer.
+	// Stale lets any replica answer, so the result may be out of date.
 	Stale bool
 	// States includes each entity's state.
 	States bool
@@ -164,7 +164,7 @@ func Count[S proto.Message](ctx context.Context, c *Client, kind entity.Name[S],
 type ShowOptions struct {
 	// Limit is the maximum length of each list, up to 1,000. The default is 20.
 	Limit uint32
-	// Stale lets any replica answer.
+	// Stale lets any replica answer, so the result may be out of date.
 	Stale bool
 	// Table names a table whose entries Show also returns, starting at the key From. This needs the "view"
 	// permission.

@@ -63,9 +63,9 @@ func (c *Client) first(ctx context.Context, ref *writv1.EntityRef) uint64 {
 	return c.next.Add(1) - 1
 }
 
-// pick returns the node for an attempt. Starting at the given position in the rotation, it takes the first
-// node that has not failed recently. If all nodes have failed recently, it takes the node at that position.
-// It also returns the position at which the next attempt should start.
+// pick chooses the node for the next attempt. It goes round the list of nodes, starting at the index at, and
+// takes the first one that has not failed recently. If all have failed recently, it takes the node at that
+// index. next is the index from which the following attempt should search.
 func (c *Client) pick(at uint64) (node *endpoint, next uint64) {
 	now := time.Now()
 	all := c.nodes.all()
@@ -106,10 +106,9 @@ type Outcome struct {
 
 // SubmitOptions are the options of Submit. The zero value suits most calls.
 type SubmitOptions struct {
-	// IssuedAt is when this command was first sent; the default is now. Set it
-	// when the key comes from an earlier call or process, so that a retry that
-	// is older than what Writ remembers is refused (EXPIRED) instead of
-	// executed again.
+	// IssuedAt is when this command was first sent; the default is now. Set it when the key comes from an
+	// earlier call or process. If the command is so old that Writ may have forgotten its key, the retry is
+	// then refused as EXPIRED instead of being executed again.
 	IssuedAt time.Time
 	// IfVersion executes the command only if the entity is at this version.
 	IfVersion *uint64
@@ -129,7 +128,7 @@ func (c *Client) Submit(ctx context.Context, kind, id, key string, command proto
 	return c.submit(ctx, req)
 }
 
-// submit runs a prepared request.
+// submit sends req, with retries, and returns the command's outcome.
 func (c *Client) submit(ctx context.Context, req *writv1.SubmitRequest) (*Outcome, error) {
 	// Send the tenant in the request as well as in the metadata, because the commands of different tenants
 	// share one stream. It also makes an older node refuse the call: such a node rejects the unknown field,

@@ -13,8 +13,8 @@ import (
 )
 
 // DefaultCallTimeout limits the duration of a call, including its retries, if the call's context has no
-// deadline. It equals a cluster's default retry horizon, which is shorter than the time for which keys are
-// remembered.
+// deadline. It equals the time for which a cluster lets clients retry by default (the retry horizon), so the
+// retries end before the cluster forgets the idempotency key.
 const DefaultCallTimeout = 60 * time.Second
 
 // Config holds the addresses, credentials and timeouts of a client. Only

@@ -42,12 +42,13 @@ type endpoint struct {
 	monitor *dial.Monitor
 	service writv1.EntityServiceClient
 	stream  *sharedStream
-	// streamEpoch is the epoch that the client's epochFence held when the stream was opened.
+	// streamEpoch is the latest cluster epoch that the client knew when it opened the shared stream. The
+	// stream is replaced once the client learns of a newer epoch, which means that the cluster was restored.
 	streamEpoch atomic.Pointer[string]
 	// name is the name of the node that answered the latest stream, or nil before the first answer.
 	name atomic.Pointer[string]
-	// created is when the endpoint was created. avoid and waitingSince are measured from it, in nanoseconds
-	// on the monotonic clock, so a step of the wall clock cannot make a node look unresponsive.
+	// created is when the endpoint was created. The fields avoid and waitingSince hold nanoseconds since then
+	// on the monotonic clock, so that a jump of the wall clock cannot make a node look unresponsive.
 	created time.Time
 	// avoid is the time until which the node is skipped.
 	avoid atomic.Int64
@@ -97,7 +98,8 @@ func (e *endpoint) markHealthy() {
 	e.connected.Store(true)
 }
 
-// beginAttempt and endAttempt track whether the node answers.
+// beginAttempt records when the client began to wait for the node, unless it is waiting already. endAttempt
+// clears that time.
 func (e *endpoint) beginAttempt(now time.Time) { e.waitingSince.CompareAndSwap(0, e.at(now)) }
 func (e *endpoint) endAttempt()                { e.waitingSince.Store(0) }
 

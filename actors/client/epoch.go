@@ -10,12 +10,15 @@ import (
 	"google.golang.org/grpc/metadata"
 )
 
-// epochHeader carries "LINEAGE/EPOCH". A restored cluster sends it with its answers. If a call carries a
-// higher epoch of the node's own lineage, the node knows that its cluster was replaced, and refuses the call.
+// epochHeader is the metadata key for "LINEAGE/EPOCH". The lineage identifies a cluster and all clusters
+// restored from it, and the epoch increases with each restore. A restored cluster sends the header with its
+// responses, and the client sends it back with later calls. A node that receives a higher epoch of its own
+// lineage knows that its cluster was replaced, and refuses the call.
 const epochHeader = "writ-epoch"
 
-// epochFence remembers the latest restored cluster that has answered, and sends its epoch with every call.
-// The cluster that was replaced then executes nothing more for this client, even if it is still running.
+// epochFence remembers the latest epoch that a restored cluster has sent, and attaches it to every call. If
+// the old cluster that the restore replaced is still running, it sees the higher epoch and refuses this
+// client's calls.
 type epochFence struct{ latest atomic.Pointer[string] }
 
 func (f *epochFence) dialOptions() []grpc.DialOption {
@@ -51,12 +54,13 @@ func (f *epochFence) observe(epoch string) {
 	}
 }
 
-// supersedes reports whether next replaces the known epoch. A different lineage always does, because it means
-// that the addresses lead to an unrelated cluster.
+// supersedes reports whether the client should remember the epochHeader value next instead of known. That is
+// the case if next has a higher epoch, or if it has a different lineage, which means that the addresses now
+// lead to an unrelated cluster.
 func supersedes(next, known string) bool {
 	parse := func(text string) (string, uint64) {
 		lineage, number, _ := strings.Cut(text, "/")
-		epoch, _ := strconv.ParseUint(number, 10, 64) // 0 supersedes nothing
+		epoch, _ := strconv.ParseUint(number, 10, 64) // a malformed number counts as 0, the lowest epoch
 		return lineage, epoch
 	}
 	nextLineage, nextEpoch := parse(next)

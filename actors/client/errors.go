@@ -36,7 +36,8 @@ const (
 // domain identifies the error details that come from Writ.
 const domain = "writ"
 
-// Error is a failed call that did not return an outcome of the command.
+// Error describes a call that failed without getting the command's outcome. A rejection by the handler is an
+// outcome, and is a [RejectedError] instead.
 type Error struct {
 	// Reason classifies the last response. It is empty if the response did not come from Writ. It is also
 	// empty if a read-only call timed out, because such a call has no outcome to find out.

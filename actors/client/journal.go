@@ -17,7 +17,8 @@ import (
 type JournalOptions struct {
 	// Cursor resumes after the entry or page that returned it. It is valid on any node.
 	Cursor string
-	// From starts at the entry with this sequence. Use 1 to demand the whole history.
+	// From is the sequence number of the first entry to read. Use 1 to get an error if the start of the
+	// history has been removed.
 	From uint64
 	// PageSize is the maximum number of entries per call, up to 10,000. The default is 1,000.
 	PageSize uint32
@@ -100,7 +101,8 @@ func ReadJournal[S, E proto.Message](ctx context.Context, c *Client, journal ent
 	}
 }
 
-// Projection returns the serving revision of a read model, and the progress of a rebuild.
+// Projection returns the status of a read model: which revision of its projection serves reads, and how far a
+// rebuild has progressed.
 func (c *Client) Projection(ctx context.Context, kind string) (res *writv1.Projection, err error) {
 	if err := checkUTF8("kind", kind); err != nil {
 		return nil, err
@@ -112,7 +114,7 @@ func (c *Client) Projection(ctx context.Context, kind string) (res *writv1.Proje
 	return res, err
 }
 
-// ReadModels names the kinds that have a projection and that the client may read.
+// ReadModels returns the names of the kinds that are read models and that the client has permission to read.
 func (c *Client) ReadModels(ctx context.Context) (kinds []string, err error) {
 	err = c.search(ctx, pageTimeout, func(ctx context.Context, s writv1.CatalogServiceClient) error {
 		res, err := s.ListProjections(ctx, &writv1.ListProjectionsRequest{})

@@ -18,7 +18,7 @@ type nodes struct {
 	cfg     Config
 	current atomic.Pointer[[]*endpoint]
 	first   sync.Once // resolves the names before the first call
-	// routes holds the latest routes that any node has sent. It is nil after a failed attempt.
+	// routes holds the latest list of shard leaders that any node has sent. It is nil after a failed attempt.
 	routes atomic.Pointer[writv1.Routes]
 	fence  epochFence
 
@@ -50,8 +50,8 @@ func (n *nodes) open(cfg Config) error {
 	return nil
 }
 
-// grow adds endpoints until an address has the given number. Endpoints are never removed; a surplus one
-// connects to one of the remaining nodes.
+// grow adds endpoints for address until their number reaches the parameter to. Endpoints are never removed.
+// If the address later resolves to fewer nodes, several endpoints connect to the same node.
 func (n *nodes) grow(address string, to int) error {
 	all := append([]*endpoint(nil), n.all()...)
 	for ; n.count[address] < to; n.count[address]++ {

@@ -20,7 +20,7 @@ type ReadOptions struct {
 	// Query, if set, is evaluated, and its result is returned instead of the
 	// state.
 	Query proto.Message
-	// Stale lets any replica answer. The response reports how current the
+	// Stale lets any replica answer, so the result may be out of date. The response reports how current the
 	// replica is.
 	Stale bool
 	// MinVersion waits until the entity has reached this version.

@@ -19,8 +19,8 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// maxExhausted limits the attempts that gRPC or a proxy answers with RESOURCE_EXHAUSTED. The cause is often a
-// message that is too large, which a retry cannot fix.
+// maxExhausted is the number of RESOURCE_EXHAUSTED responses from gRPC or a proxy after which a call gives
+// up. The cause is often a message that is too large, which a retry cannot fix.
 const maxExhausted = 3
 
 // failoverDelay is the minimum delay before a call moves on from a node that was just lost. Jitter can double
@@ -28,9 +28,9 @@ const maxExhausted = 3
 // which makes its outcome unknown.
 const failoverDelay = 15 * time.Millisecond
 
-// lastAttempt is the minimum time that must remain before a call's deadline for the client to retry after
-// NOT_YET. If the deadline interrupted the retry, the caller would get an unknown outcome instead of a
-// certain "not executed".
+// lastAttempt is the time that must remain before a call's deadline for the client to retry after a NOT_YET
+// response. With less time, the deadline could interrupt the retry, and the caller would get an unknown
+// outcome instead of knowing that the command was not executed.
 const lastAttempt = 250 * time.Millisecond
 
 // attempt is one try of a call on one node.
@@ -40,8 +40,8 @@ type attempt func(ctx context.Context, service writv1.EntityServiceClient, opts 
 type call struct {
 	client *Client
 	try    attempt
-	// search is used instead of the field try if the call goes to the catalog service. timeout is then the
-	// minimum timeout of each attempt.
+	// search makes one attempt of a call to the catalog service, and replaces the field try for such calls.
+	// The field timeout is the time limit of each such attempt, if it is longer than Config.AttemptTimeout.
 	search  func(context.Context, writv1.CatalogServiceClient) error
 	timeout time.Duration
 	// entity is set if the call concerns one entity. The call is then sent to that entity's leader if
@@ -130,9 +130,9 @@ func (k *call) run(ctx context.Context) error {
 	}
 }
 
-// forgetRoutes discards the cached routes after a failed attempt, because they may lead to a partitioned
-// node. It keeps the routes after NOT_YET, because that answer shows that the call reached the entity's
-// handler.
+// forgetRoutes discards the cached list of shard leaders after a failed attempt, because the list may point
+// to a node that is cut off from the cluster. It keeps the list after NOT_YET, because that response shows
+// that the call reached the entity's handler.
 func (k *call) forgetRoutes(last *Error) {
 	if last.Reason != ReasonNotYet {
 		k.client.nodes.routes.Store(nil)

@@ -21,8 +21,8 @@ func (n *nodes) newSharedStream(e *endpoint) *sharedStream {
 	return mux.New(mux.Config[*writv1.SubmitRequest, *writv1.SubmitResponse]{
 		Open: func(ctx context.Context) (grpc.ClientStream, error) {
 			e.streamEpoch.Store(n.fence.latest.Load())
-			// Turn off gRPC's size limits, because gRPC would end the whole stream for one oversized answer.
-			// onStream checks the sizes instead.
+			// Turn off gRPC's size limits, because one oversized response would make gRPC end the stream for
+			// all callers. The method onStream checks the size of each response instead.
 			return e.service.SubmitStream(n.cfg.authorize(ctx), grpc.MaxCallRecvMsgSize(math.MaxInt32), grpc.MaxCallSendMsgSize(math.MaxInt32))
 		},
 		Wrap: func(req *writv1.SubmitRequest, tag uint64, control *writv1.StreamControl) proto.Message {

@@ -14,7 +14,7 @@ type Stream struct {
 	ctx    context.Context //nolint:containedctx // the stream outlives the call that creates it
 	cancel context.CancelFunc
 	slots  chan struct{}
-	doneMu sync.Mutex // serializes the calls of done
+	doneMu sync.Mutex // serializes the calls of the callbacks that were passed to Submit
 }
 
 // Stream returns a stream that keeps up to window commands in progress. The stream ends when ctx ends or

@@ -16,7 +16,7 @@ const maxMonths = 1200
 
 const (
 	maxCronBytes = 256
-	// An anchor is stored in Unix nanoseconds, which cover these years.
+	// Timer.Anchor must be within these years, because it is stored in Unix nanoseconds.
 	minAnchorYear, maxAnchorYear = 1700, 2261
 	// offsetRange is how far to look before and after a time for a change of the zone's UTC offset that could
 	// affect that time.
@@ -104,8 +104,8 @@ func (c *Calendar) After(t time.Time) time.Time {
 	}
 }
 
-// cronAfter returns the first match of the cron expression after t. Around a change of the zone's
-// offset, wall times are not in the order of their instants, so it compares all nearby matches.
+// cronAfter returns the first time after t that matches the cron expression. Around a daylight saving change,
+// a later local time can be an earlier instant, so it compares all nearby matches and returns the earliest.
 func (c *Calendar) cronAfter(t time.Time) (first time.Time) {
 	wall := t.UTC().Add(min(c.offset(t.Add(-offsetRange)), c.offset(t.Add(offsetRange))))
 	for {

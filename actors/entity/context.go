@@ -136,8 +136,8 @@ func (c *Context) Exists() bool {
 // entity that does not exist is not created. If any other handler returns this error, it fails.
 func (c *Context) Ignore() error {
 	if c.source == (Ref{}) {
-		// This is not an event's handler, so return a different error with the same text. It counts as a
-		// failure.
+		// Only an event can be ignored, and this handler is not handling one. Return a new error with the
+		// same text, which the runtime does not recognize as ErrIgnored and so treats as a failure.
 		return errors.New(entityext.ErrIgnored.Error())
 	}
 	return entityext.ErrIgnored

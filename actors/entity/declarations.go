@@ -31,7 +31,7 @@ func (r *Registry) Sources() map[string]string { return r.sources }
 // declare collects and validates the sink and source declarations of all kinds.
 func (r *Registry) declare() (errs []error) {
 	sinks, sources := declarations{}, declarations{}
-	routes := map[[2]string][]jsonObject{} // by source and type of record
+	routes := map[[2]string][]jsonObject{} // keyed by source name and record type
 	for _, kind := range slices.Sorted(maps.Keys(r.kinds)) {
 		def := r.kinds[kind]
 		for _, d := range def.sinks {

@@ -29,9 +29,9 @@ type Entries interface {
 	First(from, to string) (*Entry, error)
 }
 
-// FirstOver is like [Entries.First] on a merged view of two sets of entries. An entry in changes replaces or
-// removes the entry with the same key in the base set, which is the parameter named below and may be nil.
-// FirstOver does not read base entries that a change hides.
+// FirstOver returns the first entry with from ≤ key < to, after overlaying the entries in changes on those in
+// below. A change replaces or removes the underlying entry with the same key, which FirstOver then does not
+// read. The argument below may be nil.
 //
 // Deprecated: Only Writ's runtime uses this.
 func FirstOver(changes, below Entries, from, to string) (*Entry, error) {

@@ -40,8 +40,9 @@ const anyName protoreflect.FullName = "google.protobuf.Any"
 // Deprecated: Only Writ's runtime uses this.
 func Fingerprint(command proto.Message) []byte { return new(walker).command(command) }
 
-// Fingerprints returns [Fingerprint] and, if that unpacked an Any, appends a second fingerprint computed
-// without unpacking it. A binary that lacks the type in the Any can compare the second one.
+// Fingerprints returns the command's [Fingerprint]. If the command contains a google.protobuf.Any that could
+// be unpacked, it appends a second fingerprint, in which the Any is hashed as raw bytes. A binary that lacks
+// the message type inside the Any can still match that second fingerprint.
 //
 // Deprecated: Only Writ's runtime uses this.
 func Fingerprints(command proto.Message) []byte {
@@ -53,7 +54,8 @@ func Fingerprints(command proto.Message) []byte {
 	return append(sum, (&walker{opaque: w.opened}).command(command)...)
 }
 
-// maxTypesTried limits the work of SameCommand, which doubles with each type that it considers.
+// maxTypesTried is the maximum number of message types that SameCommand considers as possibly missing from
+// another binary. It tries every subset of them, so each additional type doubles its work.
 const maxTypesTried = 4
 
 // SameCommand reports whether stored is the result of [Fingerprint] or [Fingerprints] for this command, even
@@ -138,7 +140,8 @@ func (w *walker) message(m protoreflect.Message, depth int) {
 	w.number(0)
 }
 
-// any hashes an Any: the name of its content's type without the URL prefix, and then the content.
+// any hashes a google.protobuf.Any: first the name of the packed message's type, without the URL prefix, and
+// then the packed message.
 func (w *walker) any(m protoreflect.Message, depth int) {
 	name, data := anyParts(m)
 	w.text(name)
@@ -231,7 +234,8 @@ func unknownIn(m protoreflect.Message, depth int) string {
 	return ""
 }
 
-// hasMessageOrEnum reports whether a message has fields whose values can be unknown.
+// hasMessageOrEnum reports whether the message type d has message fields, enum fields or extensions. Only
+// those can contain nested unknown fields or unknown enum values.
 func hasMessageOrEnum(d protoreflect.MessageDescriptor) bool {
 	fields := d.Fields()
 	for i := range fields.Len() {
@@ -268,7 +272,8 @@ func unknownInField(fd protoreflect.FieldDescriptor, v protoreflect.Value, depth
 	return ""
 }
 
-// unknownInValue checks a single message or enum value.
+// unknownInValue returns the path of the first unknown field or enum value within v, which is a single
+// message or enum value. It returns "" if there is none.
 func unknownInValue(fd protoreflect.FieldDescriptor, v protoreflect.Value, depth int) string {
 	enum := fd.Enum()
 	if enum == nil {

@@ -42,7 +42,8 @@ func (d *Definition) addFormerNames(h *Handler) {
 	}
 }
 
-// checkFormerNames refuses a former name that is still a command, because the two would share their keys.
+// checkFormerNames returns an error for each [FormerName] that is also the name of a current command, because
+// the two commands would share their idempotency keys.
 func (d *Definition) checkFormerNames() (errs []error) {
 	for _, name := range namesOf(d.moved) {
 		if d.commands[protoreflect.FullName(name)] != nil {

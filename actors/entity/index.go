@@ -14,8 +14,7 @@ import (
 
 const (
 	maxIndexes = 16
-	// IndexOrderBytes is the length of the prefix by which an index sorts its
-	// values.
+	// IndexOrderBytes is the number of leading bytes of a value that determine its order in an index.
 	IndexOrderBytes = 256
 )
 
@@ -50,7 +49,7 @@ func Index[S proto.Message](k *Kind[S], name string, value func(S) string, optio
 	}
 }
 
-// IndexOption changes an index.
+// IndexOption configures an index that is defined with [Index].
 type IndexOption func(*index)
 
 // Revision sets the version of an index function; the default is 0. Changing it

@@ -17,8 +17,9 @@ func Internal() KindOption { return func(def *Definition) { def.internal = true 
 // Deprecated: Only Writ's runtime uses this.
 func (d *Definition) Internal() bool { return d.internal }
 
-// Carry makes every kind accept an additional event that wraps a command. Such a command is deduplicated by
-// its lane, so no idempotency window applies to it.
+// Carry registers fn as the handler of event on every kind that is not internal. The event wraps ("carries")
+// a command, which fn runs. Such a command is deduplicated like any event, by its position in its lane, so
+// the idempotency window does not apply to it.
 //
 // Deprecated: Only Writ's runtime uses this.
 func (r *Registry) Carry(event proto.Message, fn func(def *Definition, c *Context, state, event proto.Message) error) {
@@ -32,8 +33,8 @@ func (r *Registry) Carry(event proto.Message, fn func(def *Definition, c *Contex
 	}
 }
 
-// Try runs a command's handler from within an event's handler. If it fails, the state and the context are
-// restored, so that the event can still be applied.
+// Try runs the command handler h from within an event's handler. If h returns an error, Try undoes its
+// changes to state and to the context, so that the event can still be applied without the command's effects.
 //
 // Deprecated: Only Writ's runtime uses this.
 func (c *Context) Try(h *Handler, state, command proto.Message) error {
@@ -42,7 +43,7 @@ func (c *Context) Try(h *Handler, state, command proto.Message) error {
 	if c.rare != nil {
 		c.rare = new(*c.rare)
 	}
-	c.source = Ref{} // a command has no source
+	c.source = Ref{} // hide the event's emitter, because a command has none
 	_, err := h.call(c, state, command)
 	c.source = before.source
 	if err != nil {

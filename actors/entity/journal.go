@@ -65,8 +65,8 @@ func (j Journal[S, E]) Keep(k *Kind[S], options ...JournalOption) {
 // any of them allows its removal.
 type JournalOption func(*KeptJournal) error
 
-// RetainFor removes entries that are older than age. They are removed in the background, in batches that each
-// cover a 24th of that age.
+// RetainFor removes journal entries that are older than age. They are removed in the background, in batches
+// that each span age/24: one hour for an age of one day.
 func RetainFor(age time.Duration) JournalOption {
 	return func(j *KeptJournal) error {
 		j.MaxAge = age
@@ -101,8 +101,9 @@ func (j Journal[S, E]) Append(c *Context, event E) {
 	c.writeRare().journaled = append(c.Journaled(), JournalChange{Kind: j.Kind(), Journal: j.name, Type: string(proto.MessageName(event)), Data: data})
 }
 
-// Clear removes all existing entries in the background. Later entries continue the numbering. Use it before
-// you delete an entity that has more entries than one deletion may remove.
+// Clear removes all existing entries in the background. Later entries continue the numbering. Deleting an
+// entity can remove only a limited number of entries, so call Clear first if the journal may be longer than
+// that.
 func (j Journal[S, E]) Clear(c *Context) {
 	c.writeRare().journaled = append(c.Journaled(), JournalChange{Kind: j.Kind(), Journal: j.name})
 }
@@ -165,7 +166,8 @@ func (c *Context) FirstEntry(from, to string) (*Entry, error) {
 	return FirstOver(&c.entries, c.tables, from, to)
 }
 
-// SetEntry puts or removes an entry under any key.
+// SetEntry puts or removes the table entry e directly, without the checks that [Table] makes on its name and
+// key.
 //
 // Deprecated: Only Writ's runtime uses this.
 func (c *Context) SetEntry(e *Entry) { c.entries.set(e) }

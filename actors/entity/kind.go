@@ -118,7 +118,8 @@ func replying[S, M, R proto.Message](fn func(*Context, S, M) (R, error)) *Handle
 	}}
 }
 
-// These aliases give unexported names to the embedded parts that only Writ's own packages can reach.
+// These aliases let Definition, Handler and Context embed an entityext.Part under an unexported name. The
+// part holds fields that Writ's own packages need, but that must stay out of the public API.
 type (
 	kindPart    = entityext.Part[entityext.Kind]
 	handlerPart = entityext.Part[entityext.Handler[*Handler]]
@@ -146,9 +147,9 @@ func (h *Handler) name() protoreflect.FullName {
 	return h.Type.Descriptor().FullName()
 }
 
-// Call runs the handler. It modifies the state in place, so pass a copy. An
-// error created by the context is a deliberate answer; any other error means
-// that the handler failed.
+// Call runs the handler. It modifies the state in place, so pass a copy. An error that comes from a method of
+// c, such as [Context.Reject], is the handler's deliberate answer. Any other error means that the handler
+// failed.
 func (h *Handler) Call(c *Context, state, message proto.Message) (proto.Message, error) {
 	return h.call(c, state, message)
 }
@@ -184,7 +185,8 @@ type Definition struct {
 	answers *Handler                // nil unless a request has an answer
 
 	internal bool
-	// carrier handles the event that every kind accepts; see [Registry.Carry].
+	// carrier is the handler of the event that wraps a command, which every kind accepts. [Registry.Carry]
+	// sets it.
 	carrier    atomic.Pointer[Handler]
 	registered atomic.Bool
 }
@@ -253,8 +255,9 @@ func (d *Definition) wrong(format string, args ...any) {
 	d.problems = append(d.problems, fmt.Errorf(format, args...))
 }
 
-// add registers h in the map that the parameter named to refers to. reply is the zero value of the reply's
-// type, or nil if the handler has no reply or chooses the type itself.
+// add validates the handler h and stores it in the map to. The argument what ("command", "event" and so on)
+// is used in error messages, and missing says that the user passed a nil function. The argument reply is the
+// zero value of the reply's type, or nil if the handler has no reply or chooses the type itself.
 func (d *Definition) add(what string, to map[protoreflect.FullName]*Handler, h *Handler, missing bool, reply proto.Message) {
 	name := h.name()
 	// Refuse a handler that is added after NewRegistry, because it would not be validated, and because the
@@ -347,7 +350,7 @@ func messageType(zero proto.Message) (t protoreflect.MessageType) {
 	return zero.ProtoReflect().Type()
 }
 
-// Definer is a kind of any state type.
+// Definer is implemented by every [Kind], so that kinds with different state types can be passed in one list.
 type Definer interface{ Definition() *Definition }
 
 // Registry is the validated set of a node's kinds. It is immutable and safe for concurrent use.

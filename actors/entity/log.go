@@ -7,9 +7,9 @@ import (
 )
 
 // Log returns a logger for the handler. Its lines are written to the node's log when the handler's changes
-// commit, together with the entity, version, key or source, and trace. Nothing is written if the handler
-// refuses or fails, or for a replay or a query. Lines are lost if the leader fails just after the commit, so
-// emit an event for anything that must not be lost.
+// commit. Each line also names the entity, its version, the command's key or the event's emitter, and the
+// trace. Nothing is written if the handler refuses or fails, or for a replay or a query. Lines are lost if
+// the leader fails just after the commit, so emit an event for anything that must not be lost.
 func (c *Context) Log() *slog.Logger { return slog.New(heldLog{c: c}) }
 
 // Logged returns the lines that the handler has logged so far.
@@ -53,7 +53,8 @@ func (l heldLog) Handle(_ context.Context, r slog.Record) error {
 	return nil
 }
 
-// frozen converts mutable values, such as the state, to text, because the line is written later.
+// frozen returns a copy of attrs in which mutable values, such as the entity's state, are converted to text.
+// The log line is written only after the commit, and those values may have changed by then.
 func frozen(attrs []slog.Attr) []slog.Attr {
 	attrs = slices.Clone(attrs)
 	for i := range attrs {

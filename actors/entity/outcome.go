@@ -63,8 +63,8 @@ func (r *Rejection) With(details Details) *Rejection {
 
 func (r *Rejection) Error() string { return r.Reason + ": " + r.Message }
 
-// Reason classifies every answer that is not an outcome of the command itself.
-// The gateway maps each to one gRPC status (docs/reference/errors.md has the table).
+// Reason says why a call failed with an [Error], as opposed to getting the command's reply or rejection. The
+// gateway maps each reason to one gRPC status (docs/reference/errors.md has the table).
 type Reason string
 
 // Reasons, grouped by what they say about execution.
@@ -84,7 +84,7 @@ const (
 	Overloaded  Reason = "OVERLOADED"
 	NotYet      Reason = "NOT_YET"
 
-	// Not decided yet.
+	// The command is still in progress, so it has no outcome yet.
 	InFlight Reason = "IN_FLIGHT"
 
 	// The outcome is unknown; a retry is safe only with the same key.

@@ -14,14 +14,14 @@ import (
 // and the one that will replace it.
 const maxRevisions = 2
 
-// Project makes a kind a read model: its entities are computed from journals, each entry of
-// which is folded exactly once. A read model can have queries, indexes and tables, but no
-// commands, events, timers or journals of its own. It has the option [PurgeDeleted].
+// Project makes a kind a read model: its entities are computed from journals, by applying ("folding") each
+// journal entry exactly once. A read model can have queries, indexes and tables, but no commands, events,
+// timers or journals of its own. It has the option [PurgeDeleted].
 //
-// Revisions count from 1. Whenever a function changes its results, raise the revision. Writ then folds the
-// journals again in the background, and readers see the former revision until the new one is complete. An
-// entry is only ever folded by the functions of its own revision, so the former revision receives no new
-// entries during the rebuild, unless you keep its call of Project beside the new call.
+// Revisions count from 1. Raise the revision whenever you change what a fold computes. Writ then folds the
+// journals again in the background, and readers see the former revision until the new one is complete. During
+// that rebuild, the former revision stays up to date only if you keep its call of Project beside the new
+// call. Otherwise the binary lacks its functions, and it receives no new entries.
 func Project[S proto.Message](k *Kind[S], revision uint32, folds ...FoldRule[S]) {
 	d := k.def
 	if d.registered.Load() {
@@ -102,7 +102,8 @@ type JournalFold struct {
 	Apply         func(c *Context, state, event proto.Message) error
 }
 
-// Fold returns the fold of a journal, or nil if there is none. p may be nil.
+// Fold returns the rule by which p applies the entries of the given kind's journal, or nil if p does not use
+// that journal. p may be nil.
 func (p *Projection) Fold(kind, journal string) *JournalFold {
 	if p != nil {
 		for _, f := range p.Folds {
@@ -131,8 +132,8 @@ func (d *Definition) Projection(revision uint32) *Projection {
 	return nil
 }
 
-// checkProjections validates the kind's projections. It refuses any other way of changing a read model,
-// because a rebuild would lose such changes.
+// checkProjections validates the kind's projections. It also reports an error if a read model has commands,
+// events, journals or ExpireIdle, because a rebuild would lose the changes that they make.
 func (d *Definition) checkProjections(r *Registry) (errs []error) {
 	switch {
 	case len(d.projections) == 0 && d.allowsGaps:

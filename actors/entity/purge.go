@@ -2,11 +2,12 @@ package entity
 
 import "time"
 
-// PurgeDeleted removes a deleted entity completely once its idempotency window has passed: its
-// tombstone, its lanes, and their applied marks at both ends. Without it, these are kept forever.
+// PurgeDeleted removes all traces of a deleted entity once its idempotency window has passed. These are its
+// tombstone (the version and event counters), the lanes on which it sent or received events, and the records
+// of which of those events were applied. Without this option, they are kept forever.
 //
-// An id that is used again after the purge begins at version 0. Its events get new ids, and late
-// copies of the old entity's events have no effect.
+// An id that is used again after the purge begins at version 0. Its events get new ids, and late copies of
+// the old entity's events have no effect.
 func PurgeDeleted() KindOption { return func(def *Definition) { def.purgesDeleted = true } }
 
 // ExpireIdle deletes an entity that has committed nothing for the given time and has no timers, as

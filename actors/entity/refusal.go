@@ -38,8 +38,8 @@ type FieldError struct {
 
 func (e *FieldError) Error() string { return e.Field + ": " + e.Problem }
 
-// FieldDetail is the prefix of the details of an INVALID error that describe
-// invalid fields. The field's path follows it.
+// FieldDetail is the prefix of the keys in [Error.Details] that describe invalid fields, as in
+// "field.lines[2].sku".
 const FieldDetail = "field."
 
 // Invalid returns the error with which a handler refuses a malformed command or

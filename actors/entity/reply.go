@@ -173,7 +173,8 @@ type ReplyChange struct {
 	// The remaining fields describe a deferral. Command is nil if an event's handler tried to defer.
 	Within  time.Duration
 	Command proto.Message
-	// Carrier is the event that carried the command, and CarriedFrom the entity that emitted it.
+	// If the command arrived wrapped in an event (see [Registry.Carry]), Carrier is that event and
+	// CarriedFrom is its emitter.
 	Carrier     proto.Message
 	CarriedFrom Ref
 }
@@ -218,8 +219,9 @@ func (c *Context) deferral() *ReplyChange {
 	return nil
 }
 
-// DeferCarried reports whether the command that [Context.Try] has run deferred its reply. If so, it saves the
-// event that wrapped the command, so that [Registry.Report] can later tell the sender how the reply ended.
+// DeferCarried reports whether the command that [Context.Try] has run deferred its reply. If so, it saves
+// event, which is the event that wrapped the command. When the reply is completed, [Registry.Report] uses the
+// saved event to tell the sender the outcome.
 //
 // Deprecated: Only Writ's runtime uses this.
 func (c *Context) DeferCarried(event proto.Message) bool {
@@ -230,15 +232,16 @@ func (c *Context) DeferCarried(event proto.Message) bool {
 	return d != nil
 }
 
-// SetReport sets the function behind [Registry.Report]. Call it before the registry is used.
+// SetReport sets the function that [Registry.Report] calls. Call it before the registry is used.
 //
 // Deprecated: Only Writ's runtime uses this.
 func (r *Registry) SetReport(fn func(carrier proto.Message, rejection *Rejection) proto.Message) {
 	r.report = fn
 }
 
-// Report returns the event that tells the sender of a carried command how its deferred reply ended, or nil if
-// no event is needed. The rejection is nil if the command succeeded.
+// Report builds the event that tells a command's sender the outcome of its deferred reply, if the command
+// arrived wrapped in an event. carrier is that wrapping event, and rejection is nil if the command succeeded.
+// Report returns nil if the sender does not need to be told.
 //
 // Deprecated: Only Writ's runtime uses this.
 func (r *Registry) Report(carrier proto.Message, rejection *Rejection) proto.Message {
@@ -251,7 +254,7 @@ func (r *Registry) Report(carrier proto.Message, rejection *Rejection) proto.Mes
 const (
 	// ReplyPrefix is the name prefix of the timers that hold pending replies.
 	ReplyPrefix = "writ.reply/"
-	// ReplyTimerLength is the length of such a name.
+	// ReplyTimerLength is the length of the name of a timer that holds a pending reply.
 	ReplyTimerLength = len(ReplyPrefix) + 2*replyHashBytes
 
 	replyHashBytes = 16

@@ -163,7 +163,8 @@ type answerFunc func(c *Context, state proto.Message, raw *sinkv1.Answer) error
 
 const answerEvent = "writ.sink.v1.Answer"
 
-// WantsAnswer reports whether the kind is told the outcome of a request.
+// WantsAnswer reports whether the kind has a handler for the answers that the named sink gives to requests of
+// the named message type.
 //
 // Deprecated: Only Writ's runtime uses this.
 func (d *Definition) WantsAnswer(sink, request string) bool {

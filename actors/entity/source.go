@@ -1,6 +1,7 @@
 package entity
 
-// Source declares an external system that sends commands. It takes effect through its routes.
+// Source declares an external system that sends commands. The declaration takes effect only when the result
+// of [Source.Route] is passed as an option to a command's handler.
 type Source struct{ declaration }
 
 // NewSource declares a source. settings is the part of the source's JSON definition that is the

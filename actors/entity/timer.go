@@ -37,9 +37,9 @@ type Timer struct {
 	// Without At and After, it is first due this many months from now.
 	Months int
 	// Anchor sets the day and time from which Months are counted, such as the start of an imported
-	// subscription. The timer is first due at the first occurrence that is not before the time that At or
-	// After specifies. If neither is set, it is due at the first occurrence in the future. Earlier
-	// occurrences do not count as missed.
+	// subscription. The timer first fires at the earliest occurrence at or after the time given by At or
+	// After. If neither is set, it first fires at the next occurrence in the future. Earlier occurrences do
+	// not count as missed.
 	Anchor time.Time
 	// Zone is the IANA time zone of Cron or Months, such as "Europe/Berlin".
 	// Empty means UTC.

@@ -21,8 +21,8 @@ func (w *World) newCatalog(n *node) *query.Service {
 		Replica: func(uint32) query.Replica { return query.Replica{Store: w.store, Leadership: w.node.Load().leadership} },
 		Route: func(ctx context.Context, req *nodev1.SearchRequest, local query.Search) (*nodev1.SearchResponse, error) {
 			return reach(ctx, w, fmt.Sprint("search ", req), func(at *node) (*nodev1.SearchResponse, error) {
-				// Ask the current node about read models, because only the service of the current term knows
-				// which entities are stuck.
+				// Send a question about a read model's status to the node that is running now. Only the query
+				// service that was created for the current term knows which entities a rebuild is stuck on.
 				if req.GetProjection() != nil {
 					return at.catalog.Search(ctx, req)
 				}
@@ -32,8 +32,9 @@ func (w *World) newCatalog(n *node) *query.Service {
 	})
 }
 
-// buildIndexes starts the background work on indexes and read models for one term. It starts nothing if the
-// kinds have neither, because the work would wake up in every virtual minute.
+// buildIndexes starts the goroutines that build indexes and read models, which run until the leadership of n
+// ends. It starts nothing if no kind has an index or a journal, because the goroutines wake up every virtual
+// minute, which slows down tests that advance the clock.
 func (w *World) buildIndexes(n *node) {
 	for def := range n.registry.All() {
 		if len(def.Indexes()) > 0 || n.journal.Used() {

@@ -51,9 +51,9 @@ func Serve[S, Q, A proto.Message](w *World, sink entity.Sink[S, Q, A], answer fu
 	})
 }
 
-// DefineSinks loads the JSON text of a definition file. Subscriptions, tenants and "discard" take
-// effect. The connectors are neither checked nor used: each sink has a receiver that takes
-// everything, unless [World.Sink] or [Serve] gives it another.
+// DefineSinks defines sinks from file, which is the JSON text of a definition file. Only subscriptions,
+// tenants and "discard" take effect. The connector settings are neither checked nor used: each sink gets a
+// simulated receiver that accepts every event, unless [World.Sink] or [Serve] gives it another.
 func (w *World) DefineSinks(file string) {
 	w.t.Helper()
 	texts, err := definitions.Parse([]byte(file))
@@ -68,7 +68,8 @@ func (w *World) DefineSinks(file string) {
 	}
 }
 
-// simulated is the part of a sink's definition that a world keeps.
+// simulated holds the fields of a sink's definition that take effect in a [World]. Receiver names the
+// simulated receiver that replaces the real connector.
 type simulated struct {
 	Subscribe json.RawMessage `json:"subscribe,omitempty"`
 	Tenants   json.RawMessage `json:"tenants,omitempty"`
@@ -76,7 +77,8 @@ type simulated struct {
 	Receiver  string          `json:"receiver"`
 }
 
-// publish completes the sinks' definitions with the declarations of the kinds that are about to run.
+// publish merges the sink definitions that the test has given with the settings that the kinds in registry
+// declare in code. It stores the result in o.state, from which the node reads it.
 func (o *external) publish(registry *entity.Registry) {
 	state := proto.CloneOf(o.state.Load())
 	state.Sinks = map[string]*nodev1.Definition{}

@@ -71,7 +71,9 @@ func (w *World) Put(at entity.Address, state proto.Message) {
 	})
 }
 
-// inject commits a record without the runtime. It starts a new term, so that the runtime reloads the entity.
+// inject commits a record for an entity directly to the store, bypassing the runtime. The function fill
+// supplies the record's contents. inject then starts a new leadership term, so that the runtime reloads the
+// entity.
 func (w *World) inject(at entity.Address, fill func(*recordv1.Commit, *recordv1.EntityRecord) error) {
 	w.t.Helper()
 	w.do(func() error {

@@ -16,7 +16,8 @@ import (
 
 const epoch = fakeleader.Epoch
 
-// leadership is an actors.Leadership whose records wait for the scheduler.
+// leadership is a fake actors.Leadership. The records that are proposed to it stay queued until the scheduler
+// commits them.
 type leadership struct{ *fakeleader.Leadership }
 
 type proposal struct {
@@ -35,8 +36,8 @@ func (l *leadership) take() (round []*proposal) {
 	return round
 }
 
-// end cancels the leadership. It fails the given proposals with an unknown outcome, and also all proposals
-// that those failures cause.
+// end cancels the leadership, and fails the proposals in round and all queued ones with an unknown outcome.
+// Failing a proposal can make an actor propose again, so end repeats this until none is left.
 func (l *leadership) end(round []*proposal) {
 	l.Cancel()
 	for {
@@ -83,8 +84,9 @@ func (w *World) commit() bool {
 			return true
 		}
 	}
-	// Deliver each actor's commit results in order. Serve the relays first, so that their results do not race
-	// with the messages that their entities send them.
+	// Tell each actor the results of its proposals, in order. Tell the relays (the actors that deliver
+	// events) first. Otherwise an entity that learns of its commit would notify its relay, and that message
+	// would race with the relay's own result.
 	for _, relays := range []bool{true, false} {
 		for _, p := range round {
 			if (p.Record.GetLane() != nil) == relays {

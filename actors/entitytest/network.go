@@ -39,7 +39,7 @@ type network struct {
 }
 
 type notYet struct {
-	changes uint64 // the store's change count at the time of the answer
+	changes uint64 // the store's change count when the handler returned NotYet
 	why     error
 }
 
@@ -81,8 +81,9 @@ func (n *network) connect() (*client.Client, error) {
 	})
 }
 
-// reach delivers a call to the node, and repeats it if the node crashes. The client would also retry, but its
-// random pause would make the run unrepeatable.
+// reach waits until the scheduler lets the named call arrive, and then runs call on the current node. If the
+// node crashes during the call, reach repeats it. The client would retry too, but its random backoff would
+// make the run unrepeatable.
 func reach[R any](ctx context.Context, w *World, name string, call func(*node) (*R, error)) (*R, error) {
 	for {
 		if _, err := w.scheduler.travel(ctx, name, ""); err != nil {
@@ -101,8 +102,8 @@ func reach[R any](ctx context.Context, w *World, name string, call func(*node) (
 // Route implements gateway.Forwarder.
 func (n *network) Route(ctx context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
 	submit, read := req.GetSubmit(), req.GetRead()
-	// Leave the idempotency key out of the name, because the key may be random and the schedule must be
-	// repeatable.
+	// Name the call without its idempotency key. The scheduler orders calls by name, so a random key would
+	// make the run unrepeatable.
 	name := fmt.Sprint("call ", req.GetTenant(), submit.GetEntity(), submit.GetCommand(), read)
 	return reach(ctx, n.world, name, func(at *node) (*nodev1.ForwardResponse, error) {
 		if read.GetConsistency() == writv1.Consistency_STALE {
@@ -130,7 +131,8 @@ func (n *node) deduplicates(req *writv1.SubmitRequest) bool {
 
 // DeliverBatch implements actors.Transport. It schedules each lane separately.
 func (n *network) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequest, answered func(int, *nodev1.DeliverResponse, error)) error {
-	// Drop the deliveries when their term ends, because the next term sends them again under the same names.
+	// Cancel these deliveries when the current leadership ends. The next leader sends the same events again,
+	// and the scheduler, which orders deliveries by name, could not tell the two copies apart.
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(n.world.node.Load().leadership.Context(), cancel)()
@@ -149,7 +151,8 @@ func (n *network) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequ
 }
 
 func (n *network) carry(ctx context.Context, req *nodev1.DeliverRequest) (*nodev1.DeliverResponse, error) {
-	// Deliver a purge step at once. No handler sees it, so reordering it would test nothing.
+	// Deliver a purge request (cleanup after a deleted entity) at once, bypassing the scheduler. No handler
+	// sees it, so reordering it would test nothing.
 	if req.GetPurge() != nil {
 		return n.deliver(ctx, req)
 	}
@@ -159,7 +162,8 @@ func (n *network) carry(ctx context.Context, req *nodev1.DeliverRequest) (*nodev
 	if err != nil {
 		return nil, err
 	}
-	// Deliver only some of the events. The source sends the others again, so other lanes can get in between.
+	// In a shuffled run, deliver only a random prefix of the events. The emitter sends the rest again, which
+	// lets events of other lanes arrive in between.
 	answer, err := n.deliver(ctx, &nodev1.DeliverRequest{Rows: events[:len(events)-int(draw%uint64(len(events)))], Stamp: req.GetStamp()})
 	n.mu.Lock()
 	defer n.mu.Unlock()

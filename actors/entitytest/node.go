@@ -23,7 +23,8 @@ const (
 	never    = 50 * 365 * 24 * time.Hour
 )
 
-// node holds everything that a crash destroys. The store survives, as the next leader's replica would.
+// node holds the in-memory parts of the simulated node, which a crash destroys. The store is not among them:
+// it survives, like the replica of the next leader in a real cluster.
 type node struct {
 	registry   *entity.Registry
 	runtime    *actors.Runtime
@@ -48,9 +49,11 @@ func (w *World) start() error {
 		Journals:  n.journal,
 		Logger:    slog.New(logHandler{runLog: w.runLog}),
 		Freshness: func(uint32) (uint64, time.Duration) { return w.index.Load(), 0 },
-		// Fail at once where a node would retry or wait for an upgrade.
+		// Give up on a failed event at once. A real node would retry it, or wait for an upgrade that can
+		// handle it.
 		MaxAttempts: 1, UpgradePatience: time.Nanosecond,
-		// These settings leave all delays to the scheduler, and make an idle virtual day cheap.
+		// Minimize the runtime's own delays, so that only the scheduler decides the timing. Tick rarely, so
+		// that advancing the clock by a day is fast.
 		Retry:       actors.Retry{First: 20 * time.Millisecond, Most: time.Minute, Steady: true},
 		SendTimeout: never, ConfirmInterval: time.Nanosecond, TimerSkew: -1, Tick: 10 * time.Minute,
 	})
@@ -74,7 +77,8 @@ func (w *World) lead(n node) error {
 	return err
 }
 
-// stop shuts the node down. The outcome of the given proposals stays unknown to the runtime.
+// stop shuts the node down as in a crash. The proposals in round fail with an unknown outcome, even those
+// that were already applied.
 func (w *World) stop(round []*proposal) {
 	n := w.node.Load()
 	if n == nil {

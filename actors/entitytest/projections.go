@@ -6,9 +6,9 @@ import (
 	"writ/internal/journal"
 )
 
-// maintainJournals does a round of the work on read models and retention, and reports whether the world has
-// more to do. A read model is finished when it is current, stuck or incomplete, or when it waits for events
-// that cannot be delivered, for example because of [World.Hold].
+// maintainJournals makes one pass of rebuilding read models and removing expired journal entries, and reports
+// whether another pass is needed. A read model needs no further pass if it is up to date, stuck or
+// incomplete, or if it waits for events that cannot be delivered, for example because of [World.Hold].
 func (w *World) maintainJournals() bool {
 	w.t.Helper()
 	n := w.node.Load()

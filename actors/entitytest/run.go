@@ -12,8 +12,9 @@ import (
 	"writ/actors/entity"
 )
 
-// firstShuffled is the first seed that produces random delays and crashes. Seed 0 runs without crashes. A
-// seed n between 0 and firstShuffled crashes the node once, at the nth commit boundary.
+// firstShuffled is the lowest seed that produces random delays and crashes. Seed 0 runs without crashes. Any
+// other seed n below firstShuffled crashes the node once, at the nth commit boundary, which is a moment just
+// before or after a record is applied.
 const firstShuffled = 1_000_000
 
 const defaultShuffles = 20
@@ -73,9 +74,9 @@ func setting(t *testing.T, name string) (value uint64, set bool) {
 	return value, text != ""
 }
 
-// runSeed runs a test with one seed, and returns the number of commit boundaries. It creates no subtest,
-// because -run could then skip the first run, which counts the boundaries, and the test would pass without
-// running anything.
+// runSeed runs test with one seed, and returns the number of commit boundaries (possible crash points) that
+// the run passed. It deliberately creates no subtest. With subtests, "go test -run" could skip the first run,
+// whose count determines the later ones, and the test would pass without running anything.
 func runSeed(t *testing.T, seed uint64, kinds func() []entity.Definer, test func(*testing.T, *World)) (boundaries uint64) {
 	t.Helper()
 	pattern := "^" + strings.ReplaceAll(regexp.QuoteMeta(t.Name()), "/", "$/^") + "$"

@@ -107,8 +107,8 @@ func (j *runLog) committed(rec *recordv1.Record) {
 	}
 }
 
-// checkTimer reports a fault if a strict world commits the rejection of a timer's command. It examines the
-// commit, because a crash can lose the log line.
+// checkTimer reports a fault if [World.Strict] is on and commit stores the rejection of a timer's command. It
+// examines the commit instead of relying on the runtime's warning, because a crash can lose that warning.
 func (j *runLog) checkTimer(commit *recordv1.Commit) {
 	j.mu.Lock()
 	strict := j.strict

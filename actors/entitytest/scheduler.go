@@ -10,8 +10,9 @@ import (
 	"time"
 )
 
-// scheduler makes runs repeatable. It acts only while all other goroutines are blocked, and does one thing at
-// a time. Its choices depend on names and on the seed, never on which goroutine came first.
+// scheduler makes runs repeatable by deciding the order of all commits, calls and deliveries. It acts only
+// while all other goroutines are blocked, and does one thing at a time. Its choices depend on the seed and on
+// the names of the waiting calls and deliveries, never on which goroutine came first.
 type scheduler struct {
 	random *rand.Rand // nil unless the run is shuffled; used only by the scheduler's goroutine
 	wake   chan struct{}
@@ -19,7 +20,7 @@ type scheduler struct {
 
 	mu    sync.Mutex
 	trips []*trip
-	held  map[string]int // the number of holds on each kind
+	held  map[string]int // the number of unreleased calls of World.Hold, by kind
 }
 
 // trip is a call or a delivery on its way to the node.
@@ -39,7 +40,9 @@ func newScheduler(seed uint64) *scheduler {
 	return s
 }
 
-// run schedules commits, trips and tasks until ctx ends. commit reports whether it has committed anything.
+// run is the scheduler's loop, which lasts until ctx ends. In each step it does the first of these that is
+// possible: commit the pending proposals, let a call or delivery arrive, or run a task. The function commit
+// reports whether it has committed anything.
 func (s *scheduler) run(ctx context.Context, commit func() bool) {
 	var task func()
 	for ctx.Err() == nil {
@@ -96,8 +99,8 @@ func (s *scheduler) travel(ctx context.Context, name, kind string) (draw uint64,
 	return draw, ctx.Err()
 }
 
-// arrive releases the first trip that is due. If none is due, it returns a channel that fires when the next
-// one is.
+// arrive lets the earliest call or delivery that is due proceed to the node. If none is due yet, it returns a
+// channel that fires when the next one becomes due.
 func (s *scheduler) arrive() (arrived bool, next <-chan time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -130,8 +133,8 @@ func (s *scheduler) arrive() (arrived bool, next <-chan time.Time) {
 	return true, nil
 }
 
-// delay returns a random delay for a trip. Most delays are short, but some are long enough for a chain of
-// events to overtake a single event.
+// delay returns how long a call or delivery takes to arrive: zero, or a random time in a shuffled run. Most
+// random delays are short, but some are long enough for a chain of events to overtake a single event.
 func (s *scheduler) delay() time.Duration {
 	if s.random == nil {
 		return 0

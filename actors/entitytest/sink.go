@@ -88,7 +88,7 @@ type external struct {
 	declined  sync.Map // the statuses that each sink lists as "declined"
 
 	// Only the test's goroutine uses these fields.
-	sinks   map[string]string // as the test has defined them
+	sinks   map[string]string // the JSON definitions that the test has given, by sink name
 	sources *nodev1.MetaState
 }
 

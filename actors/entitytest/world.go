@@ -111,9 +111,9 @@ func (w *World) Client() *client.Client { return w.client }
 // Seed returns the seed of this run. Use it for the test's own random choices.
 func (w *World) Seed() uint64 { return w.seed }
 
-// Quiesce delivers events until all are applied. It does not wait for events that are held or parked, or for
-// events whose handler has answered NotYet with no state having changed since. It also rebuilds read models,
-// and applies the retention of journals.
+// Quiesce delivers events until all are applied. It does not wait for events that are held or parked. Nor
+// does it wait for an event whose handler has returned NotYet, unless some state has changed since then. It
+// also rebuilds read models, and removes journal entries that are past their retention.
 func (w *World) Quiesce() {
 	w.t.Helper()
 	w.watchdog.Reset(maxWait)
@@ -153,8 +153,8 @@ func (w *World) moving() (*persistence.LaneName, error) {
 		case waits.why == nil:
 			return &l.LaneName, nil
 		case waits.changes != w.changes():
-			// The state has changed, so make the lane retry now instead of after its pause, which may last
-			// minutes.
+			// The handler returned NotYet, but some state has changed since. Make the lane retry now instead
+			// of after its delay, which may last minutes.
 			w.node.Load().runtime.RoutesChanged()
 			return &l.LaneName, nil
 		}
@@ -248,7 +248,7 @@ func (w *World) Redeliver() {
 			_, err = w.network.deliver(w.t.Context(), &nodev1.DeliverRequest{Rows: []*recordv1.Row{event}})
 		}
 		if entity.ReasonOf(err) == entity.NotExecuted && w.store.UsesPurge() {
-			err = nil // a purge has removed the lane, and its fence refuses the event
+			err = nil // the lane of a deleted entity was purged, so late copies of its events are refused
 		}
 		w.must(err)
 	}

@@ -43,9 +43,10 @@ func (s *Sources) Status(ctx context.Context, req *sourcev1.StatusRequest) (*sou
 	return res, err
 }
 
-// listed returns a source's problems, starting at the given number. Before format 4, problems were stored in
-// separate entities called pages, and a timer moves them to the intake's own list. That timer may not have
-// run yet, for example while a restored cluster is paused, so listed also reads the pages.
+// listed returns a source's problems, starting at the number from. Before format 4, problems were stored in
+// separate entities called pages. A timer moves them into the intake, the entity that holds the source's
+// progress. That timer may not have run yet, for example while a restored cluster is paused, so listed also
+// reads the pages.
 func (s *Sources) listed(ctx context.Context, intake entity.Ref, in *sourcev1.Intake, from uint64) ([]*sourcev1.Problem, error) {
 	list := in.GetList()
 	if list == nil {
@@ -77,7 +78,7 @@ func (s *Sources) readProblems(ctx context.Context, intake entity.Ref, query *so
 	return list.GetProblems(), err
 }
 
-// readProblem returns a problem with its record.
+// readProblem returns the problem with the given number, including the original record that caused it.
 func (s *Sources) readProblem(ctx context.Context, intake entity.Ref, number uint64) (*sourcev1.Problem, error) {
 	list, err := s.readProblems(ctx, intake, &sourcev1.ListProblems{From: number, Whole: true})
 	if err != nil {
@@ -104,9 +105,10 @@ func (s *Sources) readPages(ctx context.Context, intake entity.Ref, next, last u
 	return problems, nil
 }
 
-// Retry passes the records of open problems through the current routes again, in the given order. Problems
-// that are not open, or have no record, are returned as they are. Problems whose outcome is unknown are also
-// returned unchanged, unless the request asks to repeat them.
+// Retry processes the original records of the given problems again, in the given order and with the source's
+// current routes. It skips a problem that is not open or whose record was not kept. It also skips a problem
+// whose command may have taken effect, unless the request sets RepeatUnknown. The response holds the current
+// state of all given problems.
 func (s *Sources) Retry(ctx context.Context, req *sourcev1.RetryRequest) (*sourcev1.RetryResponse, error) {
 	state, err := s.find(req.GetName())
 	if err != nil {
@@ -159,7 +161,8 @@ func (s *Sources) retry(ctx context.Context, d *definition, p *sourcev1.Problem)
 		retried.Command, retried.Problem = d.convert(record, s.cfg.Limits, true)
 		return s.submit(ctx, d.intake, "", retried, nil)
 	}
-	// A webhook is sent under its original key, so that its sender's retries remain duplicates.
+	// Submit the webhook's command under its original idempotency key, so that a later retry by the sender is
+	// still recognized as a duplicate.
 	h, err := s.deliver(ctx, d, id, record)
 	if err != nil {
 		return err
@@ -169,8 +172,8 @@ func (s *Sources) retry(ctx context.Context, d *definition, p *sourcev1.Problem)
 	// operator has not agreed to repeat it.
 	newlyUnknown := OutcomeUnknown(h.report.GetProblem()) && !OutcomeUnknown(p)
 	if rejectedBefore && !newlyUnknown && h.command != nil && bytes.Equal(h.report.GetKey(), p.GetKey()) {
-		// The entity would replay the rejection stored under that key, so the command is sent as an event
-		// instead.
+		// The entity has a rejection stored under this key, and would only replay it. Send the command
+		// wrapped in an event instead, which bypasses the key.
 		retried.Command = h.command
 		return s.submit(ctx, d.intake, "", retried, nil)
 	}
@@ -213,7 +216,8 @@ func (s *Sources) Forget(ctx context.Context, req *sourcev1.ForgetRequest) (*sou
 	return res, s.awaitForgotten(ctx, intake)
 }
 
-// awaitForgotten waits for the intake's timer, which deletes many problems in steps.
+// awaitForgotten waits until the problems that a "forget all" covers have been deleted. The intake deletes a
+// long list in several steps, driven by its timer.
 func (s *Sources) awaitForgotten(ctx context.Context, intake entity.Ref) error {
 	for deadline := time.Now().Add(callTimeout); ; {
 		in, err := s.readIntake(ctx, intake)
@@ -230,7 +234,8 @@ func (s *Sources) awaitForgotten(ctx context.Context, intake entity.Ref) error {
 	}
 }
 
-// Seek sets the position of a paused, failing or stopped source, and lets a stopped one continue.
+// Seek sets the position from which a source reads its topic or table. The source must be paused, failing or
+// stopped. Seek also clears the stored failure, so a stopped source continues.
 func (s *Sources) Seek(ctx context.Context, req *sourcev1.SeekRequest) (*sourcev1.SeekResponse, error) {
 	name, to := req.GetName(), req.GetTo()
 	state, err := s.find(name)

@@ -19,7 +19,8 @@ import (
 // Declarations implements definitions.Declarer.
 func (s *Sources) Declarations() definitions.Declarations { return s.cfg.Registry.Sources() }
 
-// checkDeclarations returns the errors in declared sources that an operator's definition could not correct.
+// checkDeclarations validates the settings and routes that kinds declare for sources in code. It does not
+// report missing settings, because the operator's definition may supply them.
 func checkDeclarations(registry *entity.Registry) error {
 	var errs []error
 	for _, name := range slices.Sorted(maps.Keys(registry.Sources())) {

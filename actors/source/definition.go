@@ -38,7 +38,7 @@ type definition struct {
 	format    uint32 // the cluster's active format when the definition was parsed
 	intake    entity.Ref
 	typeAt    location
-	routes    map[string][]*route // by type; none for a type that is ignored
+	routes    map[string][]*route // by record type; the list is empty for a type that is ignored
 	retention *sourcev1.Retention
 	// Exactly one of verifier and reader is set.
 	verifier *webhook.Verifier
@@ -58,7 +58,8 @@ type settings struct {
 	Version          int                 `json:"version"`
 }
 
-// parse validates a source's definition. The result names the intake even if there is an error.
+// parse validates text, the JSON definition of the named source. It returns a definition even with an error,
+// so that callers can still use its intake field to find the source's stored state.
 func (s *Sources) parse(state *nodev1.MetaState, name, text string) (*definition, error) {
 	given := settings{Tenant: auth.DefaultTenant, Version: 2}
 	if definitions.Legacy(cmp.Or(state, &nodev1.MetaState{}), nodev1.Definition_SOURCE, name) {
@@ -163,7 +164,8 @@ func (d *definition) addRoutes(recordType string, text []byte, key []location, r
 	return nil
 }
 
-// checkLocations returns an error for a location that the records of this system cannot have.
+// checkLocations returns an error if a location refers to a part that this source's records never have: a
+// header of a PostgreSQL row, or the key of a webhook.
 func (d *definition) checkLocations(all ...location) error {
 	for _, l := range all {
 		if d.system == "postgres" && l.part == inHeader {
@@ -185,7 +187,8 @@ func (d *definition) hasNamedRoutes() bool {
 	return len(d.routes) > 1 || !others
 }
 
-// checkWindows returns an error if the sender of webhooks retries for longer than their keys are remembered.
+// checkWindows returns an error if a webhook's sender may retry for longer than a destination kind remembers
+// idempotency keys (the kind's window). Such a late retry would be executed again.
 func (s *Sources) checkWindows(d *definition, contract *nodev1.Contract) error {
 	if d.verifier == nil {
 		return nil
@@ -203,7 +206,8 @@ func (s *Sources) checkWindows(d *definition, contract *nodev1.Contract) error {
 	return nil
 }
 
-// CheckContract refuses a contract whose windows are too short for a source.
+// CheckContract returns an error if contract, the cluster's deduplication settings, would forget idempotency
+// keys while the sender of one of the webhook sources may still retry.
 func (s *Sources) CheckContract(contract *nodev1.Contract, sources map[string]*nodev1.Definition) error {
 	// Use a format that supports declarations, so that routes declared in code are checked even before the
 	// cluster's format is raised.
@@ -261,8 +265,8 @@ func (s *Sources) Consequences(name, old, next string) []string {
 	case was.intake != now.intake:
 		return []string{"another tenant has its own positions and keys: what was taken already may be executed there, too"}
 	}
-	// Check the types of both the old and the new definition, because a type that gets its first route may
-	// have used the route "*" before.
+	// Check the record types that either definition names. A type that appears only in the new definition can
+	// change its destination too, because it may have used the catch-all route "*" before.
 	for _, t := range slices.AppendSeq(slices.Collect(maps.Keys(was.routes)), maps.Keys(now.routes)) {
 		for _, r := range was.routesOf(t) {
 			sameScope := func(n *route) bool {

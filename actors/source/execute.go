@@ -12,8 +12,10 @@ import (
 	sourcev1 "writ/proto/writ/source/v1"
 )
 
-// execute runs the command that an event from an intake carries. It reports a rejection or an invalid field
-// back to the intake. An error that a deploy could fix parks the lane instead, as it does for any event.
+// execute handles the event that wraps a source's command, by running that command's handler in the
+// destination entity. If the handler rejects the command or finds a field invalid, execute reports that to
+// the source's intake as a problem. An error that a deploy could fix, such as an unknown command, parks the
+// lane instead, as it does for any event.
 func execute(def *entity.Definition, c *entity.Context, state, event proto.Message) error {
 	carried := event.(*sourcev1.Command)
 	if c.Source().Kind != intakeKind {

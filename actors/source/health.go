@@ -15,8 +15,8 @@ import (
 
 // Listings, checks, the console and the metrics all take a source's health from this file.
 
-// healthTimeout limits the read of an intake. The console reads twice, and both reads must end before the
-// console's own timeout so that it can show the fault.
+// healthTimeout limits how long Health waits to read a source's stored state. The console makes two such
+// reads, and both must end before its own timeout so that it can show the error.
 const healthTimeout = 2 * time.Second
 
 // localFault returns the reason why this node cannot serve a source, or nil. It makes no network calls.
@@ -37,9 +37,9 @@ func (s *Sources) localFault(state *nodev1.MetaState, name string) error {
 	return nil
 }
 
-// currentFailure returns the failure that the source's reader has stored. If no reader is running, the
-// failure is outdated and currentFailure returns "". The exception is a failure that has stopped the source,
-// which is always returned.
+// currentFailure returns the reader's failure that is stored in the intake in, or "" if that failure is out
+// of date. It is out of date if the source has no running reader, because it is paused or takes webhooks.
+// However, a paused source still reports a failure that has stopped it until an operator chooses a position.
 func currentFailure(d *definition, stored *nodev1.Definition, in *sourcev1.Intake) string {
 	if d.verifier != nil || stored.GetPaused() && !isStop(in.GetFailure()) {
 		return ""
@@ -102,8 +102,8 @@ func (s *Sources) Check(ctx context.Context, name string) error {
 	return nil
 }
 
-// refusals remembers when this node last refused webhooks, so that listings show a warning whenever the alert
-// WritWebhooksRefused fires.
+// refusals remembers when this node last refused each source's webhooks, so that listings of sources show a
+// warning whenever the alert WritWebhooksRefused fires.
 type refusals struct {
 	mu    sync.Mutex
 	times map[[2]string][]time.Time // by source and outcome

@@ -14,14 +14,15 @@ import (
 	sourcev1 "writ/proto/writ/source/v1"
 )
 
-// intakeKind is the kind of intakes. An intake's id is the name of its source.
+// intakeKind is the kind of the internal entity that stores a source's read positions, counts and problems.
+// That entity is called the intake, and its id is the source's name.
 const intakeKind = "writ.intake"
 
 // NewRegistry calls [entity.NewRegistry], and adds the kinds that sources need. It also makes every kind
 // handle the event that carries a source's command.
 func NewRegistry(kinds ...entity.Definer) (*entity.Registry, error) {
-	// Give the internal kinds a long window. The shortest window of any kind limits the allowed clock skew,
-	// and these kinds must not be the ones that lower that limit.
+	// Give the internal kinds a one-year idempotency window. The clock skew that the cluster tolerates
+	// depends on the shortest window of any kind, so a short window here would reduce it.
 	options := []entity.KindOption{entity.Internal(), entity.Window(365 * 24 * time.Hour)}
 	k := entity.NewKind[*sourcev1.Intake](intakeKind, options...)
 	entity.Handle(k, command((*intake).takeBatch), entity.AtLeastOnce())
@@ -43,7 +44,8 @@ func NewRegistry(kinds ...entity.Definer) (*entity.Registry, error) {
 	return registry, checkDeclarations(registry)
 }
 
-// intake is a source's entity while it handles one message.
+// intake combines the state of a source's intake entity with the handler's context, for the duration of one
+// message.
 type intake struct {
 	*sourcev1.Intake
 	c *entity.Context
@@ -75,9 +77,12 @@ func event[M proto.Message](handle func(*intake, M) error) func(*entity.Context,
 
 func (in *intake) now() *timestamppb.Timestamp { return timestamppb.New(in.c.Time()) }
 
-// takeBatch commits positions and commands together. It accepts a batch only if no other batch was committed
-// since the reader loaded the state. That rejects a duplicate batch, and one from a former leader's reader,
-// without an idempotency key that could expire.
+// takeBatch handles a batch from a source's reader. In one commit, it stores the new read positions and emits
+// the records' commands.
+//
+// It rejects the batch if another one was committed since the reader loaded the intake's state. That stops a
+// duplicate batch, and a batch from the reader on a former leader, without relying on an idempotency key that
+// could expire.
 func (in *intake) takeBatch(b *sourcev1.Batch) error {
 	if b.GetAfter() != in.GetBatches() {
 		return in.c.Reject(entity.FailedPrecondition, "OVERTAKEN", "the batch follows number %d, but %d were taken", b.GetAfter(), in.GetBatches())
@@ -118,8 +123,8 @@ func (in *intake) takeBatch(b *sourcev1.Batch) error {
 	return nil
 }
 
-// send emits a command to its entity. The second argument is a problem that counts as resolved once the
-// command is executed, or nil.
+// send emits the command c to its entity, wrapped in an event. If resolves is not nil, that problem is marked
+// as retrying, and counts as resolved once the command is executed.
 func (in *intake) send(c *sourcev1.Command, resolves *sourcev1.Problem) {
 	if resolves != nil {
 		c = proto.CloneOf(c)
@@ -151,8 +156,10 @@ func (in *intake) executed(r *sourcev1.Resolved) error {
 	return nil
 }
 
-// retried applies the result of passing a problem's record through the current routes. It compares the count
-// of retries, so that only one of two concurrent retries is accepted.
+// retried handles an operator's retry of a problem. r holds what the current routes made of the problem's
+// record: a command, a new problem, or neither if the record is now ignored. The retry is rejected if the
+// problem's retry count has changed since it was read, so that only one of two concurrent retries is
+// accepted.
 func (in *intake) retried(r *sourcev1.Retried) error {
 	p := in.get(r.GetNumber())
 	if !isOpen(p) || p.GetRetries() != r.GetRetries() {
@@ -184,14 +191,15 @@ var errConflict = errors.New("its idempotency key was already used for a command
 
 func conflict(c *sourcev1.Command) *sourcev1.Problem {
 	p := refusal(c, errConflict)
-	// Clear the key and the identity, so that executing another record with the same key does not resolve
-	// this problem.
+	// Clear Key and Identity, by which problems are looked up. Otherwise executing another record with the
+	// same idempotency key would mark this problem as resolved.
 	p.Conflict, p.Key, p.Identity = true, nil, nil
 	return p
 }
 
-// report counts a webhook and updates the list of problems. A webhook has at most one entry however often it
-// is sent, and no open entry once it was executed.
+// report handles the report of a webhook's outcome, by updating the counts and the list of problems. A
+// webhook has at most one problem however often it is sent, and that problem is closed once the webhook is
+// executed.
 func (in *intake) report(r *sourcev1.Report) (*sourcev1.ReportReply, error) {
 	in.configure(r.GetRetention())
 	in.ageKeys(2)
@@ -216,7 +224,8 @@ func (in *intake) report(r *sourcev1.Report) (*sourcev1.ReportReply, error) {
 		in.resolve(in.find(r.GetKey()), sourcev1.Problem_EXECUTED)
 	case sourcev1.Report_REJECTED:
 		in.count(r)
-		// Reuse the entry with the same key. With two entries, the command could be retried twice.
+		// If this webhook has no problem of its own, reuse the problem that has the same idempotency key.
+		// With two problems, an operator could retry the command twice.
 		if own == nil {
 			own = sameKey
 		}
@@ -225,7 +234,8 @@ func (in *intake) report(r *sourcev1.Report) (*sourcev1.ReportReply, error) {
 		} else if own.GetNumber() != listed.GetProblem() {
 			in.resolve(own, sourcev1.Problem_DUPLICATE)
 		} else if isOpen(own) && OutcomeUnknown(r.GetProblem()) && !OutcomeUnknown(own) {
-			// The report that the outcome is unknown was lost the first time, so record it now.
+			// The listed problem does not yet say that the outcome is unknown, because the first report of
+			// that was lost. Record it now.
 			in.update(own, r.GetProblem())
 		}
 	}

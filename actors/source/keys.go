@@ -14,12 +14,14 @@ import (
 // stores the records' keys itself, and checks them in the commit that emits the commands.
 const (
 	seenKeys entity.Table[*sourcev1.SeenKey] = "keys"
-	// keysByAge orders the stored idempotency keys by age. The key of each entry is the value that the
-	// intake's KeyClock had when the idempotency key was stored, followed by the idempotency key.
+	// keysByAge orders the stored idempotency keys by age, so that the oldest can be removed. The key of each
+	// table entry is the time of storing, as read from the intake's KeyClock, followed by the idempotency
+	// key.
 	keysByAge entity.Table[*emptypb.Empty] = "keys-by-age"
 
-	// maxClockStep limits how much keys age between two messages. It keeps them from expiring early after a
-	// clock jump, or after an outage, when duplicates are likely.
+	// maxClockStep is the most that KeyClock, the clock by which stored keys expire, advances between two
+	// messages. The limit keeps keys from expiring early after a jump of the wall clock, or after an outage,
+	// when duplicates are likely.
 	maxClockStep = time.Hour
 )
 
@@ -28,7 +30,7 @@ type keyUse int
 const (
 	keyNew keyUse = iota
 	keyDuplicate
-	keyConflict // used for a command with other fields
+	keyConflict // the key was already used by a command with different fields
 )
 
 func (in *intake) seenKey(key []byte) *sourcev1.SeenKey {
@@ -63,9 +65,9 @@ func (in *intake) useKey(c *sourcev1.Command, retried *sourcev1.Problem) keyUse 
 	return keyConflict
 }
 
-// freeForRetry reports whether an operator's retry can use a key that is already in use. It can if the
-// earlier command with that key was refused. If the earlier command's outcome is unknown, the key is free
-// only for a retry of that command's own problem.
+// freeForRetry reports whether an operator's retry of the problem retried may reuse key, which an earlier
+// command has used. It may if the entity refused that earlier command. If the earlier command's outcome is
+// unknown, only the retry of that same command may reuse the key.
 func (in *intake) freeForRetry(key []byte, seen *sourcev1.SeenKey, retried *sourcev1.Problem) bool {
 	if OutcomeUnknown(retried) && bytes.Equal(key, retried.GetKey()) {
 		return true
@@ -80,8 +82,9 @@ func (in *intake) markKeyRefused(key []byte, problem uint64) {
 	}
 }
 
-// ageKeys advances the key clock and removes expired keys. It removes a few more than the caller is about to
-// add, so that the table shrinks.
+// ageKeys advances KeyClock, the clock by which stored idempotency keys expire, and removes keys that have
+// expired. adding is the number of keys that the caller is about to store. ageKeys removes at most two more
+// than that, which bounds its work and still lets the table shrink.
 func (in *intake) ageKeys(adding int) {
 	if in.GetRetention() == nil {
 		return

@@ -42,8 +42,8 @@ func needsUpgrade(what string) error {
 	return fmt.Errorf(`%s needs format %d: run this version on all nodes, then "writ cluster upgrade"`, what, format.SafeDefaults)
 }
 
-// newerSetting returns a setting of a valid definition that a node of format 3 would refuse, or "" if there
-// is none.
+// newerSetting looks through the valid definition in text for a setting that was introduced after format 3,
+// which older nodes would refuse. It returns a description of one such setting, or "" if there is none.
 func newerSetting(text string) string {
 	all, err := commandjson.Parse([]byte(text))
 	if err != nil {

@@ -71,8 +71,8 @@ type message struct {
 	connectors.Record
 	body    *commandjson.Value
 	badBody error
-	// webhook is set if the record is a webhook, whose header names are in lower case. embedded is set if a
-	// string that contains a JSON object is treated as that object.
+	// The field webhook is set if the record is a webhook, whose header names are in lower case. The field
+	// embedded is set if a JSON string that contains a JSON object should be read as that object.
 	webhook, embedded bool
 }
 
@@ -140,7 +140,8 @@ func textValue(text string, l location) (*commandjson.Value, error) {
 
 func errNothingAt(l location) error { return fmt.Errorf("it has nothing at %s", l) }
 
-// name returns a value that serves as an identifier: an entity's id, or a part of a key.
+// name returns the text at location l, for use as an entity's id or as part of an idempotency key. The
+// argument what says which of the two it is, for error messages.
 func (m *message) name(l location, what string) (string, error) {
 	v, err := m.find(l)
 	switch {

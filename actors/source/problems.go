@@ -13,12 +13,13 @@ import (
 	sourcev1 "writ/proto/writ/source/v1"
 )
 
-// An intake keeps its problems in tables, so that a retry changes an entry and emits its
-// command in one commit.
+// An intake keeps its problems (records that had no effect, or whose outcome is unknown) in its own tables. A
+// retry can therefore update a problem and emit its command in one commit.
 const (
 	problemTable entity.Table[*sourcev1.Problem] = "problems"
 	recordTable  entity.Table[*sourcev1.Record]  = "records"
-	// problemIndex finds a problem's number by its identity and by its key.
+	// problemIndex maps two hashes to a problem's number: the hash that identifies its record (Identity), and
+	// the hash of its idempotency key (Key).
 	problemIndex entity.Table[*wrapperspb.UInt64Value] = "problem-index"
 
 	// If a source exceeds one of these limits, its oldest problems are removed.
@@ -39,8 +40,8 @@ func problemCount(s *sourcev1.Intake) uint64 { return s.GetUnreadable() + s.GetR
 
 func isOpen(p *sourcev1.Problem) bool { return p != nil && p.GetState() == sourcev1.Problem_OPEN }
 
-// configure sets the retention. On its first call it also creates the intake's list of problems, and starts
-// to move the problems from before format 4 into that list.
+// configure sets how long the intake keeps problems and idempotency keys. On its first call it also creates
+// the intake's list of problems, and starts to move the problems from before format 4 into that list.
 func (in *intake) configure(r *sourcev1.Retention) {
 	if in.GetList() == nil {
 		in.List = &sourcev1.ProblemList{CreatedAt: in.now(), Pages: (problemCount(in.Intake) + pageSize - 1) / pageSize}
@@ -96,7 +97,8 @@ func (in *intake) store(p *sourcev1.Problem) {
 	in.listChanged = true
 }
 
-// update records another failed attempt in a listed problem, and reopens the problem.
+// update copies the details of latest, a new failed attempt, into the stored problem listed, and reopens that
+// problem.
 func (in *intake) update(listed, latest *sourcev1.Problem) {
 	if !isOpen(listed) {
 		in.List.Open++
@@ -113,7 +115,8 @@ func (in *intake) update(listed, latest *sourcev1.Problem) {
 	in.store(listed)
 }
 
-// addOrUpdate lists a new problem, or updates the listed one if that is still open.
+// addOrUpdate adds latest as a new problem if listed is nil. Otherwise it updates listed with the details of
+// latest, if listed is still open. It returns the stored problem.
 func (in *intake) addOrUpdate(listed, latest *sourcev1.Problem) *sourcev1.Problem {
 	if listed == nil {
 		return in.add(latest)
@@ -155,7 +158,8 @@ func (in *intake) get(number uint64) *sourcev1.Problem {
 	return p
 }
 
-// find looks a problem up by its identity or its key.
+// find returns the problem whose Identity (the hash of its record) or Key (the hash of its idempotency key)
+// equals name, or nil if there is none.
 func (in *intake) find(name []byte) *sourcev1.Problem {
 	if len(name) == 0 || in.GetList().GetStored() == 0 {
 		return nil
@@ -228,8 +232,9 @@ func (in *intake) trim() {
 	}
 }
 
-// sweep handles the intake's timer. It asks the next few pages, which hold the problems from before format 4,
-// to send their problems to the intake. It also triggers trim.
+// sweep handles the intake's timer. It marks the list of problems as changed, so that trim removes the
+// expired ones. It also continues the migration of problems from before format 4, by asking the next few page
+// entities to send their problems to the intake.
 func (in *intake) sweep(*sourcev1.Sweep) error {
 	list := in.GetList()
 	for end := min(list.GetPages(), list.GetPagesAsked()+uint64(in.GetRetention().GetStep())); list.GetPagesAsked() < end; list.PagesAsked++ {
@@ -298,7 +303,7 @@ func firstListed(s *sourcev1.Intake, from uint64) uint64 {
 	return problemCount(s) + 1 - min(problemCount(s), pageSize)
 }
 
-// public clears the fields of a problem that only the intake needs.
+// public prepares a problem for an API response, by clearing the fields that only the intake needs.
 func public(p *sourcev1.Problem) *sourcev1.Problem {
 	p.Original, p.Key, p.Identity, p.Size = nil, nil, nil, 0
 	return p
@@ -312,8 +317,8 @@ func pageKind(options []entity.KindOption) entity.Definer {
 		s.Problems = append(s.Problems, p)
 		return nil
 	})
-	// On a Sweep, a page sends its problems to the intake and deletes itself. No problem can arrive later,
-	// because lanes keep their order.
+	// When a page entity receives a Sweep event, it sends its problems to the intake and deletes itself. No
+	// problem can reach it afterwards, because the intake's events arrive in order and Sweep is the last one.
 	entity.On(k, func(c *entity.Context, s *sourcev1.Problems, _ *sourcev1.Sweep) error {
 		c.Emit(entity.To(intakeKind, c.Source().ID), proto.CloneOf(s))
 		c.Delete()

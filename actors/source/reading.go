@@ -31,8 +31,9 @@ const (
 	stoppedPoll            = time.Second
 )
 
-// Run serves each source whose intake this node leads, until ctx ends. It is safe for two nodes to read the
-// same source at once; see takeBatch.
+// Run runs the sources that this node is responsible for, until ctx ends. A node is responsible for a source
+// while it leads the shard of the source's intake entity. It is safe for two nodes to read the same source at
+// once; see takeBatch.
 func (s *Sources) Run(ctx context.Context) {
 	var workers sync.WaitGroup
 	defer workers.Wait()
@@ -71,7 +72,7 @@ func (s *Sources) Run(ctx context.Context) {
 }
 
 // Behind returns the name of a running source that this node has not yet read to its end, or "" if there is
-// none. It considers only the sources for whose intake the given filter returns true.
+// none. It considers a source only if the function among returns true for the source's intake entity.
 func (s *Sources) Behind(among func(entity.Ref) bool) string {
 	state := s.cfg.Meta()
 	for _, name := range slices.Sorted(maps.Keys(state.GetSources())) {
@@ -83,10 +84,11 @@ func (s *Sources) Behind(among func(entity.Ref) bool) string {
 	return ""
 }
 
-// serve sets an intake's retention and keeps its reader running. After any error it restarts from the
-// committed position, so it does not need to know whether its last batch was committed.
+// serve runs one source until ctx ends. It stores the definition's retention settings in the intake, and
+// keeps the reader of a topic or table running. After any error it restarts from the committed position, so
+// it does not need to know whether its last batch was committed.
 func (s *Sources) serve(ctx context.Context, state *nodev1.MetaState, name string) {
-	d, broken := s.definition(state, name) // broken is set if, for example, this binary lacks a routed kind
+	d, broken := s.definition(state, name) // this fails if, for example, a route names a kind that this binary lacks
 	atEnd := &stopwatch{}
 	atEnd.reset()
 	if d.system != "webhook" {
@@ -152,7 +154,8 @@ func (w *stopwatch) reset() {
 
 func (w *stopwatch) elapsed() time.Duration { return time.Since(*w.start.Load()) }
 
-// withRestore tells a reader of the cluster's latest restore, if its source existed before that.
+// withRestore returns a context that tells a reader the epoch of the cluster's latest restore from a backup.
+// It returns ctx unchanged if the source was created after that restore.
 func withRestore(ctx context.Context, state *nodev1.MetaState, in *sourcev1.Intake) context.Context {
 	restore, existed := lineage.Latest(state), len(in.GetPositions()) > 0
 	if created := in.GetList().GetCreatedAt(); created != nil {
@@ -176,8 +179,8 @@ func failureOf(name string, err error) string {
 	return short(err.Error())
 }
 
-// stopMark begins a stored failure that lasts until an operator ends it. It is part of the stored
-// format, and only failureOf writes it.
+// stopMark is the prefix of a stored failure that stops the source until an operator chooses a new position.
+// It is part of the stored format, and only failureOf writes it.
 const stopMark = "stopped: "
 
 // isStop reports whether a stored failure has stopped the source until an operator lets it continue. Such a
@@ -187,7 +190,8 @@ func isStop(failure string) bool {
 	return strings.HasPrefix(failure, stopMark) || strings.Contains(failure, " is not the one that was read so far")
 }
 
-// reading is one run of a reader.
+// reading holds the state of one call of a reader's Read method. It turns the records that are read into
+// batches, and commits them to the intake.
 type reading struct {
 	sources    *Sources
 	definition *definition

@@ -53,8 +53,9 @@ func recordOf(p *sourcev1.Problem) connectors.Record {
 	return r
 }
 
-// convert returns the command or the problem for a record, or neither if the record is ignored. Unless
-// extended is set, the results have only the fields that nodes of format 3 know.
+// convert translates the record r into a command, or into a problem if that fails. It returns neither if the
+// record is ignored. Unless the argument extended is true, the results have only the fields that nodes of
+// format 3 know.
 func (d *definition) convert(r connectors.Record, limits Limits, extended bool) (*sourcev1.Command, *sourcev1.Problem) {
 	t, err := d.translate(r, limits)
 	if err != nil {

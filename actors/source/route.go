@@ -19,7 +19,7 @@ import (
 	"writ/internal/commandjson"
 )
 
-// anyType is the name of the routes for all types that have no routes of their own.
+// anyType is the catch-all record type. Its routes apply to every type that has no routes of its own.
 const anyType = "*"
 
 // route converts the records of one type to commands.
@@ -40,7 +40,8 @@ type route struct {
 	legacy  bool
 }
 
-// fields says where a command's fields are: all in one object, or each in its own place.
+// fields says where in a record the command's fields are. Either all is the location of one object that holds
+// them, or each maps every field's name to its own location.
 type fields struct {
 	all  location
 	each map[string]location
@@ -277,7 +278,8 @@ func (r *route) commandOfObject(types commandjson.Types, m *message) (*anypb.Any
 	return r.build(types, given)
 }
 
-// constant finds the constant for a field, under either of its names.
+// constant returns the route's constant value for the command's field with the given name, if there is one.
+// The name may be the field's protobuf name or its JSON name.
 func (r *route) constant(name string) (*commandjson.Value, bool) {
 	field := commandjson.Field(r.message, name)
 	for other, text := range r.Constants {

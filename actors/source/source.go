@@ -41,7 +41,8 @@ type Config struct {
 	Logger  *slog.Logger
 }
 
-// Limits are the limits of entities that a batch must stay within.
+// Limits holds the runtime's limits on one command and its effects. A batch of records is one command to the
+// intake, so it must stay within them.
 type Limits struct {
 	// Message bounds commands and events, and ID an entity's id, in bytes.
 	Message, ID int
@@ -50,9 +51,9 @@ type Limits struct {
 	Rows, Entries int
 }
 
-// record returns the maximum size of one record in bytes. A batch also ends once it reaches this size. The
-// size is a quarter of Message, so that a batch still fits after its last command and the stored copy of that
-// command's record are added.
+// record returns the maximum size of one record in bytes, which is also the size at which a batch is closed.
+// It is a quarter of Message, because the last record added to a nearly full batch brings both a command and
+// a copy of the record, and the batch must still fit in one message.
 func (l Limits) record() int { return l.Message / 4 }
 
 // batch returns the maximum number of records in a batch.

@@ -27,8 +27,9 @@ type translation struct {
 	command   *anypb.Any
 }
 
-// translate converts a record to its command. It returns an error for any record that would make the intake
-// refuse a whole batch, because such a record would block the source.
+// translate converts a record to its command. It checks the command's size and the entity's id here, and
+// returns an error if they are invalid. Otherwise one bad record would make the intake refuse its whole
+// batch, and block the source.
 func (d *definition) translate(record connectors.Record, limits Limits) (t translation, err error) {
 	if record.Err != nil {
 		return t, record.Err
@@ -121,8 +122,8 @@ func (d *definition) entityID(r *route, m *message, maxSize int) (id string, err
 }
 
 func (d *definition) idempotencyKey(r *route, m *message) (string, error) {
-	// Use the event's id as the key of a record that a Writ sink wrote. A sink may write an event to Kafka
-	// twice, and both copies have the same id.
+	// If a Writ sink wrote this Kafka record, use the event id in its header as the idempotency key. A sink
+	// may write an event to Kafka twice, and both copies have the same id.
 	if r.Key == nil && !d.legacy && d.system == "kafka" && m.Headers["writ-sequence"] != "" {
 		return m.Headers["id"], nil
 	}

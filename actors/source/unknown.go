@@ -9,8 +9,9 @@ import (
 	sourcev1 "writ/proto/writ/source/v1"
 )
 
-// storedUnfinished finds the rejection's code in the reason of a problem that was stored before
-// format 5, in the form "KIND/ID: CODE: message". Those problems record the code nowhere else.
+// storedUnfinished matches the reason text of a problem whose deferred reply timed out or was abandoned. The
+// text has the form "KIND/ID: CODE: message". Problems that were stored before format 5 record this fact
+// nowhere else.
 var storedUnfinished = regexp.MustCompile(`(^|: )(` + entity.ReplyTimeout + `|` + entity.ReplyAbandoned + `): `)
 
 // OutcomeUnknown reports whether a problem's command may have taken effect, because its deferred
@@ -22,8 +23,8 @@ func OutcomeUnknown(p *sourcev1.Problem) bool {
 	return p.GetRejected() && storedUnfinished.MatchString(p.GetReason())
 }
 
-// markRejected records a rejection in a problem. It sets only fields that all nodes of the active
-// format know.
+// markRejected marks the problem p as rejected. If the cluster's active format has the field for it, it also
+// records whether the rejection leaves the command's outcome unknown.
 func markRejected(p *sourcev1.Problem, rejection *entity.Rejection, active uint32) *sourcev1.Problem {
 	p.Rejected = true
 	if active >= format.UnknownOutcomes {

@@ -112,8 +112,8 @@ func (d *definition) headers(h http.Header) map[string]string {
 
 // hook is the result of delivering a webhook.
 type hook struct {
-	// answer is the entity's outcome, and refusal says why the webhook is unreadable. The sender gets one of
-	// them, or neither if the webhook is ignored.
+	// answer is the entity's response to the command. refusal is the error if the webhook could not be turned
+	// into a valid command. The sender gets one of the two, or neither if the webhook is ignored.
 	answer  *writv1.SubmitResponse
 	refusal error
 	// command is nil unless the webhook could be read.
@@ -149,8 +149,8 @@ func (s *Sources) deliver(ctx context.Context, d *definition, id string, record 
 	}
 	h.refusal = err
 	if err != nil && t.addressed {
-		// An earlier copy may have been executed under different routes. In that case the sender gets its
-		// outcome.
+		// The webhook is unreadable now, but an earlier copy may have been executed before the routes were
+		// changed. If so, give the sender that copy's outcome.
 		if h.answer, err = s.earlierOutcome(ctx, d.intake.Tenant, t, key); err != nil {
 			return nil, err
 		}
@@ -167,8 +167,9 @@ func (s *Sources) deliver(ctx context.Context, d *definition, id string, record 
 	return h, nil
 }
 
-// describe fills in the report's outcome and problem. ownKey is set if the key comes from the route instead
-// of the webhook's id, so that other webhooks may share it.
+// describe fills in the outcome and the problem of h.report, which tells the intake what happened to the
+// webhook. ownKey is set if the idempotency key comes from the route instead of the webhook's id, so that
+// other webhooks may share it. active is the cluster's active format.
 func (h *hook) describe(record connectors.Record, ownKey bool, active uint32) {
 	r, refusal := h.report, h.refusal
 	if h.answer != nil {
@@ -213,8 +214,8 @@ func (s *Sources) send(ctx context.Context, intake entity.Ref, key string, c *so
 		err = entity.Errorf(entity.Invalid, "its key was cancelled")
 	}
 	if e, ok := errors.AsType[*entity.Error](err); ok && e.Details[entity.WaitsFor] != "" {
-		// Answer with 503, which senders retry. Omit the handler's message, because the sender is a third
-		// party.
+		// The handler has returned NotYet. Answer with 503, which senders retry. Omit the handler's message,
+		// because the sender is a third party.
 		err = entity.Errorf(entity.NotExecuted, "the entity cannot take it yet").Retry(e.RetryAfter)
 	}
 	return res, err

@@ -62,8 +62,9 @@ func Open(object []byte, secrets connectors.Secrets) (connectors.Connector, erro
 	case s.Unknown == "park" && s.KeyWindow != 0:
 		return nil, errors.New(`"unknown": "park" repeats no call, so "key_window" would mean nothing: leave one of them out`)
 	}
-	// Reuse connections only if calls can be repeated. A request on an idle connection that the receiver is
-	// just closing has an unknown outcome, which would otherwise need an operator.
+	// Reuse connections only if KeyWindow allows calls to be repeated. If the receiver closes an idle
+	// connection just as a request is sent, the outcome is unknown. Without a repeat, the lane would be
+	// parked until an operator decides the outcome.
 	return &caller{settings: s, Client: web.NewClient(s.KeyWindow > 0, s.Certificates, secrets), secrets: secrets}, nil
 }
 
@@ -140,8 +141,9 @@ func (c *caller) classify(reply *web.Reply, inDoubt bool) connectors.Result {
 		return reply.Failure(connectors.Unknown) // a request with this key may still be running
 	case unread(status), retry == "true", status < 400, status == http.StatusForbidden && !slices.Contains(c.Declined, status),
 		again && retry != "false" && !c.legacy && (status == http.StatusConflict || !c.declines(status)):
-		// The receiver has not looked up the key, so retry. Passing this on as an answer would tell the
-		// emitter that the call had no effect, although an earlier attempt may have had one.
+		// The receiver turned the request away before it looked up the idempotency key, so retry. Reporting
+		// the call as declined would tell the emitter that it had no effect, although an earlier attempt may
+		// have had one.
 		return reply.Failure(connectors.Trouble)
 	}
 	result := reply.Failure(connectors.Refused)

@@ -56,7 +56,8 @@ func Open(settings []byte, secrets connectors.Secrets) (connectors.Connector, er
 			kgo.AllowAutoTopicCreation(), // as in Java's producer; the brokers must allow it too
 			kgo.ProducerLinger(0),
 			kgo.ProducerBatchCompression(p.codec),
-			// Fail early with the cause. The sink retries, and shows the cause to the operator.
+			// Allow only a few retries, so that Produce fails with the real cause before the timeout. The
+			// sink does its own retries, and shows the cause to the operator.
 			kgo.RecordRetries(3),
 			// Turn off Kafka's idempotent producer, which can lose a record. After it gives up on one record,
 			// it may reuse that sequence number, and the broker then acknowledges the next record without

@@ -150,8 +150,9 @@ func (r *reader) Read(ctx context.Context, positions map[string]string, take fun
 }
 
 // resume returns the offset at which to continue reading each partition that has a leader. It also returns
-// marks, which are records without content. A mark either stores the starting position of a new partition, or
-// reports a range of offsets that expired before it was read.
+// marks, which are placeholder records that only update a stored position. It creates one for each partition
+// that is read for the first time, and one for each range of offsets that the broker deleted before they were
+// read. The latter also carries an error.
 func (r *reader) resume(ctx context.Context, t *topic, positions map[string]string) (offsets map[int32]kgo.Offset, marks []connectors.Record, err error) {
 	// Apply the configured start only when the topic is read for the first time. Partitions that are added
 	// later are read from their beginning.
@@ -212,15 +213,15 @@ func (t *topic) poll(ctx context.Context, take func([]connectors.Record) error) 
 				return connectors.Stop("%s was read up to offset %d, but a new leader has cut it back to %d", t.stream(e.Partition), loss.ConsumedTo, loss.ResetTo)
 			}
 			if errors.Is(e.Err, kerr.OffsetOutOfRange) || errors.Is(e.Err, kerr.UnknownTopicID) {
-				return fmt.Errorf("%s no longer has the position that was read: %w", t.stream(e.Partition), e.Err) // resume finds out why
+				return fmt.Errorf("%s no longer has the position that was read: %w", t.stream(e.Partition), e.Err) // the next call of resume finds out why
 			}
 			if !errors.Is(e.Err, ctx.Err()) {
 				return fmt.Errorf("read %s: %w", t.stream(e.Partition), e.Err)
 			}
 		}
 		if len(t.backlog) == 0 {
-			// The previous backlog has been read, so take the current end offsets as the next one. The reader
-			// counts as caught up again when it reaches them.
+			// The reader has reached all end offsets in t.backlog, so record the current end offsets as its
+			// next goal. It counts as caught up again when it reaches them.
 			fetches.EachPartition(func(p kgo.FetchTopicPartition) {
 				if len(p.Records) > 0 {
 					t.backlog[p.Partition] = p.LastStableOffset
@@ -242,7 +243,8 @@ func (t *topic) poll(ctx context.Context, take func([]connectors.Record) error) 
 		}
 	}
 	if idle {
-		// No record has arrived, so the offsets left in the backlog hold none, and the reader has caught up.
+		// No record arrived during the whole interval, so the offsets that are still outstanding in t.backlog
+		// have no records to read. Count the reader as caught up.
 		clear(t.backlog)
 	}
 	return nil

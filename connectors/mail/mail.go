@@ -152,8 +152,8 @@ func (m *mailer) session(ctx context.Context, use func(*client) error) error {
 	if err != nil {
 		return err
 	}
-	// Limit the wait for a session. A mail that starts with little time left would end with an unknown
-	// outcome.
+	// Wait at most a quarter of the timeout for one of the maxSessions sessions to become free. A mail that
+	// starts with little time left could be interrupted, and its outcome would be unknown.
 	select {
 	case m.sessions <- struct{}{}:
 		defer func() { <-m.sessions }()

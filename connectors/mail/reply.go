@@ -9,8 +9,9 @@ import (
 	"writ/connectors"
 )
 
-// Servers use the same 5xx codes for an unknown recipient, an unverified sender and an exhausted
-// quota. The enhanced status code (RFC 3463) tells them apart; without one, only the text does.
+// These patterns classify a server's 5xx reply, because the same reply code can mean an unknown recipient, an
+// unverified sender or an exhausted quota. The enhanced status code (RFC 3463) tells these cases apart. If
+// the reply has none, its text is the only clue.
 var (
 	enhancedCode  = regexp.MustCompile(`^#?(5\.\d{1,3}\.\d{1,3})\b`)
 	quotedAddress = regexp.MustCompile(`\S+@\S+`)

@@ -91,8 +91,9 @@ func mayPublish(ctx context.Context, conn *nats.Conn, subject []string) bool {
 	return allowed && !slices.ContainsFunc(rules.Deny, func(rule string) bool { return matches(rule, subject, false) })
 }
 
-// matches reports whether a permission rule covers all subjects that a pattern matches. If partly is set, it
-// is enough that the rule covers one of them.
+// matches reports whether a permission rule covers every subject that matches the pattern in subject, which
+// is split into words and may contain "*". If partly is set, it is enough that the rule covers one such
+// subject.
 func matches(rule string, subject []string, partly bool) bool {
 	words := strings.Split(rule, ".")
 	for i, word := range words {

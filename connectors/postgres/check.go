@@ -14,8 +14,8 @@ import (
 const checkSQL = `select current_setting('transaction_read_only')::bool,
 	coalesce(has_schema_privilege(coalesce(nullif($1, ''), current_schema()), 'create'), false)`
 
-// Check tests that the server accepts writes, and has it parse and plan both statements. It runs
-// neither.
+// Check tests that the server accepts writes. It also has the server parse and plan the user's statement and
+// the insert into processed_events, without running either.
 func (w *writer) Check(ctx context.Context) error {
 	held, err := w.acquire(ctx, w.URL, w.secrets)
 	if err != nil {

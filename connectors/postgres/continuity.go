@@ -13,33 +13,36 @@ import (
 	"writ/connectors"
 )
 
-// This file checks that the table is still the one that a position describes. A position consists of
-// transaction ids, and a server that has lost commits reuses those ids.
+// This file checks that reading can safely continue from a stored position, which requires that the table was
+// not replaced and has lost no commits. A position consists of transaction ids, and a server that has lost
+// commits reuses those ids, so the reader could otherwise skip rows.
 
 // tableState describes the table and its server, as seen in one snapshot.
 type tableState struct {
 	quoted  string
 	origin  origin
 	standby bool
-	// finished is the set of the server's finished transactions, and oldest is the oldest unfinished one.
+	// The field finished is the set of the server's finished transactions. The field oldest is the id of the
+	// oldest transaction that is still running.
 	finished snapshot
 	oldest   int64
 	// newest is the highest txid in the table, -1 if it is empty.
 	newest int64
-	// wal is the end of the write-ahead log. replayed is the end of the log that the server replayed
-	// before it became the primary. Each is 0 if the server does not tell it.
+	// The field wal is the current end of the write-ahead log. The field replayed is how far the server had
+	// replayed the log before it became the primary. Each is 0 if the server does not report it.
 	wal, replayed int64
 }
 
-// snapshot returns the set of finished transactions, cut off after the transaction of the table's newest row,
-// or at atLeast if that is later. The transactions that are cut off wrote no rows, so it does no harm if the
-// server loses them in a crash or a failover.
+// snapshot returns the set of finished transactions, without those that are newer than the table's newest
+// row. It keeps all that are below the txid atLeast. The omitted transactions wrote no rows to the table, so
+// it does no harm if the server loses them in a crash or a failover.
 func (t *tableState) snapshot(atLeast int64) snapshot {
 	return t.finished.below(max(t.newest+1, atLeast))
 }
 
-// probe finds out, once per connection, which functions the user may call and whether it may lock the table.
-// Some hosted services withhold the functions.
+// probe sets c.identity and c.lock, once per connection. It tests which of the functions that identify the
+// server the database user has permission to execute, and whether the user may lock the table. Some hosted
+// services deny access to those functions.
 func (c *cursor) probe(ctx context.Context) error {
 	if c.identity != "" {
 		return nil
@@ -73,10 +76,11 @@ func (c *cursor) probe(ctx context.Context) error {
 	return nil
 }
 
-// inspectTable returns the table's quoted name, the server's identity, and whether the table's definition is
-// safe to read. The reader would skip a row whose txid or id is null, made up or repeated, so the definition
-// must prevent those. The primary key of a partitioned table must include the partition key, so it cannot
-// enforce unique ids. For such a table, the default value of the id column must keep them unique.
+// inspectTable is the query for the table's quoted name, the server's identity, and whether the table's
+// definition is safe to read. The definition must guarantee that txid is the real transaction id and that id
+// is unique, and that neither is null, or the reader could skip rows. The primary key of a partitioned table
+// must include the partition key, so it cannot enforce unique ids. In such a table, the id column must have a
+// default value that keeps them unique.
 const inspectTable = `
 select t::text, %s, (select oid::int8 from pg_database where datname = current_database()),
 	extract(epoch from date_trunc('second', pg_postmaster_start_time()))::int8,
@@ -122,9 +126,9 @@ func (c *cursor) inspect(ctx context.Context) (*tableState, error) {
 		return nil, fmt.Errorf("the server's snapshot %.100q is malformed", current)
 	}
 	t.oldest = oldest.next
-	// Read the table's identity only now, when the table is certainly locked: this statement takes the lock
-	// if cursor.view could not. Before that, the table can be truncated or recreated, and a snapshot does not
-	// protect against either.
+	// Read the table's OID and file number only in this statement, which locks the table even if cursor.view
+	// lacked the permission to do so. Until it is locked, the table can be truncated or recreated, and a
+	// snapshot does not protect against either.
 	if err := c.conn.QueryRow(ctx, `select coalesce((select txid::text::int8 from `+t.quoted+` o order by o.txid desc limit 1), -1),
 		t::oid::int8, coalesce(pg_relation_filenode(t)::int8, 0) from cast($1::text as regclass) t`, t.quoted).Scan(&t.newest, &o.table, &o.file); err != nil {
 		return nil, err
@@ -139,8 +143,10 @@ func (c *cursor) inspect(ctx context.Context) (*tableState, error) {
 // changed reports whether two values are known and differ.
 func changed(was, is int64) bool { return was != 0 && is != 0 && was != is }
 
-// verify returns an error that stops the source if the table does not continue from the position. Otherwise
-// it updates the position's origin and anchors.
+// verify checks that reading can continue from the cursor's position without skipping or repeating rows. If
+// the table was replaced or the server has lost commits, it returns an error that stops the source. Otherwise
+// it updates the position's origin (the identity of the server and table) and its anchors (the rows that it
+// uses to detect lost commits).
 func (c *cursor) verify(ctx context.Context, t *tableState) error {
 	was, is := c.at.origin, t.origin
 	switch {
@@ -216,15 +222,18 @@ func (c *cursor) verifyAnchor(ctx context.Context, t *tableState, a *anchor, int
 	return nil
 }
 
-// findAnchors chooses the anchors for a position that was set by a seek or stored without anchors.
+// findAnchors sets both anchors of the position to the row with the highest id that counts as read. An anchor
+// is a row whose continued presence shows that no commits were lost. A position lacks anchors after a seek,
+// or if version 0.2.0 stored it.
 func (c *cursor) findAnchors(ctx context.Context, t *tableState) error {
 	a, err := c.readAnchor(ctx, t, c.at.passedSQL()+" order by o.id desc", true)
 	c.at.highest, c.at.latest = a, a
 	return err
 }
 
-// readAnchor returns the first row of a selection, or the zero anchor if there is none. The
-// checksum of the payload is valid only if withPayload is set.
+// readAnchor returns the id, txid and checksums of the first row that matches selection, an SQL condition
+// with an optional ORDER BY. It returns the zero anchor if no row matches. The checksum of the payload is
+// valid only if withPayload is set.
 func (c *cursor) readAnchor(ctx context.Context, t *tableState, selection string, withPayload bool) (a anchor, err error) {
 	var key, recordType string
 	var payload []byte
@@ -237,9 +246,10 @@ func (c *cursor) readAnchor(ctx context.Context, t *tableState, selection string
 	return a, err
 }
 
-// checkAfterRestore reports rows that were deleted after the backup from which Writ was restored.
-// Applications delete the oldest rows first, so if the row with the highest id that was read still exists, no
-// unread row is missing.
+// checkAfterRestore runs once after each restore of Writ, which moves the position back. It adds a warning to
+// c.doubts if rows after that position may have been deleted since the backup, because they cannot be read
+// again. Applications delete the oldest rows first, so if the row with the highest id that was read still
+// exists, all later rows do too.
 func (c *cursor) checkAfterRestore(ctx context.Context, t *tableState) error {
 	epoch := connectors.RestoreEpoch(ctx)
 	if epoch <= c.at.epoch {

@@ -31,10 +31,12 @@ type cursor struct {
 	at     position
 	stored string // the position as it was last reported
 	sought bool
-	// last is the highest id among the rows of at.reading. It is valid only if bounded is set.
+	// last is the highest id among the rows that the snapshot at.reading adds, which is where paging through
+	// that snapshot ends. It is valid only if bounded is set.
 	last    int64
 	bounded bool
-	// identity holds the SQL expressions that identify the server, as far as the user may call them.
+	// identity is the SQL select list that identifies the server and its position in the write-ahead log. An
+	// expression that the database user has no permission to execute is replaced by 0.
 	identity string
 	// lock is the SQL that locks the table, or empty if the user may not lock it.
 	lock string
@@ -95,7 +97,7 @@ func (c *cursor) next(ctx context.Context) (records []connectors.Record, held, e
 		switch {
 		case len(records) > 0:
 			c.stored = records[len(records)-1].Position
-		case before != c.stored && (c.sought || !c.at.blank()): // store a new start, origin or anchor even without rows
+		case before != c.stored && (c.sought || !c.at.blank()): // store a changed position even if no row was read
 			records, c.stored = []connectors.Record{{Stream: outboxStream, Position: before}}, before
 		}
 		c.sought = false
@@ -104,8 +106,8 @@ func (c *cursor) next(ctx context.Context) (records []connectors.Record, held, e
 	return records, held, err
 }
 
-// nextBySnapshot returns the remaining rows of at.reading. When there are none, it takes a new snapshot and
-// returns the rows that were committed since.
+// nextBySnapshot returns the next page of unread rows in the current snapshot, c.at.reading. When none are
+// left, it takes a new snapshot and returns the first page of the rows that were committed since.
 func (c *cursor) nextBySnapshot(ctx context.Context, t *tableState) ([]connectors.Record, error) {
 	if records, err := c.page(ctx, t); err != nil || len(records) > 0 {
 		return records, err
@@ -113,7 +115,7 @@ func (c *cursor) nextBySnapshot(ctx context.Context, t *tableState) ([]connector
 	before := c.at
 	c.at.done, c.at.reading, c.at.id, c.bounded = before.reading, t.snapshot(before.reading.next), math.MinInt64, false
 	records, err := c.page(ctx, t)
-	if len(records) == 0 { // an idle table changes no position
+	if len(records) == 0 { // no new rows, so keep the old position
 		c.at, c.last, c.bounded = before, math.MinInt64, true
 	}
 	return records, err
@@ -157,7 +159,8 @@ func (c *cursor) nextByTxid(ctx context.Context, t *tableState) (records []conne
 	return records, held, err
 }
 
-// fetch returns the first page of a selection. It calls advance to move the position past each row.
+// fetch returns up to one page of the rows that match selection, an SQL condition with an ORDER BY. It calls
+// advance to move the position past each row.
 func (c *cursor) fetch(ctx context.Context, t *tableState, selection string, advance func(txid, id int64)) (records []connectors.Record, err error) {
 	rows, err := c.conn.Query(ctx, fmt.Sprintf(`select %s, payload from %s o where %s limit %d`, rowColumns, t.quoted, selection, pollRows))
 	if err != nil {

@@ -51,7 +51,7 @@ func (s snapshot) covers(earlier snapshot) bool {
 	return s.next >= earlier.next && !slices.ContainsFunc(s.running, earlier.has)
 }
 
-// below returns the part of s that is older than a transaction.
+// below returns the transactions of s whose ids are lower than txid.
 func (s snapshot) below(txid int64) snapshot {
 	return snapshot{min(s.next, txid), slices.DeleteFunc(slices.Clone(s.running), func(t int64) bool { return t >= txid })}
 }
@@ -74,7 +74,8 @@ type origin struct {
 	timeline, started, file int64
 }
 
-// anchor identifies a row that was read. As long as that row exists, its commit was not lost.
+// anchor identifies a row that was read. The reader looks for that row again after a restart or a failover of
+// the server: if it is still there, its commit was not lost.
 type anchor struct {
 	id, txid int64  // txid is 0 if there is no such row
 	payload  uint32 // checksum
@@ -86,14 +87,15 @@ func (a *anchor) sign(key, recordType string, payload []byte) {
 	a.payload, a.routing = crc32.ChecksumIEEE(payload), crc32.ChecksumIEEE([]byte(key+"\x00"+recordType))
 }
 
-// sameContent reports whether a row has the columns that the anchor had when it was read.
+// sameContent reports whether the checksums of row match those in a, which means that the row has not changed
+// since it was read.
 func (a *anchor) sameContent(row anchor) bool {
 	return a.payload == row.payload && (a.routing == 0 || a.routing == row.routing)
 }
 
-// position records which rows have been read, by means of two snapshots. All rows of the transactions in the
-// snapshot done have been read. The snapshot reading is later; of the transactions that it adds, the rows up
-// to and including the field id have been read.
+// position records which rows have been read, by means of two snapshots: the field done, and the later one in
+// the field reading. A row has been read if its transaction is in done. It has also been read if its
+// transaction is in reading and its id is at most the field id.
 type position struct {
 	done, reading snapshot
 	id            int64
@@ -101,12 +103,12 @@ type position struct {
 	// highest identifies the row with the highest id that was read. latest identifies the row that was read
 	// last.
 	highest, latest anchor
-	// byTxid is set if rows are read in the order of (txid, id). In that case, the snapshot in the field
-	// reading ends one transaction after the snapshot in the field done.
+	// byTxid is set if rows are read in the order of (txid, id). The snapshots then describe a single txid:
+	// done holds all earlier transactions, and reading adds the one that is being read.
 	byTxid bool
 	// wal is the end of the server's write-ahead log when the latest row was read, or 0 if unknown.
 	wal int64
-	// epoch is the latest restore of Writ after which the table was checked for deleted rows.
+	// epoch is the epoch of the latest restore of Writ that checkAfterRestore has handled.
 	epoch uint64
 }
 
@@ -116,7 +118,8 @@ const (
 	basicForm    = "txid %d id %d table %d"
 	originForm   = " server %d database %d timeline %d started %d file %d highest %d/%d/%x latest %d/%d/%x"
 	snapshotForm = " done %s reading %s"
-	// Version 0.3.0 ignores this last part, and drops it when it stores a position.
+	// The last part of a stored position begins with extensionMark. Version 0.3.0 ignores this part, and
+	// drops it when it stores a position.
 	extensionMark = " routing "
 	extensionForm = "%x/%x wal %x epoch %d"
 )
@@ -154,8 +157,8 @@ func (p *position) moveTo(txid, id int64) {
 }
 
 func (p *position) String() string {
-	// The position shows a txid below which users may delete rows. Keep that txid at or below those of the
-	// anchors, so that their rows are not deleted.
+	// The text begins with a txid, and users may delete the rows below it. Lower that txid to those of the
+	// anchors, because the reader needs their rows to detect lost commits.
 	txid, snapshots := p.done.oldest(), ""
 	if !p.byTxid {
 		snapshots = fmt.Sprintf(snapshotForm, p.done, p.reading)

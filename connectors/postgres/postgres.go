@@ -22,14 +22,18 @@ const (
 		lane text collate "C", position text collate "C", id uuid not null,
 		processed_at timestamptz not null default now(), primary key (lane, position))`
 
-	// markSQL inserts a row if the event is new. The primary key makes a duplicate wait for a transaction
-	// that is still running. A later row of the lane also blocks a duplicate, so old rows can be pruned.
+	// markSQL records an event in processed_events, and inserts nothing if the event is a duplicate. If the
+	// first copy's transaction is still running, the primary key makes the duplicate wait for it. An event
+	// also counts as a duplicate if the table has a later position of the same lane, so old rows can be
+	// pruned.
 	markSQL = `insert into %[1]s (lane, position, id) select $1::text, $2::text, $3::uuid
 		where not exists (select from %[1]s where lane = $1 and position >= $2)
 		on conflict (lane, position) do nothing`
 
-	// fenceSQL returns a row if a more recently restored cluster has written to this database. A restored
-	// cluster, whose epoch is not zero, stores its epoch in the table like a lane's position.
+	// fenceSQL keeps a cluster that a restore has replaced from writing. It returns a row if the table holds
+	// a higher epoch than the sender's ($2), which means that a more recently restored cluster has written
+	// here. If the sender's epoch is the highest so far and is not zero, it stores that epoch in the position
+	// column, under the reserved lane name $1.
 	fenceSQL = `with latest as (select coalesce(max(position), '') as epoch from %[1]s where lane = $1),
 		raised as (insert into %[1]s (lane, position, id) select $1::text, $2::text, $3::uuid from latest
 			where epoch < $2 and ltrim($2, '0') <> '' on conflict (lane, position) do nothing)
@@ -101,7 +105,8 @@ func (w *writer) Send(ctx context.Context, events []connectors.Event) []connecto
 	})
 }
 
-// transact runs the leading events in one transaction. If that fails, it returns a single result with the
+// transact runs the statement for the events in one transaction, and returns a result for each. It may leave
+// out the last events if time runs short. If the transaction fails, it returns a single result with the
 // reason.
 func (w *writer) transact(ctx context.Context, conn *pgconn.PgConn, events []connectors.Event) []connectors.Result {
 	defer rollback(ctx, conn)
@@ -133,8 +138,8 @@ func (w *writer) transact(ctx context.Context, conn *pgconn.PgConn, events []con
 	return results
 }
 
-// begin starts a transaction, and reports whether the event's cluster was replaced. On a connection's first
-// use, it creates the table if necessary.
+// begin starts a transaction, and reports whether a restored cluster has replaced the one that sends e. On a
+// connection's first use, it creates the table of processed events if necessary.
 func (w *writer) begin(ctx context.Context, conn *pgconn.PgConn, e *connectors.Event) (replaced bool, err error) {
 	if seen := conn.CustomData(); seen[w.Table] == nil {
 		if err := w.ensureTable(ctx, conn); err != nil {

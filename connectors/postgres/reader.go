@@ -23,10 +23,12 @@ const (
 	outboxStream = "outbox"
 )
 
-// reader reads an outbox table by snapshots. It takes the rows that each snapshot adds to the previous one,
-// in the order of their ids. A transaction that waited for a row lock commits after the lock's holder and
-// gets a higher id, so such rows arrive in commit order. Reading by id alone would skip rows whose
-// transactions commit late.
+// reader reads an outbox table. It repeatedly takes a transaction snapshot, and reads the rows that were
+// committed since the previous snapshot, in the order of their ids. Simply reading by id would skip rows
+// whose transactions commit late.
+//
+// Rows that are written under the same row lock arrive in commit order, because a transaction that waited for
+// the lock commits after its holder and gets a higher id.
 type reader struct {
 	URL     connectors.Secret `json:"url" need:"the secret that holds the connection string, as \"secret:NAME\""`
 	Table   string            `json:"table" need:"the name of the outbox table, as in SQL"`
@@ -59,8 +61,8 @@ func openReader(settings []byte, secrets connectors.Secrets, byTxid bool) (*read
 	return r, nil
 }
 
-// firstID parses a place in the table, and returns the id of the first row to read. It returns 0 for
-// "earliest" and "latest".
+// firstID parses a starting point, which is "earliest", "latest" or the id of the first row to read. It
+// returns that id, or 0 for "earliest" and "latest".
 func firstID(place string) (int64, error) {
 	if place == "earliest" || place == "latest" {
 		return 0, nil
@@ -176,8 +178,8 @@ func (r *reader) Read(ctx context.Context, positions map[string]string, take fun
 			if !c.full {
 				snapshots++
 			}
-			// Report that the reader has caught up only from the second completed snapshot on. The first may
-			// be an old snapshot that came from the stored position.
+			// Report that the reader has caught up only once it has read two snapshots to their end. The
+			// first may be an old one that came from the stored position.
 			if !c.full && snapshots > 1 && err == nil {
 				connectors.CaughtUp(ctx)
 			}

@@ -27,9 +27,9 @@ type statement struct {
 // keyFormat is the first cluster format whose nodes know the parameter @idempotency_key.
 const keyFormat = 4
 
-// effectful matches the allowed beginnings of a statement, after any comments. Other statements, such as
-// "rollback", could keep the row in processed_events and the statement's effect from being committed
-// together.
+// effectful matches a statement that begins with an allowed keyword, after any comments. Other statements,
+// such as "rollback", could break the transaction that must commit both the statement's effect and the row in
+// processed_events.
 var effectful = regexp.MustCompile(`(?is)^(\s|--[^\n]*\n|/\*.*?\*/)*(insert|update|delete|merge|select|with|call)\b`)
 
 // numbered finds parameters such as $1 outside of quotes. It matches quoted text only to skip it.

@@ -31,10 +31,10 @@ redis.call('XADD', KEYS[1], unpack(ARGV, 5))
 redis.call('HSET', KEYS[2], ARGV[1], ARGV[2])
 return 1`
 
-// checkScript tests the commands that script uses, without writing anything. The writes have invalid
-// arguments, which Redis notices only after it has checked permissions, memory and that it is not a replica.
-// ARGV[3] is set if the keys are only examples. An ACL that denies access to such keys does not fail the
-// check.
+// checkScript is the Lua script that tests the Redis commands which Send needs, without writing anything. Its
+// writes have invalid arguments, which Redis notices only after it has checked permissions, free memory and
+// that it is not a replica. ARGV[3] is set if the stream's key has placeholders, so that the tested keys are
+// only examples. An ACL that denies access to such example keys does not fail the check.
 const checkScript = `
 for _, command in ipairs({{'HGET', ARGV[2], ''}, {'HSET', ARGV[2], '', '', ''}, {'XADD', ARGV[1], '0-0', '', ''}}) do
 	local reply = redis.pcall(unpack(command))

@@ -129,7 +129,8 @@ func contentType(e *connectors.Event) string {
 	return "application/json"
 }
 
-// recognize checks whether the existing object with this key belongs to the event.
+// recognize decides the result of a PUT that failed because an object with this key exists. If the object's
+// metadata has the event's id, an earlier attempt wrote it, and the result is Replayed.
 func (b *bucket) recognize(ctx context.Context, key, id string) connectors.Result {
 	switch reply, failure := b.call(ctx, http.MethodHead, key, "", http.Header{}, nil); {
 	case reply == nil:
@@ -187,16 +188,16 @@ func (b *bucket) Check(ctx context.Context) error {
 	return b.CheckSamples(ctx, []connectors.Event{{}})
 }
 
-// CheckSamples tests that the bucket exists and accepts uploads. It sends a part of an upload that
-// does not exist, which needs s3:PutObject and stores nothing.
+// CheckSamples tests that the bucket exists and accepts uploads. To test s3:PutObject without storing
+// anything, it uploads a part of a multipart upload that does not exist.
 func (b *bucket) CheckSamples(ctx context.Context, samples []connectors.Event) error {
 	switch reply, failure := b.call(ctx, http.MethodHead, "", "", http.Header{}, nil); {
 	case reply == nil:
 		return errors.New(failure.Reason)
 	case !reply.OK() && reply.Status != http.StatusForbidden:
-		// Status 403 is accepted, because this request needs s3:ListBucket and the sink itself does not.
-		// Discard the cached credentials, because a reply to HEAD has no body that would say whether they
-		// have expired.
+		// The bucket is unusable. Status 403 does not count as that, because HEAD needs s3:ListBucket, which
+		// the sink itself does not need. Discard the cached credentials in case they have expired: a reply to
+		// HEAD has no body that would say so.
 		b.chain.Reset()
 		return fmt.Errorf(`the bucket answers %d %s: check "url", "region" and the credentials`, reply.Status, http.StatusText(reply.Status))
 	}

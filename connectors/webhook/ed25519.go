@@ -14,8 +14,8 @@ const (
 	v1a           = "v1a,"
 )
 
-// maxV1a limits how many signatures of a request are tried, because anyone can send them and each one hashes
-// the whole body.
+// maxV1a is the maximum number of ed25519 ("v1a") signatures that are verified for one request. Anyone can
+// send any number of them, and verifying each one hashes the whole body.
 const maxV1a = 4
 
 // key is either an HMAC key or an ed25519 key. A public key is never used for an HMAC, because anyone could

@@ -142,7 +142,7 @@ type claim struct {
 }
 
 func standardClaim(h http.Header, body []byte) claim {
-	get := func(name string) string { return cmp.Or(h.Get("webhook-"+name), h.Get("svix-"+name)) } // the scheme's older name
+	get := func(name string) string { return cmp.Or(h.Get("webhook-"+name), h.Get("svix-"+name)) } // Svix senders use the prefix "svix-"
 	id, timestamp := get("id"), get("timestamp")
 	return claim{
 		id, timestamp, "the headers webhook-id, webhook-timestamp and webhook-signature", strings.Fields(get("signature")),

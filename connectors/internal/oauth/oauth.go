@@ -39,13 +39,15 @@ type grant struct {
 	token      *oauth2.Token
 	// issued is when the token was obtained. rejected is when a receiver first rejected the token.
 	issued, rejected time.Time
-	// futile is the number of consecutive earlier tokens that a receiver rejected although they were new.
+	// futile counts how many tokens in a row, before this one, a receiver rejected within freshFor of their
+	// issue. It determines the backoff before the next token is requested.
 	futile int
 }
 
-// Identity providers limit or charge for tokens. If a receiver rejects new tokens too, another one will
-// hardly help, so the time between requests doubles from firstBackoff to maxBackoff. The rejected token
-// stays in use meanwhile, so calls succeed as soon as the receiver accepts it.
+// These constants slow down token requests, which identity providers limit or charge for. If a receiver
+// rejects several tokens that are younger than freshFor, another token is unlikely to help. The time between
+// token requests then doubles from firstBackoff to maxBackoff. The rejected token stays in use meanwhile, so
+// calls succeed as soon as the receiver accepts it.
 const (
 	freshFor     = time.Minute
 	firstBackoff = 30 * time.Second
@@ -56,7 +58,9 @@ func (g *grant) rejectedFresh() bool {
 	return !g.rejected.IsZero() && g.rejected.Sub(g.issued) < freshFor
 }
 
-// usable reports whether the token is to be sent again instead of being replaced.
+// usable reports whether the cached token should be used again instead of being replaced. That is the case if
+// it has not expired, and either no receiver has rejected it or the backoff before the next token request is
+// still running.
 func (g *grant) usable() bool {
 	if !g.token.Valid() {
 		return false

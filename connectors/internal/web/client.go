@@ -142,8 +142,8 @@ func (c *Client) Do(r Request) (*Reply, connectors.Result) {
 // that alert arrives after the request was written, but the server has not read it.
 func certificateRejected(err error) bool {
 	alert, ok := errors.AsType[*net.OpError](err)
-	// These are the codes of RFC 8446, section 6.2. crypto/tls does not export the type of a received
-	// alert, so each is compared with the text that crypto/tls gives to the same code.
+	// These are the TLS alert codes that concern certificates (RFC 8446, section 6.2). crypto/tls does not
+	// export the type of a received alert, so compare the error's text with the text of each code.
 	aboutCertificate := []tls.AlertError{42, 43, 44, 45, 46, 48, 116}
 	return ok && alert.Op == "remote error" &&
 		slices.ContainsFunc(aboutCertificate, func(code tls.AlertError) bool { return alert.Err.Error() == code.Error() })

@@ -49,7 +49,8 @@ func ParseURL(text string) (*url.URL, error) {
 	return u, nil
 }
 
-// Init checks the settings, and reserves the headers that the connector sets itself.
+// Init validates the settings. own lists the headers that the connector sets itself, which neither the
+// setting "headers" nor an event may override.
 func (p *Endpoint) Init(own ...string) error {
 	p.own = slices.Concat(own, []string{"Host", "Content-Length", "Transfer-Encoding", "Connection", "Upgrade", "Accept-Encoding"})
 	if p.Bearer != "" && p.OAuth != nil {
@@ -93,8 +94,8 @@ func (p *Endpoint) checkHeader(name, value string) error {
 	return nil
 }
 
-// Promise returns the part of a connector's promise that follows from the endpoint and from the additional
-// secrets.
+// Promise returns a connectors.Promise with the fields that the endpoint determines: Target, Timeout, Secrets
+// and Format. The secrets in the argument are listed in addition to the endpoint's own.
 func (p *Endpoint) Promise(secrets ...connectors.Secret) connectors.Promise {
 	for _, value := range p.Headers {
 		secrets = append(secrets, value.Secret)
