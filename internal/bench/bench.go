@@ -200,7 +200,8 @@ func (l *load) measure(ctx context.Context, admin nodev1.AdminServiceClient) (*R
 	return r, nil
 }
 
-// send generates the load. It returns the start time, and the length of the measurement.
+// send generates the load. It returns the time at which the load began, including the warmup, and the number
+// of seconds that were measured.
 func (l *load) send(ctx context.Context, cl *client.Client) (begin time.Time, seconds float64, err error) {
 	if l.config.Load == "file" {
 		return l.sendFile(ctx)

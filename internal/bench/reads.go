@@ -15,7 +15,7 @@ import (
 // ReadsOnly reports whether a load sends no commands.
 func ReadsOnly(load string) bool { return strings.HasSuffix(load, "reads") }
 
-// fill gives every account a state to read.
+// fill makes one deposit into every account, so that the reads of the benchmark find existing entities.
 func (l *load) fill(ctx context.Context, cl *client.Client) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)

@@ -102,8 +102,8 @@ type fileObject struct {
 type objectReader struct {
 	in   *bufio.Reader
 	line int
-	// nth counts the objects that begin in the current line. afterObject is set once an object has ended in
-	// that line.
+	// nth counts the objects that begin in the current line. The field afterObject is set once an object has
+	// ended in that line.
 	nth         int
 	afterObject bool
 	// list is the line at which the currently open list began, or 0 if none is open.

@@ -38,7 +38,8 @@ type CSV struct {
 	Constants *commandjson.Value
 }
 
-// csvLayout opens a CSV file, possibly several times.
+// csvLayout holds the settings for reading a CSV file, and the state that is kept when the file is read more
+// than once.
 type csvLayout struct {
 	CSV
 	log    io.Writer

@@ -191,7 +191,8 @@ type keyFilter struct {
 
 const (
 	keyFilterSize = 1_000_000
-	// keyFilters limits the number of filters, and thereby the memory for an endless pipe.
+	// keyFilters is the maximum number of Bloom filters. It bounds memory use when the input is a pipe, whose
+	// length is unlimited.
 	keyFilters = 16
 )
 

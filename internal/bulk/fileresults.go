@@ -31,7 +31,8 @@ type LineResult struct {
 	Version     uint64    `json:"version,omitempty"`
 }
 
-// needsNewKey reports whether a corrected command would get the same answer if it kept its key.
+// needsNewKey reports whether the cluster has stored an outcome under the line's idempotency key. If so, a
+// corrected command needs a new key, or it would fail again.
 func needsNewKey(v exitcode.Result) bool {
 	return v.Status == exitcode.Rejected && v.Reason != reasonHeld || v.Reason == client.ReasonKeyReused || v.Reason == client.ReasonCancelled
 }

@@ -38,29 +38,31 @@ type sender struct {
 	// the names might not fit in memory.
 	failed map[uint64]blocker
 	seed   maphash.Seed
-	// naming lists the recent lines that have string fields, and the map named indexes those lines by their
-	// strings. They are needed because a line must wait for earlier lines that mention its entity's ID.
+	// naming lists the recent lines whose commands have string fields, oldest first. The map named finds
+	// those lines by the value of a string field. They are used to make a line wait for earlier lines that
+	// mention its entity's ID, because those may send events to that entity.
 	naming []*sending
 	named  map[string][]*sending
 	ended  bool
 }
 
 const (
-	// maxReserved and reservedBytes limit the lines that are held in memory. These range from the first line
-	// without an outcome to the last line that was read. There are maxReserved slots. Each line takes one,
-	// and one more for every reservedBytes of its size.
+	// maxReserved and reservedBytes limit the memory for the lines between the first one without an outcome
+	// and the last one that was read. The semaphore sender.capacity has maxReserved slots. Each line takes
+	// one slot, and one more for every reservedBytes of its size.
 	maxReserved   = 32 << 10
 	reservedBytes = 2 << 10
 	// maxFailed limits the number of entities whose later lines are blocked.
 	maxFailed = 1_000_000
-	// namedFor is how long, after a line is answered, later lines still check that its events have arrived.
-	// After that time the events have arrived, unless the destination's shard is unavailable.
+	// namedFor is how long an answered line stays in sender.named. During that time, a later line for an
+	// entity that it mentions waits until its events have been applied. Events take longer than this only if
+	// the destination's shard is unavailable.
 	namedFor = 2 * time.Second
-	// answeredWithin is how long calls in flight may take to finish after an interruption.
+	// answeredWithin is how long the calls in flight get to finish after the run has been interrupted.
 	answeredWithin = 2 * time.Second
 )
 
-// sending is a line in flight.
+// sending tracks one line from the time it is queued until its result is reported.
 type sending struct {
 	*commandLine
 	slots int // number of slots that it takes in sender.capacity
@@ -68,9 +70,9 @@ type sending struct {
 	// this line.
 	waits int
 	next  []*sending
-	// dependents are the lines that wait until this line's events have reached their entities. The field late
-	// is the position of an earlier line whose events this line stopped waiting for, although they had not
-	// been seen to arrive.
+	// dependents are the later lines that must wait until this line's events have been applied at their
+	// entities. The field late is set if this line's own wait for such events failed. It is the position of
+	// the earlier line that sent them.
 	dependents []*sending
 	late       position
 
@@ -187,7 +189,8 @@ func (s *sender) arrive(ctx context.Context, from, w *sending) {
 	s.release(w)
 }
 
-// release removes one of a line's dependencies.
+// release records that one of the lines that w waits for has finished. If it was the last one, release queues
+// w for sending. The caller holds s.mu.
 func (s *sender) release(w *sending) {
 	w.waits--
 	if w.waits == 0 && !s.ended {
@@ -289,14 +292,15 @@ func (s *sender) send(ctx, calls context.Context, w *sending) {
 // reasonHeld is the reason for a line that was not sent.
 const reasonHeld = "HELD"
 
-// heldBack returns the result of a line that was not sent because an earlier line blocked it. The exit status
-// is left to that earlier line.
+// heldBack returns the result of a line that was not sent. The parameter why is the message for the user. If
+// an earlier line blocked this one, that line determines the exit status.
 func heldBack(why string) exitcode.Result {
 	return exitcode.Result{Executed: "no", Reason: reasonHeld, Message: why, Status: exitcode.Rejected}
 }
 
-// holds reports whether a line's result blocks the later lines of its entity. If keepGoing is set, a final
-// result, which sending the line again would not change, does not block them.
+// holds reports whether a line with the result v blocks the later lines of its entity. Every result except a
+// successful execution does. If keepGoing is set, however, final results such as rejections do not, because
+// sending the line again would not change them.
 func holds(v exitcode.Result, keepGoing bool) bool {
 	decided := v.Status == exitcode.Rejected || v.Status == exitcode.Refused || v.Unfinished
 	return v.Executed != "yes" && (!keepGoing || !decided)

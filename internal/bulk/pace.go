@@ -8,7 +8,7 @@ import (
 	"writ/internal/util/pause"
 )
 
-// pacer spaces commands evenly. Time in which no command was sent is not made up for, so no burst follows a
+// pacer limits the rate of commands by spacing them evenly. Idle time earns no credit, so no burst follows a
 // stall.
 type pacer struct {
 	interval time.Duration // 0 for no limit

@@ -21,21 +21,25 @@ import (
 )
 
 const (
-	// MaxOffset is the largest step of a clock, and the largest offset between two, that is tolerated.
+	// MaxOffset is the tolerance for clock errors: the largest accepted jump of the local clock, and the
+	// largest accepted difference between two nodes' clocks.
 	MaxOffset = 2 * time.Second
-	// DefaultStepHold is how long a clock must run steadily after a step to be trusted again, unless
-	// a majority confirms it earlier.
+	// DefaultStepHold is how long a clock must run steadily after a jump (a step) before it is trusted again.
+	// It is trusted earlier if a majority of the nodes' clocks agree with it.
 	DefaultStepHold = time.Minute
 
-	// firstProbeWait bounds the wait for a new member's first reading, which a firewall may block.
+	// firstProbeWait is how long the monitor waits for a new member's first clock reading. The wait is
+	// limited because a firewall may block the probes.
 	firstProbeWait = 10 * time.Second
-	// readingTTL is how long a reading counts. Gossip probes one member per second.
+	// readingTTL is how long another node's clock reading stays valid. It is long because gossip probes only
+	// one member per second.
 	readingTTL = 5 * time.Minute
-	// maxAwaited is the number of missing readings that can delay a decision. Without a limit, a node
-	// of a large cluster would wait for many probes after each start.
+	// maxAwaited limits how many members without a clock reading are counted as possible votes against the
+	// local clock. Without this limit, a node of a large cluster would have to wait for many probes after
+	// each start before it could trust its clock.
 	maxAwaited = 2
-	// cacheFor is how long a verdict is reused. A clock step that is larger than this also forces a new
-	// verdict.
+	// cacheFor is how long the result of evaluating the clock is cached. If the clock jumps by more than this
+	// duration, it is evaluated again at once.
 	cacheFor = 100 * time.Millisecond
 )
 
@@ -53,7 +57,8 @@ type Monitor struct {
 
 	mu    sync.Mutex
 	peers map[string]*peer
-	// accepted is the origin of the local clock before its current step, if it has stepped.
+	// accepted is the origin of the local clock (see [Monitor]). After the clock has jumped, it keeps the
+	// value from before the jump until the new time is accepted.
 	accepted time.Time
 	// confirmed is true if a majority of the clocks has agreed with the origin in the field accepted, and no
 	// majority has disagreed since.
@@ -69,8 +74,8 @@ type peer struct {
 	// origin is zero unless the member has sent a reading.
 	origin      time.Time
 	uncertainty time.Duration
-	// stepped is true if the member's clock has stepped recently. Such a clock is left out of the comparison.
-	// Otherwise, if a faulty time server stepped several clocks together, they would confirm each other.
+	// stepped is true if the member's clock has jumped recently. Such a clock is left out of the comparison.
+	// Otherwise, if a faulty time server made several clocks jump together, they would confirm each other.
 	stepped bool
 }
 
@@ -78,7 +83,8 @@ type peer struct {
 type Status struct {
 	// Problem says why the clock is considered wrong. It is empty if the clock is considered correct.
 	Problem string
-	// Offset is how far the local clock is ahead of the nearest majority of clocks.
+	// Offset is how far the local clock is ahead of the other nodes. It is the median of the differences from
+	// all clocks, including its own, when they are sorted by absolute size.
 	Offset time.Duration
 	// Peers has, for each member that reports its clock, how far that clock is ahead of the local one.
 	Peers map[string]time.Duration
@@ -92,7 +98,8 @@ type verdict struct {
 	origin  time.Time
 	at      time.Duration
 	stepped bool
-	// excess is how far the clock is believed to be ahead. It is 0 unless there is a problem.
+	// excess is the estimated amount by which the local clock is ahead of the true time. It is 0 unless there
+	// is a problem.
 	excess time.Duration
 	// unverified is true while the first readings of other members are awaited.
 	unverified bool
@@ -229,8 +236,8 @@ func (m *Monitor) evaluate(before *verdict) *verdict {
 		m.confirmed = true
 	case step.Abs() > MaxOffset && now-m.lastStep < m.stepHold:
 		v.stepped, v.excess = true, step
-		// If the clock was already wrong before the step, its error is its offset from the other clocks, and
-		// not the size of the step.
+		// If the clock was already wrong before it jumped, estimate its error from its offset to the other
+		// clocks, and not from the size of the jump.
 		if !m.confirmed && agree < disagree {
 			v.excess = v.Offset
 		}

@@ -45,8 +45,8 @@ func Field(message protoreflect.MessageDescriptor, name string) protoreflect.Fie
 	return message.Fields().ByJSONName(name)
 }
 
-// checkSpelling refuses an unknown name that differs from that of a missing field only in case
-// and punctuation.
+// checkSpelling returns an error if the unknown field name is probably a misspelling: it differs only in case
+// and punctuation from a field of the message that v does not set.
 func checkSpelling(v *Value, name string, message protoreflect.MessageDescriptor) error {
 	bare := strings.NewReplacer("_", "", "-", "", " ", "", ".", "").Replace
 	for i := range message.Fields().Len() {

@@ -62,7 +62,8 @@ func (j *Journal) Run(ctx context.Context) {
 	}
 }
 
-// share sends the meta group the new and cleared counts that it does not have yet.
+// share sends the meta group this node's crash counts that it does not have yet, and the names of the
+// messages whose counts were cleared.
 func (j *Journal) share(ctx context.Context) error {
 	j.sharing.Lock()
 	defer j.sharing.Unlock()
@@ -96,8 +97,8 @@ func (j *Journal) share(ctx context.Context) error {
 	return nil
 }
 
-// others returns the counts from the meta group, without those that this node holds itself. The caller holds
-// mu.
+// others returns the crash counts in the meta group, summed by message. It leaves out expired and cleared
+// counts, and those that this node also has in j.crashes. The caller holds mu.
 func (j *Journal) others() map[string]int {
 	if s := j.meta.State(); s != j.seen {
 		j.seen = s

@@ -68,7 +68,8 @@ const (
 	journalFile  = "hands"
 	crashesFile  = "crashes.json"
 	journalSlots = 256
-	// A slot holds a flag that says whether it is in use, the length of a text, and the text.
+	// The mapped file has one slot for each message that is being handled. A slot's header holds an in-use
+	// flag and the length of the message's description, which follows the header.
 	slotSize   = 1024
 	slotHeader = 8
 	// crashRetention is how long a crash is remembered. A node forgets older ones when it starts.
@@ -120,7 +121,8 @@ func (j *Journal) text(slot int) string {
 	return strings.ToValidUTF8(string(b[slotHeader:min(slotHeader+size, slotSize)]), "?")
 }
 
-// short returns a text that fits into a slot. It replaces the end of a longer text with a hash.
+// short returns the description of a message, shortened if necessary to fit into a slot of the mapped file.
+// It replaces the end of a long description with a hash of the whole.
 func short(what string) string {
 	const maxText = slotSize - slotHeader
 	if len(what) <= maxText {

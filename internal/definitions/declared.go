@@ -11,12 +11,13 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// Declarations are the parts of definitions that a binary supplies, as JSON objects by name. They are never
-// stored. Each node merges the stored definition into its own binary's declaration.
+// Declarations holds the settings of sinks or sources that a binary declares in code, as one JSON object per
+// name. They are never stored in the cluster. Each node merges the operator's stored definition into the
+// declaration in its own binary.
 type Declarations map[string]string
 
-// Declarer is a [Class] whose definitions the binary can partly declare. The methods of Class receive the
-// merged definitions.
+// Declarer is a [Class] whose sinks or sources can have some of their settings declared in code. The methods
+// of Class then receive the operator's definition merged with that declaration.
 type Declarer interface {
 	Declarations() Declarations
 }
@@ -52,9 +53,10 @@ func (d Declarations) complete(s *nodev1.MetaState, name, text string) (complete
 	return complete, overridden
 }
 
-// overlay merges an operator's settings (the map given) into the binary's (the map declared), two levels
-// deep. Each setting of a connector and each route of a source is thus replaced as a whole. A null removes
-// the declared value.
+// overlay merges the operator's settings in given into the declared settings, modifying the map declared, and
+// returns the names of the declared settings that were overridden. It merges only two levels deep, so each
+// setting of a connector and each route of a source is replaced as a whole. A null removes the declared
+// value.
 func overlay(declared, given map[string]any, parent string) (overridden []string) {
 	for _, name := range slices.Sorted(maps.Keys(given)) {
 		old, isDeclared := declared[name]

@@ -25,8 +25,8 @@ type Class interface {
 	Describe(name, text string, s *nodev1.MetaState) (*nodev1.DefinitionInfo, error)
 	// Check contacts the external system from this node, without any effect on that system.
 	Check(ctx context.Context, name string) error
-	// Consequences returns the warnings that an operator must confirm before a definition is replaced. If the
-	// new definition, next, is empty, they concern its removal.
+	// Consequences returns the warnings that an operator must confirm before the definition old is replaced
+	// by the definition next. An empty next means that the definition is being removed.
 	Consequences(name, old, next string) []string
 }
 
@@ -138,7 +138,7 @@ func Change(s *nodev1.MetaState, class Class, req *nodev1.ChangeDefinitionsReque
 	next := map[string]*nodev1.Definition{}
 	maps.Copy(next, *stored(s, req.GetClass()))
 	res := &nodev1.ChangeDefinitionsResponse{Done: true}
-	// An empty text stands for no definition.
+	// The function put stores one definition and records the change. An empty text removes the definition.
 	put := func(name, what, text string, paused bool) {
 		old, change := next[name], &nodev1.DefinitionChange{Name: name, What: what}
 		res.Changes = append(res.Changes, change)

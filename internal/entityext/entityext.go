@@ -27,8 +27,8 @@ type Kind struct {
 // Handler holds the internal fields of an entity.Handler. H is *entity.Handler, which this package cannot
 // import.
 type Handler[H any] struct {
-	// KeyName is the name under which a command's keys and pending replies are stored. It is the first
-	// former name, or the command's own name if it has none.
+	// KeyName is the command name under which idempotency keys and pending replies are stored. For a renamed
+	// command it is the original name, so that keys from before the renaming still match.
 	KeyName string
 	// FormerNames are the earlier full names of a command, oldest first.
 	FormerNames []string

@@ -20,7 +20,8 @@ const (
 	BeforeFlush Name = "before-flush"
 	// AfterFlush is reached after applied changes were written to the shard file.
 	AfterFlush Name = "after-flush"
-	// MergeRuns is reached when a flush has merged runs of idempotency keys, but has not committed.
+	// MergeRuns is reached when a flush has merged sorted indexes (runs) of idempotency keys, but has not
+	// committed.
 	MergeRuns Name = "merge-runs"
 	// Compacting is reached when a compaction has copied a part of the shard file.
 	Compacting Name = "compacting"
@@ -33,19 +34,20 @@ const (
 	// Tended is reached when an entity has computed a step of a read model's rebuild, but has not committed
 	// it.
 	Tended Name = "tended"
-	// BeforeSwitch is reached when a rebuilt revision is complete, but does not serve yet.
+	// BeforeSwitch is reached when a read model's new revision is fully rebuilt, but does not serve reads
+	// yet.
 	BeforeSwitch Name = "before-switch"
-	// AfterSwitch is reached when the ledger names the new revision, while the entities still serve the old
-	// one.
+	// AfterSwitch is reached when the switch to a read model's new revision has been committed in its ledger,
+	// while the entities still serve the old revision.
 	AfterSwitch Name = "after-switch"
 	// BeforeSend is reached when a batch of events is ready to be sent.
 	BeforeSend Name = "before-send"
-	// AfterSend is reached when the destination has acknowledged one lane of a batch, before the source
-	// records that.
+	// AfterSend is reached when the destination has acknowledged one lane of a batch, before the emitter
+	// records the acknowledgement.
 	AfterSend Name = "after-send"
 	// ConsumerBeforeCommit is reached when an event's handler has run, before its result is committed.
 	ConsumerBeforeCommit Name = "consumer-before-commit"
-	// ConsumerAfterCommit is reached when an event is applied, before it is acknowledged to its source.
+	// ConsumerAfterCommit is reached when an event is applied, before it is acknowledged to its emitter.
 	ConsumerAfterCommit Name = "consumer-after-commit"
 	// MidBatch is reached when one lane of a batch has been answered, while others might still be waiting.
 	MidBatch Name = "mid-batch"

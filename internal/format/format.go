@@ -9,13 +9,14 @@ const (
 	Batches uint32 = 2
 	// Edge is the first format with sinks and sources.
 	Edge uint32 = 2
-	// Fingerprints is the first format in which a key may have two fingerprints.
+	// Fingerprints is the first format in which an idempotency key may be stored with two fingerprints
+	// (hashes of its command's payload).
 	Fingerprints uint32 = 2
 	// Catalog is the first format with indexes, and in which entities have change numbers.
 	Catalog uint32 = 3
 	// Tables is the first format in which entities can have tables, and rejections can have details.
 	Tables uint32 = 3
-	// Backups is the first format with cuts and restored shards.
+	// Backups is the first format that supports backups, with their consistent cuts, and restored shards.
 	Backups uint32 = 3
 	// Orders is the first format in which the cluster keeps an audit log of admin operations.
 	Orders uint32 = 3
@@ -27,8 +28,8 @@ const (
 	Declarations uint32 = 4
 	// ShownTables is the first format whose nodes all answer a request for the entries of a table.
 	ShownTables uint32 = 4
-	// SourceProblems is the first format in which a source keeps its problems, with their
-	// records, and its idempotency keys in tables.
+	// SourceProblems is the first format in which a source uses entity tables to store its idempotency keys
+	// and its problems, together with the input records that caused them.
 	SourceProblems uint32 = 4
 	// MetaPatches is the first format in which a command of the meta group holds only what it changes.
 	MetaPatches uint32 = 4
@@ -36,11 +37,12 @@ const (
 	Weights uint32 = 4
 	// Bundles is the first format in which one call carries events for several shards.
 	Bundles uint32 = 4
-	// Purge is the first format in which entities, lanes and marks can be removed.
+	// Purge is the first format in which entities, lanes and the applied marks of lanes can be removed.
 	Purge uint32 = 4
 	// Journals is the first format with journals and read models.
 	Journals uint32 = 4
-	// Blocks is the first format whose shard files may hold checksummed blocks and key runs.
+	// Blocks is the first format whose shard files may hold checksummed blocks and sorted indexes (runs) of
+	// idempotency keys.
 	Blocks uint32 = 4
 	// Causes is the first format in which events and timers carry their causes, and in which an event can
 	// have a named key.
@@ -49,7 +51,7 @@ const (
 	Replies uint32 = 4
 	// Calendars is the first format with timers that repeat by a cron expression or by months.
 	Calendars uint32 = 4
-	// CallBodies is the first format in which a sink's pending call keeps its body.
+	// CallBodies is the first format in which a sink stores the request body of a pending call.
 	CallBodies uint32 = 4
 	// Splits is the first format in which a shard can be sealed and split in two.
 	Splits uint32 = 4
@@ -64,8 +66,8 @@ const (
 	KeyHorizons uint32 = 5
 	// LastUse is the first format in which an entity that expires when idle records its last use.
 	LastUse uint32 = 5
-	// IdleLanes is the first format in which idle lanes and their marks are removed, so that a lane can
-	// begin at any position.
+	// IdleLanes is the first format in which idle lanes and their applied marks are removed. As a result, a
+	// lane's first event can have a sequence number higher than 1.
 	IdleLanes uint32 = 5
 	// Chunks is the first format whose shard files store large values in chunks, and delete obsolete data in
 	// steps.
@@ -75,7 +77,8 @@ const (
 	current uint32 = 5
 	// Max is the newest format that this program reads.
 	Max = current + next
-	// Note is the first format with recordv1.Note.
+	// Note is the first format with recordv1.Note, a record type that exists only to test upgrades (see the
+	// build tag "next").
 	Note = current + 1
 )
 

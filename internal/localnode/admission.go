@@ -40,8 +40,8 @@ func (p *Parts) Admit(shard uint32) error {
 }
 
 // HoldBack refuses events to a paused destination, and all events while the disk is nearly full. Their
-// sources keep them and retry. Skipped events always pass, because they only advance the destination's
-// applied mark.
+// emitters keep them and retry. Events that an operator has skipped are never refused, because they only
+// advance the destination's applied mark.
 func (p *Parts) HoldBack(req *nodev1.DeliverRequest) error {
 	if !slices.ContainsFunc(req.GetRows(), func(event *recordv1.Row) bool { return event.GetEvent() != nil }) {
 		return nil
@@ -50,14 +50,14 @@ func (p *Parts) HoldBack(req *nodev1.DeliverRequest) error {
 		return err
 	}
 	// Apply the disk cap, but not the memory cap. Refusing events would not free memory, because undelivered
-	// events keep their source entities in memory.
+	// events keep their emitters in memory.
 	if err := p.refuseAt(p.node.DiskCap); err != nil {
 		return err
 	}
 	return checkPaused(p.Meta.State(), req.GetRows()[0].GetDestination())
 }
 
-// Capped refuses commands at the memory cap.
+// Capped returns an OVERLOADED error, with which commands are refused, while the node is at its memory cap.
 func (p *Parts) Capped() error { return p.refuseAt(p.node.MemoryCap) }
 
 // DiskCapped refuses commands that need space while the node is at its disk cap.

@@ -1,6 +1,7 @@
 package localnode
 
-// minFlushBytes keeps a store from flushing after every entry when memory is exhausted.
+// minFlushBytes is the lower bound of the flush threshold. It keeps a store from flushing after every log
+// entry when memory is exhausted.
 const minFlushBytes = 256 << 10
 
 // MeasureMemory resizes the caches to fit the memory budget, and returns the number of bytes that count
@@ -21,7 +22,8 @@ func (n *Node) FlushBytes() int64 {
 // CacheBytes returns the size up to which a store's whole file may stay in the page cache.
 func (n *Node) CacheBytes() int64 { return n.perStore(n.Memory.CacheBytes()) }
 
-// FilterBytes returns the memory that a store may use for its filters.
+// FilterBytes returns the memory that one store may use for the filters that speed up its lookups of
+// idempotency keys.
 func (n *Node) FilterBytes() int64 { return n.perStore(n.Memory.FilterBytes()) }
 
 // perStore divides a budget among the stores. It is called with a store's lock held, so it must not call the

@@ -44,7 +44,8 @@ type Node struct {
 	stores   atomic.Int64 // the number of stores at the last MeasureMemory
 }
 
-// Parts returns nil until the cluster is formed.
+// Parts returns the components that exist only once the node belongs to a cluster, such as its replicas and
+// its runtime. It returns nil until the cluster is formed.
 func (n *Node) Parts() *Parts { return n.inner.Load() }
 
 // SetParts publishes the parts when all of them are open.
@@ -68,7 +69,8 @@ func (n *Node) MetaState() *nodev1.MetaState {
 	return nil
 }
 
-// CurrentMeta is like MetaState, but returns nil while the state may be older than this node's start.
+// CurrentMeta is like MetaState, but returns nil until the local copy has caught up with the meta group after
+// the node's start.
 func (n *Node) CurrentMeta() *nodev1.MetaState {
 	if p := n.Parts(); p != nil {
 		if ok, _ := p.CaughtUp(); ok {
@@ -145,10 +147,10 @@ func (n *Node) LivePeers() (peers []mesh.Peer) {
 	return peers
 }
 
-// Directory returns the gossip members as package cluster needs them.
+// Directory returns an adapter through which package cluster lists the members that gossip knows.
 func (n *Node) Directory() cluster.Directory { return directory{n.Gossip} }
 
-// directory is gossip as package cluster sees it.
+// directory implements cluster.Directory with gossip's list of members.
 type directory struct{ gossip *membership.Gossip }
 
 // Members implements cluster.Directory.

@@ -127,9 +127,9 @@ func (n *Node) unready() Readiness {
 	return r
 }
 
-// needed returns the nodes that this node must be able to find by gossip: all leaders, and the voters of the
-// meta group. Having healthy replicas does not prove that it can find them, because the leaders open those
-// connections.
+// needed returns the nodes whose addresses this node must learn from gossip to be ready: all leaders, and the
+// voters of the meta group. The local replicas can be healthy even without those addresses, because it is the
+// leaders that open the Raft connections.
 func (n *Node) needed(p *Parts) (leaders, voters []string) {
 	if p == nil {
 		return nil, nil

@@ -8,7 +8,8 @@ import (
 	"writ/sharding/cluster"
 )
 
-// Position returns the position of this node's cluster in its chain of restores.
+// Position returns the cluster's epoch, which each restore increases, and the id of the original cluster from
+// which it descends.
 func (n *Node) Position() lineage.Position {
 	if own := lineage.Of(n.MetaState()); own.ID != "" {
 		return own
@@ -33,8 +34,9 @@ func (n *Node) hasReplaced(id string) bool {
 	return slices.ContainsFunc(n.MetaState().GetRestores(), func(r *nodev1.Restore) bool { return r.GetFormerClusterId() == id && !r.GetPaused() })
 }
 
-// CheckReplaced returns an error if this node has met the cluster that replaced its own, and prevents the
-// node from starting again. Otherwise both clusters could execute the same keys.
+// CheckReplaced returns an error if gossip has found a cluster that was restored from this node's cluster and
+// has replaced it. It also records that, so that the node cannot start again. Otherwise both clusters could
+// execute the same command.
 func (n *Node) CheckReplaced() error {
 	for id := range n.Gossip.ForeignNodes() {
 		if cluster.Replaces(id, n.ClusterID()) || lineage.Parse(n.Gossip.ForeignPosition(id)).Replaces(n.Position()) {

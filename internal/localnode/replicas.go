@@ -29,8 +29,8 @@ func NewReplicas(p *Parts, wrap func(l *replica.Leadership, shard uint32) actors
 	return &Replicas{parts: p, wrap: wrap, leaderships: map[uint32]*replica.Leadership{}}
 }
 
-// Lead passes each Leadership to the shard actor once. If the shard actor is
-// not open yet, Open passes it on later.
+// Lead passes a new leadership to the shard's actor, unless the actor already has it. If the shard actor is
+// not open yet, Lead does nothing, and Open passes the leadership on later.
 func (r *Replicas) Lead(shard uint32, leadership *replica.Leadership) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -115,7 +115,7 @@ func (r *Replicas) Drop(shard uint32) error {
 	err := r.parts.Host.Drop(shard)
 	// Forget the replica's leader once the replica is closed, even if Drop failed to delete its file.
 	if r.parts.Host.Replica(shard) == nil {
-		// This must follow Drop, because an open replica could report its leader again.
+		// Do this only after Host.Drop, because a replica that is still open could report its leader again.
 		r.parts.node.Table.forget(shard)
 	}
 	return err

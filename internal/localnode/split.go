@@ -50,7 +50,8 @@ func (r *Replicas) OpenChild(c replica.ShardConfig) {
 	}
 }
 
-// sinkCallsWait is how long a seal waits for open calls to sinks. Commands are served meanwhile.
+// sinkCallsWait is how long a split waits for the shard's sink calls in progress before it seals the shard.
+// The shard keeps serving commands meanwhile.
 const sinkCallsWait = 5 * time.Second
 
 // BeforeSeal waits for a shard's open calls to sinks, and blocks new ones until release is called.
@@ -132,9 +133,9 @@ func (n *Node) MissingChild(shard uint32) string {
 	return reason
 }
 
-// awaitedCopy returns a description if a replica is still copying its data for a split, although its leader
-// may seal the shard at any moment. The children would then start without this node. It returns "" for any
-// other replica.
+// awaitedCopy returns the reason why a replica is not ready if its shard is about to be sealed for a split,
+// and the replica has not finished copying its data for the children. The children would then start without
+// this node. It returns "" in all other cases.
 func awaitedCopy(state *nodev1.MetaState, r *replica.Replica) string {
 	sealing := slices.ContainsFunc(state.GetSplits(), func(split *nodev1.Split) bool {
 		return split.GetParent() == r.Shard() && split.GetPhase() == nodev1.Split_SEALING

@@ -28,7 +28,8 @@ func diff(from, to protoreflect.Message) (*nodev1.Patch, error) {
 	return p, nil
 }
 
-// diffField returns nil if the field is the same in both.
+// diffField returns the patch that changes one field from its value in the message from to its value in the
+// message to. It returns nil if the values are equal.
 func diffField(from, to protoreflect.Message, field protoreflect.FieldDescriptor) (_ *nodev1.FieldPatch, err error) {
 	was, is := from.Get(field), to.Get(field)
 	if from.Has(field) == to.Has(field) && equal(field, was, is) {
@@ -84,8 +85,9 @@ func diffMap(was, is, changed, removed protoreflect.Map) {
 	}
 }
 
-// diffList describes the new list as runs of elements, and finds them in the old list by comparing their
-// encodings. It appends the elements that are not in the old list to the list inserted.
+// diffList describes the new list (is) as ranges that are copied from the old list (was), with insertions
+// between them. It matches elements by comparing their encodings, and appends the new elements to the
+// parameter inserted.
 func diffList(was, is, inserted protoreflect.List) ([]*nodev1.ListRun, error) {
 	encode := func(v protoreflect.Value) (string, error) {
 		b, err := proto.MarshalOptions{Deterministic: true}.Marshal(v.Message().Interface())

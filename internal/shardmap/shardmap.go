@@ -12,7 +12,8 @@ import (
 	"writ/sharding"
 )
 
-// Tree returns the numbering of a cluster's shards. It is zero until the shards are placed.
+// Tree returns the sharding.Tree that maps a cluster's shard numbers to hash ranges, parents and children. It
+// is zero until the shards have been assigned to nodes.
 func Tree(s *nodev1.MetaState) sharding.Tree {
 	return sharding.Tree(cmp.Or(s.GetInitialShards(), uint32(len(s.GetShards()))))
 }

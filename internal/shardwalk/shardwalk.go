@@ -49,7 +49,8 @@ func Descend(ctx context.Context, tree sharding.Tree, shard uint32, visit func(s
 	return descend(ctx, tree, shard, visit(shard), visit)
 }
 
-// descend continues after a shard's visit has ended with err.
+// descend visits the children of a shard if err, the result of visiting that shard, says that it has split.
+// Otherwise it returns err.
 func descend(ctx context.Context, tree sharding.Tree, shard uint32, err error, visit func(shard uint32) error) error {
 	if !Sealed(err) || !tree.CanSplit(shard) {
 		return err

@@ -16,7 +16,8 @@ import (
 const (
 	// timerScanBudget is how long one scrape reads timers, over all shards.
 	timerScanBudget = 100 * time.Millisecond
-	// timerScanRest is the ratio of the pause after a shard's scan to the duration of that scan.
+	// timerScanRest sets the pause after a complete scan of a shard's timers. The pause is this many times as
+	// long as the scan took, but at most a minute.
 	timerScanRest = 100
 	timerScanPage = 256
 )
@@ -88,8 +89,8 @@ func (c *timerCollector) collectShards(out chan<- prometheus.Metric) (replies re
 	return replies
 }
 
-// replyTally summarizes the pending replies that a scan has found. Its age is the one at the time of the
-// scan, and that reply may have been completed since.
+// replyTally holds the number of pending deferred replies that a scan has found, and the age of the oldest
+// one. The age is measured at the time of the scan, so that reply may have been completed since.
 type replyTally struct {
 	count  int
 	oldest time.Duration
@@ -104,7 +105,8 @@ type timerScan struct {
 	restUntil               time.Time
 }
 
-// advance continues the scan for at least one page, unless the pause after the last scan is still running.
+// advance scans more of the shard's timers: at least one page, and then further pages until the time budget
+// is used up. It does nothing during the pause that follows a complete scan.
 func (s *timerScan) advance(store *persistence.Store, now int64, budget time.Duration) error {
 	began := time.Now()
 	if began.Before(s.restUntil) {

@@ -39,7 +39,8 @@ type TracingConfig struct {
 	Node, Version string
 	// Endpoint is the URL of an OTLP collector; "" turns tracing off.
 	Endpoint string
-	// Ratio is the share of commands that are sampled if their caller has not decided.
+	// Ratio is the fraction of commands that are traced, among those whose caller has sent no sampling
+	// decision.
 	Ratio  float64
 	Logger *slog.Logger
 }

@@ -22,14 +22,14 @@ const (
 	// anonymousIdle is how long a connection without a valid token may stay idle. It differs from the usual
 	// intervals of health checks, so that a check does not race with the close.
 	anonymousIdle = 7 * time.Second
-	// reclaimIdle is how long a client's connection must have been unused before it is
-	// closed to make space for another one.
+	// reclaimIdle is the minimum time that a client's connection must have been idle before the node may
+	// close it to admit a new connection.
 	reclaimIdle = time.Second
 	// operatorReserve is the number of connections that operators get beyond the limit.
 	operatorReserve = 16
-	// spareShare and maxSpare limit the anonymous connections, which are allowed in addition to the
-	// connection limit. They may use 1/spareShare of the process's file descriptors, but at most maxSpare. No
-	// minimum is guaranteed, because they could then use up the descriptors of a process that has few.
+	// spareShare and maxSpare limit the number of anonymous connections, which are allowed in addition to the
+	// connection limit. That number is the process's file descriptor limit divided by spareShare, but at most
+	// maxSpare. It has no lower bound, so that anonymous connections cannot exhaust a small descriptor limit.
 	spareShare, maxSpare = 16, 1024
 	// handshakeBytes is the minimum that a client sends in gRPC's handshake: the HTTP/2 preface and one frame
 	// header.
@@ -59,9 +59,10 @@ type Connections struct {
 // ConnectionStats counts the open connections by owner, and the dropped ones by cause.
 type ConnectionStats struct {
 	Anonymous, Clients, Nodes int
-	// TimedOut counts the connections that never presented a valid token. Displaced counts the anonymous
-	// connections that were closed to make space, and Reclaimed counts the idle ones that were closed for the
-	// same reason. Refused counts the calls on connections for which there was no space.
+	// TimedOut counts the connections that were closed because they never presented a valid token. Displaced
+	// counts the anonymous connections that were closed to admit new ones, and Reclaimed counts the idle
+	// client connections that were closed for the same reason. Refused counts the calls that were refused
+	// because their connection exceeded a limit.
 	TimedOut, Displaced, Reclaimed, Refused uint64
 }
 
@@ -160,8 +161,9 @@ func (cs *Connections) remove(c *Conn) {
 	c.waiting, c.owner = nil, Owner{}
 }
 
-// makeSpace finds space for a client's connection, and returns an error if there is none. If an idle
-// connection must be closed to make the space, makeSpace returns that connection.
+// makeSpace checks whether the connection limit and the tenant's fair share allow one more connection for the
+// client who, and returns an error if they do not. If an idle connection must be closed to admit the new one,
+// makeSpace returns the idle connection, and the caller must close it.
 func (cs *Connections) makeSpace(who Owner) (surplus *Conn, err error) {
 	full := cs.stats.Clients >= cs.max
 	if !full && (!cs.credentials.Shared(who.Tenant) || !overShare(len(cs.tenants[who.Tenant]), cs.max-cs.stats.Clients, fairShare)) {
@@ -182,8 +184,8 @@ func (cs *Connections) makeSpace(who Owner) (surplus *Conn, err error) {
 	return nil, errShare("gateway.Connections", int64(cs.max), who.Tenant, "connections")
 }
 
-// idlest returns the connection that has been idle for longest, or nil. It considers only tenants whose
-// number of connections is atLeast or more.
+// idlest returns the connection that has been idle for the longest time, or nil if none has been idle for
+// reclaimIdle. The parameter atLeast excludes the tenants that have fewer connections than that.
 func (cs *Connections) idlest(atLeast int) (idlest *Conn) {
 	longest, now := reclaimIdle, time.Now()
 	for conns := range maps.Values(cs.tenants) {
@@ -216,7 +218,8 @@ func (cs *Connections) StopAccepting() {
 	}
 }
 
-// Owner is the party that a connection is counted for. The zero value means that it is anonymous.
+// Owner identifies who uses a connection: a tenant's client or another node. It determines which limit the
+// connection counts toward. The zero value means that the connection is anonymous.
 type Owner struct {
 	Tenant         string
 	Node, Operator bool
@@ -387,7 +390,7 @@ func (c *Conn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Close closes the connection and frees its place.
+// Close closes the connection, which then no longer counts toward the limits.
 func (c *Conn) Close() error {
 	c.set.mu.Lock()
 	c.set.remove(c)

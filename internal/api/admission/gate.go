@@ -26,8 +26,8 @@ type Gate struct {
 	// messages.
 	limit      string
 	limitValue int
-	// byteShare is the factor that limits a tenant's share of the bytes, as fairShare limits its share of the
-	// calls.
+	// byteShare limits the bytes that one tenant may have in progress, as a multiple of the bytes that are
+	// still free. The constant fairShare does the same for the number of calls.
 	byteShare float64
 	// streams is set for long-lived calls. A tenant's limit on streams then applies instead of its rate and
 	// in_flight limits.
@@ -40,7 +40,7 @@ type Gate struct {
 	mu      sync.Mutex
 	total   inProgress
 	tenants map[string]*tenantLoad
-	// forgetAt is the number of tenants at which the idle ones are dropped.
+	// forgetAt is the size of the map tenants at which the entries of idle tenants are deleted.
 	forgetAt int
 }
 
@@ -55,8 +55,9 @@ type tenantLoad struct {
 	inProgress
 	admitted, refused uint64
 	limits            auth.TenantLimits
-	// paidUntil is the time at which the tenant's rate limit will have covered all calls admitted so far. The
-	// generic cell rate algorithm (GCRA) calls it the theoretical arrival time.
+	// paidUntil is the state of the tenant's rate limiter: the time at which the calls admitted so far would
+	// end if they were spaced evenly at the allowed rate. The generic cell rate algorithm (GCRA) calls it the
+	// theoretical arrival time.
 	paidUntil time.Time
 }
 
@@ -134,11 +135,11 @@ type charge struct {
 	// decoding is true if the charge covers only the memory for decoding a request. The call itself is
 	// admitted separately afterwards.
 	decoding bool
-	// alwaysWaits is true for a call that cannot be told not to wait. The gate refuses such a call while
-	// waiting is forbidden.
+	// alwaysWaits is true for a call that may block and has no option to return immediately. The gate refuses
+	// such a call while a limit is nearly reached.
 	alwaysWaits bool
-	// noWait is the name of a limit outside the gate that is nearly reached, so that the call must not wait.
-	// It is empty if there is none.
+	// noWait names a limit outside the gate, such as the connection limit, that is nearly reached. If it is
+	// not empty, the call must not wait for a deferred reply or a version.
 	noWait string
 }
 
@@ -153,7 +154,8 @@ func (a *Gate) Enter(ctx context.Context, tenant string, request proto.Message) 
 	return a.admit(c)
 }
 
-// EnterSized is like [Gate.Enter] for a call that is charged for the size of its answer.
+// EnterSized is like [Gate.Enter], but counts the given number of bytes toward the memory limit instead of
+// the size of the request. It is for calls with large responses.
 func (a *Gate) EnterSized(tenant string, bytes int64) (leave func(), err error) {
 	return a.take(charge{tenant: tenant, bytes: min(bytes, a.maxBytes)})
 }

@@ -43,8 +43,8 @@ func (c *Conn) Context(ctx context.Context) context.Context {
 	return ctx
 }
 
-// alwaysWaits reports whether a call might wait and cannot be told not to. That is true of a read with a
-// minimum version, and of a cancel, which waits for a pending reply.
+// alwaysWaits reports whether a request may block and has no option to return immediately. There are two such
+// requests: a read with a minimum version, and a cancel, which waits for a pending reply.
 func alwaysWaits(request proto.Message) bool {
 	if r, ok := request.(*nodev1.ForwardRequest); ok && r.GetCancel() != nil {
 		return true
@@ -72,6 +72,7 @@ func (a *Gate) nearlyFull(t *tenantLoad, c charge) string {
 	return ""
 }
 
-// waitFactor limits the share of a resource that a tenant's waiting calls may hold. Their share is computed
-// like the tenant's fair share, but with its factor divided by waitFactor.
+// waitFactor keeps a tenant's waiting calls from using up its whole fair share of a resource. A call may wait
+// only while the tenant stays within a smaller share, which is computed with the usual factor, such as
+// fairShare, divided by waitFactor.
 const waitFactor = 3

@@ -15,8 +15,9 @@ import (
 // the trace context.
 const envelopeBytes = 64 << 10
 
-// Limits bound what a node accepts. The limit Message applies to requests, responses and messages between
-// nodes. It must be large enough for the largest command, event or state.
+// Limits holds the maximum sizes and numbers of the calls that a node accepts. Its field Message applies to
+// requests, responses and messages between nodes, so it must be large enough for the largest command, event
+// or state.
 type Limits struct {
 	// Command is the maximum payload of a command or query, in bytes.
 	Command int

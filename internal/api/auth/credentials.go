@@ -96,8 +96,9 @@ func (c *Credentials) Use(data []byte) error {
 	return nil
 }
 
-// summarize sets the fields onlyTenant and hash. Nodes of different versions compare their hashes, so a field
-// that a newer version has added changes the hash only if the table uses that field.
+// summarize computes the fields onlyTenant and hash from the table's entries. An optional setting, such as
+// the expiry, is included in the hash only if the table uses it. Nodes of older versions, which lack that
+// setting, then still compute the same hash for the same table.
 func (t *tokenTable) summarize() {
 	var lines []string
 	tenants := map[string]bool{}
@@ -265,8 +266,9 @@ func (c *Credentials) Bearer(ctx context.Context) (Identity, error) {
 	return id, nil
 }
 
-// AwaitLoss blocks until the caller's token expires or loses a permission, and returns the refusal. It
-// returns nil if the context ends first.
+// AwaitLoss blocks until the caller's token expires, is removed or loses the given permission. It then
+// returns the UNAUTHENTICATED or DENIED error that a new call would get. It returns nil if the context ends
+// first.
 func (c *Credentials) AwaitLoss(ctx context.Context, permission Permission) error {
 	for {
 		table := c.table.Load()

@@ -83,12 +83,14 @@ func (id Identity) actsForTenant() bool {
 	return id.Tenant == id.own || id.lists(id.Tenant)
 }
 
-// lists reports whether the token's "tenants" include a tenant.
+// lists reports whether the "tenants" field of the token's entry includes the given tenant, by name or as
+// "*".
 func (id Identity) lists(tenant string) bool {
 	return slices.Contains(id.Tenants, allTenants) || slices.Contains(id.Tenants, tenant)
 }
 
-// IsOperator reports whether the caller has one of the operators' permissions.
+// IsOperator reports whether the caller is an operator, which means that it has the permission View or
+// Operate.
 func (id Identity) IsOperator() bool { return id.May(View) || id.May(Operate) }
 
 func (id Identity) errTenant() error {
@@ -203,8 +205,8 @@ func withIncluded(given []Permission) ([]Permission, error) {
 	}), nil
 }
 
-// check returns an error for an entry of the token table that looks as if it restricted its token, but in
-// fact would not.
+// check validates an entry of the token table. In particular, it refuses "kinds" or "tenants" lists that
+// appear to restrict the token but would have no effect.
 func (id Identity) check() error {
 	switch {
 	case len(id.Name) > tenantBytes:

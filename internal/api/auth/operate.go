@@ -96,7 +96,8 @@ func redactMeta(meta *nodev1.MetaState) {
 	}
 }
 
-// redactPreconditions keeps only the reasons that are known to be about nodes and shards.
+// redactPreconditions hides the reasons why the guarantee's preconditions fail, because they may name
+// entities. It keeps the reasons of the preconditions that are known to mention only nodes and shards.
 func redactPreconditions(preconditions []*writv1.Precondition) {
 	for _, p := range preconditions {
 		switch p.GetName() {

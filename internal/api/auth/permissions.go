@@ -34,7 +34,7 @@ const (
 	ManageDefinitions Permission = "definitions"
 	ManageCrashes     Permission = "crashes"
 	ManageBackups     Permission = "backup"
-	// Pause allows the part of ManageDefinitions that only pauses and resumes.
+	// Pause allows pausing and resuming sinks and sources. It is a subset of ManageDefinitions.
 	Pause Permission = "pause"
 	// Operate allows running the cluster without seeing customers' data. operate.go lists its methods.
 	Operate Permission = "operate"
@@ -75,9 +75,10 @@ func (id Identity) AllowMethod(method string, request proto.Message) error {
 	return nil
 }
 
-// allowDeletion returns DENIED unless the token is allowed to delete the entities of a tenant. For its own
-// tenant, the token needs the permission to write. Merely naming that tenant is not enough, because every
-// token names one, even a token that is meant only to drain nodes.
+// allowDeletion returns DENIED unless the token is allowed to delete the entities of a tenant. Either the
+// token's "tenants" must include that tenant, or it must be the token's own tenant and the token must have
+// the permission Write. The second condition requires Write because every token has a tenant of its own, even
+// one that is meant only to drain nodes.
 func (id Identity) allowDeletion(tenant string) error {
 	if id.lists(tenant) || tenant == id.own && id.May(Write) {
 		return nil

@@ -72,8 +72,8 @@ func (c *Credentials) Shared(tenant string) bool {
 }
 
 // LookAlikes returns the tenants whose names differ from another tenant's only in case, punctuation or
-// Unicode form. Such names are probably mistakes, because the tenants share no entities. They cannot be
-// refused, since each may already have data.
+// Unicode form. Such a name is probably a typo, and it selects a separate tenant with separate entities. The
+// token table is still accepted, because both tenants may already have data.
 func (c *Credentials) LookAlikes() (tenants []string) {
 	table := c.table.Load()
 	if table == nil {

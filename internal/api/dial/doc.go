@@ -1,4 +1,4 @@
-// Package dial holds what every gRPC client of a node needs: dialing a host name that stands for
-// several nodes, such as a Kubernetes headless service, and knowing whether a failed request left
-// this process.
+// Package dial has helpers for gRPC clients that connect to a node. It dials host names that resolve to
+// several nodes, such as a Kubernetes headless service, explains why a connection failed, and records whether
+// a failed request was sent.
 package dial

@@ -33,8 +33,8 @@ type CatalogService struct {
 	lists, streams *admission.Gate
 }
 
-// answerBytes is the memory that is charged for a list, or for a stream of a whole kind. Their responses use
-// far more memory than their requests.
+// answerBytes is the number of bytes that a list call, or a change stream of a whole kind, counts toward the
+// memory limit. The size of the request is not used, because the responses are far larger.
 const answerBytes = 1 << 20
 
 // NewCatalogService returns a service that uses the credentials and limits of api.

@@ -12,9 +12,10 @@ import (
 	"writ/internal/lineage"
 )
 
-// epochFence sends clients the cluster's restore epoch, and refuses clients that have already seen a later
-// epoch. It does not remember the epochs that clients send, so that one client's claim cannot take a node out
-// of service.
+// epochFence keeps clients from using an old cluster after they have used the cluster that was restored from
+// it. Its interceptors send clients this cluster's epoch, a number that each restore increases, and refuse a
+// call whose header shows a later epoch. They do not remember the epochs that clients send, so that one
+// client cannot take a node out of service.
 type epochFence func() lineage.Position
 
 func (f epochFence) options() []grpc.ServerOption {

@@ -31,7 +31,8 @@ const inProcess = "pipe"
 // AuditLog records operators' calls. In its methods, who is "" for a caller without a known token, and
 // request may be nil.
 type AuditLog interface {
-	// Allowed records a call of the client API. It calls describe for only some of them.
+	// Allowed records an authorized call of the client API. The log may record only some calls in detail, and
+	// calls describe to get the origin and the request of those.
 	Allowed(who, method string, describe func() (from, request string))
 	Begin(who, from, method string, request proto.Message) (end func(outcome string))
 	Refused(who, from, method string, request proto.Message, reason string)
@@ -47,8 +48,9 @@ type guard struct {
 	log         *slog.Logger
 }
 
-// tap identifies a connection from a call's headers, before the message has arrived. Otherwise a connection
-// with a valid token could be closed as anonymous while it uploads a large first message.
+// tap assigns an anonymous connection to its caller as soon as a call's headers arrive, without waiting for
+// the message. Otherwise a connection with a valid token could be closed as anonymous while it uploads a
+// large first message.
 func (g guard) tap(ctx context.Context, info *tap.Info) (context.Context, error) {
 	if conn := admission.ConnOf(ctx); conn.Anonymous() {
 		if who, err := g.caller(ctx, info.FullMethodName); err == nil {
@@ -72,8 +74,9 @@ func (g guard) caller(ctx context.Context, method string) (admission.Owner, erro
 	return admission.OwnerOf(g.credentials, id), err
 }
 
-// hold marks the call's connection as in use until its End method is called. For a call with bad credentials
-// it returns nil, and a later check refuses the call.
+// hold returns the call's connection and marks it as in use. The caller must call the connection's End method
+// afterwards. If the connection is anonymous and the call has bad credentials, hold returns nil, and a later
+// check refuses the call.
 func (g guard) hold(ctx context.Context, method string) (*admission.Conn, error) {
 	conn := admission.ConnOf(ctx)
 	if conn.Anonymous() {
@@ -138,7 +141,7 @@ func (g guard) stream(srv any, stream grpc.ServerStream, info *grpc.StreamServer
 	}
 	defer g.finish(info.FullMethod, end, &err)
 	permission, _ := auth.PermissionOf(info.FullMethod)
-	// Some streams need not be ended when their token loses its permission. In particular, a stream of
+	// Skip watching the token if the stream needs none, or if it is a stream of commands. A stream of
 	// commands checks the token for each command, and ending it would leave the outcomes of its commands
 	// unknown.
 	if permission == auth.Anybody || permission == auth.Nodes || permission == auth.Write || !g.credentials.Required() {

@@ -54,9 +54,9 @@ func (s *NodeService) deliver(ctx context.Context, req *nodev1.DeliverBatchReque
 	if err != nil {
 		return err
 	}
-	// Free the batch's capacity in the gate at the first answer. By then, the runtime has counted each lane
-	// against its own limits. Otherwise one hanging lane would hold the capacity of the whole batch, which
-	// forwarded commands also need.
+	// Release the batch's capacity in the admission gate as soon as the first lane is answered. By then, the
+	// runtime has counted each lane against its own limits. If the release waited for the last lane, one
+	// hanging lane would hold the capacity of the whole batch, which forwarded commands also need.
 	left := sync.OnceFunc(leave)
 	defer left()
 	return s.cfg.Executor.DeliverBatch(ctx, req, func(lane int, answer *nodev1.DeliverResponse, err error) {

@@ -83,7 +83,7 @@ func (s *NodeService) Forward(ctx context.Context, req *nodev1.ForwardRequest) (
 	return resp, s.status(err)
 }
 
-// Promise binds this node to one cluster.
+// Promise asks this node, during cluster formation, to commit to joining one cluster and no other.
 func (s *NodeService) Promise(ctx context.Context, req *nodev1.PromiseRequest) (*nodev1.PromiseResponse, error) {
 	resp, err := s.cfg.Control.Promise(ctx, req)
 	return resp, s.status(err)
@@ -105,7 +105,8 @@ func (s *NodeService) Report(ctx context.Context, req *nodev1.ReportRequest) (*n
 	return inCluster(ctx, s, req, s.cfg.Control.Report)
 }
 
-// LookupLanes returns the source's or the destination's state of some lanes.
+// LookupLanes returns the state of the requested lanes, as either their emitters or their destinations have
+// stored it.
 func (s *NodeService) LookupLanes(ctx context.Context, req *nodev1.LookupLanesRequest) (*nodev1.LookupLanesResponse, error) {
 	return inCluster(ctx, s, req, s.cfg.Control.LookupLanes)
 }

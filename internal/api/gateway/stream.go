@@ -19,8 +19,9 @@ import (
 )
 
 const (
-	// minStreamsToShare is the lowest ConnectionStreams limit at which the server accepts shared streams.
-	// They are long-lived, so under a lower limit they would block other calls.
+	// minStreamsToShare is the lowest ConnectionStreams limit at which the server accepts shared streams,
+	// which carry the commands of many callers (see package mux). Shared streams are long-lived, so under a
+	// lower limit they would block other calls.
 	minStreamsToShare = 8
 )
 
@@ -129,8 +130,8 @@ func (s *streamServer[Req]) sendRoutes() {
 	}
 }
 
-// start passes a command to a worker. It blocks while the window is full, which stops reading from the
-// stream.
+// start passes a command to a worker. If the stream already has its maximum number of commands in progress
+// (s.window), start blocks, so that no further commands are read from the stream.
 func (s *streamServer[Req]) start(req Req) {
 	job := streamJob[Req]{req: req}
 	if timeout := req.GetControl().GetTimeoutNanos(); timeout != 0 {
@@ -200,8 +201,8 @@ func (s *streamServer[Req]) answer(ctx context.Context, req Req) (answer proto.M
 	return answer
 }
 
-// send writes a message, and blocks while the caller does not read. A blocked send occupies only this
-// stream's window, and does not affect other streams.
+// send writes a message to the stream, and blocks while the client is not reading. That delays only the
+// commands of this stream, and does not affect other streams.
 func (s *streamServer[Req]) send(message proto.Message) {
 	s.sendMu.Lock()
 	defer s.sendMu.Unlock()

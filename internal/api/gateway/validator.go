@@ -54,8 +54,9 @@ func newValidator(registry *entity.Registry, limits apilimits.Limits, names apil
 	return f
 }
 
-// known returns, as text, the public messages for which find has a handler. It can search the global protobuf
-// registry, because every handled message is linked into the binary.
+// known returns a comma-separated list of the public message types for which the function find returns a
+// handler. It searches the global protobuf registry, which is complete because every handled message is
+// linked into the binary.
 func known(find func(name string) *entity.Handler) string {
 	var names []string
 	protoregistry.GlobalTypes.RangeMessages(func(mt protoreflect.MessageType) bool {

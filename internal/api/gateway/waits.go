@@ -13,7 +13,8 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// retryWithoutWait is the retry delay for a caller that was not allowed to wait.
+// retryWithoutWait is the retry delay that is suggested to a client whose command could not wait for its
+// deferred reply, because a limit was nearly reached.
 const retryWithoutWait = time.Second
 
 // execute passes a call to the function send. If noWait is not empty, it names a limit that is nearly

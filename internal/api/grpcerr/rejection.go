@@ -13,8 +13,9 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// These details are part of a rejection's ErrorInfo. A handler chooses its own reason, which may equal one of
-// Writ's reasons, so outcomeDetail marks the status as a rejection.
+// These are metadata keys and values in the ErrorInfo of a handler's rejection. The key outcomeDetail marks
+// the status as a rejection. The reason alone cannot do that, because a handler may choose a reason that
+// equals one of Writ's own.
 const (
 	outcomeDetail    = "outcome"
 	outcomeRejected  = "rejected"

@@ -23,7 +23,7 @@ const Domain = "writ"
 // short name, this detail holds its full name.
 const FullNameDetail = "full_name"
 
-// outcome describes how one reason is sent over gRPC.
+// outcome holds the gRPC status code and the default retry delay for one error reason.
 type outcome struct {
 	reason entity.Reason
 	code   codes.Code
@@ -172,5 +172,6 @@ func addDetail(st *spb.Status, detail proto.Message) {
 	}
 }
 
-// ErrSuperseded is the cause of cancelling a call to a node that has lost the leadership and does not answer.
+// ErrSuperseded is the cause with which a call's context is cancelled when the called node has not answered
+// and no longer leads the shard.
 var ErrSuperseded = errors.New("it no longer leads the shard and does not answer")

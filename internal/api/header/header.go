@@ -18,7 +18,8 @@ const (
 	Trace = "traceparent"
 	// Tenant names the tenant of a call. It is escaped as in a URL, because metadata must be ASCII.
 	Tenant = "writ-tenant"
-	// Hop marks an admin operation that a node has forwarded. That node has written it to the audit log.
+	// Hop marks an admin operation that another node has forwarded. The forwarding node has already written
+	// the operation to the audit log, so the receiver does not.
 	Hop = "writ-forwarded"
 	// From carries the original caller's address when a part of this process, such as the console,
 	// makes a call on that caller's behalf.

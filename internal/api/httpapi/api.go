@@ -187,7 +187,8 @@ func (a *API) serve(w http.ResponseWriter, r *http.Request, call func(*http.Requ
 	_ = control.Flush() // flush now, because the port may be closed as soon as Drain returns
 }
 
-// enter counts a call, unless the node is stopping.
+// enter registers a call as in progress, so that Drain waits for it. It returns NOT_EXECUTED if the node is
+// stopping.
 func (a *API) enter() error {
 	a.mu.Lock()
 	defer a.mu.Unlock()

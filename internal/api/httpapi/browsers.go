@@ -12,8 +12,8 @@ import (
 	"writ/actors/entity"
 )
 
-// Browsers says which web pages may call the API. A trusted network is no protection against them, because
-// any page can make a browser inside that network send requests.
+// Browsers says which web pages may call the API. The check is needed even on a trusted network, because any
+// page can make a browser inside that network send requests.
 type Browsers struct {
 	// Origins are the allowed pages, such as https://shop.example; "*" is all.
 	Origins []string

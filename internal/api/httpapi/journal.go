@@ -28,7 +28,8 @@ func (a *API) projection(w http.ResponseWriter, r *http.Request, s search) error
 	return found(w, r, err, catalogjson.ProjectionOf(res))
 }
 
-// offered reports whether a route can succeed for a kind.
+// offered reports whether the route applies to a kind. The journal route needs a kind with a journal, and the
+// projection route needs a read model.
 func (rt kindRoute) offered(def *entity.Definition) bool {
 	return (rt.name != "journal" || len(def.Journals()) > 0) && (rt.name != "projection" || len(def.Projections()) > 0)
 }

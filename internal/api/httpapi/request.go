@@ -44,7 +44,8 @@ func keyOf(h http.Header, optional bool) (string, error) {
 	case quoted.MatchString(key):
 		key = strings.NewReplacer(`\"`, `"`, `\\`, `\`).Replace(key[1 : len(key)-1])
 	case header.Folded(key):
-		// If this value were accepted, a retry whose header was added twice would count as a new command.
+		// Refuse a value that looks like repeated headers joined with commas. Otherwise a retry whose header
+		// was added twice would have a different key, and would be executed as a new command.
 		return "", entity.Errorf(entity.Invalid, `the %[1]s repeats a value, separated by commas, as if several equal headers had been joined: `+
 			`send the key once; if the commas belong to the key, put it in quotation marks, as in %[1]s: "a, a"`, keyHeader)
 	case strings.HasPrefix(key, `"`):

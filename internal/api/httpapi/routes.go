@@ -212,7 +212,8 @@ func (c *call) ask(ctx context.Context, w http.ResponseWriter, ask func(context.
 	if err != nil {
 		return grpcerr.FromStatus(ctx, err, true)
 	}
-	// Start with "unknown", because a command with this key may still be on its way.
+	// Report "executed" as "unknown" unless the key has an outcome or was cancelled, because a command with
+	// this key may still be in transit.
 	answer := outcome{Executed: "unknown"}
 	switch {
 	case res.GetState() == writv1.OutcomeResponse_CANCELLED:

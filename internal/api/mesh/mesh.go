@@ -83,7 +83,8 @@ type link struct {
 	// via is the node through which new connections are tunneled, or "" if they are direct. It stays set
 	// while the link is unreachable, because one failed check must not end tunnels that still work.
 	via string
-	// path is a context that ends when the field via changes.
+	// path is a context that is cancelled when the link switches to another intermediary or to a direct
+	// connection. That closes the Raft tunnels on the old path.
 	path    context.Context //nolint:containedctx // the life of the Raft tunnels
 	endPath context.CancelFunc
 
@@ -201,7 +202,8 @@ func (m *Mesh) Run(ctx context.Context) {
 	}
 }
 
-// refresh brings the set of links up to date, and returns those that are not being checked.
+// refresh adds links for new peers and removes those of dead peers. It returns the links that have no check
+// in progress, which it marks as being checked, and the total number of links.
 func (m *Mesh) refresh() (due []*link, all int) {
 	live := map[endpoint]bool{}
 	for _, p := range m.peers() {
@@ -209,7 +211,8 @@ func (m *Mesh) refresh() (due []*link, all int) {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	// Keep a tunneled link even if gossip has lost its node, because the broken link may be the cause.
+	// Keep a tunneled link even if gossip reports its node as dead, because the broken direct link may have
+	// caused that report.
 	maps.DeleteFunc(m.links, func(e endpoint, l *link) bool {
 		gone := !live[e] && l.state != nodev1.Link_TUNNELED
 		if gone {
@@ -276,7 +279,8 @@ func (m *Mesh) works(ctx context.Context, via, address string) bool {
 	return err == nil
 }
 
-// findIntermediary tries the next few peers that are reached directly.
+// findIntermediary returns a peer through which a tunnel to the link's address works, or "" if it finds none.
+// Each call tries the next few peers that this node can reach directly.
 func (m *Mesh) findIntermediary(ctx context.Context, l *link) string {
 	m.mu.Lock()
 	var candidates []string

@@ -91,14 +91,16 @@ func (c *Client[Req, Resp]) Call(ctx context.Context, req Req) (resp Resp, sendS
 	return s.call(ctx, req)
 }
 
-// Replace retires the current stream, if there is one, and lets Prepare open the next one at once.
+// Replace stops sending new commands on the current stream, if there is one, and lets Prepare open the next
+// stream at once. Commands in progress still finish on the old stream.
 func (c *Client[Req, Resp]) Replace() {
 	if s := c.current.Load(); s != nil {
 		c.replace(s)
 	}
 }
 
-// replace retires a stream early, and lets Prepare open the next one at once.
+// replace stops sending new commands on s before its lifetime is over, and lets Prepare open the next stream
+// at once.
 func (c *Client[Req, Resp]) replace(s *stream[Req, Resp]) {
 	c.mu.Lock()
 	if c.current.CompareAndSwap(s, nil) {
@@ -110,8 +112,9 @@ func (c *Client[Req, Resp]) replace(s *stream[Req, Resp]) {
 	s.retire()
 }
 
-// Prepare opens a stream in the background, if one is due. Call it after a unary call has succeeded, which
-// shows that the node is reachable and that there is traffic.
+// Prepare opens a new stream in the background, unless the current stream's lifetime or the pause after a
+// failure is still running. Call it after a unary call has succeeded, which shows that the node is reachable
+// and that there is traffic.
 func (c *Client[Req, Resp]) Prepare() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -35,7 +35,8 @@ type stream[Req proto.Message, Resp Response] struct {
 	head  int
 	// retired is set once the stream accepts no more calls. It ends when the last call has finished.
 	retired bool
-	// finish makes the stream end after the duration linger, even if the other side does not end it.
+	// finish starts a timer that cancels the stream after a grace period (the constant linger), in case the
+	// other side does not end it.
 	finish func()
 }
 

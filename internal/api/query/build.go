@@ -88,8 +88,9 @@ type builder struct {
 	tried bool
 }
 
-// indexWork compares a kind's index statistics with its definition. It reports whether entities are missing
-// from an index, whether an index function has failed, and whether an index is stored that is not defined.
+// indexWork compares the stored index statistics n with the kind's definition, to find out whether the kind
+// needs reindexing. It reports whether entities are missing from an index, whether an index function has
+// failed, and whether the store has an index that the kind no longer defines.
 func (s *Service) indexWork(def *entity.Definition, n persistence.IndexStats) (missing, failed, removed bool) {
 	others := len(n.Indexed) + len(n.Failed)
 	for _, name := range def.Indexes() {
@@ -213,7 +214,8 @@ type walk struct {
 	hidden *journal.Plan
 	tenant string
 	step   persistence.Step
-	// sample is true if the walk only tests a sample of entities. Hidden indexes are then not compared.
+	// sample is true if the walk only tests a sample of entities. It then ignores the hidden indexes, which
+	// Writ maintains internally for journals and read models.
 	sample bool
 	// failures describes the first few entities for which an index function has failed.
 	failures []string

@@ -111,7 +111,8 @@ func readPage(ctx context.Context, store *persistence.Store, ref entity.Ref, sel
 	return journal.Reader(tables.First).Page(sel)
 }
 
-// hidden returns the plan that defines a kind's hidden indexes, or nil if the kind has none.
+// hidden returns the plan that defines a kind's hidden indexes, or nil if the kind has none. Hidden indexes
+// are internal: they list the entities that still need background work on a journal or a read model.
 func (s *Service) hidden(kind string) *journal.Plan {
 	if s.cfg.Format() < format.Journals {
 		return nil
@@ -119,8 +120,9 @@ func (s *Service) hidden(kind string) *journal.Plan {
 	return s.cfg.Journals.Plan(kind)
 }
 
-// classes counts the entities of a hidden index in each class, which is the group by which package journal
-// marks their remaining work. It also counts the entities that are not indexed yet.
+// classes returns the number of entities in each class of a hidden index, and the number of entities that are
+// not indexed yet. A class groups the entities that need the same background work, such as journal.Behind.
+// The index statistics store it in the field Revision.
 func classes(n persistence.IndexStats, index string) (byClass map[uint32]int64, unindexed int64) {
 	byClass, unindexed = map[uint32]int64{}, n.Live
 	for i, count := range n.Indexed {

@@ -90,8 +90,9 @@ func (s *Service) gather(ctx context.Context, tenant string, shards sharding.Map
 	if all.GetUnindexed() > 0 && !list.GetSelection().GetPartial() {
 		return nil, nil, incomplete(list.GetSelection(), all.GetUnindexed(), failed)
 	}
-	// If a read model has no entities, check that one of its revisions serves, because its first rebuild may
-	// not have created any yet. If there are entities, their shards have already checked them.
+	// If a read model's list is empty, check that the read model has a serving revision. Its first rebuild
+	// may not have created any entities yet, and the empty list would then be wrong. If the list has
+	// entities, their shards have already made this check.
 	if sel := list.GetSelection(); all.GetCount() == 0 && !sel.GetPartial() && s.isModel(sel.GetKind()) {
 		if err := s.checkServing(ctx, journal.Model{Tenant: tenant, Kind: sel.GetKind()}); err != nil {
 			return nil, nil, err

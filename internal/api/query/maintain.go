@@ -38,8 +38,9 @@ type job struct {
 	revision uint32
 }
 
-// progress records how far a job has got in its index. An entity disappears from the job's part of the index
-// when its work is done, so the position needs to advance only to skip entities that make no progress.
+// progress records a job's position in its index. A finished entity leaves the job's part of the index, so
+// the job can usually read the same position again. The position advances only to skip entities that are
+// stuck.
 type progress struct {
 	after   persistence.Place
 	moved   time.Time
@@ -72,7 +73,8 @@ func (r *round) jobsOf(shard uint32, plan *journal.Plan, n persistence.IndexStat
 	return jobs
 }
 
-// run does the maintenance of one page of a job's entities.
+// run reads the next page of a job's entities, asks each of them to do its background work, and records any
+// problem.
 func (r *round) run(ctx context.Context, j job, h tenantShard) {
 	p := r.rebuilder.jobs[j]
 	if p == nil {

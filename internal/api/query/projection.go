@@ -35,8 +35,8 @@ func (s *Service) GetProjection(ctx context.Context, tenant string, req *writv1.
 	if err != nil {
 		return nil, err
 	}
-	// Read the ledger after the shards have been counted. The ledger then includes the lost journal entries
-	// of every entity that was counted as done.
+	// Read the ledger only after the shards have counted their remaining work. An entity reports its lost
+	// journal entries to the ledger before it counts as done, so this order misses no losses.
 	ledger, err := s.ledger(ctx, tenant, nil)
 	if err != nil {
 		return nil, err
@@ -57,8 +57,8 @@ func (s *Service) census(ctx context.Context, m journal.Model) ([]*nodev1.Projec
 	})
 }
 
-// ledger returns the ledger of a tenant's read models. If a Switch is passed, it first asks the ledger to
-// switch to that revision.
+// ledger reads the tenant's ledger, the internal entity that records which revision of each read model serves
+// reads. If the parameter to is not nil, it first asks the ledger to switch to that revision.
 func (s *Service) ledger(ctx context.Context, tenant string, to *journalv1.Switch) (*journalv1.Ledger, error) {
 	ref := &writv1.EntityRef{Kind: journal.LedgerKind, Id: journal.LedgerID}
 	req := &nodev1.ForwardRequest{Tenant: tenant, Call: &nodev1.ForwardRequest_Read{Read: &writv1.ReadRequest{Entity: ref}}}
@@ -71,8 +71,8 @@ func (s *Service) ledger(ctx context.Context, tenant string, to *journalv1.Switc
 	}
 	ledger := &journalv1.Ledger{}
 	res, err := s.cfg.Forward(ctx, req)
-	// Return an empty ledger if the leader's binary has no ledger kind yet. The counts from the shards reveal
-	// that binary to the caller.
+	// Return an empty ledger if the leader runs an older binary that lacks the ledger kind. The caller
+	// detects that binary from the revisions that the shards report.
 	if entity.ReasonOf(err) == entity.Invalid {
 		return ledger, nil
 	}

@@ -38,7 +38,7 @@ const (
 // leads. None of it has to be durable, because the hidden indexes and the ledgers tell every leader which
 // work is left.
 type rebuilder struct {
-	turn chan struct{} // held during a round
+	turn chan struct{} // a semaphore that lets only one round run at a time
 
 	// Only the running round uses these fields.
 	led     []Leadership
@@ -114,7 +114,8 @@ func (s *Service) RunJournals(ctx context.Context) {
 }
 
 // MaintainJournals does one round of [Service.RunJournals]. It reports whether another round would make
-// progress at once, and lists the read models that are not yet current, stuck or incomplete.
+// progress at once. It also lists the read models that are still changing, which excludes those in the states
+// CURRENT, STUCK and INCOMPLETE.
 func (s *Service) MaintainJournals(ctx context.Context) (more bool, unfinished []string) {
 	r := s.round(ctx)
 	return r.activity == working, r.unfinished
@@ -298,9 +299,10 @@ func (r *round) advance(ctx context.Context, m journal.Model, held []tenantShard
 	if !counted || !canSwitch(p) {
 		return p, nil
 	}
-	// Count all shards a second time before switching, because they answer at different times. The first
-	// count proves that all journal entries have arrived. But an entity may have stored the last entries,
-	// without folding them, after its own shard had answered.
+	// Count the remaining work of all shards a second time before switching, because the shards answer at
+	// different times. The first count proves that all journal entries have reached the read model. But an
+	// entity may have received its last entries after its own shard had answered, and may not have applied
+	// them to its state yet.
 	if parts, err = r.census(ctx, m); err != nil {
 		return nil, err
 	}
@@ -322,7 +324,8 @@ func (r *round) advance(ctx context.Context, m journal.Model, held []tenantShard
 	return p, fault.Point(fault.AfterSwitch)
 }
 
-// canSwitch reports whether a status says that the newest revision is complete, and does not serve yet.
+// canSwitch reports whether the newest revision of a read model is fully rebuilt but is not serving reads
+// yet, according to the status p.
 func canSwitch(p *writv1.Projection) bool {
 	complete := p.GetBehind() == 0
 	return complete && p.GetState() == writv1.Projection_REBUILDING && p.GetServingRevision() < p.GetRevision()

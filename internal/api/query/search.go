@@ -89,8 +89,8 @@ func (s *Service) publicError(ctx context.Context, shard uint32, err error) erro
 	return entity.Errorf(entity.NotExecuted, "shard %d cannot be read: see the nodes' logs", shard)
 }
 
-// awaitCommit starts a barrier or a no-op record, and waits for its result. A failure is reported as
-// NotExecuted, because neither has an effect.
+// awaitCommit calls start, which begins a read barrier or proposes a no-op record, and waits for the result.
+// It reports any failure as NotExecuted, because neither operation changes data.
 func awaitCommit(ctx context.Context, start func(done func(error))) error {
 	result := make(chan error, 1)
 	start(func(err error) { result <- err })
@@ -145,9 +145,10 @@ func (s *Service) searchList(ctx context.Context, store *persistence.Store, tena
 	return res, s.throttle(ctx, &p)
 }
 
-// ensureChangeNumbers makes sure that the shard numbers all its future changes, by committing a no-op record
-// if necessary. One record is enough: a shard keeps numbering its changes once it has applied an entry in
-// format 3, even under a later leader that has not learned of that format yet.
+// ensureChangeNumbers makes sure that the shard assigns sequence numbers to its changes, which change streams
+// need. A shard does so once it has applied an entry in format 3 (format.Catalog), so the leader commits a
+// no-op record if there is no such entry yet. One record is enough, even if a later leader has not learned of
+// that format yet.
 func (r Replica) ensureChangeNumbers(ctx context.Context) error {
 	if r.Store.Format() < format.Catalog && r.Leadership != nil {
 		nothing := &recordv1.Record{Body: &recordv1.Record_Checkpoint{Checkpoint: &recordv1.Checkpoint{}}}

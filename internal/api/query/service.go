@@ -57,7 +57,7 @@ type Config struct {
 	Route func(ctx context.Context, req *nodev1.SearchRequest, local Search) (*nodev1.SearchResponse, error)
 	// Admit returns an error while a shard should not be written to. It may be nil.
 	Admit func(shard uint32) error
-	// Journals is the keeper that the node's runtime uses. If it is nil, New creates one.
+	// Journals must be the same journal.Keeper that the node's runtime uses. If it is nil, New creates one.
 	Journals *journal.Keeper
 	// Forward sends a call to its entity's leader. Maintain asks a local entity to do background work. Both
 	// are needed only if a kind has a journal.

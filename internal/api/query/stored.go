@@ -78,7 +78,8 @@ func (s *Service) searchStored(ctx context.Context, store *persistence.Store, re
 	return &nodev1.SearchResponse{Stored: res}, s.throttle(ctx, &partialResult{scanned: scan.scanned * entryScanCost})
 }
 
-// storedScan is one step of the count of a shard.
+// storedScan holds the position and the counts of one request to count a shard's stored data. Each request
+// covers only part of the shard.
 type storedScan struct {
 	store   *persistence.Store
 	at      entity.Ref // the last entity that was counted
@@ -86,7 +87,8 @@ type storedScan struct {
 	found   storedKinds
 }
 
-// kind counts the rest of the current kind, or as much of it as fits into the step.
+// kind counts the remaining entities of the current kind. It stops early, and returns false, when the scan
+// reaches the limit maxScanned.
 func (s *storedScan) kind() (done bool, err error) {
 	type state struct {
 		id, message string

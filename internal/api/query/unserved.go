@@ -14,8 +14,9 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// Until the first revision of a read model serves, the states of all its entities are empty. Reads,
-// queries and lists then fail with the reason, because an empty state would look like a result.
+// A read model has no serving revision until its first rebuild is complete, and the states of all its
+// entities are empty until then. The checks in this file make reads, queries and lists fail with an
+// explanation during that time, because a client would mistake an empty state for a real result.
 
 // verdicts caches the results of [Service.checkServing] briefly, because computing one requires a call to
 // every shard.
@@ -44,8 +45,8 @@ func (v *verdicts) put(m journal.Model, verdict error) {
 // isModel reports whether a kind is a read model in this binary.
 func (s *Service) isModel(kind string) bool { return journal.Newest(s.cfg.Registry.Kind(kind)) != nil }
 
-// checkServing returns nil if a revision of the read model serves, or if the tenant has no journal entries
-// for it. Otherwise its error says why no revision serves.
+// checkServing returns nil if the read model has a serving revision, or if the tenant has no journal entries
+// to build it from. Otherwise it returns an error that explains why the read model cannot be read yet.
 func (s *Service) checkServing(ctx context.Context, m journal.Model) error {
 	if s.cfg.Journals.Serving(m) > 0 {
 		return nil

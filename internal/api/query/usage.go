@@ -63,7 +63,8 @@ func storageOf(all map[string]*nodev1.TenantStorage, tenant string) *nodev1.Tena
 	return all[tenant]
 }
 
-// usageScan is one step of the scan of a shard.
+// usageScan holds the position and the totals of one request to measure a shard's storage by tenant. Each
+// request covers only part of the shard.
 type usageScan struct {
 	store *persistence.Store
 	// at is the last entity that was counted. If the field entry is not empty, that entity's tables have been
@@ -109,7 +110,8 @@ func kindsFrom(store *persistence.Store, at entity.Ref) (kinds []entity.Ref) {
 	return kinds
 }
 
-// kind counts the rest of the current kind, or as much as fits into the step.
+// kind adds the remaining entities of the current kind to the totals. It stops early, and returns false, when
+// the scan reaches the limit maxScanned.
 func (s *usageScan) kind() (done bool, err error) {
 	type counted struct {
 		id      string
@@ -153,7 +155,8 @@ func (s *usageScan) kind() (done bool, err error) {
 	return false, nil
 }
 
-// tables counts the remaining entries of the current entity.
+// tables adds the sizes of the current entity's remaining table entries to sum. It returns false if the scan
+// reaches the limit maxScanned first.
 func (s *usageScan) tables(sum *nodev1.TenantStorage) (done bool, err error) {
 	for ; s.entry != ""; s.scanned++ {
 		if s.scanned >= maxScanned {

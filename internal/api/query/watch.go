@@ -32,9 +32,9 @@ const (
 	maxOutage     = 3 * time.Second
 )
 
-// watch is one change stream. Its cursor has a position (a place) in every shard, or only in the owning shard
-// if it watches one entity. A position stays valid in a shard's descendants, because they continue the
-// shard's change numbers.
+// watch is one change stream. Its cursor holds one position for every shard, or only one for the owning shard
+// if the stream watches a single entity. A position stays valid after its shard splits, because the children
+// continue the parent's numbering of changes.
 type watch struct {
 	*Service
 	of     entity.Ref
@@ -181,7 +181,8 @@ func (w *watch) move(nth int, to *nodev1.ChangePlace) {
 	w.cursor.Shards[nth] = to
 }
 
-// split transfers the nth cursor position to the children of its shard.
+// split handles the split of the shard at cursor index nth. It copies that shard's position to the children
+// that the stream watches, and starts following them.
 func (w *watch) split(nth int, opening bool) {
 	low, high := w.tree.Children(w.placedIn[nth])
 	successors := []int{nth}

@@ -25,7 +25,8 @@ func (r *Router) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchReque
 	return r.deliverBatch(ctx, req, answered, nil)
 }
 
-// deliverBatch is DeliverBatch for a batch that may already be on its way in a bundle.
+// deliverBatch implements DeliverBatch. If sent is not nil, the batch has already been sent as part of a
+// bundle, and the first attempt waits for those answers instead of sending it again.
 func (r *Router) deliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequest, answered Answered, sent *bundled) error {
 	ref, err := BatchRef(req)
 	if err != nil {

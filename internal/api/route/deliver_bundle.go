@@ -58,7 +58,8 @@ type bundled struct {
 	err     error                   // the call's error; set before answers is closed
 }
 
-// await passes the batch's answers on, and returns its status.
+// await calls answered for each lane's answer as it arrives. When the batch has ended, it returns the error
+// of the batch as a whole, or nil.
 func (b *bundled) await(ctx context.Context, answered Answered) error {
 	for {
 		select {

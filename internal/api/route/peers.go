@@ -18,7 +18,7 @@ type Peers struct{ pool *Pool }
 // NewPeers returns a client that uses a pool. The caller remains responsible for closing the pool.
 func NewPeers(pool *Pool) *Peers { return &Peers{pool: pool} }
 
-// Promise asks a node to bind itself permanently to one cluster.
+// Promise asks a node, during cluster formation, to commit permanently to joining one cluster and no other.
 func (p *Peers) Promise(ctx context.Context, node string, req *nodev1.PromiseRequest) (*nodev1.PromiseResponse, error) {
 	return invoke(ctx, p.pool, node, control, req, nodev1.NodeServiceClient.Promise)
 }
@@ -38,7 +38,8 @@ func (p *Peers) Report(ctx context.Context, node string, req *nodev1.ReportReque
 	return invoke(ctx, p.pool, node, control, req, nodev1.NodeServiceClient.Report)
 }
 
-// LookupLanes asks a shard's leader about its side of some lanes.
+// LookupLanes asks a shard's leader for the state that the shard stores about the given lanes, as their
+// emitter or their destination.
 func (p *Peers) LookupLanes(ctx context.Context, node string, req *nodev1.LookupLanesRequest) (*nodev1.LookupLanesResponse, error) {
 	return invoke(ctx, p.pool, node, control, req, nodev1.NodeServiceClient.LookupLanes)
 }
@@ -58,12 +59,13 @@ func (p *Peers) OwnKeys(ctx context.Context, node string, req *nodev1.OwnKeysReq
 	return invokeOf(ctx, p.pool, node, control, req, nodev1.NewSecurityServiceClient, nodev1.SecurityServiceClient.OwnKeys)
 }
 
-// OwnActivity asks for a node's recent samples and its links.
+// OwnActivity asks a node for its recent activity measurements and the state of its network links to other
+// nodes.
 func (p *Peers) OwnActivity(ctx context.Context, node string, req *nodev1.OwnActivityRequest) (*nodev1.NodeActivity, error) {
 	return invokeOf(ctx, p.pool, node, control, req, nodev1.NewMonitorServiceClient, nodev1.MonitorServiceClient.OwnActivity)
 }
 
-// NoteOrders asks the leader of the meta group to write to the audit log.
+// NoteOrders asks the leader of the meta group to append admin operations to the audit log.
 func (p *Peers) NoteOrders(ctx context.Context, node string, req *nodev1.NoteOrdersRequest) (*nodev1.NoteOrdersResponse, error) {
 	return invokeOf(ctx, p.pool, node, control, req, nodev1.NewSecurityServiceClient, nodev1.SecurityServiceClient.NoteOrders)
 }

@@ -203,9 +203,9 @@ func (p *Pool) acquire(node string, t traffic) (*link, error) {
 	return l, nil
 }
 
-// use returns the link for a key and an address, and counts the caller as its user. If the key's existing
-// link leads to another address, use retires that link. If the retired link has no users, it is returned in
-// the result old, and the caller must close it.
+// use returns the link (connection) for key, and increments its count of users. If the existing link leads to
+// a different address, use replaces it with a new one. If no call is using the replaced link, use returns it
+// as old, and the caller must close it.
 func (p *Pool) use(key linkKey, address string) (l, old *link, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -32,7 +32,8 @@ type Table interface {
 	Map() sharding.Map
 	// NoteSealed replaces a shard in the map with its children.
 	NoteSealed(shard uint32)
-	// Placed returns false for a child of a split that has not finished.
+	// Placed reports whether the meta group's placement lists the shard. It returns false for a child of a
+	// split that has not finished.
 	Placed(shard uint32) bool
 	// Leader returns the node that leads a shard, or "" if none is known.
 	Leader(shard uint32) (node string, term uint64)
@@ -52,8 +53,9 @@ const (
 // the client to try another node within its deadline.
 const DefaultLeaderWait = 600 * time.Millisecond
 
-// maxTries limits the attempts of one call while leaders change. It is enough to retry a dead leader and then
-// its successor for all of DefaultLeaderWait.
+// maxTries limits the number of attempts for one call while leaders change. It is high enough that a call
+// which retries first a dead leader and then its successor does not run out of attempts before
+// DefaultLeaderWait has passed.
 const maxTries = 12
 
 // firstRetry is the first pause before retrying a leader that has refused a call. The pause doubles each

@@ -12,8 +12,8 @@ import (
 // Search answers a catalog query for one shard from this node's replica.
 type Search = func(context.Context, *nodev1.SearchRequest) (*nodev1.SearchResponse, error)
 
-// searchTimeout limits one attempt of a catalog query, after which another replica is tried. It is longer
-// than a replica waits for changes.
+// searchTimeout limits one attempt of a catalog query, after which another replica is tried. It must be
+// longer than the time for which a replica holds a change stream's request while there are no changes.
 const searchTimeout = 5 * time.Second
 
 // Search sends a catalog query to its shard's leader, or to any replica if the query allows that.

@@ -36,8 +36,9 @@ func (t meshTransport) Dial(ctx context.Context, address string) (net.Conn, erro
 	return t.pool.network.Dial(socket.WithOrigin(ctx, t.pool.node), address)
 }
 
-// Tunnel implements mesh.Transport. Each of the two legs has its own TLS session. An intermediary whose
-// version has no tunnels refuses the stream before any data is sent.
+// Tunnel implements mesh.Transport. The two hops, to the intermediary and from there to the destination, have
+// separate TLS sessions. An intermediary whose version does not support tunnels refuses the stream before any
+// data is sent.
 func (t meshTransport) Tunnel(ctx, life context.Context, via, address string) (net.Conn, error) {
 	l, err := t.pool.acquire(via, tunnels)
 	if err != nil {
@@ -88,7 +89,8 @@ func (t meshTransport) Rerouted(address string, broken bool) {
 	t.pool.retire(func(l *link) bool { return l.address == address }, broken)
 }
 
-// tunnelStream is either end of a tunnel's first leg.
+// tunnelStream is the client or server side of the gRPC stream between the node that opened a tunnel and the
+// intermediary.
 type tunnelStream interface {
 	Send(*nodev1.TunnelFrame) error
 	Recv() (*nodev1.TunnelFrame, error)

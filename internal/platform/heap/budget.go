@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// These divisors give each cache's share of the budget. Together with the Raft log's buffers and running
-// flushes, the caches fill about targetPercent of it.
+// Each cache may use the memory budget divided by its constant here. Together with the Raft log's buffers and
+// running flushes, the caches then fill about targetPercent of the budget.
 const (
 	idleShare      = 16
 	unflushedShare = 5
@@ -26,13 +26,14 @@ const (
 )
 
 const (
-	// full is the scale at which the caches have their full size; at a scale of 0 they are empty. After the
-	// caches have shrunk, the scale grows by one with each measurement.
+	// full is the maximum of the scale that sizes the caches: they have their full size at this value, and
+	// are empty at 0. After the caches have shrunk, the scale grows by one with each measurement.
 	full = 64
 	// shedTime is the time that evictions and flushes get to free memory before commands are refused.
 	shedTime = 3 * time.Second
-	// staleAfter is how old a high measurement may get before a garbage collection is forced to repeat it.
-	// That is necessary because a process that has stopped allocating does not collect by itself.
+	// staleAfter is the age at which a measurement of the live heap above targetPercent is refreshed by
+	// forcing a garbage collection. That is necessary because a process that has stopped allocating does not
+	// collect by itself.
 	staleAfter = time.Second
 )
 

@@ -11,7 +11,8 @@ import (
 )
 
 const (
-	// share limits the floor of [SetFloor] to 1/share of the process's memory limit.
+	// share limits the heap size up to which [SetFloor] delays garbage collection. That size is at most the
+	// process's memory limit divided by share.
 	share = 4
 	// goPercent is Go's default GOGC, and goMinimum is its minimum heap size at that setting.
 	goPercent = 100
@@ -33,7 +34,8 @@ func SetFloor(floor uint64) {
 	})
 }
 
-// within returns the floor, lowered if necessary to 1/share of each memory limit that is set.
+// within returns the heap size floor, lowered if necessary so that it does not exceed any of the memory
+// limits divided by share. It ignores limits that are not set.
 func within(floor uint64, limits ...memlimit.Provider) uint64 {
 	for _, limit := range limits {
 		if bytes, err := limit(); err == nil {
@@ -43,8 +45,9 @@ func within(floor uint64, limits ...memlimit.Provider) uint64 {
 	return floor
 }
 
-// keep sets the GC percentage so that the next collection starts at the goal. It repeats that after each
-// collection, because a percentage that suits a small heap would let a large one grow too much.
+// keep sets the GC percentage so that the next collection starts at the heap size that the function goal
+// returns. It runs again after each collection, because a percentage that suits a small heap would let a
+// large one grow too much.
 func keep(floor uint64) {
 	samples := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/stack:bytes"}, {Name: "/gc/scan/globals:bytes"}}
 	metrics.Read(samples)

@@ -13,7 +13,8 @@ const (
 	// staleAfter is ignored, because it says little about the current load.
 	measureEvery = 100 * time.Millisecond
 	staleAfter   = 5 * time.Second
-	// maxRest limits a single wait, so that many workers slow down without reaching their timeouts.
+	// maxRest is the longest pause of one call to Throttle. Without it, the pauses of many concurrent workers
+	// would add up until the workers time out.
 	maxRest = time.Second
 )
 

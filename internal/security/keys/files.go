@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// settle is how long changed files must stay unchanged before they are used, because they may still be being
-// written.
+// settle is how long the content of a modified file must stay the same before it is loaded, so that a
+// half-written file is not used.
 const settle = 50 * time.Millisecond
 
 // files is a group of files that are loaded together or not at all.

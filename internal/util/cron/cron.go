@@ -17,8 +17,8 @@ type Expression struct {
 	minutes, hours, days, months, weekdays field
 	// lastDay is set by "L" in the day of the month.
 	lastDay bool
-	// nthWeekdays holds one bit set for each weekday d. The form "d#n" sets bit n, and the form "dL" sets bit
-	// lastWeek.
+	// nthWeekdays holds, for each weekday d, a bit mask of the weeks of the month in which d matches. The
+	// form "d#n" sets bit n, and the form "dL" sets bit lastWeek.
 	nthWeekdays [7]uint8
 	extended    bool
 	interval    bool
@@ -49,7 +49,8 @@ const (
 	// sunday is the alternative number for Sunday, which is normally 0.
 	sunday   = 7
 	lastWeek = 0
-	// cycleYears is long enough for every date to fall on every weekday, even across the year 2100.
+	// cycleYears is the number of years that Next searches. It is long enough for every date to fall on every
+	// weekday, even across 2100, which is not a leap year.
 	cycleYears = 41
 )
 
