@@ -27,7 +27,7 @@ const DefaultMaxCrashes = config.DefaultMaxCrashes
 
 // The interfaces through which a runtime uses the rest of a node.
 type (
-	// Leadership is the right to lead a shard for one term.
+	// Leadership is this node's authority to write to a shard during one Raft term.
 	Leadership = ports.Leadership
 	// Store is the applied state of one shard.
 	Store = ports.Store

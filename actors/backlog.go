@@ -13,7 +13,8 @@ const (
 	// minBacklog is the number of entities per shard that stay in memory to retry their events, even when
 	// memory is exhausted.
 	minBacklog = 128
-	// turnTicks is the number of ticks for which an entity may retry before it must yield to another.
+	// turnTicks is the number of ticks for which an entity may stay in memory to retry its events, before it
+	// can be evicted to make room for another such entity.
 	turnTicks = 3
 )
 
@@ -26,8 +27,9 @@ func (s *shardActor) maxBacklog() int {
 	return int(max(minBacklog, s.idleBytes()/(sendingBytes/2)))
 }
 
-// rotateBacklog evicts the entities that have had their turn at retrying, if too many entities are waiting
-// for their destinations. It runs at every tick.
+// rotateBacklog limits the number of entities that are in memory only to retry undelivered events. If there
+// are too many, it evicts those that have been retrying for at least turnTicks, so that others can be
+// started. It runs at every tick.
 func (s *shardActor) rotateBacklog() {
 	limit := s.maxBacklog()
 	if len(s.entries) < limit && s.takeover.resumed == 0 {

@@ -13,8 +13,8 @@ import (
 )
 
 // This file holds the receiving side of a batch of events. Each lane becomes a separate call with its own
-// answer. The calls reach the shard actor in one message, and calls for the same entity share a turn and a
-// log record.
+// answer. The calls reach the shard actor in one message. The calls for the same entity also reach its
+// activation in one message, so that they can be committed in one log record.
 
 // batch is the message that carries the deliveries of one batch to a shard actor.
 type batch struct {

@@ -12,7 +12,7 @@
 // which is the parent of the shard's entity actors and the only one that sends
 // them work. An entity actor (an activation) handles its entity's commands and
 // events one at a time. Its relay, a child actor, owns its lanes and drains its
-// outbox. The sender batches what all relays have for one shard.
+// outbox. The sender batches the events of all relays by destination shard.
 //
 // This package holds the entry points and the shard actor. The packages under
 // internal hold the rest: activation is the entity actor, relay holds the relay
@@ -37,14 +37,15 @@
 //   - An activation is pipelined: the next command works on the speculative
 //     state while records before it are in flight. No response is sent before
 //     the last record that it depends on is committed. A response that depends
-//     on something being absent also waits for a barrier.
+//     on something being absent also waits for a barrier, which confirms that
+//     this node is still the leader.
 //   - If a record fails, all later ones in flight of the entity fail with it
 //     and the activation is dropped.
-//   - An event is always sent before it is acknowledged. Attempts are counted
-//     through the log before the next send.
+//   - An event is always sent before it is acknowledged. A refused attempt is
+//     committed to the log before the event is sent again.
 //   - No actor blocks while it receives: sends and scans run in goroutines of
 //     the runtime, which waits for them on Close. Handlers are the exception:
-//     they run in their own entity's turn and block no other entity.
+//     they run inside their entity's actor, and block only that entity.
 //
 // # Memory
 //
@@ -59,7 +60,7 @@
 // create, or produces an invalid result, the caller gets HANDLER_PANIC. Nothing
 // is stored, which a barrier confirms, and the state is reloaded for the next
 // command. If an event handler fails in the same way, the event is refused and
-// its source counts an attempt. If the commit result of a record is unknown,
+// its emitter counts an attempt. If the commit result of a record is unknown,
 // the caller gets OUTCOME_UNKNOWN, and can learn the outcome later with the
 // same key.
 //

@@ -33,7 +33,8 @@ func (r *Runtime) Forward(ctx context.Context, req *nodev1.ForwardRequest) (*nod
 		}
 		var q *activation.Query
 		q, err = r.node.OpenRead(c, req.GetShard(), req.GetTenant(), body.Read)
-		// The snapshot is immutable, so the query can run here instead of in the entity's turn.
+		// Run the query in this goroutine, so that it does not delay the entity's other messages. That is
+		// safe because the snapshot of the state is immutable.
 		finish = func(value any) (*nodev1.ForwardResponse, error) { return q.Answer(value) }
 	case *nodev1.ForwardRequest_Outcome:
 		err = r.node.OpenOutcome(c, req.GetTenant(), body.Outcome, false)

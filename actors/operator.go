@@ -18,8 +18,10 @@ import (
 )
 
 // Delete deletes an entity of a shard that this node leads, without running a handler. It returns when the
-// deletion is committed. The ledger of a read model is reset instead of deleted: it keeps its serving
-// revision, and loses its counts of missing entries.
+// deletion is committed.
+//
+// If the entity is the ledger of a read model, it is reset instead of deleted. It still records which
+// revision of the read model serves reads, but loses its counts of missing journal entries.
 func (r *Runtime) Delete(ctx context.Context, number uint32, ref entity.Ref) (err error) {
 	c := admission.NewCall(ctx)
 	c.Work = activation.ForcedDeletion{}
@@ -47,9 +49,9 @@ func (r *Runtime) Maintain(ctx context.Context, number uint32, ref entity.Ref, w
 }
 
 // UpdateLane resumes or pauses a lane, or skips its first event, on behalf of an operator. This node must
-// lead the shard of the lane's source. It returns when the change is committed.
+// lead the shard of the lane's emitter. It returns when the change is committed.
 //
-// A skip is committed at the destination first, and then at the source. If the second commit is lost, the
+// A skip is committed at the destination first, and then at the emitter. If the second commit is lost, the
 // skip is completed when the operator repeats it, or by the relay when the lane continues.
 func (r *Runtime) UpdateLane(ctx context.Context, number uint32, update *recordv1.LaneUpdate) (err error) {
 	switch update.GetChange().(type) {
@@ -91,8 +93,8 @@ func (r *Runtime) UpdateLane(ctx context.Context, number uint32, update *recordv
 	return err
 }
 
-// SettleCall commits an operator's decision on a call whose outcome is unknown,
-// in a shard that this node leads.
+// SettleCall commits an operator's decision on whether a sink's call to an external system took effect, when
+// the sink itself cannot know. This node must lead the shard of the sink's entity.
 func (r *Runtime) SettleCall(ctx context.Context, number uint32, req *nodev1.SettleCallRequest) error {
 	c := admission.NewCall(ctx)
 	c.Ref, c.Work = protoref.Entity(req.GetEntity()), req
@@ -112,7 +114,8 @@ func (r *Runtime) HoldSinkCalls(ctx context.Context, number uint32) (open int, r
 }
 
 // QuieterHalf returns the percentage of a shard's recent changes on this node that went to the less busy half
-// of its range. It is near 50 under an even load, and 0 if one entity receives all changes.
+// of its hash range. It shows how well a split would divide the load: it is near 50 under an even load, and 0
+// if one entity receives all changes.
 func (r *Runtime) QuieterHalf(number uint32) uint32 {
 	s := r.shard(number)
 	if s == nil {
@@ -134,8 +137,8 @@ func (r *Runtime) ChangeTimer(ctx context.Context, number uint32, req *nodev1.Ch
 }
 
 // LaneTrouble returns why a lane is stuck: the transient error of its latest delivery, or the reason why it
-// cannot be purged. It returns "" if nothing is known, which is always the case unless this node leads the
-// shard of the lane's source.
+// cannot be purged. It returns "" if no reason is known. Only the node that leads the emitter's shard knows
+// these reasons.
 func (r *Runtime) LaneTrouble(number uint32, source, destination entity.Ref) string {
 	s := r.shard(number)
 	if s == nil {
@@ -156,8 +159,8 @@ func (r *Runtime) LanePostponed(number uint32, source, destination entity.Ref) b
 	return reason == entity.NotYet
 }
 
-// UnpurgedLanes yields the source and destination of each lane that this node has failed to purge
-// from a shard. LaneTrouble returns the reasons.
+// UnpurgedLanes yields the emitter and the destination of each lane that this node has failed to purge from a
+// shard. LaneTrouble returns the reasons.
 func (r *Runtime) UnpurgedLanes(number uint32) iter.Seq2[entity.Ref, entity.Ref] {
 	return func(yield func(source, destination entity.Ref) bool) {
 		if s := r.shard(number); s != nil {
@@ -166,8 +169,9 @@ func (r *Runtime) UnpurgedLanes(number uint32) iter.Seq2[entity.Ref, entity.Ref]
 	}
 }
 
-// TimerDelay returns why a due timer of a shard that this node leads does not fire, or "" if no reason
-// is known apart from the one that the timer itself stores.
+// TimerDelay returns why a due timer does not fire, for a shard that this node leads. It covers only the
+// reasons that are kept in memory, such as a suspect clock or a refused attempt, and not the reason that is
+// stored in the timer. It returns "" if there is none.
 func (r *Runtime) TimerDelay(number uint32, ref entity.Ref, name string) string {
 	held, s := r.cfg.TimersHeld(), r.shard(number)
 	if held != "" || s == nil {

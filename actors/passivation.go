@@ -17,13 +17,13 @@ import (
 // The entity's next activation starts only after Terminated.
 
 const (
-	// probationSize is the number of rarely used entities per shard that stay in memory. It is small because
-	// a large cache would rarely be hit when there are far more entities than fit, and the garbage collector
-	// would still have to scan it.
+	// probationSize limits the probation list, which holds a shard's entities that are in memory but have
+	// rarely been used. The limit is small because a large cache would rarely be hit when there are far more
+	// entities than fit, and the garbage collector would still have to scan it.
 	probationSize = 512
-	// probationUses is the number of uses after which an entity leaves probation. Two would be too few: among
-	// a million entities, a second use by chance or by a retry is common enough to double the size of the
-	// cache.
+	// probationUses is the number of calls after which an entity counts as frequently used, and leaves the
+	// probation list. Two would be too few: among a million entities, a second call by chance or by a retry
+	// is common enough to double the size of the cache.
 	probationUses = 3
 	// activationBytes is the approximate heap size of an idle activation without its state. stateFactor is
 	// the approximate ratio of a state's size in memory to its encoded size.
@@ -31,7 +31,8 @@ const (
 	stateFactor     = 3
 )
 
-// touch records that an entity has received work, and moves it out of probation if it is used often.
+// touch records that an entity has received a call. Once the entity is used often, touch moves it from the
+// short probation list to the list named used, where it stays in memory longer.
 func (s *shardActor) touch(e *entry) {
 	e.uses, e.recurs = min(e.uses+1, probationUses), e.recurs || !e.usedAt.Equal(s.now)
 	if e.uses == probationUses && e.recurs && e.state == serving && e.list == &s.probation {
@@ -43,8 +44,9 @@ func (s *shardActor) touch(e *entry) {
 	s.takeover.release(e)
 }
 
-// excess is the amount by which the idle activations of a shard exceed each of their limits. Busy activations
-// do not count, because they would otherwise displace all others while a destination is down.
+// excess is the amount by which the idle activations of a shard exceed their limits on number, state size and
+// memory. Busy activations are not counted. While a destination is down, the activations that retry their
+// events would otherwise cause all others to be evicted.
 type excess struct {
 	count          int
 	states, memory int64

@@ -35,7 +35,7 @@ type Runtime struct {
 	hosted atomic.Int64 // len(shards), for readers that must not take the lock
 }
 
-// shard is the state of one hosted shard that the entry point and the shard actor share.
+// shard is the state of one hosted shard that both the Runtime's methods and the shard actor access.
 type shard struct {
 	activation.Shard
 	shardActor  *actor.PID
@@ -43,7 +43,8 @@ type shard struct {
 	events      admission.Gauge // deliveries to entities in progress
 	outside     admission.Gauge // deliveries to sinks, counted separately because they may hang
 	activations atomic.Int64    // number of activations that have not terminated
-	// crowded is written by the shard actor and read by the entry point.
+	// crowded holds the entities that have reached their limit of calls in progress. The shard actor writes
+	// it, and Runtime.route reads it.
 	crowded crowded
 	// These tell operators why timers do not fire and why lanes cannot be purged.
 	timerRefusals timerqueue.Refusals

@@ -65,10 +65,10 @@ type entry struct {
 	list         *list.List        // probation or used
 	place        *list.Element
 	uses         uint8 // number of calls, up to probationUses
-	recurs       bool  // set if it has had a call in a later tick than its first
-	starting     bool  // set while it counts against maxStarts
+	recurs       bool  // set if it has received a call after the tick in which it started
+	starting     bool  // set while the takeover waits for it to load its state; see maxStarts
 	busy         bool  // set if it is stopping, or has declined to stop and has had no call since
-	countedBytes int64 // its share of busyBytes
+	countedBytes int64 // the size of its state that was added to shardActor.busyBytes
 	resumed      bool  // set while it is counted in takeover.resumed
 	evicted      bool  // set if it was asked to stop although it has events to send
 	again        bool  // set if it must be started again when it has stopped

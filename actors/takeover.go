@@ -19,9 +19,10 @@ const (
 	pageSize = 256
 )
 
-// takeover starts the entities that have undelivered events: all of them at the start of a term, and single
-// ones after their activation has failed. Other entities start only when they are called, so their number
-// does not affect the cost of a takeover.
+// takeover starts the activations of entities that have undelivered events, so that those events are sent. At
+// the start of a term it finds all such entities in the store. Later it restarts individual ones whose
+// activations have failed. Other entities start only when they are called, so their number does not affect
+// the cost of a change of leader.
 type takeover struct {
 	queue    []entity.Ref // entities to start
 	later    []entity.Ref // the entities that are added to queue once the time in due is reached
@@ -53,7 +54,8 @@ func (t *takeover) nextPage(s *shardActor) {
 	})
 }
 
-// turnPage queues the entities of a page that has been read.
+// turnPage handles one page of entities with undelivered events that nextPage has read from the store. It
+// queues the entities, and starts as many as the limits allow.
 func (s *shardActor) turnPage(c actor.Context, p *page) {
 	t := &s.takeover
 	if p.leadership != s.leadership || !s.leads() {
@@ -100,7 +102,8 @@ func (s *shardActor) started(c actor.Context, e *entry) {
 	}
 	e.starting = false
 	if e.state == orphaned {
-		// Leave the count alone, because the takeover of an earlier term counted this entry.
+		// Do not decrement takeover.starting. This entry was counted by the takeover of an earlier term, not
+		// by the current one.
 		return
 	}
 	s.takeover.starting--
@@ -109,7 +112,8 @@ func (s *shardActor) started(c actor.Context, e *entry) {
 	}
 }
 
-// release stops counting an entity against maxBacklog, and reports whether it was counted.
+// release removes e from t.resumed, the count of entities that were started only to send their events, which
+// makes room to start another. It reports whether e was counted.
 func (t *takeover) release(e *entry) bool {
 	if !e.resumed {
 		return false

@@ -14,7 +14,7 @@ import (
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
-// defaultTimeout bounds an attempt if the connector's promise has no timeout.
+// defaultTimeout limits the duration of an attempt if the connector sets no Promise.Timeout.
 const defaultTimeout = 30 * time.Second
 
 // Attempt is one try to send the next events of a lane. Call Send, and then End.
@@ -22,8 +22,8 @@ type Attempt struct {
 	sink   *sink
 	rows   []*recordv1.Row
 	events []connectors.Event
-	// call is the ledger's call for the first event. Its InDoubt field says whether an earlier attempt may
-	// have taken effect, and does not cover this attempt.
+	// call is the ledger's entry for the first event of this attempt. Its InDoubt field says whether an
+	// earlier attempt may have taken effect, and does not cover this attempt.
 	call *sinkv1.Call
 	// expires is the time after which repeating the call is unsafe, or zero if there is no such time.
 	expires time.Time
@@ -105,8 +105,9 @@ func (a *Attempt) send(ctx context.Context) (results []connectors.Result) {
 	return results
 }
 
-// End returns the step that follows from the receiver's answers. Pass the entity's current ledger, because
-// other lanes may have changed it since Begin.
+// End converts the results of Send into the lane's next step: the updated ledger, the events to mark as
+// applied, and any refusal or transient error. l must be the entity's current ledger, because other lanes may
+// have changed it since Begin.
 func (a *Attempt) End(l *sinkv1.Ledger) Step {
 	k, d := a.sink, edit(l)
 	step := Step{Ledger: d.Ledger}
@@ -167,7 +168,8 @@ func (k *sink) postpone(d draft, call *sinkv1.Call, r connectors.Result) error {
 	}
 	call.NotBefore = k.cfg.Clock().Add(wait).UnixNano()
 	call.InDoubt = call.GetInDoubt() || r.Outcome == connectors.Unknown
-	// Ignore the result. keep cannot fail for a guarded call, because such a call is already in the ledger.
+	// Store the call, and ignore whether the ledger had space. A call that must not be lost (see guarded) is
+	// already in the ledger, so keep cannot fail for it.
 	d.keep(call)
 	return k.retry(wait, call)
 }

@@ -17,13 +17,15 @@ const (
 	// maxLaneSleep limits how long a lane sleeps during a longer delay, so that it soon notices a corrected
 	// definition. Waking up costs neither a call nor a commit.
 	maxLaneSleep = 15 * time.Second
-	// After maxFailures consecutive failures, a node calls a sink only once per probeEvery.
+	// Once maxFailures consecutive calls to a sink have failed, a node makes only one call to it in each
+	// interval of probeEvery.
 	maxFailures = 32
 	probeEvery  = 100 * time.Millisecond
 )
 
-// backoff returns the delay after a failed attempt. It is short enough for several attempts to fit into the
-// receiver's key window.
+// backoff returns the delay before the next attempt, which grows exponentially with the number of attempts so
+// far. If the receiver remembers idempotency keys only for p.KeyWindow, the delay is capped so that several
+// attempts fit into that time.
 func backoff(attempts uint32, p connectors.Promise) time.Duration {
 	d := min(firstBackoff<<min(attempts-1, 20), maxBackoff)
 	if p.OpenMark && p.KeyWindow > 0 {

@@ -17,12 +17,14 @@ import (
 // Declarations implements definitions.Declarer.
 func (s *Set) Declarations() definitions.Declarations { return s.cfg.Registry.Sinks() }
 
-// Missing returns the names of the sinks that are declared but not defined.
+// Missing returns the names of the sinks that this binary declares in code, but that have no definition in
+// the cluster yet.
 func (s *Set) Missing() []string {
 	return s.Declarations().Missing(s.view().state, nodev1.Definition_SINK)
 }
 
-// CheckDeclarations returns the errors in declared sinks that an operator's definition could not correct.
+// CheckDeclarations validates the sinks that are declared in code, and returns their errors. It ignores
+// anything that an operator can still supply when defining the sink, such as a missing connector.
 func CheckDeclarations(registry *entity.Registry, known map[string]connectors.Open) error {
 	s := &Set{cfg: Config{Registry: registry, Connectors: known}}
 	var errs []error

@@ -143,9 +143,9 @@ const (
 	maxAnswers = 16
 )
 
-// answers reports whether an event's emitter gets an answer. There is no answer for a copy that a sink gets
-// through a subscription, because the emitting kind does not know of the copy and would misinterpret the
-// answer.
+// answers reports whether the emitter of row wants an answer event that tells it how the call ended. It
+// returns false for a copy that a sink gets through a subscription, because the emitting kind does not know
+// of the copy and would misinterpret the answer.
 func (c *Config) answers(row *recordv1.Row) bool {
 	def := c.Registry.Kind(row.GetSource().GetKind())
 	return !row.GetCopy() && def != nil && def.WantsAnswer(row.GetDestination().GetKind(), row.GetEvent().GetType())

@@ -24,7 +24,8 @@ const (
 	// probeInterval is how often an idle sink is checked, as long as its status is being requested.
 	probeInterval = time.Minute
 	probeTimeout  = 10 * time.Second
-	// probeWait is how long listings wait for a background check, counted from its start.
+	// probeWait is how long a listing of the sinks waits for the result of a background check, counted from
+	// the start of that check.
 	probeWait = 2 * time.Second
 	// maxSamples limits the number of sample events in a check.
 	maxSamples = 100
@@ -148,7 +149,8 @@ func (k *sink) check(ctx context.Context) (err error) {
 	return k.out.Check(ctx)
 }
 
-// samples returns examples of the events that the sink will get, as far as its definition determines them.
+// samples returns example events for the connector to check, one for each tenant, kind and event type that
+// the sink's definition names. Where the definition has a wildcard, the field is left empty.
 func (k *sink) samples() (samples []connectors.Event) {
 	known := func(name string) string {
 		if name == every {

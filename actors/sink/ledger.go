@@ -61,12 +61,13 @@ func edit(l *sinkv1.Ledger) draft {
 
 func hasReason(call *sinkv1.Call) bool { return call.GetReason() != "" }
 
-// HasEndedReasons reports whether a ledger holds the reasons of ended calls, as versions up to 0.3.0
-// stored them. Any commit of the ledger removes them.
+// HasEndedReasons reports whether any finished call in the ledger still has its Reason, which may quote the
+// receiver's error text. Versions up to 0.3.0 stored that text. The next commit of the ledger removes it.
 func HasEndedReasons(l *sinkv1.Ledger) bool { return slices.ContainsFunc(l.GetEnded(), hasReason) }
 
-// pending returns a copy of an event's pending call, or nil. If several calls share a named key, it prefers
-// the first one whose state is UNKNOWN.
+// pending returns a copy of the pending call whose event id is id, or nil if there is none. Several calls can
+// have the same id if handlers gave their events the same idempotency key. pending then prefers the first one
+// whose state is UNKNOWN.
 func pending(l *sinkv1.Ledger, id string) (found *sinkv1.Call) {
 	for _, call := range l.GetPending() {
 		if call.GetEventId() == id && found.GetState() != sinkv1.Call_UNKNOWN {
@@ -102,8 +103,9 @@ func newCall(s *nodev1.MetaState, k *sink, row *recordv1.Row) *sinkv1.Call {
 	return call
 }
 
-// guarded reports whether repeating a call without further checks could duplicate its effect. Such a call
-// stays in the ledger until its event is marked as applied.
+// guarded reports whether a call may have taken effect at a receiver for which a repetition is not always
+// safe. Such a call is repeated only if sink.repeatable allows it, and it stays in the ledger until its event
+// is marked as applied.
 func guarded(call *sinkv1.Call) bool { return call.GetInDoubt() && len(call.GetRequestSha256()) > 0 }
 
 // expendable reports whether dropping a call from the ledger would lose only its count of attempts.
@@ -113,7 +115,7 @@ func sameEmitter(a, b *sinkv1.Call) bool {
 	return a.GetSourceId() == b.GetSourceId() && a.GetSourceKind() == b.GetSourceKind()
 }
 
-// hasRoom reports whether keep would succeed.
+// hasRoom reports whether the ledger has space for call, so that draft.keep would succeed.
 func (d draft) hasRoom(call *sinkv1.Call) bool {
 	return len(d.Pending) < maxPending || slices.ContainsFunc(d.Pending, func(other *sinkv1.Call) bool { return expendable(other) || sameEmitter(other, call) })
 }
@@ -123,8 +125,9 @@ func (d draft) drop(of *sinkv1.Call) {
 	d.Pending = slices.DeleteFunc(d.Pending, func(call *sinkv1.Call) bool { return sameEmitter(call, of) })
 }
 
-// keep stores a call as its emitter's pending call. If the ledger is full, keep drops the oldest expendable
-// call, and returns false if there is none.
+// keep stores call in the ledger, in place of any earlier pending call of the same emitter. If the ledger is
+// full, keep evicts the oldest call that can safely be forgotten (see expendable). It returns false if there
+// is no such call.
 func (d draft) keep(call *sinkv1.Call) bool {
 	d.drop(call)
 	if len(d.Pending) >= maxPending {
@@ -147,7 +150,8 @@ func (d draft) end(call *sinkv1.Call, state sinkv1.Call_State) {
 	d.Ended = append(d.Ended[max(0, len(d.Ended)+1-maxEnded):], call)
 }
 
-// decide ends a call that the receiver has taken or finally refused.
+// decide counts a call that the receiver has accepted or has definitively refused, and moves it to the
+// ledger's list of ended calls.
 func (d draft) decide(call *sinkv1.Call, state sinkv1.Call_State) {
 	call.InDoubt = false
 	if state == sinkv1.Call_TAKEN {
@@ -158,8 +162,9 @@ func (d draft) decide(call *sinkv1.Call, state sinkv1.Call_State) {
 	d.end(call, state)
 }
 
-// Settle returns a copy of the ledger with an operator's verdict on an unknown call. Repeating the same
-// verdict changes nothing.
+// Settle returns a copy of the ledger that records an operator's verdict on a call whose outcome is unknown.
+// The verdict says that the receiver has accepted or refused the call, or that it should be sent again.
+// Repeating the same verdict changes nothing.
 func Settle(l *sinkv1.Ledger, req *nodev1.SettleCallRequest) (*sinkv1.Ledger, error) {
 	if req.GetEraseReasons() {
 		return edit(l).Ledger, nil
@@ -175,8 +180,8 @@ func Settle(l *sinkv1.Ledger, req *nodev1.SettleCallRequest) (*sinkv1.Ledger, er
 	case call.GetState() != sinkv1.Call_UNKNOWN:
 		return nil, entity.Errorf(entity.Invalid, "the call of event %s is %s: only an unknown one can be settled", call.GetEventId(), call.GetState())
 	}
-	// Record the verdict. A call that is settled as taken or refused stays guarded until its event is marked
-	// as applied, so that a full ledger cannot drop the verdict.
+	// Record the verdict. For a call that is settled as taken or refused, leave InDoubt set. That keeps a
+	// full ledger from evicting the call, and with it the verdict, before its event is marked as applied.
 	call.State, call.Settled, call.NotBefore, call.Reason = state, true, 0, ""
 	if state == sinkv1.Call_OPEN {
 		call.InDoubt, call.FirstAt, call.LastAt, call.UnknownAttempts, call.Body = false, 0, 0, 0, nil

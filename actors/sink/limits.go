@@ -15,23 +15,29 @@ import (
 const (
 	// defaultConcurrency limits a node's concurrent calls to one sink, and thereby its connections.
 	defaultConcurrency = 256
-	// horizon is how far ahead a call's start may be scheduled. A call that would start later is not admitted
-	// yet. It waits in its lane, where a change of leader cannot make its outcome unknown.
+	// horizon is how far in the future the rate limit may schedule a call's start. A call that would have to
+	// start later is not admitted yet. Its event waits in the outbox, where a change of leader cannot make
+	// its outcome unknown.
 	horizon = time.Second
-	// At least minQueue attempts may wait for a free slot, so that slots are not idle while lanes back off.
+	// minQueue is the minimum length of the queue of attempts that wait because the sink has reached its
+	// "concurrency". The queue lets the next call start as soon as one ends, even while the other lanes are
+	// backing off.
 	minQueue = 32
-	// ticketTTL is how long an admitted attempt keeps its place in the limiter without being sent. After that
-	// time, the limiter assumes that the attempt was dropped with its activation.
+	// ticketTTL is how long an admitted attempt counts against the limiter's capacity if it is not sent.
+	// After that time, the limiter assumes that the attempt's activation has stopped and that it will never
+	// be sent.
 	ticketTTL = 5 * time.Second
 )
 
-// schedule spaces calls evenly.
+// schedule enforces a rate limit by giving calls evenly spaced start times.
 type schedule struct{ next time.Time }
 
-// backlog returns how long a call must wait before it can be scheduled.
+// backlog returns how long a new call must wait before it may reserve a start time. The result is positive
+// only if the start times are already reserved for more than the constant horizon ahead.
 func (s *schedule) backlog() time.Duration { return max(time.Until(s.next), 0) - horizon }
 
-// reserve schedules a number of calls at a rate per second, and returns their start time.
+// reserve returns the earliest free start time, and reserves the time that the given number of calls takes at
+// rate calls per second.
 func (s *schedule) reserve(calls int, rate float64) time.Time {
 	start := time.Now()
 	if s.next.After(start) {
@@ -44,15 +50,17 @@ func (s *schedule) reserve(calls int, rate float64) time.Time {
 // burst returns how many events one attempt may send, which is the number that the rate allows in 50 ms.
 func burst(rate float64) int { return max(1, int(rate/20)) }
 
-// limiter enforces one node's share of a sink's "rate" and "concurrency".
+// limiter enforces a sink's "rate" and "concurrency" on one node. The cluster-wide limits are divided equally
+// among the nodes.
 type limiter struct {
 	rate     float64       // events per second; 0 for no limit
-	slots    chan struct{} // one element for each call under way
+	slots    chan struct{} // a semaphore, with one element for each call in progress
 	capacity int           // maximum number of admitted attempts; 0 for no limit
 
 	mu sync.Mutex
-	// admitted and sent space out the attempts when they are admitted and again when they are sent. An
-	// attempt waits for a commit in between, and a slow commit would otherwise release many calls at once.
+	// The rate limit is enforced twice: by the schedule named admitted when an attempt is admitted, and by
+	// the one named sent when it is sent. An attempt waits for a commit in between, and a slow commit would
+	// otherwise release many calls at once.
 	admitted, sent schedule
 	tickets        map[*Attempt]time.Time // the admitted attempts; those not yet sent have an expiry time
 }
@@ -114,8 +122,8 @@ func (l *limiter) admit(a *Attempt) (wait time.Duration, reason string) {
 
 var errConcurrency = errors.New(`the sink has reached its "concurrency"`)
 
-// acquire waits until a slot for a concurrent call is free and the rate limit lets the attempt start. The
-// caller must call release, even after an error.
+// acquire waits until the sink's limits on concurrency and rate both allow the attempt to start. The caller
+// must call release, even after an error.
 func (l *limiter) acquire(ctx context.Context, a *Attempt) (release func(), err error) {
 	release = func() {}
 	if l.capacity > 0 {

@@ -30,15 +30,17 @@ func originCluster(s *nodev1.MetaState, row *recordv1.Row) (cluster string, epoc
 	return s.GetClusterId(), epoch
 }
 
-// repeated reports whether the former cluster may have emitted the same event as the restored cluster.
+// repeated reports whether row was emitted after the restore r, by work that the cluster before the restore
+// may also have done. The receiver may then have got the same event already.
 func repeated(row *recordv1.Row, r *nodev1.Restore) bool {
 	at := cmp.Or(row.GetCausedAt(), row.GetAcceptedAt())
 	return row.GetEpoch() >= r.GetEpoch() && at <= lineage.FenceTime(r)
 }
 
-// earliestCall returns the earliest time at which the former cluster can have made an event's call. That is
-// never before the backup's cut, because the ledger would record an earlier call. If the event's command
-// arrived after the restore, it may be a retry of a command of any age, so the result is the time of the cut.
+// earliestCall returns the earliest time at which the cluster before the restore r can have made the call for
+// the event in row. The result is never before the time of the backup, because an earlier call would be in
+// the restored ledger. If the event's command arrived after the restore, it may be a retry of a command of
+// any age, so the result is the time of the backup.
 func earliestCall(row *recordv1.Row, r *nodev1.Restore) int64 {
 	if row.GetCausedAt() == 0 && row.GetAcceptedAt() > r.GetRestoredAt() {
 		return r.GetCutAt()
@@ -46,9 +48,10 @@ func earliestCall(row *recordv1.Row, r *nodev1.Restore) int64 {
 	return max(cmp.Or(row.GetCausedAt(), row.GetAcceptedAt()), r.GetCutAt())
 }
 
-// markInDoubt marks a call as in doubt if a former cluster may have made it after the backup's cut. It does
-// so once per restore, so that it does not undo an operator's verdict. It returns a reason to park the lane
-// if the call is unsafe even with a receiver that remembers its keys.
+// markInDoubt sets call.InDoubt if the cluster before a restore may have made the same call after the backup
+// was taken. It does so only once per restore, so that it does not undo an operator's verdict. If the
+// receiver could not deduplicate the call even though it remembers idempotency keys, markInDoubt returns the
+// reason, and the lane must be parked.
 func (k *sink) markInDoubt(restores []*nodev1.Restore, call *sinkv1.Call, row *recordv1.Row) (park string) {
 	for _, r := range restores {
 		waited := row.GetEpoch() < r.GetEpoch()
@@ -71,7 +74,7 @@ func (k *sink) markInDoubt(restores []*nodev1.Restore, call *sinkv1.Call, row *r
 			continue
 		}
 		if !guarded(call) {
-			e, _ := k.event(row) // begin reports this error
+			e, _ := k.event(row) // sink.begin encodes the event again, and reports the error
 			call.FirstAt = earliestCall(row, r)
 			call.LastAt, call.RequestSha256 = call.GetFirstAt(), k.digest(&e)
 		}

@@ -57,7 +57,7 @@ type sink struct {
 	name     string
 	stored   *nodev1.Definition
 	declared bool              // the binary's declaration was merged into stored
-	lineage  *nodev1.MetaState // a state to pass to originCluster; any state gives the same result
+	lineage  *nodev1.MetaState // the meta group's state, from which event ids are derived; any version gives the same ids
 	broken   error             // why this node has no connector
 	out      connectors.Connector
 	promise  connectors.Promise
@@ -164,7 +164,8 @@ func (s *Set) MayBe(kind string) bool {
 	return v.state == nil || v.sinks[kind] != nil
 }
 
-// Find returns an error unless this node knows that a kind is a sink.
+// Find returns nil if kind is the name of a sink. It returns an error if it is not, or if this node does not
+// know the definitions yet.
 func (s *Set) Find(kind string) error {
 	switch v := s.view(); {
 	case v.state == nil:
@@ -179,8 +180,9 @@ func (s *Set) errUnsure() error {
 	return entity.Errorf(entity.NotExecuted, "node %s does not know the sinks until the meta group has answered", s.cfg.Node)
 }
 
-// Subscribers returns the sinks that get a copy of an event that source emits to a kind. An event that is
-// addressed to a sink is not copied. A nil set has no subscribers.
+// Subscribers returns the names of the sinks that get a copy of an event. The arguments are the emitting
+// entity, the event's type and the destination's kind. An event that is addressed to a sink is not copied. A
+// nil set has no subscribers.
 func (s *Set) Subscribers(source entity.Ref, event, to string) (names []string, err error) {
 	if s == nil {
 		return nil, nil

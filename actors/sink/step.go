@@ -18,7 +18,8 @@ import (
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
-// Step describes the next actions of a sink's entity in one lane.
+// Step tells the activation of a sink's entity what to do next for one lane: what to commit, and then whether
+// to make a call, refuse the event or retry later.
 type Step struct {
 	// Ledger and Marks are committed first, in one log record. If Ledger is nil, nothing is committed.
 	Ledger *sinkv1.Ledger
@@ -55,8 +56,8 @@ func (k *sink) retry(wait time.Duration, call *sinkv1.Call) error {
 	return err
 }
 
-// Begin returns the step for the next events of a lane. rows must not be empty, and the lane must have no
-// attempt in progress. Begin does not modify the ledger.
+// Begin decides what to do with rows, the next events of a lane, and returns that as a step. rows must not be
+// empty, and the lane must have no attempt in progress. Begin does not modify the ledger l.
 func (s *Set) Begin(l *sinkv1.Ledger, rows []*recordv1.Row) Step {
 	v, row := s.view(), rows[0]
 	if v.state == nil {
@@ -93,8 +94,9 @@ func (s *Set) Begin(l *sinkv1.Ledger, rows []*recordv1.Row) Step {
 	return k.begin(d, call, k.batch(rows), v.state.GetActiveFormat() >= format.CallBodies)
 }
 
-// batch returns the leading events that one log record can mark as applied. An event from a forced recovery
-// is never added to a batch, because it needs its own decision.
+// batch returns the longest prefix of rows that can be sent together and marked as applied in one log record.
+// It stops before an event that a forced recovery has salvaged, unless that is the first, because each such
+// event must be checked separately (see markInDoubt).
 func (k *sink) batch(rows []*recordv1.Row) []*recordv1.Row {
 	for i, row := range rows {
 		if row.GetEvent() == nil || i >= maxAnswers && k.cfg.answers(row) || i > 0 && row.GetSalvaged() != recordv1.Row_SALVAGED_UNSPECIFIED {
@@ -231,7 +233,8 @@ func (k *sink) full() Step {
 	return Step{Trouble: k.transientError(0, "this key has reached its limit of %d open or unknown calls", maxPending)}
 }
 
-// unknown parks the lane of a call that may have taken effect.
+// unknown returns the step for a call that may have taken effect and cannot safely be repeated, for the
+// reason in why. The step records the call as UNKNOWN and parks its lane until an operator settles it.
 func (k *sink) unknown(d draft, call *sinkv1.Call, why string) Step {
 	call.State = sinkv1.Call_UNKNOWN
 	if !d.keep(call) {

@@ -31,8 +31,9 @@ type tenantThrottle struct {
 	reason                 string
 	rate                   float64 // calls per second until slowUntil
 	schedule               schedule
-	// second is the current time in Unix seconds. accepted counts the calls that the receiver accepted in
-	// that second, and the field named before counts the calls of the previous second.
+	// These fields measure the rate at which the receiver accepts calls. The field named second is the
+	// current Unix second. The field named accepted counts the calls in that second, and the one named before
+	// counts those in the previous second.
 	second           int64
 	accepted, before float64
 }
@@ -56,8 +57,8 @@ func (t *throttle) admit(a *Attempt) (wait time.Duration, reason string) {
 	return 0, ""
 }
 
-// overtaken reports whether an admitted attempt must not be sent after all, because the receiver asked for a
-// pause or a lower rate while the attempt waited for its slot.
+// overtaken reports whether an admitted attempt must not be sent after all, because the receiver has asked
+// for a pause or a lower rate since the attempt was admitted.
 func (t *throttle) overtaken(a *Attempt) (reason string, overtaken bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -89,7 +90,8 @@ func (t *throttle) record(name string, r connectors.Result) {
 	}
 }
 
-// tenant returns a tenant's entry with its counts up to date, and drops those of idle tenants.
+// tenant returns the throttling state of the named tenant, with its per-second counts advanced to now. It
+// also periodically removes the state of idle tenants.
 func (t *throttle) tenant(name string, now time.Time) *tenantThrottle {
 	if now.Sub(t.pruned) > slowdownFor {
 		t.pruned = now

@@ -23,8 +23,8 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// activation is the live actor of one entity in one term. It owns the entity's state and the queue
-// of proposals, and delegates each feature to one of its parts.
+// activation is the in-memory actor of one entity during one Raft term. It owns the entity's state and the
+// queue of proposed commits. Each feature, such as timers or the outbox, is implemented by one of its fields.
 type activation struct {
 	node       *Node
 	cfg        *config.Config
@@ -41,7 +41,7 @@ type activation struct {
 	current snapshot
 	// committed is the state that reads see.
 	committed snapshot
-	sequence  uint64 // last sequence number given to an event
+	sequence  uint64 // the sequence number of the last event that the entity has emitted
 	queue     queue
 	shared    sharedRecord
 
@@ -78,21 +78,23 @@ type snapshot struct {
 type phase int
 
 const (
-	// active means that the activation accepts work. It is followed by breaking, leaving or revoked.
+	// active means that the activation accepts work. The next phase is breaking, leaving or revoked.
 	active phase = iota
-	// breaking means that the activation accepts no more work and has told the shard actor so. It is followed
-	// by leaving or revoked.
+	// breaking means that the activation has stopped accepting work, and has reported that with
+	// Supervisor.Broken. The next phase is leaving or revoked.
 	breaking
-	// leaving means that the shard actor sends no more work. It is followed by over.
+	// leaving means that the shard actor has asked the activation to stop, and sends it no more work. The
+	// next phase is over.
 	leaving
-	// revoked means that the leadership has ended. It is followed by over.
+	// revoked means that this node no longer leads the shard. The next phase is over.
 	revoked
-	// over means that the shard actor has been told that nothing is in flight.
+	// over is the final phase. The activation has told the shard actor that it has nothing in flight and can
+	// be stopped.
 	over
 )
 
-// New returns the actor of an entity for one term. The actor keeps usage up to date. If
-// announce is set, it calls Supervisor.Loaded when it has read its state.
+// New returns the actor of the entity ref for one term. The actor keeps the counters in usage up to date. If
+// announce is set, the actor calls Supervisor.Loaded when it has read the entity's state.
 func New(
 	n *Node, s *Shard, leadership ports.Leadership, ref entity.Ref, usage *Usage, supervisor Supervisor, announce bool,
 ) actor.Actor {
@@ -124,7 +126,8 @@ func (a *activation) Receive(c actor.Context) {
 			}
 			a.proposeShared()
 			a.stopAccepting()
-			// Call leave here too, because no further message may arrive to trigger it.
+			// Try to complete the shutdown now. leave normally runs at the end of each message, but this
+			// message may be the last one.
 			a.leave()
 		}
 	}()
@@ -239,8 +242,9 @@ func decodeState(def *entity.Definition, rec *recordv1.EntityRecord) (snapshot, 
 	return s, err
 }
 
-// errUnread returns the answer to a call whose entity cannot be read. The caller may retry, because another
-// node has a different disk and may run another version of the kind.
+// errUnread returns the error for a call whose entity cannot be read from the store. The error lets the
+// caller retry, because the read may succeed on another node, which has a different disk and may run another
+// version of the kind.
 func (n *Node) errUnread(err error) *entity.Error {
 	if sealed, ok := errors.AsType[*entity.Error](err); ok && shardmap.IsSealed(sealed) {
 		return sealed // the shard has split, so the caller retries on a child shard
@@ -311,7 +315,8 @@ func (a *activation) stopAccepting() {
 	}
 }
 
-// retire handles the shard actor's request to stop. A healthy activation declines it if it still has work.
+// retire handles the shard actor's request to stop. A healthy activation declines the request if it still has
+// work. If withEvents is set, events that remain to be sent do not count as work.
 func (a *activation) retire(withEvents bool) {
 	switch {
 	case a.phase == breaking:
@@ -325,7 +330,8 @@ func (a *activation) retire(withEvents bool) {
 	}
 }
 
-// revoke stops the activation because its leadership has ended.
+// revoke stops the activation because this node no longer leads the shard. If now is set, the proposals in
+// flight fail at once instead of waiting for their results.
 func (a *activation) revoke(now bool) {
 	if a.phase == over {
 		return

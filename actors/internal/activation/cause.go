@@ -44,8 +44,8 @@ func (a *activation) tracksCauses() bool {
 	return a.cfg.Sinks.Any() && a.cfg.Format() >= format.Causes
 }
 
-// withCause adds the cause of a command to its origin. It is called only if the command emits events or sets
-// timers, which saves the hash otherwise.
+// withCause returns from with its cause set to a hash of the command that is being executed. To avoid
+// needless hashing, it is called only if the handler has emitted events or changed timers.
 func (a *activation) withCause(from origin) origin {
 	switch s := from.command; {
 	case s == nil || !a.tracksCauses():
@@ -73,9 +73,10 @@ func (t *timers) firingOrigin(fired *firedTimer, now time.Time) origin {
 	return from
 }
 
-// causedAt returns the value of Row.caused_at for an event that a decision emits. If the event being handled
-// was still undelivered when the cluster was restored, the result is a time before the restore, even if a
-// fast clock gave that event a later time.
+// causedAt returns the value of Row.caused_at for the events that a handler emits. A sink uses that time to
+// decide whether the cluster from before a restore may have emitted the same event. If the event being
+// handled was emitted before the restore, but a fast clock dated it after the restore, causedAt returns the
+// time of the backup.
 func (a *activation) causedAt(from origin) int64 {
 	if from.cause == nil || from.causedAt != 0 || from.parent == nil || from.parent.GetEpoch() >= a.leadership.Epoch() {
 		return from.causedAt
@@ -103,16 +104,16 @@ func (t *timers) setCause(timer *recordv1.Timer, fixedTimes bool, now time.Time,
 	}
 }
 
-// moveTimerCause adjusts the reference time from which a timer's occurrences are identified, when the timer
-// moves to another due time. The pending occurrence therefore keeps its cause.
+// moveTimerCause shifts timer.Anchor by as much as the timer's due time is about to move. An occurrence's
+// cause is computed from its distance to Anchor, so the pending occurrence keeps its cause.
 func moveTimerCause(timer *recordv1.Timer, due int64) {
 	if timer.GetCause() != nil {
 		timer.Anchor += due - timer.GetDue()
 	}
 }
 
-// eventCause returns the cause of an event. nth is its index among the events that its decision sends to the
-// same destination.
+// eventCause returns the cause of an event, which is a hash of what led to it. nth is the event's index among
+// the events that the same handler run sends to the same destination.
 func eventCause(event *recordv1.Row, nth uint64, from origin) []byte {
 	if from.cause == nil {
 		return nil
@@ -143,9 +144,10 @@ func (a *activation) setEventCause(event *recordv1.Row, e entity.Emission, nth u
 	return nil
 }
 
-// setRecordCause sets the cause of a command that comes from a source. The grouping of records into batches
-// differs from run to run, so the cause depends only on the record's position and content. The content
-// matters when a topic or table is recreated and reuses its positions.
+// setRecordCause sets the cause of an event that carries a command from a source, such as a Kafka topic. The
+// cause depends only on the position and the content of the source's record, because records are grouped into
+// different batches each time that they are read. The content is included because a recreated topic or table
+// reuses its positions.
 func (a *activation) setRecordCause(event *recordv1.Row, record *sourcev1.Command) {
 	content := record.GetCommand().GetValue()
 	if command, err := record.GetCommand().UnmarshalNew(); err == nil {

@@ -65,8 +65,8 @@ type keyID struct{ commandType, key string }
 // domain is the domain in the ErrorInfo of a rejection.
 const domain = "writ"
 
-// OpenSubmit validates and decodes a command, computes its fingerprint, and stores the result in c. Doing
-// this in the caller's goroutine keeps the entity's turn short.
+// OpenSubmit validates and decodes a command, computes its fingerprint, and stores the result in c. It runs
+// in the caller's goroutine, so that this work does not delay the entity's other messages.
 func (n *Node) OpenSubmit(c *admission.Call, req *nodev1.ForwardRequest, body *writv1.SubmitRequest) error {
 	ref, def, err := n.CheckRef(req.GetTenant(), body.GetEntity())
 	if err != nil {
@@ -145,8 +145,8 @@ func traceparent(header string) string {
 	return header
 }
 
-// submit executes one command. It deduplicates first, because the results of the later checks may differ
-// between a command and its retry.
+// submit executes one command. It checks for a duplicate idempotency key before anything else, so that a
+// retry gets the original outcome even if it would fail one of the other checks by now.
 func (cmds *commands) submit(c *admission.Call, s *submit) {
 	a := cmds.a
 	if !s.handler.AtLeastOnce {
@@ -184,7 +184,8 @@ func (cmds *commands) submit(c *admission.Call, s *submit) {
 	cmds.decide(c, s)
 }
 
-// join answers a command whose key belongs to a commit in flight, once that commit has its result.
+// join handles a command whose idempotency key is being stored by the proposal p, which is still in flight.
+// It answers the call once p has been committed or has failed.
 func (cmds *commands) join(c *admission.Call, s *submit, p *proposal) {
 	key, result := p.commit.GetKey(), p.commit.GetOutcome()
 	if s.noWait {
@@ -253,12 +254,12 @@ func (a *activation) errRead(what string, err error) error {
 		"the %s could not be read: retry with the same key; the log of node %s says why", what, a.cfg.Node)
 }
 
-// mayBeForgotten reports whether a command whose key is not stored may have executed so long ago that
-// the key was removed. at is the command's issued_at, or zero if it has none.
+// mayBeForgotten reports whether a command whose idempotency key is not in the store may have been executed
+// so long ago that the key has expired. at is the command's issued_at, or zero if it has none.
 //
-// A command is never accepted before it was issued (see accepted). So if its key was forgotten, its issued_at
-// is no later than the kind's key horizon, which is the time up to which keys may have been removed. This
-// holds even if clocks are wrong.
+// It compares at with the kind's key horizon, which is the acceptance time up to which keys may have been
+// removed. A command's acceptance time is never earlier than its issued_at (see accepted), so the comparison
+// finds every expired key, even if clocks are wrong.
 func (cmds *commands) mayBeForgotten(at time.Time) bool {
 	if at.IsZero() {
 		return false
@@ -266,9 +267,10 @@ func (cmds *commands) mayBeForgotten(at time.Time) bool {
 	cfg, def := cmds.a.cfg, cmds.a.def
 	dated, undated, shared := cmds.a.shard.Store.KeyHorizon(def.Name())
 	if undated != 0 {
-		// If the horizon lies in the future, a clock is or was wrong, so replace the horizon with an
-		// estimate. Otherwise every command would be refused until that date. An estimate is acceptable here,
-		// because this horizon is for commands without issued_at, which the guarantee does not cover.
+		// The value undated is the time up to which the keys of commands without issued_at may have been
+		// removed. If it lies in the future, a clock is or was wrong, and every command would be refused
+		// until that date. Replace it with an estimate, which is acceptable because the guarantee does not
+		// cover commands without issued_at.
 		if now := cfg.Clock(); undated > now.UnixNano() {
 			undated = nanos.Of(now.Add(cfg.Allowance(def) - cfg.WindowOf(def)))
 		}
@@ -277,9 +279,10 @@ func (cmds *commands) mayBeForgotten(at time.Time) bool {
 	return own != 0 && nanos.Of(at) <= own || shared != 0 && nanos.Of(at.Add(-cfg.SharedAllowance())) <= shared
 }
 
-// checkIssued validates the issued_at of a command whose key is not stored. It refuses a time so old that the
-// key may have been forgotten. It also refuses a time far in the future, because such a key would make other
-// clients' new commands look old once it is forgotten.
+// checkIssued validates the issued_at of a command whose idempotency key is not stored. It refuses a time so
+// old that the key may have expired. It also refuses a time far in the future. Once a key with such a time
+// had expired, all commands issued before that time would be refused as too old, including other clients' new
+// ones.
 func (cmds *commands) checkIssued(at time.Time) error {
 	if cmds.mayBeForgotten(at) {
 		return errExpired()
@@ -300,7 +303,8 @@ func (cmds *commands) checkIssued(at time.Time) error {
 	return nil
 }
 
-// admit checks a new command against limits and load.
+// admit returns an error if a new command is too large, if the entity's outbox is full, or if the shard is
+// overloaded.
 func (cmds *commands) admit(s *submit) error {
 	a := cmds.a
 	if s.size > a.cfg.Limits.Command {
@@ -312,7 +316,8 @@ func (cmds *commands) admit(s *submit) error {
 	return a.checkCapacity()
 }
 
-// checkCapacity checks that the leadership can take one more record.
+// checkCapacity returns an overload error if the shard has too many records, or too many bytes of records,
+// waiting to be committed.
 func (a *activation) checkCapacity() error {
 	records, bytes := a.leadership.Load()
 	if limit := a.cfg.Limits.Proposals; records >= limit {
@@ -405,8 +410,8 @@ func (cmds *commands) decide(c *admission.Call, s *submit) {
 	a.advance(p)
 }
 
-// maxEmitted limits the number of lanes that an outcome lists, because an outcome is stored for a whole
-// window.
+// maxEmitted limits the number of lanes that a command's outcome lists. Outcomes must stay small, because
+// each is stored until its idempotency key expires.
 const maxEmitted = 8
 
 // emitted summarizes a command's events for its outcome. It returns their number and, unless there are too
@@ -467,9 +472,10 @@ func (cmds *commands) undecided(c *admission.Call, err error, span trace.Span) {
 	cmds.a.refuseFinally(c, err)
 }
 
-// refuseFinally tells a client that nothing was executed under its key, so that it may send a different
-// command. It first waits for a barrier, because the refusal depends on commits in flight, and because a
-// newer leader may have executed the key.
+// refuseFinally refuses the call c with err, which tells the client that nothing was executed under its
+// idempotency key. The client may rely on that and send a different command. refuseFinally therefore first
+// waits until the commits in flight have succeeded and the leadership is confirmed: the refusal may depend on
+// those commits, and a newer leader may have executed the key.
 func (a *activation) refuseFinally(c *admission.Call, err error) {
 	a.barrier(func(earlier error) {
 		if earlier != nil {
@@ -523,10 +529,12 @@ func forwardSubmit(s *writv1.SubmitResponse) *nodev1.ForwardResponse {
 	return &nodev1.ForwardResponse{Answer: &nodev1.ForwardResponse_Submit{Submit: s}}
 }
 
-// lostInRestore returns EXPIRED if the cluster was restored and the original cluster may have executed a key
-// after the backup was taken. That applies to every command issued before the fence time, because even an
-// older one may still have been in transit. For a key without issued_at, lostInRestore returns EXPIRED until
-// one window has passed since the fence time.
+// lostInRestore returns EXPIRED if the cluster was restored and the original cluster may have executed a
+// command after the backup was taken. issued is the command's issued_at, or zero.
+//
+// The original cluster is assumed to have run until the restore's fence time. Every command issued before
+// that time is affected, even one issued before the backup, which may still have been in transit. If issued
+// is zero, the result is EXPIRED until one idempotency window after the fence time.
 func (cmds *commands) lostInRestore(issued time.Time) error {
 	a := cmds.a
 	at := lineage.FenceTime(a.cfg.Restore())

@@ -24,9 +24,9 @@ func (a *activation) deadlineHandler(timer *recordv1.Timer) *entity.Handler {
 	return nil
 }
 
-// fireDeadline runs the deadline handler of a pending reply, and completes the reply in the same commit. If
-// the handler fails, the reply stays pending and its timer is retried like any other. Completing the reply
-// anyway would lose the handler's compensation.
+// fireDeadline runs h, the handler for a deferred reply that has reached its deadline, and completes the
+// reply in the same commit. If the handler fails, the reply stays pending and its timer is retried like any
+// other. Completing the reply anyway would mean that the handler's compensating actions never happen.
 func (t *timers) fireDeadline(c *admission.Call, h *entity.Handler, fired *firedTimer, now time.Time, late int64) {
 	a := t.a
 	inFlightID := commandEntry(a.ref, timerCommands+fired.timer.GetMessage().GetType(), fired.name)

@@ -8,7 +8,8 @@ import (
 	journalv1 "writ/proto/writ/journal/v1"
 )
 
-// ForcedDeletion is the work of a call in which an operator deletes an entity.
+// ForcedDeletion is the Work of an admission.Call with which an operator deletes an entity without running a
+// handler.
 type ForcedDeletion struct{}
 
 func (a *activation) deleteForced(c *admission.Call) {
@@ -25,8 +26,9 @@ func (a *activation) deleteForced(c *admission.Call) {
 func (a *activation) deleteWithoutHandler(c *admission.Call, committed func()) {
 	d := &decision{state: a.def.NewState(), deleted: true, now: a.cfg.Clock().UTC()}
 	if ledger, ok := a.current.state.(*journalv1.Ledger); ok {
-		// Reset the ledger of a read model instead of deleting it, and keep its serving revision. Nodes rely
-		// on that revision never decreasing.
+		// The entity is the ledger of a read model, which records the revision that serves reads. Keep that
+		// revision and clear the rest instead of deleting the entity, because nodes rely on the revision
+		// never decreasing.
 		d.state, d.deleted = &journalv1.Ledger{Serving: ledger.GetServing()}, false
 	}
 	if err := a.journals.delete(d); err != nil {

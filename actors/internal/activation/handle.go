@@ -20,8 +20,8 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// decision is the result of running a handler on one message. It lives on the stack, so no closure may
-// capture it.
+// decision is the result of running a handler on one message. Closures must not capture a decision, because
+// that would move it from the stack to the heap.
 type decision struct {
 	state   proto.Message
 	reply   *recordv1.Payload // nil for an event
@@ -40,7 +40,8 @@ type decision struct {
 	changes *timerChanges // set by compose
 }
 
-// origin describes where a decision comes from. The events and timers of the decision record it.
+// origin describes the command, event or timer that made a handler run. Its fields are copied into the events
+// that the handler emits and the timers that it sets.
 type origin struct {
 	acceptedAt int64
 	trace      string
@@ -70,9 +71,9 @@ const (
 
 func (f *handlerError) Error() string { return f.text }
 
-// run calls a handler on a clone of the current state, and fills in d. While the handler runs, the in-flight
-// journal lists it under inFlightID. The error is a *entity.Rejection that may be stored, a *handlerError, or
-// an *entity.Error for the caller.
+// run calls a handler on a clone of the current state, and stores the result in d. While the handler runs,
+// the message is listed under inFlightID in the in-flight journal, so that a crash can be attributed to it.
+// The error is a *entity.Rejection that may be stored, a *handlerError, or an *entity.Error for the caller.
 func (a *activation) run(
 	d *decision, h *entity.Handler, ctx *entity.Context, message proto.Message, inFlightID string,
 ) error {
@@ -325,7 +326,8 @@ func eventName(e entity.Emission) string {
 	return string(e.Event.ProtoReflect().Descriptor().FullName())
 }
 
-// advance proposes a commit, and continues from its result without waiting for it.
+// advance proposes a commit without waiting for it. The entity's next message already works on the state that
+// the commit produces.
 func (a *activation) advance(p *proposal) {
 	a.applySpeculatively(p)
 	a.propose(p)

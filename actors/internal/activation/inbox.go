@@ -26,9 +26,9 @@ import (
 // Deliveries is the message that carries several deliveries of one batch to their activation.
 type Deliveries struct{ Calls []*admission.Call }
 
-// takeAll handles deliveries in one turn. If the handlers are slow, it pauses until the commits so far have
-// their results. The pause lets answers go out well before the senders time out, and lets the entity handle
-// other messages.
+// takeAll handles several deliveries, one after the other. If that takes too long, it stops, and handles the
+// remaining deliveries once the commits in flight have finished. The pause lets the handled deliveries be
+// acknowledged well before their senders time out, and lets the entity process other messages.
 func (in *inbox) takeAll(calls []*admission.Call) {
 	a := in.a
 	began := time.Now()
@@ -44,18 +44,19 @@ func (in *inbox) takeAll(calls []*admission.Call) {
 // inbox is the part of an activation that applies incoming events, once each and in lane order.
 type inbox struct {
 	a       *activation
-	sources map[entity.Ref]*inboundLane // the lanes that have events in commits in flight
+	sources map[entity.Ref]*inboundLane // the lanes that have events in commits in flight, by emitter
 }
 
-// Delivery is the work of a call that carries consecutive events of one lane.
+// Delivery is the Work of an admission.Call that carries consecutive events of one lane to their destination.
 type Delivery struct {
 	source entity.Ref
 	events []*recordv1.Row
 	stamp  []byte
-	opens  bool // set if the lane's first applied mark must store this delivery's stamp
+	opens  bool // set if the delivery starts a lane, whose first applied mark must then store the field stamp
 	// again is set once the delivery has found a gap before its events and has waited for a barrier.
 	again bool
-	// lane is set once all events are applied or in flight. Their commits update it.
+	// lane is the state of the delivery's lane. It is set once all events of the delivery have been applied
+	// or proposed, and is updated as they are committed.
 	lane *inboundLane
 }
 
@@ -104,8 +105,8 @@ type inboundLane struct {
 	inFlight int
 }
 
-// lane returns the state of the lane on which an emitter sends to this entity. The state stays in memory only
-// while events of the lane are in flight, because an entity may have very many sources.
+// lane returns how far this entity has applied the lane from the emitter ref. That state stays in memory only
+// while events of the lane are in flight, because an entity may receive events from very many emitters.
 func (in *inbox) lane(ref entity.Ref) (*inboundLane, error) {
 	if s := in.sources[ref]; s != nil {
 		return s, nil
@@ -120,7 +121,8 @@ func (in *inbox) lane(ref entity.Ref) (*inboundLane, error) {
 	}, nil
 }
 
-// mark returns the applied mark that records an event as applied.
+// mark returns the applied mark to commit with event. It advances the lane's stored position to that event,
+// so that a redelivery is recognized as a duplicate.
 func (s *inboundLane) mark(event *recordv1.Row) *recordv1.AppliedMark {
 	mark := &recordv1.AppliedMark{Source: event.GetSource(), Epoch: event.GetEpoch(), LaneSequence: event.GetLaneSequence(), Skipped: event.GetEvent() == nil}
 	mark.Opens = event.GetOpens()
@@ -139,9 +141,9 @@ const (
 	beyond // earlier events are missing
 )
 
-// orderOf finds an event's position by its epoch and lane sequence. After a restore, a source continues its
-// numbering from the backup in a higher epoch, so a number that was applied in an earlier epoch can belong to
-// a new event.
+// orderOf reports whether event is a duplicate, the next event of its lane, or comes after a gap. It compares
+// the epoch as well as the lane sequence. After a restore, an emitter continues its numbering from the backup
+// in a higher epoch, so a new event can have a number that was already applied in an earlier epoch.
 func (s *inboundLane) orderOf(event *recordv1.Row) eventOrder {
 	switch n := event.GetLaneSequence(); {
 	case event.GetEpoch() > s.epoch && n <= s.current+1:
@@ -207,7 +209,8 @@ func (in *inbox) postpone(c *admission.Call, d *Delivery, i int, err error) {
 	in.a.settled(func(err error) { in.ack(c, d, &nodev1.DeliverResponse{}, asNotExecuted(err)) })
 }
 
-// ack answers a delivery with the committed position of its lane.
+// ack answers a delivery with the number of the last event of its lane that is committed. If err is not nil,
+// it refuses the call instead.
 func (in *inbox) ack(c *admission.Call, d *Delivery, answer *nodev1.DeliverResponse, err error) {
 	if err == nil {
 		s := d.lane
@@ -225,10 +228,10 @@ func (in *inbox) ack(c *admission.Call, d *Delivery, answer *nodev1.DeliverRespo
 	c.Refuse(err)
 }
 
-// gap handles a delivery that starts beyond the next expected event. It waits for a barrier and then tries
-// the delivery once more, because a deposed leader could wrongly conclude that events are missing. The
-// missing events may also arrive during the wait, because a node that runs format 1 sends the deliveries of
-// one lane concurrently.
+// gap handles a delivery whose first new event is not the next one in its lane. Before it reports the gap, it
+// confirms the leadership with a barrier and tries the delivery once more, because a deposed leader could
+// wrongly conclude that events are missing. The missing events may also arrive during the wait, because a
+// node that runs format 1 sends the deliveries of one lane concurrently.
 func (in *inbox) gap(c *admission.Call, d *Delivery) {
 	in.a.barrier(func(err error) {
 		switch {
@@ -245,8 +248,9 @@ func (in *inbox) gap(c *admission.Call, d *Delivery) {
 	})
 }
 
-// refuseEvent answers that a handler has refused an event, and that the earlier events are applied. The
-// refusal depends on the entity's state, so it waits for a barrier.
+// refuseEvent answers that a handler has refused the event with the given sequence, and that the earlier
+// events are applied. It first waits for a barrier, because the refusal is valid only if the state that the
+// handler saw is committed and this node is still the leader.
 func (in *inbox) refuseEvent(c *admission.Call, d *Delivery, sequence uint64, refusal *nodev1.Refusal) {
 	in.a.barrier(func(err error) {
 		answer := &nodev1.DeliverResponse{Refusal: refusal}
@@ -263,7 +267,7 @@ func (in *inbox) apply(s *inboundLane, event *recordv1.Row, span trace.Span) (*n
 	a := in.a
 	commit, state, timers := a.emptyCommit(), a.current.state, (*timerChanges)(nil)
 	d := &decision{}
-	if event.GetEvent() != nil { // an event that an operator has skipped has no payload, and only moves the mark
+	if event.GetEvent() != nil { // an event that an operator has skipped has no payload, and only advances the applied mark
 		inFlightID := eventEntry(a.ref, event)
 		h, message, refusal := in.openEvent(event, inFlightID)
 		if refusal != nil {
@@ -310,8 +314,9 @@ func (in *inbox) apply(s *inboundLane, event *recordv1.Row, span trace.Span) (*n
 	return nil, nil
 }
 
-// derived returns the origin of the events that an event's handler emits. Their ids come from the entity's
-// own counters. The parent event is applied only once, so a redelivery cannot emit them again.
+// derived returns the origin for the events that are emitted while event is handled. The new events get their
+// ids from this entity's own counters, not from the id of their parent. That is safe because the parent is
+// applied only once, so a redelivery cannot emit them again.
 func derived(event *recordv1.Row) origin {
 	from := origin{
 		acceptedAt: event.GetAcceptedAt(),
@@ -390,7 +395,8 @@ func (in *inbox) committed(commit *recordv1.Commit) {
 		ref := protoref.Entity(mark.GetSource())
 		s := in.sources[ref]
 		s.applied = mark.GetLaneSequence()
-		// Update skipped in the same way as the state machine updates the stored mark.
+		// Track the latest skipped event with the same rule that the state machine uses for the stored
+		// applied mark.
 		if mark.GetSkipped() {
 			s.skipped = s.applied
 		} else if s.applied <= s.skipped {
@@ -406,15 +412,17 @@ func (in *inbox) committed(commit *recordv1.Commit) {
 	}
 }
 
-// laneOf returns the lane of a delivery. If the lane cannot be read, or the delivery was sent before a purge
-// removed the lane, it refuses the call and returns nil.
+// laneOf returns the state of the lane that the delivery d belongs to. If the lane cannot be read, or d was
+// sent before a purge removed the lane, it refuses the call c and returns nil.
 func (in *inbox) laneOf(c *admission.Call, d *Delivery) *inboundLane {
 	s, err := in.lane(d.source)
 	fence := []byte(nil)
 	if err == nil && s.current > 0 {
 		fence = s.opened
 	} else if err == nil {
-		// Read the fence after the mark, because a purge removes the mark and raises the fence in one step.
+		// The lane has no applied mark, possibly because a purge removed it. Read the purge's fence, which
+		// identifies deliveries that were sent before the purge (see relay/stamp.go). This read must follow
+		// that of the applied mark, because a purge removes the mark and raises the fence atomically.
 		if fence, err = in.a.shard.Store.Fence(d.source); fence != nil {
 			s.opened, d.opens = d.stamp, true
 		}

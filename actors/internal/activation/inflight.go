@@ -14,12 +14,12 @@ import (
 // handled.
 const commandPrefix = "command "
 
-// queryPrefix starts the journal entry of a query.
+// queryPrefix starts the entry for a query in the in-flight journal.
 const queryPrefix = "query "
 
-// ClientsCall reports whether a journal entry is a client's command or query,
-// which is refused after too many crashes. For an event or a timer's command,
-// the lane or the timer is parked instead.
+// ClientsCall reports whether the given entry of the in-flight journal describes a client's command or query.
+// Those are refused after too many crashes. For an event or a timer's command, the lane or the timer is
+// parked instead.
 func ClientsCall(what string) bool {
 	return strings.HasPrefix(what, queryPrefix) ||
 		strings.HasPrefix(what, commandPrefix) && !strings.HasPrefix(what, commandPrefix+timerCommands)
@@ -31,7 +31,8 @@ func (a *activation) crashReason() string {
 	return "the process of node " + a.cfg.Node + " ended while the handler ran"
 }
 
-// commandEntry returns the journal entry of a command, identified by its key.
+// commandEntry returns the text that identifies a command in the in-flight journal. It includes the command's
+// idempotency key.
 func commandEntry(ref entity.Ref, commandType, key string) string {
 	b := append(make([]byte, 0, 256), commandPrefix...)
 	b = append(b, commandType...)
@@ -40,15 +41,15 @@ func commandEntry(ref entity.Ref, commandType, key string) string {
 	return string(appendEntity(append(b, " of "...), ref))
 }
 
-// callEntry returns the journal entry of a query or of a command without a key,
-// identified by its content.
+// callEntry returns the text that identifies a query, or a command without an idempotency key, in the
+// in-flight journal. It includes the fingerprint of the payload in place of a key.
 func callEntry(prefix string, ref entity.Ref, name string, fingerprint []byte) string {
 	b := append(append(make([]byte, 0, 256), prefix...), name...)
 	b = hex.AppendEncode(append(b, ' '), fingerprint)
 	return string(appendEntity(append(b, " of "...), ref))
 }
 
-// eventEntry returns the journal entry of an event.
+// eventEntry returns the text that identifies an event in the in-flight journal.
 func eventEntry(ref entity.Ref, event *recordv1.Row) string {
 	b := appendEntity(append(make([]byte, 0, 256), "event "...), protoref.Entity(event.GetSource()))
 	b = strconv.AppendUint(append(b, '#'), event.GetEpoch(), 10)

@@ -24,8 +24,9 @@ const feedBytes = 512 << 10
 // journals is the part of an activation that maintains the entity's journals and projections.
 type journals struct {
 	a *activation
-	// maintainAfter is the entity version after whose commit background maintenance must be woken, or 0 if no
-	// maintenance is needed.
+	// maintainAfter is the version of the entity's latest commit that leaves work for background maintenance.
+	// Each commit up to that version wakes the maintenance. The value is 0 if there is no such commit in
+	// flight.
 	maintainAfter uint64
 }
 
@@ -47,8 +48,9 @@ func (j *journals) turn(ctx *entity.Context) *journal.Turn {
 	}
 }
 
-// update adds the table changes and events for journals and read models to a handler's context. An error
-// aborts the handler.
+// update runs after a handler. It adds to ctx the table writes and the events that bring the entity's
+// journals and read models up to date. If that fails, it aborts ctx, so that the handler's changes are
+// discarded.
 func (j *journals) update(ctx *entity.Context, d *decision) {
 	if len(ctx.Journaled()) == 0 && !usesJournals(j.a.def) || ctx.Failure() != nil {
 		return
@@ -122,7 +124,8 @@ func (j *journals) feedHandler(event string) *entity.Handler {
 	})
 }
 
-// delivered implements journal.Turn.Delivered.
+// delivered reports whether all of the entity's events to the given kinds, up to the sequence number through,
+// have been committed and acknowledged. It implements journal.Turn.Delivered.
 func (j *journals) delivered(through uint64, kinds ...string) (bool, error) {
 	a := j.a
 	store := a.shard.Store
@@ -198,8 +201,9 @@ func (j *journals) answerUncommitted(c *admission.Call, err error) {
 	}
 }
 
-// shownSnapshot returns the snapshot from which an entity answers a read. For a read model, it fails
-// if the state is empty only because the entity shows no revision yet.
+// shownSnapshot returns the snapshot from which a read is answered, which is normally s. If the entity
+// belongs to a read model and its state is empty, shownSnapshot checks why. It returns an error if the state
+// is empty only because no revision of the projection is visible in the entity yet.
 func (q *Query) shownSnapshot(s snapshot) (snapshot, error) {
 	if !q.model || proto.Size(s.state) > 0 {
 		return s, nil

@@ -55,7 +55,8 @@ type Shard struct {
 	Store  ports.Store
 	// States is the total encoded size of the states in memory.
 	States atomic.Int64
-	// TransientErrors is written by relays and read for operators.
+	// TransientErrors holds the latest transient delivery error of each lane. Relays write it, and it is
+	// shown to operators.
 	TransientErrors relay.TransientErrors
 
 	waits     admission.Gauge // reads that wait for a version

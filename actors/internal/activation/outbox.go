@@ -26,9 +26,9 @@ type outbox struct {
 	numbers small.Map[entity.Ref, uint64]
 
 	relay    *actor.PID  // nil if no relay is running
-	work     []any       // messages to send to the relay at the end of this turn
-	used     bool        // set if the relay has had work since the last check
-	check    *time.Timer // triggers the next check; nil if the relay reports by itself when it is idle
+	work     []any       // messages to send to the relay once the current message has been handled
+	used     bool        // set if the relay has had work since checkRelay last ran
+	check    *time.Timer // triggers checkRelay; nil if the relay reports by itself when it is idle
 	hadRelay bool        // set if this activation has started a relay before
 	// changes holds the operators' calls that the relay has not answered yet.
 	changes  map[*relay.Change]*admission.Call
@@ -80,9 +80,12 @@ func (o *outbox) lastNumber(to entity.Ref) (uint64, error) {
 	return stored.GetNumbered(), nil
 }
 
-// newLaneBase returns the position after which a new lane begins. If the entity may have had a lane to the
-// same destination before, that is the number of its latest event, which no position has exceeded. Call it
-// after finding the lane absent, so that no removal can fall between the two reads.
+// newLaneBase returns the sequence number after which a new lane starts counting. That is normally 0. If an
+// earlier lane of the entity may have been removed, it is the total number of events that the entity has
+// emitted, which is an upper bound of the numbers that the removed lane used.
+//
+// Call newLaneBase only after a read has found no lane. In the other order, a lane that is removed between
+// the two reads would go unnoticed.
 func (o *outbox) newLaneBase() (uint64, error) {
 	a := o.a
 	if a.sequence == 0 {
@@ -111,8 +114,9 @@ func (o *outbox) proposed(events []*recordv1.Row) {
 func (o *outbox) committed(commit *recordv1.Commit) {
 	kept := relay.MaxIdleLanes
 	if o.a.sink.calls != nil {
-		// A sink's entity caches no numbers for idle lanes. A purge could make a cached number stale. The
-		// next commit would then be refused, and the result of the sink's call would be lost.
+		// If the entity belongs to a sink, cache no sequence numbers for its idle lanes. A purge could make a
+		// cached number stale. The next commit would then be refused, and the result of the sink's call would
+		// be lost.
 		kept = 0
 	}
 	for _, event := range commit.GetRows() {
@@ -152,7 +156,8 @@ func (o *outbox) wakeRelay(c actor.Context) {
 }
 
 // startRelay starts a relay. An activation's first relay stops as soon as it has drained the outbox, because
-// most entities emit once and are then idle. A later relay stops only after relayTicks without work.
+// most entities emit once and are then idle. A later relay stops only after it has had no work for the number
+// of ticks in relayTicks.
 func (o *outbox) startRelay(c actor.Context) {
 	a := o.a
 	r := relay.New(a.node.sender, relay.Source{

@@ -72,8 +72,9 @@ func (cmds *commands) outcome(c *admission.Call, o *outcome) {
 	cmds.a.barrier(func(err error) { cmds.neverSeen(c, o, err) })
 }
 
-// answerPending handles a key whose reply is pending, and returns false for any other key. The command has
-// taken effect, so a cancellation can only wait for the reply.
+// answerPending handles a request about an idempotency key whose command has deferred its reply and not
+// completed it yet. It returns false for any other key. The command has already taken effect, so a
+// cancellation cannot stop it, and waits for the reply instead.
 func (cmds *commands) answerPending(c *admission.Call, o *outcome) bool {
 	switch r, err := cmds.a.replies.find(o.id); {
 	case err != nil:
@@ -141,7 +142,8 @@ func (cmds *commands) cancel(c *admission.Call, o *outcome) {
 	a.advance(p)
 }
 
-// answerOutcome answers with the outcome of a record that was in flight.
+// answerOutcome answers the call c with the outcome that the proposal p has committed, or with err if the
+// commit has failed.
 func (cmds *commands) answerOutcome(c *admission.Call, p *proposal, err error) {
 	if err != nil {
 		c.Refuse(err)

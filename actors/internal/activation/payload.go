@@ -9,8 +9,8 @@ import (
 	"writ/internal/util/truncate"
 )
 
-// decodePayload decodes a client's command or query, which the gateway has not inspected. It refuses unknown
-// fields, because silently dropping part of a request would be worse.
+// decodePayload decodes a client's command or query, which the gateway has not inspected. It refuses a
+// payload with unknown fields, so that no part of a request is silently ignored.
 func decodePayload(what string, h *entity.Handler, payload []byte) (proto.Message, error) {
 	message, name := h.Type.New().Interface(), h.Type.Descriptor().FullName()
 	if err := proto.Unmarshal(payload, message); err != nil {

@@ -8,8 +8,8 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// proposal is a commit or a barrier that an activation waits for. An activation's proposals form a queue, and
-// their results arrive in order.
+// proposal is a commit, or a barrier (a confirmation of the leadership), whose result an activation is
+// waiting for. An activation's proposals form a queue, and their results arrive in order.
 type proposal struct {
 	commit *recordv1.Commit // nil for a barrier
 	after  snapshot         // the state after the commit
@@ -77,8 +77,9 @@ func (a *activation) submitToLog(p *proposal) {
 // that it writes.
 const eventBatchDelay = time.Millisecond
 
-// barrier runs the given callback once all earlier proposals have their results and a majority has confirmed
-// that this node is still the leader. Only a confirmation obtained after the call of barrier counts.
+// barrier runs the given callback once all earlier proposals have been committed or have failed, and a
+// majority has confirmed that this node is still the leader. Only a confirmation obtained after the call of
+// barrier counts.
 func (a *activation) barrier(then func(error)) {
 	a.proposeShared()
 	p := &proposal{then: []func(error){then}}
@@ -86,7 +87,8 @@ func (a *activation) barrier(then func(error)) {
 	a.leadership.Barrier(a.commitResult(p))
 }
 
-// settled runs the given callback once all earlier proposals have their results.
+// settled runs the given callback once all earlier proposals have been committed or have failed. Unlike
+// barrier, it does not confirm the leadership.
 func (a *activation) settled(then func(error)) {
 	if a.queue.empty() {
 		then(nil)
@@ -103,8 +105,8 @@ func (a *activation) commitResult(p *proposal) func(error) {
 	}
 }
 
-// settle records a commit result and concludes, in order, all proposals that
-// have one.
+// settle records that the result of p has arrived. It then concludes the proposals at the front of the queue,
+// in order, up to the first one that is still waiting for its result.
 func (a *activation) settle(p *proposal) {
 	p.settled = true
 	for {
@@ -162,15 +164,16 @@ func (a *activation) failed(err error) error {
 	return err
 }
 
-// errEarlier returns the answer to work that has no record of its own, and that depends on a failed record.
+// errEarlier returns the error for a call that has written nothing itself, but whose answer depends on an
+// earlier commit that has failed.
 func errEarlier() *entity.Error {
 	return entity.Errorf(entity.NotExecuted,
 		"the answer depends on an earlier write that failed to commit: retry with the same key")
 }
 
-// asNotExecuted converts the result of another record, or of a barrier, into
-// the response to work that has no record of its own. That work was not
-// executed, whatever happened to the other record.
+// asNotExecuted converts err, the result of an earlier commit or of a barrier, into the error for a call that
+// has waited for it and written nothing itself. Any failure becomes NOT_EXECUTED, which is true of that call
+// even if the outcome of the earlier commit is unknown.
 func asNotExecuted(err error) error {
 	if err == nil || entity.ReasonOf(err) == entity.NotExecuted {
 		return err
@@ -196,10 +199,10 @@ func (a *activation) abandon() {
 // sharedBytes is the size, not counting the state, at which a shared record accepts no more events.
 const sharedBytes = 256 << 10
 
-// gather is like advance, but for the commit of a handled event. It merges all such commits of one turn into
-// a single record, which holds the state of the last commit and the marks, events, timers and versions of all
-// of them. A commit is not merged if it deletes the entity, skips an event, or defers or completes a reply.
-// size is the commit's encoded size.
+// gather is like advance, but for the commit of a handled event. It merges the commits of all events that
+// arrive in one message into a single record. That record holds the state of the last commit, and the applied
+// marks, emitted events, timers and version increments of all of them. A commit is not merged if it deletes
+// the entity, skips an event, or defers or completes a reply. size is the commit's encoded size.
 func (a *activation) gather(p *proposal, size int) {
 	commit := p.commit
 	if commit.GetTombstone() || commit.GetMutations() == nil || p.timers != nil && p.timers.replies != nil ||
@@ -228,8 +231,9 @@ func (a *activation) gather(p *proposal, size int) {
 	a.shared.bytes += own
 }
 
-// sharedRecord is the commit that further events can still be merged into. It is the last one in the queue,
-// and is sent to the log before any other proposal or at the end of the turn.
+// sharedRecord is a commit that has not been sent to the log yet, so that the commits of further events can
+// be merged into it. It is the last one in the queue. It is sent before any other proposal, and at the latest
+// when the activation has finished handling the current message.
 type sharedRecord struct {
 	proposal *proposal // nil if there is no such commit
 	bytes    int       // an upper bound of its size without the state

@@ -19,8 +19,9 @@ type purging struct {
 	stateless bool
 }
 
-// removed reports whether a purge has removed the entity from the store since the activation read it.
-// A purge bypasses activations, so the version in memory would otherwise outlive the stored one.
+// removed reports whether a purge has removed the entity from the store since the activation read it. A purge
+// does not notify activations, so without this check the activation would continue from a version that no
+// longer exists.
 func (p *purging) removed() bool {
 	a := p.a
 	if !p.stateless || a.committed.version == 0 || a.def == nil || !a.def.PurgesDeleted() {

@@ -28,11 +28,12 @@ type reads struct {
 	waits []*versionWait // the reads that wait for a version
 }
 
-// read is the work of a linearizable read. The activation answers with a snapshot, and the query then runs in
-// the caller's goroutine.
+// read is the Work of an admission.Call for a linearizable read. The activation answers with a snapshot of
+// the state, and the query then runs in the caller's goroutine.
 type read struct{ minVersion uint64 }
 
-// Query is a decoded read, which turns a snapshot into the response.
+// Query is a validated and decoded read request. It computes the response from a snapshot of the entity's
+// state.
 type Query struct {
 	node    *Node
 	shard   uint32
@@ -75,7 +76,8 @@ func (n *Node) newQuery(shard uint32, tenant string, body *writv1.ReadRequest) (
 	return q, nil
 }
 
-// Answer turns the activation's answer to the read into the response.
+// Answer builds the response to the read. value is the snapshot with which the activation has answered the
+// call.
 func (q *Query) Answer(value any) (*nodev1.ForwardResponse, error) {
 	return q.respond(value.(snapshot))
 }
@@ -201,7 +203,8 @@ func versionNotReached(have, want uint64) *entity.Error {
 	return entity.Errorf(entity.NotExecuted, "the entity is at version %d, not yet at %d", have, want)
 }
 
-// read waits for a barrier and then answers from the committed copy.
+// read confirms the leadership with a barrier, and then answers with the entity's committed state. If that is
+// older than r.minVersion, the read waits for a later commit.
 func (rs *reads) read(c *admission.Call, r *read) {
 	rs.a.barrier(func(err error) {
 		switch {
@@ -231,8 +234,8 @@ func (w *versionWait) stop() {
 	w.stopWatch()
 }
 
-// waitForVersion suspends a read until the entity reaches a version. The call then counts as a wait instead
-// of as work in progress.
+// waitForVersion suspends a read until the entity reaches the version want. Meanwhile the call counts against
+// Limits.Waits instead of the limits on calls in progress.
 func (rs *reads) waitForVersion(c *admission.Call, want uint64) {
 	a := rs.a
 	limits := &a.cfg.Limits

@@ -53,8 +53,8 @@ func (n *Node) invalidFields(fields []*entity.FieldError) *entity.Error {
 	return e
 }
 
-// mustWait reports whether an error is transient. The message is then tried again, and no attempt is counted
-// against it.
+// mustWait reports whether an error from handling an event or a timer is transient. The event or timer is
+// then tried again later, and the failure does not count toward parking it.
 func mustWait(err error) bool {
 	reason := entity.ReasonOf(err)
 	return reason == entity.NotExecuted || reason == entity.NotYet

@@ -42,8 +42,9 @@ type replies struct {
 	a *activation
 	// count is the number of pending replies, including the effect of commits in flight.
 	count int
-	// closing holds the replies that commits in flight complete. Their timers are already removed, but
-	// their keys are not stored yet.
+	// closing holds the deferred replies whose completion has been proposed but not committed yet, by timer
+	// name. A retry must find them here, because their timers are already removed and their idempotency keys
+	// are not stored yet.
 	closing map[string]*recordv1.Timer
 	waits   map[string][]*replyWait
 }
@@ -163,9 +164,9 @@ func (rs *replies) all() (list []namedReply, _ error) {
 	return list, nil
 }
 
-// plan validates a handler's changes to replies and records them in d. It returns the reference to a pending
-// reply that the decision's events and timers must carry, so that later handlers can find that reply. The
-// result is nil if there is no such reply.
+// plan validates a handler's changes to deferred replies and records them in d. If a reply is still pending
+// afterwards, plan returns the reference to it that the emitted events and new timers must carry, so that a
+// later handler can find the reply. Otherwise it returns nil.
 func (rs *replies) plan(d *decision, from origin) (*recordv1.Awaited, error) {
 	var deferral *entity.ReplyChange
 	for i, change := range d.replies {
@@ -194,8 +195,8 @@ func (rs *replies) plan(d *decision, from origin) (*recordv1.Awaited, error) {
 	case deferral != nil:
 		return rs.planDeferral(d, deferral, from)
 	case rs.a.def.Internal():
-		// Do not pass the reference on, because an internal entity forwards the work of many commands at
-		// once.
+		// Drop the reference to the pending reply. An internal entity forwards the work of many commands at
+		// once, so its events do not belong to any one reply.
 		return nil, nil
 	case rs.owns(awaited):
 		found, err := rs.awaited(awaited)
@@ -257,8 +258,8 @@ func (rs *replies) planDeferral(d *decision, change *entity.ReplyChange, from or
 	if err != nil {
 		return nil, a.handlerFailed("its command: %v", err)
 	}
-	// Store the command under the name that its keys use, which a node still knows after a rollback of a
-	// rename.
+	// Store the command under the type name that its idempotency keys use. If the command was renamed, that
+	// is the former name, which a node still knows if the deploy is rolled back.
 	command.Type = entityext.Of(a.def.Command(command.GetType())).KeyName
 	if fallback {
 		if reply.Outcome.Reply, err = a.encodeReply(change.Reply); err != nil {
@@ -338,7 +339,8 @@ func (rs *replies) fallBack(d *decision, r namedReply, by string, otherwise *ent
 	return rs.complete(d, r, by, nil, otherwise)
 }
 
-// complete adds the completion of a reply to a decision. The window of the reply's key starts now.
+// complete records in d that the deferred reply r is completed, with either reply or rejection. The command's
+// idempotency key is stored with that outcome, and is remembered for a full window from now.
 func (rs *replies) complete(
 	d *decision, r namedReply, by string, reply *recordv1.Payload, rejection *entity.Rejection,
 ) error {
@@ -366,8 +368,9 @@ func (rs *replies) complete(
 	return nil
 }
 
-// report emits the event that tells a source the outcome of its command. It does nothing if carrier is nil,
-// which means that the command did not come from a source.
+// report emits the event that tells a source, such as a webhook, the outcome of its command. carrier is the
+// event in which the command arrived. If it is nil, the command did not come from a source, and report does
+// nothing.
 func (rs *replies) report(d *decision, carrier proto.Message, source entity.Ref, rejection *entity.Rejection) {
 	if carrier == nil {
 		return

@@ -23,9 +23,9 @@ import (
 const (
 	// maxReplyWait bounds the wait of a call without a deadline.
 	maxReplyWait = 30 * time.Second
-	// A wait for a reply ends before the call's deadline, by a tenth of the call's remaining time but by at
-	// most replyMargin. The caller then learns that the reply is pending, instead of timing out and
-	// suspecting the node.
+	// replyMargin limits how early a wait for a reply ends. The wait ends before the call's deadline, by a
+	// tenth of the call's remaining time or by replyMargin, whichever is less. The caller then learns that
+	// the reply is pending, instead of timing out and suspecting the node.
 	replyMargin = 250 * time.Millisecond
 	// retryCrowded is the retry delay suggested to a caller when too many calls are already waiting.
 	retryCrowded = time.Second
@@ -102,8 +102,8 @@ func (rs *replies) deferReply(c *admission.Call, d *decision, commit *recordv1.C
 	a.advance(p)
 }
 
-// await suspends a call until a reply is completed. The call then counts as a wait instead of as work in
-// progress.
+// await suspends the call c until the reply r is completed. first is set if c is the call that executed the
+// command. Meanwhile the call counts against Limits.ReplyWaits instead of the limits on calls in progress.
 func (rs *replies) await(c *admission.Call, r namedReply, first bool) {
 	a := rs.a
 	w := &replyWait{call: c, name: r.name, due: r.timer.GetDue(), set: r.timer.GetSet(), first: first}
@@ -133,8 +133,9 @@ func (rs *replies) await(c *admission.Call, r namedReply, first bool) {
 	rs.waits[r.name] = append(rs.waits[r.name], w)
 }
 
-// errPending returns the answer to a call that ends before its reply is ready. The error states that the
-// command has begun only once the command's record is committed.
+// errPending returns the error for a call that stops waiting before its deferred reply is ready. If the
+// command's record is committed, the error says that the command has begun and gives the reply's deadline.
+// Otherwise it says only that the command is being executed.
 func (rs *replies) errPending(reason entity.Reason, w *replyWait, advice string) *entity.Error {
 	if w.set > rs.a.committed.version {
 		return entity.Errorf(reason, "a command with this key is being executed: %s", advice)
@@ -182,8 +183,9 @@ func (rs *replies) endWait(w *replyWait) {
 	w.call.Refuse(rs.errPending(entity.OutcomeUnknown, w, "retry with the same key to keep waiting"))
 }
 
-// dropWaits ends all waits when the activation stops. The calls are not passed to the next activation,
-// because on the way they could wrongly be refused as not executed.
+// dropWaits answers all calls that wait for a deferred reply with OUTCOME_UNKNOWN, because the activation is
+// stopping. It does not hand them over to the next activation. The handover could refuse them as
+// NOT_EXECUTED, although their commands have taken effect.
 func (rs *replies) dropWaits() {
 	for _, waits := range rs.waits {
 		for _, w := range waits {

@@ -25,8 +25,8 @@ type sinkCaller struct {
 	calls map[entity.Ref]*outCall
 }
 
-// outCall is a call to an external receiver that is in progress. Each lane has at most one. When the receiver
-// has answered, the activation receives the outCall as a message.
+// outCall is a sink's call to an external system, while that call is in progress. Each lane has at most one.
+// When the external system has answered, the outCall is sent to the activation as a message.
 type outCall struct {
 	source  entity.Ref
 	attempt *sink.Attempt
@@ -34,14 +34,15 @@ type outCall struct {
 	waiting []*admission.Call // the lane's deliveries that wait for the result
 }
 
-// isSink reports whether a connector takes this entity's events.
+// isSink reports whether this entity belongs to a sink, so that its events go to a connector instead of a
+// handler.
 func (sc *sinkCaller) isSink() bool {
 	return sc.calls != nil || sc.a.def == nil && sc.a.cfg.Sinks.MayBe(sc.a.ref.Kind)
 }
 
-// ledger returns the state of a sink's entity. It reads the state on first use, because the sink may have
-// been defined after the activation started. Until then the activation cannot have changed the state, so the
-// store is up to date.
+// ledger returns the state of a sink's entity, which is the record of its calls. The state is read from the
+// store on first use instead of at the activation's start, because the sink may have been defined in between.
+// The activation cannot have changed the state before that first use, so the store is up to date.
 func (sc *sinkCaller) ledger() (*sinkv1.Ledger, error) {
 	a := sc.a
 	if sc.calls == nil {
@@ -98,8 +99,10 @@ func (sc *sinkCaller) deliver(c *admission.Call, d *Delivery) {
 	sc.carryOut(d.source, a.cfg.Sinks.Begin(ledger, events), []*admission.Call{c})
 }
 
-// carryOut proposes the commit of one step of a lane. It then starts the step's call, or answers or resumes
-// the waiting deliveries.
+// carryOut performs the step that the sink has chosen for the lane from the emitter source. It first proposes
+// the step's changes to the ledger, if any. If the step has an attempt, it then starts the call to the
+// external system. Otherwise it fails the waiting deliveries with the step's error or refusal, or continues
+// with their next events.
 func (sc *sinkCaller) carryOut(source entity.Ref, step sink.Step, waiting []*admission.Call) {
 	a := sc.a
 	s, err := a.inbox.lane(source)
@@ -178,7 +181,8 @@ func (sc *sinkCaller) abortCall(out *outCall) {
 	}
 }
 
-// record proposes the ledger, the marks and the answers of a step as one commit.
+// record proposes one commit for a sink's step. It holds the new ledger, the applied marks of the events that
+// are done, and the answer events for their emitters.
 func (sc *sinkCaller) record(s *inboundLane, step sink.Step) error {
 	a := sc.a
 	commit, err := sc.composeStep(s, step)

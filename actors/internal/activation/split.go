@@ -15,8 +15,9 @@ import (
 // call is counted from just before the ledger records it until its result is committed.
 type sinkGate struct{ holds, open atomic.Int64 }
 
-// enter counts a new call, and returns false if the gate is held. It increments the count first, so that a
-// concurrent holder either sees the call or blocks it.
+// enter counts a new call to a sink. If HoldSinkCalls is in effect, it undoes that and returns false. It
+// increments the count before it checks, so that a concurrent HoldSinkCalls either waits for the call or
+// prevents it.
 func (g *sinkGate) enter() bool {
 	g.open.Add(1)
 	if g.holds.Load() > 0 {
@@ -46,11 +47,13 @@ func (s *Shard) HoldSinkCalls(ctx context.Context) (open int, release func()) {
 // because they are used only to judge whether a split would divide the load.
 type halfLoads [2]atomic.Uint32
 
-// halvesWindow is the count at which both counts are divided by two, so that old changes lose weight.
+// halvesWindow is the threshold for decaying a halfLoads. When either count reaches it, both are divided by
+// two, so that old changes lose weight.
 const halvesWindow = 1 << 13
 
-// count adds a commit to the count of one half. It counts entity versions instead of commits, as the measure
-// of the shard's load does, because a busy entity applies hundreds of events in one commit.
+// count adds a commit to the count for the given half of the hash range. It adds the number of entity
+// versions that the commit produces, because a busy entity applies hundreds of events in one commit. The
+// shard's load is measured in the same unit.
 func (h *halfLoads) count(half uint8, commit *recordv1.Commit) {
 	if h[half].Add(1+uint32(commit.GetFurtherVersions())) >= halvesWindow {
 		h[0].Store(h[0].Load() / 2)

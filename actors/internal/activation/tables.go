@@ -83,7 +83,7 @@ func (t *tables) compose(commit *recordv1.Commit, d *decision) error {
 	limits, changed := &t.a.cfg.Limits, len(d.entries)
 	if journal.Newest(t.a.def) != nil {
 		// For a read model, do not count the bookkeeping entries that package journal adds. That package has
-		// already applied the limit to the fold's own entries.
+		// already applied the limit to the entries that the projection itself has written.
 		changed -= journal.BookkeepingEntries
 	}
 	switch {
@@ -157,8 +157,9 @@ func (t *tables) committed(p *proposal) {
 	}
 }
 
-// errUnpinned aborts the first run of a query that turns out to read a table. The query then runs again on a
-// pinned view of the store, so queries without tables never pay for one.
+// errUnpinned aborts a query when it first reads a table. The query then runs again on a pinned view of the
+// store, which is a consistent snapshot of the entity's state and tables. Queries that read no tables thus
+// avoid the cost of pinning.
 var errUnpinned = errors.New("the query needs tables")
 
 type unpinnedTables struct{}

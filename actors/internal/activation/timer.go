@@ -271,8 +271,8 @@ func (t *timers) rearmed(fired *firedTimer, commit *recordv1.Commit, now time.Ti
 	}
 	timer := proto.CloneOf(fired.timer)
 	timer.Due, timer.Next, timer.Attempts, timer.Reason = fired.following, fired.following, 0, fired.rejection
-	// Never move SetAt back. If it lies in the future, the timer must still be reported as ahead after an
-	// operator has fired it.
+	// Set SetAt to now, unless it lies in the future. A future SetAt shows that a fast clock set the timer,
+	// and that problem must still be reported after an operator has fired the timer by hand.
 	timer.SetAt = max(timer.GetSetAt(), now.UnixNano())
 	timer.Set, timer.Term = commit.GetBaseVersion()+1, t.a.leadership.Term()
 	return timer
@@ -339,13 +339,13 @@ type firedTimer struct {
 	// following is the time of the next occurrence, or 0 if the timer does not repeat.
 	following int64
 	key       keyID  // the key under which its command's outcome is stored
-	skipped   int64  // age of the oldest occurrence that it skips, or 0
+	skipped   int64  // how overdue the oldest skipped occurrence is, or 0 if none is skipped
 	crashed   bool   // set if its handler has crashed the process
 	rejection string // the reason, if its command was rejected
 }
 
-// plan sets f.following. For a timer that skips missed occurrences, it also replaces the pending
-// occurrence with the latest one, which is the only one that is less than a period old.
+// plan computes f.following, the next due time of a repeating timer. If the timer skips missed occurrences,
+// plan also changes f.timer to fire the most recent occurrence instead of the oldest missed one.
 func (f *firedTimer) plan(now int64) error {
 	if !repeats(f.timer) {
 		return nil
@@ -425,8 +425,8 @@ func tooEarly(timer *recordv1.Timer, term uint64, now time.Time, skew time.Durat
 	return now.UnixNano() < timerqueue.EarliestFiring(timer, term, skew)
 }
 
-// postpone leaves a timer to be tried again. It stores the reason for operators, unless the timer already has
-// that reason.
+// postpone leaves a due timer unfired, so that it is tried again later. It commits reason to the timer for
+// operators to see, unless the timer already has that reason.
 func (t *timers) postpone(c *admission.Call, fired *firedTimer, reason string) {
 	reason = truncate.UTF8(reason, t.a.cfg.Limits.Text)
 	if fired.timer.GetReason() == reason {
@@ -550,8 +550,9 @@ func (t *timers) unfired(c *admission.Call, fired *firedTimer, now time.Time, er
 		return
 	}
 	if mustWait(err) {
-		// Store a reason only once the timer is late, and do not overwrite the reason of an earlier wait. The
-		// text may differ at each attempt, and each change costs a commit.
+		// The error is transient. Store it as the timer's reason only if the timer is late and has no reason
+		// from an earlier attempt to fire this occurrence. The text may differ at each attempt, and each
+		// change would cost a commit.
 		if reason := fired.timer.GetReason(); now.UnixNano()-fired.timer.GetDue() > int64(timerqueue.LateAfter) &&
 			(reason == "" || strings.HasPrefix(reason, timerqueue.RejectedPrefix)) {
 			t.postpone(c, fired, err.Error())

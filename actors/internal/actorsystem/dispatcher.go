@@ -40,7 +40,8 @@ func (d *dispatcher) schedule(r runner) {
 	d.call()
 }
 
-// call wakes or starts a worker if mailboxes are queued and no worker is on its way. The caller holds mu.
+// call wakes an idle worker, or starts a new one, if mailboxes are queued and no worker is already waking up
+// to take them. The caller holds mu.
 func (d *dispatcher) call() {
 	if d.called || d.queue.Len() == 0 {
 		return
@@ -61,7 +62,8 @@ func (d *dispatcher) work() {
 	}
 }
 
-// drain runs mailboxes until none is queued, and reports whether the worker is kept.
+// drain runs mailboxes until none is queued. It returns true if the worker should then sleep on wake, and
+// false if it should exit.
 func (d *dispatcher) drain(wake chan struct{}) bool {
 	d.mu.Lock()
 	d.called = false

@@ -9,8 +9,9 @@ import (
 	"writ/actors/internal/ports"
 )
 
-// Call is one unit of work. It passes from the entry point to the shard actor and then to an
-// activation. Only its current owner touches it, and it is answered exactly once.
+// Call is one request to an entity, such as a command, a read or a delivery of events. It passes from the
+// Runtime method that created it to the shard actor, and then to an activation. Only its current owner
+// accesses it, and it is answered exactly once.
 type Call struct {
 	Ref entity.Ref
 	// Work is the request. The activation chooses its action by the type of this value.
@@ -77,7 +78,8 @@ func ErrAbandoned() *entity.Error {
 	return entity.Errorf(entity.NotExecuted, "the deadline passed, or the caller cancelled, before the call was started")
 }
 
-// EnterShard counts the call in one of its shard's gauges. It returns an error if that is full.
+// EnterShard counts the call in g, one of the gauges of the shard with the given number. It returns an
+// overload error if the call would exceed the shard's limits.
 func (c *Call) EnterShard(g *Gauge, number uint32, limits *config.Limits) error {
 	full := g.enter(c.Size, Bound{"ShardCalls", int64(limits.ShardCalls)}, Bound{"ShardBytes", limits.ShardBytes})
 	if full != nil {
@@ -98,8 +100,9 @@ func (c *Call) EnterEntity(g *Gauge, limits *config.Limits) (full *Bound) {
 	return full
 }
 
-// EnterWait moves the call from the gauges of work in progress to a gauge of waiting calls, so that
-// it cannot cause commands to be refused. It returns the limit that the call would exceed, or nil.
+// EnterWait stops counting the call as work in progress, and counts it in g, a gauge of waiting calls. A long
+// wait thus cannot use up the capacity for commands. It returns the limit of g that the call would exceed, or
+// nil on success.
 func (c *Call) EnterWait(g *Gauge, items Bound, limits *config.Limits) (full *Bound) {
 	// Move the call unless g already counts it, which is the case if it waited in an earlier activation.
 	if c.shard != g {

@@ -22,7 +22,7 @@ import (
 
 // Config configures a runtime. Registry and Courier are required.
 type Config struct {
-	// Node is this node's name, for messages.
+	// Node is this node's name. It appears in error messages.
 	Node string
 	// Registry holds the kinds of this node.
 	Registry *entity.Registry
@@ -55,8 +55,8 @@ type Config struct {
 	Restore func() *nodev1.Restore
 	// Format returns the cluster's active format. If it is nil, the newest format is used.
 	Format func() uint32
-	// ConfirmInterval is the interval between two acknowledgements of a busy
-	// lane. Default 500 ms.
+	// ConfirmInterval is how often a busy lane commits an acknowledgement, which removes its delivered events
+	// from the outbox. Default 500 ms.
 	ConfirmInterval time.Duration
 	// SendTimeout bounds the delivery of one batch. Default 10 s.
 	SendTimeout time.Duration
@@ -99,14 +99,14 @@ type Config struct {
 	DiskCapped func() error
 	// Freshness supplies the log index and age that STALE reads report. If it is nil, they report zero.
 	Freshness ports.Freshness
-	// Hands is the journal of running handlers. If it is nil, crashes cannot be
-	// attributed to a message.
+	// Hands records which messages are being handled, so that a crash can be attributed to one of them after
+	// a restart. If it is nil, nothing is recorded.
 	Hands ports.InFlightJournal
-	// Metrics may be nil.
+	// Metrics receives the runtime's counters. If it is nil, they are discarded.
 	Metrics ports.Metrics
 	// Tracer records spans. If it is nil, nothing is traced.
 	Tracer trace.Tracer
-	// Logger may be nil.
+	// Logger receives the runtime's log. If it is nil, nothing is logged.
 	Logger *slog.Logger
 }
 
@@ -212,15 +212,16 @@ func (c *Config) WindowOf(def *entity.Definition) time.Duration {
 	return DefaultWindow
 }
 
-// Slack returns how far the issued_at of a kind's command may be ahead of the leader's clock. The
-// leader's clock may be the wrong one, so the slack is generous. It stays well below the window, or
-// else a forgotten key could make new commands look old.
+// Slack returns how far the issued_at of a kind's command may be ahead of the leader's clock. The limit is
+// generous, because the leader's clock may be the wrong one. It must stay well below the idempotency window.
+// Otherwise a key could expire while its issued_at is still recent, and new commands would be refused as too
+// old.
 func (c *Config) Slack(def *entity.Definition) time.Duration { return c.WindowOf(def) / 4 }
 
-// Allowance returns the margin for clients' clocks that is added to the time up to which a kind's keys may
-// have been forgotten. It matters if a command first arrives after the cancellation of its key has been
-// forgotten: the command is still refused, as long as its client's clock is ahead by no more than the
-// allowance.
+// Allowance returns the clock skew of clients that is tolerated when a kind's idempotency keys expire. It is
+// added to the time up to which keys may have expired, and commands issued before the resulting time are
+// refused. A delayed command that arrives after the cancellation of its key has expired is therefore still
+// refused, provided that its client's clock is ahead by no more than the allowance.
 func (c *Config) Allowance(def *entity.Definition) time.Duration {
 	return min(time.Minute, c.Slack(def))
 }

@@ -33,7 +33,8 @@ type Limits struct {
 	// Text bounds a rejection's message and a park reason; longer ones are
 	// truncated.
 	Text int
-	// Hops is the length of a chain of events after which its lane is parked.
+	// Hops limits the length of a chain in which each event's handler emits the next event. An event beyond
+	// the limit is refused, and its lane is parked.
 	Hops int
 	// Outbox limits an entity's unacknowledged outbox events. Above this number, the entity's commands are
 	// refused, but incoming events are still handled.

@@ -32,10 +32,12 @@ func Add(at int64, span time.Duration) int64 {
 // removed together.
 const WindowSlices = 24
 
-// Expiry returns logTime plus window, rounded up to the end of a slice of the window. The store groups keys
-// by expiry time into generations, each of which covers an interval that was fixed by the cluster's first
-// window. Without the rounding, a much longer window would spread its keys over thousands of generations, and
-// each new key is looked up in all of them.
+// Expiry returns logTime plus window, rounded up to a multiple of window/WindowSlices.
+//
+// The rounding limits the number of distinct expiry times. The store groups idempotency keys by expiry time
+// into key generations, whose length was fixed by the window that the cluster started with. Without the
+// rounding, a much longer window would spread its keys over thousands of generations, and each new key is
+// looked up in all of them.
 func Expiry(logTime int64, window time.Duration) int64 {
 	end, slice := Add(logTime, window), max(1, int64(window)/WindowSlices)
 	if over := end % slice; over != 0 {

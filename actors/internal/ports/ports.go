@@ -12,7 +12,7 @@ import (
 	"writ/sharding"
 )
 
-// Leadership is the right to lead a shard for one term.
+// Leadership is this node's authority to write to a shard during one Raft term.
 type Leadership interface {
 	// Context ends when the leadership ends.
 	Context() context.Context
@@ -40,7 +40,7 @@ type Store interface {
 	Entity(ref entity.Ref) (*recordv1.EntityRecord, error)
 	Key(ref entity.Ref, commandType string, key []byte) (*recordv1.KeyRecord, error)
 	Applied(destination, source entity.Ref) (*recordv1.Applied, error)
-	// WaitingLanes returns the lanes of a source that hold unacknowledged events, by destination.
+	// WaitingLanes returns the lanes of the emitter source that hold unacknowledged events, by destination.
 	WaitingLanes(source entity.Ref) (map[entity.Ref]*recordv1.Lane, error)
 	Lane(source, destination entity.Ref) (*recordv1.Lane, error)
 	Rows(source, destination entity.Ref, from uint64, maxEvents, maxBytes int) ([]*recordv1.Row, error)
@@ -59,10 +59,11 @@ type Store interface {
 	// none.
 	DueTimers(after string, until int64, limit int, yield func(position string, ref entity.Ref, name string, t *recordv1.Timer)) (next int64, err error)
 	Expirable(logTime int64) (throughGeneration uint64, ok bool)
-	// KeyHorizon returns the times up to which the idempotency keys of a kind's commands may have been
-	// forgotten. The result dated is for commands with issued_at, and undated is for those without. Both
-	// include the allowance for clients' clocks. The result shared covers the keys of all kinds that were
-	// stored before format 5, and does not include that allowance.
+	// KeyHorizon returns the acceptance times up to which the idempotency keys of a kind's commands may have
+	// expired. The result named dated is for commands with issued_at, and the one named undated is for
+	// commands without it. Both include the margin for clients' clock skew (see Config.Allowance). The result
+	// named shared is for the keys that were stored before format 5, whatever their kind, and does not
+	// include that margin.
 	KeyHorizon(kind string) (dated, undated, shared int64)
 	// AppliedLogTime returns the log time from which a new leader would continue, and whether any
 	// idempotency keys are stored.
@@ -70,8 +71,8 @@ type Store interface {
 	// Range returns the range of hashes that the shard owns.
 	Range() sharding.Range
 
-	// UsesPurge reports whether the shard has ever queued or purged anything. The remaining methods serve
-	// package purge.
+	// UsesPurge reports whether the shard has ever scheduled anything for removal, or removed it. This method
+	// and the following ones exist for package purge.
 	UsesPurge() bool
 	Fence(source entity.Ref) ([]byte, error)
 	SequenceFloor(ref entity.Ref) (uint64, error)
@@ -85,14 +86,16 @@ type Store interface {
 	QueuedLanes(afterSource, afterDestination entity.Ref, limit int, yield func(source, destination entity.Ref)) error
 	Peers(ref entity.Ref, limit int) (destinations, sources []entity.Ref, err error)
 
-	// LaneFloor returns a position that no removed lane of an entity has exceeded, or 0 if the entity's new
-	// lanes begin at 1.
+	// LaneFloor returns an upper bound of the sequence numbers that the removed lanes of the emitter source
+	// have used. It returns 0 if the emitter's new lanes can begin at 1.
 	LaneFloor(source entity.Ref) (uint64, error)
-	// LanesRemovedThrough returns the latest log time at which any removed idle lane was used.
+	// LanesRemovedThrough returns the log time of the most recent use among all idle lanes that the shard has
+	// removed.
 	LanesRemovedThrough() (int64, error)
-	// ScanIdle visits up to limit drained lanes, or marks, and yields those for which idle returns true,
-	// with the number of bytes that their removal rewrites. It returns the position at which to continue,
-	// or "" at the end.
+	// ScanIdle reads one page of the shard's lanes that have no waiting events or, if marks is set, of its
+	// applied marks. It visits up to limit of them, starting at the position from. It yields those for which
+	// idle returns true, each with the number of bytes that the store must rewrite to remove it. It returns
+	// the position of the next page, or "" at the end.
 	ScanIdle(marks bool, from string, limit int, idle func(source, destination entity.Ref, usedAt int64) bool,
 		yield func(lane *recordv1.IdleLane, rewritten int)) (string, error)
 }

@@ -50,8 +50,9 @@ func (p *pass) run(ctx context.Context) error {
 	if err := p.plan(); err != nil {
 		return err
 	}
-	// Create the fence (see relay/stamp.go) only after planning. Every event that the plan saw as
-	// acknowledged was then sent with a stamp below the fence.
+	// Create the fence, which makes destinations refuse late copies of a removed lane's events (see
+	// relay/stamp.go). Do this only after planning, so that the fence is newer than every delivery of the
+	// events that the plan saw as acknowledged.
 	fence := p.sender.NewFence(p.Leadership)
 	p.expire(ctx)
 	_, asked := p.send(ctx, p.requests)
@@ -62,7 +63,8 @@ func (p *pass) run(ctx context.Context) error {
 	return errors.Join(err, unread)
 }
 
-// plan reads the queued lanes and the due entities, and decides on the steps of the pass.
+// plan reads the lanes that are queued for closing and the entities that are due for removal, and decides
+// what the pass does with each.
 func (p *pass) plan() error {
 	p.lanes = map[laneName]uint64{}
 	store, queued := p.Store, 0
@@ -75,8 +77,9 @@ func (p *pass) plan() error {
 		p.after = laneName{}
 	}
 	var due []entity.Ref
-	// No entity expires while the clock is suspect, or before a restored cluster has delivered its waiting
-	// events. Queued lanes are still purged, because a closed lane would block its source.
+	// Expire no entity while the clock is suspect, or before a restored cluster has delivered its waiting
+	// events. Still remove the queued lanes, because an emitter cannot send to a destination while its old
+	// lane there is closed but not yet removed.
 	if err == nil && p.cfg.TimersHeld() == "" {
 		due, err = store.DueEntities(p.Leadership.LogTime(), maxPage)
 	}
@@ -161,8 +164,9 @@ func windowOf(cfg *config.Config, def *entity.Definition) time.Duration {
 	return config.DefaultWindow
 }
 
-// closeLanes closes the planned lanes, has their destinations remove the applied marks, and removes the
-// lanes. A lane that fails at one of these steps stays in the queue.
+// closeLanes removes the lanes in p.lanes in three steps. It closes them to new events, asks their
+// destinations to replace the applied marks with fence, and then deletes the lanes' records. If a step fails
+// for a lane, a later pass tries that lane again.
 func (p *pass) closeLanes(ctx context.Context, fence []byte) error {
 	if len(p.lanes) == 0 {
 		return nil
@@ -194,9 +198,9 @@ func (p *pass) closeLanes(ctx context.Context, fence []byte) error {
 			requests = append(requests, requestFor(step, name.destination, name.source))
 		}
 	}
-	// Confirm the leadership before the fence is used. A deposed leader may have read a lane that its
-	// successor has closed, and the deposed leader's fence would be too low to keep out that lane's late
-	// events.
+	// Confirm the leadership before sending the fence to the destinations. A deposed leader may have read a
+	// lane that its successor has closed. The deposed leader's fence is older than the successor's
+	// deliveries, so it would not stop late copies of them.
 	if err := p.await(ctx, 1, func(_ int, done func(error)) { p.Leadership.Barrier(done) }); err != nil {
 		return err
 	}
@@ -269,7 +273,8 @@ func (p *pass) send(ctx context.Context, requests []*nodev1.DeliverRequest) (don
 	return done, failed
 }
 
-// propose commits steps. It ignores a step that is refused because its entity has changed since the plan.
+// propose commits the given purge steps and waits for their results. It is not an error if a step is refused
+// because its entity has changed since the pass read it.
 func (p *pass) propose(ctx context.Context, steps []*recordv1.Purge) error {
 	for page := range slices.Chunk(steps, relay.MaxBatchLanes) { // in pages, so that commands are not delayed
 		if err := p.await(ctx, len(page), func(i int, done func(error)) {

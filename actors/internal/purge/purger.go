@@ -22,14 +22,17 @@ import (
 
 // A shard's leader removes deleted entities, and the lanes from and to them, in passes:
 //
-//  1. It asks the entities that have sent events to a due entity to queue those lanes for closing.
-//  2. It closes its own drained lanes: those that are queued, and those of due entities.
-//  3. It has their destinations remove the applied marks (see relay/stamp.go), and removes the lanes.
-//  4. It removes each due entity that has nothing left, and reschedules the others.
+//  1. For each entity that is due for removal, it asks the emitters that have sent events to that entity to
+//     queue their lanes to it for closing.
+//  2. It closes this shard's lanes that are queued or that belong to a due entity, if all of their events
+//     are acknowledged.
+//  3. It asks the destinations of the closed lanes to remove the applied marks (see relay/stamp.go), and then
+//     removes the lanes.
+//  4. It removes each due entity that has no lanes or applied marks left, and reschedules the others.
 //
 // Each step is a record that the state machine validates, and the queue is in the store, so a new leader can
-// continue. These steps bypass the activations. If an activation still uses the number of a removed lane, its
-// next record is refused and it is replaced.
+// continue. These steps bypass the activations. If an activation continues the numbering of a removed lane,
+// its next record is refused, and a new activation reads the entity from the store again.
 const (
 	// maxPage limits the number of entities, and of queued lanes, in one pass.
 	maxPage = 2048
@@ -42,9 +45,9 @@ const (
 	warnEvery = time.Minute
 	// maxExpiring limits the number of idle entities that are being deleted at once.
 	maxExpiring = 128
-	// fenceAge is how long a pass waits between creating its fence and using it. The wait lets unrelated
-	// deliveries that are in transit arrive first. The fence would otherwise refuse them, and they would have
-	// to be sent again.
+	// fenceAge is how long a purge waits between creating a fence and sending it to the destinations. A fence
+	// also refuses the first deliveries of unrelated lanes if they were sent before it was created. The wait
+	// lets those arrive first, so that they need not be sent again.
 	fenceAge = 500 * time.Millisecond
 	// minPurgeRetry and maxPurgeRetry bound the delay before an entity that still has lanes is checked again.
 	// Within these bounds, the delay is one slice of the kind's idempotency window (see nanos.WindowSlices).
@@ -75,8 +78,8 @@ type Purger struct {
 	expiring bool // an Expire record is in flight
 	// cancel stops the running pass. It is nil if no pass is running.
 	cancel context.CancelFunc
-	// resume is where the next pass continues among the queued lanes, so that lanes whose destination
-	// is down do not starve the others.
+	// resume is the position in the queue of lanes to close at which the next pass starts. Passes do not
+	// always start at the front, because lanes whose destination is down would then starve the others.
 	resume  laneName
 	review  review
 	sweeper sweeper
@@ -94,7 +97,8 @@ type Message struct {
 	from *Purger
 	// pass is the pass that has ended, or nil if the message reports the result of an Expire record.
 	pass *pass
-	// sweep is the page of a sweep that has ended. If it is set, pass is nil.
+	// sweep is set if the message reports that one page of a sweep for idle lanes has been processed. The
+	// field pass is then nil.
 	sweep *sweepPage
 }
 
@@ -219,17 +223,19 @@ func (p *Purger) startPass() {
 	})
 }
 
-// IdleExpiry is the work of a call that deletes an idle entity, provided that it is still at Version.
+// IdleExpiry is the Work of an admission.Call that deletes an idle entity, provided that the entity is still
+// at Version.
 type IdleExpiry struct{ Version uint64 }
 
-// Request is the work of a call in which another shard asks this shard to carry out a purge step.
+// Request is the Work of an admission.Call in which another shard asks this shard to carry out a purge step.
 type Request struct {
 	Step *recordv1.Purge
 	// From is the entity at the other end of the lane.
 	From entity.Ref
 }
 
-// Take commits a step that another shard asks for, and answers the call.
+// Take carries out the purge step in req, which another shard has asked for, and answers the call c with the
+// result.
 func (p *Purger) Take(c *admission.Call, req *Request) {
 	step := &recordv1.Purge{Step: req.Step.GetStep(), Entity: protoref.Of(c.Ref), Other: protoref.Of(req.From)}
 	switch step.GetStep() { //nolint:exhaustive // a shard takes the others by itself

@@ -11,14 +11,16 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// An entity's due time is set by its last commit, with the options that its kind had then. A deploy
-// may have changed them, so each new leader reviews the entities of the kinds that have such options,
-// one page per pass. An entity that is due too early is corrected when its time comes (planEntity).
+// The time at which an entity is due to expire or to be purged was computed by its last commit, from the
+// ExpireIdle and PurgeDeleted options that its kind had then. A deploy may have changed those options. Each
+// new leader therefore reviews the entities of the kinds that have them, one page per pass, and corrects due
+// times that are missing or too late. A due time that is too early is corrected by planEntity when it is
+// reached.
 
 // maxReviewed is the number of entities that one pass reviews.
 const maxReviewed = 1024
 
-// review is the progress of a leader's review.
+// review tracks how far a new leader has got in checking the due times of its shard's entities.
 type review struct {
 	needed   bool   // set if any kind has ExpireIdle or PurgeDeleted
 	position string // where the next page begins

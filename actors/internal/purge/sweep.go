@@ -20,26 +20,29 @@ import (
 	"writ/sharding"
 )
 
-// A shard's leader removes idle lanes in sweeps (decision 0051). A sweep reads all lanes and then all
-// marks, one page at a time:
+// A shard's leader removes idle lanes in periodic scans, called sweeps (decision 0051). A sweep reads all of
+// the shard's outgoing lanes, and then the applied marks of all incoming lanes, one page at a time:
 //
-//  1. It removes each drained lane that has been idle for the window of its source's kind. This needs
-//     nothing from the destination.
-//  2. It asks the sources' shards which lanes of its idle marks they have removed. The answer has a fence.
-//  3. It removes those marks, and raises the fence.
+//  1. It removes each outgoing lane that has no waiting events and has been idle for the idempotency window
+//     of its emitter's kind. The destination is not involved.
+//  2. For the applied marks that are idle, it asks the emitters' shards whether they have removed the lanes.
+//     Each answer includes a fence, which identifies late copies of the lanes' events (see relay/stamp.go).
+//  3. It removes the applied marks of the removed lanes, and stores the fence in their place.
 //
-// A sweep stores nothing about its progress. A new leader starts from the beginning. Time only selects the
-// lanes, and removing one at any other time would be just as safe. Lanes to sinks are left alone.
+// A sweep does not store its progress, so a new leader starts from the beginning. The idle time only selects
+// which lanes to remove, and correctness does not depend on it. Lanes to sinks are never removed by a sweep.
 const (
-	// maxSwept is the number of lanes or marks that one page of a sweep reads.
+	// maxSwept is the number of lanes or applied marks that one page of a sweep reads.
 	maxSwept = 8192
-	// maxRewritten is the size of the entity records from which a removal record takes no more lanes.
+	// maxRewritten limits the bytes of entity records that one Raft record may rewrite to remove idle lanes.
+	// Once the limit is reached, further lanes go into the next Raft record.
 	maxRewritten = 1 << 20
 	// sweepsPerWindow is the number of sweeps that begin within the shortest window of any kind.
 	sweepsPerWindow = 4
 )
 
-// sweeper is the progress of a leader's sweeps.
+// sweeper tracks a leader's progress in sweeping its shard, which means scanning it for idle lanes and
+// applied marks to remove.
 type sweeper struct {
 	// cancel stops the running page. It is nil if no page is running.
 	cancel context.CancelFunc
@@ -55,7 +58,7 @@ type sweepPage struct {
 	Shard
 	cfg *config.Config
 
-	marks    bool   // the sweep has reached the marks
+	marks    bool   // set once the sweep has read all lanes and is reading the applied marks
 	position string // where the page begins; after it has run, where the next one does
 	// unreachable holds the shards that have failed to answer. The rest of the sweep does not wait for them.
 	unreachable map[uint32]bool
@@ -93,8 +96,9 @@ func (p *Purger) sweepInterval() time.Duration {
 	return max(shortest/sweepsPerWindow, minPurgeRetry)
 }
 
-// endSweepPage continues after a page. If the page found little to remove, the next one waits for a tick,
-// which bounds the cost of reading lanes that are in use.
+// endSweepPage starts the next page of the sweep after page has been processed, or ends the sweep. If page
+// had little to remove, the next one is left for the next tick, which limits the cost of scanning lanes that
+// are in use.
 func (p *Purger) endSweepPage(page *sweepPage) {
 	s := &p.sweeper
 	s.cancel = nil
@@ -110,7 +114,7 @@ func (p *Purger) endSweepPage(page *sweepPage) {
 	}
 }
 
-// run reads the page, and removes what is idle in it.
+// run reads one page of lanes or applied marks from the store, and removes those that are idle.
 func (s *sweepPage) run(ctx context.Context) (err error) {
 	now, windows := s.Leadership.LogTime(), map[string]time.Duration{}
 	for def := range s.cfg.Registry.All() {
@@ -144,7 +148,8 @@ func (s *sweepPage) run(ctx context.Context) (err error) {
 	return nil
 }
 
-// removeMarks removes those of the marks whose lanes have been removed.
+// removeMarks asks the emitters' shards which of the lanes of the given applied marks they have removed, and
+// then removes the applied marks of those lanes.
 func (s *sweepPage) removeMarks(ctx context.Context, marks []*recordv1.IdleLane) (failed error) {
 	byShard := map[uint32][]*recordv1.IdleLane{}
 	for _, mark := range marks {
@@ -175,7 +180,8 @@ func (s *sweepPage) removeMarks(ctx context.Context, marks []*recordv1.IdleLane)
 	return failed
 }
 
-// ask asks a shard which of some lanes it has removed, and returns the step that removes their marks.
+// ask asks the emitters' shard which of the given lanes it has removed. It returns the purge step that
+// removes the applied marks of those lanes from this shard.
 func (s *sweepPage) ask(ctx context.Context, shard uint32, lanes []*recordv1.IdleLane) (*recordv1.Purge, error) {
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.SendTimeout)
 	defer cancel()
@@ -186,7 +192,8 @@ func (s *sweepPage) ask(ctx context.Context, shard uint32, lanes []*recordv1.Idl
 	return answer.GetPurge(), err
 }
 
-// commit proposes a step and waits for its result, so that commands are committed between two steps.
+// commit proposes a purge step and waits for its result. Proposing one step at a time lets clients' commands
+// be committed in between. end is the metric label, and says which end of the lanes is removed.
 func (s *sweepPage) commit(ctx context.Context, step *recordv1.Purge, end string) error {
 	result := make(chan error, 1)
 	s.Leadership.Propose(&recordv1.Record{Body: &recordv1.Record_Purge{Purge: step}}, func(err error) { result <- err })
@@ -202,8 +209,9 @@ func (s *sweepPage) commit(ctx context.Context, step *recordv1.Purge, end string
 	}
 }
 
-// findRemoved answers a destination's shard with those of the lanes that this shard has removed, and with a
-// fence above every delivery of their events. It may run in any goroutine.
+// findRemoved answers the call c from a destination's shard, which asks which of the given lanes this shard
+// has removed. The answer includes a fence, with which the destination can refuse late copies of those lanes'
+// events (see relay/stamp.go). findRemoved may run in any goroutine.
 func (p *Purger) findRemoved(c *admission.Call, lanes []*recordv1.IdleLane) {
 	own := p.Store.Range()
 	step := &recordv1.Purge{Step: recordv1.Purge_REMOVE_IDLE_MARKS, SourceFirst: own.First, SourceLast: own.Last}
@@ -227,7 +235,9 @@ func (p *Purger) findRemoved(c *admission.Call, lanes []*recordv1.IdleLane) {
 		return
 	}
 	step.Fence = p.sender.NewFence(p.Leadership)
-	// A deposed leader may have missed a lane, or seen its successor remove one. Its fence would be too low.
+	// Confirm the leadership before answering. A deposed leader may not know of a new lane, or may have seen
+	// its successor remove one. Its fence would be older than the successor's deliveries, and would not stop
+	// late copies of them.
 	p.Leadership.Barrier(func(err error) {
 		if err != nil {
 			c.Refuse(err)

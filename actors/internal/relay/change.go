@@ -11,7 +11,8 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// Change is an operator's change of a lane.
+// Change is an operator's request to pause or resume the lane to the destination To, or to skip its first
+// event.
 type Change struct {
 	To     entity.Ref
 	Update *recordv1.LaneUpdate
@@ -26,7 +27,7 @@ type Change struct {
 func (s *Sender) SkipAtDestination(
 	ctx context.Context, leadership ports.Leadership, store ports.Store, source, destination entity.Ref, sequence uint64,
 ) (taken bool, err error) {
-	cfg, stamp := s.cfg, stampOf(leadership, s.ticks.Load()) // before the lane is read, as in job.read
+	cfg, stamp := s.cfg, stampOf(leadership, s.ticks.Load()) // the stamp must be taken before the lane is read; see job.read
 	lane, err := store.Lane(source, destination)
 	if err != nil || lane.GetConfirmed()+1 != sequence {
 		return false, err
@@ -54,7 +55,7 @@ func (s *Sender) SkipAtDestination(
 	return true, nil
 }
 
-// DeliverOne sends a batch of one lane.
+// DeliverOne sends the delivery of a single lane as a batch of its own, and returns the destination's answer.
 func DeliverOne(
 	ctx context.Context, by ports.Transport, lane *nodev1.DeliverRequest,
 ) (answer *nodev1.DeliverResponse, transient error) {

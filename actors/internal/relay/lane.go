@@ -46,7 +46,7 @@ type Lane struct {
 
 	writing     bool        // set while a record is in flight
 	writeFailed bool        // set after a record has failed; no acknowledgement is proposed until the pause ends
-	verdict     *verdict    // the verdict that waits to be committed, or nil
+	verdict     *verdict    // the reaction to a refused or skipped event that must still be committed, or nil
 	changes     []*Change   // operators' changes, oldest first
 	ackedAt     time.Time   // when the last acknowledgement was proposed
 	ackTimer    *time.Timer // triggers a delayed acknowledgement; nil if there is none
@@ -58,7 +58,7 @@ type Lane struct {
 
 // laneState mirrors a lane's stored record.
 type laneState struct {
-	base     uint64 // the position after which the lane began
+	base     uint64 // the lane's first event has the sequence number base+1
 	numbered uint64
 	acked    uint64
 	attempts uint32
@@ -94,8 +94,8 @@ type retries struct {
 	unknown time.Time
 }
 
-// verdict is the consequence of a refusal: an attempt to count, a skip, or parking the lane. It must be
-// committed before the event is sent again.
+// verdict is the change to a lane's record that a destination's answer requires: counting a failed attempt,
+// recording a skip, or parking the lane. It must be committed before the event is sent again.
 type verdict struct {
 	sequence uint64
 	kind     nodev1.Refusal_Kind
@@ -104,7 +104,8 @@ type verdict struct {
 	skip     bool // record that the destination has skipped the event
 }
 
-// awaited reports whether the lane must wait for a verdict or an operator's change to be committed.
+// awaited reports whether the lane must not send until a change to its record is committed. That change is
+// either l.verdict or an operator's request.
 func (l *Lane) awaited() bool { return l.verdict != nil || len(l.changes) > 0 }
 
 // quiescent reports whether the lane has nothing to do and nothing in flight.
@@ -148,8 +149,8 @@ func (r *relay) sent(j *job) {
 	}
 	// Ignore the position in an answer that reports a gap, because none of the events were applied.
 	if j.err == nil && !j.answer.GetGap() {
-		// Count only events that were sent, because the destination's position may stem from before a
-		// restore.
+		// Count only the events that this delivery has sent as applied. The destination may report a higher
+		// number, which it reached before a restore.
 		through := min(j.answer.GetApplied(), j.last)
 		if skipped != 0 {
 			// Stop before the skipped event. The skip must be committed before that event is acknowledged, or
@@ -277,7 +278,8 @@ func (r *relay) awaitUpgrade(l *Lane, reason string) bool {
 	return true
 }
 
-// decide blocks the lane until a verdict is committed.
+// decide sets d as the lane's verdict, which is the next change to commit to the lane's record. The lane
+// sends nothing until that change is committed.
 func (r *relay) decide(l *Lane, d *verdict) {
 	// Clear the lane's transient error, because the lane's record will hold the reason for the verdict.
 	r.Errors.forget(r, l)

@@ -25,8 +25,9 @@ type written struct {
 // ackDue is the message that reports that a lane's delayed acknowledgement is due.
 type ackDue struct{ lane *Lane }
 
-// write proposes the next record of a lane, if one is due. Acknowledgements come first, because only the
-// first unacknowledged event of a lane can be counted or skipped.
+// write proposes the next change to a lane's record, if there is one and none is in flight. Acknowledgements
+// come first, because a failed attempt or a skip can be recorded only for the first unacknowledged event of a
+// lane.
 func (r *relay) write(l *Lane) {
 	switch {
 	case l.writing:
@@ -64,7 +65,8 @@ func (l *Lane) stopAckTimer() {
 	}
 }
 
-// settle proposes the record for a verdict.
+// settle proposes the change to the lane's record that the verdict d calls for: a skip, one more failed
+// attempt, or parking the lane.
 func (r *relay) settle(l *Lane, d *verdict) {
 	switch {
 	case l.state.status != recordv1.Lane_ACTIVE || d.sequence <= l.state.acked && !d.park:
@@ -104,8 +106,8 @@ func (r *relay) propose(l *Lane, u *recordv1.LaneUpdate) {
 	r.Leadership.ProposeWithin(ackBatchDelay, rec, then)
 }
 
-// flushNow makes the leadership commit its delayed records at once. A barrier does that, because it triggers
-// a log entry that includes everything queued.
+// flushNow makes the leader commit at once the records that are waiting to share a log entry, such as
+// acknowledgements. It requests a barrier, which triggers a log entry that includes everything queued.
 func (r *relay) flushNow() { r.Leadership.Barrier(func(error) {}) }
 
 // written handles the commit result of a lane's record.
@@ -128,7 +130,8 @@ func (r *relay) written(m *written) {
 	r.step(l)
 }
 
-// committed updates a lane in memory as the state machine has updated its record.
+// committed applies u, which has just been committed to the lane's stored record, to the lane's state in
+// memory.
 func (r *relay) committed(l *Lane, u *recordv1.LaneUpdate) {
 	switch d := l.verdict; change := u.GetChange().(type) {
 	case *recordv1.LaneUpdate_Confirm:

@@ -165,9 +165,9 @@ func (r *relay) work(message any) {
 	}
 }
 
-// taken decrements Counts.Relaying for a message from the activation that the relay has handled. It must be
-// called after the lanes that the message made busy have been counted. A stopped relay does not decrement the
-// count, so its unfinished work stays visible.
+// taken decrements Counts.Relaying after the relay has handled a message from its activation. Call it only
+// after step has counted the lanes that the message made busy, so that the count does not drop to 0 in
+// between. A stopped relay leaves the count as it is, which shows that events remain to be delivered.
 func (r *relay) taken() {
 	if !r.stopped() {
 		r.Counts.Relaying.Add(-1)
@@ -228,7 +228,8 @@ func (r *relay) reload(l *Lane) {
 		return
 	}
 	if state.numbered == 0 || state.base > l.state.acked {
-		// The lane that the relay knew was removed, so all its events were acknowledged.
+		// The stored lane was removed, and may have been started again. A lane is removed only when all of
+		// its events are acknowledged, so count them as acknowledged.
 		r.acknowledged(l, l.state.numbered)
 		l.state.acked, l.applied = state.base, state.base
 	}
@@ -240,7 +241,7 @@ func (r *relay) reload(l *Lane) {
 func (r *relay) grow(events []*recordv1.Row) {
 	for _, event := range events {
 		switch l, n := r.lanes.Get(protoref.Entity(event.GetDestination())), event.GetLaneSequence(); {
-		case l == nil: // the store has the event, unless it has been acknowledged
+		case l == nil: // the lane is not in memory, and is read from the store below
 		case n == l.state.numbered+1 && l.state.numbered > 0:
 			l.state.numbered = n
 		case l.quiescent(): // the event was delivered already, or the lane was removed and begins again

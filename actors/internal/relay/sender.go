@@ -54,7 +54,7 @@ type job struct {
 	outdated atomic.Bool
 
 	stamp     []byte
-	base      uint64 // the position after which the stored lane began
+	base      uint64 // the first event of the stored lane has the sequence number base+1
 	recipient *recipient
 	bytes     int64
 	spans     []trace.Span
@@ -70,7 +70,7 @@ type job struct {
 type Sender struct {
 	cfg     *config.Config
 	system  *actorsystem.System
-	ticks   atomic.Uint64   // the last part of a stamp; see stamp.go
+	ticks   atomic.Uint64   // the counter in the stamps that order deliveries; see stamp.go
 	bundler ports.Bundler   // nil if the transport is not a Bundler
 	life    context.Context //nolint:containedctx // ends the batches in flight at close
 	cancel  context.CancelFunc
@@ -81,8 +81,8 @@ type Sender struct {
 	shared map[slotKey]*sendSlot
 }
 
-// routeKey identifies a route. Lanes that are likely to be slow get separate routes, so that the other lanes
-// never queue behind them.
+// routeKey identifies a route, which is a queue of deliveries to one shard. Lanes that are likely to be slow
+// get separate routes, so that the other lanes never queue behind them.
 type routeKey struct {
 	shard   uint32
 	retry   bool // set for lanes whose last delivery failed or was refused
@@ -98,8 +98,8 @@ type unanswered struct {
 	bytes int64
 }
 
-// route holds the deliveries to one shard. It uses at most half of the shard's capacity for deliveries, and a
-// quarter of each entity's.
+// route queues the deliveries to one destination shard. Its deliveries in flight may use up to half of that
+// shard's limits (ShardCalls and ShardBytes), and up to a quarter of each destination entity's limits.
 type route struct {
 	unanswered
 	key        routeKey
@@ -107,11 +107,11 @@ type route struct {
 	recipients map[entity.Ref]*recipient // the recipients that have jobs queued or in flight
 	ready      []*recipient              // the recipients that can send a queued job, in round-robin order
 	open       int                       // number of batches in flight
-	planned    bool                      // set while the route waits in a send slot for its next batch to be packed
-	alone      sendSlot                  // the route's own send slot, used if its batches are not bundled with others
+	planned    bool                      // set while the route is scheduled in a sendSlot to have its next batch packed
+	alone      sendSlot                  // schedules the route's batches when they are not bundled with those of other routes
 }
 
-// recipient holds the deliveries to one entity.
+// recipient holds the deliveries that are queued or in flight for one destination entity.
 type recipient struct {
 	unanswered
 	jobs  []*job
@@ -151,7 +151,8 @@ func (s *Sender) queue(j *job) {
 	s.offer(r, j.recipient)
 }
 
-// offer adds a recipient to the route's ready list if it has jobs and capacity. The caller holds mu.
+// offer adds the recipient t to the ready list of the route r, if t has queued jobs and is below its limit of
+// deliveries in flight. It then schedules the route's next batch. The caller holds mu.
 func (s *Sender) offer(r *route, t *recipient) {
 	if limits := &s.cfg.Limits; !t.ready && len(t.jobs) > 0 && 4*t.lanes < limits.EntityCalls &&
 		4*t.bytes < limits.EntityBytes {
@@ -211,14 +212,15 @@ func (s *Sender) pack(r *route) *batch {
 
 // read loads a job's events, unless it has them already, and keeps only those of the first event's epoch.
 func (j *job) read(bytes int) error {
-	// Take the stamp before checking that the relay is running. A stopped relay must never send with a stamp
-	// that was taken after it stopped.
+	// Take the delivery's stamp, which orders it relative to purges (see stamp.go), before checking that the
+	// relay is running. A stopped relay must never send with a stamp that was taken after it stopped.
 	j.stamp = stampOf(j.relay.Leadership, j.relay.sender.ticks.Load())
 	if j.relay.stopped() {
 		return context.Canceled
 	}
-	// The store must show the first event as unacknowledged after the stamp was taken. Otherwise the stamp
-	// could be above the fence that has replaced the lane's mark.
+	// Check in the store that the first event is still unacknowledged, now that the stamp is taken. If it
+	// were acknowledged, a purge could already have removed the lane. A stamp newer than that purge would
+	// make the destination apply the event a second time.
 	stored, err := j.relay.Store.Lane(j.relay.Ref, j.to)
 	if err != nil {
 		return fmt.Errorf("read the lane: %w", err)
@@ -241,8 +243,8 @@ func (j *job) read(bytes int) error {
 		}
 		j.events = events
 	}
-	// Check only after the read. Otherwise an event that was emitted after an operator paused the lane could
-	// be sent.
+	// Check for an operator's change only after reading the events. Otherwise an event that was emitted after
+	// an operator paused the lane could be sent.
 	if j.outdated.Load() {
 		return context.Canceled
 	}
@@ -329,7 +331,8 @@ func CompareRefs(a, b *entity.Ref) int {
 	return cmp.Or(cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Tenant, b.Tenant))
 }
 
-// finish releases a job's capacity and returns the job to its relay.
+// finish stores the answer or the error in j, stops counting j against the limits of its route and its
+// recipient, and sends j back to its relay.
 func (s *Sender) finish(r *route, j *job, answer *nodev1.DeliverResponse, err error) {
 	j.err = err
 	if err == nil {
@@ -363,8 +366,9 @@ func (s *Sender) Close() {
 	s.wg.Wait()
 }
 
-// withOpening sets Opens in the first event if it is the first of a lane that does not begin at 1. It
-// returns a copy in that case, because events are shared.
+// withOpening returns events with the Opens flag set in the first one, if that event starts a lane whose
+// numbering does not begin at 1. The flag tells the destination that no earlier events are missing. The flag
+// is set in a copy, because events are shared.
 func withOpening(events []*recordv1.Row, lane *recordv1.Lane) []*recordv1.Row {
 	if lane.GetBase() == 0 || events[0].GetLaneSequence() != lane.GetBase()+1 {
 		return events

@@ -26,7 +26,8 @@ const (
 	batchSlowdown  = 500 * time.Microsecond
 )
 
-// sendSlot schedules the next call for the routes that share it. It is guarded by Sender.mu.
+// sendSlot schedules the next network call to one node. That call carries one batch for each of the routes
+// that are waiting in the slot. A sendSlot is guarded by Sender.mu.
 type sendSlot struct {
 	node   string // the leader of the routes' shards, or "" in the slot of a single route
 	routes []*route
@@ -34,13 +35,15 @@ type sendSlot struct {
 	timer  *time.Timer // set from when the call is scheduled until its batches are packed
 }
 
-// slotKey is a routeKey with a node in place of the shard.
+// slotKey identifies a sendSlot that is shared by the routes to all shards that one node leads. retry and
+// outside have the same meaning as in routeKey.
 type slotKey struct {
 	node           string
 	retry, outside bool
 }
 
-// plan adds a route that has something to send to its send slot, and schedules the slot. The caller holds mu.
+// plan schedules the next batch of the route r, if r has something to send and is not scheduled yet. The
+// caller holds mu.
 func (s *Sender) plan(r *route) {
 	if r.planned || !s.sendable(r) {
 		return
@@ -50,9 +53,10 @@ func (s *Sender) plan(r *route) {
 	s.schedule(d, time.Duration(max(0, r.open-maxOpenBatches))*batchSlowdown)
 }
 
-// slotOf returns the send slot for a route. That is the shared slot of the shard's leader, if the leader is
-// known and accepts bundles. A route with many open batches uses its own slot, so that its slowdown delays no
-// other route.
+// slotOf returns the sendSlot that schedules the next batch of the route r. Routes to shards with the same
+// leader share a slot, so that their batches go out in one call. A route uses a slot of its own if bundling
+// is not available, if the leader is unknown, or if the route has so many unanswered batches that it must be
+// slowed down, which would delay the other routes.
 func (s *Sender) slotOf(r *route) *sendSlot {
 	if s.bundler == nil || r.open > maxOpenBatches || s.cfg.Format() < format.Bundles {
 		return &r.alone
@@ -84,7 +88,8 @@ func (s *Sender) cancelSlot(d *sendSlot) {
 	}
 }
 
-// fill packs a batch for each route of a slot, and schedules the slot's next call.
+// fill packs one batch for each route that is waiting in d, and returns the batches. It also schedules the
+// next call of d.
 func (s *Sender) fill(d *sendSlot) (batches []*batch) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

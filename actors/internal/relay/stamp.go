@@ -7,19 +7,26 @@ import (
 	"writ/actors/internal/ports"
 )
 
-// An applied mark makes a destination ignore late copies of its lane's events. When a purge removes the mark,
-// a fence takes over that job. The destination's shard stores one fence per hash range of sources.
+// This file defines stamps and fences, which stop late copies of events from being applied again after their
+// lane has been purged. Normally the lane's applied mark at the destination identifies such copies, but a
+// purge removes that mark.
 //
-// Every delivery has a stamp, which consists of the epoch and term of the sending leader and a counter of its
-// node. A fence is a stamp that was taken after the lane was seen drained, so every copy of the lane's events
-// has a lower stamp. A delivery whose stamp is below the fence cannot start a lane. If that delivery was not
-// a late copy, its relay sends it again with a new stamp. A lane that starts again from 1 stores its first
-// stamp in its mark. That stamp keeps out both the old lane's events and a late request to remove the mark.
+// Every delivery has a stamp: a logical timestamp that consists of the epoch and term of the sending leader
+// and a counter of its node. A fence is a stamp that was taken after all events of the lane were
+// acknowledged, so every copy of those events has a lower stamp. The destination's shard stores the fence
+// when it removes the applied mark, and keeps one fence per hash range of emitters. A delivery whose stamp is
+// below the fence cannot start a lane. If that delivery was not a late copy, its relay sends it again with a
+// new stamp.
 //
-// Stamps keep increasing across a split, because a child's terms continue those of its parent. The stamps of
-// two siblings are unrelated, so a fence covers only the range of the shard that took it.
+// When a lane starts again from 1, its applied mark stores the stamp of its first delivery. The destination
+// uses that stamp to refuse both the old lane's events and a late request to remove the applied mark.
+//
+// Stamps keep increasing across a split, because a child shard's terms continue those of its parent. The
+// stamps of two sibling shards are unrelated, so a fence covers only the hash range of the shard that created
+// it.
 
-// stampOf encodes a stamp so that stamps can be compared as bytes.
+// stampOf returns the stamp that orders a delivery: the leadership's epoch and term, followed by tick. It is
+// encoded so that stamps can be compared with bytes.Compare.
 func stampOf(leadership ports.Leadership, tick uint64) []byte {
 	stamp := make([]byte, 0, 16)
 	for _, n := range [...]uint64{leadership.Epoch(), leadership.Term(), tick} {
@@ -31,7 +38,8 @@ func stampOf(leadership ports.Leadership, tick uint64) []byte {
 	return stamp
 }
 
-// NewFence returns a stamp that is higher than that of every delivery sent so far under a leadership.
+// NewFence returns a stamp that is higher than that of every delivery sent so far under leadership. A
+// destination that stores it as a fence refuses to start a lane with any of those deliveries.
 func (s *Sender) NewFence(leadership ports.Leadership) []byte {
 	return stampOf(leadership, s.ticks.Add(1))
 }

@@ -15,7 +15,8 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// Firing is the work of a call that fires a timer, provided that the timer's Set is unchanged.
+// Firing is the Work of an admission.Call that fires the timer called Name. Set is the entity version that
+// set the timer. If the timer has been set again since then, the call does nothing.
 type Firing struct {
 	Name string
 	Set  uint64
@@ -37,8 +38,8 @@ const (
 	timerPage = 128
 	// retryTimer is the delay before a refused firing, or a pass that could not start, is tried again.
 	retryTimer = time.Second
-	// slowTimers is how long a pass waits for firing timers to finish before it marks one entity as slow and
-	// continues without it (see relieve).
+	// slowTimers is how long a pass over the due timers may be stalled because too many are still firing.
+	// After that time, it stops waiting for the entity that has the most of them (see relieve).
 	slowTimers = time.Second
 )
 
@@ -71,8 +72,8 @@ type Queue struct {
 	// An entity's value in slow is true if a pass has skipped one of its timers.
 	fires map[entity.Ref]int
 	slow  map[entity.Ref]bool
-	// uncompared holds the schedules whose timers have not been compared with their declarations in this
-	// term.
+	// uncompared holds the schedules that are declared in this binary and that have not been checked against
+	// their stored timers in this term.
 	uncompared map[timerID]struct{}
 }
 
@@ -293,7 +294,8 @@ func (t *Queue) relieve(now time.Time) {
 	t.readOn()
 }
 
-// remember records a time at which another pass will be needed.
+// remember records that another pass over the due timers is needed no later than the time at. conclude
+// schedules that pass.
 func (t *Queue) remember(at int64) {
 	if at != 0 && (t.earliestLeft == 0 || at < t.earliestLeft) {
 		t.earliestLeft = at
@@ -370,8 +372,8 @@ func schedules(registry *entity.Registry) map[timerID]struct{} {
 	return all
 }
 
-// compareSchedules asks the entities of this shard's schedules to compare their timers with the declarations,
-// unless they have done so in this term.
+// compareSchedules makes each entity of this shard that has a declared schedule check that its stored timer
+// matches the declaration. Each schedule is checked once per term.
 func (t *Queue) compareSchedules(route func(*admission.Call)) {
 	for id := range t.uncompared {
 		switch owns, known := t.cfg.Owns(t.Number, id.ref); {
