@@ -27,7 +27,8 @@ func newArchive(t *testing.T) *Archive {
 	return a
 }
 
-// dated adds a backup of some days ago, which takes the shard of another one over if given.
+// dated adds a backup that is the given number of days old. If the cut over is not nil, the backup reuses
+// that cut's shard file.
 func dated(t *testing.T, a *Archive, days int, over *Cut) *Cut {
 	t.Helper()
 	at := time.Now().Add(time.Duration(-24*days) * time.Hour).Truncate(time.Second)
@@ -49,7 +50,7 @@ func TestRetention(t *testing.T) {
 	t.Parallel()
 	a := newArchive(t)
 	ids := []string{dated(t, a, 2, nil).ID, dated(t, a, 4, nil).ID, dated(t, a, 6, nil).ID}
-	must(t, a.store.Remove(t.Context(), dated(t, a, 1, nil).MetaFile.Name)) // the newest does not count
+	must(t, a.store.Remove(t.Context(), dated(t, a, 1, nil).MetaFile.Name)) // the newest backup lacks a file, so it does not count
 	l, err := a.List(t.Context())
 	must(t, err)
 	for rules, reused := range map[Retention]int{{}: 3, {Count: 1}: 0, {Count: 3}: 1, {Age: time.Second}: 0, {Age: 120 * time.Hour}: 2, {3, time.Hour}: 1} {
@@ -148,7 +149,7 @@ func TestKeyFiles(t *testing.T) {
 	}
 }
 
-// Nothing that is read panics, and a manifest names no file outside its archive.
+// No input may make a parser panic, and no accepted manifest may name a file outside its archive.
 func FuzzParsers(f *testing.F) {
 	name := "20260301T120000.000Z-AAAA/meta-AAAAAAAAAAAA.zst"
 	f.Add(fmt.Sprintf(`{"shards":[{"file":{"name":%q}}],"logs":[{"name":%[1]q,"shards":[0]}],"meta":{"name":%[1]q}}`, name))

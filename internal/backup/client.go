@@ -34,8 +34,9 @@ const (
 	// maxTimeoutResets limits how often retryTimeout restarts for a step that makes progress and then fails
 	// again.
 	maxTimeoutResets = 5
-	// keepInterval is how often the nodes are asked to keep their logs. It is much shorter than keepTimeout,
-	// after which a request expires. Each request also makes a node measure its load.
+	// keepInterval is how often the nodes are asked to retain their Raft logs. It is much shorter than
+	// keepTimeout, after which such a request expires. Each request also makes the node sample its load,
+	// which it uses to throttle shard copies.
 	keepInterval = 2 * time.Second
 	// maxParallelShards is the number of shards that are called at the same time.
 	maxParallelShards = 32
@@ -51,20 +52,22 @@ func (e *gapError) Error() string {
 	return fmt.Sprintf("the cluster no longer has entry %d of shard %d", e.index, e.shard)
 }
 
-// client moves a backup's cut forward by archiving the cluster's logs. While it works on the next cut, each
-// shard's Index is the last entry that the archive has. Only one goroutine may move the cut.
+// client extends a backup to later points in time, by archiving the cluster's Raft logs and advancing the
+// backup's cut. While it works on the next cut, the Index of each shard in the field cut is the last entry
+// that has been archived. Only one goroutine may advance the cut.
 type client struct {
 	Options
 	archive *Archive
 	cut     *Cut
 	holder  string
 	wanted  atomic.Pointer[wanted]
-	// leaderOnly makes the client read only from leaders. If a leader lacks some entries, they count as a
-	// gap, even if another replica has them.
+	// leaderOnly makes the client read log entries only from leaders. If a leader lacks an entry, the client
+	// reports a gapError without asking the other replicas.
 	leaderOnly bool
 }
 
-// wanted lists the nodes, and the first log index that they must keep for each shard.
+// wanted holds the content of the KeepLog requests: the nodes to send them to, and the first log index that
+// must be retained for each shard.
 type wanted struct {
 	nodes           map[string]*nodev1.NodeEntry
 	first           []uint64
@@ -89,18 +92,18 @@ func (c *client) want() {
 	}
 	tree := c.cut.tree()
 	for _, s := range c.cut.Shards {
-		// Release all ancestors explicitly, because a node keeps the log of any shard that the request does
-		// not name.
+		// Tell the nodes explicitly that the logs of this shard's ancestors are no longer needed (index 0). A
+		// node keeps retaining the log of any shard that the request does not name.
 		for above, ok := tree.Parent(s.Shard); ok; above, ok = tree.Parent(above) {
 			keep(above, 0)
 		}
-		// If nothing of a child's log is archived yet, keep it from the entry after the split, which is where
-		// that log begins.
+		// If the shard is a child of a split and none of its log is archived yet, retain the log from the
+		// next index, which is its first entry.
 		if s.Parent != nil && s.LogBytes == 0 {
 			s.Index++
 		}
-		// Keep the log even of a shard that has not been copied yet, because it may split right after the
-		// copy.
+		// Retain the log even if the shard's file has not been copied yet, because the shard may split right
+		// after the copy.
 		keep(s.Shard, max(s.Index, 1))
 	}
 	c.wanted.Store(w)
@@ -210,8 +213,9 @@ func (o Options) readMeta(ctx context.Context, version uint64) (meta *nodev1.Met
 // maxClockLead is how far this machine's clock may be ahead of the cluster's.
 const maxClockLead = 5 * time.Minute
 
-// checkClock fails if this machine's clock is far ahead of clusterTime, which is 0 if unknown. A backup
-// with a date in the future would expire all others, and would hide later ones from a restore.
+// checkClock fails if this machine's clock is far ahead of clusterTime, which is 0 if unknown. A backup dated
+// in the future would make all other backups look expired, and a restore would prefer it to backups that were
+// made later.
 func checkClock(clusterTime int64) error {
 	if lead := time.Since(time.Unix(0, clusterTime)); clusterTime != 0 && lead > maxClockLead {
 		return fmt.Errorf("this machine's clock is %v ahead of the cluster's, so no backup is made: correct the clock that is wrong", lead.Round(time.Second))
@@ -238,8 +242,9 @@ func parallel(ctx context.Context, n int, do func(ctx context.Context, i int) er
 	return group.Wait()
 }
 
-// note asks all shards for their current log index. It also lists the shards that answered that they have
-// split. It asks all shards at once, because the longer a round takes, the more entries the cut must include.
+// note asks all shards for their current log index, which is one of the rounds that cut.go describes. It
+// returns their answers in noted, and the shards that have split in sealed. It asks the shards concurrently,
+// because the longer a round takes, the more entries the cut must include.
 func (c *client) note(ctx context.Context) (noted []*nodev1.NoteIndexResponse, sealed []uint32, err error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
@@ -302,7 +307,8 @@ func sumOf(e *nodev1.LogEntry) []byte {
 	return sum[:12]
 }
 
-// continues returns a gapError unless the shard's log still contains the entry at which an earlier cut ends.
+// continues checks that the cluster's log can extend the archived shard s. It returns a gapError if the log
+// no longer has the entry at s.Index, or has a different entry there.
 func (c *client) continues(ctx context.Context, s ShardCut) error {
 	return c.visit(ctx, s.Shard, s.Index, s.Index, func(e *nodev1.LogEntry) error {
 		if !bytes.Equal(sumOf(e), s.Entry) {
@@ -345,7 +351,8 @@ func (c *client) fetch(ctx context.Context, to map[uint32]uint64) (err error) {
 	return nil
 }
 
-// advance takes a new cut, and archives its logs and its meta state. The caller writes the manifest.
+// advance moves the client's cut forward to the present. It finds a new consistent cut, and archives the log
+// entries up to it and the meta state. The caller must then write the manifest.
 func (c *client) advance(ctx context.Context) error {
 	var to map[uint32]uint64
 	var version uint64
@@ -374,8 +381,8 @@ func (c *client) advance(ctx context.Context) error {
 	return c.fetch(ctx, to)
 }
 
-// takeNotes asks all shards for their indexes in four rounds, as described in cut.go. It starts over whenever
-// a shard has split.
+// takeNotes asks all shards for their log index four times, and returns the four answers of each shard (see
+// cut.go). It starts over whenever a shard has split.
 func (c *client) takeNotes(ctx context.Context) (noted [][notes]uint64, metaVersion uint64, err error) {
 	for n := 0; n < notes; n++ {
 		if n == 0 {
@@ -399,8 +406,8 @@ func (c *client) takeNotes(ctx context.Context) (noted [][notes]uint64, metaVers
 	return noted, metaVersion, nil
 }
 
-// find makes one attempt to find a cut, as described in cut.go, and returns the index of each shard. It also
-// stores the cut's times and checksums.
+// find makes one attempt to find a consistent cut, as described in cut.go, and returns the log index at which
+// each shard is cut. It also stores the cut's times and checksums in c.cut.
 func (c *client) find(ctx context.Context) (to map[uint32]uint64, metaVersion uint64, err error) {
 	noted, metaVersion, err := c.takeNotes(ctx)
 	if err != nil {

@@ -27,8 +27,8 @@ const (
 	// over more than maxLogs files. Otherwise restores would take longer and longer.
 	minLogBytes = 1 << 20
 	maxLogs     = 1000
-	// maxGaps is the maximum number of times that one backup copies a shard again because of a gap in its
-	// log.
+	// maxGaps limits how often one backup copies the same shard again because the cluster no longer has log
+	// entries that the backup needs.
 	maxGaps = 3
 )
 
@@ -209,8 +209,8 @@ func (a *Archive) errOtherCluster(archived, found string) error {
 		a.url, archived, found)
 }
 
-// leadsTo reports whether the cut can be continued in the cluster with the given meta state. That requires
-// the same epoch, and shards that are the cut's shards or their ancestors or descendants.
+// leadsTo reports whether an incremental backup of the cluster with the given meta state can build on this
+// cut. The cluster must have the same epoch as the cut, and the same shards apart from splits.
 func (c *Cut) leadsTo(meta *nodev1.MetaState) bool {
 	shards, err := c.shardMap()
 	return err == nil && shards.Tree() == shardmap.Tree(meta) && !slices.ContainsFunc(meta.GetShards(), func(p *nodev1.ShardPlacement) bool {
@@ -225,9 +225,9 @@ type creation struct {
 	gaps    map[uint32]int
 }
 
-// reuseShards decides which shard files of the previous cut the backup reuses. It reuses a file if the
-// shard's log since that file has no gap and is still short. The children of a split get their own files, so
-// that the parent's file can be pruned.
+// reuseShards decides which shard files of the previous backup the new one reuses. It reuses a file if the
+// log from that file to the present is complete and still short. It does not reuse the file of a shard that
+// has split: the children are copied instead, so that the parent's file can be pruned.
 func (c *creation) reuseShards(ctx context.Context) error {
 	placed, err := shardmap.Of(c.cut.Meta)
 	if err != nil {
@@ -332,8 +332,8 @@ func (c *creation) fetchLogs(ctx context.Context, copying uint32) error {
 	if err := c.fetch(ctx, to); err != nil {
 		return err
 	}
-	// Skip the shard that is being copied. Its copy may still fail, so its children cannot be based on it
-	// yet.
+	// Follow the splits of all shards except the one that is being copied. That copy may still fail, so the
+	// shard's children cannot be derived from it yet.
 	return c.followSplits(ctx, slices.DeleteFunc(sealed, func(shard uint32) bool { return shard == copying }))
 }
 

@@ -46,7 +46,7 @@ const (
 
 var errUnproven = errors.New("no consistent cut was found among the available log entries")
 
-// step identifies one of the two stages in the life of an event: its source assigns it a sequence number, or
+// step identifies one of the two stages in the life of an event: its emitter assigns it a sequence number, or
 // its destination applies it.
 type step struct {
 	source, destination entity.Ref
@@ -54,13 +54,14 @@ type step struct {
 	applied             bool // false for the stage in which the source numbers the event
 }
 
-// purgeSequence is the sequence number under which the purge of a lane is tracked, as if it were the lane's
-// last event. A purge has the same order of steps: the source closes the lane, the destination removes its
-// applied mark, and then the source removes the lane.
+// purgeSequence is a pseudo sequence number with which the removal of a lane is tracked as if it were the
+// lane's last event. That works because a removal has the same three steps as an event: the emitter closes
+// the lane, the destination removes its applied mark, and then the emitter removes the lane.
 const purgeSequence = math.MaxUint64
 
-// idleRemoval returns the step in which a source removes an idle lane. The destination removes its mark only
-// after that. The sequence counts down from purgeSequence, so that it cannot be an event's.
+// idleRemoval returns the step in which an emitter removes an idle lane. The destination's removal of its
+// applied mark for that lane depends on this step. The step's sequence number counts down from purgeSequence,
+// so that it cannot collide with that of a real event.
 func idleRemoval(lane *recordv1.IdleLane) step {
 	source, destination := protoref.Entity(lane.GetSource()), protoref.Entity(lane.GetDestination())
 	return step{source, destination, purgeSequence - lane.GetPosition(), false}
@@ -73,7 +74,8 @@ type position struct {
 }
 
 // causes records the dependencies between log entries: which steps each entry performs, and which steps it
-// depends on. It covers the entries after note 1, which is described above.
+// depends on. It covers only the entries after the index that each shard reported in the first round (see the
+// top of this file).
 type causes struct {
 	done  map[step]position // the last entry that may have performed each step
 	needs map[position][]step
@@ -161,7 +163,7 @@ func (c *causes) addSwitches(at position, commit *recordv1.Commit) error {
 		case builds && !m.GetDelete():
 			built := stepOf(self.Kind, revision, false)
 			c.builds[built] = append(c.builds[built], at)
-		case self.Kind == journal.LedgerKind && len(commit.GetApplied()) == 0: // an event never switches
+		case self.Kind == journal.LedgerKind && len(commit.GetApplied()) == 0: // a commit that applies events never changes the serving revision
 			err = proto.Unmarshal(m.GetValue().GetData(), ledger)
 		case m.GetValue().GetType() == string(proto.MessageName(header)):
 			err = proto.Unmarshal(m.GetValue().GetData(), header)
@@ -183,8 +185,9 @@ func (c *causes) addSwitches(at position, commit *recordv1.Commit) error {
 	return nil
 }
 
-// cut returns the lowest index for each shard, starting at its second note, such that the cut contains the
-// causes of all its entries.
+// cut returns the log index at which to cut each shard. It starts at the indexes that the shards reported in
+// the second round, and advances them just enough to include the causes of all included entries. It returns
+// errUnproven if a shard would have to advance past its index from the third round.
 func (c *causes) cut(noted [][notes]uint64) ([]uint64, error) {
 	cut := make([]uint64, len(noted))
 	var unread []position

@@ -18,7 +18,8 @@ import (
 
 const worldShards = 4
 
-// How far a lane is. A source's shard knows the first and the last, a destination's the others.
+// These are the stages of an event. The emitter's shard records the first and the last, and the destination's
+// shard records the two in between.
 const (
 	numbered = iota
 	called
@@ -29,7 +30,7 @@ const (
 
 type lanes [worldShards][worldShards][stages]uint64
 
-// world has one entity in each shard, and lanes between all of them.
+// world simulates a cluster with one entity in each shard, and lanes between all of them.
 type world struct {
 	*rand.Rand
 	refusals bool
@@ -69,7 +70,7 @@ func (w *world) commit(shard int) {
 		lane := &w.now[from][to]
 		most := [stages]uint64{lane[confirmed] + 2, lane[numbered], lane[numbered], lane[applied]}[stage]
 		switch {
-		case w.refusals && w.IntN(20) == 0: // it stands in the log and has no effect
+		case w.refusals && w.IntN(20) == 0: // a refused record, which is in the log but has no effect
 			entry.Records = append(entry.Records, recordOf(stage, from, to, lane[stage]+w.Uint64N(2)))
 		case lane[stage] < most:
 			lane[stage]++
@@ -79,7 +80,8 @@ func (w *world) commit(shard int) {
 	w.log[shard], w.after[shard] = append(w.log[shard], entry), append(w.after[shard], w.now)
 }
 
-// However late each note comes, a cut is consistent; without refused records there always is one.
+// A cut must be consistent however late each shard reports its index. If the logs have no refused records, a
+// cut must always be found.
 func TestCutLacksNoCause(t *testing.T) {
 	t.Parallel()
 	unproven := 0
@@ -126,8 +128,8 @@ func TestCutLacksNoCause(t *testing.T) {
 	}
 }
 
-// Shard 0 has the ledger, shard 1 an entity of the read model, and shard 2 the journal's owner. The
-// second note has passed the step of only one of them.
+// Shard 0 has the ledger of read models, shard 1 an entity of the read model, and shard 2 the entity that
+// keeps the journal. In each case, the cut initially includes the step of only one of these shards.
 func TestCutKeepsTheOrderOfASwitch(t *testing.T) {
 	t.Parallel()
 	commit := func(kind, key string, m proto.Message) *recordv1.Record {
@@ -163,7 +165,8 @@ func TestCutKeepsTheOrderOfASwitch(t *testing.T) {
 	}
 }
 
-// A cut that has the removal of a mark also has the removal of its idle lane, and so the acknowledgement.
+// If a cut includes the removal of an applied mark at a destination, it must also include the removal of the
+// idle lane at the emitter, and therefore the acknowledgement of the lane's events.
 func TestCutRemovesAnIdleLaneBeforeItsMark(t *testing.T) {
 	t.Parallel()
 	lanes := []*recordv1.IdleLane{{Source: &recordv1.Ref{Kind: "k", Id: "0"}, Destination: &recordv1.Ref{Kind: "k", Id: "1"}, Position: 3}}

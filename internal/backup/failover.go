@@ -22,15 +22,15 @@ type failover struct {
 	conns []grpc.ClientConnInterface
 
 	mu sync.Mutex
-	// current holds the index of the connection in use, by key. The key of a call that names a node is that
-	// node's name, and all other calls share the key "". With separate keys, calls to a node that is down do
-	// not make the other calls fail over, and a node that is cut off from the cluster can be reached
-	// directly.
+	// current holds the index of the connection in use. Calls that are addressed to a particular node have
+	// their own entry, under that node's name, and all other calls share the entry "". This way, calls to a
+	// node that is down do not make the other calls fail over, and a node that is cut off from the cluster
+	// can still be reached directly.
 	current map[string]int
 }
 
-// pick returns the connection for a key. The caller must pass the result of its call to the returned
-// function.
+// pick returns the connection in use for the given key of f.current, and a function to which the caller must
+// pass the call's error. That function moves on to the next connection if the node was unavailable.
 func (f *failover) pick(key string) (grpc.ClientConnInterface, func(error) error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

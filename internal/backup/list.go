@@ -155,15 +155,16 @@ func (l *Listing) missing(c *Cut) (names []string) {
 	return names
 }
 
-// Point selects a cut. If ID is set, it selects the cut with that id. If Time is set, it selects the last cut
-// that has nothing from after that time. Otherwise it selects the newest cut.
+// Point selects the backup or recovery point to restore. If ID is set, it selects the one with that id. If
+// Time is set, it selects the latest one that contains only changes made up to that time. Otherwise it
+// selects the newest one.
 type Point struct {
 	ID   string
 	Time time.Time
 }
 
-// find returns the cut that p selects. If that cut is corrupt or lies in a gap, find fails instead of
-// returning an older one.
+// find returns the cut that p selects. If the manifest of that cut is corrupt, or p.Time lies in a gap of the
+// archived log, find fails instead of returning an older cut.
 func (l *Listing) find(p Point) (moment, error) {
 	id := strings.ToUpper(strings.Trim(p.ID, " /"))
 	if i := slices.IndexFunc(l.cuts, func(m moment) bool { return m.id == id }); i >= 0 {

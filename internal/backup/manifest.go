@@ -37,8 +37,9 @@ type Cut struct {
 	Key string `json:"key,omitempty"`
 	// InitialShards is the number of shards that the cluster started with, or 0 if no shard has split.
 	InitialShards uint32 `json:"initial_shards,omitempty"`
-	// Shards together cover every hash exactly once. Sealed lists the parents of splits that a restore needs,
-	// because it derives some of the shards from them. Both lists are sorted by shard number.
+	// Shards lists the cut's shards, whose ranges together cover every hash exactly once. Sealed lists the
+	// shards that have split but are still needed, because a restore recreates some of the shards by
+	// splitting them again. Both lists are sorted by shard number.
 	Shards   []ShardCut `json:"shards"`
 	Sealed   []ShardCut `json:"sealed,omitempty"`
 	Logs     []Log      `json:"logs,omitempty"`
@@ -94,8 +95,8 @@ func (c *Cut) Files() []File {
 	return files
 }
 
-// forget removes a shard's file and log entries from the cut. It also removes the shard's ancestors, unless
-// another shard derives from them.
+// forget removes a shard's file and log entries from the cut, so that the shard has to be copied again. It
+// also removes the shard's ancestors, unless another shard derives from them.
 func (c *Cut) forget(shard uint32) {
 	s := c.shard(shard)
 	*s = ShardCut{Shard: shard, Epoch: s.Epoch}
@@ -129,8 +130,8 @@ var (
 	ownName      = regexp.MustCompile(`^` + idPattern + `/(running|(backup|point-` + idPattern + `)\.json|(shard-\d+|log|meta)-[A-Z2-7]{12}\.zst(\.age)?)(` + regexp.QuoteMeta(objectstore.Unfinished) + `)?$`)
 )
 
-// newID returns a new id that begins with the given time. A backup uses its start time, and a recovery point
-// its Until.
+// newID returns a new id that begins with the given time. A backup passes its start time, and a recovery
+// point passes the time in [Cut.Until].
 func newID(at time.Time) string { return at.UTC().Format(idTime) + "-" + rand.Text()[:4] }
 
 func manifestOf(backup, id string) string {

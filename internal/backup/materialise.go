@@ -117,8 +117,8 @@ type rebuild struct {
 	shards   []ShardCut // the wanted shards and their ancestors
 	progress func(Progress)
 	dir      string
-	// stores holds each shard's open store, and the map reached holds its last applied index. When a sealed
-	// shard is split, the stores of its children replace its own.
+	// The map stores holds each shard's open store, and the map reached holds the shard's last applied index.
+	// When the log shows that a shard has split, its store is replaced by the stores of its children.
 	stores  map[uint32]*persistence.Store
 	reached map[uint32]uint64
 	owners  sharding.Map // set by check
@@ -233,8 +233,9 @@ func (r *rebuild) apply(ctx context.Context, e *nodev1.LogEntry) error {
 	return r.checkReached(ctx, shard)
 }
 
-// checkReached verifies a shard at the index that it has reached. If the shard is sealed, checkReached splits
-// it into its children.
+// checkReached is called after a shard is opened, and after each log entry is applied to it. If the shard has
+// reached the record that ends it in a split (the seal), checkReached splits it into its children. Otherwise
+// it verifies the shard's state hash.
 func (r *rebuild) checkReached(ctx context.Context, shard uint32) error {
 	parent := r.stores[shard]
 	if parent.Seal() == nil {
@@ -263,8 +264,8 @@ func (r *rebuild) checkReached(ctx context.Context, shard uint32) error {
 	return nil
 }
 
-// compare checks a shard's state hash against its leader's, if the shard is at the index for which the cut
-// has that hash.
+// compare verifies a rebuilt shard against the state hash that its leader reported during the backup. It does
+// nothing unless the shard is at exactly the log index at which that hash was taken.
 func (r *rebuild) compare(shard uint32) error {
 	if s := r.cut.shard(shard); r.reached[shard] == s.HashIndex {
 		if _, hash := r.stores[shard].StateHash(); !bytes.Equal(hash, s.Hash) {

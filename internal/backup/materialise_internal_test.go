@@ -14,7 +14,8 @@ import (
 	"writ/sharding"
 )
 
-// There may be no other copy. What to make of an audit's findings is for the restore to say.
+// A shard that fails its audit must still be unpacked, because there may be no other copy. The restore
+// decides what to do about the findings.
 func TestShardThatFailsItsAuditIsStillUnpacked(t *testing.T) {
 	t.Parallel()
 	path, alice := ShardPath(t.TempDir(), 0), entity.Ref{Tenant: "t", Kind: "k", ID: "alice"}

@@ -46,8 +46,8 @@ func (r Retention) Expired(l *Listing) []string {
 	return expired
 }
 
-// mayReuse reports whether the next backup may reuse the files that the given backup has written. It may do
-// so only while the rules keep that backup.
+// mayReuse reports whether the next backup may reuse the files of the earlier backup with the given id. That
+// is allowed only while the retention rules still keep the earlier backup.
 func (r Retention) mayReuse(l *Listing, id string) bool {
 	at := slices.IndexFunc(l.Backups, func(b *Listed) bool { return b.ID == id })
 	if r == (Retention{}) || at < 0 {

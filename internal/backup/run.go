@@ -27,8 +27,9 @@ const (
 	minRetryPause, maxRetryPause = 5 * time.Second, 10 * time.Minute
 	// checkInterval is how often Run checks that it still talks to the same cluster.
 	checkInterval = 30 * time.Second
-	// refusalGrace is how long a cluster must keep refusing the process before Run gives up. A node
-	// can pass on another node's refusal for a moment, for example when a tunnel between them closes.
+	// refusalGrace is how long the cluster must keep rejecting the backup's calls, for their token or their
+	// arguments, before Run gives up. A rejection can be transient, because a node may briefly pass on
+	// another node's rejection, for example when a tunnel between them closes.
 	refusalGrace = 5 * time.Second
 )
 
@@ -171,11 +172,12 @@ func refused(err error) bool {
 	return code == codes.Unauthenticated || code == codes.PermissionDenied || code == codes.InvalidArgument
 }
 
-// follow archives recovery points after the client's cut, until stop is called. If the log has a gap, follow
-// sends the reason on the returned channel and ends. It calls check when the cluster refuses a call.
+// follow archives a recovery point at the given interval, in the background, until stop is called. If the log
+// has a gap, it sends the reason on the returned channel and ends. It calls the function check whenever the
+// cluster rejects a call.
 //
-// The function stop also tells the nodes that they may trim their logs. It skips that if the context has
-// ended, because the process may be restarting, and would then still need the logs.
+// The returned function stop also tells the nodes that they may trim their logs. It skips that if the context
+// has ended, because the backup process may be restarting, and would then still need the logs.
 func (c *client) follow(running context.Context, every time.Duration, check func(context.Context)) (_ <-chan error, stop func()) {
 	if every == 0 {
 		c.release(running)

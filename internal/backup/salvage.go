@@ -29,8 +29,9 @@ func IsDamage(err error) bool {
 // Salvaged holds the readable parts of a cut, completed with parts of older backups.
 type Salvaged struct {
 	Meta *nodev1.MetaState
-	// Shards omits the shards of which no cut has an intact copy. A shard from an older backup can be an
-	// ancestor of other listed shards.
+	// Shards lists the recovered shard files, and omits a shard if no backup has an intact copy of it. A file
+	// from an older backup may predate a split, and its hash range then overlaps those of other listed
+	// shards.
 	Shards []SalvagedShard
 	// Time is the time of the oldest cut that was used.
 	Time time.Time
@@ -91,8 +92,8 @@ func (a *Archive) Salvage(ctx context.Context, p Point, dir string, progress fun
 	return s, nil
 }
 
-// rebuild restores a shard from the given cut. If the cut is older than the shard, it restores the shard's
-// ancestor.
+// rebuild writes a shard's file from the cut c. If the shard was created by a split after that cut, it writes
+// the file of the shard's ancestor instead.
 func (s *Salvaged) rebuild(ctx context.Context, a *Archive, c *Cut, shard uint32, dir string, progress func(Progress)) error {
 	i := slices.IndexFunc(c.Shards, func(s ShardCut) bool { return c.tree().Covers(s.Shard, shard) })
 	if i < 0 {
@@ -114,8 +115,9 @@ func (s *Salvaged) rebuild(ctx context.Context, a *Archive, c *Cut, shard uint32
 	return nil
 }
 
-// firstIntact tries to read one part from each cut in turn, and returns the id of the first cut in which it
-// is intact.
+// firstIntact calls read for each of the cuts in turn, and returns the id of the first one for which it
+// succeeds, or "" if there is none. The parameter part names what is being read, such as "shard 3", for the
+// list of damage.
 func (s *Salvaged) firstIntact(a *Archive, cuts []*Cut, part string, read func(*Cut) error) (string, error) {
 	for _, c := range cuts {
 		err := a.checkKey(c)

@@ -65,8 +65,8 @@ func (s *Server) KeepLog(ctx context.Context, req *nodev1.KeepLogRequest) {
 		} else if len(req.GetFirst()) == 0 {
 			r.KeepLog(req.GetHolder(), 0, 0)
 		} else {
-			// The request does not name this shard, because the backup has not learned of its split yet. Keep
-			// the log that is already being kept.
+			// The request does not name this shard, because it is a child of a split that the backup has not
+			// learned of yet. Renew the backup's existing hold on its log.
 			r.RenewLog(req.GetHolder(), keepTimeout)
 		}
 	}

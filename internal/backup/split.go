@@ -42,7 +42,8 @@ func sortByNumber(shards []ShardCut) {
 	slices.SortFunc(shards, func(a, b ShardCut) int { return byNumber(a, b.Shard) })
 }
 
-// shard returns the cut's record of a shard, which may be sealed, or nil if it has none.
+// shard looks up a shard by number, among both the current shards of the cut and those that have split. It
+// returns nil if the cut has no such shard.
 func (c *Cut) shard(shard uint32) *ShardCut {
 	for _, shards := range [...][]ShardCut{c.Shards, c.Sealed} {
 		if i, ok := slices.BinarySearchFunc(shards, shard, byNumber); ok {
@@ -52,8 +53,8 @@ func (c *Cut) shard(shard uint32) *ShardCut {
 	return nil
 }
 
-// withAncestors returns the given shards and the sealed shards from which they derive, with parents before
-// children.
+// withAncestors returns the given shards together with the ancestors that a restore must split to create
+// them. Parents come before their children.
 func (c *Cut) withAncestors(shards []ShardCut) []ShardCut {
 	all := map[uint32]ShardCut{}
 	for _, s := range shards {
@@ -66,8 +67,9 @@ func (c *Cut) withAncestors(shards []ShardCut) []ShardCut {
 	return shards
 }
 
-// replace replaces a shard in the cut with its children. If the archive has the shard up to its seal, the
-// children derive from it. If the archive does not have the shard, the children must be copied.
+// replace replaces a shard that has split with its two children in the cut. The parameter seal is the log
+// index of the record that ended the shard. If the shard has been archived, a restore will derive the
+// children from it. Otherwise the children's files must be copied.
 func (c *Cut) replace(shard uint32, seal uint64) {
 	c.InitialShards = uint32(c.tree())
 	parent := *c.shard(shard)
@@ -87,7 +89,8 @@ func (c *Cut) replace(shard uint32, seal uint64) {
 	sortByNumber(c.Sealed)
 }
 
-// followSplits replaces sealed shards by their children, after archiving the rest of their logs.
+// followSplits archives the remaining log entries of the given shards, which have split, and then replaces
+// each of them with its children in the cut.
 func (c *client) followSplits(ctx context.Context, sealed []uint32) error {
 	seals := make([]uint64, len(sealed))
 	if err := parallel(ctx, len(sealed), func(ctx context.Context, i int) error {
@@ -103,7 +106,8 @@ func (c *client) followSplits(ctx context.Context, sealed []uint32) error {
 	}
 	to := map[uint32]uint64{}
 	for i, shard := range sealed {
-		// Never move the index back, because the shard's copied file can have a higher index than its seal.
+		// Fetch the log up to the record that ended the shard (the seal), but never move the index back. The
+		// shard's copied file can have a higher index than that record.
 		to[shard] = max(seals[i], c.cut.shard(shard).Index)
 	}
 	if err := c.fetch(ctx, to); err != nil {
@@ -168,8 +172,8 @@ func (c *client) readAnyReplica(ctx context.Context, req *nodev1.ReadLogRequest,
 	}
 }
 
-// nodesFor lists all nodes, starting with those that have a placement for the shard, an ancestor or a
-// descendant.
+// nodesFor lists the nodes to ask for a shard's log. It lists all nodes, starting with those that were
+// assigned a replica of the shard, of an ancestor or of a descendant.
 func (c *client) nodesFor(shard uint32) []string {
 	likely, tree := map[string]bool{}, c.cut.tree()
 	for _, p := range c.cut.Meta.GetShards() {

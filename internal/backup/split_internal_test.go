@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// A shard that splits before it is copied is in no list of the cut. Its log must still be released.
+// A shard that splits before it is copied appears in neither Cut.Shards nor Cut.Sealed. The nodes must still
+// be told that they can trim its log.
 func TestNoLogOfAnAncestorIsKept(t *testing.T) {
 	t.Parallel()
 	cut := Cut{Shards: []ShardCut{{Shard: 0}}}

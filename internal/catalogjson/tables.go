@@ -13,12 +13,13 @@ import (
 
 // Entry is an entry of a table.
 type Entry struct {
-	// Key is written as by [KeyText].
+	// Key is the entry's key, formatted by [KeyText].
 	Key   string  `json:"key"`
 	Value Message `json:"value"`
 }
 
-// Message is the JSON of a message other than the kind's state.
+// Message holds the value of a table entry: a protobuf message that the caller has converted to a form that
+// encoding/json can encode.
 type Message any
 
 // EntriesOf converts the table entries of a ShowResponse. The caller, which knows the message types, converts

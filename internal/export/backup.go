@@ -134,7 +134,8 @@ func (r *backupReader) entity(ctx context.Context, l Line, state *anypb.Any) err
 		return err
 	}
 	tables := entity.Entries(all)
-	// For an entity of a read model, export only the revision that it currently shows.
+	// An entity of a read model can hold data for several revisions. Export only the revision that reads of
+	// the entity currently return.
 	if len(header.GetSlots()) > 0 || header.GetShown() > 0 {
 		if header.GetShown() == 0 {
 			r.w.Unserved[l.Kind]++

@@ -71,7 +71,7 @@ type Summary struct {
 	Unserved map[string]uint64
 }
 
-// Writer encodes lines. It is for one goroutine.
+// Writer writes exported data as JSON lines, and counts them. It is not safe for concurrent use.
 type Writer struct {
 	Summary
 	buffer *bufio.Writer

@@ -21,12 +21,12 @@ const (
 
 var errNoFold = errors.New("this binary's revision does not fold that journal: when you remove a fold, raise the revision")
 
-// fold applies the leading journal entries of a feed to one revision's data (slot), and removes those entries
-// from the feed. It stops before an entry that fails or that does not fit into the commit.
+// fold applies the journal entries at the start of feed to the data of one revision, which slot describes,
+// and removes those entries from the feed. It stops before an entry that fails or that does not fit into the
+// commit. The error is a [*StuckError] if the feed's first entry cannot be folded.
 //
-// The error is a [*StuckError] if the feed's first entry cannot be folded. If the parameter parks is true,
-// fold instead passes on the error or panic of any entry, so that the feed's lane is parked. The caller must
-// then not commit the turn.
+// If the parameter parks is true, fold instead passes on the error or panic of any entry, so that the lane
+// that delivered the feed is parked. The caller must then discard all changes in t.
 func (t *Turn) fold(shown proto.Message, slot *journalv1.Slot, feed *journalv1.Feed, parks bool) error {
 	a := attempt{Turn: t, feed: feed, shown: shown, state: shown, parks: parks}
 	if err := a.decode(); err != nil {
@@ -43,8 +43,8 @@ func (t *Turn) fold(shown proto.Message, slot *journalv1.Slot, feed *journalv1.F
 		}
 	}
 	var before proto.Message
-	// Save the state, so that a failed attempt can be undone. That is unnecessary for a single entry if parks
-	// is set, because a failure then discards the whole turn.
+	// Save the state, so that a failed attempt can be undone. That is unnecessary if there is a single entry
+	// and the parameter parks is true, because a failure then discards the whole commit.
 	if !parks || len(a.events) > 1 {
 		before = proto.Clone(a.state)
 	}
@@ -75,11 +75,12 @@ type attempt struct {
 	rule   *entity.JournalFold
 	events []proto.Message
 	parks  bool
-	// state is the message that the folds modify, and shown is the entity's visible state. They are the same
-	// message, unless the revision that is being folded is a hidden one.
+	// The field state is the message that the fold functions modify, and the field shown is the state that
+	// reads of the entity return. They are the same message, unless the entries are for another revision than
+	// the one that reads see.
 	state, shown proto.Message
 
-	// These are the results of the last run.
+	// These fields hold the results of the last call of the method run.
 	slot    *journalv1.Slot
 	changes *entity.Context
 	garbage []string
@@ -190,10 +191,11 @@ func (a *attempt) apply(c *entity.Context, event proto.Message) (err error) {
 	return nil
 }
 
-// checkSize returns an error if the state or the commit would be too large after the first n entries.
+// checkSize returns an error if folding the first n journal entries has made the state or the commit too
+// large.
 func (a *attempt) checkSize(n int) error {
-	// Skip the estimate for a single entry whose failure parks the lane. The runtime checks the exact size,
-	// and refuses the feed if the commit is too large.
+	// Skip the size estimate if there is a single entry and a failure would park the lane anyway. The runtime
+	// checks the exact size later, and refuses the event if the commit is too large.
 	if a.parks && len(a.events) == 1 {
 		return nil
 	}
@@ -212,8 +214,8 @@ func (a *attempt) checkSize(n int) error {
 	return nil
 }
 
-// keep copies the changes that folding the first n entries has made into the turn, so that they are
-// committed.
+// keep accepts a successful attempt to fold the first n journal entries. It copies the attempt's changes into
+// the handler's context, so that they are committed, and removes those entries from the feed.
 func (a *attempt) keep(slot *journalv1.Slot, n int) error {
 	for _, e := range a.changes.Entries() {
 		a.Context.SetEntry(e)

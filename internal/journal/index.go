@@ -12,15 +12,16 @@ import (
 	journalv1 "writ/proto/writ/journal/v1"
 )
 
-// A hidden index sorts entities into numbered classes. It stores the class in the field of an index value
-// that normally holds the index's revision. The store already counts entities by index and by that field, so
-// the size of each class is known without a scan.
+// The internal (hidden) indexes of this package sort entities into numbered classes, such as "has work left".
+// The class is stored in the field of an index value that normally holds the index's revision. The store
+// already counts entities by that field, so the size of each class is known without a scan.
 
-// Behind is the class, in the hidden index of a [Target], of the entities that have journal entries left to
-// send or to fold.
+// Behind is the class of the entities that still have journal entries to send to, or to fold into, one
+// revision of a read model. It is used in the index that [Target.Index] names.
 const Behind = 1
 
-// These are the values that an entity of a read model can have in class 0 of the index [Plan.Upkeep].
+// These are the values of the index [Plan.Upkeep] for an entity of a read model that needs background work.
+// Such entities are in class 0 of that index; see [Plan.Indexed].
 const (
 	// Unshown marks an entity that has not switched to any revision, and whose state is still empty.
 	Unshown    = "1"
@@ -56,15 +57,17 @@ func (p *Plan) Indexes() (names []string) {
 	return append(names, p.Upkeep)
 }
 
-// DueValue formats a log time as a value of the upkeep index, so that values sort by time.
+// DueValue formats a log time as a value of the index [Plan.Upkeep]. It pads the number with zeros, so that
+// the values sort by time.
 func DueValue(at int64) string { return fmt.Sprintf("%019d", max(at, 0)) }
 
-// Indexed appends an entity's hidden index values to indexed, which is an encoded writ.record.v1.Indexed.
+// Indexed computes an entity's values in this package's internal indexes from its header h. It appends them
+// to indexed, which is an encoded writ.record.v1.Indexed.
 //
 // The value in the index [Plan.Upkeep] depends on the kind. For an entity that keeps journals, it is the log
-// time at which old entries must be removed. An entity of a read model is instead put into the class whose
-// number is the revision that the entity shows. It is put into class 0 if it shows no revision, or still has
-// obsolete table entries (garbage) to remove.
+// time at which old entries must be removed. An entity of a read model is instead classified by the number of
+// the revision that its reads return. It is put into class 0 if it has no such revision yet, or still has
+// obsolete table entries to remove.
 func (p *Plan) Indexed(indexed []byte, h *journalv1.Header) []byte {
 	for _, t := range p.Targets {
 		if p.behind(h, t) {
@@ -135,8 +138,8 @@ func dueOf(kept *entity.KeptJournal, j *journalv1.Journal) int64 {
 	return never
 }
 
-// surplus returns the highest sequence number up to which entries must be removed whatever their age, because
-// of Clear or RetainLast.
+// surplus returns the sequence number of the last entry of j that must be removed regardless of its age,
+// because the journal was cleared or exceeds its RetainLast limit.
 func surplus(kept *entity.KeptJournal, j *journalv1.Journal) uint64 {
 	if kept.MaxEntries > 0 && j.GetLast() > kept.MaxEntries {
 		return max(j.GetCleared(), j.GetLast()-kept.MaxEntries)

@@ -17,7 +17,8 @@ import (
 
 const notes entity.Table[*testingv1.Told] = "notes"
 
-// writes is a fold that puts a number of table entries of one size for each order.
+// writes returns a fold that writes the given number of table entries, each of the given size, for each
+// order.
 func writes(factor int64, entries, size int) entity.FoldRule[*sum] {
 	note := &testingv1.Told{Text: strings.Repeat("x", size)}
 	return entity.Fold(sales, byCurrency, func(c *entity.Context, s *sum, o *order) error {
@@ -54,7 +55,8 @@ func TestRebuildFitsEveryLimit(t *testing.T) {
 	}
 }
 
-// failing is a fold that counts an amount of 13, and then fails.
+// failing returns a fold that adds up orders. For an order with the amount 13, it calls the function fail
+// after changing the state.
 func failing(factor int64, fail func(*entity.Context) error) entity.FoldRule[*sum] {
 	return entity.Fold(sales, byCurrency, func(c *entity.Context, s *sum, o *order) error {
 		if err := add(factor)(c, s, o); err != nil || o.GetAmountMinor() != 13 {
@@ -93,7 +95,7 @@ func TestFailingRevisionHoldsUpOnlyItself(t *testing.T) {
 				w.Deploy(first.kinds)
 				wantTotal(t, w, "EUR", 20)
 
-				w.Deploy(second.kinds) // the fix, and no lane needs a replay
+				w.Deploy(second.kinds) // deploying the fix is enough; no lane needs a replay
 				wantTotal(t, w, "EUR", 200)
 				wantShares(t, w, "EUR", "a=200")
 			})
@@ -127,7 +129,7 @@ func TestFailingFoldWithoutARebuildParksOnlyItsLane(t *testing.T) {
 	})
 }
 
-// wantRefusals tries every way to read the totals.
+// wantRefusals checks that every way of reading the totals is refused with the given text.
 func wantRefusals(t *testing.T, w *entitytest.World, want string) {
 	t.Helper()
 	cl := w.Client()

@@ -24,7 +24,8 @@ type Keeper struct {
 // Model names the read model of one tenant.
 type Model struct{ Tenant, Kind string }
 
-// Plan describes a kind that keeps journals or is a read model.
+// Plan holds what this package needs to know about a kind that keeps journals or is a read model: the
+// revisions involved, and the names of its internal indexes.
 type Plan struct {
 	Def *entity.Definition
 	// Targets lists the revisions of read models that are computed from this kind's journals. If the kind is

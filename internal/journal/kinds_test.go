@@ -33,7 +33,7 @@ var (
 	shares = entity.NewQuery[*testingv1.Touch, *testingv1.Told](totals)
 )
 
-// program is one binary.
+// program describes the kinds of one version of the application's binary.
 type program struct {
 	retention []entity.JournalOption
 	shop      []entity.KindOption
@@ -88,8 +88,8 @@ func (p program) with(revision uint32, fold entity.FoldRule[*sum]) program {
 
 func byCurrency(e entry) string { return e.Event.GetCurrency() }
 
-// times is the fold of a revision: it multiplies amounts, so that a result shows who made it.
-// A gift deletes the total.
+// times returns a fold that multiplies amounts by factor, so that a total shows which revision computed it.
+// An order that is a gift deletes the total.
 func times(factor int64) entity.FoldRule[*sum] { return entity.Fold(sales, byCurrency, add(factor)) }
 
 func add(factor int64) func(*entity.Context, *sum, *order) error {

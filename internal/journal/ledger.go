@@ -12,7 +12,8 @@ import (
 	journalv1 "writ/proto/writ/journal/v1"
 )
 
-// LedgerKind and LedgerID name each tenant's ledger entity.
+// LedgerKind and LedgerID name the ledger, an internal entity that exists once per tenant. It records which
+// revision of each read model serves reads, and counts lost journal entries.
 const (
 	LedgerKind = "writ.journals"
 	LedgerID   = "ledger"

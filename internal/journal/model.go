@@ -22,10 +22,10 @@ func findSlot(h *journalv1.Header, revision uint32) *journalv1.Slot {
 
 func waits(s *journalv1.Slot) bool { return s.GetFolded() < s.GetStored() }
 
-// Take handles a feed, which is an event that carries journal entries, in an entity of a read model. It folds
-// the entries that it can, and stores the others for later.
+// Take is the handler with which an entity of a read model receives a feed, which is an event that carries
+// journal entries. It folds as many of the entries as it can, and queues the others for later.
 //
-// If this binary cannot fold a feed, Take stores the feed instead of refusing it. A refusal would block the
+// If this binary cannot fold a feed, Take queues the feed instead of refusing it. A refusal would block the
 // lane, which also carries the feeds of other revisions, and those must keep flowing during a deploy and
 // after a rollback. There is one exception: Take fails if a fold of the serving revision fails and no rebuild
 // is under way. That parks only the feed's own lane, so the entries of other entities keep flowing.
@@ -65,14 +65,15 @@ func (t *Turn) Take(state proto.Message, feed *journalv1.Feed) error {
 	return t.cleanUp()
 }
 
-// store appends a feed to the queue of feeds that one revision (slot) has yet to fold.
+// store queues a feed in the entity's tables, so that its journal entries can be folded later. Each revision
+// has its own queue, and slot identifies the revision.
 func (t *Turn) store(slot *journalv1.Slot, feed *journalv1.Feed) error {
 	slot.Stored, t.changed = slot.GetStored()+1, true
 	return put(t.Context, feedKey(slot, slot.GetStored()), feed)
 }
 
-// foldStored folds the queued feeds of one revision (slot) until the queue is empty, the commit is full, or
-// an entry fails.
+// foldStored folds the journal entries that are queued for the revision that slot identifies. It stops when
+// the queue is empty, the commit is full, or an entry fails.
 func (t *Turn) foldStored(state proto.Message, slot *journalv1.Slot) error {
 	for waits(slot) && t.folded < batchEntries && t.bytes <= t.Limits.Bytes {
 		key, feed := feedKey(slot, slot.GetFolded()+1), &journalv1.Feed{}

@@ -15,8 +15,8 @@ import (
 	"writ/test/readmodel"
 )
 
-// digest is one entity of a read model, whose leader changes its binary at will. A world cannot
-// order feeds and tending like this.
+// digest simulates one entity of a read model, whose leader can run a different binary for each message. An
+// entitytest.World cannot control the order of feeds and maintenance that precisely.
 type digest struct {
 	t       *testing.T
 	state   *structpb.Struct
@@ -83,7 +83,7 @@ func TestFeedsUnderChangingLeaders(t *testing.T) {
 	d.feed(1, 1, 1)
 	d.feed(2, 1, 2) // the new binary lacks revision 1
 	d.want(1, "1", 1)
-	d.feed(1, 1, 3) // and this one must not overtake it
+	d.feed(1, 1, 3) // this feed must not overtake the queued one
 	d.want(1, "1-3", 0)
 
 	d.feed(2, 2, 1)

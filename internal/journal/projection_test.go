@@ -49,7 +49,7 @@ func TestFormerRevisionServesUntilTheNewOneIsComplete(t *testing.T) {
 	})
 }
 
-// picky routes as byCurrency, but cannot handle an amount of 13.
+// picky returns a fold whose route function is like byCurrency, but panics for an amount of 13.
 func picky(factor int64) entity.FoldRule[*sum] {
 	return entity.Fold(sales, func(e entry) string {
 		if e.Event.GetAmountMinor() == 13 {
@@ -75,7 +75,8 @@ func TestStuckRebuildSaysWhyWhileBothRevisionsAdvance(t *testing.T) {
 	})
 }
 
-// Entries reach a binary that lacks their revision, in both directions, as in a rolling deploy.
+// Journal entries are folded exactly once even if they reach a binary that lacks their revision, as happens
+// during a rolling deploy or a rollback.
 func TestRollbackAndRedeployAreExact(t *testing.T) {
 	binary := func(revision uint32) func() []entity.Definer {
 		return func() []entity.Definer { return readmodel.Kinds(revision) }
@@ -238,7 +239,8 @@ func TestEntriesOfADeletingCommandAreFolded(t *testing.T) {
 	})
 }
 
-// One command appends more than a commit can emit, and one journal takes several batches.
+// This test covers a command that appends more journal entries than one commit can send, and a journal whose
+// rebuild takes several batches.
 func TestLongJournals(t *testing.T) {
 	entitytest.Run(t, program{}.kinds, func(t *testing.T, w *entitytest.World) {
 		entitytest.Call(t, w.Client(), do, "a", &act{Bytes: 1500, Text: "EUR"})

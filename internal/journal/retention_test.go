@@ -10,7 +10,8 @@ import (
 	journalv1 "writ/proto/writ/journal/v1"
 )
 
-// A world has only one clock, so this test runs the turns of a shop itself.
+// This test drives journal.Turn directly, because in an entitytest.World the wall clock cannot differ from
+// the log time.
 func TestRetentionIgnoresTheWallClock(t *testing.T) {
 	const day = 24 * time.Hour
 	registry, err := entity.NewRegistry(program{retention: []entity.JournalOption{entity.RetainFor(30 * day)}}.kinds()...)
@@ -22,7 +23,8 @@ func TestRetentionIgnoresTheWallClock(t *testing.T) {
 		for _, wrong := range []time.Duration{365 * day, -365 * day} {
 			t.Run(fmt.Sprint("log times stored: ", stored, ", clock off by ", wrong), func(t *testing.T) {
 				shop := tables{}
-				// step appends an entry or does maintenance, and compares the first entry that is left.
+				// step appends an entry or runs maintenance, and then checks the sequence number of the
+				// oldest remaining entry.
 				step := func(elapsed, offset time.Duration, appends bool, first uint64) {
 					t.Helper()
 					c := entity.NewContext(entity.Ref{Kind: "shop", ID: "a"}, entity.Ref{}, start.Add(elapsed+offset))
@@ -51,7 +53,7 @@ func TestRetentionIgnoresTheWallClock(t *testing.T) {
 				if stored {
 					step(32*day, wrong, false, 4)
 				} else {
-					step(32*day, wrong, false, 2) // the others are first seen now
+					step(32*day, wrong, false, 2) // the age of the remaining entries is measured from now
 					step(61*day, 0, false, 2)
 				}
 				step(64*day, wrong, false, 5)

@@ -50,9 +50,9 @@ func (t *Turn) record() error {
 		before := j.GetLast() - uint64(n)
 		for _, to := range t.targets(j) {
 			// Send up to twice as many entries as were appended, so that a busy entity also works off its
-			// backlog. Do not send old entries to a revision that has received none yet. That would start a
-			// rebuild, which is left to maintenance, because maintenance waits until all leaders have the
-			// revision.
+			// backlog. Skip a revision that has received nothing yet if the journal has older entries.
+			// Sending those would start a rebuild, and only background maintenance may do that, because it
+			// first waits until all leaders run a binary with that revision.
 			limit := 2 * n
 			if deleted {
 				limit = max(limit, batchEntries)
@@ -64,9 +64,9 @@ func (t *Turn) record() error {
 			if err := t.send(j, to, at, limit); err != nil && !isStuck(err) {
 				return err
 			}
-			// Start waiting for delivery only if removed entries were skipped, or if the last of the old
-			// entries has just been sent. If every commit raised the awaited sequence number, maintenance
-			// would never find it acknowledged.
+			// Call awaitDelivery only if this commit has reported removed entries as lost, or has sent the
+			// last of the backlog. If every commit called it, a busy entity would always be waiting for its
+			// newest event, and would never count as caught up.
 			if gap || replays && at.GetSent() == j.GetLast() {
 				t.awaitDelivery(at)
 			}
@@ -122,8 +122,9 @@ func (t *Turn) append() (map[string]int, error) {
 	return appended, nil
 }
 
-// targets returns the revisions to which a journal's entries must be sent. Those are the revisions in this
-// binary that fold the journal, except any that are older than their read model's serving revision.
+// targets returns the revisions of read models to which the entries of the journal j must be sent. Those are
+// the revisions in this binary that fold the journal, except any that are older than the revision that
+// already serves reads.
 func (t *Turn) targets(j *journalv1.Journal) (targets []Target) {
 	for _, to := range t.Plan.Targets {
 		if to.Fold(t.Plan.Def.Name(), j.GetName()) != nil && to.Revision >= t.serving(to.Kind) {
@@ -133,7 +134,8 @@ func (t *Turn) targets(j *journalv1.Journal) (targets []Target) {
 	return targets
 }
 
-// retire forgets how far a journal was sent to the revisions that a newer serving revision has replaced.
+// retire removes the journal's send positions for obsolete revisions of read models. A revision is obsolete
+// once a newer one serves reads.
 func (t *Turn) retire(j *journalv1.Journal) {
 	j.Positions = slices.DeleteFunc(j.GetPositions(), func(at *journalv1.Position) bool {
 		serving := t.serving(at.GetKind())
@@ -157,15 +159,15 @@ func (t *Turn) position(j *journalv1.Journal, to Target) *journalv1.Position {
 	return at
 }
 
-// awaitDelivery marks the entity as having work left for a revision, until all events that the entity has
-// emitted so far have been applied. This keeps the revision from serving reads before those events have
+// awaitDelivery records in the given send position that all events emitted so far must be applied before the
+// entity counts as caught up. This keeps the position's revision from serving reads before those events have
 // arrived.
 func (t *Turn) awaitDelivery(at *journalv1.Position) {
 	at.Unconfirmed = t.Sequence + uint64(len(t.Context.Emitted()))
 }
 
-// send emits up to limit journal entries to a revision, or fewer if the commit is full. It records in the
-// position at how far the journal has been sent.
+// send emits up to limit entries of the journal j to one revision of a read model, or fewer if the commit is
+// full. It starts at the given send position, and advances that position.
 func (t *Turn) send(j *journalv1.Journal, to Target, at *journalv1.Position, limit int) error {
 	c := t.Context
 	if at.GetSent() < j.GetRemoved() {
@@ -197,8 +199,8 @@ func (t *Turn) send(j *journalv1.Journal, to Target, at *journalv1.Position, lim
 			if opens {
 				feed = &journalv1.Feed{Journal: j.GetName(), Revision: to.Revision}
 				feeds[id] = feed
-				// Emit the feed while it is still empty. It is encoded only after the turn, so entries can
-				// still be added to it.
+				// Emit the feed while it is still empty. Emitted events are encoded only after the handler
+				// has finished, so entries can still be added to it.
 				c.Emit(entity.To(to.Kind, id), feed)
 			}
 			feed.Entries, t.bytes = append(feed.Entries, e), t.bytes+size
@@ -254,12 +256,10 @@ func (t *Turn) trim(j *journalv1.Journal, limit int) error {
 	return nil
 }
 
-// setOldest records that e is the journal's oldest entry, and records the log time from which the entry's age
-// is measured.
-//
-// An entry that was written before format 5 has only a wall-clock time, which may have been wrong. If the
-// journal is trimmed by age (the parameter ages), such an entry's age is therefore measured from the time
-// when setOldest first finds it in the journal.
+// setOldest records that e is the oldest entry of the journal j, and the log time from which its age is
+// measured. An entry that was written before format 5 has only a wall-clock time, which may have been wrong.
+// The age of such an entry is therefore measured from when setOldest first finds it in the journal. That time
+// is recorded only if the parameter ages is true, which means that the journal is trimmed by age.
 func (t *Turn) setOldest(j *journalv1.Journal, e *journalv1.Entry, ages bool) {
 	since := e.GetLogTime()
 	if since == 0 && ages {

@@ -48,7 +48,8 @@ func BuiltRevision(key []byte) (revision uint32, ok bool) {
 	return uint32(binary.BigEndian.Uint64(rest)), true
 }
 
-// Reader reads an entity's tables. It is a function like [entity.Entries.First].
+// Reader reads an entity's tables. Like [entity.Entries.First], it returns the first entry in the given range
+// of keys, or nil.
 type Reader func(from, to string) (*entity.Entry, error)
 
 // First implements [entity.Entries].
@@ -56,7 +57,7 @@ func (r Reader) First(from, to string) (*entity.Entry, error) { return r(from, t
 
 func (r Reader) get(key string) (*entity.Entry, error) { return r(key, key+"\x00") }
 
-// read decodes an entry that must exist.
+// read decodes the table entry with the given key into a message. It fails if there is no such entry.
 func (r Reader) read(key string, into proto.Message) error {
 	e, err := r.get(key)
 	switch {
@@ -68,7 +69,8 @@ func (r Reader) read(key string, into proto.Message) error {
 	return proto.Unmarshal(e.Data, into)
 }
 
-// Header returns an entity's header, or an empty one if the entity has none.
+// Header returns the table entry in which an entity tracks its journals or, in a read model, its revisions.
+// It returns an empty header if the entity has none.
 func (r Reader) Header() (*journalv1.Header, error) {
 	h := &journalv1.Header{}
 	e, err := r.get(headerKey)

@@ -21,20 +21,23 @@ const (
 )
 
 // BookkeepingEntries is the number of table entries that a commit of a read model may change in addition to
-// [Limits.Entries]. It covers this package's own entries: the header, two hidden states and two queued feeds.
-// A fold function can therefore change as many entries during a rebuild as it can in normal operation.
+// [Limits.Entries]. The allowance is for this package's own data: the entity's header, the states of two
+// revisions, and two queued batches of journal entries. A fold function can therefore change as many entries
+// during a rebuild as it can in normal operation.
 const BookkeepingEntries = 5
 
-// Turn is one run of a handler in an entity whose kind has a [Plan].
+// Turn holds the state of this package's work during one handler call, in an entity that keeps journals or
+// belongs to a read model. Its changes are committed together with the handler's.
 type Turn struct {
 	Keeper  *Keeper
 	Plan    *Plan
 	Context *entity.Context
-	// Version is the entity's version after this commit. Sequence is the sequence of its last event before
-	// this commit.
+	// Version is the entity's version after this commit. Sequence is the number of the last event that the
+	// entity emitted before this commit.
 	Version, Sequence uint64
 	Limits            Limits
-	// LogTime is the shard's log time, by which entries age. Unlike the wall clock, it never runs ahead.
+	// LogTime is the shard's own clock, which is used to measure the age of journal entries. Unlike the wall
+	// clock, it never runs ahead of real time.
 	LogTime int64
 	// StoresLogTime is true if the cluster's format lets an entry store its log time.
 	StoresLogTime bool

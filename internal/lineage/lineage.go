@@ -15,8 +15,9 @@ func Latest(s *nodev1.MetaState) *nodev1.Restore {
 	return nil
 }
 
-// FenceTime returns the time until which the former cluster may have been running, in Unix nanoseconds, or 0
-// if r is nil. It is the time of the resume, or of the restore if the cluster has not been resumed.
+// FenceTime returns the latest time at which the cluster from before the restore r may still have been
+// running, in Unix nanoseconds, or 0 if r is nil. That is when an operator resumed the restored cluster, or
+// the time of the restore if nobody has resumed it yet.
 func FenceTime(r *nodev1.Restore) int64 {
 	return max(r.GetRestoredAt(), r.GetResumedAt())
 }

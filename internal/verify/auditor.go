@@ -47,7 +47,8 @@ const (
 	// reach a checkpoint.
 	reportWait = time.Second
 	hashWait   = 10 * time.Second
-	// auditThrottle is how many times longer the auditor pauses than it has spent reading stores.
+	// auditThrottle limits the auditor's CPU use. The pause after a round of audits is at least the time
+	// spent reading stores, multiplied by this factor.
 	auditThrottle = 50
 	// firstAuditDelay is the delay between gaining a leadership and the next round.
 	firstAuditDelay = time.Second
@@ -67,7 +68,7 @@ type Class string
 const (
 	Recount  Class = "recount"  // counters, hashes or effects contradict the content
 	Replicas Class = "replicas" // two replicas differ at one index
-	Phantom  Class = "phantom"  // an event was applied that its source never emitted
+	Phantom  Class = "phantom"  // an event was applied that its emitter never sent
 	Lost     Class = "lost"     // an event was acknowledged but not applied
 )
 
@@ -76,11 +77,11 @@ func Classes() []Class {
 	return []Class{Recount, Replicas, Phantom, Lost}
 }
 
-// shardAudit holds the audit results of one shard in one term. Only the pass that holds the lock in the field
-// turn may change the results. To change the fields that Views reads, that pass must also hold the auditor's
-// lock.
+// shardAudit holds the audit results of one shard in one Raft term. Only one audit of a shard runs at a time,
+// and only that audit may change the results. To change the fields that Views reads, it must also hold
+// Auditor.mu.
 type shardAudit struct {
-	turn          chan struct{} // a lock, held by the running pass
+	turn          chan struct{} // a lock, held by the audit that is running
 	term          uint64
 	index         uint64
 	finished      time.Time // the time of the last recount
@@ -92,17 +93,17 @@ type shardAudit struct {
 
 	hash        string // the state hash at the last recount
 	walk        laneWalk
-	healthyHash string // the state hash at the last complete walk without findings
+	healthyHash string // the state hash when all lanes were last checked and there were no findings
 	healthyAt   time.Time
 }
 
-// laneWalk is the position of a walk over all lanes of a shard. The walk visits each outgoing lane, and the
-// applied mark of each incoming lane, once. The zero value is a walk that has finished.
+// laneWalk tracks the progress of checking all lanes of a shard, which can take several rounds. A walk visits
+// each outgoing lane and each incoming lane once. The zero value is a walk that has finished.
 type laneWalk struct {
 	// hash is the shard's state hash at the start of the walk, or "" once a lookup has failed. A walk has
 	// covered the whole shard only if the hash is unchanged at its end.
 	hash           string
-	sources, marks *persistence.LaneName // the last lane and the last mark visited, or nil when done
+	sources, marks *persistence.LaneName // the last outgoing and the last incoming lane visited, or nil when done
 }
 
 func (w *laneWalk) over() bool { return w.sources == nil && w.marks == nil }
@@ -172,9 +173,9 @@ func (a *Auditor) Run(ctx context.Context, interval time.Duration) {
 	}
 }
 
-// Lead tells the auditor that this node has gained a leadership, which makes the next round start earlier.
-// The new leader must soon rediscover the previous leader's findings. Otherwise their alert would stop
-// although nothing was fixed.
+// Lead tells the auditor that this node has become the leader of a shard, so that it starts its next round of
+// audits early. Findings are not handed over between leaders. Unless the new leader rediscovers them soon,
+// their alert would stop although nothing was fixed.
 func (a *Auditor) Lead() {
 	select {
 	case a.leads <- struct{}{}:
@@ -207,8 +208,9 @@ func (a *Auditor) Round(ctx context.Context) (worked time.Duration) {
 	return worked
 }
 
-// AuditNow audits a shard immediately, regardless of earlier results. With lanes, it also compares both ends
-// of all the shard's lanes. It fails if a lane cannot be compared, so its result is never partial.
+// AuditNow audits a shard immediately, regardless of earlier results. If the parameter lanes is true, it also
+// compares both ends of all the shard's lanes. It fails if a lane cannot be compared, so its result is never
+// partial.
 func (a *Auditor) AuditNow(ctx context.Context, r *replica.Replica, leadership *replica.Leadership, lanes bool) (res *nodev1.AuditShardResponse, err error) {
 	p := &pass{Auditor: a, replica: r, leadership: leadership, requested: &nodev1.LaneComparison{Marked: map[string]uint64{}, Skipped: map[string]uint64{}}}
 	err = p.exclusively(ctx, func() (err error) {

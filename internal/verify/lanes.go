@@ -33,8 +33,8 @@ const maxLookup = 1000
 // connection.
 const lookupTimeout = 3 * time.Second
 
-// step compares the next batch of outgoing lanes and incoming marks. If the walk is over, step starts a new
-// one.
+// step advances the walk w by one batch of outgoing lanes and one batch of incoming lanes, and compares each
+// lane with its other end. If the walk has finished, step starts a new one.
 func (p *pass) step(ctx context.Context, w *laneWalk) (err error) {
 	s := p.known
 	if w.over() {
@@ -120,14 +120,14 @@ func (p *pass) compare(ctx context.Context, here map[laneEnd]*nodev1.AuditLane) 
 				end := laneEnd{name, q.class}
 				claimed := Claimed(here[end], there[name].GetApplied())
 				if claimed > max(there[name].GetApplied(), there[name].GetNumbered()) {
-					// Read the local end again before reporting a finding. A purge may have removed the
-					// remote end since the local end was first read.
+					// Read the local end again before reporting a finding. The lane may have been removed
+					// since the local end was first read, which would explain why the remote end is missing.
 					side, err := endOf(p.store, name, q.class == Phantom)
 					if err != nil {
 						return err
 					}
 					claimed = min(claimed, Claimed(side, there[name].GetApplied()))
-					if q.class == Lost && side.GetBase() >= claimed { // it was removed, and has begun again
+					if q.class == Lost && side.GetBase() >= claimed { // the lane was removed and then recreated
 						claimed = 0
 					}
 				}
@@ -164,9 +164,12 @@ func (p *pass) lookUpOwners(ctx context.Context, tree sharding.Tree, shard uint3
 	})
 }
 
-// Claimed returns the number of events that one end of a lane expects the other end to have. The parameter
-// applied is the other end's applied mark, or 0 if it has none. A closing lane expects no events if the mark
-// is missing, because a purge removes the mark before it removes the lane.
+// Claimed returns the position up to which one end of a lane expects the other end to know its events. An
+// emitter expects its acknowledged events to have been applied, and a destination expects its applied events
+// to have been emitted.
+//
+// The parameter applied is the destination's applied mark, or 0 if it has none. A lane that is being removed
+// expects nothing if that mark is missing, because the mark is removed before the lane.
 func Claimed(end *nodev1.AuditLane, applied uint64) uint64 {
 	if end.GetClosing() && applied == 0 {
 		return 0
@@ -184,7 +187,7 @@ func (p *pass) recordEnd(end laneEnd, here, base uint64, other *nodev1.AuditLane
 		there, text = other.GetNumbered(), "phantom: lane %s applied up to %d, but only %d events were numbered"
 	}
 	now := laneFinding{events: excess(here, there)}
-	if end.class == Lost { // the positions before the lane began are not its events
+	if end.class == Lost { // the lane's events start after its base position
 		now.events = excess(here, max(there, base))
 	}
 	if from, to := end.Source, end.Destination; now.events > 0 {
@@ -221,7 +224,8 @@ func (p *pass) recordEnd(end laneEnd, here, base uint64, other *nodev1.AuditLane
 	}
 }
 
-// Lookup asks the leader of a shard about its ends of some lanes.
+// Lookup asks the leader of a shard for that shard's end of each named lane. It gets the destination's end if
+// asDestination is true, and the emitter's end otherwise.
 func (a *Auditor) Lookup(ctx context.Context, shard uint32, asDestination bool, names ...persistence.LaneName) ([]*nodev1.AuditLane, error) {
 	req := &nodev1.LookupLanesRequest{Shard: shard, AsDestination: asDestination}
 	for _, at := range names {
@@ -250,8 +254,8 @@ func Ends(store *persistence.Store, req *nodev1.LookupLanesRequest) (*nodev1.Loo
 	return res, nil
 }
 
-// EachEnd visits all incoming marks of a store if asDestination is true, and all its outgoing lanes
-// otherwise.
+// EachEnd calls visit for every incoming lane of a store if asDestination is true, and for every outgoing
+// lane otherwise.
 func EachEnd(store *persistence.Store, asDestination bool, visit func(*nodev1.AuditLane) error) (err error) {
 	for at := (persistence.LaneName{}); ; {
 		var page []*nodev1.AuditLane
@@ -285,8 +289,9 @@ func endOf(store *persistence.Store, at persistence.LaneName, asDestination bool
 	return SourceEnd(store, at)
 }
 
-// SourceEnd returns the source's end of a lane. If the lane is not stored, it may have been removed before
-// its mark, and Numbered is then the highest position that it can have had.
+// SourceEnd returns the emitter's end of a lane. A lane that is not stored may have been removed while its
+// destination still has an applied mark for it. In that case, Numbered is an upper bound on the positions
+// that the lane used.
 func SourceEnd(store *persistence.Store, at persistence.LaneName) (*nodev1.AuditLane, error) {
 	lane, err := store.Lane(at.Source, at.Destination)
 	end := describe(at, lane, nil)

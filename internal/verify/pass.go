@@ -59,9 +59,10 @@ func (p *pass) background(ctx context.Context, reports map[string][]*nodev1.Shar
 	return p.step(ctx, &s.walk)
 }
 
-// otherContent reports whether another replica has a different state hash at the same index, which happens if
-// a node's file was changed while the node was down. It writes nothing to the log, and asks each node at most
-// once per round. A difference only triggers a recount, and is not yet a finding.
+// otherContent reports whether another replica has a different state hash at the same log index, which
+// happens if a node's file was changed while the node was down. It writes nothing to the log, and caches each
+// node's answer in reports for the rest of the round. A difference is not reported as a finding; it only
+// makes the caller recount the shard.
 func (p *pass) otherContent(ctx context.Context, reports map[string][]*nodev1.ShardStatus) bool {
 	st := p.replica.Status()
 	index, hash := p.store.StateHash()
@@ -80,8 +81,9 @@ func (p *pass) otherContent(ctx context.Context, reports map[string][]*nodev1.Sh
 	return false
 }
 
-// recount recounts the shard, and compares the hashes of its replicas at one checkpoint. Afterwards the store
-// has everything that was acknowledged before the call.
+// recount recomputes the shard's counters from its stored data, and compares the state hashes of its replicas
+// at one checkpoint record. When it returns, the local store contains every write that was acknowledged
+// before the call.
 func (p *pass) recount(ctx context.Context) (*nodev1.AuditShardResponse, error) {
 	// Use a new checkpoint id each time. Otherwise a lagging replica would answer with an earlier checkpoint,
 	// and would seem to differ.
@@ -104,7 +106,7 @@ func (p *pass) recount(ctx context.Context) (*nodev1.AuditShardResponse, error) 
 		KeysLive: found.KeysLive, KeysExpired: found.KeysExpired, Effects: found.Effects,
 		RowsNumbered: found.Numbered, RowsPending: found.Pending, RowsSkipped: found.Skipped,
 		LanesParked: found.Parked, Applied: found.Applied,
-		// Include the Differences in the response, but do not keep or count them as findings below. They
+		// Include found.Differences in the response, but do not store or count them as findings below. They
 		// describe past faults, which may have been repaired since.
 		Findings: slices.Concat(found.Differences, found.Findings),
 	}

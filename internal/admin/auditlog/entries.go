@@ -63,7 +63,8 @@ func dropOne(log *nodev1.AuditLog, refused bool, budget int) bool {
 	return budget < 0
 }
 
-// List answers a query from the stored log and from the entries that have not been written to it yet.
+// List returns the entries that match req, newest first. It combines the stored log with the entries in
+// unwritten, which have not been stored yet.
 func List(log *nodev1.AuditLog, unwritten []*nodev1.Order, req *nodev1.ListOrdersRequest) *nodev1.ListOrdersResponse {
 	log = &nodev1.AuditLog{Orders: slices.Clone(log.GetOrders()), Dropped: log.GetDropped()}
 	Add(log, unwritten...)

@@ -15,12 +15,13 @@ import (
 )
 
 const (
-	// Similar calls that are made within the duration shareFor share one entry. The entry keeps the requests
-	// of the first maxRequests calls.
+	// Similar calls share one entry if they are made within the period given by shareFor. The constant
+	// maxRequests limits how many of their requests the entry keeps.
 	shareFor    = time.Minute
 	maxRequests = 8
-	// writeFor is how long a response waits for its entry to be written. All other entries are written in the
-	// background, with a pause of writePause between two writes.
+	// The constant writeFor limits how long the response to an admin operation waits for its entry to be
+	// stored. All other entries are stored in the background, and writePause is the pause between two such
+	// writes.
 	writeFor   = time.Second
 	writePause = 5 * time.Second
 	// maxLines is the maximum number of client calls that are logged per caller and method in one period of
@@ -46,7 +47,8 @@ type Log struct {
 	tallies   map[call]*tally
 }
 
-// tally counts client calls cheaply, because an operator's token may send them at a high rate.
+// tally counts one caller's calls to one method of the client API. Counting is cheaper than updating an entry
+// for each call, and an operator's token may send such calls at a high rate.
 type tally struct {
 	since      time.Time
 	seen       int
@@ -92,8 +94,9 @@ func (l *Log) Refused(who, from, method string, request proto.Message, reason st
 	}
 }
 
-// Allowed records a call of the client API. All calls are counted, but only the first ones in
-// a minute are described. It never waits for the meta group.
+// Allowed records that the caller who has called a method of the client API. It counts every call, but
+// records the request, which it gets from the function describe, only for the first calls in each minute. It
+// never waits for the meta group.
 func (l *Log) Allowed(who, method string, describe func() (from, request string)) {
 	like, now := call{who: who, method: method, outcome: allowed}, time.Now()
 	l.mu.Lock()
@@ -140,7 +143,8 @@ func (l *Log) about(who, from, method, request string) *slog.Logger {
 	return l.logger.With(slog.String("who", who), slog.String("from", from), slog.String("method", method), slog.String("request", request))
 }
 
-// note adds one call to its entry, and returns the entry's new count.
+// note counts one call in the audit log entry that it shares with similar calls, and returns the entry's new
+// count.
 func (l *Log) note(like call, from, method, request string) uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()

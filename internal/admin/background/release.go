@@ -19,14 +19,15 @@ const (
 	cleanPasses = 2
 )
 
-// Backlog names the first source or lane of a shard that has not caught up, or returns "" if there is none. A
-// lane has caught up once it has delivered the events emitted up to the time in the parameter through. If
-// that parameter is 0, only sources are checked.
+// Backlog checks whether a shard has caught up after a restore. It names the first source that still has
+// input to read, or the first lane that still holds an event emitted at or before the time given by the
+// parameter through. It returns "" if there is none. If that time is 0, it checks only sources.
 type Backlog func(ctx context.Context, shard uint32, through int64) (string, error)
 
-// ReleaseTimers lets the timers of a resumed cluster fire once the sources have read their backlog and
-// the events emitted until then have been delivered. It acts only while this node leads the meta group.
-// It returns when the timers are released or the context ends. The node's parts must be open.
+// ReleaseTimers lets the timers of a restored cluster fire again after an operator has resumed it. It first
+// waits until the sources have read their backlog, and then until all events emitted by that time have been
+// delivered. It acts only while this node leads the meta group, and returns when the timers are released or
+// the context ends. Call it only after n.Parts has become non-nil.
 func ReleaseTimers(ctx context.Context, n *localnode.Node, backlog Backlog) {
 	meta := n.Parts().Meta
 	tick := time.NewTicker(catchUpInterval)
@@ -65,7 +66,8 @@ func ReleaseTimers(ctx context.Context, n *localnode.Node, backlog Backlog) {
 	}
 }
 
-// firstBacklog names the first thing in the cluster that has not caught up, or returns "".
+// firstBacklog calls backlog for each shard, and returns the first source or lane that has not caught up, or
+// "" if all have.
 func firstBacklog(ctx context.Context, n *localnode.Node, backlog Backlog, through int64) string {
 	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
 	defer cancel()

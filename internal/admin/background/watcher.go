@@ -41,9 +41,8 @@ type Watcher struct {
 // watchEvery is the time between two evaluations.
 const watchEvery = time.Second
 
-// Searching for the oldest events costs one read per waiting lane, so the search is throttled. After a
-// search, the watcher pauses for searchThrottle times as long as the search took, but at most for
-// maxSearchPause.
+// The search for the oldest events costs one read per lane with waiting events, so it is throttled. The pause
+// after a search is the search's duration multiplied by searchThrottle, and is capped at maxSearchPause.
 const (
 	searchThrottle = 20
 	maxSearchPause = time.Minute
@@ -57,7 +56,8 @@ func NewWatcher(n WatcherConfig) *Watcher {
 	return w
 }
 
-// Run checks the preconditions until the context ends. At the end of each round, it calls the function after.
+// Run evaluates the preconditions once per second until the context ends. It calls the callback in its second
+// parameter after each evaluation.
 func (w *Watcher) Run(ctx context.Context, after func()) {
 	tick := time.NewTicker(watchEvery)
 	defer tick.Stop()

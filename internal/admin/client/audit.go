@@ -109,7 +109,7 @@ func Recount(ctx context.Context, admin nodev1.AdminServiceClient, wait time.Dur
 	for kind, closed := range calls.GetClosedBySink() {
 		marks[kind] += closed
 	}
-	if calls.GetPurged() == callsBefore.GetPurged() { // after a purge, the two readings are not comparable
+	if calls.GetPurged() == callsBefore.GetPurged() { // a purge of deleted entities between the two counts would make them incomparable
 		r.compareSinks(callsBefore.GetBySink(), calls.GetBySink(), marks, skips)
 	}
 	r.conclude()

@@ -15,8 +15,8 @@ import (
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
-// TestAuditTellsUnequalFromUnreachable covers that a node that is down is no
-// contradiction, and hides none.
+// TestAuditTellsUnequalFromUnreachable checks that an unreachable node is not reported as an inconsistency,
+// and that it does not hide a difference between the other replicas.
 func TestAuditTellsUnequalFromUnreachable(t *testing.T) {
 	t.Parallel()
 	replica := func(node string, index uint64, hash, err string) *nodev1.ReplicaHash {
@@ -45,7 +45,7 @@ func TestAuditTellsUnequalFromUnreachable(t *testing.T) {
 	}
 }
 
-// What a leader has found in lanes spoils the verdict.
+// The audit adds up the lane findings of all shards, and fails if there are any.
 func TestAuditAddsUpLanes(t *testing.T) {
 	t.Parallel()
 	r := &AuditReport{ReplicasEqual: true}
@@ -58,7 +58,8 @@ func TestAuditAddsUpLanes(t *testing.T) {
 	}
 }
 
-// electing is a cluster of one shard, which has no leader when its lanes are asked for the first times.
+// electing is a fake cluster of one shard that is electing a leader. Its first ListLanes calls fail, and the
+// field times says how many.
 type electing struct {
 	nodev1.AdminServiceClient
 	times int
@@ -84,7 +85,7 @@ type nothing[T any] struct{ grpc.ServerStreamingClient[T] }
 
 func (nothing[T]) Recv() (*T, error) { return nil, io.EOF }
 
-// An election is no finding, and no reason to end a script that audits.
+// The audit waits for an election instead of failing, so that an election does not abort a script.
 func TestAuditWaitsForAnElection(t *testing.T) {
 	t.Parallel()
 	report, err := Audit(t.Context(), &electing{times: 2}, time.Minute)

@@ -26,15 +26,16 @@ func (s SinkAudit) String() string {
 	return fmt.Sprintf("sink %s: calls taken %d ÷ events marked %d = %.3f; declined %d, dropped by operators %d", s.Sink, s.Taken, s.Marked, s.Ratio, s.Declined, s.Dropped)
 }
 
-// compareSinks checks that each sink has made one call per applied event. The call counts were read both
-// before and after the applied marks. While events are in flight, any number of applied events between the
-// two counts is correct.
+// compareSinks checks that each sink has made one call per applied event. The maps marks and skips count each
+// sink's applied and skipped events. The maps before and after count its calls, and were read before and
+// after the events were counted. Because events may be in flight, the check passes if the number of applied
+// events lies between the two call counts.
 func (r *AuditReport) compareSinks(before, after map[string]*sinkv1.Counts, marks, skips map[string]uint64) {
 	for _, name := range slices.Sorted(maps.Keys(after)) {
 		first, last := before[name], after[name]
 		low, high := first.GetTaken()+first.GetDeclined(), last.GetTaken()+last.GetDeclined()
-		// Use the higher of the ledger's and the lanes' counts of skipped events. The ledger misses a skip
-		// that happened while the sink was undefined.
+		// Both the sink's ledger and the lanes count skipped events. Use the higher count, because the ledger
+		// misses an event that was skipped while the sink was not defined.
 		dropped := last.GetDiscarded() + max(last.GetSkipped(), skips[name])
 		s := SinkAudit{Sink: name, Declined: last.GetDeclined(), Ratio: 1}
 		s.Dropped = min(max(marks[name]-min(marks[name], low), first.GetDiscarded()+first.GetSkipped()), dropped, marks[name])

@@ -46,8 +46,9 @@ func (c Change) Fits(l Lane) bool {
 // SkipsOnly reports whether the operation skips an event and leaves its lane stopped.
 func (c Change) SkipsOnly() bool { return c.Action == nodev1.ChangeLaneRequest_SKIP && !c.GoOn }
 
-// Apply changes a lane, and updates l to the result. A skip applies only to the event that was first when the
-// lane was listed. After a skip, Apply returns a note for the user, because the lane itself looks unchanged.
+// Apply performs the action on the lane l, and updates l with the result. A skip applies only to the event
+// that was first in the lane when l was listed. If a skip leaves the lane stopped, Apply returns a message
+// for the user, because the lane looks unchanged.
 func (c Change) Apply(ctx context.Context, admin nodev1.AdminServiceClient, l *Lane) (note string, err error) {
 	req := &nodev1.ChangeLaneRequest{Verb: c.Action, Reason: c.Because, Lane: &nodev1.LaneName{Source: l.Info.GetSource(), Destination: l.Info.GetDestination()}}
 	if c.Action == nodev1.ChangeLaneRequest_SKIP {

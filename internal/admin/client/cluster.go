@@ -38,7 +38,8 @@ type Config struct {
 type Cluster struct {
 	Config
 	notice notice
-	// unanswered is called when an attempt by a Client has reached no node. It may be nil.
+	// unanswered is called with the number of attempts so far whenever a client from [Cluster.Client] fails
+	// to reach a node. It may be nil.
 	unanswered func(attempts int)
 
 	mu      sync.Mutex
@@ -115,7 +116,8 @@ func (c *Cluster) Client() (*client.Client, error) {
 	return cl, err
 }
 
-// Answered tells the cluster that a call has succeeded, so that no notice of earlier retries is printed.
+// Answered records that a call has succeeded. It cancels the pending "still trying" message about that call's
+// earlier attempts, if there is one.
 func (c *Cluster) Answered() { c.notice.cancel() }
 
 // WithTimeout returns a context that limits one call made with [Cluster.Client]. If timeout is 0, the limit
@@ -151,8 +153,8 @@ func Ask[Service, Req, Res any](ctx context.Context, c *Cluster, service func(gr
 	return res, conn.Close()
 }
 
-// TenantOr returns its argument named if that is not empty, and otherwise the token's own tenant. Admin calls
-// need an explicit tenant.
+// TenantOr returns the given tenant name, or the tenant of the caller's token if the name is empty. It is
+// used for admin calls, which must name their tenant explicitly.
 func (c *Cluster) TenantOr(ctx context.Context, named string) (string, error) {
 	switch own := c.ownTenant.Load(); {
 	case named != "":
@@ -201,7 +203,7 @@ func (c *Cluster) Statuses(ctx context.Context) (all []*nodev1.StatusResponse) {
 	return all
 }
 
-// HasShards is a [Probe] for a node that knows the cluster's shards.
+// HasShards is a [Probe] that accepts a node only if the node knows the cluster's shards.
 func HasShards(ctx context.Context, conn grpc.ClientConnInterface) error {
 	s, err := nodev1.NewAdminServiceClient(conn).Status(ctx, &nodev1.StatusRequest{})
 	if err != nil {

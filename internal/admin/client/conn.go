@@ -237,7 +237,8 @@ func (n *nodeConn) authorize(ctx context.Context) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+n.token)
 }
 
-// explain returns the [dial.Error] that says why the connection failed, if that is what made a call fail.
+// explain makes the error of a call readable. If the call failed because the connection did, the result wraps
+// the [dial.Error] that gives the cause.
 func (n *nodeConn) explain(ctx context.Context, err error) error {
 	if err == nil {
 		return nil

@@ -18,7 +18,7 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// slow is a node that works for an hour on each probe.
+// slow is a fake node that takes an hour to answer each disk probe.
 type slow struct {
 	nodev1.UnimplementedAdminServiceServer
 	asked chan struct{}
@@ -34,8 +34,7 @@ func (s *slow) DiskProbe(ctx context.Context, _ *nodev1.DiskProbeRequest) (*node
 	}
 }
 
-// machine is what a node runs on. Nothing comes from one that is dead, and what is
-// sent there is not refused.
+// machine simulates a node's host. Once it is dead, it sends nothing, and silently drops all that it is sent.
 type machine struct {
 	*bufconn.Listener
 	dead atomic.Bool
@@ -70,8 +69,8 @@ func (w *wire) Write(b []byte) (int, error) {
 	return w.Conn.Write(b)
 }
 
-// TestCallsEndWithTheMachine covers that an operator's call may take as long as its
-// node needs, and no longer than its node's machine lives.
+// TestCallsEndWithTheMachine checks that an admin call can run for as long as the node needs, but fails if
+// the node's machine dies.
 func TestCallsEndWithTheMachine(t *testing.T) {
 	t.Parallel()
 	for name, dies := range map[string]bool{"it lives": false, "it dies": true} {
@@ -79,7 +78,8 @@ func TestCallsEndWithTheMachine(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				m := &machine{Listener: bufconn.Listen(1 << 16)}
 				n := &slow{asked: make(chan struct{}, 1)}
-				// As a node's own server: more pings would end the connection.
+				// Enforce the same keepalive policy as a real node, which closes the connection if pings are
+				// too frequent.
 				server := grpc.NewServer(grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 5 * time.Second, PermitWithoutStream: true}))
 				nodev1.RegisterAdminServiceServer(server, n)
 				go func() { _ = server.Serve(m) }()

@@ -15,7 +15,7 @@ import (
 	"writ/internal/api/grpcerr"
 )
 
-// TestReadable has texts as gRPC really makes them.
+// TestReadable checks how errors are reworded, using the exact texts that gRPC produces.
 func TestReadable(t *testing.T) {
 	t.Parallel()
 	link := func(desc string) error {

@@ -16,8 +16,8 @@ import (
 
 // Question names the key, event or entity to explain.
 type Question struct {
-	// About identifies the event to explain. If its sequence is 0, the question is about the entity that it
-	// names as the source.
+	// About identifies the event to explain. If its sequence number is 0, the question is about the entity in
+	// About.Source instead.
 	About *recordv1.EventId
 	// Key is an idempotency key that was used on that entity. Command is its command type, if known.
 	Key, Command string
@@ -86,7 +86,8 @@ func (x *explainer) where(ref *recordv1.Ref, seen *nodev1.InspectResponse) {
 	x.say(0, "%s of tenant %s is in shard %d, led by %s in term %d.", NameOf(ref), ref.GetTenant(), seen.GetShard(), seen.GetLeader(), seen.GetTerm())
 }
 
-// key explains a command.
+// key writes what happened to the command that was sent to the entity ref with the given idempotency key, and
+// to the events that the command emitted.
 func (x *explainer) key(ctx context.Context, ref *recordv1.Ref, key string, seen *nodev1.InspectResponse) {
 	x.where(ref, seen)
 	k, outcome := seen.GetKey().GetKey(), seen.GetKey().GetOutcome()
@@ -136,7 +137,8 @@ func (x *explainer) key(ctx context.Context, ref *recordv1.Ref, key string, seen
 	}
 }
 
-// consequences explains the events of a command.
+// consequences writes what happened to the events that a command emitted: which are still waiting and why,
+// and which have been applied. The parameters k and outcome are the command's stored key and outcome.
 func (x *explainer) consequences(ctx context.Context, ref *recordv1.Ref, seen *nodev1.InspectResponse, k *recordv1.Key, outcome *recordv1.Outcome) {
 	waiting := x.waitingEvents(ctx, 1, ref, seen, func(event *recordv1.Row) bool { return emittedBy(k, outcome, event) })
 	if waiting == 0 && outcome.GetRows() == 0 {
@@ -153,10 +155,10 @@ func (x *explainer) consequences(ctx context.Context, ref *recordv1.Ref, seen *n
 	}
 }
 
-// emittedBy reports whether a command emitted an event. Normally the outcome lists the command's events by
-// lane. If it lists none, emittedBy compares the times at which the two were accepted. That can wrongly match
-// an event of another command of the entity, if both commands had the same issued_at and that time was ahead
-// of the leader's clock.
+// emittedBy reports whether the command with the stored key k emitted the given event. Normally the command's
+// outcome lists its events by lane. If it lists none, emittedBy checks whether the command and the event were
+// accepted at the same time. That can wrongly match an event of another command to the same entity, if both
+// commands had the same issued_at and that time was ahead of the leader's clock.
 func emittedBy(k *recordv1.Key, outcome *recordv1.Outcome, event *recordv1.Row) bool {
 	if len(outcome.GetEmitted()) == 0 {
 		return event.GetAcceptedAt() == k.GetAcceptedAt() && event.GetParent() == nil
@@ -207,7 +209,8 @@ func traceID(traceparent string) string {
 	return parts[1]
 }
 
-// event explains one event.
+// event writes whether the requested event is still in its emitter's outbox, and if so, why. The parameter
+// seen is the result of inspecting the emitter.
 func (x *explainer) event(ctx context.Context, asked *recordv1.EventId, seen *nodev1.InspectResponse) {
 	source, number := asked.GetSource(), asked.GetSequence()
 	x.where(source, seen)
@@ -243,8 +246,8 @@ func (x *explainer) event(ctx context.Context, asked *recordv1.EventId, seen *no
 	}
 }
 
-// beyond reports whether the event with the given number may be waiting in a part of the outbox that the
-// truncated response omits.
+// beyond reports whether the event with the given number could still be in the outbox although the response
+// seen does not list it. That is possible if the response omits some lanes, or the later events of a lane.
 func beyond(seen *nodev1.InspectResponse, number uint64) bool {
 	if seen.GetCut() {
 		return true
@@ -298,7 +301,8 @@ func (x *explainer) entity(ctx context.Context, ref *recordv1.Ref, seen *nodev1.
 	}
 }
 
-// waitingEvents explains the waiting events for which wanted returns true, and returns their number.
+// waitingEvents writes why each undelivered event of the emitter source is waiting. It considers only the
+// events that the filter wanted accepts, and returns how many there were.
 func (x *explainer) waitingEvents(ctx context.Context, depth int, source *recordv1.Ref, seen *nodev1.InspectResponse, wanted func(*recordv1.Row) bool) int {
 	n := 0
 	for _, l := range seen.GetOutgoing() {
@@ -323,7 +327,8 @@ func (x *explainer) waitingEvents(ctx context.Context, depth int, source *record
 	return n
 }
 
-// downstream explains the waiting events that an event has caused.
+// downstream follows an event to its destination, which is the entity in the parameter at. If that entity
+// emitted further events while handling the event, downstream writes why any of them are still undelivered.
 func (x *explainer) downstream(ctx context.Context, depth int, at *recordv1.Ref, seen *nodev1.InspectResponse, event *recordv1.Row) {
 	x.waitingEvents(ctx, depth, at, seen, func(next *recordv1.Row) bool {
 		parent := next.GetParent()
@@ -351,7 +356,8 @@ func (x *explainer) destination(ctx context.Context, l *nodev1.InspectedLane) *d
 	return there
 }
 
-// why explains what an event is waiting for.
+// why returns a sentence that says why an event is still in the lane l. The parameter there holds the state
+// of the lane's destination.
 func (x *explainer) why(l *nodev1.InspectedLane, event *recordv1.Row, there *destinationView) string {
 	lane, to := l.GetLane(), NameOf(l.GetDestination())
 	switch {

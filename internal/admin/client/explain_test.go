@@ -15,7 +15,8 @@ import (
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
-// laneOf is a lane from a to b that has numbered three rows and had none confirmed.
+// laneOf returns a lane from a to b with three unacknowledged events. It applies change to the lane, if that
+// is not nil.
 func laneOf(change func(*recordv1.Lane)) *nodev1.InspectedLane {
 	l := &nodev1.InspectedLane{Destination: ref("b"), Lane: &recordv1.Lane{Numbered: 3}}
 	for i := range uint64(3) {
@@ -27,14 +28,14 @@ func laneOf(change func(*recordv1.Lane)) *nodev1.InspectedLane {
 	return l
 }
 
-// skipped is such a lane whose first row an operator has skipped.
+// skipped is like laneOf, but an operator has skipped the lane's first event.
 func skipped(status recordv1.Lane_Status) *nodev1.InspectedLane {
 	l := laneOf(func(l *recordv1.Lane) { l.Status, l.Reason, l.Attempts, l.Skipped = status, "poison", 8, 1 })
 	l.GetRows()[0].Event = nil
 	return l
 }
 
-// ofTenant gives a lane to another tenant.
+// ofTenant sets the tenant of the lane l and of its events.
 func ofTenant(tenant string, l *nodev1.InspectedLane) *nodev1.InspectedLane {
 	l.Destination.Tenant = tenant
 	for _, row := range l.GetRows() {
@@ -83,7 +84,7 @@ func TestWhyARowWaits(t *testing.T) {
 	}
 }
 
-// inspected is an admin client that knows entities by id.
+// inspected is a fake admin client that answers Inspect from a map, by entity id.
 type inspected struct {
 	nodev1.AdminServiceClient
 	by map[string]*nodev1.InspectResponse
@@ -125,8 +126,8 @@ func TestExplainFollowsTheChain(t *testing.T) {
 	}
 }
 
-// TestExplainTellsCommandsApart covers two commands that were accepted at one time:
-// each has its own rows.
+// TestExplainTellsCommandsApart checks that events are attributed to the right command when two commands were
+// accepted at the same time.
 func TestExplainTellsCommandsApart(t *testing.T) {
 	t.Parallel()
 	k := &recordv1.Key{AcceptedAt: 5}
@@ -144,8 +145,8 @@ func TestExplainTellsCommandsApart(t *testing.T) {
 	}
 }
 
-// TestExplainSkipped covers a command whose event an operator has skipped: nothing is
-// on its way while the lane stands.
+// TestExplainSkipped checks the explanation of a command whose event an operator has skipped. While the lane
+// is stopped, nothing may be reported as in transit.
 func TestExplainSkipped(t *testing.T) {
 	t.Parallel()
 	outcome := &recordv1.Outcome{Decision: recordv1.Outcome_EXECUTED, Version: 7, Rows: 1, Emitted: []*recordv1.Emitted{{Kind: "account", Id: "b", LaneSequence: 1, Rows: 1}}}
@@ -172,7 +173,8 @@ func TestExplainSkipped(t *testing.T) {
 
 func ref(id string) *recordv1.Ref { return &recordv1.Ref{Tenant: "default", Kind: "account", Id: id} }
 
-// TestExplainWhatStillWaits covers the other ends of the walk.
+// TestExplainWhatStillWaits checks what Explain concludes about downstream events, including for cycles and
+// truncated listings.
 func TestExplainWhatStillWaits(t *testing.T) {
 	t.Parallel()
 	lane := func(to string, numbered, confirmed, skipped uint64) *nodev1.InspectedLane {
@@ -196,7 +198,7 @@ func TestExplainWhatStillWaits(t *testing.T) {
 			t.Errorf("nothing says %q in:\n%s", want, out.String())
 		}
 	}
-	// b has answered a: the walk comes back to the lane that it began with.
+	// b has sent events back to a, so the walk returns to the lane that it began with.
 	from.Outgoing[0] = lane("b", 5, 4, 0)
 	by["b"].GetOutgoing()[1].Lane.Confirmed = 3
 	out.Reset()
@@ -204,7 +206,7 @@ func TestExplainWhatStillWaits(t *testing.T) {
 	if !strings.Contains(out.String(), "\n1 event waits downstream") {
 		t.Errorf("one event waits:\n%s", out.String())
 	}
-	// The lane is not among those that are shown.
+	// The lane is missing from a truncated listing.
 	shown := from.GetOutgoing()
 	from.Outgoing, from.Cut = shown[1:], true
 	out.Reset()
@@ -221,8 +223,8 @@ func TestExplainWhatStillWaits(t *testing.T) {
 	}
 	from.Outgoing = shown
 	from.Outgoing[0] = lane("b", 5, 5, 0)
-	// Many sources of a destination are no reason to doubt: nothing of what it emits is
-	// missing. Many destinations are.
+	// A truncated list of incoming lanes does not make the result incomplete, because the walk follows only
+	// outgoing lanes. A truncated list of outgoing lanes does.
 	by["b"].CutIncoming = true
 	out.Reset()
 	x.emitted(t.Context(), ref("a"), from, outcome)
@@ -236,7 +238,7 @@ func TestExplainWhatStillWaits(t *testing.T) {
 		t.Errorf("an entity with many destinations:\n%s", got)
 	}
 	by["d"].Cut = false
-	for i := range 40 { // a chain that is longer than a walk
+	for i := range 40 { // more entities than one walk visits
 		by["d"].Outgoing = append(by["d"].GetOutgoing(), lane(fmt.Sprint("e", i), 1, 1, 0))
 		by[fmt.Sprint("e", i)] = &nodev1.InspectResponse{}
 	}

@@ -21,8 +21,9 @@ func (x *explainer) ledger(l *sinkv1.Ledger) {
 	}
 }
 
-// calls explains how a sink's receiver answered the events numbered first to last. It does nothing if their
-// lane does not lead to a sink.
+// calls writes how a sink's receiver answered the events at the positions first to last of the lane from the
+// emitter source. It takes the answers from the sink's ledger l, and does nothing if l is nil because the
+// destination is not a sink.
 func (x *explainer) calls(depth int, hop *Hop, maybe bool, l *sinkv1.Ledger, source *recordv1.Ref, first, last uint64) {
 	found := false
 	for _, call := range slices.Concat(l.GetEnded(), l.GetPending()) {

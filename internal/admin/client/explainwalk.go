@@ -12,8 +12,9 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// emitted explains where a command's events went, and whether their consequences have been applied. It finds
-// the lanes in the outcome, because the events may have left the outbox.
+// emitted writes where a command's events went, and whether the events that they caused in turn have been
+// applied. It takes the destinations from the command's stored outcome, because the events themselves may
+// have left the outbox.
 func (x *explainer) emitted(ctx context.Context, ref *recordv1.Ref, seen *nodev1.InspectResponse, outcome *recordv1.Outcome) {
 	if outcome.GetRows() == 0 {
 		return
@@ -57,7 +58,7 @@ func (x *explainer) walk(ctx context.Context, ref *recordv1.Ref, seen *nodev1.In
 		last := e.GetLaneSequence() + uint64(e.GetRows()) - 1
 		open := laneTo(seen, to)
 		progress := delivered(open, last, there.GetApplied())
-		if open == nil && !seen.GetCut() || open.GetLane().GetBase() >= last { // only a drained lane is removed
+		if open == nil && !seen.GetCut() || open.GetLane().GetBase() >= last { // a lane is removed only after all its events are acknowledged
 			progress = "acknowledged; the lane was removed afterwards"
 			open = &nodev1.InspectedLane{Destination: to, Lane: &recordv1.Lane{Numbered: last, Confirmed: last}}
 		}
@@ -74,8 +75,8 @@ func (x *explainer) walk(ctx context.Context, ref *recordv1.Ref, seen *nodev1.In
 		}
 		x.onward(ctx, 2, to, there, w)
 	}
-	// Remove the calls that later commands caused. The walk finds such calls if a cycle leads it back to the
-	// command's own lanes.
+	// Remove from the tree the sink calls that later commands caused. The walk finds such calls if a cycle of
+	// events leads it back to the lanes that this command used.
 	for hop, last := range own {
 		hop.Next = slices.DeleteFunc(hop.Next, func(call *Hop) bool { return call.position > last })
 	}
@@ -87,8 +88,8 @@ type walk struct {
 	seen     map[string]bool
 	numbered uint64   // the total number of events that the visited entities have emitted
 	missed   []string // what could not be checked, and why
-	// lanes counts the waiting events by source and destination, so that a lane that is visited twice counts
-	// once.
+	// lanes holds the number of waiting events in each lane. It is keyed by emitter and destination, so that
+	// a lane that is visited twice counts once.
 	lanes map[[2]string]uint64
 }
 
@@ -128,9 +129,10 @@ const (
 	few = 3
 )
 
-// onward explains all events that an entity has emitted, whatever caused them. It cannot select those that
-// the command caused, because an acknowledged event leaves no record of its cause. But if all events are
-// acknowledged, the command's events are too.
+// onward reports on all outgoing lanes of an entity that the command's events have reached, and then follows
+// those lanes recursively. It cannot single out the events that the command caused, because an acknowledged
+// event leaves no record of its cause. But if all of the entity's events are acknowledged, so are those that
+// the command caused.
 func (x *explainer) onward(ctx context.Context, depth int, at *recordv1.Ref, seen *nodev1.InspectResponse, w *walk) {
 	if w.seen[NameOf(at)] {
 		return

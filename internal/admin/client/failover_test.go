@@ -19,7 +19,7 @@ import (
 	"writ/test/certs"
 )
 
-// "writ backup run" keeps one connection for months.
+// Failover must also work with TLS, because "writ backup run" keeps one connection for months.
 func TestFailoverChecksEachNodesOwnCertificate(t *testing.T) {
 	t.Parallel()
 	ca := certs.NewAuthority()

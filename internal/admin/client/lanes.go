@@ -20,7 +20,7 @@ import (
 	"writ/sharding"
 )
 
-// Lane is a lane that passed a filter.
+// Lane describes a lane in a listing, together with the shard that stores it.
 type Lane struct {
 	Shard uint32
 	Info  *nodev1.LaneInfo
@@ -145,8 +145,8 @@ func EachLane(ctx context.Context, admin nodev1.AdminServiceClient, which *nodev
 		}
 		stream, err := admin.ListLanes(ctx, req)
 		return Drain(stream, err, func(l *nodev1.LaneInfo) error {
-			// Do not use a closing lane as the position to continue from, because such lanes are listed last
-			// and out of order.
+			// Do not continue a listing from a lane that is being removed (closing), because such lanes are
+			// listed last and out of order.
 			if !l.GetLane().GetClosing() {
 				last[shard] = l
 			}
@@ -214,8 +214,9 @@ func Drain[M any](stream interface{ Recv() (*M, error) }, err error, visit func(
 	}
 }
 
-// SkippedFirst returns a note if a lane is stopped at an event that was skipped, or else "". The note
-// replaces the lane's stored reason, which is out of date.
+// SkippedFirst returns a message for the user if the lane l is still stopped after its first event was
+// skipped, and "" otherwise. Show that message instead of the lane's stored reason, which refers to the
+// skipped event.
 func SkippedFirst(ctx context.Context, admin nodev1.AdminServiceClient, l Lane) (string, error) {
 	lane := l.Info.GetLane()
 	if lane.GetStatus() == recordv1.Lane_ACTIVE || lane.GetSkipped() == 0 {

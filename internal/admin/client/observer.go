@@ -13,8 +13,8 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// Observer follows the progress of an admin operation. It stays with one node for as long as that
-// node answers and is up to date. It is for one goroutine.
+// Observer polls the cluster's status to follow the progress of an admin operation. It keeps asking the same
+// node for as long as that node answers and is up to date. It is not safe for concurrent use.
 type Observer struct {
 	cluster *Cluster
 	// leaving is the node that the operation removes, if any. The observer never asks that node, because a
@@ -88,7 +88,7 @@ func (w *Observer) Close() {
 	}
 }
 
-// unsuitable returns an error with which a probe makes [Cluster.connect] try another node.
+// unsuitable returns an UNAVAILABLE error. When a probe returns it, [Cluster.connect] tries the next node.
 func unsuitable(format string, args ...any) error {
 	return Readable(status.Errorf(codes.Unavailable, format, args...))
 }
@@ -103,14 +103,16 @@ type Progress struct {
 	Seconds float64 `json:"seconds"`
 }
 
-// revertedAfter is how long all polls must show an operation as absent before it counts as reverted. A single
-// poll may just be outdated, and a leader of an older version does not say which version of the meta state
-// includes the operation.
+// revertedAfter is how long the cluster's status must continuously show no sign of an operation before Await
+// concludes that it was reverted. One poll is not enough, because it may return a meta state from before the
+// operation. The caller cannot always detect that, since a leader that runs an older release does not report
+// which version of the meta state includes the operation.
 const revertedAfter = 5 * time.Second
 
-// Await polls the cluster's status until the function left returns 0, or until the duration wait has passed.
-// An error from left means that the cluster seems to have reverted the operation. Await gives up once left
-// has returned only errors for the duration revertedAfter.
+// Await polls the cluster's status until an admin operation is complete, or until the duration wait has
+// passed. The callback left computes the remaining work from each status, and 0 means that the operation is
+// complete. It returns an error if the cluster seems to have reverted the operation. Await gives up if such
+// errors persist for longer than revertedAfter.
 func Await(ctx context.Context, wait time.Duration, status func(context.Context) (*nodev1.StatusResponse, error), left func(*nodev1.StatusResponse) (int, error)) (Progress, error) {
 	var p Progress
 	if wait == 0 {

@@ -15,12 +15,12 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// fakeNode is a node that answers as the test says.
+// fakeNode is a node whose answers to Status the test controls.
 type fakeNode struct {
 	nodev1.UnimplementedAdminServiceServer
 	name    string
 	version atomic.Uint64
-	mute    atomic.Bool // answers nothing, and hangs up on nobody
+	mute    atomic.Bool // calls hang, but the connection stays open
 	broken  atomic.Bool
 	forming atomic.Bool
 }
@@ -40,7 +40,7 @@ func (d *fakeNode) Status(ctx context.Context, _ *nodev1.StatusRequest) (*nodev1
 	return res, nil
 }
 
-// fakeNodes are n1 and n2, and a watch that has both addresses.
+// fakeNodes starts the fake nodes n1 and n2, and returns them with an Observer that has both addresses.
 func fakeNodes(t *testing.T) (n1, n2 *fakeNode, w *Observer) {
 	t.Helper()
 	n1, n2 = &fakeNode{name: "n1"}, &fakeNode{name: "n2"}
@@ -61,7 +61,7 @@ func fakeNodes(t *testing.T) (n1, n2 *fakeNode, w *Observer) {
 	return n1, n2, w
 }
 
-// briefly is a context that ends when every address has been tried, some times over.
+// briefly returns a context whose timeout is long enough to try every address several times.
 func briefly(t *testing.T) context.Context {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
@@ -69,7 +69,7 @@ func briefly(t *testing.T) context.Context {
 	return ctx
 }
 
-// An order is watched through one node as long as that one can say what has come of it.
+// An Observer keeps asking the same node for as long as that node answers and is up to date.
 func TestObserver(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
@@ -94,7 +94,7 @@ func TestObserver(t *testing.T) {
 				t.Fatalf("%v, %v", s, err)
 			}
 			tt.change(n1, n2, w)
-			for range 2 { // it stays there
+			for range 2 { // the observer stays with the node that it has chosen
 				if s, err := w.Status(t.Context()); err != nil || s.GetNode() != tt.want {
 					t.Errorf("%v, %v, want %s", s, err, tt.want)
 				}
@@ -106,11 +106,11 @@ func TestObserver(t *testing.T) {
 	}
 }
 
-// Once all nodes are well again the watch goes on by itself.
+// An Observer fails while no node is suitable, and recovers by itself once one is.
 func TestObserverWithoutAnyNode(t *testing.T) {
 	t.Parallel()
 	n1, n2, w := fakeNodes(t)
-	n1.forming.Store(true) // an order is given to a node that knows the cluster
+	n1.forming.Store(true) // Connect must skip a node that has not joined the cluster
 	if _, err := w.Connect(t.Context()); err != nil || w.version != n2.version.Load() {
 		t.Fatal(err, w.version)
 	}
@@ -125,7 +125,7 @@ func TestObserverWithoutAnyNode(t *testing.T) {
 	}
 }
 
-// A node that leaves is not asked whether it is out.
+// An Observer never asks the node that is being removed whether its removal is complete.
 func TestObserverOfANodeThatLeaves(t *testing.T) {
 	t.Parallel()
 	_, n2, w := fakeNodes(t)

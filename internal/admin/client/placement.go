@@ -9,7 +9,8 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// LeadsOf counts the shards that a node may still lead: all except those known to have another leader.
+// LeadsOf returns an upper bound on the number of shards that a node leads. It counts the shards that have
+// this node as their leader, and those whose leader is unknown.
 func LeadsOf(s *nodev1.StatusResponse, node string) int {
 	n := 0
 	for _, p := range s.GetMeta().GetShards() {
@@ -58,9 +59,10 @@ func DrainLeft(s *nodev1.StatusResponse, node string) (left int, blocked error) 
 	return left, blocked
 }
 
-// HoldsOf counts the groups (the shards and the meta group) of which a node may still hold a replica. It
-// trusts only a group's leader to say that the node has left. The placement is not enough, because a node
-// keeps voting until its group removes it, and a follower's list of members may be outdated.
+// HoldsOf counts the Raft groups (the shards and the meta group) in which a node may still have a replica. A
+// shard is counted until its leader reports that the node has left. The placement does not prove that,
+// because a node keeps voting until its group removes it. Neither does a follower's list of members, which
+// may be outdated.
 func HoldsOf(s *nodev1.StatusResponse, node string) int {
 	n := 0
 	for _, p := range s.GetMeta().GetShards() {
@@ -124,8 +126,8 @@ func (c Move) Planned(s *nodev1.StatusResponse) bool {
 	return false
 }
 
-// StepsLeft counts what remains: promoting the new replica and removing the old one, or
-// transferring the leadership.
+// StepsLeft returns how many steps of the move remain, given the shard's current status. Moving a replica
+// takes two steps: promoting the new replica and removing the old one. Transferring the leadership takes one.
 func (c Move) StepsLeft(now *nodev1.ShardStatus) int {
 	if c.From == "" {
 		if now.GetLeader() == c.To {

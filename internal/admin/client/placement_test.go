@@ -11,7 +11,7 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// A move that the placement takes back is not waited for.
+// A move that the placement no longer contains is detected, so that the caller can stop waiting for it.
 func TestMoveTakenBack(t *testing.T) {
 	t.Parallel()
 	s := &nodev1.StatusResponse{
@@ -37,7 +37,8 @@ func TestMoveTakenBack(t *testing.T) {
 	}
 }
 
-// What is not known is not done: a node that is stopped too early takes its votes with it.
+// A shard whose status is unknown counts as remaining work. Otherwise an operator might stop a node that is
+// still a voter.
 func TestLeft(t *testing.T) {
 	t.Parallel()
 	placed := func(nodes ...string) *nodev1.MetaState {
@@ -77,13 +78,14 @@ func TestLeft(t *testing.T) {
 func TestAwait(t *testing.T) {
 	t.Parallel()
 	errOtherwise := errors.New("placed otherwise")
-	// A letter for each poll: d is done, l has one left, o one left and it is placed
-	// otherwise, e an error, n a node that knows of no shards. The last one stays.
+	// Each letter in the field polls is the result of one poll: d means done, l means one step left, o means
+	// one step left but the operation seems reverted, e is an error, and n is a node that knows no shards.
+	// The last letter repeats.
 	for name, tt := range map[string]struct {
 		polls  string
 		done   bool
 		left   int // -1: not known
-		polled int // 0: until the time is over
+		polled int // 0: polls until the timeout
 		want   string
 	}{
 		"done at once":                 {"d", true, 0, 1, ""},

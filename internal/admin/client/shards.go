@@ -36,8 +36,8 @@ func Shards(cluster *nodev1.StatusResponse, g *writv1.Guarantee) (shards []Shard
 				s.Why = append(s.Why, fmt.Sprintf("The replica on %s is catching up, and does not vote yet.", node))
 			}
 		}
-		// Warn about missing replicas, but expect no more of them than the number of nodes that the cluster
-		// has ever had.
+		// Warn if the shard has fewer replicas than the replication factor. Cap the expected number at the
+		// number of nodes that the cluster has ever had.
 		if want := min(int(cluster.GetMeta().GetReplication()), len(cluster.GetMeta().GetNodes())); len(s.Replicas) < want {
 			s.Why = append(s.Why, fmt.Sprintf("It has %d of %d replicas: add a node.", len(s.Replicas), want))
 		}
@@ -54,8 +54,8 @@ func Shards(cluster *nodev1.StatusResponse, g *writv1.Guarantee) (shards []Shard
 	return shards
 }
 
-// findings extracts one shard's problems, for display, from reasons such as "n1: shard 2: this; shard 3:
-// that".
+// findings returns the problems that the guarantee report g lists for one shard, formatted for display. It
+// parses them from reasons of the form "n1: shard 2: PROBLEM; shard 3: PROBLEM".
 func findings(g *writv1.Guarantee, shard uint32) (found []string) {
 	for _, p := range g.GetPreconditions() {
 		if coveredByStatus(p) {

@@ -23,7 +23,7 @@ func (b Backlog) String() string {
 	return fmt.Sprintf("%s in %s, %d of them parked", events(b.events), count(b.lanes, "lane"), b.parked)
 }
 
-// BacklogOf counts the lanes to a sink.
+// BacklogOf counts the events that are waiting for the named sink, and the lanes that hold them.
 func BacklogOf(ctx context.Context, admin nodev1.AdminServiceClient, name string) (b Backlog, err error) {
 	err = EachLane(ctx, admin, &nodev1.ListLanesRequest{Filter: &nodev1.LaneFilter{DestinationKind: name}}, func(l Lane) error {
 		lane := l.Info.GetLane()
@@ -52,7 +52,8 @@ func CountCalls(ctx context.Context, admin nodev1.AdminServiceClient) (map[strin
 }
 
 func countCalls(ctx context.Context, admin nodev1.AdminServiceClient) (*nodev1.CountCallsResponse, error) {
-	// Without sinks there is nothing to count, so avoid the scan of all applied marks.
+	// Return early if the cluster has no sinks, because counting calls scans the incoming lanes of every
+	// entity.
 	if status, err := admin.Status(ctx, &nodev1.StatusRequest{}); err != nil || len(status.GetMeta().GetSinks()) == 0 {
 		return nil, err
 	}

@@ -18,8 +18,8 @@ import (
 )
 
 const (
-	// maxSurveyed limits the stopped lanes, and separately the active ones, that a survey reads from one
-	// shard.
+	// maxSurveyed is the maximum number of lanes that a survey reads from one shard. The limit applies
+	// separately to stopped lanes and to active lanes.
 	maxSurveyed = 2000
 	// shardWait is how long a survey waits for a shard.
 	shardWait = 5 * time.Second

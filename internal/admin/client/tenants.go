@@ -22,7 +22,8 @@ import (
 const (
 	// removePage is how many entities one request deletes.
 	removePage = 1000
-	// removePasses bounds the passes over a tenant that is still being written to.
+	// removePasses limits how often Run lists and deletes the tenant's entities, in case new ones keep being
+	// created.
 	removePasses = 10
 	// removeWait is how long a pass waits for the events that its deletions have emitted.
 	removeWait, removePoll = time.Minute, 100 * time.Millisecond
@@ -41,8 +42,8 @@ type TenantRemoval struct {
 	Counts map[string]uint64
 }
 
-// Check sets the tenant for which the cluster's clients act. It returns an error as long as a source or an
-// undelivered event would create the tenant's entities again.
+// Check verifies that the tenant can be removed, and makes the clients of cluster act for that tenant. It
+// returns an error if a source or an undelivered event would recreate the tenant's entities.
 func (r *TenantRemoval) Check(ctx context.Context, cluster *Cluster) error {
 	cluster.Tenant = r.Tenant
 	status, err := cluster.Status(ctx)
@@ -113,8 +114,9 @@ func (r *TenantRemoval) awaitDelivery(ctx context.Context, admin nodev1.AdminSer
 	}
 }
 
-// resetLedger deletes the tenant's ledger of read models, which has counted the deleted journal entries as
-// lost. Otherwise, if the tenant's name is used again, every rebuild would report those entries as missing.
+// resetLedger deletes the internal entity that tracks the tenant's read models (the ledger). The ledger has
+// counted the deleted journal entries as lost. If it were kept and the tenant's name were used again, every
+// rebuild would report those entries as missing.
 func (r *TenantRemoval) resetLedger(ctx context.Context, admin nodev1.AdminServiceClient) error {
 	_, err := admin.DeleteEntities(ctx, &nodev1.DeleteEntitiesRequest{Tenant: r.Tenant, Kind: journal.LedgerKind, Ids: []string{journal.LedgerID}})
 	if ReasonOf(grpcstatus.Convert(err)) == string(entity.Invalid) { // no kind has a journal

@@ -30,7 +30,8 @@ func TimerProblem(t *nodev1.TimerInfo) string {
 	return t.GetProblem()
 }
 
-// TimerReason says why a timer has not fired, or what came of its last firing.
+// TimerReason returns why a timer has not fired, or why its last firing was rejected. It returns "" if there
+// is nothing to report.
 func TimerReason(t *nodev1.TimerInfo) string {
 	if t.GetProblem() == "ahead" {
 		return `it was set by a clock that was ahead, and does not fire before the date shown: see "writ timers reset --help"`

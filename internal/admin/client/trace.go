@@ -19,24 +19,25 @@ type Hop struct {
 	Name  string `json:"name"`
 	State State  `json:"state,omitempty"`
 	Text  string `json:"text,omitempty"`
-	// Via describes the events that travel in the lane between the two entities in the fields From and
-	// Entity.
+	// Via labels the lane that leads to this hop, with the type or the number of its events. From is the
+	// lane's emitter, and Entity is its destination.
 	Via    string        `json:"via,omitempty"`
 	From   *recordv1.Ref `json:"from,omitempty"`
 	Entity *recordv1.Ref `json:"entity,omitempty"`
-	// Maybe is set if something other than the traced command or event may have caused the lane's events. The
-	// cause of an acknowledged event is not recorded.
+	// Maybe is set if it is uncertain whether the traced command or event caused this lane's events. That
+	// cannot be checked for acknowledged events, because their cause is not recorded.
 	Maybe bool   `json:"maybe,omitempty"`
 	Next  []*Hop `json:"next,omitempty"`
 
-	// event and why are the type of the first waiting event, and the full reason why it waits.
+	// The field event holds the type of the lane's first waiting event, and the field why holds the full
+	// reason for its wait.
 	event, why string
 	// position is the lane position of the event that a call delivered.
 	position uint64
 }
 
-// causalTrace arranges lanes, which can form cycles, as a tree. Each lane is attached to the first hop that
-// reached its source.
+// causalTrace arranges lanes, which can form cycles, as a tree. An entity can appear in the tree several
+// times, and its outgoing lanes are attached to its first appearance.
 type causalTrace struct{ first map[string]*Hop }
 
 func (w *causalTrace) entity(ref *recordv1.Ref) *Hop {
@@ -119,8 +120,9 @@ func (x *explainer) drawEvent(l *nodev1.InspectedLane, row *recordv1.Row, there 
 	}
 }
 
-// call adds a sink's call as a child of the sink's hop. A call can be reached by several paths, and its Maybe
-// field is cleared as soon as one of them proves what caused it.
+// call adds the sink call c as a child of the hop s. The parameter maybe is true if it is uncertain that the
+// traced command caused the call. If several paths lead to the same call, it stays marked as uncertain only
+// if all of them are.
 func (s *Hop) call(c *sinkv1.Call, maybe bool) {
 	s.Role = "sink"
 	hop := s.next(&Hop{

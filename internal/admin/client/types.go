@@ -22,8 +22,8 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// Types resolves message types: first those linked into this binary, then those that a node
-// describes through gRPC server reflection. It is for one goroutine.
+// Types resolves protobuf message types by name. It first looks among the types linked into this binary, and
+// then asks a node through gRPC server reflection. It is not safe for concurrent use.
 type Types struct {
 	ctx  context.Context //nolint:containedctx // protojson asks without one; it is that of the subcommand
 	conn *Conn
@@ -31,7 +31,8 @@ type Types struct {
 	// built from them.
 	files     map[string]*descriptorpb.FileDescriptorProto
 	described *dynamicpb.Types
-	// unknown caches the names that no node knows, because every line of a file may repeat one.
+	// unknown caches the type names that the node did not know, so that it is not asked again when every line
+	// of an input file uses the same name.
 	unknown map[protoreflect.FullName]bool
 	// unreachable caches the error from connecting, so that later lookups do not wait again.
 	unreachable error
@@ -93,7 +94,7 @@ func (m *Types) FindExtensionByNumber(message protoreflect.FullName, field proto
 	return protoregistry.GlobalTypes.FindExtensionByNumber(message, field)
 }
 
-// unknownTypeError is a type that neither this program nor the node knows.
+// unknownTypeError reports a message type that neither this binary nor the node knows.
 type unknownTypeError struct{ name protoreflect.FullName }
 
 func (e *unknownTypeError) Error() string {
@@ -134,7 +135,7 @@ func (m *Types) ask(name protoreflect.FullName) error {
 	return nil
 }
 
-// AnswersReflection is a [Probe] for a node that answers gRPC server reflection.
+// AnswersReflection is a [Probe] that accepts a node if it answers gRPC server reflection requests.
 func AnswersReflection(ctx context.Context, conn grpc.ClientConnInterface) error {
 	_, err := exchange(ctx, conn, &reflectionv1.ServerReflectionRequest{
 		MessageRequest: &reflectionv1.ServerReflectionRequest_ListServices{},

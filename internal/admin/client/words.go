@@ -34,8 +34,8 @@ func ShellWord(text string) string {
 	if text != "" && strings.IndexFunc(text, func(r rune) bool { return !plain(r) }) < 0 {
 		return text
 	}
-	// Text with control characters needs special quoting. The escapes that are added for display would
-	// otherwise change what the argument means.
+	// Use the shell's $'...' quoting for text with control characters. Such characters are escaped for
+	// display, and within plain quotes the shell would take the escapes literally.
 	if userjson.OneLine(text) != text {
 		quoted := strconv.Quote(text)
 		return "$'" + strings.ReplaceAll(quoted[1:len(quoted)-1], "'", `\'`) + "'"
@@ -46,8 +46,8 @@ func ShellWord(text string) string {
 // NameOf formats an entity as KIND/ID.
 func NameOf(r *recordv1.Ref) string { return r.GetKind() + "/" + r.GetId() }
 
-// ParseEvent parses KIND/ID#N, or KIND/ID#EPOCH.N as listings print it. It returns the source as text,
-// because only the caller knows the tenant.
+// ParseEvent parses an event id of the form KIND/ID#N, or KIND/ID#EPOCH.N as listings print it. It returns
+// the emitter (KIND/ID) as text instead of as a reference, because only the caller knows the tenant.
 func ParseEvent(text string) (source string, id *recordv1.EventId, err error) {
 	at := strings.LastIndex(text, "#")
 	if at < 0 {

@@ -28,8 +28,8 @@ var page embed.FS
 const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
 	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
 
-// ownHeader is required on every request for data. A page of another origin would need a CORS preflight to
-// send it, and the console never grants one.
+// ownHeader is an HTTP header that every request for data must have. It keeps pages of other origins out:
+// they would need a CORS preflight to send it, and the console never grants one.
 const ownHeader = "Writ-Console"
 
 // Config holds what the console needs.

@@ -11,7 +11,8 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// query runs one of the queries of an entity's kind on that entity. It changes nothing.
+// query runs the query handler that the URL parameters name on one entity, and returns its answer. It changes
+// nothing.
 func (c *console) query(ctx context.Context, q url.Values) (any, error) {
 	ref, err := refOf(q, q.Get("entity"))
 	if err != nil {
@@ -19,7 +20,8 @@ func (c *console) query(ctx context.Context, q url.Values) (any, error) {
 	}
 	req := &writv1.ReadRequest{Entity: &writv1.EntityRef{Kind: ref.GetKind(), Id: ref.GetId()}}
 	entities := writv1.NewEntityServiceClient(c.Conn)
-	// Read the entity first, so that only a caller with permission for the kind learns about its messages.
+	// Read the entity before resolving the query's name. The read checks the caller's permission for the
+	// kind, so the errors below cannot reveal the kind's message types to anyone else.
 	if _, err := entities.Read(ofTenant(ctx, q), req); err != nil {
 		return nil, err
 	}

@@ -17,9 +17,9 @@ import (
 
 const maxRequestBytes = 1 << 20
 
-// operation is a repair that names exactly the lanes and events that its preview has shown. It therefore does
-// not affect a lane that was parked after the preview, or an event that has reached the front of its lane
-// since then.
+// operation is a repair that an operator has confirmed, such as a replay or a skip. It names exactly the
+// lanes and events that its preview showed. It therefore does not affect a lane that was parked after the
+// preview, or an event that has reached the front of its lane since then.
 type operation struct {
 	Action string     `json:"action"`
 	Lanes  []seenLane `json:"lanes,omitempty"`
@@ -49,7 +49,8 @@ func changeOf(action string) adminclient.Change {
 	}[action]}
 }
 
-// repair performs an operation. It is the only request that changes anything.
+// repair performs the [operation] in the request's body. It is the only endpoint of the console that changes
+// anything.
 func (c *console) repair(ctx context.Context, r *http.Request) (any, error) {
 	who, err := c.security.WhoAmI(ctx, &nodev1.WhoAmIRequest{})
 	if err != nil {

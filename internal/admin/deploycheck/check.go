@@ -72,8 +72,8 @@ func (c *check) waitingMessages() {
 	}
 }
 
-// ownEvent reports whether Writ itself handles an event for every kind. Such an event carries a source's
-// command or a journal's entries.
+// ownEvent reports whether the named event type is one that Writ handles itself, so that a kind needs no
+// handler for it. These events carry a source's command or a journal's entries.
 func ownEvent(name string) bool {
 	return name == "writ.source.v1.Command" || strings.HasPrefix(name, "writ.journal.v1.")
 }
@@ -103,8 +103,9 @@ func (c *check) kinds() error {
 	return nil
 }
 
-// guessState checks a kind's state type when the nodes run version 0.1.0, which reports no schema. The type
-// has certainly changed if those nodes know none of the state messages that the kind can read.
+// guessState reports a changed state type when the nodes run version 0.1.0, which does not say which type a
+// kind uses. It can detect the change only if the deployed binary knows none of the state messages that the
+// new kind can read.
 func (k *kindDiff) guessState() error {
 	for _, name := range readableStates(k.next) {
 		if d, err := k.cluster.Message(protoreflect.FullName(name)); d != nil || err != nil {

@@ -20,7 +20,8 @@ func renewWith(t *testing.T, body string) protoreflect.MessageDescriptor {
 	return m
 }
 
-// buildRenew builds a message from the text format of its descriptor's body.
+// buildRenew returns the descriptor of a message named Renew. The parameter body is the content of its
+// DescriptorProto, in the protobuf text format.
 func buildRenew(body string) (protoreflect.MessageDescriptor, error) {
 	syntax := "proto3"
 	if strings.Contains(body, "REQUIRED") || strings.Contains(body, "default_value") {
@@ -78,7 +79,7 @@ func TestSchemaWalk(t *testing.T) {
 	both := oneof + field("a", 1, inOneof) + field("b", 2, inOneof)
 	for _, tt := range []struct {
 		old, next string
-		want      []string // "!" marks what breaks
+		want      []string // "!" marks a breaking change
 	}{
 		{enum("E", paid), enum("E", paid+value("ENDED", 2)), []string{"value 2 (ENDED) is new"}},
 		{enum("E", paid), enum("E", ""), []string{"!value 1 (PAID) is removed but not reserved"}},

@@ -66,8 +66,9 @@ func (k *kindDiff) states() {
 // tables reports tables whose entries have, or could get, another message type than the binary expects.
 func (k *kindDiff) tables() {
 	declared, deployed := k.next.GetOptions().GetTables(), k.old.GetOptions().GetTables()
-	// A changed table is not breaking if a read model gets a new revision, because that revision builds its
-	// own tables. Only its queries fail, and only until the revision serves.
+	// A changed table type is not a breaking change if the kind is a read model whose revision increases,
+	// because the new revision builds its own tables. Queries then fail only until that revision starts to
+	// serve reads.
 	breaks := k.next.GetOptions().GetRevision() <= k.old.GetOptions().GetRevision()
 	for name, was := range deployed {
 		if is := declared[name]; is != "" && is != was {
@@ -118,8 +119,9 @@ func (k *kindDiff) entries(journal string) Amount {
 	return Amount{JournalEntries: sum(k.stored.GetJournals()[journal].GetEntries())}
 }
 
-// keyNames returns the name under which each command of a schema stores its keys, or "" if it stores none.
-// For nodes that report no options, it assumes that every public command has keys.
+// keyNames maps each command of a schema to the name under which its idempotency keys are stored, or to "" if
+// it stores none. If the schema has no options, because it comes from an older node, keyNames assumes that
+// every public command stores keys under its own name.
 func keyNames(s *nodev1.KindSchema) map[string]string {
 	if s.GetOptions() != nil {
 		return s.GetOptions().GetKeyNames()

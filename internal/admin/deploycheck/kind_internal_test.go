@@ -18,7 +18,8 @@ import (
 	testingv1 "writ/proto/writ/testing/v1"
 )
 
-// wantChanges compares changes with parts of their texts. A part begins with "!" if its change must break.
+// wantChanges checks that the text of each change in got contains the corresponding string in want. A string
+// in want begins with "!" if the change must be a breaking one.
 func wantChanges(t *testing.T, name string, got []Change, want ...string) {
 	t.Helper()
 	if !slices.EqualFunc(got, want, func(got Change, want string) bool {

@@ -73,8 +73,8 @@ func (c *check) amounts() map[string]Amount {
 	return byType
 }
 
-// pair holds a message of the binary, and the name of the deployed message whose stored data that message
-// will have to read.
+// pair holds two messages to compare: the name of a deployed message, and the message of the new binary that
+// will have to read its stored data.
 type pair struct {
 	deployed protoreflect.FullName
 	next     protoreflect.MessageDescriptor

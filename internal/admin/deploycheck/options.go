@@ -65,7 +65,8 @@ func limitText(n uint64) string {
 	return strconv.FormatUint(n, 10)
 }
 
-// readModel reports changed revisions, and revisions that could never serve.
+// readModel reports the effects of changing a read model's revision. It also warns if a new revision could
+// never serve reads, because journal entries that it needs have been removed.
 func (k *kindDiff) readModel() {
 	old, next, entities := k.old.GetOptions(), k.next.GetOptions(), Amount{States: sum(k.stored.GetStates())}
 	was, is, serving := old.GetRevision(), next.GetRevision(), k.stored.GetServingRevision()

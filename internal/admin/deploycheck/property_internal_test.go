@@ -94,7 +94,8 @@ func (s testSchema) String() string {
 	return text.String() + "}"
 }
 
-// extreme returns a value of a field that other types are least likely to have. low selects the lower end.
+// extreme returns a value for the field f that is least likely to fit into another type. If low is true, it
+// prefers the type's minimum to its maximum.
 func extreme(f protoreflect.FieldDescriptor, low bool) protoreflect.Value {
 	signed := int64(math.MaxInt64)
 	if low {
@@ -153,13 +154,14 @@ func values(m protoreflect.Message, f protoreflect.FieldDescriptor, named bool) 
 	return texts
 }
 
-// damage stores messages as from, and reads them as to. It reports whether a field that both have by name gets
-// another value, and whether any field's value is no longer available under its name or number.
+// damage encodes messages with the descriptor from, and decodes them with the descriptor to. The result
+// altered is true if a field with the same name in both changes its value. The result dropped is true if a
+// field's value is no longer available under its name or number.
 func damage(t *testing.T, from, to protoreflect.MessageDescriptor) (altered, dropped bool) {
 	t.Helper()
 	for variant := range 2 * from.Fields().Len() {
 		stored := dynamicpb.NewMessage(from)
-		for i := range from.Fields().Len() { // each variant ends with another field, which wins in a oneof
+		for i := range from.Fields().Len() { // each variant sets a different field last, and that field wins in a oneof
 			switch f := from.Fields().Get((i + variant/2) % from.Fields().Len()); {
 			case f.IsList():
 				stored.Mutable(f).List().Append(extreme(f, variant%2 == 0))
@@ -193,8 +195,8 @@ func damage(t *testing.T, from, to protoreflect.MessageDescriptor) (altered, dro
 	return altered, dropped
 }
 
-// A change that alters a stored value must break. Without any finding, no value may be lost in the deploy, and
-// none may be altered by its rollback.
+// A change that alters a stored value must be reported as breaking. If nothing is reported, the deploy must
+// lose no value, and its rollback must alter none.
 func TestVerdictMatchesStoredValues(t *testing.T) {
 	t.Parallel()
 	seen := map[string]int{}

@@ -2,8 +2,9 @@ package deploycheck
 
 import "google.golang.org/protobuf/reflect/protoreflect"
 
-// schemaWalk compares messages, and the messages and enums of their fields. It follows a field by
-// its number, so if a field's type is replaced by a type of another name, it compares those two.
+// schemaWalk recursively compares deployed messages with new ones, including the message and enum types of
+// their fields. It matches fields by number, so if a field's type is replaced by a type of another name, it
+// compares the old type with its replacement.
 type schemaWalk struct {
 	seen    map[[2]protoreflect.FullName]bool
 	changes []Change

@@ -11,7 +11,7 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// These are the limits of a window.
+// These are the shortest and the longest allowed idempotency windows.
 const (
 	MinWindow = time.Second
 	// MaxWindow is the longest allowed idempotency window. It keeps a key's expiry time, in nanoseconds, from
@@ -31,7 +31,7 @@ func WindowOf(c *nodev1.Contract, def *entity.Definition) time.Duration {
 	return time.Duration(c.GetWindow())
 }
 
-// Windows are the windows of all kinds.
+// Windows returns the idempotency window of each registered kind, by the kind's name.
 func Windows(c *nodev1.Contract, registry *entity.Registry) map[string]time.Duration {
 	all := map[string]time.Duration{}
 	for _, kind := range registry.Kinds() {
@@ -93,8 +93,8 @@ func CheckAmended(c *nodev1.Contract, registry *entity.Registry) error {
 	return errors.Join(errs...)
 }
 
-// Drift reports how this node's settings differ from the contract, or returns nil. A setting of zero was not
-// given, and never differs.
+// Drift returns an error if this node's settings for the idempotency window or the retry horizon differ from
+// the cluster's contract. A value of zero means that the setting was not given, and is not compared.
 func Drift(contract *nodev1.Contract, window, horizon time.Duration) error {
 	var errs []error
 	if window != 0 && window != time.Duration(contract.GetWindow()) {

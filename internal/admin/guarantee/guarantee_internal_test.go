@@ -20,7 +20,7 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// healthy is what a node sees when all is well.
+// healthy returns an observation in which all preconditions are met.
 func healthy() Observation {
 	return Observation{
 		Contract: &nodev1.Contract{Window: int64(time.Hour), RetryHorizon: int64(time.Minute)},
@@ -33,9 +33,8 @@ func healthy() Observation {
 	}
 }
 
-// TestEveryPreconditionCanBreak covers that each precondition is met when all is
-// well, and not met, with a reason, when what it speaks of is broken; and that the
-// others do not move.
+// TestEveryPreconditionCanBreak checks that each precondition is met in a healthy cluster, and that the
+// corresponding fault makes it unmet, with a reason, without affecting the others.
 func TestEveryPreconditionCanBreak(t *testing.T) {
 	t.Parallel()
 	finding := func(kind verify.Class) func(*Observation) {
@@ -82,8 +81,8 @@ func TestEveryPreconditionCanBreak(t *testing.T) {
 	}
 }
 
-// TestEveryPreconditionAlerts covers that the tests of the alert rules, which promtool
-// runs, break each precondition.
+// TestEveryPreconditionAlerts checks that the promtool tests of the alert rules cover every precondition that
+// is not advisory.
 func TestEveryPreconditionAlerts(t *testing.T) {
 	t.Parallel()
 	text, err := os.ReadFile("../../../deploy/prometheus/rules_test.yml")
@@ -109,8 +108,8 @@ func TestReasonsAreBounded(t *testing.T) {
 	}
 }
 
-// TestMergedViews covers that what one node sees broken is broken, since the first
-// that saw it, and what all see met is met since the last.
+// TestMergedViews checks that a precondition is unmet if any node finds it unmet, and then dates from the
+// earliest such report. If all nodes find it met, it dates from the latest report.
 func TestMergedViews(t *testing.T) {
 	t.Parallel()
 	at := func(second int64) *timestamppb.Timestamp { return &timestamppb.Timestamp{Seconds: second} }
@@ -140,8 +139,9 @@ func TestMergedViews(t *testing.T) {
 	}
 }
 
-// TestSilentNodesAreNotVouchedFor covers that nothing of which a node has the only
-// evidence counts as met while that node does not answer, and that what all know does.
+// TestSilentNodesAreNotVouchedFor checks that a precondition which each node evaluates for itself does not
+// count as met while a node does not answer. Preconditions that look the same from every node still count as
+// met.
 func TestSilentNodesAreNotVouchedFor(t *testing.T) {
 	t.Parallel()
 	const now = 99
@@ -165,7 +165,7 @@ func TestSilentNodesAreNotVouchedFor(t *testing.T) {
 	}
 	for _, pre := range g.GetPreconditions() {
 		all, since := slices.Contains(known, pre.GetName()) || pre.GetName() == ZonesRedundant, int64(now)
-		if all || pre.GetName() == "disk_space" { // not met before, on n1
+		if all || pre.GetName() == "disk_space" { // n1 had already reported disk_space as unmet
 			since = 10
 		}
 		if told := strings.Join(pre.GetReasons(), ", ") == "n3: no answer, n4: no answer"; pre.GetMet() != all || told == all || pre.GetSince().GetSeconds() != since {
@@ -189,7 +189,7 @@ func TestSilentNodesAreNotVouchedFor(t *testing.T) {
 			t.Errorf("with both down: clause %v", c)
 		}
 	}
-	for _, broken = range []string{"leaders_known", "meta_group"} { // the one who asks may be cut off
+	for _, broken = range []string{"leaders_known", "meta_group"} { // the asking node may itself be cut off
 		for _, c := range merged().GetClauses() {
 			if c.GetHeld() {
 				t.Errorf("%s is not met, and both are down: clause %v", broken, c)
@@ -221,7 +221,7 @@ func TestContractIsChecked(t *testing.T) {
 	good := &nodev1.Contract{Window: int64(time.Hour), RetryHorizon: int64(time.Minute), WindowByKind: map[string]int64{"account": int64(2 * time.Hour)}}
 	for name, tt := range map[string]struct {
 		change func(*nodev1.Contract)
-		want   string // "": good
+		want   string // "" if the contract is valid
 	}{
 		"good":                    {func(*nodev1.Contract) {}, ""},
 		"the longest window":      {func(c *nodev1.Contract) { c.Window = int64(MaxWindow) }, ""},

@@ -135,7 +135,8 @@ func boundaryEvidence(node string, o Observation) []string {
 	return []string{fmt.Sprintf("%s: ends of lanes that were compared with the other end: %d", node, checked)}
 }
 
-// conclude derives the clauses of g from its preconditions.
+// conclude adds the clauses of the guarantee to g. A clause holds if all its preconditions in g are met, and
+// the guarantee holds if all its clauses do.
 func conclude(g *writv1.Guarantee, evidence map[clause][]string) {
 	by := map[string]*writv1.Precondition{}
 	for _, pre := range g.GetPreconditions() {
@@ -163,7 +164,8 @@ func conclude(g *writv1.Guarantee, evidence map[clause][]string) {
 					since = at
 				}
 				c.Evidence = append(c.Evidence, pre.about)
-			// A violated clause dates from the earliest time at which one of its preconditions became unmet.
+			// Set the start time of a violated clause to the earliest time at which one of its preconditions
+			// became unmet.
 			case c.Held || at.Before(since):
 				since = at
 				c.Held = false

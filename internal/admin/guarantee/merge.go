@@ -55,9 +55,9 @@ func Merge(views []*writv1.Guarantee, silent []string, down func(node string) bo
 	return g
 }
 
-// connected reports whether a node sees a leader for every shard and for the meta group. Only such a node can
-// assume that other nodes have taken over from a node that seems down. Any other node may itself be the one
-// that is cut off.
+// connected reports whether the node that produced view sees a leader for every shard and for the meta group.
+// Only then can it assume that the shards of a node that seems down have been taken over. Otherwise it may
+// itself be the node that is cut off.
 func connected(view *writv1.Guarantee) bool {
 	met := 0
 	for _, pre := range view.GetPreconditions() {
@@ -73,7 +73,8 @@ func ownEvidence(c clause) bool {
 	return c == clauseScope || c == clauseReplay || c == clauseBoundary
 }
 
-// add merges one node's view of a precondition into the combined result, which is its first argument.
+// add merges one node's view of a precondition into the combined view, which is its first parameter. The
+// combined view stays met only if this node's view is met too.
 func add(to, view *writv1.Precondition) {
 	later := view.GetSince().AsTime().After(to.GetSince().AsTime())
 	switch {

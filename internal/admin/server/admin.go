@@ -201,9 +201,8 @@ func (a *admin) leading(shard uint32) (*localnode.Parts, *replica.Leadership, er
 	return p, nil, nil
 }
 
-// storeIfLeading returns the shard's store if this node leads the shard, else nil.
-// It waits for the read barrier first, so that everything acknowledged before the
-// call is in the store.
+// storeIfLeading returns the shard's store if this node leads the shard, and nil otherwise. It first calls
+// awaitBarrier, so that the store contains every write that was acknowledged before the call.
 func (a *admin) storeIfLeading(ctx context.Context, shard uint32) (*persistence.Store, error) {
 	p, leadership, err := a.leading(shard)
 	if err != nil || leadership == nil {
@@ -215,7 +214,8 @@ func (a *admin) storeIfLeading(ctx context.Context, shard uint32) (*persistence.
 	return p.Store(shard)
 }
 
-// awaitBarrier waits for the shard's read barrier.
+// awaitBarrier waits for a read barrier: until a majority has confirmed that this node still leads the shard,
+// and the local store has every write that was committed before the call.
 func awaitBarrier(ctx context.Context, leadership *replica.Leadership) error {
 	done := make(chan error, 1)
 	leadership.Barrier(func(err error) { done <- err })

@@ -20,8 +20,7 @@ func (r answers) Shards(_ context.Context, node string) ([]*nodev1.ShardStatus, 
 	return list, nil
 }
 
-// Who votes is asked of the leader: this node may have no replica, or one that is
-// damaged, or one that is behind.
+// A shard's voters are taken from its leader, because this node's replica may be missing, damaged or behind.
 func TestAskLeaders(t *testing.T) {
 	t.Parallel()
 	there := answers{"n2": {

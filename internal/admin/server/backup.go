@@ -43,8 +43,9 @@ func forwardBackup[Req, Resp any](ctx context.Context, s *backupService, node, w
 	return res, unreachable(node, what, err)
 }
 
-// atLeader answers a call locally if this node leads the shard, and forwards it otherwise. It waits for the
-// read barrier, so the local replica has every committed entry.
+// atLeader runs the function here on the local replica if this node leads the shard, and otherwise forwards
+// the request to the leader. It waits for a read barrier first, so the local replica has every committed
+// entry.
 func atLeader[Req, Resp any](ctx context.Context, s *backupService, of *nodev1.ShardHistory, req *Req,
 	call func(nodev1.BackupServiceClient, context.Context, *Req, ...grpc.CallOption) (*Resp, error), here func(*replica.Replica) (*Resp, error),
 ) (*Resp, error) {
@@ -94,8 +95,8 @@ func (s *backupService) NoteIndex(ctx context.Context, req *nodev1.NoteIndexRequ
 	return atLeader(ctx, s, req.GetOf(), req, nodev1.BackupServiceClient.NoteIndex, func(r *replica.Replica) (*nodev1.NoteIndexResponse, error) {
 		store := r.Store()
 		index, hash := store.StateHash()
-		// Check that the shard has not split, after reading the index. In this order, no backup can end at or
-		// after the seal, which is the last record of a split shard.
+		// Read the index first, and then check that the shard has not split. This order ensures that the
+		// returned index lies before the seal, which is the record that ends the log of a split shard.
 		return &nodev1.NoteIndexResponse{Index: index, Hash: hash, MetaVersion: s.node.Parts().Meta.State().GetVersion()}, store.CheckSeal()
 	})
 }
@@ -124,9 +125,10 @@ func (s *backupService) readLocalLog(req *nodev1.ReadLogRequest) (*nodev1.ReadLo
 		return &nodev1.ReadLogResponse{Gone: true}, nil
 	}
 	store := r.Store()
-	// Refuse with a retryable error if this replica cannot answer yet. A range with First > Last asks for the
-	// index of the seal, which only a sealed replica knows. A follower that lacks the requested entries may
-	// still receive them.
+	// Refuse with a retryable error if this replica cannot answer yet, which happens in two cases. A request
+	// with First > Last asks for the index of the record that ended the shard in a split (the seal), and this
+	// replica may not have applied that record yet. Or this replica is a follower that has not received the
+	// requested entries yet.
 	if store == nil || store.Seal() == nil &&
 		(req.GetFirst() > req.GetLast() || req.GetFirst() > store.Meta().GetIndex() && r.Leadership() == nil) {
 		return nil, grpcerr.ToStatus(entity.Errorf(entity.NotExecuted, "the replica of shard %d on node %s is still catching up", shard, s.node.ID))
@@ -202,9 +204,9 @@ func (s *backupService) NoteBackup(ctx context.Context, req *nodev1.NoteBackupRe
 		if replica.ActiveFormat(state) < format.Backups {
 			return entity.Errorf(entity.Invalid, "the cluster records backup times only from format %d on: see \"writ cluster upgrade\"", format.Backups)
 		}
-		// Overwrite the time of the archived log, so that a new backup clears it. Otherwise the alert about a
-		// stale log would fire forever once archiving is turned off. A process that still archives the log
-		// sets the time again at once.
+		// Always overwrite the time up to which the log is archived, so that the report of a new backup
+		// resets it to zero. Otherwise the alert about a stale log would fire forever once archiving is
+		// turned off. If the log is still being archived, the backup process reports the time again at once.
 		state.Backups = &nodev1.BackupTimes{Backup: cmp.Or(req.GetTimes().GetBackup(), state.GetBackups().GetBackup()), Log: req.GetTimes().GetLog()}
 		return nil
 	}))

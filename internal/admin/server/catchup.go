@@ -13,9 +13,10 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// ShardBacklog asks the leader of a shard for the first source or lane that has not caught up, and returns ""
-// if there is none. A lane has caught up once it has delivered the events emitted up to the time in the
-// parameter through. If that parameter is 0, only sources are checked.
+// ShardBacklog asks the leader of a shard whether the shard has caught up after a restore. It names the first
+// source that still has input to read, or the first lane that still holds an event emitted at or before the
+// time given by the parameter through. It returns "" if there is none. If that time is 0, it checks only
+// sources.
 func (s *Server) ShardBacklog(ctx context.Context, shard uint32, through int64) (string, error) {
 	req := &nodev1.ReplicaStatusRequest{ClusterId: s.ClusterID(), Shard: shard, CaughtUpThrough: &through}
 	res, err := askLeader(ctx, s, shard, req, control.ReplicaStatus, s.Peers.ReplicaStatus)
@@ -55,9 +56,9 @@ func (s *Server) shardWaitsFor(ctx context.Context, shard uint32, through int64)
 	return waiting, err
 }
 
-// reachesAHandler reports whether an event will reach a handler, which could cancel a timer. For an event to
-// a sink, it considers the handler of the sink's answer. It returns false if an operator has paused the
-// destination.
+// reachesAHandler reports whether delivering an event will run a handler. Timers must wait for such events
+// after a restore, because the handler could cancel a timer. An event to a sink counts only if its emitter
+// handles the sink's answer. An event to a paused destination never counts.
 func (s *Server) reachesAHandler(p *localnode.Parts, event *recordv1.Row) bool {
 	if p.Paused(event.GetDestination()) {
 		return false

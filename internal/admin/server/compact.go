@@ -58,7 +58,8 @@ func (a *admin) PurgeLog(ctx context.Context, req *nodev1.PurgeLogRequest) (*nod
 	return &nodev1.PurgeLogResponse{}, nil
 }
 
-// withoutHop returns a call's metadata without the hop header, so that a new call can be forwarded once more.
+// withoutHop returns the metadata of the incoming call without hopHeader, which marks a call as already
+// forwarded. A new call with this metadata can therefore be forwarded.
 func withoutHop(ctx context.Context) metadata.MD {
 	md, _ := metadata.FromIncomingContext(ctx)
 	md.Delete(hopHeader)

@@ -85,9 +85,9 @@ func awaitVersion(ctx context.Context, p *localnode.Parts, version uint64) error
 	return nil
 }
 
-// awaitPropagation waits until all live nodes have applied a version of the meta state, and returns the nodes
-// that have not confirmed it. This matters for a new sink: a leader copies events to the sink only once it
-// knows the sink's subscription.
+// awaitPropagation waits until all live nodes have applied the given meta state, and returns the nodes that
+// have not confirmed that. This matters when a sink is added, because a shard's leader sends the sink copies
+// of the events that it subscribes to only after learning its definition.
 func (n *Server) awaitPropagation(ctx context.Context, state *nodev1.MetaState) (lagging []string) {
 	ctx, cancel := context.WithTimeout(ctx, propagationTimeout)
 	defer cancel()

@@ -18,8 +18,8 @@ import (
 	"writ/sharding"
 )
 
-// hub is an entity that has emitted one event to each of its payees, under a key;
-// outcome names the last of them.
+// hub is a stored entity whose one command has emitted an event to each of many payees. The command's stored
+// outcome lists only the last payee.
 type hub struct {
 	store *persistence.Store
 	ref   entity.Ref
@@ -29,7 +29,8 @@ type hub struct {
 
 func payee(i int) string { return fmt.Sprintf("payee-%06d", i) }
 
-// newHub makes a store with a hub. The rows to payees from "waiting" on are confirmed.
+// newHub creates a store with a hub that has the given number of payees. The parameter waiting says how many
+// of them, counted from the first, have not acknowledged their event.
 func newHub(t *testing.T, payees, waiting int) *hub {
 	t.Helper()
 	store, err := persistence.Create(persistence.Config{
@@ -84,7 +85,7 @@ func (h *hub) apply(t *testing.T, records ...*recordv1.Record) {
 	}
 }
 
-// inspect is what an operator sees, with the key's lanes or without.
+// inspect calls Inspect for the hub, with the given idempotency key, which may be empty.
 func (h *hub) inspect(t *testing.T, key string) *nodev1.InspectResponse {
 	t.Helper()
 	res := &nodev1.InspectResponse{}
@@ -101,8 +102,8 @@ func destinations(res *nodev1.InspectResponse) (ids []string) {
 	return ids
 }
 
-// TestInspectedLanes covers which lanes an inspection shows: those that wait come
-// first, and what is cut off is said.
+// TestInspectedLanes checks that an inspection lists the lanes with waiting events first, and reports when
+// the list is truncated.
 func TestInspectedLanes(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
@@ -142,8 +143,8 @@ func TestInspectedLanes(t *testing.T) {
 	}
 }
 
-// An inspection takes memory for what it shows, not for all that the entity has ever
-// opened: a hub may have paid a million accounts.
+// The memory that an inspection uses must depend on the lanes that it shows, not on the entity's total number
+// of lanes, which may be a million.
 func TestInspectOfManyLanes(t *testing.T) {
 	few, many := newHub(t, 1000, 10), newHub(t, 30_000, 10)
 	fewAllocs := testing.AllocsPerRun(3, func() { few.inspect(t, few.key) })

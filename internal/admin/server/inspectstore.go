@@ -64,8 +64,8 @@ func Inspect(store *persistence.Store, def *entity.Definition, ref entity.Ref, r
 	return err
 }
 
-// keyNames returns the names under which the key of a request may be stored. If the request names no command
-// type, they are those of all commands of the kind.
+// keyNames returns the command names under which the idempotency key in req may be stored. If req specifies
+// no command type, it returns the names for all commands of the kind def.
 func keyNames(def *entity.Definition, req *nodev1.InspectRequest) []string {
 	names := []string{req.GetCommandType()}
 	if def == nil {
@@ -112,8 +112,9 @@ func dropPayloads(t *recordv1.Timer) {
 	}
 }
 
-// inspectOutgoing lists an entity's outgoing lanes, with the longest backlog first. If there are too many, it
-// prefers the lanes to which the key's command has emitted, and then those with the most waiting events.
+// inspectOutgoing adds the outgoing lanes of the entity ref to res, with the longest backlog first. If there
+// are too many, it prefers the lanes used by the command whose outcome is in res, and then those with the
+// most waiting events.
 func inspectOutgoing(store *persistence.Store, ref entity.Ref, res *nodev1.InspectResponse) (err error) {
 	known := map[entity.Ref]bool{}
 	var named []*nodev1.InspectedLane

@@ -19,7 +19,8 @@ func laneName(name *nodev1.LaneName) persistence.LaneName {
 	return persistence.LaneName{Source: protoref.Entity(name.GetSource()), Destination: protoref.Entity(name.GetDestination())}
 }
 
-// atSource answers a call about a lane in the shard of its source.
+// atSource validates a lane's name, and calls the function answer with the shard that stores the lane, which
+// is the shard of its emitter.
 func atSource[Resp any](ctx context.Context, a *admin, name *nodev1.LaneName, answer func(uint32, persistence.LaneName) (*Resp, error)) (*Resp, error) {
 	at := laneName(name)
 	for _, ref := range []entity.Ref{at.Source, at.Destination} {
@@ -30,8 +31,8 @@ func atSource[Resp any](ctx context.Context, a *admin, name *nodev1.LaneName, an
 	return atOwner(ctx, a, at.Source, func(shard uint32) (*Resp, error) { return answer(shard, at) })
 }
 
-// laneOf reads a lane after a read barrier. If this node does not lead the shard of the lane's source, it
-// reads nothing and returns a nil p.
+// laneOf reads a lane from the shard of its emitter, after a read barrier. If this node does not lead that
+// shard, it reads nothing and returns nil for p.
 func (a *admin) laneOf(ctx context.Context, shard uint32, at persistence.LaneName) (p *localnode.Parts, lane *recordv1.Lane, err error) {
 	p, leadership, err := a.leading(shard)
 	if err != nil || leadership == nil {

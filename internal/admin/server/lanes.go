@@ -13,8 +13,9 @@ import (
 )
 
 const (
-	// defaultShown and defaultOutboxEvents are the default numbers of events in a listing, and maxListed is the maximum.
-	// pageSize events are read at a time.
+	// The constants defaultShown and defaultOutboxEvents are the default numbers of events in the listing of
+	// one lane and of an outbox. The constant maxListed is the maximum for an outbox, and pageSize is the
+	// number of items in one read from the store.
 	defaultShown        = 100
 	defaultOutboxEvents = 1000
 	maxListed           = 100_000
@@ -23,12 +24,13 @@ const (
 	pageBytes           = 4 << 20
 )
 
-// Lanes reads the lanes whose sources are in one shard.
+// Lanes reads the outgoing lanes of the entities in one shard.
 type Lanes struct {
 	Store *persistence.Store
 	// Trouble says why the events of an active lane are waiting.
 	Trouble func(persistence.LaneName) string
-	// Unpurged yields the source and destination of each closed lane that cannot be removed.
+	// Unpurged yields the emitter and destination of each lane that has been closed for removal, but whose
+	// removal is stuck.
 	Unpurged iter.Seq2[entity.Ref, entity.Ref]
 }
 
@@ -48,8 +50,9 @@ func (s Lanes) List(req *nodev1.ListLanesRequest, send func(*nodev1.LaneInfo) er
 	return s.listUnpurged(req.GetFilter(), send)
 }
 
-// listUnpurged sends the closed lanes that cannot be removed. Operators need to see them although they hold
-// no events, because such a lane keeps its source from emitting to the same destination again.
+// listUnpurged sends the lanes that have been closed for removal, but whose removal is stuck. Operators need
+// to see them although they hold no events, because such a lane keeps its emitter from sending to the same
+// destination again.
 func (s Lanes) listUnpurged(filter *nodev1.LaneFilter, send func(*nodev1.LaneInfo) error) error {
 	for source, destination := range s.Unpurged {
 		at := persistence.LaneName{Source: source, Destination: destination}

@@ -10,7 +10,8 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// monitorService reports the nodes' recent samples and their links.
+// monitorService implements MonitorService, which reports each node's recent activity and the state of its
+// connections to other nodes.
 type monitorService struct {
 	nodev1.UnimplementedMonitorServiceServer
 	node *Server

@@ -10,9 +10,9 @@ import (
 	"writ/sharding"
 )
 
-// placedShards returns the shard map of the meta state. Unlike the routing table's map, it omits the children
-// of unfinished splits. A walk over the shards reaches such children through their parent, and on that path
-// it waits until they serve.
+// placedShards returns the shard map according to the meta state. Unlike the routing table's map, it still
+// lists the parent of an unfinished split instead of its children. That is intended: when package shardwalk
+// descends from a parent to its children, it waits until they are ready to serve.
 func (s *Server) placedShards() (sharding.Map, error) {
 	shards, err := shardmap.Of(s.MetaState())
 	if err == nil && shards.Len() == 0 {

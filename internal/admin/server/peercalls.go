@@ -10,7 +10,9 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// ask calls a node, which may be this one. An empty name means that the leader is not known.
+// ask sends req to the named node. It calls the function here if that node is the local one, and otherwise
+// the function there, which makes the RPC. An empty name means that the caller knows no leader, and results
+// in a retryable error.
 func ask[Req, Resp any](ctx context.Context, n *Server, node string, req *Req,
 	here func(control, context.Context, *Req) (*Resp, error), there func(context.Context, string, *Req) (*Resp, error),
 ) (*Resp, error) {
@@ -23,8 +25,8 @@ func ask[Req, Resp any](ctx context.Context, n *Server, node string, req *Req,
 	return there(ctx, node, req)
 }
 
-// askLeader calls the leader of a shard. If the shard has split, it returns the sealed error and updates the
-// routing table.
+// askLeader is like ask, but sends req to the leader of a shard. If the shard has split, it updates the
+// routing table and returns [shardmap.ErrSealed].
 func askLeader[Req, Resp any](ctx context.Context, n *Server, shard uint32, req *Req,
 	here func(control, context.Context, *Req) (*Resp, error), there func(context.Context, string, *Req) (*Resp, error),
 ) (*Resp, error) {
@@ -76,8 +78,8 @@ func (c control) LookupLanes(ctx context.Context, req *nodev1.LookupLanesRequest
 	return verify.Ends(store, req)
 }
 
-// ReplicaStatus describes this node's replica of a shard. If the request names an audit, it first waits until
-// the replica has applied that audit's checkpoint.
+// ReplicaStatus describes this node's replica of a shard. If the request names an audit, it waits until the
+// replica has applied that audit's checkpoint record, and also returns the state hash at that record.
 func (c control) ReplicaStatus(ctx context.Context, req *nodev1.ReplicaStatusRequest) (*nodev1.ReplicaStatusResponse, error) {
 	if req.CaughtUpThrough != nil {
 		waiting, err := c.node.shardWaitsFor(ctx, req.GetShard(), req.GetCaughtUpThrough())

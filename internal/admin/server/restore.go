@@ -12,8 +12,9 @@ import (
 // Resume implements AdminService.
 func (a *admin) Resume(ctx context.Context, req *nodev1.ResumeRequest) (*nodev1.ResumeResponse, error) {
 	return atMetaLeader(ctx, a, req, nodev1.AdminServiceClient.Resume, func(p *localnode.Parts) (res *nodev1.ResumeResponse, err error) {
-		// Refuse while this node's clock is wrong. A fence time in the future would make the cluster refuse
-		// all new commands.
+		// Refuse to resume while this node's clock is wrong. The current time becomes the fence time, up to
+		// which the old cluster is assumed to have executed commands. If that time were in the future, the
+		// cluster would refuse all new commands.
 		if problem := a.node.Clocks.Status().Problem; problem != "" {
 			return nil, entity.Errorf(entity.NotExecuted, "node %s cannot set the fence time: %s", a.node.ID, problem)
 		}

@@ -17,9 +17,10 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// checkTenantsNamed refuses a definition that names no tenant if the caller's own tenant is not the default
-// one. Such a definition would serve the default tenant, and would silently miss the caller's events or
-// misroute its commands. It is allowed if it replaces a stored definition that also names no tenant.
+// checkTenantsNamed requires sink and source definitions to name their tenant if the caller's token belongs
+// to a tenant other than the default. A definition without a tenant serves the default tenant, so it would
+// silently miss the caller's events or misroute the caller's commands. The check is waived if the stored
+// definition that is being replaced also names no tenant.
 func (s *Server) checkTenantsNamed(ctx context.Context, req *nodev1.ChangeDefinitionsRequest) error {
 	id, err := s.Keys.Credentials.Authenticate(ctx)
 	if err != nil || id.Tenant == auth.DefaultTenant {
@@ -38,7 +39,7 @@ func (s *Server) checkTenantsNamed(ctx context.Context, req *nodev1.ChangeDefini
 	return nil
 }
 
-// lacks reports whether a text is a JSON object without a value for a field.
+// lacks reports whether text is a JSON object in which the given field is missing or null.
 func lacks(text, field string) bool {
 	var fields map[string]json.RawMessage
 	if json.Unmarshal([]byte(text), &fields) != nil {

@@ -12,13 +12,15 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// timersShown is the default number of timers in a listing. pageTimers timers are read at a time.
+// The constant timersShown is the default number of timers in a listing, and pageTimers is the number of
+// timers in one read from the store.
 const (
 	timersShown = 1000
 	pageTimers  = 256
 )
 
-// timerAt is a timer with its name and its position in a walk.
+// timerAt is a timer that was read from the store, with its entity, its name, and the position from which a
+// listing continues after it.
 type timerAt struct {
 	position string
 	ref      entity.Ref

@@ -17,8 +17,9 @@ import (
 	"writ/sharding"
 )
 
-// coverer chooses the shards of the new cluster. It relies on the shard files, because the meta state may be
-// older or newer than a split that the files reflect.
+// coverer chooses the shard files of the new cluster, so that their ranges cover every hash exactly once. It
+// infers which shards have split from the files themselves, because the recovered meta state may be older or
+// newer than the files.
 type coverer struct {
 	meta   *nodev1.MetaState
 	placed sharding.Map

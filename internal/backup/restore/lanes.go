@@ -17,9 +17,12 @@ import (
 type stores struct {
 	shards sharding.Map
 	open   []persistence.Orphan
-	// force is set if the shards may be of different ages.
+	// force is set if the shard files may come from different points in time, as in a forced recovery or a
+	// forced restore.
 	force bool
-	// floors holds the lane floors that sources had before one of their lanes was raised, which moves the floor.
+	// floors saves an emitter's lane floor before reconcile repairs one of its lanes, because the repair
+	// changes the floor. The lane floor is an upper bound on the positions that the emitter's removed lanes
+	// have used.
 	floors map[entity.Ref]uint64
 }
 
@@ -28,9 +31,10 @@ func (all stores) of(ref entity.Ref) persistence.Orphan {
 	return all.open[i]
 }
 
-// reconcile repairs the lanes that have an end in one store, so that acknowledged ≤ applied ≤ numbered holds
-// for each. It always advances the end that lags, and never rewinds the other end. A sequence number is
-// therefore never used for two events, and a new event is never mistaken for a duplicate.
+// reconcile repairs the lanes whose emitter or destination is in the given store, so that acknowledged ≤
+// applied ≤ emitted holds for the events of each lane. It always advances the end that lags, and never
+// rewinds the other end. A sequence number is therefore never used for two events, and a new event is never
+// mistaken for a duplicate.
 func (all stores) reconcile(ctx context.Context, store persistence.Orphan, r *Report) error {
 	removed, err := store.LanesRemovedThrough()
 	if err != nil {
@@ -71,7 +75,7 @@ func (all stores) reconcile(ctx context.Context, store persistence.Orphan, r *Re
 		if err != nil || verify.Claimed(end, applied) <= applied {
 			return cmp.Or(err, ctx.Err())
 		}
-		applied = max(applied, end.GetBase()) // the positions before the lane began are not its events
+		applied = max(applied, end.GetBase()) // the lane's events start after its base position
 		r.addLane(name, AtDestination, applied+1, confirmed)
 		destination := all.of(name.Destination)
 		return errors.Join(destination.AdvanceMark(name, applied), destination.RaiseMark(name, confirmed),
@@ -83,9 +87,10 @@ func (all stores) reconcile(ctx context.Context, store persistence.Orphan, r *Re
 const doubtReason = "POSSIBLY_APPLIED: the destination's recovered data is newer than this lane's, and no longer " +
 	"records whether the waiting events were applied: check the destination, then skip or replay each event"
 
-// settleRemovedMark handles a lane without a mark if the source's data is so old that the destination may
-// have removed the mark since. The acknowledged events were then applied. Whether the waiting events were
-// applied is unknown, so their lane is parked. settled is false if the mark cannot have been removed.
+// settleRemovedMark repairs a lane for which the destination has no applied mark, in the case that the
+// emitter's data is so old that the destination may have removed the mark since. It treats the acknowledged
+// events as applied. If the lane has waiting events, it parks the lane, because it is unknown whether they
+// were applied. It returns false, and changes nothing, if a removal cannot explain the missing mark.
 func (all stores) settleRemovedMark(end *nodev1.AuditLane, r *Report) (settled bool, err error) {
 	name := nameOf(end)
 	source, destination := all.of(name.Source), all.of(name.Destination)

@@ -30,10 +30,10 @@ func (m ReadModel) String() string {
 	return fmt.Sprintf("%q of tenant %q: deploy it with revision %d or higher", m.Kind, m.Tenant, m.Revision+1)
 }
 
-// markReadModels finds the read models among the destinations of the report's lanes, and adds them to the
-// report. It also records them in their tenants' ledgers, so that their status is incomplete until a rebuild.
-//
-// A restore runs without the program's kinds, so it recognizes a read model by its stored revisions.
+// markReadModels finds the read models that are destinations of the repaired lanes in r.Lanes, and adds them
+// to the report. It also records each one in its tenant's ledger of read models, so that its status is
+// "incomplete" until it is rebuilt. A restore does not know the application's kinds, so it recognizes a read
+// model by the revisions in its stored data.
 func (all stores) markReadModels(r *Report) error {
 	events, revisions := map[journal.Model]uint64{}, map[journal.Model]map[uint32]bool{}
 	for _, l := range r.Lanes {
@@ -73,7 +73,8 @@ func (all stores) markReadModels(r *Report) error {
 	return nil
 }
 
-// findRevisions adds to found the revisions for which a lane carries journal entries.
+// findRevisions adds to the set found the revisions of a read model to which the given lane carries journal
+// entries. It adds nothing if the lane does not lead to a read model.
 func (all stores) findRevisions(lane persistence.LaneName, found map[uint32]bool) error {
 	header := func(ref entity.Ref) (*journalv1.Header, error) {
 		return journal.Reader(func(from, to string) (*entity.Entry, error) { return all.of(ref).FirstEntry(ref, from, to) }).Header()

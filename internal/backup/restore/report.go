@@ -37,8 +37,9 @@ type Report struct {
 	Lanes     []Lane            `json:"lanes"`
 	// PossiblyApplied lists the lanes that were parked because their waiting events may have been applied.
 	PossiblyApplied []Lane `json:"possibly_applied,omitempty"`
-	// LanesMayBeIncomplete is true if the shards may be of different ages, and some have removed idle lanes.
-	// Lanes cannot list an event that only such a lane had recorded.
+	// LanesMayBeIncomplete is true if the field Lanes may omit some inconsistencies. That is the case if the
+	// shard files come from different points in time and some of them have removed idle lanes, because a
+	// removed lane leaves no record of its events.
 	LanesMayBeIncomplete bool `json:"lanes_may_be_incomplete,omitempty"`
 	// ReadModels lists the read models that no longer match their journals, because a lane in the field Lanes
 	// leads to them.
@@ -95,10 +96,10 @@ type ShardReport struct {
 
 // These are the values of Lane.MissingAt.
 const (
-	// AtSource means that the destination has applied the events, but the source has lost the change that
+	// AtSource means that the destination has applied the events, but the emitter has lost the change that
 	// emitted them.
 	AtSource = "source"
-	// AtDestination means that the destination has lost the events' effect, and the source cannot send them
+	// AtDestination means that the destination has lost the events' effect, and the emitter cannot send them
 	// again.
 	AtDestination = "destination"
 )

@@ -23,8 +23,8 @@ import (
 // Source writes the surviving shard files of a cluster into an empty work directory, and describes them.
 type Source func(ctx context.Context, work string) (*Material, error)
 
-// Or returns a source that combines two sources. It uses the newer meta state, and the newer file of each
-// shard.
+// Or returns a Source that reads from both s and other. The restore then uses whichever meta state is newer,
+// and the newer file of each shard.
 func (s Source) Or(other Source) Source {
 	return func(ctx context.Context, work string) (*Material, error) {
 		m, err := s(ctx, work)
@@ -49,7 +49,8 @@ func (s Source) Or(other Source) Source {
 // Material holds the meta state and the shard files from which a new cluster is created.
 type Material struct {
 	Meta *nodev1.MetaState
-	// Shards are all files that were found. They may overlap, and leave gaps.
+	// Shards lists all shard files that were found. Their hash ranges may overlap, and need not cover every
+	// hash.
 	Shards []Shard
 	// Cut is the time of the backup's cut, or of the oldest cut if the shards come from several. It is zero
 	// in a forced recovery.
@@ -131,8 +132,8 @@ func Run(ctx context.Context, c Config, source Source) (_ *Report, err error) {
 	if err := cmp.Or(r.save(filepath.Join(c.Dir, ReportFile)), ctx.Err()); err != nil {
 		return nil, err
 	}
-	// Wait for the next full second. The epoch is the time in seconds, and the next restore must get a higher
-	// one.
+	// Wait for the next full second before returning. The new cluster's epoch is the current Unix time in
+	// seconds, and a restore that follows at once must get a higher epoch.
 	<-time.After(time.Until(r.RestoredAt.Truncate(time.Second).Add(time.Second)))
 	return r, directory.Finish(r.ClusterID, state.GetActiveFormat())
 }

@@ -30,8 +30,8 @@ func successor(m *Material, self cluster.Server, now time.Time) (s *nodev1.MetaS
 	r := &nodev1.Restore{FormerClusterId: s.GetClusterId(), Epoch: uint64(max(now.Unix(), 0)), RestoredAt: now.UnixNano(), Paused: true}
 	r.StableKeys = stableKeys(s)
 	replaces := s.GetClusterId()
-	// A cluster from a backup does not replace the old one yet, because the restore may be a test while the
-	// old cluster is still running.
+	// If the data comes from a backup, do not mark the new cluster as replacing the old one yet. The restore
+	// may be a test, with the old cluster still running.
 	if !m.Cut.IsZero() {
 		replaces, r.CutAt = "", m.Cut.UnixNano()
 	}
@@ -39,7 +39,8 @@ func successor(m *Material, self cluster.Server, now time.Time) (s *nodev1.MetaS
 		r.Epoch = max(r.GetEpoch(), place.GetEpoch()+1)
 	}
 	active := max(s.GetActiveFormat(), format.Backups)
-	// Record that shards have split, because the meta state may be older than the first split.
+	// If any shard has split, store the initial number of shards and raise the format. The recovered meta
+	// state lacks both if it is older than the first split.
 	if initial := uint32(shardmap.Tree(s)); int(initial) != len(m.Shards) {
 		s.InitialShards, active = initial, max(active, format.Splits)
 	}
