@@ -16,9 +16,9 @@ type Audit = audit.Report
 // be finished.
 func (s *Store) Audit(ctx context.Context) (*Audit, error) { return s.audit(ctx, true) }
 
-// Recount is like [Store.Audit], but takes the number and hash of a packed file's idempotency keys from
-// the headers of their generations. Its cost therefore does not grow with the deduplication window.
-// [Store.Scrub] compares those headers with the keys.
+// Recount is like [Store.Audit], but does not read the idempotency keys of a packed file. It takes their
+// count and hash from the header of each key generation, so its cost does not grow with the deduplication
+// window. [Store.Scrub] checks those headers against the keys.
 func (s *Store) Recount(ctx context.Context) (*Audit, error) { return s.audit(ctx, false) }
 
 func (c *contents) audit(ctx context.Context, readKeys bool) (report *Audit, err error) {

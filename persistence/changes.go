@@ -18,19 +18,20 @@ func (s *Store) ChangeNumber() uint64 {
 	return codec.ChangeNumber(s.machine.Header)
 }
 
-// ChangePlace is a watcher's position in the changes of a shard. It is valid on every replica, and in the
-// shard's descendants.
+// ChangePlace is a watcher's position in the change stream of a shard. It is valid on every replica of the
+// shard, and in the shards that result from splitting it.
 type ChangePlace struct {
 	Epoch uint64
 	// Next is the number of the first change that has not been reported. If it is 0, Changes also reports the
 	// entities that were written before records had change numbers.
 	Next uint64
-	// ID and Then are set while Changes lists all entities of the kind. ID is the last listed entity. When
-	// the listing ends, the value of Then is copied to Next. An entity that changes meanwhile may be reported
-	// twice.
+	// ID and Then are set only while Changes lists all entities of the kind, which it does if the changes
+	// from Next on are no longer in memory. ID is the last listed entity, and Then is the value that Next
+	// gets when the listing ends. An entity that changes during the listing may be reported twice.
 	ID   string
 	Then uint64
-	// Seen is the last change number of the replica that reported most recently.
+	// Seen is the change number that the replica which served the previous call had reached. Changes uses it
+	// to detect a replica that lags behind that one.
 	Seen uint64
 }
 
@@ -42,15 +43,16 @@ func (s *Store) ChangePlace() ChangePlace {
 
 // Changes returns these errors if it cannot continue from a position.
 var (
-	// ErrBehind reports that this replica lags behind the one that reported before, so it could report older
-	// states.
+	// ErrBehind reports that this replica lags behind the one that served the watcher's previous call, so it
+	// could return older states than the watcher has already seen.
 	ErrBehind = errors.New("the replica has not reached this position yet")
 	// ErrRestored reports that the shard was restored from a backup, so its change numbers may repeat.
 	ErrRestored = errors.New("the shard was restored since")
 )
 
-// Changes visits the next few entities that have changed after a position, each in its current state, and
-// advances the position. It covers all entities of a kind, or one entity if the reference has an id.
+// Changes calls visit with the current state of the next few entities that have changed after the position
+// "at", and advances that position. The parameter "of" selects one entity, or all entities of a kind if its
+// id is empty.
 func (s *Store) Changes(of entity.Ref, at *ChangePlace, visit Visitor) (step Step, err error) {
 	kind := codec.KindKey(of.Tenant, of.Kind)
 	changed := func(e Selected) bool { return e.Changed < at.Next || visit(e) }
@@ -93,8 +95,8 @@ func (s *Store) Changes(of entity.Ref, at *ChangePlace, visit Visitor) (step Ste
 	return step, err
 }
 
-// allChanged lists all entities of a kind. It serves a position that is older than the recent changes in
-// memory.
+// allChanged takes one step in listing all entities of a kind. Changes falls back to this listing if the
+// watcher's position is older than the recent changes that are kept in memory.
 func (st *Step) allChanged(v *shardfile.View, kind string, at *ChangePlace, changed Visitor) error {
 	if at.Then == 0 {
 		at.Then = at.Seen + 1
@@ -136,9 +138,9 @@ func (st *Step) recentlyChanged(v *shardfile.View, r *recent, kind []byte, at *C
 	return nil
 }
 
-// AwaitChange waits until Changes may have more to report after a position, or until ctx ends. Call it after
-// Changes has returned no more. It advances the position past the changes of other entities, so that the
-// position stays within the recent changes in memory.
+// AwaitChange blocks until Changes may have more to report after the position "at", or until ctx ends. Call
+// it once Changes has nothing left to report. It moves the position past the changes of unwatched entities,
+// so that the position does not fall behind the recent changes that are kept in memory.
 func (s *Store) AwaitChange(ctx context.Context, of entity.Ref, at *ChangePlace) {
 	key := codec.KindKey(of.Tenant, of.Kind)
 	if of.ID != "" {

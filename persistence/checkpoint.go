@@ -36,7 +36,8 @@ type checkpoint struct {
 	hash  uint64
 }
 
-// remember records the state hash after an entry. It reports whether the entry had a checkpoint.
+// remember records the state hash after the log entry at index, and stores it for each audit that has a
+// Checkpoint record in that entry. It reports whether there was such an audit.
 func (a *audits) remember(index, hash uint64) bool {
 	a.hashes[index%hashesKept] = checkpoint{index: index, hash: hash}
 	if len(a.due) == 0 {
@@ -57,7 +58,7 @@ func (a *audits) remember(index, hash uint64) bool {
 // replicas must apply the record in the same way.
 func (a *audits) compare(t *logentry.TermStart, cfg Config) {
 	known := a.hashes[t.Index%hashesKept]
-	// Index 0 is excluded because an unused slot would match it.
+	// Skip index 0, because an unused element of a.hashes also has index 0 and would appear to match.
 	if len(t.Hash) == 0 || t.Index == 0 || known.index != t.Index || bytes.Equal(codec.HashBytes(known.hash), t.Hash) {
 		return
 	}

@@ -67,7 +67,7 @@ func (f *flusher) compact(ctx context.Context, step int64, pause Pause) error {
 	return nil
 }
 
-// copyAll has the flusher take the remaining steps of a copy, and pauses before each.
+// copyAll runs the remaining steps of the copy c in the flusher goroutine, and calls pause before each step.
 func (f *flusher) copyAll(ctx context.Context, c *copying, pause Pause) (err error) {
 	for copied := false; err == nil && !copied; {
 		if err = errors.Join(ctx.Err(), pause()); err == nil {
@@ -81,8 +81,8 @@ func (f *flusher) copyAll(ctx context.Context, c *copying, pause Pause) (err err
 	return err
 }
 
-// abortCopy has the flusher end a copy that is still in progress. If the store has failed, the copy
-// ends when the store is closed.
+// abortCopy abandons the copy c, in the flusher goroutine, if it is still in progress. If the store has
+// failed, abortCopy does nothing, and the copy is abandoned when the store is closed.
 func (f *flusher) abortCopy(c *copying, cause error) {
 	_ = f.do(func() error {
 		if f.copying == c {
@@ -92,7 +92,8 @@ func (f *flusher) abortCopy(c *copying, cause error) {
 	})
 }
 
-// beginCopy creates the targets of a copy, and flushes so that they get their headers.
+// beginCopy creates the target files of a copy, and then runs a flush, which writes the shard's headers into
+// them.
 func (f *flusher) beginCopy(c *copying) error {
 	f.copying = c
 	if err := c.Create(f.file); err != nil {

@@ -23,8 +23,9 @@ type Config struct {
 	// GenerationWidth is the log time that one generation of idempotency keys covers. Create stores it in the
 	// file, and Open ignores this field.
 	GenerationWidth time.Duration
-	// QuickOpen is the size from which Open checks only the headers, branch pages and free list of a packed
-	// file. The caller must then run [Store.Scrub]. With 0, every file is checked in full.
+	// QuickOpen is the file size in bytes at or above which Open checks only the headers, branch pages and
+	// free list of a packed file. The caller must then run [Store.Scrub] to check the rest. With 0, every
+	// file is checked in full.
 	QuickOpen int64
 	// FlushInterval is the time between two flushes, 1 s by default. Under load, a flush may be postponed by
 	// up to twenty intervals. FlushRecords is the number of unflushed records at which a flush begins at
@@ -41,7 +42,8 @@ type Config struct {
 	// FlushSlot is a semaphore that limits the concurrent flushes of a node's stores. A flush sends a value
 	// before it begins, and receives one when it ends. Nil means no limit.
 	FlushSlot chan struct{}
-	// FlushDue, if not nil, is called when a flush begins to wait for its slot. It must not block.
+	// FlushDue, if not nil, is called when a flush is due, before the flush waits for the FlushSlot
+	// semaphore. It must not block.
 	FlushDue func()
 	// Flushing, if not nil, is called when a flush begins to write. The function that it returns is called
 	// when the write has ended. Neither may block.
@@ -52,7 +54,7 @@ type Config struct {
 	// Logger receives the store's log messages. If it is nil, they are discarded.
 	Logger *slog.Logger
 
-	// orphan allows reads of a sealed store. See [Orphan].
+	// orphan allows the store to serve reads even after a split has sealed it. See [Orphan].
 	orphan bool
 }
 

@@ -23,7 +23,8 @@ type contents struct {
 	// scans is read-locked during each long read. Code that reopens the file waits for this lock instead of
 	// mu.
 	scans sync.RWMutex
-	// seal mirrors the header's seal, for callers that do not hold mu.
+	// seal is a copy of the header's Seal record, which is nil until the shard splits. Callers can read it
+	// without holding mu.
 	seal    atomic.Pointer[recordv1.Seal]
 	closing chan struct{} // closed by Close
 
@@ -49,11 +50,12 @@ type state struct {
 	closed          bool
 	// verified is true once the whole file has been checked since it was opened.
 	verified bool
-	// flushCost is the heap that the last flush needed per flushed byte.
+	// flushCost is the number of heap bytes that the last flush needed for each byte of data that it flushed.
 	flushCost float64
 }
 
-// position is a point in a store's history.
+// position identifies a state of the store by its count of changes (state.change) and its Raft index and
+// term.
 type position struct{ change, index, term uint64 }
 
 func newContents(cfg Config, opened *shardfile.Opened) *contents {
@@ -133,7 +135,8 @@ func (c *contents) failIfCorrupt(err error) error {
 	return err
 }
 
-// checkSeal returns the error with which a sealed store refuses records and reads, or nil.
+// checkSeal returns nil unless a split has sealed the store. It then returns the error with which the store
+// refuses records and reads.
 func (c *contents) checkSeal() error {
 	if c.seal.Load() == nil {
 		return nil
@@ -141,7 +144,8 @@ func (c *contents) checkSeal() error {
 	return machine.SealedError(c.cfg.Shard)
 }
 
-// checkReadable refuses a read of a sealed store, because a child may have changed the entity since.
+// checkReadable returns an error if a split has sealed the store, because a child shard may have changed the
+// entity since then. It allows the read if Config.orphan is set.
 func (c *contents) checkReadable() error {
 	if c.cfg.orphan {
 		return nil
@@ -175,9 +179,10 @@ func (c *contents) readLocked(access func(*shardfile.View) error) error {
 	return c.withView(access)
 }
 
-// detach returns a view that does not change and needs no lock, using the given snapshot of the active level.
-// If the callback "locked" is not nil, detach calls it while it holds mu to create the view. The caller must
-// close the view soon, because the file cannot be closed while a view is open.
+// detach returns a view of the current content that does not change and can be read without holding mu. It
+// calls the function "snapshot" to copy the active level. If the function "locked" is not nil, detach calls
+// it while still holding mu, on the same content. The caller must close the view soon, because the file
+// cannot be closed while a view is open.
 func (c *contents) detach(
 	locked func(*shardfile.View) error, snapshot func(*memtable.Level) *memtable.Level,
 ) (*shardfile.View, error) {
@@ -197,9 +202,10 @@ func (c *contents) detach(
 	return v, v.Pin()
 }
 
-// readDetached runs a short read on a view that detach has created. It costs more than contents.read, but
-// does not block Apply while it waits for the disk, so it suits data that might not be cached. The caller
-// should name the buckets that it reads, because any other bucket is sorted again for each read.
+// readDetached runs a short read without holding mu, on a view from detach. It costs more than contents.read,
+// but does not block Apply while it waits for the disk, so it suits data that might not be cached. The caller
+// should list the buckets that it reads, because the unflushed writes to any other bucket are sorted again
+// for each read.
 func (c *contents) readDetached(locked, access func(*shardfile.View) error, buckets ...codec.Bucket) error {
 	v, err := c.detach(locked, func(l *memtable.Level) *memtable.Level { return l.Snapshot(buckets...) })
 	if err == nil {

@@ -98,9 +98,10 @@ func (f *flusher) do(task func() error) error {
 // These constants set how long a flush is postponed on a busy shard. Postponing saves work, because the cost
 // of a flush depends on the pages that it touches, and a busy shard touches the same pages in every interval.
 //
-// A flush is postponed only while each interval brings new records. It can wait busyIntervals if there are at
-// least busyRecords, plus one interval for each intervalBytes that the last flush wrote. Config.FlushRecords
-// and maxReplay limit how much a restart must replay.
+// A flush is postponed only while new records keep arriving. It may wait one interval for each intervalBytes
+// that the last flush wrote, plus busyIntervals if at least busyRecords arrived in the last interval, but at
+// most maxIntervals. Config.FlushRecords and maxReplay force an earlier flush, which limits how much log a
+// restart must replay.
 const (
 	busyRecords   = 200
 	busyIntervals = 5
@@ -145,9 +146,9 @@ func (f *flusher) postpone(p *postponed) bool {
 // full reports whether the active level must be flushed without delay. The caller holds mu.
 func (f *flusher) full() bool {
 	bytes := f.active.Bytes()
-	// While a rollback to version 0.3.0 is possible, flush early enough that one transaction suffices, as
-	// estimated from the previous flush. That version cannot undo a flush of several transactions that a
-	// crash has interrupted.
+	// Before format 5, flush early enough that the data fits into one transaction, as estimated from the
+	// previous flush. The cluster can still be rolled back to version 0.3.0, which cannot recover from a
+	// crash in the middle of a flush that spans several transactions.
 	if f.machine.Header.Format < format.Chunks && float64(bytes)*f.state.flushCost >= float64(f.maxDirty()) {
 		return true
 	}
@@ -209,7 +210,8 @@ func (f *flusher) flushNow() {
 	}
 }
 
-// write takes a flush slot, and writes the active level. It returns nil if the store has failed.
+// write waits for the Config.FlushSlot semaphore, writes the active level to the file, and returns the
+// written batch. It returns nil if the store has failed.
 func (f *flusher) write() *shardfile.Batch {
 	f.cfg.FlushDue()
 	release := f.takeSlot()
@@ -245,9 +247,9 @@ func (f *flusher) write() *shardfile.Batch {
 	return b
 }
 
-// sweep deletes some of the file's garbage, if it has any. It holds neither mu nor a flush slot, because it
-// reads pages that are not cached. The parameter levelBytes is the size of the level that was just flushed,
-// or 0.
+// sweep deletes some expired idempotency keys and discarded values from the file, if it has any. It holds
+// neither mu nor the Config.FlushSlot semaphore, because it may wait for pages that are not cached. The
+// parameter levelBytes is the size of the level that was just flushed, or 0.
 func (f *flusher) sweep(levelBytes int64) {
 	if !f.file.HasGarbage() || !f.healthy() {
 		return
@@ -273,8 +275,9 @@ func (f *flusher) healthy() bool {
 	return f.usable() == nil
 }
 
-// takeSlot waits for one of the node's flush slots. It does not wait if the store is being closed. It also
-// does not wait if the store is about to split, because that would delay the shard's commands.
+// takeSlot acquires Config.FlushSlot, the semaphore that limits a node's concurrent flushes. It skips the
+// semaphore if the store is being closed, and also if the store is about to split, because waiting would then
+// delay the shard's commands.
 func (f *flusher) takeSlot() (release func()) {
 	if f.cfg.FlushSlot == nil || f.copying != nil && f.copying.Done() {
 		return func() {}

@@ -11,9 +11,9 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// LaneFloor returns a position that no removed lane of an entity has exceeded. A destination may still have
-// the mark of such a lane, so a new lane must begin after that position. LaneFloor returns 0 if the entity's
-// new lanes begin at 1.
+// LaneFloor returns an upper bound on the positions of all removed lanes of the emitter "source". A new lane
+// must begin above this bound, because its destination may still have the applied mark of a removed lane.
+// LaneFloor returns 0 if the emitter's new lanes begin at 1.
 func (s *Store) LaneFloor(source entity.Ref) (floor uint64, err error) {
 	err = s.readPurge(func(v *shardfile.View) error {
 		if s.machine.Header.Format >= format.IdleLanes {
@@ -24,7 +24,8 @@ func (s *Store) LaneFloor(source entity.Ref) (floor uint64, err error) {
 	return floor, err
 }
 
-// LanesRemovedThrough returns the latest log time at which any idle lane that the shard has removed was used.
+// LanesRemovedThrough returns the most recent last-use time, in log time, among the idle lanes that this
+// shard has removed.
 func (s *Store) LanesRemovedThrough() (logTime int64, err error) {
 	err = s.readPurge(func(v *shardfile.View) error {
 		logTime = int64(v.PurgeNumber(codec.PurgeOwnHorizonKey))
@@ -33,12 +34,13 @@ func (s *Store) LanesRemovedThrough() (logTime int64, err error) {
 	return logTime, err
 }
 
-// ScanIdle calls yield for each active and drained lane for which idle returns true. If marks is set, it
-// visits the applied marks instead of the lanes. It starts at position from ("" for the beginning), visits
-// at most limit records, and returns the position at which to continue, or "" at the end.
+// ScanIdle calls yield for each active lane that has no waiting events and for which the function "idle"
+// returns true. If the parameter "marks" is true, it scans the applied marks instead of the lanes. It starts
+// at the key "from" ("" for the beginning), examines at most limit records, and returns the key at which to
+// continue, or "" at the end.
 //
-// rewritten is the size of the entity record that removing the lane rewrites. It is 0 for a mark, and for a
-// lane that has the same source as the previous one.
+// The argument "rewritten" is the size of the emitter's record, which must be rewritten to remove the lane.
+// It is 0 for an applied mark, and for a lane that has the same emitter as the previous one.
 func (s *Store) ScanIdle(
 	marks bool, from string, limit int,
 	idle func(source, destination entity.Ref, usedAt int64) bool, yield func(lane *recordv1.IdleLane, rewritten int),
@@ -75,8 +77,9 @@ func (s *Store) ScanIdle(
 	return next, err
 }
 
-// restingPosition returns the last position and the last use of a stored mark or lane. The position is 0 for
-// a lane that holds events, is stopped, or is closing.
+// restingPosition decodes a stored lane or applied mark, and returns the position of its last event and the
+// log time of its last use. The position is 0 for a lane that has waiting events, is parked or paused, or is
+// closing.
 func restingPosition(isMark bool, value []byte) (position uint64, usedAt int64, err error) {
 	if isMark {
 		mark, err := codec.ParseMark(value)

@@ -42,7 +42,8 @@ const (
 	OpenLanes
 )
 
-// LanesOf returns up to limit lanes after a position, ordered by source and destination.
+// LanesOf returns up to limit of the lanes that the parameter "which" selects, starting after the lane "at".
+// They are ordered by emitter and then by destination.
 func (s *Store) LanesOf(which Which, at LaneName, limit int) ([]LaneState, error) {
 	in := [][]codec.Bucket{
 		EveryLane:    {codec.LanesBucket},
@@ -52,9 +53,9 @@ func (s *Store) LanesOf(which Which, at LaneName, limit int) ([]LaneState, error
 	return s.lanes("", at, limit, in[which]...)
 }
 
-// LanesFrom is like LanesOf, but returns only the lanes of at.Source. If the parameter "waiting" is true, it
-// returns only lanes with unacknowledged events. A position without a destination is the start of the
-// source's lanes.
+// LanesFrom is like LanesOf, but returns only the lanes of the emitter at.Source. If the parameter "waiting"
+// is true, it returns only lanes with unacknowledged events. If at.Destination is empty, it starts with the
+// emitter's first lane.
 func (s *Store) LanesFrom(at LaneName, waiting bool, limit int) ([]LaneState, error) {
 	in := codec.LanesBucket
 	if waiting {
@@ -63,7 +64,8 @@ func (s *Store) LanesFrom(at LaneName, waiting bool, limit int) ([]LaneState, er
 	return s.lanes(string(codec.AppendRef(nil, at.Source)), at, limit, in)
 }
 
-// WaitingLanes returns the lanes of a source that have unacknowledged events, by destination.
+// WaitingLanes returns those lanes of the emitter "source" that have unacknowledged events, keyed by
+// destination.
 func (s *Store) WaitingLanes(source entity.Ref) (map[entity.Ref]*recordv1.Lane, error) {
 	list, err := s.LanesFrom(LaneName{Source: source}, true, math.MaxInt)
 	lanes := make(map[entity.Ref]*recordv1.Lane, len(list))
@@ -73,7 +75,8 @@ func (s *Store) WaitingLanes(source entity.Ref) (map[entity.Ref]*recordv1.Lane, 
 	return lanes, err
 }
 
-// MarksAfter returns up to limit applied marks after a position, ordered by destination and source.
+// MarksAfter returns up to limit applied marks, starting after that of the lane "at". They are ordered by
+// destination and then by emitter.
 func (s *Store) MarksAfter(at LaneName, limit int) ([]MarkState, error) {
 	return s.marks("", at, limit)
 }
@@ -117,8 +120,9 @@ func (c *contents) marks(prefix string, at LaneName, limit int) (list []MarkStat
 // laneVisitor receives the two entities with which a key begins, and a cursor at that key.
 type laneVisitor func(v *shardfile.View, first, second entity.Ref, at *shardfile.Cursor) error
 
-// walk visits once each lane that has keys in a bucket, starting after the position (first, second). Lanes
-// may change between the steps of the walk. The parameter "also" lists other buckets that the visitor reads.
+// walk calls visit once for each lane that has keys with the given prefix in bucket b, for up to limit lanes.
+// It starts after the lane whose key consists of the entities "first" and "second". Lanes may change between
+// the steps of the walk. The parameter "also" lists other buckets that the visitor reads.
 func (c *contents) walk(
 	b codec.Bucket, prefix string, first, second entity.Ref, limit int, visit laneVisitor, also ...codec.Bucket,
 ) error {

@@ -26,7 +26,9 @@ func (s *Store) UsesPurge() bool {
 	return codec.HashOf(s.machine.Header, codec.PurgeBucket) != 0
 }
 
-// SequenceFloor returns the event sequence from which a new entity with the given name continues.
+// SequenceFloor returns the number after which a new entity with the given name starts numbering its events.
+// That is the highest event sequence of any purged entity of the same tenant and kind, so a reused id does
+// not repeat event ids.
 func (s *Store) SequenceFloor(ref entity.Ref) (floor uint64, err error) {
 	err = s.readPurge(func(v *shardfile.View) error {
 		floor = v.SequenceFloor(codec.StateKey(ref))
@@ -57,7 +59,8 @@ func (s *Store) DueEntities(logTime int64, limit int) (refs []entity.Ref, err er
 	return refs, err
 }
 
-// QueuedLanes yields up to limit lanes after a position that are closing or should be closed.
+// QueuedLanes calls yield for up to limit lanes that are closing, or whose destination has asked to close
+// them. It starts after the lane that the parameters "source" and "destination" name.
 func (s *Store) QueuedLanes(source, destination entity.Ref, limit int, yield func(source, destination entity.Ref)) error {
 	from := codec.PurgeLane + codec.LaneKey(source, destination) + "\x00"
 	return s.inSteps(codec.PurgeBucket, codec.PurgeLane, from, func(_ *shardfile.View, c *shardfile.Cursor) (string, error) {
@@ -71,8 +74,8 @@ func (s *Store) QueuedLanes(source, destination entity.Ref, limit int, yield fun
 	})
 }
 
-// Peers returns the destinations of an entity's lanes and the sources of its applied marks, up to limit of
-// each.
+// Peers returns the entities that ref exchanges events with, up to limit in each direction: the destinations
+// of its lanes, and the emitters for which it has an applied mark.
 func (s *Store) Peers(ref entity.Ref, limit int) (destinations, sources []entity.Ref, err error) {
 	peers := func(b codec.Bucket) (list []entity.Ref) {
 		visit := func(_ *shardfile.View, _, peer entity.Ref, _ *shardfile.Cursor) error {
@@ -86,8 +89,8 @@ func (s *Store) Peers(ref entity.Ref, limit int) (destinations, sources []entity
 	return destinations, sources, err
 }
 
-// Fence returns the lowest stamp with which a delivery from a source may begin a new lane. It returns nil if
-// every stamp is accepted.
+// Fence returns the lowest stamp (the sender's epoch, term and counter) that a delivery from the emitter
+// "source" needs in order to begin a new lane. It returns nil if every stamp is accepted.
 func (s *Store) Fence(source entity.Ref) (fence []byte, err error) {
 	err = s.readPurge(func(v *shardfile.View) error {
 		if stamp := v.FenceAt(sharding.Hash(source)); string(stamp) != codec.NoFence {
@@ -98,12 +101,13 @@ func (s *Store) Fence(source entity.Ref) (fence []byte, err error) {
 	return fence, err
 }
 
-// KeyHorizon tells which commands of a kind may have lost their idempotency keys to expiry. Each result is
-// the latest acceptance time of a group of expired keys in Unix nanoseconds, or 0.
+// KeyHorizon returns the times up to which a kind's commands may have lost their idempotency keys to expiry.
+// Each result is the latest acceptance time in one group of expired keys, in Unix nanoseconds, or 0 if none
+// has expired.
 //
 // The result "dated" covers the kind's commands with issued_at, and "undated" covers those without. Both
-// include the allowance for a client's clock skew. The result "shared" covers the keys of all kinds that were
-// stored before format 5, and does not include that allowance.
+// include an allowance for the client's clock skew. The result "shared" covers the keys of all kinds that
+// were stored before format 5, and does not include that allowance.
 func (s *Store) KeyHorizon(kind string) (dated, undated, shared int64) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -140,10 +144,12 @@ func (s *Store) NextDue() (due int64, err error) {
 	return due, err
 }
 
-// ScanDue calls yield for the entities of the wanted kinds, starting at the position given as "from" ("" for
-// the beginning). In the records, only Version, Due and UsedAt are filled in, and State is an empty value if
-// the entity has a state. ScanDue visits at most limit entities, and returns the position at which to
-// continue, or "" at the end.
+// ScanDue calls yield with the expiry data of each entity for whose kind the function "wanted" returns true.
+// It starts at the key "from" ("" for the beginning), examines at most limit entities, and returns the key at
+// which to continue, or "" at the end.
+//
+// The yielded records have only Version, Due and UsedAt filled in. Their State is an empty, non-nil value if
+// the entity has a state.
 func (s *Store) ScanDue(
 	from string, limit int, wanted func(kind string) bool, yield func(entity.Ref, *recordv1.EntityRecord),
 ) (next string, err error) {

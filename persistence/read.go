@@ -33,7 +33,8 @@ func (s *Store) Entity(ref entity.Ref) (*recordv1.EntityRecord, error) {
 	return r, nil
 }
 
-// Applied returns how far a destination has applied the events from a source, or nil if it has applied none.
+// Applied returns the applied mark that records how far a destination has applied the events from the emitter
+// "source". It returns nil if there is no such mark.
 func (s *Store) Applied(destination, source entity.Ref) (*recordv1.Applied, error) {
 	a := &recordv1.Applied{}
 	if ok, err := s.value(codec.AppliedBucket, codec.LaneKey(destination, source), a); !ok {
@@ -74,13 +75,13 @@ func stepFull(v *shardfile.View, pairs int) bool {
 // stepVisitor receives a cursor at one pair. It returns the key from which to continue, or "" to stop.
 type stepVisitor func(*shardfile.View, *shardfile.Cursor) (next string, err error)
 
-// inSteps visits the pairs of a bucket that begin with a prefix, starting at a key. It takes a new view for
-// each step, so pairs may change between steps. The parameter "also" lists other buckets that the visitor
-// reads.
+// inSteps calls visit for the pairs of bucket b whose keys begin with prefix, starting at the key "from". It
+// reads a limited number of pairs at a time, each time from a new view, so pairs may change between these
+// steps. The parameter "also" lists other buckets that the visitor reads.
 //
 // A walk through a whole bucket or through tables may read many uncached pages, so its steps use readDetached
-// and do not hold the lock. Other prefixes select a few pairs that are in use, for which taking the lock is
-// cheaper.
+// and do not hold the lock. Any other prefix selects only a few pairs that are likely to be cached, so
+// holding the lock is cheaper.
 func (c *contents) inSteps(b codec.Bucket, prefix, from string, visit stepVisitor, also ...codec.Bucket) (err error) {
 	more := true
 	step := func(v *shardfile.View) (err error) {

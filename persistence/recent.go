@@ -11,7 +11,8 @@ import (
 // recent remembers which entities have changed lately, and who is waiting for the next change. It is only a
 // cache: each entity's record holds its change number, so a listing of all entities gives the same result.
 type recent struct {
-	// first is the lowest change number from which the lists are complete.
+	// The field "first" is the oldest change number that the lists cover: they hold that change and all later
+	// ones.
 	first        uint64
 	older, newer changeList
 	// waits is indexed by the key of an entity's record, or by a codec.KindKey.
@@ -88,7 +89,8 @@ func (r *recent) wakeAll() {
 	}
 }
 
-// mayHave returns false only if no key with the prefix has changed from the given number on.
+// mayHave reports whether a key with the prefix may have changed at or after the given change number. It also
+// returns true if that number is too old for the lists to tell.
 func (r *recent) mayHave(prefix []byte, number uint64) bool {
 	for _, key := range r.from(number) {
 		if bytes.HasPrefix(key, prefix) {

@@ -43,9 +43,9 @@ func (o Orphan) edit(change func(machine.Editor) error) error {
 }
 
 // Rehome turns the file into the first snapshot of a Raft group in another cluster, and returns its header.
-// The index and the term continue from their old values, for two reasons. A new replica must then fetch this
-// file, and cannot start from an empty log. And the term of a timer shows that the timer was set with another
-// leader's clock.
+// The index and the term continue from their old values instead of restarting. The index forces a new replica
+// to fetch this file, because it cannot catch up from an empty log. The higher term lets the new leader
+// recognize the timers that were set with another leader's clock.
 func (o Orphan) Rehome(clusterID string, epoch, generation uint64, configuration []byte) (*recordv1.ShardMeta, error) {
 	err := o.edit(func(machine.Editor) error {
 		m := o.machine.Header
@@ -62,19 +62,20 @@ func (o Orphan) Rehome(clusterID string, epoch, generation uint64, configuration
 	return o.Meta(), err
 }
 
-// RaiseLane advances the source's side of a lane to the sequence that the destination has applied.
-// Otherwise the source would reuse sequences, and its next events would be dropped as duplicates.
+// RaiseLane advances the emitter's side of a lane to the sequence that the destination has applied. Otherwise
+// the emitter would reuse sequences, and its next events would be dropped as duplicates.
 func (o Orphan) RaiseLane(name LaneName, applied uint64) error {
 	return o.edit(func(e machine.Editor) error { return e.RaiseLane(name.Source, name.Destination, applied) })
 }
 
-// RaiseMark advances the destination's mark past events that the source has already deleted as
+// RaiseMark advances the destination's applied mark past events that the emitter has already deleted as
 // acknowledged. Otherwise the lane would be parked at the gap forever.
 func (o Orphan) RaiseMark(name LaneName, acked uint64) error {
 	return o.edit(func(e machine.Editor) error { return e.RaiseMark(name.Source, name.Destination, acked) })
 }
 
-// CountSkipped records at the source that RaiseMark has skipped some of a lane's events.
+// CountSkipped adds the given number of events to a lane's count of skipped events, on the emitter's side.
+// Use it for the events that RaiseMark has skipped at the destination.
 func (o Orphan) CountSkipped(name LaneName, events uint64) error {
 	return o.edit(func(e machine.Editor) error {
 		e.CountSkipped(name.Source, name.Destination, events)
@@ -91,7 +92,8 @@ func (o Orphan) PutEntity(ref entity.Ref, record []byte) error {
 	})
 }
 
-// LastAccepted returns the latest acceptance time of any key in Unix nanoseconds, or 0 if there was none.
+// LastAccepted returns the latest acceptance time of any idempotency key, live or expired, in Unix
+// nanoseconds. It returns 0 if the shard has never had one.
 func (o Orphan) LastAccepted() int64 {
 	o.mu.RLock()
 	defer o.mu.RUnlock()
@@ -102,8 +104,9 @@ func (o Orphan) LastAccepted() int64 {
 	return last
 }
 
-// AdvanceMark moves the destination's mark forward to a position, without counting any event. A lane
-// needs this if its earlier events were counted by a mark that has been removed.
+// AdvanceMark moves the destination's applied mark forward to a position, without counting any event as
+// applied. A lane needs this if its earlier events were already counted by an applied mark that has since
+// been removed.
 func (o Orphan) AdvanceMark(name LaneName, position uint64) error {
 	return o.edit(func(e machine.Editor) error { return e.AdvanceMark(name.Source, name.Destination, position) })
 }
@@ -116,8 +119,9 @@ func (o Orphan) ParkLane(name LaneName, reason string) error {
 	})
 }
 
-// MarksRemovedThrough returns a log time of a source's shard, or 0. This shard may have removed the marks
-// of the source's lanes that were last used at or before that time, but of no others.
+// MarksRemovedThrough tells which applied marks for the emitter "source" this shard may have removed as idle:
+// only those of lanes that were last used at or before the returned time. The time is in the log time of the
+// emitter's shard, and is 0 if no such marks were removed.
 func (o Orphan) MarksRemovedThrough(source entity.Ref) (logTime int64, err error) {
 	hash := sharding.Hash(source)
 	err = o.readPurge(func(v *shardfile.View) error {

@@ -105,7 +105,8 @@ func (s *Store) Select(sel Selection, after Place, visit Visitor) (step Step, er
 	if err = s.read(count); err != nil || !list {
 		return step, err
 	}
-	// Count again, so that the counts and the entities are from the same moment.
+	// Run the count function again while the view is created, so that the counts and the listed entities are
+	// from the same moment.
 	err = s.readDetached(count, func(v *shardfile.View) error {
 		if sel.Index.Name != "" {
 			return step.byIndex(v, kind, sel, after, visit)

@@ -23,7 +23,7 @@ var (
 	errAborted   = errors.New("the split was aborted")
 )
 
-// Child describes one of the two shards that take over from a sealed one.
+// Child describes one of the two shards that replace a parent shard in a split.
 type Child = codec.Child
 
 // SealOf returns the record that ends a shard and names its two children.
@@ -38,7 +38,8 @@ func RangeOf(header *recordv1.ShardMeta) sharding.Range { return codec.RangeOf(h
 // Range returns the range of entity hashes that the shard covers.
 func (s *Store) Range() sharding.Range { return s.cfg.Range }
 
-// Seal returns the shard's seal, or nil if the shard has not split. The caller must not change it.
+// Seal returns the record that has ended the shard in a split, or nil if the shard has not split. The caller
+// must not change it.
 func (s *Store) Seal() *recordv1.Seal { return s.seal.Load() }
 
 // CheckSeal returns nil until the shard has split. Afterwards it returns the NOT_EXECUTED error with
@@ -57,8 +58,9 @@ type Split struct {
 	copying *copying
 }
 
-// Halve writes the files of both children without pauses. If the store is not sealed, the caller must
-// not apply entries meanwhile, and the store is divided as if its last entry were the seal.
+// Halve performs a whole split at once: it writes and finishes the files of both children, without
+// throttling. If the store is not sealed, the caller must not apply entries meanwhile, and the store is
+// divided as if its last entry were the Seal record.
 func (s *Store) Halve(ctx context.Context, children [2]Child) error {
 	sp, err := s.BeginSplit(children)
 	if err == nil {
@@ -70,8 +72,9 @@ func (s *Store) Halve(ctx context.Context, children [2]Child) error {
 	return err
 }
 
-// BeginSplit creates the files of two children, whose generations and configurations may still
-// change. It ends any compaction or split that is in progress.
+// BeginSplit starts a split by creating the files of two child shards. The children's Generation and
+// Configuration may still change until [Split.Finish]. BeginSplit aborts any compaction or split that is in
+// progress.
 func (s *Store) BeginSplit(children [2]Child) (*Split, error) {
 	return s.flusher.beginSplit(children, splitStep)
 }
@@ -100,7 +103,8 @@ func (sp *Split) abortOn(err error) error {
 	return fmt.Errorf("split shard file: %w", err)
 }
 
-// Abort deletes the files, unless they are finished.
+// Abort cancels the split and deletes the children's files. It does nothing once [Split.Finish] has
+// succeeded.
 func (sp *Split) Abort() { sp.flusher.abortCopy(sp.copying, errAborted) }
 
 // Copy copies the remaining content, and verifies that both files add up to the store's hashes.

@@ -236,8 +236,8 @@ func (s *Store) UnflushedBytes() int64 {
 	return s.active.Bytes() + s.frozen.Bytes()
 }
 
-// Backlogged reports whether the unflushed data has grown well beyond [Config.FlushBytes]. A caller
-// that can delay Apply, such as a replay, should then wait for a flush.
+// Backlogged reports whether the unflushed data has grown well beyond [Config.FlushBytes]. A caller that can
+// delay Apply, for example while it replays the log, should then wait for a flush.
 func (s *Store) Backlogged() bool {
 	return s.UnflushedBytes()/backlogFactor > max(s.cfg.FlushBytes(), minBacklog/backlogFactor)
 }

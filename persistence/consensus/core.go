@@ -28,8 +28,8 @@ const (
 // enough for a reconnect or a slow flush.
 const catchUpTicks = 25 * SilenceTicks
 
-// ErrForgotten is the panic value of a Core whose log has lost entries that it acknowledged. The leader's
-// commit index reveals this.
+// ErrForgotten is the value with which a Core panics if its log has lost entries that it had acknowledged.
+// The Core detects the loss when a leader's heartbeat carries a commit index beyond the end of the log.
 var ErrForgotten = errors.New("the log has lost entries that this replica has acknowledged")
 
 // Config describes a replica.
@@ -37,8 +37,8 @@ type Config struct {
 	Self sharding.Server
 	// Stored is the replica's state on disk. Its Check must have succeeded.
 	Stored *Stored
-	// Read returns written entries with from ≤ index < to. It always returns the first of those entries, and
-	// adds further ones until their size is about the given number of bytes.
+	// Read returns the log entries on disk with from ≤ index < to. It may stop early once their total size is
+	// about the given number of bytes, but always returns at least the first entry.
 	Read func(from, to uint64, bytes int) ([]Entry, error)
 	// Seed seeds the random election timeouts.
 	Seed uint64
@@ -56,8 +56,9 @@ type Output struct {
 	Writes []Write
 	// Apply holds the entries to apply to the state machine, in order. The driver then calls Applied.
 	Apply []Committed
-	// Install is the token of an offered snapshot to install, or nil. After applying all earlier entries, the
-	// driver durably records the snapshot as installed, swaps it in, empties the log, and calls Written.
+	// Install is the token that was passed to Offer for a snapshot that the driver must now install, or nil.
+	// After applying all earlier entries, the driver durably records the snapshot as installed, swaps it in,
+	// empties the log, and calls Written.
 	Install any
 	// Behind lists the followers that need a snapshot. The driver sends each one a snapshot, and calls
 	// SnapshotSent whether or not that succeeds.
@@ -104,8 +105,8 @@ type Status struct {
 	Role
 	Commit, Applied uint64
 	// Goal is the index that the replica must apply to count as caught up, or 0 if it is not known yet. It is
-	// the leader's commit index at the first contact after a start or a long silence. It then stays fixed,
-	// because a replica might never reach a goal that moves with the load.
+	// set to the leader's commit index when the replica first hears from a leader after a start or a long
+	// silence. It does not follow later commits, because under load the replica might then never reach it.
 	Goal uint64
 	// Contacts counts the messages from leaders.
 	Contacts uint64
@@ -178,7 +179,7 @@ func (c *Core) Output() (out Output) {
 	return out
 }
 
-// BeEager sets Config.Eager from now on.
+// BeEager turns Config.Eager on, so that from now on a leader tells its followers of each commit at once.
 func (c *Core) BeEager() { c.eager = true }
 
 // Status returns the replica's current state.
@@ -245,9 +246,9 @@ func (c *Core) Trim(index uint64) {
 	}
 }
 
-// NeededByFollowers returns the first entry that a leader must keep so that its followers can catch up from
-// the log, or math.MaxUint64. It counts only followers that have accepted entries within catchUpTicks, and
-// whose log has reached the index given as "limit".
+// NeededByFollowers returns the index of the oldest entry that a leader must keep so that its followers can
+// catch up from the log, or math.MaxUint64 if they need none. It ignores followers that have accepted no
+// entries within catchUpTicks, and followers whose log ends before the index "limit".
 func (c *Core) NeededByFollowers(limit uint64) uint64 {
 	first := uint64(math.MaxUint64)
 	if !c.status.Leads {
@@ -325,7 +326,7 @@ func (c *Core) advance() {
 	c.issue()
 }
 
-// store queues the vote, entries and snapshot that must be written.
+// store adds the vote, entries and snapshot in ready to the queue of disk writes.
 func (c *Core) store(ready *raft.Ready) {
 	var w Write
 	if vote := (Vote{ready.GetTerm(), c.servers[ready.GetVote()]}); ready.HardState != nil && vote != c.vote {
@@ -350,7 +351,8 @@ func (c *Core) store(ready *raft.Ready) {
 	}
 }
 
-// issue gives the driver the steps that may be written now.
+// issue moves queued disk steps into the Output, for the driver to write. It stops where necessary so that a
+// snapshot installation never overlaps with another write.
 func (c *Core) issue() {
 	for ; c.issued < len(c.disk); c.issued++ {
 		switch next := c.disk[c.issued]; {
@@ -394,8 +396,9 @@ func (c *Core) send(m *pb.Message) {
 	c.out.Send = append(c.out.Send, Message{From: c.self, To: to, committed: c.committedInTerm(), raft: m})
 }
 
-// dropCommitNotices removes the appends without entries from Send[from:], unless Config.Eager is set. If such
-// an append had another purpose, the next heartbeat replaces it.
+// dropCommitNotices removes from Send[from:] the append messages without entries, which usually only announce
+// a new commit index. It keeps them if Config.Eager is set. If a removed message had another purpose, the
+// next heartbeat makes up for it.
 func (c *Core) dropCommitNotices(from int) {
 	if !c.eager && c.committedInTerm() > c.log.configuration().Index {
 		kept := slices.DeleteFunc(c.out.Send[from:], func(m Message) bool { return m.Appends() && len(m.raft.GetEntries()) == 0 })

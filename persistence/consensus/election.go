@@ -29,8 +29,9 @@ const (
 	QuiescentTicks = 4
 	// spreadTicks is the maximum random delay of a campaign, which makes simultaneous campaigns rare.
 	spreadTicks = 3
-	// maxBackoff is how many times a candidate can double its wait for votes. The longest wait is longer than
-	// a slow disk can delay a vote, because a replica whose disk is even slower is suspended.
+	// maxBackoff is how many times a candidate can double its wait for votes. The longest wait exceeds the
+	// time that a voter can take to sync its vote, because a replica whose disk is slower than that is
+	// suspended.
 	maxBackoff = 3
 )
 
@@ -48,13 +49,13 @@ type election struct {
 	// that index changed.
 	seen  uint64
 	still int
-	// ignored is the last pre-vote request that this replica ignored because it knew a leader. If this
-	// replica loses the leader soon afterwards, it answers the request after all, because the sender may just
-	// have noticed the loss first.
+	// ignored is the last pre-vote request that this replica ignored because it still had a leader. If this
+	// replica loses its leader soon afterwards, it answers that request, because the sender may simply have
+	// noticed the loss first.
 	ignored *Message
 	// orphan is set if this replica has lost the leader of this term and has not campaigned yet.
 	orphan bool
-	// stood counts the elections that this replica has started since it last knew a leader.
+	// The field "stood" counts the elections that this replica has started since it last had a leader.
 	stood int
 }
 
@@ -125,8 +126,9 @@ func (c *Core) Campaign() {
 	}
 }
 
-// CampaignIfNew is like Campaign, for a new group whose other members may not exist yet and so miss requests.
-// It can be called at any rate, because it does nothing once an election has started.
+// CampaignIfNew calls Campaign if this replica knows no leader and has not voted. It is meant for a new
+// group, whose other members may miss vote requests because they do not exist yet. It is safe to call
+// repeatedly, because it does nothing once an election has started.
 func (c *Core) CampaignIfNew() {
 	if c.status.Leader.Node == "" && c.vote.For.Node == "" {
 		c.Campaign()
@@ -183,7 +185,7 @@ func (c *Core) observeMessage(m Message) {
 	}
 }
 
-// observe brings the status up to date.
+// observe updates the status, the election timer and the confirmed reads from the Raft library's Ready.
 func (c *Core) observe(ready *raft.Ready) {
 	before := c.status.Role
 	if ready.HardState != nil {

@@ -52,8 +52,8 @@ type Snapshot struct {
 	Configuration Configuration
 }
 
-// Bootstrap returns the first write of a new group. It is identical on every voter, so each of them may make
-// it.
+// Bootstrap returns the first log write of a new group, which sets its voters. The write is identical on
+// every voter, so each voter can perform it independently.
 func Bootstrap(voters []sharding.Server) Write {
 	return Write{Vote: &Vote{Term: 1}, Entries: []Entry{{1, 1, KindConfiguration, Members{Voters: voters}.Encode()}}}
 }
@@ -79,7 +79,7 @@ func (s *Stored) Add(e Entry) error {
 		switch {
 		case e.Index == 1:
 			s.log.terms = []position{{}}
-		case e.Index <= s.Snapshot.Index: // make this entry the base, because the previous entry's term is unknown
+		case e.Index <= s.Snapshot.Index: // the log can be read only after this entry, because the previous entry's term is unknown
 			s.log.terms = nil
 		}
 	} else if e.Index != s.log.last+1 {
@@ -162,7 +162,7 @@ func (o *outline) add(e Entry) error {
 	return err
 }
 
-// trim makes an applied entry the new base.
+// trim forgets the terms and configurations before the applied entry at index, which becomes the new base.
 func (o *outline) trim(index uint64) {
 	o.terms = o.terms[o.above(index)-1:]
 	o.terms[0].index = index
@@ -175,7 +175,7 @@ func (o *outline) trim(index uint64) {
 const (
 	cacheEntries = 64
 	cacheBytes   = 4 << 20
-	minCache     = 2 // this many entries can be in flight, so they are cached whatever their size
+	minCache     = 2 // the minimum number of cached entries, regardless of size, because this many can be in flight
 )
 
 // storage implements raft.Storage. It includes entries that are not on disk yet. That is safe, because the

@@ -15,9 +15,9 @@ import (
 // and To announces that its sender has stopped taking part in the group.
 type Message struct {
 	From, To sharding.Server
-	// committed is the result of Core.committedInTerm on the leader. It tells the follower how far behind it
-	// is. The library's own commit index cannot do that, because the library caps it at the end of the
-	// follower's log.
+	// The field "committed" is the leader's commit index, as Core.committedInTerm returns it. It tells the
+	// follower how far behind it is. The commit index in the Raft library's own message cannot do that,
+	// because the library caps it at the end of the follower's log.
 	committed uint64
 	raft      *pb.Message
 }

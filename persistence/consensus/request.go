@@ -75,8 +75,9 @@ func (c *Core) confirmReads() {
 	}
 }
 
-// commit passes entries to the state machine. It matches a proposal by index and term, because another
-// leader's entry may have replaced it at that index.
+// commit adds committed entries to Output.Apply, each with the token of the local proposal that created it,
+// if any. A proposal must match in both index and term, because another leader's entry may have replaced it
+// at that index.
 func (c *Core) commit(entries []*pb.Entry) {
 	for _, e := range entries {
 		next := Committed{Entry: unpack(e)}

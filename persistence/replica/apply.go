@@ -14,10 +14,12 @@ import (
 type machine interface {
 	// apply applies a committed entry of any kind. An error fails the replica.
 	apply(e consensus.Entry) (results []error, err error)
-	// persist makes the applied entries durable, and floor returns the highest durable index.
+	// persist makes all applied entries durable. The method floor returns the index of the last entry that is
+	// durable in the state machine.
 	persist() error
 	floor() uint64
-	// snapshot returns the state for sending to a follower. Its index is at least floor.
+	// snapshot returns the state for sending to a follower. The snapshot's index is at least the one that the
+	// method floor returns.
 	snapshot() (transport.SnapshotHeader, io.ReadCloser, error)
 	// size returns the approximate size of a snapshot in bytes.
 	size() int64
@@ -93,8 +95,8 @@ func (g *group) swapIn(r *received) error {
 	return nil
 }
 
-// supersede ends a Leadership before the state machine applies anything from a
-// later term.
+// supersede ends the group's Leadership if the given term is later than the Leadership's own. It must be
+// called before the state machine applies anything from that term.
 func (g *group) supersede(term uint64) {
 	if l := g.leadership.Load(); l != nil && term > l.term {
 		l.end(errSuperseded)

@@ -19,8 +19,8 @@ func (r *Replica) Copy() (file io.ReadCloser, index uint64, size int64, err erro
 	return file, header.Index, header.Size, err
 }
 
-// Entries returns applied entries from first to last, and stops early after about the given size. The replica
-// must have a store.
+// Entries returns the applied log entries with indexes from first to last, inclusive. It stops early once
+// their total size is about the given number of bytes. The replica must have a store.
 func (r *Replica) Entries(first, last uint64, bytes int) ([]consensus.Entry, error) {
 	last = min(last, r.Store().Meta().GetIndex())
 	if first > last {
@@ -33,15 +33,17 @@ func (r *Replica) Entries(first, last uint64, bytes int) ([]consensus.Entry, err
 	return entries, err
 }
 
-// KeepLog retains the log entries from the index "first" on, for the given time. It replaces the holder's
-// previous request. An index of 0 only cancels that request.
+// KeepLog keeps the log entries from the index "first" on from being trimmed, for the duration "life". The
+// holder names the backup that needs them, and the call replaces that holder's previous request. An index of
+// 0 cancels the previous request.
 func (r *Replica) KeepLog(holder string, first uint64, life time.Duration) {
 	if state, _ := r.currentState(); state == Serving {
 		r.log.Keep(holder, first, life)
 	}
 }
 
-// RenewLog extends a holder's request, including one that was inherited from the shard's parent.
+// RenewLog makes the holder's [Replica.KeepLog] request last for the duration "life" from now. This also
+// works for a request that the shard has inherited from its parent in a split.
 func (r *Replica) RenewLog(holder string, life time.Duration) {
 	if state, _ := r.currentState(); state == Serving {
 		r.log.Renew(holder, life)

@@ -45,9 +45,10 @@ type batch struct {
 	round   *round
 }
 
-// batcher packs a leader's records into log entries and returns their results.
-// It has two goroutines: propose passes entries to the loop, and settle waits
-// for the results and makes all callbacks. Both exit after leadership is lost.
+// batcher packs a leader's records into log entries and returns their results. It has two goroutines:
+// batcher.propose passes entries to the node's event loop, and batcher.settle waits for the results and makes
+// all callbacks. Both exit after leadership is lost.
+//
 // The queue itself is unbounded: proposers must check [Leadership.Load].
 type batcher struct {
 	leadership *Leadership
@@ -63,9 +64,9 @@ type batcher struct {
 	queue    []item
 	records  int // queued and in flight
 	bytes    int
-	closed   bool          // set when settle has ended; batcher.add must then start a goroutine to refuse new items
+	closed   bool          // set when batcher.settle has ended; batcher.add must then start a goroutine to refuse new items
 	draining chan struct{} // closed when that goroutine ends; nil if there is none
-	overdue  time.Time     // when the earliest delayed record needs an entry; zero if none is waiting
+	overdue  time.Time     // the earliest time at which a delayed record must be proposed; zero if none is waiting
 }
 
 func newBatcher(l *Leadership, shared *rounds, submit func(term uint64, entry []byte) *request) *batcher {
@@ -120,7 +121,7 @@ func (b *batcher) add(rec *recordv1.Record, done func(error), timeout time.Durat
 	}
 }
 
-// callOverdue is called when a delayed record has waited long enough.
+// callOverdue wakes the proposing goroutine when the timeout of a delayed record has expired.
 func (b *batcher) callOverdue() {
 	b.mu.Lock()
 	b.overdue = time.Time{}
@@ -237,7 +238,8 @@ func (b *batcher) append(out []byte, rec *recordv1.Record) []byte {
 	return protowire.AppendBytes(out, encoded)
 }
 
-// settle answers the batches in order. After leadership is lost, it refuses the items that are still queued.
+// settle waits for the result of each proposed batch, and calls the callbacks of its items, in order. After
+// leadership is lost, it refuses the items that are still queued.
 func (b *batcher) settle() {
 	for next := range b.proposed {
 		results := b.wait(next)
@@ -253,14 +255,15 @@ func (b *batcher) settle() {
 	close(b.drained)
 }
 
-// drain refuses the items that were queued after settle ended.
+// drain refuses the items that were queued after batcher.settle ended.
 func (b *batcher) drain(done chan struct{}) {
 	defer close(done)
 	for b.deliverQueued() {
 	}
 }
 
-// deliverQueued refuses all queued items. If there were none, it sets closed and returns false.
+// deliverQueued refuses all queued items, and reports whether there were any. If there were none, it sets
+// b.closed.
 func (b *batcher) deliverQueued() bool {
 	b.mu.Lock()
 	left := &batch{items: b.queue}
@@ -323,16 +326,16 @@ func (b *batcher) deliver(next *batch, results []error) {
 			err = b.result(results, at)
 			at++
 		case err == nil:
-			// Fail a read barrier if the shard is sealed. Raft still confirms the leader of a sealed shard,
-			// but a child may already have newer data.
+			// Fail a read barrier if a split has sealed the shard. Raft still confirms the leader of a sealed
+			// shard, but a child shard may already have newer data.
 			err = b.leadership.checkSeal()
 		}
 		it.done(err)
 	}
 }
 
-// result converts the state machine's answer to one record. A refusal because
-// of the term means that leadership is lost.
+// result returns the state machine's result for record i of an entry. If the record was refused because of
+// its term, another leader has taken over, so result also ends the Leadership.
 func (b *batcher) result(results []error, i int) error {
 	if i >= len(results) {
 		return entity.Errorf(entity.OutcomeUnknown, "the state machine gave no answer to record %d", i)

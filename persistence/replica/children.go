@@ -21,26 +21,28 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// The parent's leader campaigns in each child every campaignInterval, because other nodes drop vote requests
-// until they have created the child. After campaignLimit, the usual election timer takes over.
+// After a split, the parent shard's leader requests votes in each child shard every campaignInterval. It must
+// repeat the requests because other nodes drop them until they have created the child. After campaignLimit,
+// the usual election timer takes over.
 const (
 	campaignInterval = 5 * time.Millisecond
 	campaignLimit    = time.Second
 )
 
-// maxRetireDelay limits how long a backup can delay the deletion of a parent, so that a stuck backup cannot
-// fill the disk.
+// maxRetireDelay limits how long a backup can delay the deletion of a shard that has split, so that a stuck
+// backup cannot fill the disk.
 const maxRetireDelay = time.Hour
 
 // childFile is a child's finished shard file in the temporary directory, with its index and term.
 type childFile struct {
 	path        string
 	index, term uint64
-	kept        map[string]raftlog.Hold // the backups that are following the parent's log
+	kept        map[string]raftlog.Hold // the log entries to retain for the backups that are reading the parent's log
 }
 
-// createChildren creates and opens this node's replicas of the children that a seal names. It only opens
-// replicas that already exist, so it can be repeated after a failure or a restart.
+// createChildren creates and opens this node's replicas of the child shards that a Seal record names. A
+// replica that already exists is opened without being created again, so the call can be repeated after a
+// failure or a restart.
 func (s *splitter) createChildren(seal *recordv1.Seal) error {
 	r, h := s.replica, s.replica.host
 	s.report(func(st *SplitStatus) { st.Phase = SplitSealed })
@@ -95,7 +97,8 @@ func (s *splitter) createChildren(seal *recordv1.Seal) error {
 	return nil
 }
 
-// finish completes the children's files, and first copies them if they were not prepared.
+// finish completes the shard files of the two children. If they have not been copied from the parent yet, it
+// copies them first.
 func (s *splitter) finish(children [2]persistence.Child) error {
 	if s.childFiles == nil {
 		if err := s.prepare(children); err != nil {
@@ -141,8 +144,9 @@ func (g *group) campaignEarly() {
 	}
 }
 
-// reopenChildren opens the children whose files exist. It does not wait for the parent, because after a
-// restart the parent may need to elect a leader before it applies its seal again.
+// reopenChildren opens those child shards of a split whose files exist on this node. It does not wait for the
+// parent shard, because after a restart the parent may need to elect a leader before it applies its Seal
+// record again.
 func (h *Host) reopenChildren(s *Split) error {
 	var errs []error
 	for _, child := range s.Children {
@@ -164,8 +168,9 @@ func (h *Host) neverCreated(l *raftlog.Log) bool {
 	return !h.hasFile(l.Key()) && !l.Dropped() && (l.Pristine() || l.OnlySeeded())
 }
 
-// adoptChildFile moves a childFile into place, if the replica was never created. It writes the log first,
-// because a file without a log is treated as a loss of votes.
+// adoptChildFile makes r.childFile, the file that a split has prepared, the replica's shard file. It does so
+// only if the replica was never created. It initializes the replica's log before it moves the file, because a
+// file without a log is taken to mean that the replica's votes are lost.
 func (r *Replica) adoptChildFile() (created bool, err error) {
 	point := r.host.config.splitPoint
 	created = r.childFile != nil && r.host.neverCreated(r.log)
@@ -236,7 +241,8 @@ func (h *Host) Retire(shard uint32) (gone bool, err error) {
 	return err == nil, err
 }
 
-// retiringFor returns the time that has passed since retiringFor was first called.
+// retiringFor returns how long the deletion of the parent shard has been waiting for a backup. The first call
+// starts the clock.
 func (s *splitter) retiringFor() time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()

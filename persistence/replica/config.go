@@ -52,8 +52,9 @@ type Config struct {
 	// BeforeSeal is called on a leader that is about to seal its shard, and may delay that briefly. The
 	// function that it returns is called after the attempt, whatever the result.
 	BeforeSeal func(ctx context.Context, shard uint32) (release func())
-	// OnChild receives each child of a split that the host has opened on its own, possibly after the child's
-	// first OnLeadership. OnSplitChange is called when a [SplitStatus] has a new phase, and must not block.
+	// OnChild is called for each child shard that the host has opened by itself during a split. The call may
+	// come after the child's first OnLeadership. OnSplitChange is called when a [SplitStatus] has a new
+	// phase, and must not block.
 	OnChild       func(ShardConfig)
 	OnSplitChange func(parent uint32)
 	Logger        *slog.Logger
@@ -79,7 +80,7 @@ type StoreConfig struct {
 	// Flushes is the number of files that may be flushed at once. It defaults to 2.
 	Flushes int
 
-	// Tests lower these.
+	// These fields override the constants quickOpenBytes and maintainInterval. Tests set lower values.
 	quickOpen        int64
 	maintainInterval time.Duration
 }

@@ -17,15 +17,15 @@ import (
 
 // These constants time the copying and sending of a shard file.
 const (
-	// freshenLimit bounds the flush that brings a file up to date before it is
-	// copied.
+	// freshenLimit is the longest wait for the flush that brings a shard file up to date before it is copied.
 	freshenLimit = 5 * time.Second
 	// copyLife is how long a copy is reused for other followers, or for a retry after a failed transfer.
 	copyLife = 30 * time.Second
-	// The log entries that follow a copy are retained (pinned), because the receiver continues from there.
-	// They are pinned for the duration pinWhile after each chunk that is read, and for pinAfter after the
-	// last chunk. By then the leader knows the receiver's progress, and retains the log accordingly (see
-	// trim). The log grows meanwhile, so one copy pins it for at most about maxPin.
+	// These constants set how long the log entries that follow a copy are retained (pinned), because the
+	// receiver continues from there. The entries are pinned for the duration pinWhile after each chunk that
+	// is read, and for pinAfter after the last chunk. By then the leader knows the receiver's progress, and
+	// retains the log accordingly (see group.trim). The log grows while it is pinned, so one copy pins it for
+	// at most about maxPin.
 	pinWhile = 10 * time.Minute
 	pinAfter = 30 * time.Second
 	maxPin   = time.Hour
@@ -53,7 +53,7 @@ type fileCopy struct {
 	header  transport.SnapshotHeader
 	made    time.Time
 	readers int
-	until   time.Time // when the log after the copy is released, unless more of the copy is read
+	until   time.Time // until when the log entries that follow the copy are retained; reading the copy extends this
 	slow    bool      // reading it has taken longer than maxPin
 }
 
@@ -90,7 +90,7 @@ func (c *copies) recent() *fileCopy {
 	return c.latest
 }
 
-// make creates a new latest copy, with one reader.
+// make copies the shard file, stores the copy in c.latest, and returns it with a reader count of 1.
 func (c *copies) make() (*fileCopy, error) {
 	if c.isClosed() {
 		return nil, ErrClosed
@@ -153,8 +153,8 @@ func (c *copies) reserve() (*reservation, error) {
 	return c.replica.host.diskSpace.reserve(info.Size())
 }
 
-// copyFile copies the file, one shard at a time: copying uses all available
-// disk bandwidth, which commands need too.
+// copyFile copies the shard file. It waits until no other shard of the node is being copied, because copying
+// uses all available disk bandwidth, which commands need too.
 func (c *copies) copyFile() (path string, header *recordv1.ShardMeta, err error) {
 	slot := c.replica.host.copySlot
 	select {
@@ -163,8 +163,8 @@ func (c *copies) copyFile() (path string, header *recordv1.ShardMeta, err error)
 		return "", nil, c.replica.ctx.Err()
 	}
 	defer func() { <-slot }()
-	// Reserve space only after getting the slot, so that waiting copies do not take space from the copy that
-	// is being written.
+	// Reserve disk space only after acquiring the copySlot semaphore, so that waiting copies do not take
+	// space from the copy that is being written.
 	reserved, err := c.reserve()
 	c.lowSpace.note(c.replica.logger, err)
 	if err != nil {

@@ -72,10 +72,10 @@ func (h *Host) openLog() error {
 	return nil
 }
 
-// checkEnd looks for shard files that are ahead of the log, before any replica votes. Such a file shows that
-// the log has lost its end: either pebble mistook a truncation for a torn write, or the log is an older copy.
-// The lost entries may have belonged to any group, including the meta group. Corrupt files are ignored here,
-// and detected when their replica is opened.
+// checkEnd returns an error if any shard file is ahead of the shared log. It runs before any replica votes.
+// Such a file shows that the log has lost its most recent writes: either pebble mistook a truncation for a
+// torn write, or the log is an older copy. The lost entries may have belonged to any group, including the
+// meta group. Corrupt shard files are ignored here, and detected when their replica is opened.
 func (h *Host) checkEnd(log *raftlog.Store) error {
 	dir := filepath.Join(h.config.Dir, shardsDir)
 	entries, err := os.ReadDir(dir)

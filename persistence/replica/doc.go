@@ -33,7 +33,7 @@
 //     so a crash costs only a replay.
 //   - A replica id (node, incarnation, generation) never votes after it has lost state. A
 //     replica whose data looks lost or corrupt is quarantined: it answers nobody, and a
-//     replica with a new generation replaces it. Corruption of the shared log or to the meta
+//     replica with a new generation replaces it. Corruption of the shared log or of the meta
 //     replica affects the whole node: see [LogCorruptionError]. A data directory whose log or
 //     meta directory has disappeared is refused, because their disks may not be mounted.
 //   - A Leadership keeps the term of the log entry that carried its TermStart. Apply refuses

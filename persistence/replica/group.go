@@ -67,7 +67,7 @@ type group struct {
 	latest view
 }
 
-// view is the core's status at the end of the loop's last turn.
+// view is the status of the group's Raft core, as the node's event loop last published it.
 type view struct {
 	consensus.Status
 	contact time.Time     // when a leader was last heard
@@ -127,7 +127,8 @@ func (g *group) spawn(f func()) {
 	}
 }
 
-// do makes the loop call f with the core, unless the group stops first.
+// do queues a call of f with the group's Raft core, to run in the node's event loop. If the group stops
+// first, f is not called.
 func (g *group) do(f func(*consensus.Core)) {
 	l := g.host.loop
 	l.post(g.ctx, func() { l.step(g, f) })
@@ -248,8 +249,8 @@ func (g *group) caughtUp() (ok bool, reason string) {
 	return true, ""
 }
 
-// announceExit tells the other members that this replica stops taking part. Its node stays connected, so
-// followers would otherwise wait for an election timeout.
+// announceExit tells the other members that this replica has stopped taking part in the group. Its node stays
+// connected, so without this message its followers would wait for an election timeout.
 func (g *group) announceExit() {
 	var messages []transport.Envelope
 	for _, to := range g.members.Load().Without(g.self).All() {

@@ -42,9 +42,9 @@ type Host struct {
 	lost             *LogCorruptionError // set if the log is corrupt
 	flushSlot        chan struct{}
 	copySlot         chan struct{}   // one file is copied at a time
-	purges           chan func()     // see expireLogs
+	purges           chan func()     // passes PurgeLog requests to the goroutine of expireLogs
 	compactSlot      chan struct{}   // one file is compacted at a time
-	openedBefore     sync.Map        // the set of raftlog.Key that were opened; see quickOpen
+	openedBefore     sync.Map        // the raftlog.Key of every replica that this process has opened; see Host.quickOpen
 	splitPacer       *pace.Pacer     // throttles the copying of all splits
 	diskSpace        *diskSpace      // reserves space for files that are being copied or received
 	ctx              context.Context //nolint:containedctx // the host's life
@@ -111,8 +111,8 @@ func NewHost(c Config) (*Host, error) {
 // brought back.
 const clearAdvice = "or clear the whole data directory (never in a cluster of one node) so that the node rejoins and replicates from the others"
 
-// checkHeld refuses a directory that has lost its log. It runs before anything
-// is recreated there, so that an operator can put the log back.
+// checkHeld returns an error if the data directory has had a log before (Config.HeldLog), but the log is
+// gone. It runs before anything is recreated in the directory, so that an operator can put the log back.
 func (h *Host) checkHeld() error {
 	dir := filepath.Join(h.config.Dir, logDir)
 	if !h.config.HeldLog || raftlog.Exists(dir, h.config.fs) || raftlog.HasFiles(dir) {
@@ -303,8 +303,8 @@ func (h *Host) Kept(shard uint32, epoch uint64) (generation uint64) {
 	return generation
 }
 
-// Drop stops a replica and deletes its file, its log and its stable values. Its generation cannot be opened
-// again. Drop returns nil if there is no replica.
+// Drop stops this node's replica of a shard, and deletes its shard file, its log entries, and its stored term
+// and vote. That replica generation cannot be opened again. Drop returns nil if there is no replica.
 func (h *Host) Drop(shard uint32) error {
 	r := h.Replica(shard)
 	if r == nil {

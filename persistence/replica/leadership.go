@@ -73,9 +73,9 @@ func (l *Leadership) Propose(rec *recordv1.Record, done func(error)) {
 	l.batcher.add(rec, done, 0)
 }
 
-// ProposeWithin is Propose for a record that can wait. The record is batched
-// into the shard's next entry, and gets an entry of its own only if there is
-// none within the given time.
+// ProposeWithin is like Propose, for a record that is not urgent. The record waits to be batched into the
+// shard's next log entry. If no other record causes an entry within timeout, the record is proposed in an
+// entry of its own.
 func (l *Leadership) ProposeWithin(timeout time.Duration, rec *recordv1.Record, done func(error)) {
 	rec.Epoch = l.epoch
 	rec.Term = l.term
@@ -88,8 +88,8 @@ func (l *Leadership) ProposeWithin(timeout time.Duration, rec *recordv1.Record, 
 // by the entry of the records batched with it, or by a round of heartbeats.
 func (l *Leadership) Barrier(done func(error)) { l.batcher.add(nil, done, 0) }
 
-// Checkpoint makes every replica remember its state hash at one index under the
-// audit's name. It waits until this replica has applied it.
+// Checkpoint proposes a record that makes every replica remember its state hash at the record's index, under
+// the given audit name. It waits until this replica has applied the record.
 func (l *Leadership) Checkpoint(ctx context.Context, audit string) error {
 	result := make(chan error, 1)
 	l.Propose(&recordv1.Record{Body: &recordv1.Record_Checkpoint{Checkpoint: &recordv1.Checkpoint{Audit: audit}}},
@@ -163,8 +163,8 @@ func (r *Replica) startTerm(term uint64) error {
 	return wrap("term start was refused", errors.Join(start.results...))
 }
 
-// answerTo classifies the result of a proposed entry, and reports whether
-// leadership is lost.
+// answerTo converts the Raft error of a proposal into a NotExecuted or OutcomeUnknown error for the proposer.
+// It also reports whether the error means that leadership is lost.
 func answerTo(err error) (e *entity.Error, lost bool) {
 	switch {
 	case errors.Is(err, consensus.ErrNotLeader):

@@ -16,12 +16,13 @@ import (
 	"writ/persistence/replica/internal/transport"
 )
 
-// inboxEvents limits the events that wait for the loop, and therefore the events of one turn.
+// inboxEvents limits the events that can wait for the event loop, and therefore how many it handles in one
+// iteration.
 const inboxEvents = 1024
 
-// loop drives the cores of all groups of a node. Only its goroutine uses a core. It passes work on through
-// queues, so it never waits for a write, a peer or a state machine. It does block to read entries that are no
-// longer in memory.
+// loop is the event loop that drives the Raft cores of all groups of a node. Only its goroutine uses a core.
+// It passes work on through queues, so it never waits for a write, a peer or a state machine. It does block
+// to read entries that are no longer in memory.
 type loop struct {
 	host   *Host
 	inbox  chan func()
@@ -30,10 +31,10 @@ type loop struct {
 
 	// Only the loop's goroutine uses these fields.
 	groups  map[uint32]*group
-	touched []*group // the groups that were stepped in this turn
+	touched []*group // the groups whose cores were called in this iteration
 	ticks   uint64
-	// active holds the groups that need every tick. Idle groups get several ticks at once instead, so that an
-	// idle node does not load the state of hundreds of groups into the CPU's caches at each tick.
+	// The set "active" holds the groups that need every tick. Idle groups get several ticks at once instead,
+	// so that an idle node does not load the state of hundreds of groups into the CPU's caches at each tick.
 	active map[*group]struct{}
 }
 
@@ -51,9 +52,10 @@ func (l *loop) post(ctx context.Context, f func()) {
 	}
 }
 
-// run processes events in turns until the host closes. If the process was starved of CPU and has missed
-// ticks, run skips them. If it delivered them all at once, followers would conclude that their leaders had
-// been silent for that long.
+// run is the event loop, and ends when the host closes. Each iteration handles all waiting events, and then
+// passes on the output of the Raft cores. If the process was starved of CPU and has missed ticks, run skips
+// them. If it delivered them all at once, followers would conclude that their leaders had been silent for
+// that long.
 func (l *loop) run() {
 	ticker := time.NewTicker(l.host.config.Timing.ElectionTimeout / consensus.SilenceTicks)
 	defer ticker.Stop()
@@ -68,7 +70,7 @@ func (l *loop) run() {
 			return
 		}
 		if l.rounds.busy() {
-			runtime.Gosched() // yield, so that the other shards of the round can propose in this turn too
+			runtime.Gosched() // yield, so that the other shards of this group commit can propose in the same iteration
 		}
 		for range len(l.inbox) {
 			(<-l.inbox)()
@@ -134,8 +136,8 @@ func (l *loop) receive(messages []transport.Envelope) {
 	}
 }
 
-// finishTurn collects the output of the cores that were stepped, and passes it to the transport, the writer
-// and the appliers.
+// finishTurn ends an iteration of the event loop. It collects the output of the Raft cores that were called,
+// and passes it to the transport, the log writer and the groups' appliers.
 func (l *loop) finishTurn() {
 	var messages []transport.Envelope
 	var writes []groupWrite

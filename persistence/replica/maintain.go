@@ -19,7 +19,8 @@ const (
 	maintainInterval = 5 * time.Second
 	// scrubInterval is the time between two full verifications of a file.
 	scrubInterval = 6 * time.Hour
-	// packRetry is the pause after a failed conversion, for example for lack of space.
+	// packRetry is the pause before the next attempt to convert a shard file to the packed layout, after an
+	// attempt has failed, for example for lack of disk space.
 	packRetry = time.Minute
 	// After each step, a scrub or a compaction pauses for this multiple of the time that the step took.
 	scrubThrottle   = 15
@@ -38,7 +39,8 @@ func (h *Host) quickOpen(key raftlog.Key) int64 {
 	return h.config.Store.quickOpen
 }
 
-// runMaintenance converts and scrubs the node's shard files, one at a time.
+// runMaintenance periodically converts the node's shard files to the packed layout and checks them for
+// corruption, when either is due. It works on one file at a time.
 func (h *Host) runMaintenance() {
 	for pause.For(h.ctx, h.config.Store.maintainInterval) {
 		for _, r := range h.Replicas() {

@@ -126,9 +126,9 @@ func (m *Meta) openDir(dir string) error {
 	return durable.MkdirAll(m.dir, 0o750)
 }
 
-// missing returns the error for a replica whose directory is gone although the log has a record of it. If the
-// parent directory is empty too, the error does not count as corruption, because the parent may be a disk
-// that is not mounted.
+// missing returns the error for a meta replica whose directory is gone, although the log has a record of that
+// replica. If the parent directory is empty too, the error does not count as corruption, because the parent
+// may be a disk that is not mounted.
 func missing(dir string) error {
 	above := filepath.Dir(dir)
 	beside, err := os.ReadDir(above)

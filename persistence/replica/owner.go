@@ -8,13 +8,15 @@ import (
 )
 
 const (
-	// stableOwner names the value that says whose log this is.
+	// stableOwner is the name of the value in the shared log that records which node, incarnation and cluster
+	// the log belongs to.
 	stableOwner = "writ/owner"
-	// takenOver is the suffix of the owner value. A binary with the first replication protocol sees a foreign
-	// owner, refuses the directory and prints this text. The text is a disk format: if one word changes, the
-	// data directories of earlier releases no longer open.
+	// takenOver is appended to the stableOwner value. An old binary that speaks the first replication
+	// protocol then sees an owner other than itself, refuses the directory, and prints this text. The text is
+	// a disk format: if one word changes, the data directories of earlier releases no longer open.
 	takenOver = " under a newer version of the program (replication protocol 2: start that version, or restore the copies of all data folders from before the upgrade)"
-	// takeOverBytes is the disk space that a log needs for the first elections.
+	// takeOverBytes is the free disk space that is required to convert the log of an older version. It is
+	// enough for the first elections after the upgrade.
 	takeOverBytes = raftlog.MemTableBytes
 )
 

@@ -86,7 +86,7 @@ type Replica struct {
 	splitter   *splitter
 	childFile  *childFile   // the file that a child of a split starts from, or nil
 	checked    atomic.Int64 // see Checked
-	packFailed time.Time    // when a conversion last failed; used only by runMaintenance
+	packFailed time.Time    // when packing the shard file last failed; used only by runMaintenance
 	closing    func() error // runs closeNow once
 	closed     atomic.Bool  // set when close has returned, which can be before the group has ended
 

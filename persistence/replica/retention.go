@@ -24,9 +24,10 @@ const (
 	purgePoll = 20 * time.Millisecond
 )
 
-// expireLogs removes entries that are older than LogRetention. Each shard stores one mark: its last index at
-// some time. When the mark is half the retention old, the entries before it are removed and a new mark is
-// set. expireLogs also runs the purges that PurgeLog requests.
+// expireLogs runs until the host closes, and removes log entries that are older than LogRetention. To track
+// age, each shard stores an age mark: a time, and the log's last index at that time. When half of
+// LogRetention has passed since that time, the entries before that index are removed, and a new age mark is
+// stored. expireLogs also runs the purges that PurgeLog requests.
 func (h *Host) expireLogs() {
 	period := h.config.LogRetention / 2
 	tick := time.NewTicker(min(period/4, time.Minute))
@@ -64,7 +65,8 @@ func (h *Host) eachServing(do func(*Replica)) {
 	}
 }
 
-// expire removes the entries before the shard's age mark if the mark is due, and reports whether it did.
+// expire removes the log entries before the index that SetAgeMark stored, if that was at least the given
+// period ago, and then stores the current index and time. It reports whether it has trimmed the log.
 func (r *Replica) expire(period time.Duration) bool {
 	index, at := r.log.AgeMark()
 	age := time.Since(time.Unix(0, at))
@@ -79,7 +81,8 @@ func (r *Replica) expire(period time.Duration) bool {
 	return due
 }
 
-// dropBefore trims the log to an index, and waits until the trim is written, for at most the given time.
+// dropBefore removes the log entries before index, and reports whether they were gone from the store within
+// the duration "wait".
 func (r *Replica) dropBefore(index uint64, wait time.Duration) (dropped bool) {
 	ctx, cancel := context.WithTimeout(r.ctx, wait)
 	defer cancel()

@@ -15,11 +15,11 @@ import (
 
 // rollbackDetector detects that a data directory has been replaced by an older copy.
 //
-// A node adds stamps to its log as it writes. It sends each stamp to its peers only after the stamp is
-// synced, so a crash cannot lose a stamp that a peer has seen. Each peer stores the stamp in its own log, and
-// sends it back at the start of every connection. If a node gets back a stamp that it has no record of, its
-// directory is an older copy. The node then stops before it reads a vote request, or anything else, from that
-// peer.
+// As a node writes to its log, it regularly stores a timestamp there, called a stamp. It sends each stamp to
+// its peers only after the stamp is synced, so a crash cannot lose a stamp that a peer has seen. Each peer
+// stores the stamp in its own log, and sends it back at the start of every connection. If a node gets back a
+// stamp that it has no record of, its directory is an older copy. The node then stops before it reads a vote
+// request, or anything else, from that peer.
 //
 // Stamps are timestamps instead of counters, so that an older copy that runs for a while does not reproduce
 // the lost stamps. They always increase, so a wrong clock causes no false alarm.
@@ -34,11 +34,13 @@ type rollbackDetector struct {
 	cleared map[string]bool // the peers whose record of this node's stamp has been checked
 }
 
-// stamps is stored as JSON under stableStamps. This is a disk format.
+// stamps holds the timestamps by which a rollbackDetector recognizes an older data directory: this node's
+// own, and the latest of each peer. It is stored as JSON under stableStamps. This is a disk format.
 type stamps struct {
 	Last uint64
-	// Breaks holds the gaps between processes, each as the last stamp of one process and the first of the
-	// next. No valid stamp lies inside a gap.
+	// Breaks lists the intervals in which this node wrote no stamps because it was restarted. Each is the
+	// last stamp of one process and the first stamp of the next. A stamp inside such an interval was not
+	// written to this copy of the directory.
 	Breaks [][2]uint64
 	Peers  map[string]peerStamp
 }
@@ -50,15 +52,16 @@ type peerStamp struct {
 
 const (
 	stableStamps = "writ/stamps"
-	// stampShard marks an envelope that carries the sender's and the receiver's stamp in its generation
-	// fields.
+	// stampShard is the reserved shard number of an envelope that carries rollback-detection stamps instead
+	// of a Raft message. The stamps of the sender and the receiver are in the envelope's generation fields.
 	stampShard = metaShard - 1
-	// stampInterval is the minimum time between two stamps. A vote always gets a new stamp.
+	// stampInterval is the minimum time between two rollback-detection stamps. A write that contains a vote
+	// gets a new stamp regardless.
 	stampInterval = 100 * time.Millisecond
 	maxBreaks     = 16
 )
 
-// load reads the stamps of an opened log.
+// load reads this node's and its peers' rollback-detection stamps from the opened log.
 func (w *rollbackDetector) load(h *Host, log *raftlog.Store) error {
 	w.host, w.cleared, w.stamps.Peers = h, map[string]bool{}, map[string]peerStamp{}
 	if stored := log.NodeValues().Value(stableStamps); stored != nil {
@@ -70,7 +73,8 @@ func (w *rollbackDetector) load(h *Host, log *raftlog.Store) error {
 	return nil
 }
 
-// commit commits a batch of the log's writer, with the stamps if they have changed.
+// commit commits a batch of log writes. It first adds the rollback-detection stamps to the batch, if they
+// have changed.
 func (w *rollbackDetector) commit(b raftlog.Batch, writes []groupWrite) {
 	last := w.stage(b, slices.ContainsFunc(writes, func(w groupWrite) bool { return w.Vote != nil }))
 	b.Commit()
@@ -107,7 +111,9 @@ type stampsSent struct {
 	stamp  uint64
 }
 
-// announce returns an envelope with the current stamps, or false if the connection has already sent them.
+// announce returns an envelope for the peer "to" with this node's latest stamp and the stamp that this node
+// remembers of that peer. It returns false if there is nothing new to send on the connection, whose state is
+// in the parameter "before".
 func (w *rollbackDetector) announce(to Server, before *stampsSent) (e transport.Envelope, ok bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -130,8 +136,9 @@ func (w *rollbackDetector) announce(to Server, before *stampsSent) (e transport.
 	}}, true
 }
 
-// observe checks and records the stamps in an envelope, if it has any. If it returns an error, it has also
-// failed the log.
+// observe handles an envelope with rollback-detection stamps, and ignores any other. It records the peer's
+// stamp, and checks the stamp that the peer remembers of this node. If this node has no record of that stamp,
+// observe marks the shared log as failed and returns the error.
 func (w *rollbackDetector) observe(e transport.Envelope) error {
 	if e.Shard != stampShard || w.host == nil || w.host.log == nil {
 		return nil

@@ -7,8 +7,9 @@ import (
 )
 
 const (
-	// roundRecords is the number of records in flight at which a node counts as busy. With fewer records,
-	// entries are proposed at once, because waiting for a round would only delay a single command.
+	// roundRecords is the number of records in flight at which a node counts as busy, and starts to propose
+	// the entries of its shards together, in rounds. With fewer records, entries are proposed at once,
+	// because waiting for other shards would only delay a single command.
 	roundRecords = 4
 	// maxRoundWait limits how long a slow shard, or one without a majority, can delay the others.
 	maxRoundWait = 10 * time.Millisecond

@@ -14,7 +14,7 @@ import (
 	"writ/persistence/replica/internal/transport"
 )
 
-// received is a verified file that waits for the applier.
+// received is a snapshot file that has arrived and been verified, and is waiting to be installed.
 type received struct {
 	consensus.Snapshot
 	path    string
@@ -47,7 +47,7 @@ func (g *group) beginSending(to Server, term uint64) {
 
 // sendSnapshot sends a snapshot to a follower. If the transfer fails, it returns the snapshot's size, which
 // the caller passes as the parameter "refused" in the next attempt. That attempt first asks whether the
-// follower has so much free space, because making a copy reads the whole file.
+// follower has space for a snapshot of that size, to avoid copying the whole shard file in vain.
 func (g *group) sendSnapshot(to Server, term uint64, refused int64) (int64, error) {
 	ctx, cancel := context.WithCancel(g.ctx)
 	defer cancel()

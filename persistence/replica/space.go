@@ -59,7 +59,8 @@ func (p *reservation) end() {
 // although the leader keeps retrying.
 type spaceWarning struct{ reason atomic.Pointer[string] }
 
-// note records the result of an attempt.
+// note records the result of an attempt to reserve disk space, where a nil err means success. It logs only
+// when space runs out and when it becomes available again.
 func (s *spaceWarning) note(logger *slog.Logger, err error) {
 	if err == nil {
 		if s.reason.Swap(nil) != nil {
@@ -73,7 +74,7 @@ func (s *spaceWarning) note(logger *slog.Logger, err error) {
 	}
 }
 
-// why returns the reason, or "" if there is enough space.
+// why returns the error message of the last attempt to reserve disk space, or "" if there is enough space.
 func (s *spaceWarning) why() string {
 	if reason := s.reason.Load(); reason != nil {
 		return *reason

@@ -20,13 +20,13 @@ import (
 const (
 	// splitCopyShare is the share of one CPU that copying for a split may use while the node is busy.
 	splitCopyShare = 0.125
-	// These are the flush intervals during a split: readyFlush once the children's files are ready, and
-	// sealingFlush when the seal is near. They are short because commands must wait while a replica writes
-	// the data that is still unflushed at the seal.
+	// These are the flush intervals during a split: readyFlush applies once the children's files are ready,
+	// and sealingFlush shortly before the Seal record ends the parent shard. They are short because commands
+	// must wait while a replica writes the data that is still unflushed at that record.
 	readyFlush   = 250 * time.Millisecond
 	sealingFlush = 25 * time.Millisecond
-	// sealNotice is how long a leader waits before sealing, so that its followers can learn that the seal is
-	// near.
+	// sealNotice is how long a leader waits before it proposes the Seal record. That gives its followers time
+	// to learn that the shard is about to be sealed, and to flush more often.
 	sealNotice = 100 * time.Millisecond
 	// A failed step is retried after a pause that doubles from minSplitRetry to maxSplitRetry.
 	minSplitRetry = 20 * time.Millisecond
@@ -41,8 +41,8 @@ type Split struct {
 	Epoch  uint64
 	// Children are in the order of their ranges.
 	Children [2]Child
-	// Seal is set once the split can no longer be cancelled. The leader then seals the shard as soon as its
-	// own copies are ready.
+	// Seal is set once the split can no longer be cancelled. The leader then proposes the Seal record, which
+	// ends the parent shard, as soon as it has copied its own file for the children.
 	Seal bool
 }
 
@@ -113,8 +113,8 @@ func (h *Host) SetSplits(splits []Split) error {
 	return errors.Join(errs...)
 }
 
-// validate checks the children's members. A seal cannot be undone, so children without members would lose the
-// shard's data.
+// validate checks that each child shard has a valid, non-empty list of members. Sealing the parent cannot be
+// undone, so a child without members would lose its part of the data.
 func (s *Split) validate() error {
 	for _, c := range s.Children {
 		if len(c.Members) == 0 {
@@ -175,7 +175,8 @@ func (s *splitter) want(split *Split) {
 	s.start()
 }
 
-// noticeSeal ends the leadership and starts creating the children, if the store has just been sealed.
+// noticeSeal checks whether the store has just applied a Seal record. If so, it ends the leadership and
+// starts creating the child shards.
 func (s *splitter) noticeSeal() {
 	r := s.replica
 	if r.store.Seal() == nil || s.unsealed.Err() != nil {
@@ -297,8 +298,8 @@ func (s *splitter) childPath(child uint32) string {
 	return filepath.Join(s.replica.host.tempDir(), fmt.Sprintf("half-%d-%d.db", child, s.replica.key.Generation))
 }
 
-// prepare copies the shard into the children's files. It throttles itself until the seal, and then runs at
-// full speed, because commands are waiting for it.
+// prepare copies the shard into the children's files. It throttles the copy while the shard still serves.
+// Once the shard is sealed it runs at full speed, because commands are then waiting for the children.
 func (s *splitter) prepare(children [2]persistence.Child) error {
 	r := s.replica
 	_, live := r.store.FileBytes()
@@ -320,7 +321,8 @@ func (s *splitter) prepare(children [2]persistence.Child) error {
 		reserved.use(min(written, live) - (live - reserved.left))
 		_, grown := r.store.FileBytes()
 		s.report(func(st *SplitStatus) { st.Percent = max(st.Percent, uint32(99*min(written, grown)/max(grown, 1))) })
-		// Ignore the error: after the seal, Throttle fails at once and so ends the throttling.
+		// Ignore the error. Throttle fails immediately once the shard is sealed, which is how the throttling
+		// ends.
 		_ = r.host.splitPacer.Throttle(s.unsealed, time.Since(resumed))
 		resumed = time.Now()
 		if wanted, _ := s.order(); wanted == nil && r.store.Seal() == nil {
@@ -334,8 +336,8 @@ func (s *splitter) prepare(children [2]persistence.Child) error {
 	return nil
 }
 
-// seal proposes the seal. If leadership is lost meanwhile, the seal may or may not commit, and the next
-// leader proposes it again if necessary.
+// seal proposes the Seal record that ends the parent shard. If leadership is lost meanwhile, the record may
+// or may not commit, and the next leader proposes it again if necessary.
 func (s *splitter) seal(l *Leadership, wanted *Split) error {
 	r := s.replica
 	defer r.host.config.BeforeSeal(l.ctx, r.key.Shard)()

@@ -10,8 +10,8 @@ import (
 	"writ/persistence/consensus"
 )
 
-// boundPause is the pause after trimming an oversized log. A pinned log stays oversized, and would otherwise
-// be trimmed continuously.
+// boundPause is the pause after trimming an oversized log. A log whose entries are still needed stays
+// oversized, and would otherwise be trimmed continuously.
 const boundPause = time.Second
 
 // runTrimmer keeps the log within its limits on entries and bytes.

@@ -27,9 +27,9 @@ func (h *Host) watchLog() {
 	}
 }
 
-// watchGroups checks all writes in progress. If the watchdog itself woke up far
-// too late, the process was paused and the disk is not at fault, so the writes
-// get a moment to finish.
+// watchGroups checks whether a write to the log or a flush hangs, and suspends or resumes groups accordingly.
+// If the parameter "slept" shows that the watchdog itself woke up far too late, the process was paused and
+// the disk is not at fault. The writes then get a moment to finish first.
 func (h *Host) watchGroups(slept time.Duration, appendingFor func() time.Duration) {
 	if stall := h.config.Timing.Stall; slept > stall/2 {
 		h.logger.Warn("the process was paused: it was stopped by a signal, or got no CPU time", slog.Duration("for", slept.Round(time.Millisecond)))
@@ -38,7 +38,7 @@ func (h *Host) watchGroups(slept time.Duration, appendingFor func() time.Duratio
 		}
 	}
 	groups, flushes, log := h.groups(), 0, appendingFor()
-	for _, r := range h.Replicas() { // include failed replicas, whose flushes still hold slots
+	for _, r := range h.Replicas() { // include failed replicas, whose flushes still hold the flushSlot semaphore
 		if writing, _ := r.flushes.age(); writing > h.config.Timing.FlushStall {
 			flushes++
 		}
@@ -81,8 +81,8 @@ func (h *Host) failAll(err error) {
 // hung flush suspends only a leader. A follower keeps running, because the entries that it acknowledges are
 // safe in its log, and the majority may depend on that follower.
 //
-// The parameter "stuck" is true if the flushes in all of the node's slots hang. A flush that waits for a slot
-// then counts as hung too.
+// The parameter "stuck" is true if as many flushes hang as the node may run at once. A flush that is waiting
+// to start then counts as hung too.
 func (g *group) watch(log time.Duration, stuck bool) {
 	why, leave, suspended := "", false, g.suspended.Load()
 	if log > g.timing.Stall {
@@ -132,8 +132,9 @@ func (g *group) hangs() string {
 	return ""
 }
 
-// flushWatch records when the current flush of a replica's file started waiting for its slot, and when it
-// started writing. Times are in nanoseconds since the field "started", or 0 if not applicable.
+// flushWatch records when the current flush of a replica's file started waiting for the node's flushSlot
+// semaphore, and when it started writing. Times are in nanoseconds since the field "started", or 0 if not
+// applicable.
 type flushWatch struct {
 	started          time.Time
 	waiting, writing atomic.Int64
@@ -148,7 +149,8 @@ func (f *flushWatch) begin() {
 	f.writing.Store(f.now())
 }
 
-// age returns how long the current flush has been writing, or waiting for its slot.
+// age returns how long the current flush has been writing, or how long it has been waiting for the flushSlot
+// semaphore.
 func (f *flushWatch) age() (writing, waiting time.Duration) {
 	since := func(began int64) time.Duration {
 		if began == 0 {

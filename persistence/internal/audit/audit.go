@@ -14,7 +14,8 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// maxFindings limits the findings of one audit. A last finding then gives the number of omitted ones.
+// maxFindings limits the findings of one audit. If there are more, one extra finding says how many were
+// omitted.
 const maxFindings = 100
 
 // Report is the result of recounting one shard at one index. Unless noted, all numbers are counted from the
@@ -32,8 +33,8 @@ type Report struct {
 	KeysLive uint64
 	// KeysExpired is taken from the header, because expired keys cannot be counted.
 	KeysExpired uint64
-	// Effects is the sum of the entities' decided commands. In a consistent
-	// shard it is KeysLive + KeysExpired.
+	// Effects is the number of commands that have had an outcome stored, summed over all entities. In a
+	// consistent shard it is KeysLive + KeysExpired.
 	Effects uint64
 	// These fields count the events of all lanes: numbered, acknowledged, skipped, and waiting in the outbox.
 	Numbered  uint64
@@ -59,10 +60,10 @@ type auditor struct {
 	digest   *xxhash.Digest
 	versions uint64
 	indexed  uint64 // expected hash of the indexes bucket
-	due      uint64 // expected hash of the queue of due entities in the purge bucket
+	due      uint64 // expected hash of the purge queue, computed from the entities' due times
 	epochs   uint64 // highest epoch of an applied mark
 	source   entity.Ref
-	sourceN  uint64 // events that the lanes of source have numbered
+	sourceN  uint64 // number of events in the lanes of a.source, the current emitter
 	omitted  int    // findings beyond the limit
 
 	repliesCounted, replyTimers uint64
@@ -222,8 +223,9 @@ func (a *auditor) strayEvent(c *shardfile.Cursor) {
 	a.find("event %q is in no lane", c.Key())
 }
 
-// addSource sums the lanes of one source, which are adjacent. When the next source begins, it compares the
-// sum with the event sequence in the previous source's record.
+// addSource adds the event count of one lane to the total for its emitter, "source". The lanes of an emitter
+// are adjacent, so a different emitter means that the previous total is complete. addSource then compares
+// that total with the number of emitted events in the previous emitter's record.
 func (a *auditor) addSource(source entity.Ref, numbered uint64) {
 	if source != a.source {
 		if a.source != (entity.Ref{}) {
@@ -287,8 +289,9 @@ func (a *auditor) conclude() {
 			a.find("%s: counted %d, the counters say %d", c.what, c.counted, c.stored)
 		}
 	}
-	// Allow the counter to exceed the sum of the marks if a mark is from a later epoch. An emitter that was
-	// restored from a backup repeats lane sequences, and only the counter includes the repeated events.
+	// Allow the counter of applied events to exceed the sum of the applied marks if any mark has an epoch
+	// above 1. An emitter that was restored from a backup repeats lane sequences, and only the counter
+	// includes the repeated events.
 	if a.Applied > n.Applied || (a.epochs <= 1 && a.Applied != n.Applied) {
 		a.find("events applied: counted %d, the counters say %d", a.Applied, n.Applied)
 	}
@@ -319,7 +322,8 @@ func (a *auditor) indexes() error {
 	return err
 }
 
-// purges adds the totals of purged records to the recount, and checks the queue of due entities.
+// purges adds the totals of purged entities, lanes and applied marks to the recount. It also checks that the
+// purge queue matches the due times in the entities' records.
 func (a *auditor) purges() error {
 	due := uint64(0)
 	err := a.every(codec.PurgeBucket, "", func(key string, value []byte) error {
@@ -336,7 +340,7 @@ func (a *auditor) purges() error {
 	a.Numbered, a.Confirmed, a.Skipped = a.Numbered+t.Numbered, a.Confirmed+t.Numbered, a.Skipped+t.Skipped
 	a.Applied += t.Applied
 	if t.Applied > 0 {
-		a.epochs = max(a.epochs, a.Header.Epoch) // assume the current epoch, because that of a removed mark is unknown
+		a.epochs = max(a.epochs, a.Header.Epoch) // assume the current epoch, because the epochs of removed applied marks are unknown
 	}
 	return err
 }

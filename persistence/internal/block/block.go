@@ -32,8 +32,8 @@ const (
 	maxBlock = 768
 	// minBlock is the size below which a changed block is joined with the next one.
 	minBlock = maxBlock / 4
-	// lastBound is the bound of a bucket's last block, which always exists. No key is this large: it
-	// would begin with the length of a tenant name that exceeds codec.MaxKeySize.
+	// lastBound is the exclusive upper bound of the keys in a bucket's last block, which always exists. Every
+	// real key sorts before it, because these bytes would encode a tenant name longer than codec.MaxKeySize.
 	lastBound = "\xff\xff\xff\xff"
 	crcSize   = 4
 )

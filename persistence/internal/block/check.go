@@ -14,7 +14,8 @@ import (
 // Checker verifies the blocks and chunks of a whole file.
 type Checker struct {
 	chunks *boltcheck.Bucket
-	// bounds holds the bound of the last block that was read, by seed.
+	// bounds holds, for each bucket, the upper key bound of the last block that was read. Buckets are
+	// identified by their checksum seed.
 	bounds map[uint32][]byte
 	// unclaimed is a checksum over the numbers of all stored chunks, minus the same checksum over the chunks
 	// that are listed in a reference or a garbage entry. It ends at 0 if each chunk has exactly one owner.

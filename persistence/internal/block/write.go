@@ -22,7 +22,8 @@ func (b *builder) add(key, value []byte, chunked bool) {
 	b.last = append(b.last[:0], key...)
 }
 
-// Create turns an empty bbolt bucket into a bucket of blocks, by writing its last block.
+// Create initializes an empty bbolt bucket for storing blocks. It writes one empty block that covers all
+// keys.
 func Create(in *boltcheck.Bucket, seed uint32) error {
 	return (&Writer{to: in, seed: seed}).put(&builder{}, []byte(lastBound))
 }
@@ -142,7 +143,8 @@ func (w *Writer) add(key, value []byte, chunked bool) error {
 	return nil
 }
 
-// remove accounts for a stored pair that is overwritten or deleted.
+// remove handles a stored pair that is being overwritten or deleted. It passes the pair to w.Replaced, and
+// lists the value's chunks as garbage if it has any.
 func (w *Writer) remove(old *reader) error {
 	if !old.chunked {
 		if w.Replaced != nil {

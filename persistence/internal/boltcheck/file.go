@@ -71,8 +71,8 @@ func (f *File) beginWalk() {
 	f.used, f.unread = make(bitset, f.meta.high()/64+1), make(bitset, f.meta.high()/64+1)
 }
 
-// Walk checks every page that is in use, and visits all pairs. It begins with the top-level bucket given by
-// the parameter "first", and continues with the others in the order of their names.
+// Walk checks every page that is in use, and calls visit for every pair. It begins with the top-level bucket
+// whose name is in the parameter "first", and continues with the other buckets in the order of their names.
 func (f *File) Walk(first string, visit Visitor) error {
 	f.beginWalk()
 	headers := map[string][]byte{}
@@ -101,10 +101,10 @@ func (f *File) Walk(first string, visit Visitor) error {
 	return nil
 }
 
-// WalkBranches checks the branch pages of all buckets, and notes which pages they refer to. It reads only the
-// first leaf of each bucket. The exception is the top-level bucket given by the parameter "nested", whose
-// leaves are all read because they hold further buckets. Afterwards CheckFreelist is as reliable as after
-// Walk.
+// WalkBranches checks the branch pages of all buckets, and records the pages that they refer to as used,
+// which is all that CheckFreelist needs. It is faster than Walk because it reads only the first leaf of each
+// bucket. The exception is the top-level bucket whose name is in the parameter "nested": all its leaves are
+// read, because they hold further buckets.
 func (f *File) WalkBranches(nested string) error {
 	f.beginWalk()
 	skipLeaves := func(path []string) bool { return len(path) > 1 || path[0] != nested }

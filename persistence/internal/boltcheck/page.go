@@ -88,8 +88,8 @@ func (p page) search(key []byte) (int, bool) {
 	return sort.Find(p.count(), func(i int) int { return bytes.Compare(key, p.key(i)) })
 }
 
-// checkHeader checks that a page has the given id, and that it ends within the pages in use, whose number is
-// given by "high".
+// checkHeader checks that a page has the given id, and that the page and its overflow pages all have ids
+// below "high", the number of pages in use.
 func (p page) checkHeader(id, high uint64) error {
 	switch {
 	case p.id() != id:

@@ -25,7 +25,8 @@ type Tx struct {
 	// validated holds the pages that were checked in full. It is nil in a read-only transaction.
 	validated map[uint64]bool
 	dirty     int64
-	// prepared is the leaf that validateForDelete has handled last.
+	// prepared is the id of the leaf that validateForDelete checked last, so that further deletions from that
+	// leaf can skip the check.
 	prepared uint64
 }
 

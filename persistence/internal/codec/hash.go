@@ -65,7 +65,8 @@ func ContentHash(m *recordv1.ShardMeta) uint64 {
 // HashBytes encodes a hash for messages.
 func HashBytes(h uint64) []byte { return binary.BigEndian.AppendUint64(nil, h) }
 
-// ChangeNumber returns the number of a shard's last change. Children continue their parent's numbers.
+// ChangeNumber returns the number of a shard's last change. After a split, each child shard continues
+// counting from its parent's last number.
 func ChangeNumber(header *recordv1.ShardMeta) uint64 {
 	return header.Counters.Changes + header.ChangeOffset
 }

@@ -149,7 +149,8 @@ func StateKey(ref entity.Ref) string {
 	return string(AppendPart(AppendRef(make([]byte, 0, KeyCapacity), ref), ""))
 }
 
-// LaneKey returns the key of a lane (source, destination) or of an applied mark (destination, source).
+// LaneKey joins two entity names into a key. Pass the emitter first for the key of a lane, and the
+// destination first for the key of an applied mark.
 func LaneKey(first, second entity.Ref) string {
 	return string(AppendRef(AppendRef(make([]byte, 0, KeyCapacity), first), second))
 }
@@ -203,7 +204,8 @@ func PrefixEnd(prefix string) string {
 	return ""
 }
 
-// IdemKey returns the key of an idempotency key's tuple in the idem bucket.
+// IdemKey returns the key under which the idem bucket stores an idempotency key. The tuple is the encoded
+// entity name, command type and idempotency key.
 func IdemKey(generation uint64, tuple []byte) string {
 	key := AppendNumber(make([]byte, 0, NumberSize+len(tuple)), generation)
 	return string(append(key, tuple...))

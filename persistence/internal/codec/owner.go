@@ -7,9 +7,10 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// OwnerOf returns the hash of the entity that a pair belongs to, which decides the child that gets the pair
-// in a split. It returns false for the few pairs that belong to the whole shard. It uses only the key,
-// because a deleted pair has no value. Any key that does not begin with its entity's name needs a case here.
+// OwnerOf returns the hash of the entity that owns the given key of bucket b. In a split, this hash decides
+// which child shard gets the pair. The result "owned" is false for the few pairs that belong to the whole
+// shard. OwnerOf uses only the key, because a deleted pair has no value. Any key that does not begin with its
+// entity's name needs a case here.
 func OwnerOf(b Bucket, key string) (hash uint64, owned bool) {
 	switch {
 	case b == IdemBucket:

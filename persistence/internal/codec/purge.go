@@ -2,14 +2,17 @@ package codec
 
 import "encoding/binary"
 
-// A fence is the lowest stamp with which a delivery may begin a new lane. It stops late duplicates after the
-// lane's applied mark was purged.
+// Every delivery of events carries a stamp (its sender's epoch, term and counter), which orders it among the
+// sender's deliveries. A fence is the lowest stamp with which a delivery may begin a new lane. It rejects
+// late duplicates after the lane's applied mark was purged.
 //
-// Fences are stored by ranges of the emitter's hash, called steps. The pair under a hash holds the fence for
-// all hashes after the previous pair, up to and including its own. A fence is raised for the whole range of
-// the emitter's shard, so it stays valid when either shard splits, and needs no shard map.
+// Fences are stored by ranges of the emitter's hash, called steps. The pair stored under a hash holds the
+// fence for all hashes above that of the previous pair, up to and including its own. A fence is raised for
+// the whole hash range of the emitter's shard, so it stays valid when either shard splits, and needs no shard
+// map.
 
-// NoFence is the value of a hash range that has no fence. It sorts before every stamp.
+// NoFence is the stored value for a range of emitters whose deliveries are all allowed to begin a lane. It
+// sorts before every delivery stamp.
 const NoFence = "\x00"
 
 // FenceKey returns the key of the fence for the hash range that ends at the given hash.
@@ -18,28 +21,35 @@ func FenceKey(hash uint64) string { return string(AppendNumber([]byte(PurgeFence
 // The purge bucket holds the pending work for removing deleted entities, and the few facts that must outlive
 // them. The runtime in package actors drives that work. Each key begins with one of these tags.
 const (
-	// PurgeDue is followed by a log time and the key of an entity, which the leader examines at that time.
+	// PurgeDue is the prefix of the purge queue. It is followed by a log time and the key of an entity. At
+	// that time, the leader checks whether to expire or remove the entity.
 	PurgeDue = "d"
 	// PurgeLane is followed by the key of a lane that is closing, or whose destination has asked to close it.
 	PurgeLane = "l"
-	// PurgeFence is followed by a hash, and its value is a fence. A delivery whose stamp is below the fence
-	// may be a late duplicate for a lane whose applied mark was removed.
+	// PurgeFence is the prefix of the keys that FenceKey builds. The value is a fence: the lowest stamp with
+	// which a delivery may begin a lane. A delivery with a lower stamp may be a late duplicate for a lane
+	// whose applied mark was removed.
 	PurgeFence = "f"
 	// PurgeFloor is followed by a tenant and a kind. The value is the highest event sequence of any purged
-	// entity. New entities continue from there, so that a reused id does not repeat event ids.
+	// entity of that kind. New entities number their events from there, so that an entity with a reused id
+	// does not repeat event ids.
 	PurgeFloor = "s"
 	// PurgeTotalsKey is the key of the PurgeTotals.
 	PurgeTotalsKey = "t"
-	// PurgeIdleAppliedKey holds the part of PurgeTotals.Applied that the marks of idle lanes had counted.
+	// PurgeIdleAppliedKey is the key of the number of events that were counted by the applied marks of
+	// removed idle lanes. PurgeTotals.Applied includes this number.
 	PurgeIdleAppliedKey = "a"
-	// PurgeOwnHorizonKey holds the latest log time at which any idle lane that the shard has removed was used.
+	// PurgeOwnHorizonKey is the key of the most recent last-use time, in log time, among the idle lanes that
+	// this shard has removed.
 	PurgeOwnHorizonKey = "h"
-	// PurgeSourceHorizon is followed by the first and the last hash of another shard. The value is that
-	// shard's own horizon when it last allowed marks to be removed here. A forced recovery needs it.
+	// PurgeSourceHorizon is followed by the first and the last hash of an emitting shard. The value is what
+	// that shard stored under PurgeOwnHorizonKey when it last allowed this shard to remove applied marks. A
+	// forced recovery needs it.
 	PurgeSourceHorizon = "g"
 )
 
-// PurgeTotals sums the counters of all purged entities, lanes and marks. The audit adds them to its recount.
+// PurgeTotals sums the counters of all purged entities, lanes and applied marks. The audit adds them to its
+// recount.
 type PurgeTotals struct{ Entities, Versions, Decided, Numbered, Skipped, Applied uint64 }
 
 // Encode returns the totals as they are stored.

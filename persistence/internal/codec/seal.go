@@ -5,7 +5,7 @@ import (
 	"writ/sharding"
 )
 
-// Child describes one of the two shards that take over from a sealed one.
+// Child describes one of the two shards that replace a parent shard in a split.
 type Child struct {
 	Shard uint32
 	Range sharding.Range

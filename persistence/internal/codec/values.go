@@ -78,7 +78,7 @@ func (v Entity) Encode() []byte {
 	return wire.AppendUint(wire.AppendUint(b, 11, uint64(v.UsedAt)), 40, v.Replies)
 }
 
-// Lane is a decoded recordv1.Lane, the source's side of a lane.
+// Lane is a decoded recordv1.Lane, the state that the emitter keeps for one lane.
 type Lane struct {
 	Numbered, Acked, Skipped uint64
 	Status                   recordv1.Lane_Status
@@ -89,7 +89,7 @@ type Lane struct {
 	UsedAt                   int64
 }
 
-// Events returns the number of events that the lane has had.
+// Events returns the number of events that have been added to the lane, including the acknowledged ones.
 func (v Lane) Events() uint64 { return v.Numbered - v.Base }
 
 // Pending returns the number of the lane's events in the outbox.
@@ -147,7 +147,7 @@ type Mark struct {
 	UsedAt                   int64
 }
 
-// Events returns the number of applied events that the mark has counted.
+// Events returns the number of events that the destination has applied from the lane.
 func (v Mark) Events() uint64 { return v.Sequence - v.Base }
 
 // ParseMark decodes a value of the applied bucket.
@@ -235,7 +235,8 @@ const (
 	EventAcceptedAtField protowire.Number = 7
 )
 
-// IsLedger reports whether the entity belongs to a sink.
+// IsLedger reports whether the entity's state is a sink's ledger, the record of its calls to an external
+// system.
 func (v Entity) IsLedger() bool { return string(wire.BytesField(v.State, 1)) == "writ.sink.v1.Ledger" }
 
 // VersionOfKey returns outcome.version of an encoded KeyRecord.

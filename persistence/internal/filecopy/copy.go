@@ -28,7 +28,7 @@ type Copy struct {
 	targets []*target
 	// middle is the highest entity hash that belongs to the first of two targets.
 	middle uint64
-	// step is the number of bytes that one step copies.
+	// The field "step" is the approximate number of bytes that each call of Step copies.
 	step int64
 	// last holds the headers of the last flush.
 	last *shardfile.Batch
@@ -69,8 +69,8 @@ func NewSplit(children [2]codec.Child, step int64) *Copy {
 // Splits reports whether the copy has two targets.
 func (c *Copy) Splits() bool { return len(c.targets) == 2 }
 
-// Started reports whether Mirror has been called. Until then, the caller must put all statistics into the
-// batch for Mirror, and not only the changed ones.
+// Started reports whether Mirror has been called. The first batch that is passed to Mirror must hold all
+// statistics, and not only the changed ones.
 func (c *Copy) Started() bool { return c.last != nil }
 
 // Done reports whether the targets hold everything that was flushed.
@@ -119,7 +119,8 @@ func (c *Copy) Discard() (err error) {
 // Result returns the open target of a finished copy into one file.
 func (c *Copy) Result() *shardfile.File { return c.targets[0].file }
 
-// Mirror writes to the targets those changes of a flushed batch that lie before the copy's position.
+// Mirror repeats a flush of the source file in the target files. It writes only the changes to keys that have
+// already been copied, because later steps will read the other keys from the source.
 func (c *Copy) Mirror(flushed *shardfile.Batch) error {
 	c.last = &shardfile.Batch{Header: flushed.Header, Generations: flushed.Generations, MaxDirty: flushed.MaxDirty}
 	b := *flushed
@@ -218,7 +219,8 @@ func (c *Copy) verify(source *shardfile.File, header *recordv1.ShardMeta) error 
 	return nil
 }
 
-// end returns the number of a generation's blocks that the steps must copy.
+// end returns how many blocks of the key generation x must be copied by Step. Mirror writes the keys that
+// were added later.
 func (c *Copy) end(x *keyindex.Index) uint32 {
 	if c.blocks == nil { // the file was empty when the copy began, and a flush has packed it since
 		return x.Blocks

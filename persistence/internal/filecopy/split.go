@@ -20,8 +20,8 @@ func (c *Copy) ReadyFor(children [2]codec.Child) bool {
 	return c.Done() && children[0].Range.Last == c.middle
 }
 
-// FinishSplit turns the targets into the children's first snapshots, and closes them. The batch holds
-// the changes and headers that the source does not have yet.
+// FinishSplit turns the target files into the first snapshots of the two child shards, and closes them. The
+// batch "last" holds the changes and headers that have not been flushed to the source file.
 func (c *Copy) FinishSplit(source *shardfile.File, last *shardfile.Batch, children [2]codec.Child) error {
 	var shared *unowned
 	err := shardfile.Guard(source.Path(), func() error {
@@ -50,7 +50,8 @@ func (c *Copy) FinishSplit(source *shardfile.File, last *shardfile.Batch, childr
 	})
 }
 
-// finish writes a child's share of the data that belongs to no entity, and the child's own header.
+// finish writes the child shard's own header to the target file, together with the child's part of the
+// shard-wide data that belongs to no entity.
 func (t *target) finish(parent *shardfile.Batch, share portion, child codec.Child) error {
 	header := packedHeader(parent.Header)
 	if header.Seal != nil {
@@ -64,9 +65,9 @@ func (t *target) finish(parent *shardfile.Batch, share portion, child codec.Chil
 	header.Counters, header.ChangeOffset = share.counters, codec.ChangeNumber(parent.Header)-share.counters.Changes
 	return t.write(&shardfile.Batch{
 		Level: share.pairs, Header: header, Generations: parent.Generations, Stats: t.tally.stats.TakeChanges(true),
-		// Setting Final also makes the write replace all generation headers. That is needed because a
-		// generation's last acceptance time also advances with keys that go to the other child, so the header
-		// in this file may be stale.
+		// Setting Final also makes the write replace the headers of all key generations. The headers in this
+		// file may be stale, because a generation's AcceptedLast time also advances with keys that go to the
+		// other child.
 		Final: func(keys *keyindex.Set) {
 			for _, b := range codec.BucketsOf(header.Format) {
 				header.Hashes[b-1] = t.tally.hash(b, keys)
@@ -75,8 +76,8 @@ func (t *target) finish(parent *shardfile.Batch, share portion, child codec.Chil
 	})
 }
 
-// packedHeader copies a header, and raises its format to one that supports splits. A shard that has
-// been idle since the cluster's upgrade keeps an older format until it is sealed.
+// packedHeader copies a header, and raises its format to at least format.Splits. The original format can be
+// older if the shard has been idle since the cluster's upgrade.
 func packedHeader(header *recordv1.ShardMeta) *recordv1.ShardMeta {
 	header = proto.CloneOf(header)
 	header.Format = max(header.Format, format.Splits)

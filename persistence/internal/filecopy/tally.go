@@ -15,7 +15,8 @@ import (
 type tally struct {
 	hashes [codec.BucketCount + 1]uint64
 	digest xxhash.Digest
-	// counters and stats are tracked only in a split. A compaction takes those of its source.
+	// The fields "counters" and "stats" are tracked only in a split. A compaction copies them from the source
+	// file.
 	counters *recordv1.Counters
 	stats    indexstats.Table
 }
@@ -53,8 +54,8 @@ func (t *tally) hash(b codec.Bucket, keys *keyindex.Set) (sum uint64) {
 	return sum
 }
 
-// count adds or subtracts a pair's share of the counters. It ignores parse errors, because a corrupt
-// value fails the comparison of the hashes.
+// count adds a pair to the counters if sign is 1, or subtracts it if sign is -1. It ignores parse errors,
+// because a corrupt value is detected later, when the hashes are compared.
 func (t *tally) count(b codec.Bucket, key string, value []byte, sign int64) {
 	n, times := t.counters, uint64(sign) // the sums wrap around
 	switch {

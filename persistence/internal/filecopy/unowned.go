@@ -13,13 +13,16 @@ import (
 // unowned is the data of a shard that belongs to no entity. Until a split finishes, all of it is in the
 // first target.
 type unowned struct {
-	// bounds holds the fences, the sequence floors and the horizons. They were left by removed entities and
-	// lanes whose hashes are unknown, so both children need them.
+	// bounds holds the limits that removed entities and lanes have left in the purge bucket: the lowest
+	// stamps that deliveries need to begin a lane, the highest event sequences of purged entities, and the
+	// last-use times of removed lanes. Both children get all of them, because the hashes of the removed
+	// entities are unknown.
 	bounds *memtable.Level
 	totals codec.PurgeTotals
 }
 
-// portion is a child's share of the unowned data and of the counters.
+// portion holds what one child shard gets of the parent's counters, and of the data that belongs to no
+// entity.
 type portion struct {
 	pairs    *memtable.Level
 	counters *recordv1.Counters
@@ -65,9 +68,9 @@ func (e *unowned) divide(parent *recordv1.ShardMeta, children []*target) [2]port
 		rest.Set(f, protoreflect.ValueOfUint64(all.Get(f).Uint()-taken.Get(f).Uint()))
 	}
 	if parent.Epoch > 1 {
-		// Recompute the first child's count of applied events from its marks. The parent's counter also
-		// includes events that a restored emitter has repeated. The audit tolerates that surplus only in a
-		// shard that has marks from such an emitter, and those marks may be in the other child.
+		// Recompute the first child's count of applied events from its applied marks. The parent's counter
+		// also includes events that a restored emitter has repeated. The audit tolerates that surplus only in
+		// a shard that has applied marks from such an emitter, and those marks may be in the other child.
 		low.counters.Applied = children[0].tally.counters.Applied + e.totals.Applied
 	}
 	return [2]portion{low, high}

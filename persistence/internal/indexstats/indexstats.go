@@ -18,8 +18,8 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// Counts describes the entities of one tenant and kind in a shard. Readers compare these counts to
-// find out whether an index is complete, so there is no flag that could be wrong.
+// Counts describes the entities of one tenant and kind in a shard. Readers find out whether an index is
+// complete by comparing these counts, instead of trusting a separate flag that could be wrong.
 type Counts struct {
 	Tenant, Kind string
 	// Live counts the entities that have a state, and Deleted the tombstones.
@@ -103,10 +103,12 @@ func (t *Table) of(key string) *Counts {
 	return n
 }
 
-// Add counts an entity's record n times. A negative n subtracts it.
+// Add counts the entity record v, which is stored under key, in the Counts of its kind. Pass n = 1 to add the
+// entity, or n = -1 to subtract it.
 func (t *Table) Add(key string, v codec.Entity, n int64) { t.of(key).add(v, n) }
 
-// Change replaces an entity's old record by its new one, and marks the kind for the next flush.
+// Change updates the counts for an entity whose record changes from "old" to "now", and marks the Counts of
+// its kind to be written by the next flush.
 func (t *Table) Change(key string, old, now codec.Entity) {
 	n := t.of(key)
 	n.add(old, -1)

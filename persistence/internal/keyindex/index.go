@@ -19,8 +19,8 @@ type Index struct {
 	// Blocks is the number of blocks of outcomes.
 	Blocks uint32
 	runs   []*run // oldest first
-	// merged lists the runs that were replaced by a merge. They stay in the file for one more flush,
-	// because readers of the previous Index may need them until this one is published.
+	// The field "merged" lists the ids of the runs that a merge has replaced. Those runs stay in the file for
+	// one more flush, because readers of the previous Index may need them until this one is published.
 	merged []uint32
 }
 
@@ -74,8 +74,8 @@ func (x *Index) KeysOf(idem *boltcheck.Bucket, name []byte, visit func(record []
 	return true
 }
 
-// write appends the level's keys of this generation and adds a run for them. If there are no new
-// keys, it merges the runs from the given position on.
+// write appends the level's idempotency keys of this generation to the file, and adds a run that indexes
+// them. If there are no new keys, it merges x.runs[from:] instead.
 func (x *Index) write(idem *boltcheck.Bucket, level *memtable.Level, from int) (err error) {
 	prefix := codec.AppendNumber(nil, x.Generation)
 	w := outcomeWriter{parts: parts{seed: partSeed(x.Generation)}, index: x}

@@ -9,7 +9,8 @@ import (
 	"writ/internal/fault"
 )
 
-// maxRun limits the entries of a merged run, and with it the memory of a merge. Such a run has 32 MiB.
+// maxRun limits the number of entries in a merged run, and therefore the memory that a merge needs. A run of
+// this size takes 32 MiB.
 const maxRun = 1 << 21
 
 // mergePolicy decides when the newest runs of a generation are merged. A merge needs at least p.runs runs,
@@ -27,8 +28,8 @@ func growing() mergePolicy { return mergePolicy{runs: 4, multiple: 0.5} }
 // lookup tests only one filter per generation.
 func finished() mergePolicy { return mergePolicy{runs: 2, multiple: 32} }
 
-// from returns the position of the oldest run that must be merged. That run is merged with all later runs and
-// the new entries. The result is len(runs) if no merge is due.
+// from returns the position in runs at which a merge should begin: that run, all later runs and the given
+// number of new entries are merged into one. It returns len(runs) if no merge is due.
 func (p mergePolicy) from(runs []*run, entries int) int {
 	from, count := len(runs), min(entries, 1)
 	for i, r := range slices.Backward(runs) {

@@ -23,8 +23,9 @@ const (
 	segmentPart      = 'r' // run, segment
 
 	partKeySize = 1 + 4 + 4
-	// outcomeBlock is the size of a block of outcomes before compression. Compression removes the
-	// repeated names of kinds and messages. Answering a retry decompresses one block.
+	// outcomeBlock is the size of a block of outcomes before compression. Compression removes the repeated
+	// names of kinds and messages. To replay an outcome to a retry, the store must decompress one whole
+	// block.
 	outcomeBlock = 16 << 10
 )
 

@@ -97,8 +97,8 @@ func (f ribbon) mayHold(p probe) bool {
 	sums := 0
 	for c := range filterColumns {
 		sums |= bits.OnesCount64(binary.LittleEndian.Uint64(bands[8*c:])&low ^ binary.LittleEndian.Uint64(bands[bandBytes+8*c:])&high)
-		// Return early at one column only. A single, well-predicted branch lets the CPU fetch the next filter
-		// while it waits for this one.
+		// Test for an early return only once, after column 4. A single, well-predicted branch lets the CPU
+		// fetch the next filter while it waits for this one.
 		if c == 4 && sums&1 != 0 {
 			return false
 		}

@@ -86,7 +86,8 @@ type run struct {
 // smaller filter.
 type cachedFilter [maxBands * bandBytes]byte
 
-// readRun loads a run from its fences part, which holds the number of entries and then the fences.
+// readRun loads the run with the given id from its fencesPart, which holds the number of entries followed by
+// the first hash of each segment.
 func readRun(p parts, id uint32) *run {
 	b := p.get(fencesPart, id, 0)
 	r := &run{id: id, entries: int(binary.BigEndian.Uint64(b))}

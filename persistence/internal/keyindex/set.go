@@ -10,7 +10,8 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// Set holds the indexes of all generations in a packed file, as of one flush. A flush makes a new Set.
+// Set holds the indexes of all key generations in a packed file, as of one flush. Each flush creates a new
+// Set.
 type Set struct {
 	indexes []*Index // in ascending order of generation
 	filters *filterCache
@@ -60,9 +61,9 @@ func (s *Set) Index(generation uint64) *Index {
 	return nil
 }
 
-// Write appends a level's idempotency keys to their generations, and merges runs. It leaves out the
-// generations whose number is at most the parameter "expired". It returns the Set that is valid after the
-// commit, and the indexes whose headers the caller must store.
+// Write appends a level's idempotency keys to their generations in the file, and merges runs. It drops the
+// generations up to and including number "expired". It returns the Set that is valid after the commit, and
+// the changed indexes, whose headers the caller must store.
 func (s *Set) Write(idem *boltcheck.Bucket, level *memtable.Level, expired uint64) (next *Set, changed []*Index, err error) {
 	next = s.Empty()
 	next.indexes = slices.DeleteFunc(slices.Clone(s.indexes), func(x *Index) bool { return x.Generation <= expired })

@@ -113,7 +113,7 @@ type Mark struct {
 	Opens               bool
 }
 
-// LaneUpdate changes the source's side of a lane.
+// LaneUpdate changes the state that an emitter keeps for one of its lanes.
 type LaneUpdate struct {
 	Source, Destination codec.Name
 	Change              protowire.Number // number of the field that is set; 0 if none is
@@ -490,9 +490,10 @@ func (l *LaneUpdate) decodeChange(b []byte) error {
 	return s.Err
 }
 
-// ChangesContent reports whether the entry has a record that can change content. Only such an entry advances
-// the log time, so elections, restarts and audits leave the content unchanged. Log time may therefore lag by
-// the idle time before a restart, but it is never ahead.
+// ChangesContent reports whether the entry has a record that can change the shard's data. Only such an entry
+// advances the log time, so that elections, restarts and audits leave the state hash unchanged. As a result,
+// the time that a shard was idle before a restart may be missing from its log time. Log time never runs ahead
+// of real time.
 func (e *Entry) ChangesContent() bool {
 	for i := range e.Records {
 		if b := e.Records[i].Body; b != BodyTermStart && b != BodyCheckpoint && b != BodyNote {
@@ -526,7 +527,7 @@ func (r *Reindex) decode(b []byte) (err error) {
 	return errors.Join(err, s.Err)
 }
 
-// Purge is one step in the removal of an entity, a lane or a mark.
+// Purge is one step in the removal of an entity, a lane or an applied mark.
 type Purge struct {
 	Step           recordv1.Purge_Step
 	Entity, Other  codec.Name

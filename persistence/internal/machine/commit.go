@@ -7,7 +7,8 @@ import (
 	"writ/persistence/internal/shardfile"
 )
 
-// commit applies a commit that Machine.check has accepted. It uses the plan that the check has filled.
+// commit applies a commit record that Machine.check has accepted. It reuses the lookups that the check has
+// saved in sm.plan.
 func (sm *Machine) commit(c *logentry.Commit) {
 	p, n := &sm.plan, sm.Header.Counters
 	v := p.value
@@ -88,7 +89,7 @@ func (sm *Machine) mutate(m *logentry.Mutation) {
 	}
 }
 
-// putKey stores an idempotency key and its outcome in the planned generation.
+// putKey stores a commit's idempotency key and outcome in the key generation sm.plan.generation.
 func (sm *Machine) putKey(c *logentry.Commit) {
 	p := &sm.plan
 	sm.raiseHorizon(&c.Key, c.Undated)
@@ -111,7 +112,8 @@ func (sm *Machine) eventKey(lane string, sequence uint64) string {
 	return string(sm.key)
 }
 
-// dropTables deletes all table entries of the planned entity. The leader has limited their number.
+// dropTables deletes all table entries of the entity in sm.plan. The work is bounded, because the leader
+// limits the number of those entries.
 func (sm *Machine) dropTables() {
 	v := sm.view
 	var keys []string // collected first, because a write invalidates the cursor

@@ -7,7 +7,8 @@ import (
 	"writ/sharding"
 )
 
-// raiseFence raises the fence to at least the given stamp for all hashes in a range.
+// raiseFence sets the fence, the lowest stamp with which a delivery may begin a lane, for all emitters whose
+// hash is in the range "sources". A fence that is already higher than the given stamp stays unchanged.
 func (sm *Machine) raiseFence(sources sharding.Range, stamp []byte) {
 	v := sm.view
 	endStep := func(hash uint64) {

@@ -26,7 +26,8 @@ const (
 	timerCommands = "timer "
 )
 
-// raiseHorizon records the planned key in its kind's horizon. Call it before the key is stored.
+// raiseHorizon records the acceptance time of a new idempotency key, so that the key horizon of the entity's
+// kind advances to that time when the key expires. It must be called before the key is stored.
 func (sm *Machine) raiseHorizon(key *logentry.Key, undated bool) {
 	if sm.Header.Format < format.KeyHorizons {
 		return
@@ -47,8 +48,8 @@ func (sm *Machine) raiseHorizon(key *logentry.Key, undated bool) {
 	}
 }
 
-// sharedHorizon returns one horizon for all keys that have been stored so far. They share it because their
-// kinds are not known.
+// sharedHorizon builds a single key horizon for all idempotency keys that were stored before the shard
+// tracked one horizon per kind. The kinds of those keys are not known.
 func (sm *Machine) sharedHorizon() *recordv1.KeyHorizon {
 	h := &recordv1.KeyHorizon{Forgotten: sm.Header.ExpiredThrough}
 	for _, g := range sm.Generations {
@@ -57,7 +58,8 @@ func (sm *Machine) sharedHorizon() *recordv1.KeyHorizon {
 	return h
 }
 
-// horizonOfPlan finds or adds the horizon of the kind of the entity in the plan.
+// horizonOfPlan returns the key horizon for the kind of the entity in sm.plan, and adds one to the header if
+// there is none.
 func (sm *Machine) horizonOfPlan(undated bool) *recordv1.KeyHorizon {
 	_, rest, _ := codec.CutPart(sm.plan.key) // cannot fail, because planEntity has built the key
 	kind, _, _ := codec.CutPart(rest)
@@ -72,8 +74,8 @@ func (sm *Machine) horizonOfPlan(undated bool) *recordv1.KeyHorizon {
 	return h
 }
 
-// advanceHorizons records that keys have expired in all generations whose number is at most the parameter
-// "through".
+// advanceHorizons is called when the key generations up to and including number "through" expire. It moves
+// each kind's key horizon to the latest acceptance time that it has recorded for those generations.
 func (sm *Machine) advanceHorizons(through uint64) {
 	for _, h := range sm.Header.KeyHorizons {
 		n := 0

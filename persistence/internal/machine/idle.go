@@ -10,10 +10,12 @@ import (
 	"writ/sharding"
 )
 
-// This file applies the records that remove idle lanes and their marks (decision 0051). Each record lists
-// many lanes. A lane that has changed since the leader listed it is left alone, and does not fail the record.
+// This file applies the records that remove idle lanes and their applied marks (decision 0051). Each record
+// lists many lanes. A lane that has changed since the leader listed it is left alone, and does not fail the
+// record.
 
-// useTime returns the value for the UsedAt field of a lane or a mark that the current entry uses.
+// useTime returns the value to store in the UsedAt field of a lane or an applied mark that the current entry
+// uses. That is the log time, or 0 if the shard's format has no such field yet.
 func (sm *Machine) useTime() int64 {
 	if sm.Header.Format < format.IdleLanes {
 		return 0
@@ -21,7 +23,7 @@ func (sm *Machine) useTime() int64 {
 	return max(1, sm.Header.LogTime)
 }
 
-// raiseNumber makes a number in the purge bucket at least n.
+// raiseNumber stores n under a key of the purge bucket, unless the stored number is already at least n.
 func (sm *Machine) raiseNumber(key string, n uint64) {
 	if n > sm.view.PurgeNumber(key) {
 		sm.setPurge(key, codec.AppendNumber(nil, n))
@@ -40,14 +42,15 @@ func (sm *Machine) removeIdleLanes(lanes []logentry.IdleLane) {
 			sm.delete(codec.LanesBucket, key, old)
 			sm.setPurge(codec.PurgeLane+key, nil)
 			events, skipped, retired = events+lane.Events(), skipped+lane.Skipped, retired+lane.Events()
-			if lane.UsedAt == 0 { // an earlier format stored the lane, at some time before this entry
+			if lane.UsedAt == 0 { // an older format did not record the last use, so assume that it was just before this entry
 				lane.UsedAt = sm.Header.LogTime - 1
 			}
 			horizon = max(horizon, lane.UsedAt)
 		}
-		// The lanes of one source are adjacent, so its record, which may be large, is written once.
+		// Update the emitter's record only after its last lane in the list, because the record may be large.
+		// The lanes of one emitter are adjacent.
 		if retired > 0 && (i+1 == len(lanes) || !lanes[i+1].Source.Equal(idle.Source)) {
-			codec.Must(sm.planEntity(idle.Source)) // the shard has stored a lane of this entity
+			codec.Must(sm.planEntity(idle.Source)) // cannot fail, because the shard has stored a lane of this entity
 			v := sm.plan.value
 			v.Retired, retired = v.Retired+retired, 0
 			sm.putEntity(v)
@@ -59,7 +62,9 @@ func (sm *Machine) removeIdleLanes(lanes []logentry.IdleLane) {
 	}
 }
 
-// removeIdleMarks removes the marks of lanes that their sources have removed. The fence takes their place.
+// removeIdleMarks removes the applied marks of lanes that their emitters have removed. To keep rejecting late
+// duplicates without those marks, it raises the fence, the lowest stamp with which a delivery may begin a
+// lane.
 func (sm *Machine) removeIdleMarks(r *logentry.Purge) error {
 	if bytes.Compare(r.Fence, []byte(codec.NoFence)) <= 0 || r.RemovedThrough < 0 {
 		return refuse("record", "the record has no fence, or its time is negative")
@@ -71,7 +76,8 @@ func (sm *Machine) removeIdleMarks(r *logentry.Purge) error {
 		old := sm.view.Get(codec.AppliedBucket, key)
 		mark, err := codec.ParseMark(old.Value)
 		codec.Must(err)
-		// A mark that has moved belongs to a newer lane, whose events the fence does not cover.
+		// Remove the applied mark only if it is still at the listed position. A mark that has moved belongs
+		// to a newer lane, whose duplicates the fence would not reject.
 		if old.Exists() && mark.Sequence == idle.Position && r.Sources.Contains(sharding.Hash(idle.Source.Ref())) {
 			sm.delete(codec.AppliedBucket, key, old)
 			events, removed = events+mark.Events(), true

@@ -9,7 +9,7 @@ import (
 	"writ/persistence/internal/logentry"
 )
 
-// checkIndexed checks that index values can be stored for the planned entity.
+// checkIndexed checks that the encoded index values can be stored for the entity in sm.plan.
 func (sm *Machine) checkIndexed(indexed []byte) error {
 	if sm.Header.Format < format.Catalog {
 		return refuse("index", "format %d has no indexes", sm.Header.Format)
@@ -26,8 +26,8 @@ func (sm *Machine) checkIndexed(indexed []byte) error {
 	return nil
 }
 
-// putEntity writes the record of the planned entity, and updates the indexes, the statistics and the purge
-// queue.
+// putEntity writes v as the record of the entity in sm.plan, and updates the indexes, the statistics and the
+// purge queue.
 func (sm *Machine) putEntity(v codec.Entity) {
 	p := &sm.plan
 	if v.State == nil {

@@ -46,7 +46,7 @@ type Machine struct {
 	key    []byte
 }
 
-// New returns a Machine without a Summary.
+// New returns a Machine. The caller must set its Summary before applying entries.
 func New(hooks Hooks) *Machine { return &Machine{hooks: hooks, digest: xxhash.New()} }
 
 // Decode reads the next entry. It does not use the content, so the caller needs no lock. The entry's
@@ -125,7 +125,8 @@ func (sm *Machine) applyRecord(r *logentry.Record, index, term uint64) error {
 	return nil
 }
 
-// seal ends the shard. Its content does not change afterwards.
+// seal applies a Seal record, which ends the shard in a split. The shard's content does not change
+// afterwards.
 func (sm *Machine) seal(encoded []byte, index, term uint64) error {
 	seal, own := &recordv1.Seal{}, codec.RangeOf(sm.Header)
 	switch {

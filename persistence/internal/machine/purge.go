@@ -25,7 +25,8 @@ func (sm *Machine) setPurge(key string, value []byte) {
 	}
 }
 
-// moveDue moves the planned entity to a new time in the purge queue. The time 0 removes it from the queue.
+// moveDue reschedules the entity in sm.plan to the log time "due" in the purge queue. The time 0 removes it
+// from the queue.
 func (sm *Machine) moveDue(due int64) {
 	p := &sm.plan
 	if due == p.value.Due {
@@ -49,8 +50,9 @@ func (sm *Machine) dueAfter(c *logentry.Commit, v codec.Entity) int64 {
 	return codec.GenerationEnd(codec.GenerationOf(c.PurgeAt, sm.Header.GenerationWidth), sm.Header.GenerationWidth)
 }
 
-// recordUse records the start of the idle period of an entity that is queued for expiry, unless the start is
-// already recorded. The leader needs that time to recompute the expiry if the kind's ExpireIdle changes.
+// recordUse sets v.UsedAt to the current log time if the entity is queued for expiry and v.UsedAt is not set
+// yet. The leader needs this start of the idle period to recompute the expiry if the kind's ExpireIdle
+// changes.
 func (sm *Machine) recordUse(v *codec.Entity) {
 	if v.UsedAt == 0 && v.Due != 0 && v.State != nil && !v.IsLedger() && sm.Header.Format >= format.LastUse {
 		v.UsedAt = max(1, sm.Header.LogTime)
@@ -73,7 +75,7 @@ func (sm *Machine) purge(r *logentry.Purge) error {
 		return err
 	}
 	p := &sm.plan
-	lane := string(codec.AppendName(bytes.Clone(p.name), r.Other)) // also the key of the entity's mark for Other
+	lane := string(codec.AppendName(bytes.Clone(p.name), r.Other)) // also the key of the entity's applied mark for r.Other
 	if len(lane)+2*codec.NumberSize > codec.MaxKeySize || r.Due < 0 {
 		return refuse("size", "the names are too long, or the time is negative")
 	}
@@ -100,7 +102,7 @@ func (sm *Machine) purge(r *logentry.Purge) error {
 		}
 		v := p.value
 		if r.Due == 0 && v.IsLedger() && !sm.view.Cursor(codec.AppliedBucket, string(p.name)).First() {
-			return nil // keep the ledger queued: its last mark is already gone, so nothing would queue it again
+			return nil // keep the sink's ledger queued: its last applied mark is gone, so nothing would queue it again
 		}
 		v.Due = r.Due
 		sm.recordUse(&v)
@@ -128,8 +130,8 @@ func (sm *Machine) closeLane(key string, acked uint64) {
 	}
 }
 
-// removeMark deletes the applied mark of a closing lane. It also raises the fence, which refuses late
-// duplicates now that the mark is gone.
+// removeMark deletes the applied mark of a closing lane. To keep rejecting late duplicates without the mark,
+// it raises the fence, the lowest stamp with which a delivery may begin a lane.
 func (sm *Machine) removeMark(key string, r *logentry.Purge) error {
 	old := sm.view.Get(codec.AppliedBucket, key)
 	mark, err := codec.ParseMark(old.Value)
@@ -147,7 +149,7 @@ func (sm *Machine) removeMark(key string, r *logentry.Purge) error {
 	sm.delete(codec.AppliedBucket, key, old)
 	sm.raiseFence(r.Sources, r.Fence)
 	sm.countPurged(func(t *codec.PurgeTotals) { t.Applied += mark.Events() })
-	if v := sm.plan.value; v.IsLedger() { // queue a sink's ledger, which is removed after its last mark
+	if v := sm.plan.value; v.IsLedger() { // queue a sink's ledger for removal, which happens after its last applied mark is gone
 		v.Closed, v.Due = v.Closed+mark.Events(), r.Due
 		sm.putEntity(v)
 	}
@@ -168,7 +170,7 @@ func (sm *Machine) removeLane(key string) error {
 	return nil
 }
 
-// ownsMore reports whether the planned entity has any lanes, marks, timers or table entries.
+// ownsMore reports whether the entity in sm.plan has any lanes, applied marks, timers or table entries.
 func (sm *Machine) ownsMore() bool {
 	for _, b := range [...]codec.Bucket{codec.LanesBucket, codec.AppliedBucket, codec.TimersBucket, codec.TablesBucket} {
 		if sm.view.Cursor(b, string(sm.plan.name)).First() {

@@ -18,7 +18,9 @@ func (sm *Machine) Edit(v *shardfile.View) Editor {
 	return Editor{sm}
 }
 
-// RaiseLane counts a lane's events up to the given sequence as sent and acknowledged.
+// RaiseLane advances the emitter's side of a lane to the position "applied", which the destination has
+// already reached. All events up to that position then count as sent and acknowledged, and are deleted from
+// the outbox.
 func (e Editor) RaiseLane(source, destination entity.Ref, applied uint64) error {
 	sm, key := e.sm, codec.LaneKey(source, destination)
 	old, lane := sm.lane(key)
@@ -49,7 +51,8 @@ func (e Editor) RaiseLane(source, destination entity.Ref, applied uint64) error 
 	return err
 }
 
-// RaiseMark counts a lane's events up to the given sequence as skipped by the destination.
+// RaiseMark advances a lane's applied mark to the position "acked", which the emitter has recorded as
+// acknowledged. It records the missing events as skipped by the destination.
 func (e Editor) RaiseMark(source, destination entity.Ref, acked uint64) error {
 	sm, key := e.sm, codec.LaneKey(destination, source)
 	old := sm.view.Get(codec.AppliedBucket, key)
@@ -75,7 +78,8 @@ func (e Editor) PutEntity(ref entity.Ref, record []byte) {
 	e.sm.put(codec.StateBucket, key, record, e.sm.view.Get(codec.StateBucket, key))
 }
 
-// AdvanceMark moves a lane's mark forward to a position, without counting any event as applied or skipped.
+// AdvanceMark moves a lane's applied mark forward to the given position, without counting any event as
+// applied or skipped.
 func (e Editor) AdvanceMark(source, destination entity.Ref, position uint64) error {
 	sm, key := e.sm, codec.LaneKey(destination, source)
 	old := sm.view.Get(codec.AppliedBucket, key)

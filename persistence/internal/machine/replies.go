@@ -7,7 +7,8 @@ import (
 	"writ/persistence/internal/logentry"
 )
 
-// checkReplies checks that a commit stores no key whose reply is pending, and completes only pending replies.
+// checkReplies refuses a commit if its own idempotency key belongs to a deferred reply that is still pending,
+// or if it completes a deferred reply that is not pending.
 func (sm *Machine) checkReplies(c *logentry.Commit) error {
 	p := &sm.plan
 	if c.HasKey && p.value.Replies > 0 && sm.hasTimer(replyTimer(&c.Key)) {
@@ -42,7 +43,7 @@ func replyTimer(k *logentry.Key) string {
 	return entity.ReplyTimer(string(k.CommandType), string(k.Key))
 }
 
-// hasTimer reports whether the planned entity has a timer with the given name.
+// hasTimer reports whether the entity in sm.plan has a timer with the given name.
 func (sm *Machine) hasTimer(name string) bool {
 	sm.key = codec.AppendPart(append(sm.key[:0], sm.plan.name...), name)
 	return sm.view.Get(codec.TimersBucket, string(sm.key)).Exists()
@@ -62,8 +63,8 @@ func (sm *Machine) countReply(v *codec.Entity, m *logentry.Mutation) {
 	}
 }
 
-// putCompleted stores the keys of the completed replies. It overwrites the plan of the commit's own key, so
-// that key must be stored first.
+// putCompleted stores the idempotency keys and outcomes of the deferred replies that a commit completes. The
+// commit's own key must be stored first, because putCompleted overwrites the data about that key in sm.plan.
 func (sm *Machine) putCompleted(c *logentry.Commit, v *codec.Entity) {
 	p, n := &sm.plan, sm.Header.Counters
 	for i := range c.Completed {

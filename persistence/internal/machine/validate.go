@@ -42,8 +42,8 @@ type markPlan struct {
 	value codec.Mark
 }
 
-// check decides whether a commit takes effect, and fills the plan. The order of the checks must not change,
-// because it decides which refusal a record gets.
+// check decides whether a commit takes effect, and saves its lookups in sm.plan. The order of the checks must
+// not change, because it decides which refusal a record gets.
 func (sm *Machine) check(c *logentry.Commit) error {
 	if err := sm.checkEntity(c); err != nil {
 		return err
@@ -169,7 +169,8 @@ func (sm *Machine) checkEvents(c *logentry.Commit) error {
 		if lane.Closing {
 			return refuse("lane", "event %d goes into a lane that is closing", i)
 		}
-		// A new lane may continue after the positions of one that was removed.
+		// Let a new lane begin above position 1, so that it can continue after the last position of a removed
+		// lane.
 		if lane.Numbered == 0 && sm.Header.Format >= format.IdleLanes &&
 			event.LaneSequence > 0 && event.LaneSequence <= event.Sequence {
 			lane.Base = event.LaneSequence - 1
@@ -184,7 +185,8 @@ func (sm *Machine) checkEvents(c *logentry.Commit) error {
 	return nil
 }
 
-// planLane returns the position in the plan of the lane to a destination. It loads the lane if necessary.
+// planLane returns the position in sm.plan.lanes of the entity's lane to a destination. It loads the lane and
+// adds it to that list if necessary.
 func (sm *Machine) planLane(destination codec.Name) (int, error) {
 	p := &sm.plan
 	key := codec.AppendName(append(sm.key[:0], p.name...), destination)
@@ -215,9 +217,9 @@ func (sm *Machine) lane(key string) (shardfile.Found, codec.Lane) {
 	return old, value
 }
 
-// checkMarks checks that the commit applies each event once and in the order of its lane. A source that was
-// restored from a backup continues in a higher epoch. Its sequences may then repeat, but must not leave a
-// gap.
+// checkMarks checks that the commit applies each incoming event once and in the order of its lane. An emitter
+// that was restored from a backup continues in a higher epoch. Its lane sequences may then repeat, but must
+// not leave a gap.
 func (sm *Machine) checkMarks(c *logentry.Commit) error {
 	p := &sm.plan
 	p.marks = p.marks[:0]
@@ -239,7 +241,7 @@ func (sm *Machine) checkMarks(c *logentry.Commit) error {
 		}
 		last := &p.marks[at].value
 		next := last.Sequence + 1
-		if m.Opens && m.LaneSequence > next { // the source may have learned of format 5 before this leader
+		if m.Opens && m.LaneSequence > next { // no format check: the emitter may have learned of format 5 before this leader
 			last.Base += m.LaneSequence - next
 			next = m.LaneSequence
 		}
@@ -253,7 +255,7 @@ func (sm *Machine) checkMarks(c *logentry.Commit) error {
 			last.Opened = m.Opened
 		}
 		last.Epoch, last.Sequence, last.UsedAt = m.Epoch, m.LaneSequence, sm.useTime()
-		last.Base = min(last.Base, m.LaneSequence-1) // a restored source may have moved the mark back
+		last.Base = min(last.Base, m.LaneSequence-1) // a restored emitter may have moved the applied mark back
 		switch {
 		case m.Skipped:
 			last.Skipped = m.LaneSequence

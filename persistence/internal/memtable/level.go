@@ -123,7 +123,8 @@ func (l *Level) Change(b codec.Bucket, key string, it *Item, value []byte, hash 
 	it.Value, it.Hash = value, hash
 }
 
-// Forget removes a fresh key, so that the flush has nothing to write for it.
+// Forget removes a key that exists only in this level (see Item.Fresh), so that the flush has nothing to
+// write for it.
 func (l *Level) Forget(b codec.Bucket, key string) {
 	old := l.memtables[b].set(key, nil)
 	if old == nil {
@@ -137,11 +138,11 @@ func (l *Level) Forget(b codec.Bucket, key string) {
 	}
 }
 
-// Snapshot returns a read-only, copy-on-write copy of the level. The caller must exclude all other use of
-// the level during the call.
+// Snapshot returns a read-only, copy-on-write copy of the level. Nothing else may use the level during the
+// call.
 //
-// It first sorts the new writes to the given buckets, so that repeated snapshots share that work. The copy
-// sorts any other bucket by itself if it is read.
+// Snapshot first sorts the new writes to the buckets listed in "sorted", so that later snapshots do not
+// repeat that work. Any other bucket is sorted separately by each copy that reads it.
 func (l *Level) Snapshot(sorted ...codec.Bucket) *Level {
 	for _, b := range sorted {
 		l.Sorted(b)

@@ -16,8 +16,8 @@ import (
 //
 // Readers may run concurrently with each other, but not with a writer.
 type memtable struct {
-	// hashed is false if all reads go through the tree. That is the case in a snapshot, and in a bucket that
-	// is scanned constantly.
+	// The field "hashed" is true if lookups use the hash index, and false if they use the tree. It is false
+	// in a snapshot, and for a bucket that is scanned constantly.
 	hashed bool
 	writes []keyedItem // oldest first; snapshots share them
 	// latest maps the hash of a key to the last write with that hash, as a position in m.writes that is

@@ -9,8 +9,8 @@ type slabs struct {
 	keys   strings.Builder
 	values []byte
 	items  []Item
-	// taken is the total size of the keys and values so far. New slabs grow with it, so that a quiet shard
-	// needs little memory.
+	// The field "taken" is the total size of the keys and values that have been copied into slabs. The size
+	// of a new slab is proportional to it, so that a quiet shard needs little memory.
 	taken int
 }
 

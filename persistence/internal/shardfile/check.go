@@ -31,7 +31,8 @@ type checker struct {
 	packed            bool
 	verified          bool  // the whole file was read
 	length            int64 // of the file
-	// rewound is set if the file has an unfinished write. It reads the file as it was before that write.
+	// rewound reads the file as it was before a write that a crash interrupted. It is nil if the file has no
+	// such write.
 	rewound *boltcheck.File
 	// unexpected describes an invalid entry of the meta bucket. It is reported only once the format is
 	// known, because a newer format may have more entries.
@@ -281,7 +282,8 @@ func (c *checker) finishPacked() error {
 	return c.blocks.Finish()
 }
 
-// trustHeaders takes the generations from their headers, after checking that none is missing.
+// trustHeaders takes each key generation's count and hash from its stored header, without reading the keys.
+// It checks that they add up to the totals in the shard's header, which detects a missing generation.
 func (c *checker) trustHeaders() error {
 	var keys, hash uint64
 	for n, header := range c.generationHeaders {

@@ -101,7 +101,7 @@ func (c *Cursor) Seek(key string) bool {
 	return c.settle()
 }
 
-// seekFrom positions the given level, the older levels and the file.
+// seekFrom moves c.levels[level], all older levels and the file cursor to the first pair at or after key.
 func (c *Cursor) seekFrom(level int, key string) {
 	for i := level; i < len(c.levels); i++ {
 		if l := &c.levels[i]; l.used {

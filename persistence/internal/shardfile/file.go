@@ -60,7 +60,8 @@ type File struct {
 	raw *os.File
 	// MapSize is the size of the memory map.
 	MapSize int
-	// closing is closed to end the long reads of db, because closing db waits for them.
+	// The channel "closing" is closed to tell the long reads of db to stop. Closing db would otherwise have
+	// to wait for them to finish.
 	closing chan struct{}
 
 	packed bool
@@ -82,7 +83,8 @@ type File struct {
 // Packed reports whether the file holds blocks and runs instead of plain pairs.
 func (f *File) Packed() bool { return f.packed }
 
-// NeedsPacking reports whether the file is plain and has content, which only a copy can convert.
+// NeedsPacking reports whether the file holds data in the old, plain layout. Such a file can be packed only
+// by copying it, as a compaction does.
 func (f *File) NeedsPacking() bool { return !f.packed && !f.empty }
 
 // Keys returns the index of the file's idempotency keys. It is empty for a plain file.

@@ -10,9 +10,10 @@ import (
 // because the next flush appends to their page.
 const keptOutcomes = 8
 
-// EvictOutcomes drops from the page cache the outcomes that were written since an earlier state of the file,
-// which is given as "before". It does so only if the file is larger than cacheBytes. Outcomes make up most of
-// a file's growth, and only a retry reads one, so they would displace entities for no benefit.
+// EvictOutcomes drops recently written command outcomes from the page cache, if the file is larger than
+// cacheBytes. It drops those that were written since "before", an earlier state of the same file. Outcomes
+// make up most of a file's growth and are read only for retries, so caching them would displace entities for
+// no benefit.
 func (f *File) EvictOutcomes(before *File, cacheBytes int64) {
 	v := NewView(f, nil, nil)
 	defer v.Close()

@@ -7,7 +7,7 @@ import (
 	"writ/persistence/internal/codec"
 )
 
-// PurgeTotals returns the sums of the counters of all purged entities, lanes and marks.
+// PurgeTotals returns the sums of the counters of all purged entities, lanes and applied marks.
 func (v *View) PurgeTotals() (totals codec.PurgeTotals) {
 	if stored := v.Get(codec.PurgeBucket, codec.PurgeTotalsKey).Value; stored != nil {
 		_, err := binary.Decode(stored, binary.BigEndian, &totals)
@@ -23,7 +23,8 @@ func (v *View) SequenceFloor(stateKey string) uint64 {
 	return codec.ReadNumber(string(v.Get(codec.PurgeBucket, codec.PurgeFloor+kind).Value))
 }
 
-// FenceAt returns a copy of the fence for the source entity with the given hash, or codec.NoFence.
+// FenceAt returns a copy of the fence for the emitter with the given hash: the lowest stamp with which its
+// deliveries may begin a lane. It returns codec.NoFence if there is no such limit.
 func (v *View) FenceAt(hash uint64) []byte {
 	if c := v.Cursor(codec.PurgeBucket, codec.PurgeFence); c.Seek(codec.FenceKey(hash)) {
 		return bytes.Clone(c.Value())
@@ -36,8 +37,8 @@ func (v *View) PurgeNumber(key string) uint64 {
 	return codec.ReadNumber(string(v.Get(codec.PurgeBucket, key).Value))
 }
 
-// LaneFloor returns a position that no removed lane of the entity with the given key has exceeded. It is 0
-// if the entity cannot have had such a lane.
+// LaneFloor returns an upper bound on the positions of all removed lanes of the emitter whose record has the
+// given key. It returns 0 if the emitter cannot have had a lane removed.
 func (v *View) LaneFloor(stateKey string) uint64 {
 	stored := v.Get(codec.StateBucket, stateKey)
 	if !stored.Exists() {

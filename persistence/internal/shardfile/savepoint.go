@@ -36,7 +36,8 @@ type savepointLock struct {
 	failed bool // the write has failed, so the savepoint stays until the file is opened again
 }
 
-// maxDirty returns the size at which a transaction ends.
+// maxDirty returns the size of changed pages at which the writer commits its transaction and begins another
+// one.
 func (w *writer) maxDirty() int64 {
 	// Write everything in one transaction if the file might outgrow its memory map, because remapping would
 	// wait forever for the savepoint's read transaction. That happens only on 32-bit systems, and for a plain

@@ -141,7 +141,8 @@ type pinnedFile struct {
 	size  int64
 	pause func() error // may be nil
 	read  int
-	// stopped is the reason why the scan has ended. It distinguishes that case from a read error.
+	// The field "stopped" holds the error with which the scan was told to end, or nil. Callers use it to tell
+	// such an interruption from a read error.
 	stopped error
 }
 

@@ -17,7 +17,8 @@ const (
 	minSweepChunks = 1024
 )
 
-// sweeps reports whether the file's format has chunks and garbage.
+// sweeps reports whether writes to the file leave expired keys and old values for Sweep to delete, which they
+// do in a packed file from format 5 on.
 func (f *File) sweeps() bool { return f.packed && f.format >= format.Chunks }
 
 // HasGarbage reports whether Sweep has work to do.
@@ -33,8 +34,8 @@ func (f *File) Sweep(levelBytes int64) (*File, error) {
 		if err != nil {
 			return err
 		}
-		// Allow chunks for twice the level's size, because the last chunk of a value can be almost empty: a
-		// value of just over two chunks takes three.
+		// Delete enough chunks to hold twice the level's size. Values can take more chunks than their size
+		// suggests, because the last chunk can be almost empty: a value of just over two chunks takes three.
 		moreChunks, err := block.Sweep(w.root, uint64(max(minSweepChunks, 2*levelBytes/block.ChunkSize)))
 		w.file.garbage = moreKeys || moreChunks
 		return err
@@ -71,9 +72,9 @@ func (w *writer) sweepGenerations() (more bool, err error) {
 	return true, err
 }
 
-// PrepareExpiry reads the pages that the next write needs in order to delete all generations whose number is
-// at most the parameter "expired". In formats without Sweep, the caller can thus wait for the disk before the
-// write begins.
+// PrepareExpiry loads into the page cache the pages of the key generations up to and including number
+// "expired", which the next write will delete. The caller thus waits for the disk before the write begins,
+// and not during it. It does nothing if the file's format leaves the deletion to Sweep.
 func (f *File) PrepareExpiry(expired uint64) {
 	if f.sweeps() || f.empty || expired <= f.expired {
 		return

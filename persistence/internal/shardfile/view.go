@@ -22,7 +22,7 @@ type View struct {
 	tx             *bolt.Tx
 	root           *boltcheck.Bucket
 	buckets        [codec.BucketCount + 1]*boltcheck.Bucket
-	// read counts the bytes that were read from blocks and chunks.
+	// The field "read" counts the bytes that the view has read from blocks and chunks.
 	read int
 	// key and blocks are reused by every lookup in the file, to avoid allocating new buffers.
 	key    []byte
@@ -113,7 +113,8 @@ type Found struct {
 // Exists reports whether the key has a value.
 func (f Found) Exists() bool { return f.Value != nil }
 
-// Hash returns the pair's share of its bucket's hash, which is 0 if the key does not exist.
+// Hash returns the hash of the pair that was found, which is what the pair adds to its bucket's hash. It
+// returns 0 if the key does not exist.
 func (f Found) Hash(d *xxhash.Digest, b codec.Bucket, key string) uint64 {
 	switch {
 	case !f.Exists():

@@ -26,8 +26,8 @@ type Batch struct {
 	Generations map[uint64]*recordv1.Generation
 	// Stats holds the changes to the stats bucket. It may be nil.
 	Stats *btree.Map[string, *memtable.Item]
-	// MaxDirty limits the pages that one transaction changes. A larger batch takes several transactions
-	// (savepoint.go). A transaction needs about twice that much memory.
+	// MaxDirty limits the total size in bytes of the pages that one transaction changes. A larger batch takes
+	// several transactions (savepoint.go). A transaction needs about twice MaxDirty in memory.
 	MaxDirty int64
 
 	// The remaining fields are for writes to the target of a copy.

@@ -10,7 +10,8 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// ErrTwice reports that a singular field, or a second field of a oneof, occurs in a message again.
+// ErrTwice reports that a message contains a singular field more than once, or more than one field of a
+// oneof.
 var ErrTwice = errors.New("field occurs twice")
 
 // Scanner iterates over the fields of one encoded message. Its accessors are strict: a wrong wire type, a

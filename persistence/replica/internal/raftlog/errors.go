@@ -18,7 +18,8 @@ import (
 var ErrCorrupt = errors.New("damaged")
 
 // IsCorrupt reports whether an error means that the store read something other than what was written. If in
-// doubt it returns false, because mistaking a healthy log for a corrupt one costs a replica of every shard.
+// doubt it returns false, because a node that mistakes a healthy log for a corrupt one loses all its
+// replicas.
 func IsCorrupt(err error) bool {
 	if _, transient := errors.AsType[syscall.Errno](err); transient || errors.Is(err, os.ErrNotExist) {
 		return false // the file is unreadable for now, or the directory was moved away

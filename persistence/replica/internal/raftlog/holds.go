@@ -5,8 +5,9 @@ import (
 	"time"
 )
 
-// maxHeldLogs limits the growth of a log that backups are retaining, as a multiple of the log's usual size. A
-// backup that renews its hold but makes no progress must not fill the disk.
+// maxHeldLogs limits how large backups can make a log grow by retaining its entries, as a multiple of the
+// log's usual size limit. Otherwise a backup that keeps renewing its Hold without making progress could fill
+// the disk.
 const maxHeldLogs = 4
 
 // Hold retains the entries that one backup still has to read, until it expires.
@@ -15,8 +16,9 @@ type Hold struct {
 	until time.Time
 }
 
-// HoldsForChild returns the holds that a new child inherits. Each of them begins at the child's first entry.
-// The backups that read this log will also need the child's log, but do not know of the child yet.
+// HoldsForChild returns the holds that a child shard inherits from this log in a split. Each begins at the
+// index "first", the child's first entry. The backups that read this log will also need the child's log, but
+// do not know of the child yet.
 func (l *Log) HoldsForChild(first uint64) map[string]Hold {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -27,8 +29,8 @@ func (l *Log) HoldsForChild(first uint64) map[string]Hold {
 	return inherited
 }
 
-// Keep retains the entries from the index "first" on, for the given time. It replaces the holder's previous
-// hold. An index of 0 releases the hold.
+// Keep retains the entries from the index "first" on, for the duration "life". The holder names the backup
+// that needs them, and the call replaces that holder's previous Hold. An index of 0 releases the Hold.
 func (l *Log) Keep(holder string, first uint64, life time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -63,7 +65,8 @@ func (l *Log) Keeps(index uint64) bool {
 	return false
 }
 
-// Renew extends a holder's hold, if it has one.
+// Renew makes the Hold of the backup named by holder last for the duration "life" from now. It does nothing
+// if that backup has no Hold.
 func (l *Log) Renew(holder string, life time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -15,9 +15,10 @@ import (
 	"writ/persistence/replica/internal/syncutil"
 )
 
-// Log holds one replica's entries and stable values in the shared store. Either the node's writer changes the
-// entries, or the applier while it installs a snapshot, but never both at once. A failure of the store ends
-// the calling goroutine (see [Store]), except in Read.
+// Log holds one replica's entries in the shared store, and its stable values: named values such as its term
+// and vote. The entries are changed by the node's log writer goroutine, or by the group's applier while it
+// installs a snapshot, but never by both at once. A failure of the store ends the calling goroutine (see
+// [Store]), except in Read.
 type Log struct {
 	node *Store
 	key  Key
@@ -33,7 +34,7 @@ type Log struct {
 	// pinned is the lowest index that the receiver of a snapshot needs. It applies until pinnedUntil.
 	pinned      uint64
 	pinnedUntil time.Time
-	kept        map[string]Hold // the holds of backups, by holder
+	kept        map[string]Hold // the entries that each backup still needs, by the name of the holder
 }
 
 // Log opens one replica's log. A limit other than 0 is the size above which [Log.Oversize] is signalled.

@@ -7,8 +7,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// These constants set how far ahead of its end a write-ahead log is filled with zeros. While a step is being
-// written, about one append in a thousand takes a few milliseconds longer.
+// These constants set how far ahead of its end a write-ahead log is filled with zeros. The zeros are written
+// prefillStep bytes at a time. Meanwhile, about one append in a thousand takes a few milliseconds longer.
 const (
 	prefillStep  = 1 << 20
 	minPrefill   = prefillStep / 2 // the next step begins when less than this is left
@@ -66,7 +66,8 @@ type prefillFile struct {
 	closed  bool
 }
 
-// Preallocate implements vfs.File. It does nothing, because the filling replaces it.
+// Preallocate implements vfs.File. It does nothing, because filling the file with zeros already allocates its
+// space.
 func (f *prefillFile) Preallocate(int64, int64) error { return nil }
 
 // Write implements vfs.File.
@@ -91,7 +92,7 @@ func (f *prefillFile) Close() error {
 	return f.File.Close()
 }
 
-// fill writes and syncs one step of zeros. After a failure, no further step is written.
+// fill writes and syncs the next prefillStep bytes of zeros. After a failure, the file is never filled again.
 func (f *prefillFile) fill() {
 	file := f.reopen()
 	if file == nil {

@@ -19,7 +19,8 @@ const scrubPoll = 20 * time.Millisecond
 
 // scrubbing is the state that a [Store] shares with its file system.
 type scrubbing struct {
-	// active keeps write-ahead logs from being recycled with their old content.
+	// The flag "active" is set during a scrub. It stops pebble from reusing old write-ahead log files, which
+	// still contain deleted data.
 	active atomic.Bool
 	fs     vfs.FS
 	dir    string

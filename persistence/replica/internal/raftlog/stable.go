@@ -18,8 +18,8 @@ const (
 	stableTerm     = "CurrentTerm"
 	stableVoteTerm = "LastVoteTerm"
 	stableVoteFor  = "LastVoteCand"
-	// stableCreated is a mark that is written before the replica's file is created. If the file exists
-	// without this mark, the replica has lost its log, and therefore its votes.
+	// stableCreated is a flag that is written before the replica's file is created. If the file exists
+	// without this flag, the replica has lost its log, and therefore its votes.
 	stableCreated = "writ/born"
 	// stableInstalled is the index of the last snapshot file that was installed. It is written before the
 	// file is swapped in, and explains why that file is ahead of the log.
@@ -32,11 +32,12 @@ const (
 	stableEmptied = "writ/emptied"
 	// stableCommitted is the commit index as of the last append. Only Salvage reads it.
 	stableCommitted = "writ/committed"
-	// stableSeeded is the term in which a split created the log of a child.
+	// stableSeeded is the term with which a split initialized the log of a child shard.
 	stableSeeded = "writ/seeded"
 	// stableDropped marks a deleted replica, and is never removed.
 	stableDropped = "writ/dropped"
-	// stableAgeIndex is the log's last index at the time stableAgeTime, in Unix nanoseconds.
+	// stableAgeIndex and stableAgeTime record what the log's last index was at a certain time, in Unix
+	// nanoseconds. They are used to remove entries by age.
 	stableAgeIndex = "writ/age-index"
 	stableAgeTime  = "writ/age-time"
 )
@@ -125,7 +126,8 @@ func (l *Log) set(b *pebble.Batch, name string, value []byte) {
 	l.node.must("set stable value", func() error { return b.Set(l.key.stable([]byte(name)), value, nil) })
 }
 
-// Seed initializes the log of a child, whose file is at the given index and term.
+// Seed initializes the log of a shard that a split has created. The index and term are those of the shard's
+// first file.
 func (l *Log) Seed(index, term uint64) {
 	b := l.node.db.NewBatch()
 	l.set(b, stableCreated, []byte{1})
@@ -142,8 +144,8 @@ func (l *Log) OnlySeeded() bool {
 	return term > 0 && l.vote().Term == term
 }
 
-// Lags describes how the log is behind a replica's file with the given index and term, or returns "" if it is
-// not.
+// Lags checks whether the log is behind the replica's shard file, which is at the given index and term. It
+// returns a description of what the log lacks, or "" if it lacks nothing.
 func (l *Log) Lags(index, term uint64) string {
 	_, last := l.Bounds()
 	current := l.number(stableTerm)

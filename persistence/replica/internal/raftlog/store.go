@@ -53,7 +53,7 @@ type Store struct {
 	lock    *pebble.Lock
 	timer   io.Closer // stops the monitor of slow disk operations
 	logger  *slog.Logger
-	started time.Time // the origin of the times in appending
+	started time.Time // the time from which l.appending is measured
 	failure atomic.Pointer[error]
 	failing sync.Once
 	failed  chan struct{} // closed by the first failure
@@ -229,7 +229,8 @@ func (l *Store) Failed() <-chan struct{} { return l.failed }
 // Close closes the store. It may be called more than once.
 func (l *Store) Close() error { return l.close() }
 
-// NodeValues returns a log without entries, whose named values belong to the node as a whole.
+// NodeValues returns a Log that has no entries, and is used to store named values that belong to the whole
+// node instead of one replica.
 func (l *Store) NodeValues() *Log { return &Log{node: l, key: Key{Shard: MetaShard}} }
 
 // Replicas returns the keys of the replicas that have a log, and of those that were dropped.

@@ -11,18 +11,19 @@ import (
 // not need a snapshot.
 const MinTrailing = 64
 
-// CatchUpLimit returns the index below which it is cheaper to send a follower a snapshot of the given size
-// than the log. A follower whose link is faster than the rate of writes is above this index after it has
-// installed a snapshot, so it does not need a second snapshot.
+// CatchUpLimit returns the lowest index that a follower must have reached to catch up from the log. For a
+// follower that is further behind, it is cheaper to send a snapshot of snapshotBytes. A follower that has
+// just installed a snapshot is above this index, and so needs no second snapshot, provided that its link is
+// faster than the rate of writes.
 func (l *Log) CatchUpLimit(snapshotBytes int64) uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.sizes.before(snapshotBytes + maxHeldLogs*l.limit)
 }
 
-// FirstNeeded returns the first index that must stay when the log is trimmed. The parameter "keep" is the
-// number of newest entries to keep. The result is lower if a restart needs earlier entries (those from the
-// index "floor" on), or if a snapshot's receiver or a backup needs them.
+// FirstNeeded returns the index of the oldest entry that must stay when the log is trimmed. The entries that
+// must stay are the newest ones, whose number is given by "keep"; those from the index "floor" on, which a
+// restart replays; and those that a snapshot's receiver or a backup needs.
 func (l *Log) FirstNeeded(keep, floor uint64) uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -41,7 +42,8 @@ func (l *Log) EntriesIn(bytes int64) uint64 {
 	return max(l.last-min(l.last, l.sizes.before(bytes)), MinTrailing)
 }
 
-// Pin retains the entries from index on until a time. It replaces the previous pin.
+// Pin keeps the entries from index on from being trimmed until the given time, for the receiver of a
+// snapshot. It replaces the effect of the previous call.
 func (l *Log) Pin(index uint64, until time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -54,7 +56,8 @@ type logSizes struct {
 	marks []sizeMark // ascending
 }
 
-// sizeMark holds the total size of the entries after the previous mark, up to index.
+// sizeMark describes a range of log entries that ends at index, and begins after the index of the previous
+// sizeMark. It holds their total size.
 type sizeMark struct {
 	index uint64
 	bytes int64

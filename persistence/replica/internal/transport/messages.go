@@ -137,8 +137,8 @@ func (t *Transport) carry(to route, q *syncutil.Queue[Envelope]) {
 	}
 }
 
-// receive passes the messages of a connection to the handler. When a node's last connection ends, it reports
-// the node as lost.
+// receive passes the messages of a connection to the handler. When the last connection from a node ends, it
+// calls Handler.Lost for that node.
 func (t *Transport) receive(ctx context.Context, conn net.Conn, peer hello) error {
 	node := peer.from.Node
 	t.count(node, 1)

@@ -18,7 +18,8 @@ import (
 // content follows; and the receiver answers again when it has installed it or
 // does not need it. This is a wire format.
 
-// verifyBytes is the amount of a file that its receiver must verify and install per IdleTimeout.
+// verifyBytes is the number of bytes of a snapshot that its receiver is expected to verify and install per
+// IdleTimeout. The sender uses it to compute how long to wait for the final answer.
 const verifyBytes = 4 << 20
 
 // SnapshotHeader describes the content of a snapshot.

@@ -53,7 +53,7 @@ type Handler interface {
 type Transport struct {
 	ctx    context.Context //nolint:containedctx // the transport's lifetime
 	config Config
-	warned sync.Map // see Warn
+	warned sync.Map // the warnings that were logged recently; see Warn
 
 	mu       sync.Mutex
 	outgoing map[route]*syncutil.Queue[Envelope] // each has a goroutine and one connection
