@@ -161,8 +161,8 @@ func TestFormerRevisionLeavesNothing(t *testing.T) {
 		if got := ids(t, w, client.ListOptions{Deleted: true}); !slices.Equal(got, []string{"eur", "usd"}) {
 			t.Errorf("after the purge the totals are %v", got)
 		}
-		if shown, err := w.Client().Show(t.Context(), "shop", "a"); err != nil || len(shown.GetOutgoing()) != 2 || len(shown.GetIndexes()) > 0 {
-			t.Errorf("the shop is {%v}, %v; want two lanes and no index", shown, err)
+		if shown, err := w.Client().Show(t.Context(), "shop", "a"); err != nil || len(shown.GetOutgoing()) > 0 || len(shown.GetIndexes()) > 0 {
+			t.Errorf("the shop is {%v}, %v; want no index, and its idle lanes removed", shown, err)
 		}
 	})
 }
