@@ -87,7 +87,7 @@ func Flags(f *nodev1.LaneFilter) string {
 	if f.GetSourceId() == "" {
 		source = "--kind"
 	}
-	add("--tenant", f.GetTenant()) // name even the default tenant, because the flag defaults to the token's
+	add("--tenant", f.GetTenant()) // name even the default tenant, because without the flag the token's tenant is used
 	add(source, kindOrEntity(f.GetSourceKind(), f.GetSourceId()))
 	add("--destination", kindOrEntity(f.GetDestinationKind(), f.GetDestinationId()))
 	add("--reason", f.GetReason())

@@ -111,8 +111,8 @@ const revertedAfter = 5 * time.Second
 
 // Await polls the cluster's status until an admin operation is complete, or until the duration wait has
 // passed. The callback left computes the remaining work from each status, and 0 means that the operation is
-// complete. It returns an error if the cluster seems to have reverted the operation. Await gives up if such
-// errors persist for longer than revertedAfter.
+// complete. The callback returns an error if the cluster seems to have reverted the operation. Await gives up
+// if such errors persist for longer than revertedAfter.
 func Await(ctx context.Context, wait time.Duration, status func(context.Context) (*nodev1.StatusResponse, error), left func(*nodev1.StatusResponse) (int, error)) (Progress, error) {
 	var p Progress
 	if wait == 0 {

@@ -35,8 +35,8 @@ type Definition struct {
 	State  string `json:"state"`
 }
 
-// Warning is something that needs attention. At most one of Shards, Lanes, Entity and Paused points to the
-// details.
+// Warning is something that needs attention. The fields Shards, Lanes, Entity and Paused say where to find
+// the details. At most one of them is set.
 type Warning struct {
 	Urgent bool   `json:"urgent"`
 	Title  string `json:"title"`

@@ -60,9 +60,9 @@ func DrainLeft(s *nodev1.StatusResponse, node string) (left int, blocked error) 
 }
 
 // HoldsOf counts the Raft groups (the shards and the meta group) in which a node may still have a replica. A
-// shard is counted until its leader reports that the node has left. The placement does not prove that,
-// because a node keeps voting until its group removes it. Neither does a follower's list of members, which
-// may be outdated.
+// shard is counted until its leader reports that the node has left. Absence from the placement is not enough,
+// because a node keeps voting until its group removes it. A follower's report is not enough either, because
+// it may be outdated.
 func HoldsOf(s *nodev1.StatusResponse, node string) int {
 	n := 0
 	for _, p := range s.GetMeta().GetShards() {

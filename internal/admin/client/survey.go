@@ -70,8 +70,8 @@ func SurveyLanes(ctx context.Context, admin nodev1.AdminServiceClient, cluster *
 	return s
 }
 
-// gather calls ask for all shards concurrently and joins the results. missed has the error of each shard that
-// did not answer in time.
+// gather runs the callback ask for all shards concurrently, and joins the results. It also returns the error
+// of each shard that failed or did not answer in time.
 func gather[T any](ctx context.Context, cluster *nodev1.StatusResponse, ask func(context.Context, uint32) ([]T, error)) (all []T, missed []string) {
 	ctx, cancel := context.WithTimeout(ctx, shardWait)
 	defer cancel()

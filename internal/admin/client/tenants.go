@@ -22,8 +22,8 @@ import (
 const (
 	// removePage is how many entities one request deletes.
 	removePage = 1000
-	// removePasses limits how often Run lists and deletes the tenant's entities, in case new ones keep being
-	// created.
+	// removePasses limits how many times Run lists and deletes the tenant's entities, in case new ones keep
+	// being created.
 	removePasses = 10
 	// removeWait is how long a pass waits for the events that its deletions have emitted.
 	removeWait, removePoll = time.Minute, 100 * time.Millisecond
@@ -38,7 +38,7 @@ type TenantRemoval struct {
 
 	// Kinds are the cluster's kinds. Check sets them.
 	Kinds []string
-	// Counts has the number of entities of each kind that Run has deleted, also if it fails.
+	// Counts has the number of entities of each kind that Run has deleted. It is set even if Run fails.
 	Counts map[string]uint64
 }
 

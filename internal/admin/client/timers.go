@@ -11,7 +11,7 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// MaxListed is the maximum number of timers, or of waiting events, that a node lists of one shard.
+// MaxListed is the maximum number of timers, or of waiting events, that a node lists per shard.
 const MaxListed = 100_000
 
 // Timers lists the timers of one shard.

@@ -19,8 +19,8 @@ type Hop struct {
 	Name  string `json:"name"`
 	State State  `json:"state,omitempty"`
 	Text  string `json:"text,omitempty"`
-	// Via labels the lane that leads to this hop, with the type or the number of its events. From is the
-	// lane's emitter, and Entity is its destination.
+	// Via labels the lane that leads to this hop, with an event type or a count of events. From is the lane's
+	// emitter, and Entity is its destination.
 	Via    string        `json:"via,omitempty"`
 	From   *recordv1.Ref `json:"from,omitempty"`
 	Entity *recordv1.Ref `json:"entity,omitempty"`

@@ -68,8 +68,8 @@ func ParseEvent(text string) (source string, id *recordv1.EventId, err error) {
 
 var grpcWrapping = regexp.MustCompile(`(max retries exhausted: failed after \d+ attempts: )?rpc error: code = \w+ desc = |connection error: desc = "(?:transport: )?([^"]*)"`)
 
-// Plain removes gRPC's wrapping from the text of an error, for display. An error that a node
-// relays from a peer arrives only as text.
+// Plain removes gRPC's boilerplate, such as "rpc error: code = ...", from an error message. It takes a
+// string, because an error that a node relays from a peer arrives only as text.
 func Plain(text string) string { return grpcWrapping.ReplaceAllString(text, "$2") }
 
 func count[N plural.Integer](n N, noun string) string { return plural.Count(n, noun) }

@@ -20,8 +20,9 @@ func (c *console) query(ctx context.Context, q url.Values) (any, error) {
 	}
 	req := &writv1.ReadRequest{Entity: &writv1.EntityRef{Kind: ref.GetKind(), Id: ref.GetId()}}
 	entities := writv1.NewEntityServiceClient(c.Conn)
-	// Read the entity before resolving the query's name. The read checks the caller's permission for the
-	// kind, so the errors below cannot reveal the kind's message types to anyone else.
+	// Read the entity before resolving the query's name, because the read checks the caller's permission for
+	// the kind. Otherwise the errors below could reveal the kind's message types to a caller without that
+	// permission.
 	if _, err := entities.Read(ofTenant(ctx, q), req); err != nil {
 		return nil, err
 	}

@@ -27,7 +27,7 @@ type operation struct {
 	Event    string            `json:"event,omitempty"`
 	Attempts uint32            `json:"attempts,omitempty"`
 	Verdict  sinkv1.Call_State `json:"verdict,omitempty"`
-	// Destination, or Class and Name, are set to resume a whole destination, sink or source.
+	// Destination is set to resume a whole destination. Class and Name are set to resume a sink or a source.
 	Destination *nodev1.PausedDestination `json:"destination,omitempty"`
 	Class       nodev1.Definition_Class   `json:"class,omitempty"`
 	Name        string                    `json:"name,omitempty"`

@@ -103,9 +103,9 @@ func (c *check) kinds() error {
 	return nil
 }
 
-// guessState reports a changed state type when the nodes run version 0.1.0, which does not say which type a
-// kind uses. It can detect the change only if the deployed binary knows none of the state messages that the
-// new kind can read.
+// guessState looks for a changed state type when the nodes run version 0.1.0, which does not report the state
+// type of a kind. It assumes a change if the deployed binary defines none of the state messages that the kind
+// can read in the new binary.
 func (k *kindDiff) guessState() error {
 	for _, name := range readableStates(k.next) {
 		if d, err := k.cluster.Message(protoreflect.FullName(name)); d != nil || err != nil {

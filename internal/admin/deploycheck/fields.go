@@ -162,8 +162,8 @@ func compareEnum(old, next protoreflect.EnumDescriptor) []Change {
 	return d.changes
 }
 
-// narrows reports whether a field's new integer type lacks values of its former type. For a map, it looks at
-// both the keys and the values.
+// narrows reports whether a field's new integer type cannot hold all values of its former type. For a map, it
+// looks at both the keys and the values.
 func narrows(was, is protoreflect.FieldDescriptor) bool {
 	if was.IsMap() {
 		return narrows(was.MapKey(), is.MapKey()) || narrows(was.MapValue(), is.MapValue())
@@ -192,7 +192,7 @@ func integerRange(kind protoreflect.Kind) (bits int, signed bool) {
 	}
 }
 
-// element returns the value field of a map, and any other field itself.
+// element returns the descriptor of the values if f is a map, and otherwise f itself.
 func element(f protoreflect.FieldDescriptor) protoreflect.FieldDescriptor {
 	if f.IsMap() {
 		return f.MapValue()

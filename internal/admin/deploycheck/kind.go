@@ -63,7 +63,8 @@ func (k *kindDiff) states() {
 	}
 }
 
-// tables reports tables whose entries have, or could get, another message type than the binary expects.
+// tables reports the tables whose message type in the new binary differs from the deployed type, or from the
+// type of their stored entries.
 func (k *kindDiff) tables() {
 	declared, deployed := k.next.GetOptions().GetTables(), k.old.GetOptions().GetTables()
 	// A changed table type is not a breaking change if the kind is a read model whose revision increases,

@@ -10,12 +10,12 @@ import (
 )
 
 // Merge combines the views of several nodes. The first view must be that of the calling node. A precondition
-// is met only if it is met on every node, and then dates from the latest time at which a node found it met.
-// An unmet precondition dates from the earliest time at which a node found it unmet.
+// is met only if it is met on every node. Its Since field is then the latest Since of all views. For an unmet
+// precondition, it is the earliest Since of the views in which it is unmet.
 //
 // Some preconditions can only be evaluated by each node for itself. They are reported as unknown while a node
-// is silent (does not answer). If the silent node is known to be down, only the preconditions of the
-// degradation clause are unknown, because new leaders have taken over checking its shards.
+// is silent (does not answer). If the silent node is known to be down, new leaders have taken over checking
+// its shards. In that case, only the preconditions of the degradation clause are unknown.
 func Merge(views []*writv1.Guarantee, silent []string, down func(node string) bool, now time.Time) *writv1.Guarantee {
 	g := &writv1.Guarantee{Contract: views[0].GetContract(), Silent: silent}
 	evidence := map[clause][]string{}

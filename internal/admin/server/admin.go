@@ -108,7 +108,7 @@ func (s *Server) checkStop(ctx context.Context, node string) (*nodev1.StopCheck,
 const reportWait = time.Second
 
 // askLeaders fetches the voters of each shard from its leader, because the local replica may be stale. It
-// keeps the local view if that node does not answer or no longer leads.
+// keeps the local view if the supposed leader does not answer or no longer leads.
 func askLeaders(ctx context.Context, nodes cluster.Reporter, self string, shards []*nodev1.ShardStatus) {
 	elsewhere := map[string][]*nodev1.ShardStatus{}
 	for _, s := range shards {

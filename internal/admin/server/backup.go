@@ -43,9 +43,9 @@ func forwardBackup[Req, Resp any](ctx context.Context, s *backupService, node, w
 	return res, unreachable(node, what, err)
 }
 
-// atLeader runs the function here on the local replica if this node leads the shard, and otherwise forwards
-// the request to the leader. It waits for a read barrier first, so the local replica has every committed
-// entry.
+// atLeader answers a request on a shard's leader. If this node leads the shard, it waits for a read barrier,
+// so that the local replica has every committed entry, and passes that replica to the last callback.
+// Otherwise it forwards the request to the leader.
 func atLeader[Req, Resp any](ctx context.Context, s *backupService, of *nodev1.ShardHistory, req *Req,
 	call func(nodev1.BackupServiceClient, context.Context, *Req, ...grpc.CallOption) (*Resp, error), here func(*replica.Replica) (*Resp, error),
 ) (*Resp, error) {
@@ -204,7 +204,7 @@ func (s *backupService) NoteBackup(ctx context.Context, req *nodev1.NoteBackupRe
 		if replica.ActiveFormat(state) < format.Backups {
 			return entity.Errorf(entity.Invalid, "the cluster records backup times only from format %d on: see \"writ cluster upgrade\"", format.Backups)
 		}
-		// Always overwrite the time up to which the log is archived, so that the report of a new backup
+		// Always overwrite Log, the time up to which the log is archived. The report of a new backup thus
 		// resets it to zero. Otherwise the alert about a stale log would fire forever once archiving is
 		// turned off. If the log is still being archived, the backup process reports the time again at once.
 		state.Backups = &nodev1.BackupTimes{Backup: cmp.Or(req.GetTimes().GetBackup(), state.GetBackups().GetBackup()), Log: req.GetTimes().GetLog()}

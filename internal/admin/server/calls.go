@@ -27,9 +27,9 @@ func CountCalls(ctx context.Context, store *persistence.Store, sinks *sink.Set) 
 	return res, err
 }
 
-// eachLedger calls visit for the entities of the selected kinds, with each one's record of sink calls (its
-// ledger), or nil if the entity does not belong to a sink. It finds the entities through their applied marks,
-// and so skips those that have never applied an event. Their ledgers have no finished calls.
+// eachLedger calls visit for each entity of the selected kinds. It passes the entity's record of sink calls
+// (its ledger), which is nil unless the entity belongs to a sink. It finds the entities through their applied
+// marks, so it skips those that have never applied an event. Their ledgers have no finished calls.
 func eachLedger(ctx context.Context, store *persistence.Store, selected func(kind string) bool,
 	visit func(entity.Ref, *recordv1.EntityRecord, *sinkv1.Ledger) error,
 ) error {

@@ -13,10 +13,9 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// ShardBacklog asks the leader of a shard whether the shard has caught up after a restore. It names the first
-// source that still has input to read, or the first lane that still holds an event emitted at or before the
-// time given by the parameter through. It returns "" if there is none. If that time is 0, it checks only
-// sources.
+// ShardBacklog asks the leader of a shard whether the shard has caught up after a restore, and returns "" if
+// it has. Otherwise it names a source that still has input to read, or a lane that still holds an event
+// emitted at or before the given time. If that time is 0, it checks only sources.
 func (s *Server) ShardBacklog(ctx context.Context, shard uint32, through int64) (string, error) {
 	req := &nodev1.ReplicaStatusRequest{ClusterId: s.ClusterID(), Shard: shard, CaughtUpThrough: &through}
 	res, err := askLeader(ctx, s, shard, req, control.ReplicaStatus, s.Peers.ReplicaStatus)

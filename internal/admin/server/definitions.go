@@ -86,8 +86,8 @@ func awaitVersion(ctx context.Context, p *localnode.Parts, version uint64) error
 }
 
 // awaitPropagation waits until all live nodes have applied the given meta state, and returns the nodes that
-// have not confirmed that. This matters when a sink is added, because a shard's leader sends the sink copies
-// of the events that it subscribes to only after learning its definition.
+// have not confirmed that. This matters when a sink subscribes to events: a shard's leader does not copy
+// events to the sink until it has the sink's definition.
 func (n *Server) awaitPropagation(ctx context.Context, state *nodev1.MetaState) (lagging []string) {
 	ctx, cancel := context.WithTimeout(ctx, propagationTimeout)
 	defer cancel()

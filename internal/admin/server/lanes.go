@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	// The constants defaultShown and defaultOutboxEvents are the default numbers of events in the listing of
-	// one lane and of an outbox. The constant maxListed is the maximum for an outbox, and pageSize is the
-	// number of items in one read from the store.
+	// defaultShown is the default number of events in the listing of a lane. For the listing of an outbox,
+	// defaultOutboxEvents is the default and maxListed the maximum. The constant pageSize is the number of
+	// items in one read from the store.
 	defaultShown        = 100
 	defaultOutboxEvents = 1000
 	maxListed           = 100_000
@@ -160,8 +160,8 @@ func withoutPayload(event *recordv1.Row) (out *recordv1.Row, bytes uint64) {
 	return event, bytes
 }
 
-// limitOf returns how many items a listing may have. That is the requested number, capped at limit. If no
-// number was requested, it is the default in the parameter usual.
+// limitOf returns how many items a listing may have: the requested number, capped at limit, or the given
+// default if no number was requested.
 func limitOf(asked uint32, usual, limit int) int {
 	if asked == 0 {
 		return usual

@@ -11,8 +11,8 @@ import (
 )
 
 // placedShards returns the shard map according to the meta state. Unlike the routing table's map, it still
-// lists the parent of an unfinished split instead of its children. That is intended: when package shardwalk
-// descends from a parent to its children, it waits until they are ready to serve.
+// lists the parent of an unfinished split instead of its children. That is intended: package shardwalk waits
+// for the children to be ready only if it reaches them through their parent.
 func (s *Server) placedShards() (sharding.Map, error) {
 	shards, err := shardmap.Of(s.MetaState())
 	if err == nil && shards.Len() == 0 {

@@ -10,9 +10,9 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// ask sends req to the named node. It calls the function here if that node is the local one, and otherwise
-// the function there, which makes the RPC. An empty name means that the caller knows no leader, and results
-// in a retryable error.
+// ask sends req to the named node. It uses the first callback if that node is the local one, and otherwise
+// the second, which makes the RPC. An empty name means that the caller knows no leader, and results in a
+// retryable error.
 func ask[Req, Resp any](ctx context.Context, n *Server, node string, req *Req,
 	here func(control, context.Context, *Req) (*Resp, error), there func(context.Context, string, *Req) (*Resp, error),
 ) (*Resp, error) {

@@ -56,7 +56,8 @@ func lacks(text, field string) bool {
 // visibleTo removes the parts of the guarantee that only operators may see. Evidence and reasons can name
 // nodes, secrets and other tenants' sinks.
 func visibleTo(id auth.Identity, g *writv1.Guarantee) *writv1.Guarantee {
-	// Operators get the whole report. If one lacks the permission View, the gateway redacts the response.
+	// Return the whole report to an operator. If the operator lacks the permission View, the gateway redacts
+	// it afterwards.
 	if id.IsOperator() {
 		return g
 	}

@@ -161,9 +161,9 @@ func (cs *Connections) remove(c *Conn) {
 	c.waiting, c.owner = nil, Owner{}
 }
 
-// makeSpace checks whether the connection limit and the tenant's fair share allow one more connection for the
-// client who, and returns an error if they do not. If an idle connection must be closed to admit the new one,
-// makeSpace returns the idle connection, and the caller must close it.
+// makeSpace returns an error unless the connection limit and the tenant's fair share allow the given client
+// one more connection. If an idle connection must be closed to admit the new one, makeSpace returns the idle
+// connection, and the caller must close it.
 func (cs *Connections) makeSpace(who Owner) (surplus *Conn, err error) {
 	full := cs.stats.Clients >= cs.max
 	if !full && (!cs.credentials.Shared(who.Tenant) || !overShare(len(cs.tenants[who.Tenant]), cs.max-cs.stats.Clients, fairShare)) {
@@ -185,7 +185,7 @@ func (cs *Connections) makeSpace(who Owner) (surplus *Conn, err error) {
 }
 
 // idlest returns the connection that has been idle for the longest time, or nil if none has been idle for
-// reclaimIdle. The parameter atLeast excludes the tenants that have fewer connections than that.
+// reclaimIdle. It considers only the tenants that have at least the given number of connections.
 func (cs *Connections) idlest(atLeast int) (idlest *Conn) {
 	longest, now := reclaimIdle, time.Now()
 	for conns := range maps.Values(cs.tenants) {

@@ -40,7 +40,7 @@ type Gate struct {
 	mu      sync.Mutex
 	total   inProgress
 	tenants map[string]*tenantLoad
-	// forgetAt is the size of the map tenants at which the entries of idle tenants are deleted.
+	// forgetAt is the number of tracked tenants at which the entries of idle tenants are deleted.
 	forgetAt int
 }
 
@@ -65,12 +65,14 @@ const (
 	// waitShare limits reads that wait for a version to 1/waitShare of the calls in progress. They may wait
 	// for a version that never comes, and would otherwise lock out commands.
 	waitShare = 4
-	// maxTenantBytes limits the total size of one tenant's requests. It is so low that the tenant's local and
-	// forwarded requests together cannot fill a single shard with the default limits (entities.ShardBytes).
+	// maxTenantBytes limits the total size of one tenant's requests in progress. It is low enough that the
+	// tenant's local and forwarded requests together stay below the default limit for one shard
+	// (entities.ShardBytes).
 	maxTenantBytes = 24 << 20
 	// maxIdleTenants is the number of idle tenants whose counters are kept.
 	maxIdleTenants = 1024
-	// rateBurst is the burst size of a tenant's rate limit, as a duration at that rate.
+	// rateBurst sets the burst size of a tenant's rate limit: a tenant may make one second's worth of calls
+	// at once.
 	rateBurst = time.Second
 )
 
@@ -274,8 +276,8 @@ func (a *Gate) checkTenant(t *tenantLoad, c charge) error {
 	return nil
 }
 
-// pay implements a token bucket (GCRA). It charges one call and returns 0, or returns how long the caller
-// must wait.
+// pay applies the tenant's rate limit (GCRA). If the rate allows another call, it counts the call and returns
+// 0. Otherwise it returns how long the caller must wait.
 func (t *tenantLoad) pay(now time.Time) time.Duration {
 	if t.paidUntil.Before(now) {
 		t.paidUntil = now

@@ -24,8 +24,9 @@ func WithoutWaiting(ctx context.Context, limit string) context.Context {
 	return context.WithValue(ctx, noWaitKey{}, limit)
 }
 
-// Context returns the context for a call that has begun on the connection. The call must not wait if the
-// connection has few free streams, or if the call would keep one of the last free connections busy.
+// Context returns the context for a call that has begun on the connection. The context forbids waiting (see
+// [WithoutWaiting]) if the connection has few free streams, or if the call is on an otherwise idle connection
+// and more than half of the allowed connections are busy.
 func (c *Conn) Context(ctx context.Context) context.Context {
 	if c == nil {
 		return ctx
@@ -73,6 +74,6 @@ func (a *Gate) nearlyFull(t *tenantLoad, c charge) string {
 }
 
 // waitFactor keeps a tenant's waiting calls from using up its whole fair share of a resource. A call may wait
-// only while the tenant stays within a smaller share, which is computed with the usual factor, such as
-// fairShare, divided by waitFactor.
+// only while the tenant stays within a smaller share. For example, the factor for the number of calls is then
+// fairShare/waitFactor instead of fairShare.
 const waitFactor = 3

@@ -22,8 +22,8 @@ type Limits struct {
 	// Command is the maximum payload of a command or query, in bytes.
 	Command int
 	// Message is the maximum size of a gRPC message in either direction, in bytes. gRPC refuses a larger
-	// message with RESOURCE_EXHAUSTED and no ErrorInfo. A command that fits this limit but exceeds the limit
-	// Command gets TOO_LARGE, with the name of that limit.
+	// message with RESOURCE_EXHAUSTED and no ErrorInfo. A command that is within Limits.Message but exceeds
+	// Limits.Command gets TOO_LARGE instead, with the name of the exceeded limit.
 	Message int
 	// InFlight is the maximum number of calls in progress. Calls from clients and calls from other nodes are
 	// counted separately.

@@ -32,7 +32,8 @@ type Credentials struct {
 }
 
 const (
-	// HashPrefix marks a name in the token table as the SHA-256 of a token, in hex.
+	// HashPrefix marks a key of the token table's JSON object as a token's SHA-256 in hex, rather than the
+	// token itself.
 	HashPrefix = "sha256:"
 	// shortToken is the length below which a token causes a warning.
 	shortToken = 16
@@ -122,7 +123,8 @@ func (t *tokenTable) summarize() {
 	t.hash = sha256.Sum256([]byte(strings.Join(lines, "\n")))
 }
 
-// hashOf returns the SHA-256 of the token that a name in the table represents.
+// hashOf returns a token's SHA-256, given a key of the token table's JSON object. The key is either the token
+// itself, or HashPrefix followed by the hash.
 func hashOf(name string) (hash [sha256.Size]byte, err error) {
 	hash = sha256.Sum256([]byte(name))
 	if len(name) >= len(HashPrefix) && strings.EqualFold(name[:len(HashPrefix)], HashPrefix) {
@@ -221,8 +223,9 @@ func (c *Credentials) Tokens() (count int, hash []byte) {
 	return 0, nil
 }
 
-// Authenticate returns the caller of a gRPC call, in the tenant that the call names. Its error is an
-// *[entity.Error]: UNAUTHENTICATED for a bad token, and DENIED or INVALID for a bad tenant.
+// Authenticate returns the identity of a gRPC call's caller. If the call names a tenant, the identity acts
+// for that tenant. The error is an *[entity.Error]: UNAUTHENTICATED for a bad token, and DENIED or INVALID
+// for a bad tenant.
 func (c *Credentials) Authenticate(ctx context.Context) (Identity, error) {
 	id, err := c.Bearer(ctx)
 	named := metadata.ValueFromIncomingContext(ctx, header.Tenant)

@@ -14,9 +14,9 @@ import (
 	"writ/actors/entity"
 )
 
-// NodeSecret authenticates the calls between the nodes of a cluster. Their service shares the clients' port
-// and trusts the tenant in each request, so without a secret anyone who reaches that port could act as a
-// node. It is safe for concurrent use, and implements credentials.PerRPCCredentials.
+// NodeSecret authenticates the calls between the nodes of a cluster. The gRPC service for those calls shares
+// the clients' port, and trusts the tenant in each request. Without a secret, anyone who reaches that port
+// could act as a node. A NodeSecret is safe for concurrent use, and implements credentials.PerRPCCredentials.
 type NodeSecret struct{ texts atomic.Pointer[[]string] }
 
 const (

@@ -75,10 +75,10 @@ func (id Identity) AllowMethod(method string, request proto.Message) error {
 	return nil
 }
 
-// allowDeletion returns DENIED unless the token is allowed to delete the entities of a tenant. Either the
-// token's "tenants" must include that tenant, or it must be the token's own tenant and the token must have
-// the permission Write. The second condition requires Write because every token has a tenant of its own, even
-// one that is meant only to drain nodes.
+// allowDeletion returns DENIED unless the token is allowed to delete the entities of a tenant. That is
+// allowed for the tenants in the token's "tenants" list. For the token's own tenant, it is also allowed with
+// the permission Write. Write is required because every token has a tenant of its own, even a token that is
+// meant only to drain nodes.
 func (id Identity) allowDeletion(tenant string) error {
 	if id.lists(tenant) || tenant == id.own && id.May(Write) {
 		return nil

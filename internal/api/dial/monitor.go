@@ -105,7 +105,7 @@ func (m *Monitor) Failure() *Error {
 	return m.failure
 }
 
-// Dialer returns the dial option that opens connections with connect. Use it together with
+// Dialer returns a dial option that opens connections with the given function. Use it together with
 // [Monitor.Credentials].
 func (m *Monitor) Dialer(connect func(context.Context, string) (net.Conn, error)) grpc.DialOption {
 	return grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
@@ -208,8 +208,8 @@ func (c *monitoredConn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// Close closes the connection and records a failure, because gRPC closes a connection whose keepalive pings
-// go unanswered.
+// Close closes the connection and records a failure. A close counts as a failure because it is how gRPC
+// reacts to unanswered keepalive pings.
 func (c *monitoredConn) Close() error {
 	c.fail(NoAnswer, net.ErrClosed)
 	return c.Conn.Close()

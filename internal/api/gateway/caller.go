@@ -14,8 +14,8 @@ import (
 )
 
 // This file has the entry points for calls that do not arrive over gRPC. They return an *entity.Error or a
-// context's error. Such callers can also use Read, Outcome and Cancel with the context from Authenticate, and
-// convert their errors with grpcerr.FromStatus.
+// context's error. A caller can also use the gRPC methods Read, Outcome and Cancel directly: pass them the
+// context from Authenticate, and convert their errors with grpcerr.FromStatus.
 
 // WithPeer returns a context that carries the caller's address for the logs.
 func WithPeer(ctx context.Context, address string) context.Context {

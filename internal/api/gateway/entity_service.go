@@ -106,7 +106,8 @@ func (s *EntityService) Submit(ctx context.Context, req *writv1.SubmitRequest) (
 	return answer, nil
 }
 
-// sender authenticates and authorizes the sender of a command, in the tenant that the command names.
+// sender authenticates and authorizes the sender of a command. If the command names a tenant, the returned
+// identity acts for that tenant.
 func (s *EntityService) sender(ctx context.Context, req *writv1.SubmitRequest) (auth.Identity, error) {
 	id, err := s.credentials.Authenticate(ctx)
 	if err == nil && req.Tenant != nil {
@@ -252,8 +253,8 @@ func (s *EntityService) status(err error) error {
 	return grpcerr.ToStatus(err)
 }
 
-// logUntyped logs an error that has no reason. Such an error is a bug in Writ, and its text is hidden from
-// callers.
+// logUntyped logs an error that has no [entity.Reason], unless it is a context's error. Such an error is a
+// bug in Writ, and its text is hidden from callers.
 func logUntyped(log *slog.Logger, err error) {
 	if entity.ReasonOf(err) == "" && !errors.Is(err, context.Canceled) && !errors.Is(err, context.DeadlineExceeded) {
 		log.Error("call failed without a reason", slog.Any("error", err))

@@ -28,11 +28,11 @@ import (
 // inProcess is the network name of calls that come from within this process.
 const inProcess = "pipe"
 
-// AuditLog records operators' calls. In its methods, who is "" for a caller without a known token, and
-// request may be nil.
+// AuditLog records operators' calls. The parameter "who" is the name of the caller's token, or empty if the
+// caller has no known token. The request may be nil.
 type AuditLog interface {
-	// Allowed records an authorized call of the client API. The log may record only some calls in detail, and
-	// calls describe to get the origin and the request of those.
+	// Allowed records an authorized call of the client API. If the log records the call in detail, it gets
+	// the origin and the request from the given callback.
 	Allowed(who, method string, describe func() (from, request string))
 	Begin(who, from, method string, request proto.Message) (end func(outcome string))
 	Refused(who, from, method string, request proto.Message, reason string)
@@ -54,7 +54,7 @@ type guard struct {
 func (g guard) tap(ctx context.Context, info *tap.Info) (context.Context, error) {
 	if conn := admission.ConnOf(ctx); conn.Anonymous() {
 		if who, err := g.caller(ctx, info.FullMethodName); err == nil {
-			// Ignore an error here, because the method hold returns it later.
+			// Ignore an error here, because guard.hold tries again later and returns it.
 			_ = conn.Identify(who)
 		}
 	}
@@ -184,7 +184,8 @@ func (g guard) admit(ctx context.Context, method string, request proto.Message) 
 		g.audit.Refused(id.Name, origin(ctx), method, request, string(entity.ReasonOf(err)))
 		return nil, err
 	}
-	// Audit the call that reports a finished backup, because an incremental backup may never call CopyShard.
+	// Of a backup's calls, audit only CopyShard and the report that the backup has finished. The report is
+	// audited because an incremental backup may never call CopyShard.
 	noted, _ := request.(*nodev1.NoteBackupRequest)
 
 	// Do not audit the other calls of a backup, which come every second.
@@ -197,8 +198,7 @@ func (g guard) admit(ctx context.Context, method string, request proto.Message) 
 // noteRefusal counts and logs a call that failed authentication or authorization. It must be deferred.
 func (g guard) noteRefusal(ctx context.Context, method string, err *error) {
 	if code := status.Code(*err); code == codes.Unauthenticated || code == codes.PermissionDenied {
-		// Pass on the reason as well as the message, because a handler's rejection can have the same status
-		// code.
+		// Pass on the reason, which tells a refusal from a handler's rejection with the same status code.
 		st := status.Convert(*err)
 		g.refusals.note(ctx, method, entity.Reason(grpcerr.Info(st.Proto()).GetReason()), st.Message())
 	}

@@ -150,9 +150,8 @@ func (s *NodeService) check(clusterID string, shard uint32, ref entity.Ref) erro
 	return nil
 }
 
-// checkCluster answers NOT_EXECUTED to a node of another cluster. The error is
-// retryable because an address may have moved from one cluster to another,
-// which the caller will find out.
+// checkCluster returns NOT_EXECUTED if the caller is a node of another cluster. The error is retryable,
+// because the caller may have used an outdated address that now belongs to this cluster.
 func (s *NodeService) checkCluster(id string) error {
 	own := s.cfg.ClusterID()
 	if own == "" {

@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// routesInterval is the minimum time between two messages on a stream that tell the client which nodes
-	// lead the shards.
+	// routesInterval is the minimum time between two updates of the routes on a stream. The routes tell the
+	// client which nodes lead the shards.
 	routesInterval = 250 * time.Millisecond
 	// maxRoutesRepeat is the longest time before unchanged routes are sent again on a busy stream.
 	maxRoutesRepeat = 32 * time.Second

@@ -51,8 +51,8 @@ type ServerConfig struct {
 	Logger   *slog.Logger
 	// Observe may be nil.
 	Observe Observer
-	// Position returns the epoch of the cluster, which each restore increases, and the id of the original
-	// cluster from which it descends. It may be nil.
+	// Position returns the cluster's epoch, which each restore increases, and its lineage: the id of the
+	// original cluster, before any restore. It may be nil.
 	Position func() lineage.Position
 }
 

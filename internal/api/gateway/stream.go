@@ -72,8 +72,8 @@ type streamJob[Req any] struct {
 }
 
 // serveStream answers the commands of a stream. It returns when the caller has closed its side and received
-// all responses, or has disconnected. When the channel stopping is closed, it asks the caller to close the
-// stream, if the stream is a shared one.
+// all responses, or has disconnected. If the stream is shared and the server begins to stop, serveStream asks
+// the caller to close it.
 func serveStream[Req streamRequest](wire grpc.ServerStream, calls streamCalls[Req], limits apilimits.Limits, stopping <-chan struct{}, log *slog.Logger) error {
 	s := &streamServer[Req]{
 		wire: wire, calls: calls, log: log, window: limits.StreamInFlight,

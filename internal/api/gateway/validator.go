@@ -54,9 +54,9 @@ func newValidator(registry *entity.Registry, limits apilimits.Limits, names apil
 	return f
 }
 
-// known returns a comma-separated list of the public message types for which the function find returns a
-// handler. It searches the global protobuf registry, which is complete because every handled message is
-// linked into the binary.
+// known returns a comma-separated list of the public message types that have a handler, according to the
+// given lookup function. It searches the global protobuf registry, which is complete because every handled
+// message is linked into the binary.
 func known(find func(name string) *entity.Handler) string {
 	var names []string
 	protoregistry.GlobalTypes.RangeMessages(func(mt protoreflect.MessageType) bool {
@@ -173,8 +173,8 @@ func (f *validator) outcome(ctx context.Context, req *writv1.OutcomeRequest) (*w
 	if handler == nil {
 		return nil, withFullName(f.hintAtQuery(def, name, unknownType("command", name, f.commands[def.Name()])), name, def.Commands())
 	}
-	// Refuse commands that clients cannot send. Otherwise a client could cancel the key of a source's
-	// command.
+	// Refuse command types that clients are not allowed to submit. Otherwise a client could cancel the key of
+	// a command that comes from a source.
 	if err := handler.Admit(entity.Caller{}); err != nil {
 		return nil, err
 	}
@@ -273,8 +273,8 @@ func (f *validator) key(ctx context.Context, req keyed, optional bool) (string, 
 	return key, nil
 }
 
-// payload finds the handler of a command or query. The node that runs the handler
-// decodes the message.
+// payload checks the size of a command or query, and returns its handler. It does not decode the message; the
+// node that runs the handler does that.
 func (f *validator) payload(what, registered string, find func(string) *entity.Handler, packed *anypb.Any) (*entity.Handler, error) {
 	if packed == nil {
 		return nil, entity.Errorf(entity.Invalid, "the request holds no %s", what)

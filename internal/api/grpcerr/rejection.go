@@ -48,7 +48,8 @@ func Rejection(answer *writv1.SubmitResponse) *spb.Status {
 	return st
 }
 
-// Info returns the ErrorInfo that Writ attached to a status. Without one, the reason is REJECTED.
+// Info returns the ErrorInfo that Writ attached to a status. If there is none, it returns a new ErrorInfo
+// with the reason REJECTED.
 func Info(st *spb.Status) *errdetails.ErrorInfo {
 	for _, d := range status.FromProto(st).Details() {
 		if info, ok := d.(*errdetails.ErrorInfo); ok && info.GetDomain() == Domain {

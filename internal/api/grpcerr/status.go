@@ -172,6 +172,6 @@ func addDetail(st *spb.Status, detail proto.Message) {
 	}
 }
 
-// ErrSuperseded is the cause with which a call's context is cancelled when the called node has not answered
-// and no longer leads the shard.
+// ErrSuperseded is the cause given when a call's context is cancelled because the called node has not
+// answered and no longer leads the shard.
 var ErrSuperseded = errors.New("it no longer leads the shard and does not answer")

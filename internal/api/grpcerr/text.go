@@ -30,7 +30,8 @@ func truncateText(s string) string { return fitHeader(s, maxTextBytes, maxEncode
 // Short truncates s to limit bytes of valid UTF-8, so that an error can quote it.
 func Short(s string, limit int) string { return fitHeader(s, limit, 3*limit) }
 
-// fitHeader shortens s, with an ellipsis, to limit bytes and to encodedLimit bytes once percent-encoded.
+// fitHeader truncates s so that it has at most limit bytes, and at most encodedLimit bytes when
+// percent-encoded. A truncated result ends with an ellipsis.
 func fitHeader(s string, limit, encodedLimit int) string {
 	long := len(s) > limit+utf8.UTFMax
 	if long {

@@ -167,8 +167,8 @@ func (a *API) fail(w http.ResponseWriter, r *http.Request, err error) {
 }
 
 func (a *API) serve(w http.ResponseWriter, r *http.Request, call func(*http.Request) error) {
-	// Set the deadlines per request, because the server's own timeouts would also cut off profiles on this
-	// port. The server resets them for the next request.
+	// Set the deadlines per request, because server-wide timeouts would also cut off long pprof requests on
+	// this port. The server resets the deadlines for the next request.
 	control := http.NewResponseController(w)
 	_ = control.SetReadDeadline(time.Now().Add(callTimeout + time.Second))
 	_ = control.SetWriteDeadline(time.Now().Add(2 * callTimeout))

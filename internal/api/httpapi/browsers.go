@@ -15,7 +15,7 @@ import (
 // Browsers says which web pages may call the API. The check is needed even on a trusted network, because any
 // page can make a browser inside that network send requests.
 type Browsers struct {
-	// Origins are the allowed pages, such as https://shop.example; "*" is all.
+	// Origins lists the origins of the allowed pages, such as https://shop.example. The entry "*" allows all.
 	Origins []string
 	// Hosts are the host names under which the node may be called, besides localhost and IP addresses. If the
 	// node has tokens, every name is accepted.

@@ -5,7 +5,7 @@ import (
 )
 
 // console serves the paths under /console/. The console shows entities, so it is available only on a port
-// with the client API, and under the same host names.
+// that serves the client API. It accepts the same host names as that API.
 func (a *API) console(w http.ResponseWriter, r *http.Request, p Port) {
 	if !p.Commands {
 		http.Error(w, "The console is served with the HTTP API, which this port does not serve: start the node with --tokens or --http-api on, or use the address given in --http-api.", http.StatusNotFound)

@@ -12,8 +12,8 @@ import (
 // a webhook that the source ignores.
 type Receiver func(ctx context.Context, source string, header http.Header, body []byte) (*writv1.SubmitResponse, error)
 
-// webhook serves a webhook. It requires no token and no origin, because the signature authenticates the
-// request.
+// webhook serves a webhook. It checks neither a token nor the Origin header, because the signature
+// authenticates the request.
 func (a *API) webhook(w http.ResponseWriter, r *http.Request, receive Receiver, source string) error {
 	if r.Method != http.MethodPost {
 		w.Header().Set("Allow", http.MethodPost)

@@ -50,8 +50,8 @@ type Transport interface {
 	Probe(ctx context.Context, address string) error
 	// Dial connects directly.
 	Dial(ctx context.Context, address string) (net.Conn, error)
-	// Tunnel connects to an address through the node named via. The context ctx limits the attempt to
-	// connect. The connection is closed when the second context, life, ends.
+	// Tunnel connects to an address through the given intermediary node. The first context limits the attempt
+	// to connect. The connection is closed when the second context ends.
 	Tunnel(ctx, life context.Context, via, address string) (net.Conn, error)
 	// Rerouted reports that the path to a gRPC address has changed. Calls in progress may finish on the old
 	// path, unless broken is set.
@@ -290,7 +290,8 @@ func (m *Mesh) findIntermediary(ctx context.Context, l *link) string {
 		}
 	}
 	slices.Sort(candidates)
-	// Start after the peer's own name, so that a large cluster spreads its tunnels over many nodes.
+	// Start with the first candidate whose name sorts after that of the link's node, so that a large cluster
+	// spreads its tunnels over many nodes.
 	first, _ := slices.BinarySearch(candidates, l.node)
 	first, l.turn = first+l.turn, l.turn+candidatesPerCheck
 	m.mu.Unlock()

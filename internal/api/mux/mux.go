@@ -77,8 +77,8 @@ const (
 	Sent
 )
 
-// Call sends a request and waits for its response. Its error is a gRPC status, which reflects the end of ctx
-// or is UNAVAILABLE if the stream broke. Call does not use the request after it returns.
+// Call sends a request and waits for its response. Its error is a gRPC status: CANCELLED or DEADLINE_EXCEEDED
+// if ctx has ended, or UNAVAILABLE if the stream broke. The request may be reused once Call has returned.
 func (c *Client[Req, Resp]) Call(ctx context.Context, req Req) (resp Resp, sendStatus SendStatus, err error) {
 	s, size := c.current.Load(), proto.Size(req)
 	if s == nil || ctx.Err() != nil || size > MaxRequestBytes {
@@ -112,9 +112,9 @@ func (c *Client[Req, Resp]) replace(s *stream[Req, Resp]) {
 	s.retire()
 }
 
-// Prepare opens a new stream in the background, unless the current stream's lifetime or the pause after a
-// failure is still running. Call it after a unary call has succeeded, which shows that the node is reachable
-// and that there is traffic.
+// Prepare opens a new stream in the background. It does nothing until the current stream's lifetime, or the
+// pause after a failure, has passed. Call it after a unary call has succeeded, which shows that the node is
+// reachable and that there is traffic.
 func (c *Client[Req, Resp]) Prepare() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

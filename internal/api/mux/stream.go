@@ -33,7 +33,8 @@ type stream[Req proto.Message, Resp Response] struct {
 	// queue[head:] is what the writer has yet to send.
 	queue []*call[Resp]
 	head  int
-	// retired is set once the stream accepts no more calls. It ends when the last call has finished.
+	// retired is set once the stream accepts no more calls. The stream then ends when its last call has
+	// finished.
 	retired bool
 	// finish starts a timer that cancels the stream after a grace period (the constant linger), in case the
 	// other side does not end it.
@@ -58,8 +59,8 @@ func newStream[Req proto.Message, Resp Response](cfg *Config[Req, Resp]) *stream
 	return s
 }
 
-// run opens the stream and reads it until it ends. It reports whether the node accepted the stream and it
-// ended without breaking a call.
+// run opens the stream and reads it until it ends. It returns true if the node accepted the stream, and the
+// stream ended only after it was retired and all its calls had finished.
 func (s *stream[Req, Resp]) run(accepted func()) (orderly bool) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var writer sync.WaitGroup
@@ -87,8 +88,8 @@ func (s *stream[Req, Resp]) run(accepted func()) (orderly bool) {
 	}
 }
 
-// greet opens the stream and reports whether the node accepts it. A node that does not support shared streams
-// refuses the hello as a malformed command.
+// greet opens the stream, sends a hello message, and reports whether the node accepts the stream. A node that
+// does not support shared streams refuses that message as a malformed command.
 func (s *stream[Req, Resp]) greet(ctx context.Context) bool {
 	var err error
 	if s.wire, err = s.cfg.Open(ctx); err != nil {
