@@ -21,7 +21,7 @@ type Orphan struct{ *Store }
 func OpenOrphan(path string) (Orphan, error) {
 	header, err := Peek(path)
 	if err != nil {
-		_, verifyErr := Verify(path, Config{}) // call Verify, whose error tells corruption from a transient failure
+		_, verifyErr := Verify(path, Config{}) // Verify's error says whether the file is corrupt or the failure is transient
 		return Orphan{}, cmp.Or(verifyErr, err)
 	}
 	s, err := Open(Config{
@@ -43,9 +43,9 @@ func (o Orphan) edit(change func(machine.Editor) error) error {
 }
 
 // Rehome turns the file into the first snapshot of a Raft group in another cluster, and returns its header.
-// The index and the term continue from their old values instead of restarting. The index forces a new replica
-// to fetch this file, because it cannot catch up from an empty log. The higher term lets the new leader
-// recognize the timers that were set with another leader's clock.
+// It increases the index and the term by one instead of resetting them. The new log therefore lacks its first
+// entries, which forces a new replica to fetch this file. The higher term lets the new leader recognize the
+// timers that were set with another leader's clock.
 func (o Orphan) Rehome(clusterID string, epoch, generation uint64, configuration []byte) (*recordv1.ShardMeta, error) {
 	err := o.edit(func(machine.Editor) error {
 		m := o.machine.Header
@@ -119,9 +119,9 @@ func (o Orphan) ParkLane(name LaneName, reason string) error {
 	})
 }
 
-// MarksRemovedThrough tells which applied marks for the emitter "source" this shard may have removed as idle:
-// only those of lanes that were last used at or before the returned time. The time is in the log time of the
-// emitter's shard, and is 0 if no such marks were removed.
+// MarksRemovedThrough returns the cutoff time up to which this shard may have removed idle applied marks for
+// the emitter "source". A lane that was used after that time has not lost its mark. The time is in the log
+// time of the emitter's shard, and is 0 if no such marks were removed.
 func (o Orphan) MarksRemovedThrough(source entity.Ref) (logTime int64, err error) {
 	hash := sharding.Hash(source)
 	err = o.readPurge(func(v *shardfile.View) error {

@@ -51,7 +51,7 @@ type Selected struct {
 	// Indexed holds the entity's index values, as an encoded Indexed message.
 	Indexed []byte
 	state   []byte
-	// Changed is the shard's change number at the last write of the state.
+	// Changed is the value that the shard's change counter had after the last write of this entity's state.
 	Changed uint64
 }
 
@@ -83,7 +83,7 @@ type Step struct {
 }
 
 // Select visits the next few entities of a selection after a position. With a nil visitor it only counts
-// them. It counts a whole kind in a single step.
+// them. Counting all entities of a kind takes only one call, because the store keeps that total.
 func (s *Store) Select(sel Selection, after Place, visit Visitor) (step Step, err error) {
 	kind := codec.KindKey(sel.Tenant, sel.Kind)
 	list := false

@@ -107,7 +107,8 @@ func (sp *Split) abortOn(err error) error {
 // succeeded.
 func (sp *Split) Abort() { sp.flusher.abortCopy(sp.copying, errAborted) }
 
-// Copy copies the remaining content, and verifies that both files add up to the store's hashes.
+// Copy copies the remaining data into the children's files. It then verifies that the sum of the children's
+// hashes equals the parent's hash.
 func (sp *Split) Copy(ctx context.Context, pause Pause) error {
 	return sp.abortOn(sp.flusher.copyAll(ctx, sp.copying, pause))
 }

@@ -95,8 +95,9 @@ func (c Config) identity(generation uint64) *shardfile.Identity {
 	}
 }
 
-// Verify makes the full check of [Open] on a received snapshot file that is not open, and returns its
-// header. It does not compare the replica generation, which is the sender's, and does not change the file.
+// Verify checks a received snapshot file as thoroughly as a full [Open] does, and returns its header. The
+// file must not be open, and is not changed. Verify ignores the replica generation in the file, which is the
+// sender's.
 func Verify(path string, want Config) (*recordv1.ShardMeta, error) {
 	header, err := shardfile.Verify(path, want.identity(0))
 	if err != nil {
@@ -214,8 +215,8 @@ func (s *Store) Format() uint32 {
 	return s.machine.Header.Format
 }
 
-// StateHash returns the last applied index and the hash of the content there. A new leader sends both
-// in its TermStart record.
+// StateHash returns the last applied index and the hash of the shard's data at that index. A new leader sends
+// both in its TermStart record.
 func (s *Store) StateHash() (index uint64, hash []byte) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()

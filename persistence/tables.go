@@ -68,9 +68,8 @@ func (c *contents) prefetchTables(name string) {
 }
 
 // PinEntity returns an entity's record and its tables as of one moment, while Apply continues. The tables can
-// be read until ctx ends. The caller must end ctx soon, because the file cannot be reopened or closed until
-// then. When ctx ends, the tables are released even if their reader never returns, such as a handler that
-// hangs.
+// be read until ctx ends, and are then released even if the handler that reads them hangs. The caller must
+// end ctx soon, because the file cannot be reopened or closed until then.
 func (s *Store) PinEntity(ctx context.Context, ref entity.Ref) (*recordv1.EntityRecord, entity.Entries, error) {
 	s.scans.RLock()
 	var record []byte
@@ -94,7 +93,8 @@ func (s *Store) PinEntity(ctx context.Context, ref entity.Ref) (*recordv1.Entity
 	return rec, p, proto.Unmarshal(record, rec)
 }
 
-// pinnedTables reads the tables of one entity from a detached view.
+// pinnedTables reads the tables of one entity from a fixed view of the store, which later changes do not
+// affect.
 type pinnedTables struct {
 	store *Store
 	ref   entity.Ref

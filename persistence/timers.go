@@ -29,7 +29,7 @@ func timerIn(p *recordv1.Payload) (*recordv1.Timer, error) {
 	return t, proto.Unmarshal(p.GetData(), t)
 }
 
-// TimerNames returns the names of an entity's first timers in key order, up to limit.
+// TimerNames returns the names of up to limit timers of an entity, in the order in which they are stored.
 func (s *Store) TimerNames(ref entity.Ref, limit int) (names []string, err error) {
 	prefix := string(codec.AppendRef(nil, ref))
 	err = s.read(func(v *shardfile.View) error {
@@ -111,7 +111,7 @@ func (s *Store) DueTimers(
 	return next, err
 }
 
-// yieldTimer decodes a pair of the timers bucket and yields it, if it holds a timer.
+// yieldTimer decodes a key and value from the timers bucket. If they hold a timer, it yields that timer.
 func yieldTimer(position, key string, value []byte, yield func(string, entity.Ref, string, *recordv1.Timer)) error {
 	ref, rest, err := codec.CutRef(key)
 	if err != nil {

@@ -74,8 +74,8 @@ type View struct {
 	Broken map[uint64]bool
 	// MaxMoving limits the number of shards that move at the same time. Less than 1 counts as 1.
 	MaxMoving int
-	// MaxMovingPerNode limits the number of moving shards that have a replica on the same node. Zero means no
-	// limit.
+	// MaxMovingPerNode limits how many of the shards on any one node may be moving at the same time. Zero
+	// means no limit.
 	MaxMovingPerNode int
 	// Weights has the extra weight of each shard. A missing shard has only the base weight.
 	Weights map[uint32]Weight
@@ -341,9 +341,10 @@ func (p *planner) leader(number uint32, members []member) (best *host) {
 }
 
 // best returns the best usable host for a new replica of the shard s, or nil if there is none. The parameter
-// "keep" lists the shard's replicas that stay, and "allow", if not nil, filters the hosts. In this order,
-// best prefers the zone with the fewest of those replicas, a host that is below its limit of concurrent
-// moves, the lowest total weight, and the highest rendezvous hash.
+// "keep" lists the shard's replicas that stay, and "allow", if not nil, filters the hosts.
+//
+// It prefers a host in the zone with the fewest replicas that stay. Ties go to a host that is below its limit
+// of concurrent moves, then to the lowest total weight, and then to the highest rendezvous hash.
 func (p *planner) best(s *shard, keep []member, allow func(*host) bool) (best *host) {
 	for _, h := range p.usable {
 		if holds(keep, h) || (allow != nil && !allow(h)) {

@@ -7,10 +7,10 @@ import (
 	"slices"
 )
 
-// tolerance keeps small differences in weight from causing moves, because weights are only estimates. A
-// node's weight may exceed another's by 1/tolerance of its extra weight, which is the part that comes from
-// the size and load of its shards. If all shards are empty and idle, there is no extra weight, and the
-// numbers of replicas are balanced exactly.
+// tolerance keeps small differences in weight from causing moves, because weights are only estimates. A node
+// may be heavier than another by 1/tolerance of its own extra weight, which is the weight that comes from the
+// size and load of its shards. If all shards are empty and idle, there is no extra weight, and the numbers of
+// replicas are balanced exactly.
 const tolerance = 16
 
 // exceeds reports whether b is so much heavier than "other" that a replica or leadership of the given weight
@@ -57,12 +57,12 @@ func (p *planner) spreadLoad(yield func(*shard, Change) bool) {
 	if !p.mayRebalance() {
 		return
 	}
-	widest := int64(0) // the largest weight difference so far that a move can reduce, even if that move has to wait for others
+	widest := int64(0) // the largest gap so far for which a move exists, even if that move cannot start yet
 	for _, pair := range p.imbalances() {
 		from, to := pair.from, pair.to
 		switch free := p.free(from) && p.free(to); {
 		case 2*pair.gap < widest:
-			return // stop, because the pending moves for larger differences may fix this one too
+			return // stop, because the moves for the much larger gaps may close this gap too
 		case pair.gap != from.replicas.weight-to.replicas.weight, widest > 0 && !free:
 			continue
 		}
@@ -154,7 +154,7 @@ func (p *planner) spreadLeaders(yield func(*shard, Change) bool) {
 func (p *planner) nextTransfer() (*shard, *host) {
 	sources := slices.Clone(p.usable)
 	slices.SortStableFunc(sources, func(a, b *host) int { return cmp.Compare(b.leads.weight, a.leads.weight) })
-	seen := map[*host]bool{} // visited hosts, shared by all searches: a host that cannot relieve a heavier source cannot relieve a lighter one
+	seen := map[*host]bool{} // shared by all searches, because a host that cannot take a leadership from a heavier source cannot take one from a lighter source
 	for _, source := range sources {
 		if seen[source] || !source.leads.exceeds(sources[len(sources)-1].leads, BaseWeight) {
 			continue

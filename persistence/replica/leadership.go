@@ -82,10 +82,12 @@ func (l *Leadership) ProposeWithin(timeout time.Duration, rec *recordv1.Record, 
 	l.batcher.add(rec, done, timeout)
 }
 
-// Barrier calls the function "done" once everything committed before the call is applied on this replica, and
-// leadership has been confirmed after the call. A read from the store is then linearizable. The callback runs
-// in order with those of Propose, and gets the same errors. Barrier writes nothing: leadership is confirmed
-// by the entry of the records batched with it, or by a round of heartbeats.
+// Barrier makes a read from the store linearizable. It calls the function "done" once this replica has
+// applied everything that was committed before the call, and a majority has since confirmed its leadership.
+// The callback runs in order with those of Propose, and gets the same errors.
+//
+// Barrier writes nothing. If it is batched with records, the commit of their log entry confirms the
+// leadership. Otherwise a round of heartbeats does.
 func (l *Leadership) Barrier(done func(error)) { l.batcher.add(nil, done, 0) }
 
 // Checkpoint proposes a record that makes every replica remember its state hash at the record's index, under

@@ -70,7 +70,7 @@ func (l *loop) run() {
 			return
 		}
 		if l.rounds.busy() {
-			runtime.Gosched() // yield, so that the other shards of this group commit can propose in the same iteration
+			runtime.Gosched() // yield, so that other shards can add their proposals to this iteration and share its sync
 		}
 		for range len(l.inbox) {
 			(<-l.inbox)()
@@ -127,7 +127,8 @@ func (l *loop) step(g *group, f func(*consensus.Core)) {
 	}
 }
 
-// receive passes messages from another node to their groups. A core ignores a message for another generation.
+// receive passes messages from another node to their groups. A Raft core ignores a message that is addressed
+// to a different replica generation.
 func (l *loop) receive(messages []transport.Envelope) {
 	for _, m := range messages {
 		if g := l.groups[m.Shard]; g != nil && g.key.Epoch == m.Epoch && !g.suspended.Load() {

@@ -29,9 +29,9 @@ const (
 	maxThrottle = 100 * time.Millisecond
 )
 
-// quickOpen returns persistence.Config.QuickOpen for a replica that is being opened. It returns 0 for a
-// replica that is reopened after a failure, because only a full verification can show whether the file is
-// corrupt.
+// quickOpen returns the file size from which a replica may open its shard file without a full verification.
+// If the replica is being reopened after a failure, it returns 0, which forces a full verification. Only that
+// can show whether the file is corrupt.
 func (h *Host) quickOpen(key raftlog.Key) int64 {
 	if _, again := h.openedBefore.LoadOrStore(key, true); again {
 		return 0

@@ -49,8 +49,8 @@ type Meta struct {
 }
 
 // OpenMeta opens the node's replica of the meta group, or creates it if it has never existed. It returns a
-// *LogCorruptionError if that replica or the log is corrupt, because an incarnation has only one such replica
-// and the node cannot work without it.
+// *LogCorruptionError if the log or that replica is corrupt. The node cannot work without its meta replica,
+// and can get a new one only as a new incarnation.
 func (h *Host) OpenMeta(c MetaConfig) (*Meta, error) {
 	self := h.server(c.Generation)
 	if err := errors.Join(self.Validate(), validateBootstrap(c.Bootstrap, self)); err != nil {

@@ -172,9 +172,9 @@ func (m *Meta) listSnapshots() (dirs []string, err error) {
 	return slices.SortedFunc(maps.Keys(indexes), func(a, b string) int { return cmp.Compare(indexes[b], indexes[a]) }), err
 }
 
-// newestSnapshot returns the newest intact snapshot, or the empty state. It skips a corrupt snapshot. That is
-// harmless if the log reaches back to the previous snapshot, which group.start checks. It fails for a
-// snapshot that is unreadable for another reason, because that snapshot may be intact.
+// newestSnapshot returns the newest intact snapshot, or the empty state if there is none. It skips corrupt
+// snapshots, which is harmless if the log reaches back to the snapshot that it returns; group.start checks
+// that. Any other read error makes it fail, because the snapshot may be intact.
 func (m *Meta) newestSnapshot() (*metaState, error) {
 	dirs, err := m.listSnapshots()
 	for _, dir := range dirs {

@@ -29,8 +29,8 @@ func (p peerHandler) Receive(ctx context.Context, messages []transport.Envelope)
 	l.post(ctx, func() { l.receive(messages) })
 }
 
-// Lost implements transport.Handler. Followers of the lost node start an election without waiting for a
-// timeout, which makes the takeover after a process has died quick.
+// Lost implements transport.Handler. Replicas whose leader was on the lost node start an election without
+// waiting for a timeout. That makes failover quick when a process dies.
 func (p peerHandler) Lost(node string) {
 	l := p.host.loop
 	l.post(p.host.ctx, func() { l.stepAll(func(c *consensus.Core) { c.Lost(node) }) })

@@ -161,10 +161,12 @@ func (r *Replica) Leadership() *Leadership {
 	return nil
 }
 
-// Ready reports whether the replica knows a leader, is a voter in the committed configuration, and has
-// applied everything that its leader had committed at their first contact after the start. If not, it says
-// why. A learner is not ready even when it has caught up. Otherwise a rolling restart would stop the next
-// voter while this replica does not count toward the majority yet.
+// Ready reports whether the replica knows a leader, is a voter in the committed configuration, and has caught
+// up. If not, it says why. To catch up, the replica must apply everything that was committed when it first
+// heard from a leader after starting.
+//
+// A learner is never ready. Otherwise a rolling restart would stop the next voter while this replica does not
+// count toward the majority yet.
 func (r *Replica) Ready() (ok bool, reason string) {
 	if state, reason := r.currentState(); state != Serving {
 		return false, string(state) + ": " + reason

@@ -65,8 +65,8 @@ func (h *Host) eachServing(do func(*Replica)) {
 	}
 }
 
-// expire removes the log entries before the index that SetAgeMark stored, if that was at least the given
-// period ago, and then stores the current index and time. It reports whether it has trimmed the log.
+// expire trims the log if its age mark (see Host.expireLogs) is at least the given period old. It removes the
+// entries before the mark's index, and then stores a new mark. It reports whether it has trimmed the log.
 func (r *Replica) expire(period time.Duration) bool {
 	index, at := r.log.AgeMark()
 	age := time.Since(time.Unix(0, at))
@@ -133,8 +133,9 @@ func (h *Host) purge(ctx context.Context) error {
 	return fmt.Errorf("the logs of shards %v keep old entries for a follower or a backup that is behind: try again when it has caught up", held)
 }
 
-// purge discards the latest copy, and stops retaining log entries for copies that nobody reads any more. At
-// worst, a follower that has just received a copy will need another one.
+// purge discards the latest cached copy of the shard file. Unless an older copy is still being read, it also
+// releases the log entries that were kept for the receivers of copies. At worst, a follower that has just
+// received a copy will need another one.
 func (c *copies) purge() {
 	c.making.Lock()
 	defer c.making.Unlock()

@@ -87,8 +87,8 @@ func (w *rollbackDetector) stage(b raftlog.Batch, votes bool) (last uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	s := &w.stamps
-	// Write a new stamp if one is due and the active format supports stamps. An existing stamp proves that
-	// the format is active, even before the meta group has caught up after a start.
+	// Write a new stamp if one is due and the active format supports stamps. Just after a start, this node
+	// may not know the active format yet, but an existing stamp proves that stamps are supported.
 	if (votes || time.Since(w.stamped) >= stampInterval) && (s.Last > 0 || w.host.ActiveFormat() >= format.Backups) {
 		now := time.Now()
 		next := max(s.Last+1, uint64(max(now.UnixMilli(), 0)))
@@ -111,9 +111,9 @@ type stampsSent struct {
 	stamp  uint64
 }
 
-// announce returns an envelope for the peer "to" with this node's latest stamp and the stamp that this node
-// remembers of that peer. It returns false if there is nothing new to send on the connection, whose state is
-// in the parameter "before".
+// announce returns an envelope for the given peer. It carries this node's latest stamp, and the peer's stamp
+// as this node remembers it. The parameter "before" records what was already sent on the connection, and
+// announce returns false if there is nothing new to send.
 func (w *rollbackDetector) announce(to Server, before *stampsSent) (e transport.Envelope, ok bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -57,11 +57,12 @@ type Uncommitted struct {
 }
 
 // Salvage recovers the data in the directory of a stopped node. It changes nothing there, and works on copies
-// in an empty directory, which is given by the parameter "work".
+// in the directory "work", which must be empty.
 //
 // It applies each log to its end, because an entry beyond the known commit index may have been acknowledged
-// to a client. It is also possible that the lost nodes had replaced such an entry, so Salvage lists the entry
-// and marks its events as salvaged.
+// to a client. Such an entry may also never have been committed, because a leader on the lost nodes may have
+// overwritten it. Salvage therefore lists its commits in [ShardRemains.Uncommitted], and marks its events as
+// salvaged.
 func Salvage(ctx context.Context, dir, work, clusterID string, metaGeneration uint64) (r *Remains, err error) {
 	r = &Remains{}
 	h := idleHost(Config{Dir: dir, ClusterID: clusterID})

@@ -27,8 +27,8 @@ func (r *Replica) apply(e consensus.Entry) (results []error, err error) {
 	switch unflushed, limit := r.store.UnflushedBytes(), r.host.config.UnflushedMax; {
 	case err != nil:
 	case (unflushed > limit || r.store.Backlogged()) && !r.view().Leads:
-		// On a follower, wait for a flush, so that a replay of the log stays within the memory budget. A
-		// leader does not need that, because admission control slows its clients down.
+		// On a follower, wait for a flush, so that replaying the log cannot exceed the memory budget. A
+		// leader need not wait, because admission control slows its clients down.
 		err = r.persist()
 	case unflushed > limit:
 		err = fmt.Errorf("%d bytes are applied but not in the shard file: the disk does not keep up", unflushed)

@@ -21,8 +21,8 @@ const (
 	// splitCopyShare is the share of one CPU that copying for a split may use while the node is busy.
 	splitCopyShare = 0.125
 	// These are the flush intervals during a split: readyFlush applies once the children's files are ready,
-	// and sealingFlush shortly before the Seal record ends the parent shard. They are short because commands
-	// must wait while a replica writes the data that is still unflushed at that record.
+	// and sealingFlush shortly before the Seal record ends the parent shard. They are short so that little
+	// data is unflushed at the seal, because commands must wait while that data is written.
 	readyFlush   = 250 * time.Millisecond
 	sealingFlush = 25 * time.Millisecond
 	// sealNotice is how long a leader waits before it proposes the Seal record. That gives its followers time
@@ -191,7 +191,7 @@ func (s *splitter) noticeSeal() {
 	s.start()
 }
 
-// start wakes the goroutine, and starts it if necessary. The caller holds mu.
+// start wakes the splitter's goroutine, or starts it if it is not running. The caller holds mu.
 func (s *splitter) start() {
 	syncutil.Signal(s.wake)
 	if !s.running && s.status.Phase != SplitCreated {

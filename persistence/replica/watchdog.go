@@ -132,9 +132,9 @@ func (g *group) hangs() string {
 	return ""
 }
 
-// flushWatch records when the current flush of a replica's file started waiting for the node's flushSlot
-// semaphore, and when it started writing. Times are in nanoseconds since the field "started", or 0 if not
-// applicable.
+// flushWatch times the current flush of a replica's file. It records when the flush began to wait for the
+// node's flushSlot semaphore, and when it began to write. Both times are in nanoseconds since the field
+// "started", and are 0 unless the flush is in that stage.
 type flushWatch struct {
 	started          time.Time
 	waiting, writing atomic.Int64

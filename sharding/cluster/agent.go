@@ -28,9 +28,9 @@ type Agent struct {
 
 const (
 	agentInterval = time.Second
-	// The agent slows down when it is idle. Once the number of consecutive steps with no work, no error and
-	// no call of Poke reaches calmSteps, the interval is multiplied by calmIntervals. That saves traffic,
-	// because each step of the controller asks all nodes about their replicas.
+	// The agent slows down when it is idle. After calmSteps consecutive steps with no work, no error and no
+	// call of Poke, it multiplies its interval by calmIntervals. That saves traffic, because each step of the
+	// controller asks all nodes about their replicas.
 	calmSteps, calmIntervals = 10, 3
 	// agentBusyInterval is the pause after a step that may have more to do.
 	agentBusyInterval = 20 * time.Millisecond

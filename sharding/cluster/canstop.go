@@ -57,8 +57,9 @@ func collectReports(ctx context.Context, reporter NodeReporter, nodes []string) 
 	return reports
 }
 
-// stopCheck holds two rounds of reports, by node. A follower's report from the second round is compared with
-// its leader's report from the first, because under load a follower is always slightly behind.
+// stopCheck holds two rounds of reports, by node. A follower counts as caught up if, by the second round, it
+// has reached the point where its leader was in the first. Reports from the same moment would not work,
+// because under load a follower is always slightly behind.
 type stopCheck struct {
 	node           string
 	earlier, later map[string]*nodev1.ReportResponse

@@ -35,7 +35,8 @@ type ControllerConfig struct {
 	// Grace is how long a node may be unreachable before its replicas are placed elsewhere. The default is
 	// five minutes.
 	Grace time.Duration
-	// MaxMoving limits the number of moving shards that have a replica on the same node. The default is 2.
+	// MaxMoving limits how many of the shards on any one node may be moving at the same time. The default is
+	// 2.
 	MaxMoving int
 	Meta      Meta
 	Members   MetaMembers

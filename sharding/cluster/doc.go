@@ -45,11 +45,14 @@
 // # Splits
 //
 // A split is an entry in the meta state that moves from QUEUED through PREPARING to SEALING. It starts when
-// its shard is settled and the shard's nodes have no other split, and it freezes the shard's placement. The
-// controller sets SEALING when the replicas have written the children's files. Until then, a cancellation
-// only deletes the entry. Afterwards the split cannot be cancelled, so no cancellation can race with the
-// seal. The replicas seal the parent and start the children without the meta group. When both children have
-// leaders, one change of the meta state replaces the parent with them, and the nodes drop the parent.
+// the shard's Raft group matches its placement and none of its nodes is running another split. From then on,
+// the shard's placement is frozen.
+//
+// The controller sets SEALING when the replicas have written the children's files. Until then, a
+// cancellation only deletes the entry. Afterwards the split cannot be cancelled, so no cancellation can race
+// with the seal. The replicas seal the parent and start the children without the meta group. When both
+// children have leaders, one change of the meta state replaces the parent with them, and the nodes drop the
+// parent.
 //
 // # Failures
 //

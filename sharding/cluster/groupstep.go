@@ -96,7 +96,7 @@ func (r *Reconciler) mayTransfer(shard uint32, version uint64) bool {
 type health int
 
 const (
-	unseen   health = iota // its node does not answer, or does not have this replica serving
+	unseen   health = iota // its node does not answer, or does not report this replica as serving
 	open                   // the replica is open, but does not hear from the leader
 	serving                // follows the leader
 	caughtUp               // follows the leader, and lags by at most maxLag entries

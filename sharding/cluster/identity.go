@@ -146,9 +146,9 @@ func (id *Identity) Name() string { return id.snapshot().Name }
 // Incarnation returns the 16 hex digits that identify this data directory.
 func (id *Identity) Incarnation() string { return id.snapshot().Incarnation }
 
-// UseClusterName records the cluster name that the node is configured with. Once the node is bound to a
-// cluster, it refuses a different name, because it would otherwise serve that cluster's data under the wrong
-// name.
+// UseClusterName records the cluster name that the node is configured with. Once the node has joined a
+// cluster or promised to form one, a different name is an error. The node would otherwise serve that
+// cluster's data under the wrong name.
 func (id *Identity) UseClusterName(name string) error {
 	return id.change(func(r *identityRecord) error {
 		if r.ClusterID != "" && r.ClusterName != "" && r.ClusterName != name {
@@ -190,8 +190,8 @@ func (id *Identity) NoteData() error {
 }
 
 // InPlace returns an error if the data directory was deleted, moved or replaced after it was opened. Further
-// writes would go to files that the next start cannot find. It detects a replacement by the lock file, which
-// is never rewritten.
+// writes would then go to files that the next start cannot find. To detect a replacement, InPlace checks that
+// the lock file is still the file that it opened.
 func (id *Identity) InPlace() error {
 	opened, err := id.lock.Stat()
 	if err != nil {

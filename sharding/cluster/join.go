@@ -14,8 +14,8 @@ import (
 )
 
 // joinAny joins the cluster that the live nodes in gossip belong to, if there is exactly one such cluster.
-// Otherwise it only updates the status message. If this is one of the initial nodes, it then keeps waiting
-// for the first of them to ask it to form a cluster.
+// Otherwise it only updates the status message. An initial node then keeps waiting until the first node of
+// the list asks it to form a cluster.
 func (f *Formation) joinAny(ctx context.Context, r identityRecord) (bool, error) {
 	clusters := map[string]bool{}
 	for _, m := range f.config.Directory.Members() {

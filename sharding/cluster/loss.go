@@ -93,8 +93,8 @@ func (id *Identity) Loss() (reason, directory string, ok bool) {
 func (r identityRecord) rejoins() bool { return r.Loss != nil && r.Loss.Quarantined }
 
 // moveToQuarantine moves the data to quarantine and generates a new incarnation, if a loss was recorded. A
-// crash in between is safe. The directory keeps the old incarnation until the last step, and no binary starts
-// that incarnation without its log.
+// crash at any point is safe: the identity file names the old incarnation until the last step, and a node
+// refuses to run as that incarnation without its log.
 func (id *Identity) moveToQuarantine() error {
 	r := id.record
 	if r.Loss == nil || r.Loss.Quarantined {

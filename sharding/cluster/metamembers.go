@@ -223,8 +223,8 @@ func (v memberView) gone(s Server) bool {
 	return false
 }
 
-// mayRemove reports whether s can be removed. The remaining voters must have a live majority, and the leader
-// removes itself last.
+// mayRemove reports whether s can be removed. The remaining voters must have a live majority. The leader may
+// remove itself only after all other voters that must leave have been removed.
 func (v memberView) mayRemove(s Server) bool {
 	if !slices.Contains(v.voters, s) {
 		return true

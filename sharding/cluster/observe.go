@@ -146,8 +146,8 @@ func allNodes(state *nodev1.MetaState) []sharding.Node {
 	return nodes
 }
 
-// since returns the time since the node identified by key was last seen. Pass true for "now" if the node is
-// seen at this moment. The first call for a node starts its timer, and returns 0.
+// since returns how long ago the node identified by key was last seen. If the parameter "now" is true, or if
+// this is the first call for the node, it records the node as seen and returns 0.
 func (o *observer) since(key string, now bool) time.Duration {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -259,12 +259,13 @@ func (seen *observation) phase(p *nodev1.ShardPlacement) sharding.Phase {
 		if !slices.Contains(leader.GetVoters(), r.GetNode()) {
 			return sharding.Moving
 		}
-		// Check the node's own report too, because the leader lists voters by node name only. A node has at
-		// most one vote, so a replica that has the placed generation and knows the leader must be that voter.
-		// A node that does not answer is assumed to be unchanged.
+		// Check the node's own report too, because the leader lists voters by node name only. A group has at
+		// most one voter per node. If the node's replica has the generation that the placement names, and
+		// knows the leader, it must therefore be that voter. A node that does not answer is assumed to be
+		// unchanged.
 		//
-		// A failed replica cannot know the leader. It still does not count as moving, because it would then
-		// block all other moves until its node is repaired.
+		// A failed replica cannot know the leader, but its shard does not count as moving. Otherwise that
+		// shard would block all other moves until the node is repaired.
 		own := seen.report(r.GetNode(), p.GetShard())
 		deaf := own.GetLeader() == "" && own.GetState() != stateFailed
 		if own != nil && (own.GetReplicaGeneration() != r.GetGeneration() || deaf) {

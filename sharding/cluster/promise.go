@@ -11,7 +11,7 @@ import (
 )
 
 // These are the keys and values of the error details with which [Formation.Promise] refuses a request. They
-// tell the caller which cluster the refusing node is already bound to.
+// tell the caller which cluster the refusing node has already joined or promised to form.
 const (
 	detailCluster  = "cluster"
 	detailBound    = "bound"

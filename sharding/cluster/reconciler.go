@@ -255,8 +255,8 @@ func (p *pass) localReplica(place *nodev1.ShardPlacement) *nodev1.ReplicaPlaceme
 	return nil
 }
 
-// open opens this node's replica of a shard. A replica from the previous run is opened even if it is no
-// longer placed here, because the group may need its vote until the leader removes it. A group is
+// open opens this node's replica of a shard. A replica that was on disk when the node started is opened even
+// if it is no longer placed here, because the group may need its vote until the leader removes it. A group is
 // bootstrapped only from an up-to-date meta state, because a stale state might not show that the group has
 // since been formed and moved.
 func (p *pass) open(place *nodev1.ShardPlacement, localReplica *nodev1.ReplicaPlacement) (bool, error) {

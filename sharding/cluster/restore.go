@@ -95,8 +95,8 @@ func (r *Restoring) Finish(clusterID string, activeFormat uint32) error {
 	return r.unmark()
 }
 
-// Withdraw ends a preview of a restore, which has written only to Work. It removes the marker of an
-// unfinished restore from the data directory, unless an earlier restore had left that marker there.
+// Withdraw ends a restore that was only a preview, and so has written only to the scratch directory. It
+// removes the directory that marks the restore as unfinished, unless an earlier restore had left it there.
 func (r *Restoring) Withdraw() error {
 	if r.again {
 		return nil

@@ -173,7 +173,7 @@ func startSplit(s *nodev1.MetaState, split *nodev1.Split, parent *nodev1.ShardPl
 
 // finishSplit replaces the parent with its children in the placement.
 func finishSplit(s *nodev1.MetaState, split *nodev1.Split) {
-	s.InitialShards = uint32(shardmap.Tree(s)) // store the initial number of shards before adding any, because while it is unset it is taken to be the current number
+	s.InitialShards = uint32(shardmap.Tree(s)) // store this before adding shards, because an unset InitialShards defaults to the current number of shards
 	parent := placeOf(s, split.GetParent())
 	for _, child := range split.GetChildren() {
 		child.Formed = true

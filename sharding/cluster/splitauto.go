@@ -177,7 +177,8 @@ func splitObstacle(s *nodev1.MetaState, seen *observation, place *nodev1.ShardPl
 type shardUsage struct {
 	seen *observation
 	tree sharding.Tree
-	// usualBytes is the median of the shards' sizes, each scaled to the range of an initial shard.
+	// usualBytes is the median shard size. To make sizes comparable, each is first doubled once for every
+	// split that led to its shard.
 	usualBytes int64
 	totalLoad  float64
 	shards     int
@@ -203,7 +204,7 @@ func newShardUsage(s *nodev1.MetaState, seen *observation) shardUsage {
 // entities.
 func (u shardUsage) divisibleBytes(shard uint32) int64 {
 	if u.shards == 1 && u.seen.leader(shard).GetQuieterHalfPercent() < minQuieterHalf {
-		return 0 // The only shard has no others to compare its size with. Its writes go mostly to one half of its range, so assume that one large entity holds the data.
+		return 0 // there is no other shard to compare with, and the writes go mostly to one half of the range, so assume that one large entity holds the data
 	}
 	return min(u.seen.usage[shard].Bytes, lopsidedFactor*u.usualBytes>>u.tree.Depth(shard))
 }

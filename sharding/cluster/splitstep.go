@@ -104,8 +104,8 @@ func (p *splitPass) run(wanted []wantedSplit) error {
 		if !running(split) {
 			continue
 		}
-		// Mark the parent's nodes as occupied even if this split finishes now, because their reports were
-		// made before it finished.
+		// Mark the parent's nodes as occupied even if this split finishes now. Their reports predate that, so
+		// they must not be used to start another split.
 		parent := placeOf(p.s, split.GetParent())
 		p.occupy(parent)
 		if err := p.advance(split, parent); err != nil {
@@ -210,9 +210,9 @@ func (p *splitPass) prepared(split *nodev1.Split, parent *nodev1.ShardPlacement)
 }
 
 // childrenEstablished reports whether the parent shard can be dropped. Both children must have a leader,
-// which proves that a majority has each child on disk. It also waits a limited time for the other reachable
-// nodes to open their children. A node that has not done so by then starts with empty replicas, which receive
-// snapshots.
+// which proves that a majority has each child on disk. The other reachable nodes must have opened their
+// children too, unless the wait for them has timed out. A node that is too late starts with empty replicas,
+// which receive snapshots.
 func (p *splitPass) childrenEstablished(split *nodev1.Split) bool {
 	all := true
 	for _, child := range split.GetChildren() {

@@ -71,8 +71,9 @@ func weightOf(p *nodev1.ShardPlacement) sharding.Weight {
 	return sharding.Weight{Size: p.GetSizeWeight(), Load: p.GetLoadWeight()}
 }
 
-// reweigh returns the measured weights that should replace stored ones. Weights are stored so that a new meta
-// leader, which has no measurements yet, plans like its predecessor.
+// reweigh returns, by shard, the measured weights that should replace those in the meta state. Weights are
+// stored there so that a new meta leader, which has no measurements yet, makes the same plans as its
+// predecessor.
 func (o *observer) reweigh(s *nodev1.MetaState) map[uint32]sharding.Weight {
 	if activeFormat(s) < format.Weights {
 		return nil

@@ -48,8 +48,8 @@ type Config struct {
 	// Cluster is the name of the cluster, of 1 to 255 bytes. Nodes with different cluster names ignore each
 	// other.
 	Cluster string
-	// Keys have 16, 24 or 32 bytes each. The first one encrypts gossip, and all of them can decrypt it. An
-	// empty key means plain text.
+	// Keys lists the encryption keys, of 16, 24 or 32 bytes each. The first one encrypts outgoing gossip, and
+	// any of them can decrypt incoming gossip. An empty key stands for plain text.
 	Keys [][]byte
 	// Bind is the address to listen on, UDP and TCP. Port 0 takes a free one.
 	Bind string

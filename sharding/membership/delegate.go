@@ -22,7 +22,7 @@ type delegate struct{ g *Gossip }
 // NodeMeta returns this node's encoded metadata.
 func (d delegate) NodeMeta(int) []byte { return *d.g.entry.Load() }
 
-// NotifyMsg handles a message that this package has sent from another node.
+// NotifyMsg handles a leader hint or an instance message from another node.
 func (d delegate) NotifyMsg(b []byte) {
 	if len(b) == 0 {
 		return

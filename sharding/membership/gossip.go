@@ -38,7 +38,7 @@ type Gossip struct {
 	poke      chan struct{}      // wakes the rejoin loop
 	conflicts chan string        // the address of another process that claims this node's name
 	instances chan instance      // incoming messages that ask or answer which process uses this node's name
-	settle    chan chan struct{} // asks watchName to resolve all known name conflicts, and then to close the channel that was sent
+	settle    chan chan struct{} // asks watchName to resolve all known name conflicts; it closes the inner channel when it is done
 	failed    chan error         // receives at most one error
 	settled   chan struct{}      // closed after the first join round
 

@@ -101,7 +101,8 @@ func (g *Gossip) send(addr string, m instance) {
 	}
 }
 
-// settleConflict decides which process keeps this node's name, after gossip has reported the name at addr.
+// settleConflict decides which process keeps this node's name, after gossip has reported a node with the same
+// name at addr.
 func (g *Gossip) settleConflict(ctx context.Context, addr string) {
 	established := g.established.Load()
 	other, alive := g.ask(ctx, addr)

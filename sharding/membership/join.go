@@ -153,7 +153,8 @@ const (
 	seedSilent     = "does not answer: trying again"
 )
 
-// seed joins one seed, unless a live member already has its address, and returns the seed's state.
+// seed joins one seed, and returns the outcome, such as seedJoined or seedSilent. After the first round, it
+// skips a seed whose address belongs to a live member.
 func (j *joiner) seed(ctx context.Context, seed string, present map[netip.AddrPort]bool, first bool) string {
 	host, port, _ := splitPort(seed)
 	found, err := resolve(ctx, host)

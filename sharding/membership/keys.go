@@ -16,8 +16,8 @@ func (g *Gossip) UseKeys(keys [][]byte) error {
 	unwanted := func(key []byte) bool {
 		return !slices.ContainsFunc(keys, func(k []byte) bool { return bytes.Equal(k, key) })
 	}
-	// Remove keys only from the end of the ring. To remove any other key, memberlist shifts a slice that
-	// other goroutines are reading.
+	// Remove keys only from the end of the keyring. Removing any other key would make memberlist shift a
+	// slice that other goroutines are reading.
 	for held := g.keyring.GetKeys(); slices.ContainsFunc(held, unwanted); held = held[:len(held)-1] {
 		errs = append(errs, g.keyring.RemoveKey(held[len(held)-1]))
 	}

@@ -24,9 +24,9 @@ func keysDiffer(err error) bool {
 }
 
 // CutOff returns the reason why this node knows too little from gossip to route calls, or "" if it knows
-// enough. The node must know the address of every node in leaders, and must see a majority of voters as
-// alive. Requiring only a majority means that a node that loses gossip reports itself as cut off, while the
-// others do not. If voters is empty, CutOff also reports any peers whose gossip key differs.
+// enough. The node must know the address of every node in "leaders", and must see a majority of "voters" as
+// alive. A majority is enough, so that one node's loss of gossip does not make the other nodes report
+// themselves as cut off too. If "voters" is empty, CutOff also reports any peers whose gossip key differs.
 func (g *Gossip) CutOff(leaders, voters []string) string {
 	missing := slices.DeleteFunc(slices.Clone(voters), func(name string) bool {
 		m, _ := g.Lookup(name)

@@ -24,9 +24,9 @@ import (
 const (
 	MemTableBytes = 16 << 20
 	logCacheBytes = 8 << 20
-	// logCompactionThreshold starts a compaction only after eight memtables. An entry lives until its shard's
-	// next flush, which may be half a minute away, so an earlier compaction would only copy the entry.
-	// logBaseBytes lets all live entries fit into one level.
+	// logCompactionThreshold delays a compaction until eight memtables have been flushed (pebble counts each
+	// one twice). An entry is needed until its shard's next flush, which may be half a minute away, so an
+	// earlier compaction would only copy the entry. logBaseBytes lets all live entries fit into one level.
 	logCompactionThreshold = 16
 	logBaseBytes           = 1 << 30
 	logFormat              = pebble.FormatValueSeparation // the newest stable format of pebble 2.1
@@ -68,7 +68,7 @@ type Store struct {
 	appending  atomic.Int64
 }
 
-// errLocked means that another process, or another host in this process, has the log open.
+// errLocked means that the log is already open, in another process or in this one.
 var errLocked = errors.New("the log is in use")
 
 // Open opens the log store in dir, or creates it. It returns an error for a corrupt store, even where pebble
@@ -223,7 +223,7 @@ func (l *Store) Err() error {
 	return nil
 }
 
-// Failed returns a channel that is closed when the store fails, but not when it is closed.
+// Failed returns a channel that is closed when the store fails. Calling Close does not close the channel.
 func (l *Store) Failed() <-chan struct{} { return l.failed }
 
 // Close closes the store. It may be called more than once.

@@ -21,9 +21,9 @@ func (l *Log) CatchUpLimit(snapshotBytes int64) uint64 {
 	return l.sizes.before(snapshotBytes + maxHeldLogs*l.limit)
 }
 
-// FirstNeeded returns the index of the oldest entry that must stay when the log is trimmed. The entries that
-// must stay are the newest ones, whose number is given by "keep"; those from the index "floor" on, which a
-// restart replays; and those that a snapshot's receiver or a backup needs.
+// FirstNeeded returns the index of the oldest entry that must stay when the log is trimmed. The parameter
+// "keep" is the number of newest entries that must stay, and "floor" is the first index that a restart would
+// replay. Entries that a snapshot's receiver or a backup needs must stay too.
 func (l *Log) FirstNeeded(keep, floor uint64) uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -42,15 +42,15 @@ func (l *Log) EntriesIn(bytes int64) uint64 {
 	return max(l.last-min(l.last, l.sizes.before(bytes)), MinTrailing)
 }
 
-// Pin keeps the entries from index on from being trimmed until the given time, for the receiver of a
-// snapshot. It replaces the effect of the previous call.
+// Pin protects the entries at or after index from trimming until the given time, so that the receiver of a
+// snapshot can catch up. Each call replaces the previous pin.
 func (l *Log) Pin(index uint64, until time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.pinned, l.pinnedUntil = index, until
 }
 
-// logSizes tracks the approximate size of a log above each index.
+// logSizes tracks approximately how many bytes of a log follow a given index.
 type logSizes struct {
 	total int64
 	marks []sizeMark // ascending

@@ -15,8 +15,7 @@ import (
 const (
 	// acceptPause is the pause after the listener has returned an error.
 	acceptPause = 50 * time.Millisecond
-	// warnPause is the minimum interval between two warnings of the same
-	// failure with one node.
+	// warnPause is the minimum interval between two warnings about the same failure and the same node.
 	warnPause = 10 * time.Second
 )
 

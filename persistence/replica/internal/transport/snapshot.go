@@ -101,7 +101,8 @@ func (in *Incoming) Accept(w io.Writer) error {
 // Abort closes the connection, which interrupts [Incoming.Accept].
 func (in *Incoming) Abort() { _ = in.conn.Close() }
 
-// receiveSnapshot reads an offer and passes it to the handler. The result is the last answer to the sender.
+// receiveSnapshot reads an offer and passes it to the handler. Its result is sent to the peer as the final
+// answer.
 func (t *Transport) receiveSnapshot(conn idleTimeoutConn) error {
 	var packet bytes.Buffer
 	in := &Incoming{conn: conn}
