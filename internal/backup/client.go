@@ -53,8 +53,8 @@ func (e *gapError) Error() string {
 }
 
 // client extends a backup to later points in time, by archiving the cluster's Raft logs and advancing the
-// backup's cut. While it works on the next cut, the Index of each shard in the field cut is the last entry
-// that has been archived. Only one goroutine may advance the cut.
+// backup's cut. Between two cuts, c.cut.Shards[i].Index is the last log entry that has been archived for that
+// shard. Only one goroutine may advance the cut.
 type client struct {
 	Options
 	archive *Archive
@@ -151,9 +151,9 @@ func repeat(ctx context.Context, interval time.Duration, do func(context.Context
 	}
 }
 
-// retry repeats a step after transient failures of the cluster. Its timeout starts at the first failure,
-// which may come hours into a copy. The timeout restarts after an attempt that ran longer than the call
-// timeouts, because that attempt made progress before it failed.
+// retry repeats a step after transient failures of the cluster, for up to retryTimeout. That time counts from
+// the first failure, which may come hours into a copy. It restarts if an attempt ran for more than twice
+// callTimeout, because such an attempt made progress before it failed.
 func (o Options) retry(ctx context.Context, step func() error) error {
 	pauses := backoff.ExponentialBackOff{InitialInterval: 50 * time.Millisecond, Multiplier: 2, MaxInterval: time.Second}
 	var since time.Time
@@ -190,7 +190,7 @@ func transient(err error) bool {
 	return code == codes.Unavailable || code == codes.DeadlineExceeded || code == codes.Canceled || errors.Is(err, errUnproven)
 }
 
-// readMeta returns the meta state, and waits until that has at least the given version.
+// readMeta returns the meta state. It retries until the state has at least the given version.
 func (o Options) readMeta(ctx context.Context, version uint64) (meta *nodev1.MetaState, err error) {
 	var clockErr error
 	err = o.retry(ctx, func() error {
@@ -242,9 +242,9 @@ func parallel(ctx context.Context, n int, do func(ctx context.Context, i int) er
 	return group.Wait()
 }
 
-// note asks all shards for their current log index, which is one of the rounds that cut.go describes. It
-// returns their answers in noted, and the shards that have split in sealed. It asks the shards concurrently,
-// because the longer a round takes, the more entries the cut must include.
+// note does one of the rounds that cut.go describes: it asks all shards for their current log index. It
+// returns their answers, and a list of the shards that have split. It asks concurrently, because the longer a
+// round takes, the more entries the cut must include.
 func (c *client) note(ctx context.Context) (noted []*nodev1.NoteIndexResponse, sealed []uint32, err error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
@@ -362,8 +362,8 @@ func (c *client) advance(ctx context.Context) error {
 	}); err != nil {
 		return err
 	}
-	// Read a meta state that is at least as new as the cut, because entries can depend on a sink or a format
-	// in it.
+	// Read a meta state that is at least as new as the cut. The archived log entries may need a sink
+	// definition or a format that an older meta state lacks.
 	meta, err := c.readMeta(ctx, version)
 	if err != nil {
 		return err

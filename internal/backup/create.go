@@ -233,8 +233,8 @@ func (c *creation) reuseShards(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// Ask only the leaders for log entries. A gap here only means that the shard is copied again, which is
-	// better than waiting for replicas that are down.
+	// Ask only the leaders for log entries. If a leader lacks an entry, the shard is simply copied again,
+	// which is better than waiting for replicas that are down.
 	c.leaderOnly = true
 	defer func() { c.leaderOnly = false }()
 	spread := len(c.cut.Logs) > maxLogs

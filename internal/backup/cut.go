@@ -21,7 +21,7 @@ import (
 // through lanes, and through the switches of read models (see addSwitches). A cause is always committed
 // before its effect is proposed:
 //
-//	the source numbers an event → a sink records it, or an entity applies it → the source acknowledges or skips it
+//	the emitter numbers an event → a sink records it, or an entity applies it → the emitter removes or skips it
 //
 // The backup asks all shards for their log index in four rounds. Each answer is called a note, and is
 // given after a read barrier. A round starts only when the previous one is complete, so the entries up
@@ -30,8 +30,8 @@ import (
 //
 //	note 1  Entries up to here need no check, because their causes are in the cut from the start.
 //	note 2  The cut starts here.
-//	note 3  The cut ends here at the latest, because the state of all shards at one instant between
-//	        notes 2 and 3 contains all its causes.
+//	note 3  The cut ends here at the latest, because a consistent cut exists by then: the
+//	        indexes that all shards had at any one instant between rounds 2 and 3.
 //	note 4  The causes of all entries up to note 3 are at or before this note.
 //
 // The log also has records that Apply refused. They are treated like the others, which can only make the
@@ -46,17 +46,17 @@ const (
 
 var errUnproven = errors.New("no consistent cut was found among the available log entries")
 
-// step identifies one of the two stages in the life of an event: its emitter assigns it a sequence number, or
-// its destination applies it.
+// step identifies a stage of an event that other log entries can depend on. There are two: the emitter
+// assigns the event a sequence number, and the destination applies the event.
 type step struct {
 	source, destination entity.Ref
 	sequence            uint64
-	applied             bool // false for the stage in which the source numbers the event
+	applied             bool // false for the stage in which the emitter numbers the event
 }
 
-// purgeSequence is a pseudo sequence number with which the removal of a lane is tracked as if it were the
-// lane's last event. That works because a removal has the same three steps as an event: the emitter closes
-// the lane, the destination removes its applied mark, and then the emitter removes the lane.
+// purgeSequence is a reserved sequence number that stands for the removal of a lane. The removal is tracked
+// as the lane's last event, because it follows the same order: the emitter closes the lane, the destination
+// removes its applied mark, and then the emitter removes the lane.
 const purgeSequence = math.MaxUint64
 
 // idleRemoval returns the step in which an emitter removes an idle lane. The destination's removal of its
@@ -145,11 +145,13 @@ func (c *causes) add(shard int, e *nodev1.LogEntry) error {
 	return nil
 }
 
-// addSwitches records a commit's part in the switch of a read model, which does not travel through lanes:
+// addSwitches records the dependencies that arise when a read model switches to a new revision. They do not
+// go through lanes:
 //
 //	entities build a revision → the ledger switches to it → entities switch, and drop the older revisions
 //
-// These steps are named like an event from the model's kind to the ledger, with the revision as its sequence.
+// The switch is tracked as an event from the read model's kind to the ledger, with the revision as its
+// sequence number.
 func (c *causes) addSwitches(at position, commit *recordv1.Commit) error {
 	self := protoref.Entity(commit.GetEntity())
 	stepOf := func(kind string, revision uint32, switched bool) step {

@@ -237,7 +237,7 @@ func (a *Archive) readManifest(ctx context.Context, backup, id string) (c *Cut, 
 const maxParallelReads = 32
 
 // backwards returns a function that reads a backup's manifests. Each read also prefetches the preceding
-// manifests, because resolve follows them backwards.
+// manifests, because resolve reads them from newest to oldest.
 func (a *Archive) backwards(ctx context.Context, l *Listing, backup string) func(id string) (*Cut, error) {
 	cuts := slices.DeleteFunc(slices.Clone(l.cuts), func(m moment) bool { return m.backup != backup })
 	var prefetched sync.Map

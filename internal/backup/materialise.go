@@ -117,8 +117,8 @@ type rebuild struct {
 	shards   []ShardCut // the wanted shards and their ancestors
 	progress func(Progress)
 	dir      string
-	// The map stores holds each shard's open store, and the map reached holds the shard's last applied index.
-	// When the log shows that a shard has split, its store is replaced by the stores of its children.
+	// These maps hold each shard's open store and the index of its last applied log entry. When the log shows
+	// that a shard has split, its store is replaced by the stores of its children.
 	stores  map[uint32]*persistence.Store
 	reached map[uint32]uint64
 	owners  sharding.Map // set by check
@@ -243,7 +243,8 @@ func (r *rebuild) checkReached(ctx context.Context, shard uint32) error {
 	}
 	children := persistence.ChildrenOf(parent.Seal())
 	for i, child := range children {
-		// Write to a temporary name, because a child may have its own copy, which must not be overwritten.
+		// Write to a temporary name, so as not to overwrite a file of this child that was downloaded from the
+		// archive.
 		children[i].Path, children[i].Generation = ShardPath(r.dir, child.Shard)+".child", 1
 	}
 	delete(r.stores, shard)

@@ -27,9 +27,9 @@ const (
 	minRetryPause, maxRetryPause = 5 * time.Second, 10 * time.Minute
 	// checkInterval is how often Run checks that it still talks to the same cluster.
 	checkInterval = 30 * time.Second
-	// refusalGrace is how long the cluster must keep rejecting the backup's calls, for their token or their
-	// arguments, before Run gives up. A rejection can be transient, because a node may briefly pass on
-	// another node's rejection, for example when a tunnel between them closes.
+	// refusalGrace is how long the cluster must keep rejecting the backup's token or arguments before Run
+	// gives up. A rejection can be transient, because a node may briefly pass on another node's rejection,
+	// for example when a tunnel between them closes.
 	refusalGrace = 5 * time.Second
 )
 

@@ -115,9 +115,8 @@ func (s *Salvaged) rebuild(ctx context.Context, a *Archive, c *Cut, shard uint32
 	return nil
 }
 
-// firstIntact calls read for each of the cuts in turn, and returns the id of the first one for which it
-// succeeds, or "" if there is none. The parameter part names what is being read, such as "shard 3", for the
-// list of damage.
+// firstIntact tries to read from each cut in turn. It returns the id of the first cut that succeeds, or "" if
+// none does. It records each damaged cut in s.Damage, under a label such as "shard 3".
 func (s *Salvaged) firstIntact(a *Archive, cuts []*Cut, part string, read func(*Cut) error) (string, error) {
 	for _, c := range cuts {
 		err := a.checkKey(c)

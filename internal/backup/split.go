@@ -19,8 +19,8 @@ import (
 // A split does not interrupt the archived log. When a shard answers that it is sealed, the backup archives
 // its log up to the seal, and starts the cut again with its children. The children have no files in the
 // archive. A restore splits the parent, as the nodes did, and applies each child's log to the result. The
-// argument in cut.go that a cut is consistent still holds, because the parent's log ends before the backup
-// first asks the children for their indexes.
+// reasoning in cut.go still holds across a split, because the parent's log ends before the backup first asks
+// the children for their indexes.
 
 // tree returns the numbering scheme of the cut's shards.
 func (c *Cut) tree() sharding.Tree {
@@ -67,9 +67,9 @@ func (c *Cut) withAncestors(shards []ShardCut) []ShardCut {
 	return shards
 }
 
-// replace replaces a shard that has split with its two children in the cut. The parameter seal is the log
-// index of the record that ended the shard. If the shard has been archived, a restore will derive the
-// children from it. Otherwise the children's files must be copied.
+// replace updates the cut after a split, by replacing the shard with its two children. It takes the log index
+// of the shard's Seal record. If the shard has been archived, a restore will derive the children from it.
+// Otherwise the children's files must be copied.
 func (c *Cut) replace(shard uint32, seal uint64) {
 	c.InitialShards = uint32(c.tree())
 	parent := *c.shard(shard)
@@ -139,9 +139,9 @@ func (c *client) readFrame(ctx context.Context, req *nodev1.ReadLogRequest) (*no
 const replicaTimeout = callTimeout / 4
 
 // readAnyReplica asks one node after another for log entries. It asks all nodes, because the placement may be
-// outdated, and a shard that has split has no placement. The parameter gone is true if a replica is already
-// known to lack the entries. If the nodes that answer lack the entries, it waits only briefly for the other
-// nodes, which may be lost for good.
+// outdated, and a shard that has split has no placement. The last argument is true if some replica is already
+// known to lack the entries. If no node that answers has the entries, readAnyReplica retries the other nodes
+// only for callTimeout, because they may be lost for good.
 func (c *client) readAnyReplica(ctx context.Context, req *nodev1.ReadLogRequest, gone bool) (*nodev1.ReadLogResponse, error) {
 	nodes := c.nodesFor(req.GetOf().GetShard())
 	for began := time.Now(); ; {

@@ -69,8 +69,8 @@ func (a *arrivals) await(ctx context.Context, from, to [2]string) bool {
 	}
 }
 
-// tenant returns the tenant that the commands act for. Its request counts toward the same concurrency limit
-// as the checks of lanes.
+// tenant returns the tenant that the commands are sent for. It may have to ask the cluster, so it takes a
+// slot in a.asking, as a check of a lane does.
 func (a *arrivals) tenant(ctx context.Context) (string, error) {
 	select {
 	case a.asking <- struct{}{}:

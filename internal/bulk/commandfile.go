@@ -21,7 +21,8 @@ const maxObject = 8 << 20
 // commandFile is the input: a regular file, which can be read more than once, or a pipe.
 type commandFile struct {
 	file *os.File
-	// from and size are the offset and the length of the content that a regular file had when it was opened.
+	// from and size are the starting offset and the number of bytes to read, fixed when a regular file is
+	// opened.
 	from, size int64
 	pipe       bool
 	// csv converts the rows of a CSV file. It is nil for a file of JSON objects.
@@ -106,7 +107,7 @@ type objectReader struct {
 	// ended in that line.
 	nth         int
 	afterObject bool
-	// list is the line at which the currently open list began, or 0 if none is open.
+	// list is the line on which the currently open JSON array began, or 0 if none is open.
 	list int
 	// afterCR is set if the last byte was a carriage return, which also ends a line by itself.
 	afterCR bool

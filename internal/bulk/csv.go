@@ -85,8 +85,8 @@ func newRowReader(r io.Reader, delimiter rune) *csv.Reader {
 	return rows
 }
 
-// open finds the header and the delimiter. The header is the first line that has the column of the
-// id or the key, so a title above it does no harm.
+// open finds the header and the delimiter. The header is the first line that names the id column, or the key
+// column if all rows have the same id. Lines above it, such as a title, are skipped.
 func (l *csvLayout) open(text *bufio.Reader) (*csvReader, error) {
 	r := &csvReader{csvLayout: l, limit: &io.LimitedReader{R: &newlines{in: text}, N: maxObject}}
 	wanted, flag := l.IDColumn, "--id-column"

@@ -39,8 +39,8 @@ func cellText(cell string) (string, error) {
 	return textFormula.ReplaceAllString(cell, "$1"), nil
 }
 
-// cellJSON converts a cell to the JSON value of a field. A cell without a special form becomes a JSON string,
-// and package commandjson then validates it.
+// cellJSON converts a cell to the JSON value of a field. Floats, booleans and embedded JSON are converted
+// here. Any other cell becomes a JSON string, which package commandjson then validates.
 func cellJSON(cell string, field protoreflect.FieldDescriptor, delimiter rune) (json.RawMessage, error) {
 	if message := field.Message(); message != nil && !field.IsList() && message.ParentFile().Path() == "google/protobuf/wrappers.proto" {
 		field = message.Fields().ByName("value")
@@ -76,8 +76,8 @@ func cellJSON(cell string, field protoreflect.FieldDescriptor, delimiter rune) (
 	return jsonText(text), nil
 }
 
-// decimalJSON reads a number with a fraction. Spreadsheets use a decimal comma only in files whose
-// delimiter is not the comma.
+// decimalJSON converts a cell to a floating-point number. It accepts a decimal comma, as in 1,5, unless the
+// file's delimiter is a comma.
 func decimalJSON(cell string, delimiter rune) (json.RawMessage, error) {
 	number := cell
 	if delimiter != ',' {

@@ -27,7 +27,8 @@ type fileCheck struct {
 	// known caches the cluster's answers, by kind and command.
 	known map[[2]string]error
 	keys  keyFilter
-	// accents maps the NFC form of each non-ASCII text to its first spelling.
+	// accents holds the first spelling seen of each text with accented characters, keyed by its Unicode NFC
+	// form. It detects names that look the same but are encoded differently.
 	accents map[string]fieldText
 
 	lines    int
@@ -119,8 +120,8 @@ func (l *commandLine) scope() []byte {
 	return b
 }
 
-// registered asks the cluster whether it knows the kind and the command, once per pair. It uses
-// an outcome lookup, which has no side effects.
+// registered asks the cluster whether it knows a line's kind and command type, and caches the answer. It asks
+// by looking up the command's outcome, which has no side effects.
 func (c *fileCheck) registered(ctx context.Context, l *commandLine) error {
 	// Ids and keys that are longer than this may exceed a limit of the cluster, so the cluster is asked about
 	// each one.

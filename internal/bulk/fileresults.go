@@ -138,7 +138,7 @@ func (r *resultsFile) close() error {
 // are remembered.
 type untimed struct {
 	lines remarkedLines
-	// first maps each kind to the time when its first such line was accepted.
+	// first maps each kind to the time when its first line without "issued_at" was accepted.
 	first map[string]time.Time
 }
 

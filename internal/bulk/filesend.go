@@ -38,9 +38,9 @@ type sender struct {
 	// the names might not fit in memory.
 	failed map[uint64]blocker
 	seed   maphash.Seed
-	// naming lists the recent lines whose commands have string fields, oldest first. The map named finds
-	// those lines by the value of a string field. They are used to make a line wait for earlier lines that
-	// mention its entity's ID, because those may send events to that entity.
+	// These two fields find the recent lines that mention an entity's ID in a string field. Such a line may
+	// send events to that entity, so the entity's later lines wait for it. The slice lists the lines oldest
+	// first, and the map indexes them by each string value.
 	naming []*sending
 	named  map[string][]*sending
 	ended  bool
@@ -54,9 +54,9 @@ const (
 	reservedBytes = 2 << 10
 	// maxFailed limits the number of entities whose later lines are blocked.
 	maxFailed = 1_000_000
-	// namedFor is how long an answered line stays in sender.named. During that time, a later line for an
-	// entity that it mentions waits until its events have been applied. Events take longer than this only if
-	// the destination's shard is unavailable.
+	// namedFor is how long an answered line stays in sender.named. During that time, later lines for the
+	// entities that it mentions wait for its events. Events take longer than this only if the destination's
+	// shard is unavailable.
 	namedFor = 2 * time.Second
 	// answeredWithin is how long the calls in flight get to finish after the run has been interrupted.
 	answeredWithin = 2 * time.Second
@@ -70,9 +70,9 @@ type sending struct {
 	// this line.
 	waits int
 	next  []*sending
-	// dependents are the later lines that must wait until this line's events have been applied at their
-	// entities. The field late is set if this line's own wait for such events failed. It is the position of
-	// the earlier line that sent them.
+	// dependents are the later lines that must wait until this line's events have been applied. If this line
+	// has itself waited in vain for an earlier line's events, sending.late is the position of that earlier
+	// line.
 	dependents []*sending
 	late       position
 
@@ -136,8 +136,8 @@ func (s *sender) queue(w *sending) [2]string {
 	return w.entity()
 }
 
-// addDependencies makes a line wait for earlier lines that mention its entity, as a transfer
-// mentions its recipient.
+// addDependencies makes a line wait for earlier lines that mention its entity. For example, a withdrawal from
+// an account waits for an earlier transfer to that account.
 func (s *sender) addDependencies(ctx context.Context, w *sending) {
 	for len(s.naming) > 0 && !s.naming[0].ended.IsZero() && time.Since(s.naming[0].ended) > namedFor {
 		for _, t := range s.naming[0].texts {
@@ -292,15 +292,15 @@ func (s *sender) send(ctx, calls context.Context, w *sending) {
 // reasonHeld is the reason for a line that was not sent.
 const reasonHeld = "HELD"
 
-// heldBack returns the result of a line that was not sent. The parameter why is the message for the user. If
-// an earlier line blocked this one, that line determines the exit status.
+// heldBack returns the result of a line that was not sent, with the given message for the user. If an earlier
+// line blocked this one, the earlier line determines the exit status.
 func heldBack(why string) exitcode.Result {
 	return exitcode.Result{Executed: "no", Reason: reasonHeld, Message: why, Status: exitcode.Rejected}
 }
 
-// holds reports whether a line with the result v blocks the later lines of its entity. Every result except a
-// successful execution does. If keepGoing is set, however, final results such as rejections do not, because
-// sending the line again would not change them.
+// holds reports whether a line's result blocks the later lines of its entity. By default, every result except
+// success does. With keepGoing, a final result such as a rejection does not block, because sending the line
+// again would not change it.
 func holds(v exitcode.Result, keepGoing bool) bool {
 	decided := v.Status == exitcode.Rejected || v.Status == exitcode.Refused || v.Unfinished
 	return v.Executed != "yes" && (!keepGoing || !decided)

@@ -13,7 +13,7 @@ import (
 
 // Submit sends one command. It reports an outcome as replayed only if another call executed the command. If
 // an earlier attempt of this same call executed it and the answer was lost, the outcome does not count as
-// replayed. If the parameter issued is zero, the current time is used.
+// replayed. The issue time defaults to the current time.
 func Submit(ctx context.Context, cl *client.Client, kind, id, key string, command *anypb.Any, issued time.Time) (*client.Outcome, error) {
 	began := time.Now()
 	if issued.IsZero() {

@@ -34,9 +34,9 @@ const (
 	// readingTTL is how long another node's clock reading stays valid. It is long because gossip probes only
 	// one member per second.
 	readingTTL = 5 * time.Minute
-	// maxAwaited limits how many members without a clock reading are counted as possible votes against the
-	// local clock. Without this limit, a node of a large cluster would have to wait for many probes after
-	// each start before it could trust its clock.
+	// maxAwaited limits how many members that have not answered a probe yet are assumed to disagree with the
+	// local clock. Without a limit, a node of a large cluster would have to wait for many probes after each
+	// start before it could trust its clock.
 	maxAwaited = 2
 	// cacheFor is how long the result of evaluating the clock is cached. If the clock jumps by more than this
 	// duration, it is evaluated again at once.
@@ -57,11 +57,11 @@ type Monitor struct {
 
 	mu    sync.Mutex
 	peers map[string]*peer
-	// accepted is the origin of the local clock (see [Monitor]). After the clock has jumped, it keeps the
-	// value from before the jump until the new time is accepted.
+	// accepted is the origin of the local clock (see [Monitor]). After a jump, this field keeps its old value
+	// until the monitor accepts the new time.
 	accepted time.Time
-	// confirmed is true if a majority of the clocks has agreed with the origin in the field accepted, and no
-	// majority has disagreed since.
+	// confirmed is true if a majority of the clocks has agreed with Monitor.accepted, and no majority has
+	// disagreed since.
 	confirmed bool
 	lastStep  time.Duration // since created
 }
@@ -83,8 +83,8 @@ type peer struct {
 type Status struct {
 	// Problem says why the clock is considered wrong. It is empty if the clock is considered correct.
 	Problem string
-	// Offset is how far the local clock is ahead of the other nodes. It is the median of the differences from
-	// all clocks, including its own, when they are sorted by absolute size.
+	// Offset is how far the local clock is ahead of the other nodes. It is the median, by absolute size, of
+	// the differences from every node's clock. The local clock counts too, with a difference of 0.
 	Offset time.Duration
 	// Peers has, for each member that reports its clock, how far that clock is ahead of the local one.
 	Peers map[string]time.Duration

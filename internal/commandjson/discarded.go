@@ -6,9 +6,9 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// CheckDiscarded returns an error if protojson's DiscardUnknown would drop data that was meant for
-// the message: an enum name that is not declared, or a field that is spelled differently. The text
-// must be one that protojson accepts. Fields that the message does not have are allowed.
+// CheckDiscarded returns an error if protojson's DiscardUnknown would drop data that was meant for the
+// message: an undeclared enum name, or a misspelled field name. Other unknown fields are allowed. The text
+// must be one that protojson accepts.
 func CheckDiscarded(text []byte, message protoreflect.MessageDescriptor) error {
 	v, err := ParseAny(text)
 	if err != nil {

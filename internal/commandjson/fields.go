@@ -45,8 +45,8 @@ func Field(message protoreflect.MessageDescriptor, name string) protoreflect.Fie
 	return message.Fields().ByJSONName(name)
 }
 
-// checkSpelling returns an error if the unknown field name is probably a misspelling: it differs only in case
-// and punctuation from a field of the message that v does not set.
+// checkSpelling returns an error if an unknown field name is probably a misspelling. That is the case if it
+// matches a real field apart from case and punctuation, and the JSON object does not also set the real field.
 func checkSpelling(v *Value, name string, message protoreflect.MessageDescriptor) error {
 	bare := strings.NewReplacer("_", "", "-", "", " ", "", ".", "").Replace
 	for i := range message.Fields().Len() {

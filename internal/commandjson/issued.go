@@ -11,7 +11,7 @@ import (
 // write for "none", because they would disable the protection against late retries.
 func IssuedAt(text string) (time.Time, error) {
 	const otherwise = "give the time of the first attempt, or leave it out"
-	// Also accept a space before the time, which is how databases and Python print it.
+	// Also accept a space between the date and the time, as databases and Python print it.
 	withT := strings.Replace(text, " ", "T", 1)
 	at, err := time.Parse(time.RFC3339Nano, withT)
 	if err != nil {

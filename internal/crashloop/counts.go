@@ -62,8 +62,8 @@ func (j *Journal) Run(ctx context.Context) {
 	}
 }
 
-// share sends the meta group this node's crash counts that it does not have yet, and the names of the
-// messages whose counts were cleared.
+// share sends this node's unreported crash counts to the meta group, along with the names of the messages
+// whose counts were cleared.
 func (j *Journal) share(ctx context.Context) error {
 	j.sharing.Lock()
 	defer j.sharing.Unlock()
@@ -163,8 +163,8 @@ func (j *Journal) List() (list []*nodev1.Crash) {
 	return list
 }
 
-// Forget clears the counts of one message, or of all messages if what is "". It returns how many messages it
-// has cleared.
+// Forget clears the crash counts of the named message, or of all messages if the name is empty. It returns
+// how many messages it has cleared.
 func (j *Journal) Forget(ctx context.Context, what string) (forgotten int, err error) {
 	j.mu.Lock()
 	for _, name := range j.names() {

@@ -57,10 +57,10 @@ type crashCount struct {
 	// Counted is the number of these crashes that have been recorded as attempts in a shard's log.
 	Counted int       `json:"counted"`
 	Last    time.Time `json:"last"`
-	// Told is set when the count has been sent to the meta group, and is cleared by the next crash. If it is
-	// set but the meta group does not list the count, another node has since handled the message
-	// successfully. The crash may then be caused by this node's binary or machine, so the count applies only
-	// to this node. Version 0.1 set the field only in that last case, which explains its JSON name.
+	// Told is set when the count has been sent to the meta group, and is cleared by the next crash. If Told
+	// is set but the meta group no longer lists the count, another node has since handled the message
+	// successfully. The count then applies only to this node, whose binary or machine may be at fault. The
+	// JSON name dates from version 0.1, which set the field only in that case.
 	Told bool `json:"done_elsewhere,omitempty"`
 }
 

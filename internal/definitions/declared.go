@@ -36,7 +36,7 @@ func (d Declarations) Applies(s *nodev1.MetaState, name string) bool {
 }
 
 // Complete merges an operator's definition into the declaration, and returns the definition that is in
-// effect. An empty text means that there is no definition, and stays empty.
+// effect. If the operator's definition is empty, so is the result.
 func (d Declarations) Complete(s *nodev1.MetaState, name, text string) string {
 	complete, _ := d.complete(s, name, text)
 	return complete
@@ -53,10 +53,9 @@ func (d Declarations) complete(s *nodev1.MetaState, name, text string) (complete
 	return complete, overridden
 }
 
-// overlay merges the operator's settings in given into the declared settings, modifying the map declared, and
-// returns the names of the declared settings that were overridden. It merges only two levels deep, so each
-// setting of a connector and each route of a source is replaced as a whole. A null removes the declared
-// value.
+// overlay merges the operator's settings into the declared settings, in place. It returns the names of the
+// declared settings that were overridden. It merges only two levels deep, so each setting of a connector and
+// each route of a source is replaced as a whole. A null removes the declared value.
 func overlay(declared, given map[string]any, parent string) (overridden []string) {
 	for _, name := range slices.Sorted(maps.Keys(given)) {
 		old, isDeclared := declared[name]
@@ -84,8 +83,8 @@ func (d Declarations) Missing(s *nodev1.MetaState, class nodev1.Definition_Class
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(d)), func(name string) bool { return (*stored(s, class))[name] != nil })
 }
 
-// Describe calls [Class.Describe] for a stored definition, or describes it as missing if it is only declared.
-// It reports an error as one of the problems.
+// Describe calls [Class.Describe] for a stored definition, and adds any error to the result's Problems. If
+// the name is only declared, the result says that its definition is missing.
 func Describe(s *nodev1.MetaState, class Class, of nodev1.Definition_Class, name string) *nodev1.DefinitionInfo {
 	declared, definition := declarationsOf(class), (*stored(s, of))[name]
 	if definition == nil {
@@ -124,7 +123,8 @@ func describeMissing(s *nodev1.MetaState, class Class, of nodev1.Definition_Clas
 	return &nodev1.DefinitionInfo{Name: name, Missing: true, Problems: []string{problem}}
 }
 
-// Changed returns the names of the settings in which two definitions differ, two levels deep.
+// Changed returns the names of the settings in which two definitions differ. Settings that are nested more
+// than two levels deep are reported under their second-level name.
 func Changed(old, next string) (names []string) {
 	flatten := func(text string) map[string]any {
 		var top map[string]any

@@ -25,8 +25,8 @@ type Class interface {
 	Describe(name, text string, s *nodev1.MetaState) (*nodev1.DefinitionInfo, error)
 	// Check contacts the external system from this node, without any effect on that system.
 	Check(ctx context.Context, name string) error
-	// Consequences returns the warnings that an operator must confirm before the definition old is replaced
-	// by the definition next. An empty next means that the definition is being removed.
+	// Consequences returns the warnings that an operator must confirm before a definition is replaced. The
+	// new definition is empty if the old one is being removed.
 	Consequences(name, old, next string) []string
 }
 
@@ -92,8 +92,8 @@ func decode(file []byte, into any) error {
 	return d.Decode(into)
 }
 
-// canonical sorts the names and removes white space, so that reformatting a file does not change its
-// definitions.
+// canonical sorts the keys of a JSON text and removes white space, so that reformatting a file does not
+// change its definitions.
 func canonical(text string) (string, error) {
 	var value any
 	if err := decode([]byte(text), &value); err != nil {

@@ -45,8 +45,8 @@ type backupReader struct {
 	store persistence.Orphan
 }
 
-// FromBackup exports shard files. The lines of each entity are adjacent. It fails before it writes anything
-// if the files have no entity of the selected tenant, or of a selected kind, because a name may be misspelled.
+// FromBackup exports shard files. The lines of each entity are adjacent. If the selected tenant or a selected
+// kind has no entities, its name may be misspelled, so FromBackup fails before it writes anything.
 func FromBackup(ctx context.Context, from Backup, sel Selection, w *Writer) error {
 	r := &backupReader{sel: sel, w: w, defs: map[string]*entity.Definition{}}
 	for _, k := range from.Kinds {

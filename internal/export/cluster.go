@@ -34,7 +34,7 @@ type Cluster struct {
 	Timeout time.Duration
 }
 
-// item is a line that waits for the writer, with its message.
+// item is a line that has not been written yet, and the protobuf message that becomes its value.
 type item struct {
 	line    Line
 	message proto.Message
@@ -47,8 +47,8 @@ type clusterReader struct {
 	items chan item
 }
 
-// FromCluster exports the tenant of the cluster's client, and labels the lines with sel.Tenant. The lines
-// of one table or journal are in order, but those of different entities are interleaved.
+// FromCluster exports the data of the tenant that the client acts for. It uses sel.Tenant only to label the
+// lines. The lines of one table or journal are in order, but those of different entities are interleaved.
 func FromCluster(ctx context.Context, from Cluster, sel Selection, w *Writer) error {
 	kinds := slices.Sorted(maps.Keys(from.Schemas))
 	for _, kind := range sel.Kinds {

@@ -16,7 +16,7 @@ import (
 // Selection says which data is exported.
 type Selection struct {
 	// Tenant is the tenant to export. For a backup, an empty value selects all tenants. An export from a
-	// cluster always reads the tenant of its client.
+	// cluster always reads the tenant that its client acts for.
 	Tenant string
 	// Kinds is empty for all kinds.
 	Kinds []string
@@ -41,7 +41,8 @@ type Line struct {
 	Tenant string `json:"tenant"`
 	Kind   string `json:"kind"`
 	ID     string `json:"id"`
-	// Version is the version of a state, or the version that appended a journal entry.
+	// Version is the entity's version. For a journal entry, it is the version at which the entry was
+	// appended.
 	Version uint64 `json:"version,omitempty"`
 	Table   string `json:"table,omitempty"`
 	// Key is a table's key, formatted by catalogjson.KeyText.

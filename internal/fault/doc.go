@@ -6,11 +6,19 @@
 // point=action, or send POST /debug/fault?point=…&action=…&hit=n to a node's HTTP port. With hit=n, the point
 // lets n-1 hits pass first.
 //
-// The action crash sends SIGKILL to the process, and stop sends SIGSTOP. With error the operation fails, and
-// with drop a message is lost; neither has an effect at a point after which nothing can fail. delay waits 100
-// ms, or the duration in for=…. hold blocks until the point is disarmed, like a frozen disk. The actions
-// hold, delay and drop repeat until the action none disarms the point; the others happen once. Each action is
-// logged to standard error, a delay only the first time.
+// The actions are:
+//
+//	crash  sends SIGKILL to the process
+//	stop   sends SIGSTOP to the process
+//	error  makes the operation fail
+//	drop   loses a message
+//	delay  waits 100 ms, or the duration in for=…
+//	hold   blocks until the point is disarmed, like a frozen disk
+//	none   disarms the point
+//
+// "error" and "drop" have no effect at a point after which nothing can fail. "hold", "delay" and "drop" repeat
+// until the point is disarmed; the others happen once. Each action is logged to standard error, a delay only
+// the first time.
 //
 // [Now] returns the wall clock. With the build tag, the environment variable WRIT_CLOCK or POST
 // /debug/clock?offset=… shifts it, for example by 90s or -3h. Durations are measured with the monotonic

@@ -128,5 +128,5 @@ const (
 // Actions returns all actions except None.
 func Actions() []Action { return []Action{Crash, Stop, Error, Drop, Delay, Hold} }
 
-// ErrInjected is the failure of a point that is armed with error or drop.
+// ErrInjected is the error that a point returns if it is armed with the action "error" or "drop".
 var ErrInjected = errors.New("injected fault")

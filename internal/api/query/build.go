@@ -260,9 +260,9 @@ func (w *walk) next(store *persistence.Store, limit int) (records []*recordv1.Re
 }
 
 // keepStored returns the stored index values of a state that this binary cannot decode. A newer binary may
-// have written the state with correct values, and marking them as failed would break all index queries during
-// a deploy. If an index has no stored value, keepStored returns the decoding error that is passed in the
-// parameter unread.
+// have stored correct values, and marking them as failed would break all index queries during a deploy. If
+// any stored value is absent or already marked as failed, keepStored also returns the caller's decoding
+// error.
 func keepStored(def *entity.Definition, stored []byte, unread error) (indexed []byte, failure error) {
 	var had, kept recordv1.Indexed
 	_ = proto.Unmarshal(stored, &had) // the store has validated these bytes

@@ -122,7 +122,7 @@ func (s *Service) hidden(kind string) *journal.Plan {
 
 // classes returns the number of entities in each class of a hidden index, and the number of entities that are
 // not indexed yet. A class groups the entities that need the same background work, such as journal.Behind.
-// The index statistics store it in the field Revision.
+// For a hidden index, the Revision field of persistence.Index holds the class.
 func classes(n persistence.IndexStats, index string) (byClass map[uint32]int64, unindexed int64) {
 	byClass, unindexed = map[uint32]int64{}, n.Live
 	for i, count := range n.Indexed {
@@ -134,9 +134,9 @@ func classes(n persistence.IndexStats, index string) (byClass map[uint32]int64, 
 	return byClass, unindexed
 }
 
-// withHidden appends an entity's hidden index values to the encoded values in indexed. It computes them from
+// withHidden appends an entity's hidden index values to its other encoded index values. It computes them from
 // the entity's journal header, which may be newer than the state that the caller has read. That is safe,
-// because Apply then refuses the reindex record.
+// because Apply refuses a reindex record if the entity has changed.
 func withHidden(indexed []byte, plan *journal.Plan, store *persistence.Store, ref entity.Ref) ([]byte, error) {
 	if plan == nil {
 		return indexed, nil

@@ -26,8 +26,8 @@ const (
 	maintenanceCost = 50 * time.Microsecond
 )
 
-// job identifies a set of entities that need the same background work. They belong to one shard, tenant and
-// kind, and a hidden index of package journal puts them into the same class.
+// job identifies a set of entities that need the same background work. They have the same shard, tenant and
+// kind, and the same class in a hidden index (see classes).
 type job struct {
 	shard        uint32
 	tenant, kind string
@@ -38,9 +38,9 @@ type job struct {
 	revision uint32
 }
 
-// progress records a job's position in its index. A finished entity leaves the job's part of the index, so
-// the job can usually read the same position again. The position advances only to skip entities that are
-// stuck.
+// progress records where a job reads its next page of entities. An entity drops out of the job when its work
+// is done, so reading from the same position usually returns new entities. The position advances only to skip
+// entities that are stuck.
 type progress struct {
 	after   persistence.Place
 	moved   time.Time

@@ -58,7 +58,7 @@ func (s *Service) census(ctx context.Context, m journal.Model) ([]*nodev1.Projec
 }
 
 // ledger reads the tenant's ledger, the internal entity that records which revision of each read model serves
-// reads. If the parameter to is not nil, it first asks the ledger to switch to that revision.
+// reads. If a Switch command is given, the ledger executes it first.
 func (s *Service) ledger(ctx context.Context, tenant string, to *journalv1.Switch) (*journalv1.Ledger, error) {
 	ref := &writv1.EntityRef{Kind: journal.LedgerKind, Id: journal.LedgerID}
 	req := &nodev1.ForwardRequest{Tenant: tenant, Call: &nodev1.ForwardRequest_Read{Read: &writv1.ReadRequest{Entity: ref}}}

@@ -145,10 +145,10 @@ func (s *Service) searchList(ctx context.Context, store *persistence.Store, tena
 	return res, s.throttle(ctx, &p)
 }
 
-// ensureChangeNumbers makes sure that the shard assigns sequence numbers to its changes, which change streams
-// need. A shard does so once it has applied an entry in format 3 (format.Catalog), so the leader commits a
-// no-op record if there is no such entry yet. One record is enough, even if a later leader has not learned of
-// that format yet.
+// ensureChangeNumbers makes sure that the shard numbers its changes, which change streams require. Numbering
+// starts when the shard applies its first entry in format 3 (format.Catalog) or later. If there is no such
+// entry yet, the leader commits a no-op record. Numbering then continues even under a leader that still
+// writes an older format.
 func (r Replica) ensureChangeNumbers(ctx context.Context) error {
 	if r.Store.Format() < format.Catalog && r.Leadership != nil {
 		nothing := &recordv1.Record{Body: &recordv1.Record_Checkpoint{Checkpoint: &recordv1.Checkpoint{}}}

@@ -49,8 +49,8 @@ type Config struct {
 	Sealed func(shard uint32) bool
 	// Format returns the cluster's active format.
 	Format func() uint32
-	// CaughtUp returns false while a starting node may still see an old format. If it is nil, the node counts
-	// as caught up.
+	// CaughtUp returns false while the node is starting and Format may still return an outdated value. If
+	// CaughtUp is nil, the node counts as caught up.
 	CaughtUp func() bool
 	Replica  func(shard uint32) Replica
 	// Route sends a request to a node that can answer it. If it is nil, all shards are on this node.

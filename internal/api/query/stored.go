@@ -165,7 +165,8 @@ func (s *storedScan) entity(state string) error {
 	return countTables(kind, all)
 }
 
-// countTables reads the first entry of each of an entity's tables.
+// countTables adds an entity's tables to its kind's counts. It reads only the first entry of each table, to
+// learn the message type.
 func countTables(kind *nodev1.KindStorage, tables entity.Entries) error {
 	from := "\x00"
 	for range maxCountedTables + 1 {

@@ -31,7 +31,8 @@ func (h *history) tables() error {
 	return nil
 }
 
-// entries adds one page of a table. The entries are read separately, so they can be from different versions.
+// entries adds one page of a table to the response. The entries are read one by one, so they can come from
+// different versions of the entity.
 func (h *history) entries(table string, from []byte) error {
 	if table == "" || strings.Contains(table, "\x00") || table >= ownTables { // no kind has such a table
 		return nil

@@ -80,8 +80,7 @@ func (s *Service) checkServing(ctx context.Context, m journal.Model) error {
 }
 
 // errUnserved returns the error for reading a read model that has no serving revision. The error tells the
-// caller to retry, unless the status shows that an operator has to act first. Errors about incomplete indexes
-// do the same.
+// caller to retry, unless the status shows that an operator has to act first.
 func errUnserved(p *writv1.Projection) error {
 	reason := p.GetReason()
 	if reason == "" {

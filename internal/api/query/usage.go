@@ -67,8 +67,8 @@ func storageOf(all map[string]*nodev1.TenantStorage, tenant string) *nodev1.Tena
 // request covers only part of the shard.
 type usageScan struct {
 	store *persistence.Store
-	// at is the last entity that was counted. If the field entry is not empty, that entity's tables have been
-	// counted only up to the key in it.
+	// at is the last entity that was counted. If its tables are only partly counted, s.entry is the table key
+	// at which to resume.
 	at      entity.Ref
 	entry   string
 	scanned int
@@ -97,8 +97,8 @@ func (s *Service) searchUsage(ctx context.Context, store *persistence.Store, fro
 	return &nodev1.SearchResponse{Usage: res}, s.throttle(ctx, &partialResult{scanned: scan.scanned * entryScanCost})
 }
 
-// kindsFrom returns the store's pairs of tenant and kind, starting with the pair of the given entity. The
-// order is the same on every replica.
+// kindsFrom lists the kinds of every tenant in the store, sorted by tenant and kind. The list starts at the
+// given entity's tenant and kind.
 func kindsFrom(store *persistence.Store, at entity.Ref) (kinds []entity.Ref) {
 	order := func(a, b entity.Ref) int { return cmp.Or(cmp.Compare(a.Tenant, b.Tenant), cmp.Compare(a.Kind, b.Kind)) }
 	for stats := range store.AllIndexStats {

@@ -32,17 +32,17 @@ const (
 	maxOutage     = 3 * time.Second
 )
 
-// watch is one change stream. Its cursor holds one position for every shard, or only one for the owning shard
-// if the stream watches a single entity. A position stays valid after its shard splits, because the children
-// continue the parent's numbering of changes.
+// watch is one change stream. Its cursor holds one position per shard, or a single position if the stream
+// watches one entity. A position stays valid after its shard splits, because the children continue the
+// parent's numbering of changes.
 type watch struct {
 	*Service
 	of     entity.Ref
 	tree   sharding.Tree
 	scope  scope
 	cursor *nodev1.ChangeCursor
-	// placedIn holds the shard of each cursor position. The slice caughtUp says, for each position, whether
-	// that shard has no further changes.
+	// placedIn and caughtUp have one element per cursor position: its shard number, and whether the stream
+	// has read all of that shard's changes.
 	placedIn    []uint32
 	caughtUp    []bool
 	changeBatch chan changeBatch
@@ -171,8 +171,8 @@ func (w *watch) beginNow(ctx context.Context, shards sharding.Map, existing bool
 	return nil
 }
 
-// move stores the nth cursor position. The shard number is written only if it differs from nth, which keeps
-// the cursors of unsplit clusters compatible with earlier versions.
+// move stores the nth cursor position. It omits the shard number if that equals the position's index, as it
+// does until a shard splits. This keeps such cursors compatible with earlier versions of Writ.
 func (w *watch) move(nth int, to *nodev1.ChangePlace) {
 	to.Shard = 0
 	if w.of.ID == "" && w.placedIn[nth] != uint32(nth) {

@@ -25,8 +25,8 @@ func (r *Router) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchReque
 	return r.deliverBatch(ctx, req, answered, nil)
 }
 
-// deliverBatch implements DeliverBatch. If sent is not nil, the batch has already been sent as part of a
-// bundle, and the first attempt waits for those answers instead of sending it again.
+// deliverBatch implements DeliverBatch. The last argument is non-nil if the batch has already been sent in a
+// bundle. The first attempt then waits for the bundle's answers instead of sending the batch again.
 func (r *Router) deliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequest, answered Answered, sent *bundled) error {
 	ref, err := BatchRef(req)
 	if err != nil {

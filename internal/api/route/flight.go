@@ -66,9 +66,9 @@ func (r *Router) unregister(f *flight) {
 	}
 }
 
-// supersede checks whether the routing table names another node as the shard's leader, in a later term than
-// the one that the call f was sent to. If so, it starts a timer that cancels f after SupersededGrace. It
-// reads the table without holding r.mu, because the table has its own locks.
+// supersede starts a timer that cancels the call f after SupersededGrace, if the routing table shows that
+// another node has taken over the shard in a later term. It reads the table without holding r.mu, because the
+// table has its own locks.
 func (r *Router) supersede(f *flight) {
 	node, term := r.cfg.Table.Leader(f.at.shard)
 	if node == "" || node == f.at.node || term <= f.at.term {

@@ -145,7 +145,8 @@ func NewPool(cfg PoolConfig) (*Pool, error) {
 	return p, nil
 }
 
-// Mesh returns the mesh that chooses the paths of the pool's connections. All paths are direct until it runs.
+// Mesh returns the mesh, which decides whether a connection is direct or uses a tunnel. All connections are
+// direct until the mesh is running.
 func (p *Pool) Mesh() *mesh.Mesh { return p.mesh }
 
 // Close ends all connections. Calls in progress fail with OUTCOME_UNKNOWN.
@@ -166,8 +167,8 @@ func (p *Pool) Close() error {
 // certificate and secret. Calls in progress finish on the old ones.
 func (p *Pool) Renew() { p.retire(func(*link) bool { return true }, false) }
 
-// retire removes the selected links, so that later calls open new ones. With abort, their calls in progress
-// fail at once, as after any broken connection.
+// retire removes the selected links, so that later calls open new ones. If abort is true, the calls in
+// progress on those links fail at once, as they do when a connection breaks.
 func (p *Pool) retire(which func(*link) bool, abort bool) {
 	p.mu.Lock()
 	var old []*link

@@ -53,9 +53,8 @@ const (
 // the client to try another node within its deadline.
 const DefaultLeaderWait = 600 * time.Millisecond
 
-// maxTries limits the number of attempts for one call while leaders change. It is high enough that a call
-// which retries first a dead leader and then its successor does not run out of attempts before
-// DefaultLeaderWait has passed.
+// maxTries limits the number of attempts for one call while leaders change. It is high enough for a call to
+// keep retrying for all of DefaultLeaderWait, first at a dead leader and then at its successor.
 const maxTries = 12
 
 // firstRetry is the first pause before retrying a leader that has refused a call. The pause doubles each
@@ -244,8 +243,8 @@ func atOwner[Resp any](r *Router, ref entity.Ref, ask func(shard uint32) (Resp, 
 	}
 }
 
-// hasSplit reports whether a refusal or the table says that a shard has split. It records such a refusal in
-// the table.
+// hasSplit reports whether a shard has split, according to the given refusal or the routing table. If the
+// refusal says so, hasSplit updates the table.
 func (r *Router) hasSplit(shard uint32, refusal error) bool {
 	if shardmap.IsSealed(refusal) {
 		r.cfg.Table.NoteSealed(shard)

@@ -9,14 +9,16 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// Search answers a catalog query for one shard from this node's replica.
+// Search answers a request of package query, such as a list or a count, from this node's replica of one
+// shard.
 type Search = func(context.Context, *nodev1.SearchRequest) (*nodev1.SearchResponse, error)
 
-// searchTimeout limits one attempt of a catalog query, after which another replica is tried. It must be
-// longer than the time for which a replica holds a change stream's request while there are no changes.
+// searchTimeout limits one attempt of a search, after which another replica is tried. It must be longer than
+// the time for which a replica holds a change stream's request while there are no changes.
 const searchTimeout = 5 * time.Second
 
-// Search sends a catalog query to its shard's leader, or to any replica if the query allows that.
+// Search sends a request of package query to its shard's leader, or to any replica if the request allows
+// that.
 func (r *Router) Search(ctx context.Context, req *nodev1.SearchRequest, local Search) (res *nodev1.SearchResponse, err error) {
 	send := func(ctx context.Context, at candidate) (*nodev1.SearchResponse, error) {
 		if at.node == r.cfg.Node {

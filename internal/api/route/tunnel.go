@@ -128,7 +128,8 @@ type meshService struct {
 	stopping <-chan struct{}
 }
 
-// NewMeshService returns the service through which other nodes open tunnels. Closing stopping ends them.
+// NewMeshService returns the service through which other nodes open tunnels. The tunnels end when the given
+// channel is closed.
 func NewMeshService(m *mesh.Mesh, stopping <-chan struct{}) nodev1.MeshServiceServer {
 	return meshService{mesh: m, stopping: stopping}
 }

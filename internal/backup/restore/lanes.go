@@ -20,9 +20,9 @@ type stores struct {
 	// force is set if the shard files may come from different points in time, as in a forced recovery or a
 	// forced restore.
 	force bool
-	// floors saves an emitter's lane floor before reconcile repairs one of its lanes, because the repair
-	// changes the floor. The lane floor is an upper bound on the positions that the emitter's removed lanes
-	// have used.
+	// floors holds each repaired emitter's lane floor from before its first repair, because a repair raises
+	// it. The lane floor is an upper bound on the sequence numbers that the emitter's removed lanes have
+	// used.
 	floors map[entity.Ref]uint64
 }
 
@@ -31,8 +31,8 @@ func (all stores) of(ref entity.Ref) persistence.Orphan {
 	return all.open[i]
 }
 
-// reconcile repairs the lanes whose emitter or destination is in the given store, so that acknowledged ≤
-// applied ≤ emitted holds for the events of each lane. It always advances the end that lags, and never
+// reconcile repairs the lanes whose emitter or destination is in the given store, so that each lane's
+// sequence numbers satisfy acknowledged ≤ applied ≤ emitted. It always advances the end that lags, and never
 // rewinds the other end. A sequence number is therefore never used for two events, and a new event is never
 // mistaken for a duplicate.
 func (all stores) reconcile(ctx context.Context, store persistence.Orphan, r *Report) error {
@@ -87,10 +87,10 @@ func (all stores) reconcile(ctx context.Context, store persistence.Orphan, r *Re
 const doubtReason = "POSSIBLY_APPLIED: the destination's recovered data is newer than this lane's, and no longer " +
 	"records whether the waiting events were applied: check the destination, then skip or replay each event"
 
-// settleRemovedMark repairs a lane for which the destination has no applied mark, in the case that the
-// emitter's data is so old that the destination may have removed the mark since. It treats the acknowledged
-// events as applied. If the lane has waiting events, it parks the lane, because it is unknown whether they
-// were applied. It returns false, and changes nothing, if a removal cannot explain the missing mark.
+// settleRemovedMark repairs a lane whose destination has no applied mark. The destination may have removed
+// the mark, if its data is newer than the emitter's. In that case, the acknowledged events count as applied.
+// If events are still waiting, the lane is parked, because they may have been applied too. If a removal
+// cannot explain the missing mark, settleRemovedMark changes nothing and returns false.
 func (all stores) settleRemovedMark(end *nodev1.AuditLane, r *Report) (settled bool, err error) {
 	name := nameOf(end)
 	source, destination := all.of(name.Source), all.of(name.Destination)

@@ -73,8 +73,8 @@ func (all stores) markReadModels(r *Report) error {
 	return nil
 }
 
-// findRevisions adds to the set found the revisions of a read model to which the given lane carries journal
-// entries. It adds nothing if the lane does not lead to a read model.
+// findRevisions finds the read model revisions that receive journal entries through a lane, and adds them to
+// the given set. It adds nothing if the lane does not lead to a read model.
 func (all stores) findRevisions(lane persistence.LaneName, found map[uint32]bool) error {
 	header := func(ref entity.Ref) (*journalv1.Header, error) {
 		return journal.Reader(func(from, to string) (*entity.Entry, error) { return all.of(ref).FirstEntry(ref, from, to) }).Header()

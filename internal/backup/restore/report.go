@@ -25,8 +25,9 @@ type Report struct {
 	Node            string    `json:"node,omitempty"`
 	ClusterID       string    `json:"cluster_id,omitempty"`
 	Epoch           uint64    `json:"epoch,omitempty"`
-	// RestoredAt is the time of the restore. If a command's key is not stored, its outcome is unknown if it
-	// was issued before this time, or before the cluster was resumed.
+	// RestoredAt is the time of the restore. The old cluster may have executed commands that were issued
+	// before this time, or before the new cluster was resumed. The outcome of such a command is unknown
+	// unless its key is stored.
 	RestoredAt time.Time     `json:"restored_at,omitzero"`
 	Shards     []ShardReport `json:"shards"`
 	// Events counts the events that wait for delivery to entities, and Sinks those that wait for each sink.
@@ -37,12 +38,12 @@ type Report struct {
 	Lanes     []Lane            `json:"lanes"`
 	// PossiblyApplied lists the lanes that were parked because their waiting events may have been applied.
 	PossiblyApplied []Lane `json:"possibly_applied,omitempty"`
-	// LanesMayBeIncomplete is true if the field Lanes may omit some inconsistencies. That is the case if the
-	// shard files come from different points in time and some of them have removed idle lanes, because a
-	// removed lane leaves no record of its events.
+	// LanesMayBeIncomplete is true if Report.Lanes may omit some inconsistencies. A removed idle lane leaves
+	// no record of its events. So this is set if the shard files come from different points in time and any
+	// shard has removed idle lanes.
 	LanesMayBeIncomplete bool `json:"lanes_may_be_incomplete,omitempty"`
-	// ReadModels lists the read models that no longer match their journals, because a lane in the field Lanes
-	// leads to them.
+	// ReadModels lists the read models that no longer match their journals, because they receive entries
+	// through one of the inconsistent lanes in Report.Lanes.
 	ReadModels []ReadModel `json:"read_models"`
 	Damage     []string    `json:"damage"`
 	// StableKeys is true if repeated calls to sinks have the same idempotency keys as in the old cluster.

@@ -24,9 +24,9 @@ func successor(m *Material, self cluster.Server, now time.Time) (s *nodev1.MetaS
 	if lineage.Latest(s).GetPaused() {
 		unpause(s)
 	}
-	// Use the current time as the epoch. The epoch must be higher than all earlier ones, because receivers
-	// drop an event unless its epoch and sequence have increased. A counter would not work, because a backup
-	// does not record the epochs of earlier restores from it.
+	// Use the current time as the epoch. It must be higher than all earlier epochs, because external
+	// receivers may drop an event whose (epoch, sequence) is not higher than the last one they saw. A counter
+	// would not work: restoring the same backup twice would give the same epoch.
 	r := &nodev1.Restore{FormerClusterId: s.GetClusterId(), Epoch: uint64(max(now.Unix(), 0)), RestoredAt: now.UnixNano(), Paused: true}
 	r.StableKeys = stableKeys(s)
 	replaces := s.GetClusterId()
