@@ -25,7 +25,7 @@ const (
 // the cost of a change of leader.
 type takeover struct {
 	queue    []entity.Ref // entities to start
-	later    []entity.Ref // the entities that are added to queue once the time in due is reached
+	later    []entity.Ref // entities whose start is delayed; they move to t.queue at the time t.due
 	due      time.Time
 	starting int
 	resumed  int        // number of entities that the takeover has started and that may still be sending

@@ -28,8 +28,8 @@ func (c Certificates) ValidateTLS(secure bool, enable string) error {
 	return nil
 }
 
-// SecretNames returns the names of the secrets that the TLS settings refer to, together with those in more.
-// Settings that were left out are skipped.
+// SecretNames returns the names of the secrets in the TLS settings and in its arguments. It skips secrets
+// that are not set.
 func (c Certificates) SecretNames(more ...Secret) []string {
 	return Names(append(more, c.CA, c.ClientCert, c.ClientKey)...)
 }

@@ -22,10 +22,12 @@ type Connector interface {
 	// Promise describes how the sink must retry calls and what prevents duplicates at the receiver. The
 	// result depends only on the connector's settings.
 	Promise() Promise
-	// Send makes one attempt to send events, which are the next events of one lane, in order. It must return
-	// when ctx ends, at the latest. It may stop early, and returns a result for each of the first n events, n
-	// >= 1. All results but the last must be Taken or Replayed. The sink passes the remaining events to a
-	// later Send. If Promise.OpenMark is set, the connector must not have sent any of those remaining events.
+	// Send makes one attempt to send the next events of one lane, in order. It must return when ctx ends, at
+	// the latest.
+	//
+	// Send may stop before the last event. It returns one result for each event up to that point, and at
+	// least one. All results but the last must be Taken or Replayed. The sink passes the events without a
+	// result to a later Send. If Promise.OpenMark is set, the connector must not have sent any of them.
 	Send(ctx context.Context, events []Event) []Result
 	// Check tests what Send needs (secrets, connection, destination and permissions) without
 	// any effect on the system. Nodes also call it periodically while a sink is idle.
@@ -37,8 +39,8 @@ type Connector interface {
 // SampleChecker is a Connector whose destination depends on the event.
 type SampleChecker interface {
 	// CheckSamples is called instead of Check, and tests the destinations of the sample events. Each sample
-	// represents one group of events that the sink expects. Its fields that are not known in advance are
-	// empty.
+	// represents one group of events that the sink expects. A sample's field is empty if its value is not
+	// known in advance.
 	CheckSamples(ctx context.Context, samples []Event) error
 }
 
@@ -117,8 +119,8 @@ type Event struct {
 // Outcome is the result of one attempt to send one event.
 type Outcome int
 
-// The outcomes. The zero value makes no claim about whether the event was
-// delivered.
+// These are the possible outcomes. The zero value is Unknown, so a result that was never set makes no claim
+// about delivery.
 const (
 	Unknown  Outcome = iota // it may have taken effect
 	Taken                   // it took effect
@@ -137,7 +139,7 @@ func (o Outcome) Done() bool { return o == Taken || o == Replayed }
 // Result is the outcome of an attempt, with the receiver's response. It contains no secret.
 type Result struct {
 	Outcome Outcome
-	// Reason is for an operator, and empty if the outcome is Done.
+	// Reason explains the outcome to an operator. It is empty if the outcome is Taken or Replayed.
 	Reason string
 	// Park tells the sink to stop the lane until an operator intervenes, because retrying cannot help. It
 	// applies to the outcomes Refused and Unknown.

@@ -44,9 +44,9 @@ func (e *Event) IsRequest() bool { return e.Type == "writ.sink.v1.Request" }
 const KeyHeader = "writ-idempotency-key"
 
 // Fence returns a fencing token, with which a receiver can refuse events from a cluster that a restore has
-// replaced. epoch is the event's SenderEpoch as a sortable string. The receiver stores the highest epoch that
-// it has seen under the key name, and refuses events with a lower one. It can store that key beside the
-// positions of lanes, because name never equals a lane's name.
+// replaced. The results are a storage key and the event's SenderEpoch as a sortable string. Under that key,
+// the receiver stores the highest epoch that it has seen, and refuses events with a lower one. The key never
+// equals a lane's name, so it can be stored beside the positions of lanes.
 func (e *Event) Fence() (name, epoch string) {
 	return "fence/" + Escape(e.Lineage, "."), fmt.Sprintf("%020d", e.SenderEpoch)
 }

@@ -159,8 +159,8 @@ func (s *Sources) deliver(ctx context.Context, d *definition, id string, record 
 	if p := h.report.GetProblem(); p != nil {
 		p.Original, p.Identity, p.Key = original, h.report.GetIdentity(), h.report.GetKey()
 		if p.GetConflict() {
-			// Do not link the problem to its key, because executing another record with the same key does not
-			// resolve it.
+			// The problem is that a different record has used the same key. Do not store the key with the
+			// problem, or executing a record with that key would mark the problem as resolved.
 			p.Key = nil
 		}
 	}
@@ -208,8 +208,8 @@ func (s *Sources) send(ctx context.Context, intake entity.Ref, key string, c *so
 	res, err := s.cfg.Service.SubmitAs(ctx, intake.Tenant, entity.Caller{Source: intake.ID}, &writv1.SubmitRequest{
 		Entity: &writv1.EntityRef{Kind: c.GetKind(), Id: c.GetId()}, IdempotencyKey: key, Command: c.GetCommand(),
 	})
-	// Replace the error for a cancelled key, because its HTTP status, 410, would make the sender stop
-	// permanently.
+	// Report a cancelled key as an invalid request. The usual HTTP status for a cancelled key, 410, would
+	// make the sender stop permanently.
 	if entity.ReasonOf(err) == entity.Cancelled {
 		err = entity.Errorf(entity.Invalid, "its key was cancelled")
 	}

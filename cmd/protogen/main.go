@@ -1,5 +1,5 @@
-// Command protogen writes Go code beside each .proto file below a directory, with nothing but
-// Go installed. Projects of "writ new" run it by "go generate":
+// Command protogen generates Go code beside each .proto file below a directory. It needs only Go,
+// not protoc. Projects created by "writ new" run it through "go generate":
 //
 //	go tool protogen proto
 //
@@ -119,7 +119,8 @@ var (
 	noName    = regexp.MustCompile(`^\d+|\W`)
 )
 
-// goPackage appends a package name to an import path, such as ticketsv1 for …/tickets/v1.
+// goPackage returns an import path followed by ";" and a package name, as the option go_package expects. For
+// example, …/tickets/v1 becomes …/tickets/v1;ticketsv1.
 func goPackage(importPath string) string {
 	return importPath + ";" + noName.ReplaceAllString(lastNames.FindString(importPath), "")
 }

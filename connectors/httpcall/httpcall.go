@@ -37,7 +37,8 @@ type caller struct {
 	legacy bool
 }
 
-// Stripe uses the first spelling of this header, and Writ's own API uses the second.
+// These headers mark a response as the replay of an earlier one. Stripe uses the first spelling, and Writ's
+// own API uses the second.
 const (
 	replayedHeader    = "Idempotent-Replayed"
 	replayedHeaderAlt = "Idempotency-Replayed"
@@ -162,8 +163,8 @@ func unread(status int) bool {
 	}, status)
 }
 
-// declines reports whether a status is the receiver's decision about the event. Other error statuses can come
-// from a wrong URL, a proxy or a retired API version.
+// declines reports whether a status means that the receiver has examined the event and refused it. Other
+// error statuses can come from a wrong URL, a proxy or a retired API version.
 func (c *caller) declines(status int) bool {
 	if c.Declined != nil {
 		return slices.Contains(c.Declined, status)

@@ -150,9 +150,9 @@ func (r *reader) Read(ctx context.Context, positions map[string]string, take fun
 }
 
 // resume returns the offset at which to continue reading each partition that has a leader. It also returns
-// marks, which are placeholder records that only update a stored position. It creates one for each partition
-// that is read for the first time, and one for each range of offsets that the broker deleted before they were
-// read. The latter also carries an error.
+// marks, which are placeholder records that only update a stored position. There is a mark for each partition
+// that is read for the first time. There is also a mark, with an error, for each range of offsets that the
+// broker deleted before they were read.
 func (r *reader) resume(ctx context.Context, t *topic, positions map[string]string) (offsets map[int32]kgo.Offset, marks []connectors.Record, err error) {
 	// Apply the configured start only when the topic is read for the first time. Partitions that are added
 	// later are read from their beginning.
@@ -220,8 +220,8 @@ func (t *topic) poll(ctx context.Context, take func([]connectors.Record) error) 
 			}
 		}
 		if len(t.backlog) == 0 {
-			// The reader has reached all end offsets in t.backlog, so record the current end offsets as its
-			// next goal. It counts as caught up again when it reaches them.
+			// The reader has caught up, so make the current end offsets its next goal. It counts as caught up
+			// again when it reaches them.
 			fetches.EachPartition(func(p kgo.FetchTopicPartition) {
 				if len(p.Records) > 0 {
 					t.backlog[p.Partition] = p.LastStableOffset

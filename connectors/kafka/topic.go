@@ -205,8 +205,8 @@ func parsePlace(text string) (place, error) {
 	return place{offsets: offsets}, nil
 }
 
-// find resolves the starting point to, such as a time or a consumer group, into an offset for each partition.
-// If it is a consumer group or a list of offsets, the result may lack some partitions.
+// find resolves a starting point, such as a time or a consumer group, into an offset for each partition. For
+// a consumer group or a list of offsets, the result may lack some partitions.
 func (t *topic) find(ctx context.Context, to place) (offsets map[int32]int64, err error) {
 	if err := t.unavailable(); err != nil {
 		return nil, err

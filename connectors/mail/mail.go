@@ -178,7 +178,7 @@ func (m *mailer) session(ctx context.Context, use func(*client) error) error {
 		return errors.New(connectors.Redact(cmp.Or(ctx.Err(), err).Error(), encode([]byte(auth.initial())), encode([]byte(auth.secret)), auth.secret))
 	}
 	err = use(c)
-	c.allow(time.Second) // keep QUIT short, because the outcomes are waiting to be committed
+	c.allow(time.Second) // wait only briefly for QUIT, because the sink cannot commit the outcomes until this returns
 	_ = c.Quit()
 	return err
 }

@@ -111,8 +111,8 @@ func (l *letter) compose(from *mail.Address, e *connectors.Event) []byte {
 
 func domain(a *mail.Address) string { return a.Address[strings.LastIndexByte(a.Address, '@')+1:] }
 
-// encodeSubject encodes any text as a Subject header. It does not use package mime, which neither folds a
-// long text nor protects one that merely looks encoded.
+// encodeSubject encodes any text as a Subject header. It does not use package mime, which does not break long
+// text into lines. That package also leaves "=?" unescaped, so plain text could be mistaken for encoded text.
 func encodeSubject(text string) string {
 	text = strings.TrimSpace(strings.NewReplacer("\r\n", " ", "\n", " ", "\r", " ").Replace(text))
 	if len(text) <= maxLine && !strings.Contains(text, "=?") && !strings.ContainsFunc(text, func(r rune) bool { return r < ' ' || r > '~' }) {

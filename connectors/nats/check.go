@@ -91,9 +91,9 @@ func mayPublish(ctx context.Context, conn *nats.Conn, subject []string) bool {
 	return allowed && !slices.ContainsFunc(rules.Deny, func(rule string) bool { return matches(rule, subject, false) })
 }
 
-// matches reports whether a permission rule covers every subject that matches the pattern in subject, which
-// is split into words and may contain "*". If partly is set, it is enough that the rule covers one such
-// subject.
+// matches reports whether a permission rule covers a subject, which is given as its dot-separated words. If
+// the subject contains the wildcard "*", the rule must cover every value of it. If partly is set, one value
+// is enough.
 func matches(rule string, subject []string, partly bool) bool {
 	words := strings.Split(rule, ".")
 	for i, word := range words {

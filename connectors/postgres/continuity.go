@@ -33,16 +33,16 @@ type tableState struct {
 	wal, replayed int64
 }
 
-// snapshot returns the set of finished transactions, without those that are newer than the table's newest
-// row. It keeps all that are below the txid atLeast. The omitted transactions wrote no rows to the table, so
-// it does no harm if the server loses them in a crash or a failover.
+// snapshot returns the finished transactions up to the one that wrote the table's newest row, or all below
+// the txid atLeast if that is higher. Later transactions wrote no rows to the table. They are left out so
+// that it does no harm if the server loses them in a crash or a failover.
 func (t *tableState) snapshot(atLeast int64) snapshot {
 	return t.finished.below(max(t.newest+1, atLeast))
 }
 
-// probe sets c.identity and c.lock, once per connection. It tests which of the functions that identify the
-// server the database user has permission to execute, and whether the user may lock the table. Some hosted
-// services deny access to those functions.
+// probe sets c.identity and c.lock, once per connection. It tries each SQL function that identifies the
+// server, because some hosted services deny access to them. It also checks whether the database user may lock
+// the table.
 func (c *cursor) probe(ctx context.Context) error {
 	if c.identity != "" {
 		return nil
@@ -126,9 +126,9 @@ func (c *cursor) inspect(ctx context.Context) (*tableState, error) {
 		return nil, fmt.Errorf("the server's snapshot %.100q is malformed", current)
 	}
 	t.oldest = oldest.next
-	// Read the table's OID and file number only in this statement, which locks the table even if cursor.view
-	// lacked the permission to do so. Until it is locked, the table can be truncated or recreated, and a
-	// snapshot does not protect against either.
+	// Read the table's OID and file number here, and no earlier. This statement reads the table and so locks
+	// it, even if cursor.view had no permission to lock it. Before that, the table could be truncated or
+	// recreated despite the snapshot.
 	if err := c.conn.QueryRow(ctx, `select coalesce((select txid::text::int8 from `+t.quoted+` o order by o.txid desc limit 1), -1),
 		t::oid::int8, coalesce(pg_relation_filenode(t)::int8, 0) from cast($1::text as regclass) t`, t.quoted).Scan(&t.newest, &o.table, &o.file); err != nil {
 		return nil, err
@@ -246,10 +246,10 @@ func (c *cursor) readAnchor(ctx context.Context, t *tableState, selection string
 	return a, err
 }
 
-// checkAfterRestore runs once after each restore of Writ, which moves the position back. It adds a warning to
-// c.doubts if rows after that position may have been deleted since the backup, because they cannot be read
-// again. Applications delete the oldest rows first, so if the row with the highest id that was read still
-// exists, all later rows do too.
+// checkAfterRestore runs once after each restore of Writ. A restore moves the position back, so the rows
+// after it must be read again, but the application may have deleted them since the backup. If any seem to be
+// missing, it adds a warning to c.doubts. Applications delete the oldest rows first, so nothing is missing if
+// the row c.at.highest still exists.
 func (c *cursor) checkAfterRestore(ctx context.Context, t *tableState) error {
 	epoch := connectors.RestoreEpoch(ctx)
 	if epoch <= c.at.epoch {

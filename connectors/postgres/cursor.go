@@ -31,8 +31,8 @@ type cursor struct {
 	at     position
 	stored string // the position as it was last reported
 	sought bool
-	// last is the highest id among the rows that the snapshot at.reading adds, which is where paging through
-	// that snapshot ends. It is valid only if bounded is set.
+	// last is the id at which paging through the current snapshot ends: the highest id among the rows that
+	// are in at.reading but not in at.done. It is valid only if bounded is set.
 	last    int64
 	bounded bool
 	// identity is the SQL select list that identifies the server and its position in the write-ahead log. An
@@ -149,8 +149,8 @@ func (c *cursor) page(ctx context.Context, t *tableState) ([]connectors.Record, 
 	})
 }
 
-// nextByTxid returns rows in the order of (txid, id). It reads only below the oldest running transaction,
-// where no new row can appear.
+// nextByTxid returns rows in the order of (txid, id). It reads only rows whose txid is lower than that of the
+// oldest running transaction, because no new row can appear among those.
 func (c *cursor) nextByTxid(ctx context.Context, t *tableState) (records []connectors.Record, held, err error) {
 	records, err = c.fetch(ctx, t, fmt.Sprintf("(txid, id) > ('%d', %d) and txid < '%d' order by o.txid, o.id", c.at.done.next, c.at.id, t.oldest), c.at.moveTo)
 	if len(records) == 0 && t.newest >= t.oldest {

@@ -93,9 +93,9 @@ func (a *anchor) sameContent(row anchor) bool {
 	return a.payload == row.payload && (a.routing == 0 || a.routing == row.routing)
 }
 
-// position records which rows have been read, by means of two snapshots: the field done, and the later one in
-// the field reading. A row has been read if its transaction is in done. It has also been read if its
-// transaction is in reading and its id is at most the field id.
+// position records which rows have been read. It holds two snapshots: p.done, and the later p.reading. A row
+// has been read if its transaction is in p.done, or if its transaction is in p.reading and its id is at most
+// p.id.
 type position struct {
 	done, reading snapshot
 	id            int64
@@ -113,7 +113,7 @@ type position struct {
 }
 
 // A stored position starts with the three fields that version 0.2.0 wrote. That version ignores the rest, so
-// it can continue from a position that is in the order of (txid, id).
+// it can continue from the position, provided that rows were read in the order of (txid, id).
 const (
 	basicForm    = "txid %d id %d table %d"
 	originForm   = " server %d database %d timeline %d started %d file %d highest %d/%d/%x latest %d/%d/%x"
@@ -157,8 +157,8 @@ func (p *position) moveTo(txid, id int64) {
 }
 
 func (p *position) String() string {
-	// The text begins with a txid, and users may delete the rows below it. Lower that txid to those of the
-	// anchors, because the reader needs their rows to detect lost commits.
+	// The text begins with a txid, and users may delete all rows with a lower txid. Keep that txid at or
+	// below the anchors' txids, because the reader needs the anchor rows to detect lost commits.
 	txid, snapshots := p.done.oldest(), ""
 	if !p.byTxid {
 		snapshots = fmt.Sprintf(snapshotForm, p.done, p.reading)

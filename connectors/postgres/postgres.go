@@ -30,10 +30,10 @@ const (
 		where not exists (select from %[1]s where lane = $1 and position >= $2)
 		on conflict (lane, position) do nothing`
 
-	// fenceSQL keeps a cluster that a restore has replaced from writing. It returns a row if the table holds
-	// a higher epoch than the sender's ($2), which means that a more recently restored cluster has written
-	// here. If the sender's epoch is the highest so far and is not zero, it stores that epoch in the position
-	// column, under the reserved lane name $1.
+	// fenceSQL blocks writes from an old cluster after a restore has replaced it. It returns a row if the
+	// table holds a higher epoch than the sender's ($2), which means that a more recently restored cluster
+	// has written here. If the sender's epoch is the highest so far and is not zero, it stores that epoch in
+	// the position column, under the reserved lane name $1.
 	fenceSQL = `with latest as (select coalesce(max(position), '') as epoch from %[1]s where lane = $1),
 		raised as (insert into %[1]s (lane, position, id) select $1::text, $2::text, $3::uuid from latest
 			where epoch < $2 and ltrim($2, '0') <> '' on conflict (lane, position) do nothing)

@@ -18,8 +18,8 @@ const (
 	pollTimeout = 30 * time.Second
 	// maxHeld is how long rows may wait for an older transaction before the source reports a failure.
 	maxHeld = time.Minute
-	// outboxStream is the key of the stored position. It is not the table's name, so that a renamed table is
-	// not read again.
+	// outboxStream is the key of the stored position. It is a constant instead of the table's name, so that
+	// renaming the table does not make the source read it again from the start.
 	outboxStream = "outbox"
 )
 

@@ -17,9 +17,13 @@ import (
 
 // script is the Lua script that adds an event to a stream, unless the stored position of the event's lane
 // shows that it was added before. It runs atomically, so a stream gets no duplicates even if lanes share it
-// or it is trimmed. Redis does not roll back a script that fails halfway, so the script begins with an HSET
-// that changes nothing, to test that its final HSET will work. The hash field named by ARGV[3] holds the
-// epoch of the latest restored cluster. The script returns -1 if the sender's epoch is lower.
+// or it is trimmed.
+//
+// Redis does not roll back a script that fails halfway. Before the XADD, the script therefore runs an HSET
+// that keeps the position unchanged, to test that the final HSET will work.
+//
+// The hash field named by ARGV[3] holds the epoch of the latest restored cluster. The script returns -1 if
+// the sender's epoch is lower.
 const script = `
 local latest = redis.call('HGET', KEYS[2], ARGV[3]) or string.rep('0', #ARGV[4])
 if latest > ARGV[4] then return -1 end
@@ -32,9 +36,11 @@ redis.call('HSET', KEYS[2], ARGV[1], ARGV[2])
 return 1`
 
 // checkScript is the Lua script that tests the Redis commands which Send needs, without writing anything. Its
-// writes have invalid arguments, which Redis notices only after it has checked permissions, free memory and
-// that it is not a replica. ARGV[3] is set if the stream's key has placeholders, so that the tested keys are
-// only examples. An ACL that denies access to such example keys does not fail the check.
+// writes have invalid arguments. Redis notices those only after it has checked permissions, free memory and
+// that it is not a replica.
+//
+// ARGV[3] is set if the stream's key has placeholders. The tested keys are then only examples, so the check
+// passes even if an ACL denies access to them.
 const checkScript = `
 for _, command in ipairs({{'HGET', ARGV[2], ''}, {'HSET', ARGV[2], '', '', ''}, {'XADD', ARGV[1], '0-0', '', ''}}) do
 	local reply = redis.pcall(unpack(command))
@@ -127,8 +133,8 @@ func (a *adder) Send(ctx context.Context, events []connectors.Event) []connector
 		return []connectors.Result{connectors.Trouble.Because("all %d connections are busy", maxConnections)}
 	}
 	if c != nil {
-		// Test the connection first. After a restart of Redis, each dead idle connection would otherwise cost
-		// an attempt.
+		// Test the connection first. Otherwise, after a restart of Redis, each dead connection in the pool
+		// would cause one failed attempt.
 		_, err := c.do(ctx, "PING")
 		if refusal, _ := errors.AsType[serverError](err); err != nil && !strings.HasPrefix(string(refusal), "NOPERM") {
 			_, c = c.Close(), nil
@@ -151,7 +157,7 @@ func (a *adder) Send(ctx context.Context, events []connectors.Event) []connector
 		default:
 			return connectors.Result{Outcome: connectors.Taken}
 		}
-		_, c = c.Close(), nil // reconnect even after READONLY, because the name may lead to the new primary
+		_, c = c.Close(), nil // reconnect even after a READONLY error, because the host name may now resolve to the new primary
 		if refusal, ok := errors.AsType[serverError](err); ok {
 			return connectors.Trouble.Because("%v", refusal)
 		}

@@ -195,9 +195,9 @@ func (b *bucket) CheckSamples(ctx context.Context, samples []connectors.Event) e
 	case reply == nil:
 		return errors.New(failure.Reason)
 	case !reply.OK() && reply.Status != http.StatusForbidden:
-		// The bucket is unusable. Status 403 does not count as that, because HEAD needs s3:ListBucket, which
-		// the sink itself does not need. Discard the cached credentials in case they have expired: a reply to
-		// HEAD has no body that would say so.
+		// The bucket is unusable. Status 403 is tolerated, because HEAD needs the permission s3:ListBucket
+		// and sending does not. Discard the cached credentials in case they have expired: a reply to HEAD has
+		// no body that would say so.
 		b.chain.Reset()
 		return fmt.Errorf(`the bucket answers %d %s: check "url", "region" and the credentials`, reply.Status, http.StatusText(reply.Status))
 	}

@@ -18,8 +18,8 @@ const (
 // send any number of them, and verifying each one hashes the whole body.
 const maxV1a = 4
 
-// key is either an HMAC key or an ed25519 key. A public key is never used for an HMAC, because anyone could
-// forge one with it.
+// key is either an HMAC key or an ed25519 key. A public key is never used as an HMAC key, because anyone
+// could then forge signatures.
 type key struct {
 	shared  []byte
 	public  ed25519.PublicKey

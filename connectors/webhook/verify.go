@@ -32,8 +32,8 @@ type Verifier struct {
 	Secret       connectors.Secret   `json:"secret" need:"the sender's signing secret, as \"secret:NAME\""`
 	Signature    string              `json:"signature"`
 	RetryHorizon connectors.Duration `json:"retry_horizon" need:"for how long the sender retries, such as \"3d\""`
-	// Header holds a plain HMAC of the body, made with Algorithm. IDHeader holds the webhook's
-	// id. The schemes "github" and "shopify" fill these in.
+	// Header names the header that carries a plain HMAC of the body, made with Algorithm. IDHeader names the
+	// header that carries the webhook's id. The schemes "github" and "shopify" fill these in.
 	Header    string `json:"header"`
 	Algorithm string `json:"algorithm"`
 	IDHeader  string `json:"id_header"`

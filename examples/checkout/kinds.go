@@ -24,8 +24,8 @@ func placing() entity.Command[*checkoutv1.Order, *checkoutv1.Place, *checkoutv1.
 // replyTimeout is how long a customer waits for the result of the charge.
 const replyTimeout = 20 * time.Second
 
-// kinds defines the shop's kinds, which are all of its own code. They need no retries and no idempotency
-// keys, because they reach the external systems through the sinks in sinks.json.
+// kinds defines the shop's kinds, which contain all of the shop's logic. They need no retries and no
+// idempotency keys, because they reach the external systems through the sinks in sinks.json.
 func kinds() []entity.Definer {
 	order := ordersKind.Kind()
 	placing().Handle(order, place)
@@ -53,8 +53,8 @@ func place(c *entity.Context, o *checkoutv1.Order, cmd *checkoutv1.Place) (*chec
 	return o, c.ReplyLater(replyTimeout)
 }
 
-// reply completes the customer's pending reply. It cannot use Pending to find that reply, because it also
-// runs for webhooks, which the customer's command did not cause.
+// reply completes the customer's pending reply. It uses AllPending instead of Pending, because it also runs
+// for webhooks. Pending finds only the reply of the command that caused the current message.
 func reply(c *entity.Context, o *checkoutv1.Order) {
 	for _, p := range placing().AllPending(c) {
 		p.Reply(o)
@@ -121,7 +121,7 @@ func advance(c *entity.Context, o *checkoutv1.Order, refund bool, status string)
 		finish(c, o, checkoutv1.Order_REFUND_REFUSED, "We are sold out. Please tell us where to send your money.")
 	case failed:
 		finish(c, o, checkoutv1.Order_DECLINED, "Your card was declined.")
-	default: // still pending: it waits for the customer or the bank, which can take days
+	default: // the payment is still waiting for the customer or the bank, which can take days
 		reply(c, o)
 	}
 }

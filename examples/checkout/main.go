@@ -6,7 +6,7 @@
 //
 // starts three nodes and the four outside systems, places orders, kills a node in the middle
 // of a charge, and compares what each system holds. PostgreSQL must be installed; it need
-// not run. With a subcommand, the program is writ with the shop's kinds.
+// not run. Given a subcommand, the program acts as the writ binary with the shop's kinds.
 //
 // The shop is kinds.go and sinks.json. The other files run the demo.
 package main

@@ -85,7 +85,7 @@ func flights() entity.Definer {
 		}
 		Reserved.Emit(c, c.Source().ID, &v1.Reserved{Ok: ok})
 		if !c.Exists() {
-			c.Delete() // Use Delete instead of Ignore, which would also drop the Reserved event.
+			c.Delete() // Do not create an unknown flight. Ignore would avoid that too, but would drop the Reserved event.
 		}
 		return nil
 	})

@@ -30,8 +30,8 @@ type clusterSplitCommand struct {
 	BusyFor       *time.Duration `placeholder:"DURATION" help:"With --auto: how long a shard must stay above --max-rate. Initially 5m."`
 }
 
-// splitResult is the JSON output of a split. Shards is the number of shards in the last status received, or
-// 0.
+// splitResult is the JSON output of a split. Shards is the cluster's latest known number of shards, or 0 if
+// no status was received.
 type splitResult struct {
 	Shards int `json:"shards"`
 	adminclient.Progress

@@ -110,7 +110,7 @@ func (c *devCommand) Run(ctx context.Context, kinds definers, std streams) (err 
 	select {
 	case <-ctx.Done():
 		if !c.Verbose {
-			level.Set(slog.LevelError) // hide the warnings of stopping nodes that their peers are gone
+			level.Set(slog.LevelError) // hide the warnings about lost peers that the nodes log while they stop
 		}
 		return nil
 	case err := <-failed:
@@ -140,8 +140,8 @@ func (c *devCommand) awaitUse(ctx context.Context, nodes []*node.Node, ready rea
 // maxNodes is the largest number of nodes that dev runs.
 const maxNodes = 5
 
-// checkDir refuses a directory that holds data of more nodes than --nodes, because that cluster might lack a
-// majority.
+// checkDir refuses a directory that holds the data of more nodes than --nodes. Starting only some of those
+// nodes could leave the cluster without a majority.
 func (c *devCommand) checkDir() error {
 	var names []string
 	held := 0
@@ -403,7 +403,7 @@ Ctrl-C stops the cluster; the data stays in %s.
 	return err
 }
 
-// handle reports whether the named kind is among d and handles the named command.
+// handle reports whether d contains the named kind, and that kind has a handler for the named command.
 func (d definers) handle(kind, command string) bool {
 	return slices.ContainsFunc(d, func(k entity.Definer) bool {
 		def := k.Definition()

@@ -67,8 +67,9 @@ func (c *lanesResumeCommand) Run(ctx context.Context, std streams, admin nodev1.
 	return c.change(ctx, std, admin, "resume", "paused", adminclient.Change{Action: nodev1.ChangeLaneRequest_RESUME})
 }
 
-// destination pauses or resumes a whole destination, if the filter names only a destination. It runs before
-// the existing lanes are changed, because new lanes can keep appearing.
+// destination pauses or resumes all events to a destination, including those in future lanes, if the filter
+// names only a destination. It runs before the existing lanes are changed, so that lanes that appear
+// meanwhile are covered too.
 func (c laneAction) destination(ctx context.Context, std streams, admin nodev1.AdminServiceClient, req *nodev1.PauseDestinationRequest) error {
 	filter, err := c.resolve(ctx, c.cluster)
 	if err != nil {
@@ -83,7 +84,7 @@ func (c laneAction) destination(ctx context.Context, std streams, admin nodev1.A
 	res, err := admin.PauseDestination(ctx, req)
 	switch code := status.Code(err); {
 	case code == codes.Unimplemented || code == codes.InvalidArgument:
-		return nil // ignore a node of version 0.1, which lacks this call, and an unknown kind, which the caller reports when it lists the lanes
+		return nil // ignore both: a node of version 0.1 lacks this call, and an unknown kind is reported later, when the lanes are listed
 	case err != nil:
 		return err
 	}
@@ -93,9 +94,9 @@ func (c laneAction) destination(ctx context.Context, std streams, admin nodev1.A
 	return nil
 }
 
-// change applies an action to the lanes that match the filter flags and have a suitable status, and continues
-// if it fails for one lane. Without --yes, it only lists those lanes. The parameters "what" and "from"
-// describe the action and that status in the output.
+// change applies an action to the lanes that match the filter flags and have a suitable status. If it fails
+// for one lane, it continues with the others. Without --yes, it only lists the lanes. The parameters "what"
+// and "from" are text for the output: the action, such as "resume", and the status, such as "paused".
 func (c laneAction) change(ctx context.Context, std streams, admin nodev1.AdminServiceClient, what, from string, change adminclient.Change) error {
 	if c.empty() && !c.All {
 		return usage("say which lanes: --entity, --kind, --destination, --reason, --tenant, or --all")

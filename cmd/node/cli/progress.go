@@ -22,8 +22,8 @@ func progress(w io.Writer, total int, what string) *progressbar.ProgressBar {
 		progressbar.OptionSetVisibility(isTerminal(w)))
 }
 
-// meter shows the progress of a file of commands: as a bar on a terminal, and otherwise as occasional log
-// lines.
+// meter shows progress while a file of commands is processed. It draws a bar on a terminal, and otherwise
+// prints occasional log lines.
 type meter struct {
 	out         io.Writer
 	bar         *progressbar.ProgressBar // nil without a terminal

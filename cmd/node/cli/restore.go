@@ -150,7 +150,8 @@ func (c *clusterResumeCommand) Run(ctx context.Context, std streams, admin nodev
 	}
 	for res.GetTimersHeld() && time.Now().Before(end) && ctx.Err() == nil {
 		<-time.After(resumePoll)
-		// Ignore errors: the cluster has already been resumed. A lagging node may still report it as paused.
+		// Ignore errors, because the cluster has already been resumed. Also ignore the status of a lagging
+		// node that still reports the cluster as paused.
 		st, _ := admin.Status(ctx, &nodev1.StatusRequest{})
 		if r := lineage.Latest(st.GetMeta()); r != nil && !r.GetPaused() {
 			res.TimersHeld, res.WaitingFor = r.GetTimersHeld(), r.GetWaitingFor()

@@ -143,8 +143,8 @@ func changeTimers(ctx context.Context, admin nodev1.AdminServiceClient, req *nod
 			return err
 		}
 		for _, t := range list {
-			// Skip timers with another name. For a reset, the list contains timers with any kind of problem,
-			// so also skip those that are not scheduled too far ahead.
+			// Skip timers with another name. "writ timers reset" lists timers with any problem, but changes
+			// only those whose problem is "ahead": they are scheduled too far in the future.
 			if name != "" && t.GetName() != name || req.GetAllProblems() && t.GetProblem() != "ahead" {
 				continue
 			}

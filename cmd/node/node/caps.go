@@ -30,9 +30,9 @@ func (c Caps) check() error {
 	return nil
 }
 
-// fitMemory lowers the default limit on the bytes of calls in progress, so that it fits the memory budget. A
-// command is copied about eight times on its way to the store, and a burst of large ones can arrive faster
-// than the heap is measured.
+// fitMemory lowers the default of Gateway.InFlightBytes to a sixteenth of the memory budget, but not below
+// the size of one message. The margin is needed because a command is copied about eight times on its way to
+// the store. A burst of large commands could exhaust the budget between two measurements of the heap.
 func (l *Limits) fitMemory(budget uint64, log *slog.Logger) {
 	limit := max(int64(budget/16), int64(l.Gateway.Message))
 	if budget > 0 && l.Gateway.InFlightBytes == DefaultLimits().Gateway.InFlightBytes && limit < l.Gateway.InFlightBytes {

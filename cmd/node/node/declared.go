@@ -47,9 +47,8 @@ func (n *Node) reportMissing(ctx context.Context) {
 }
 
 const (
-	// resumeRest throttles resumeLanes: after scanning the stopped lanes, it pauses for at least this many
-	// times as long as the scan spent reading. That limits the cost on shards with many parked lanes that it
-	// cannot resume.
+	// resumeRest throttles resumeLanes. If a scan spent 1s reading the store, the next periodic scan waits at
+	// least 50s. That limits the cost on shards with many parked lanes that cannot be resumed.
 	resumeRest = 50
 	// resumedAtOnce is the number of lanes that are resumed concurrently, so that their records can share a
 	// commit.

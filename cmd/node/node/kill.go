@@ -15,8 +15,8 @@ func (n *Node) Kill() error {
 		defer close(n.stopped)
 		over, cancel := context.WithCancel(context.Background())
 		cancel()
-		// Stop all components at the same time. Otherwise a component that is still running could tell other
-		// nodes that the rest have stopped.
+		// Stop all components at the same time, as in a crash. Otherwise a component that is still running
+		// could tell other nodes that this node is stopping.
 		var silenced sync.WaitGroup
 		var gossip, replicas error
 		silenced.Go(func() { n.server.Shutdown(over) })

@@ -32,8 +32,8 @@ func (n *Node) recordCorruption(err error) error {
 	return fmt.Errorf("%w: %w", ErrMemoryLost, err)
 }
 
-// pruneQuarantine deletes surplus quarantine directories, and logs the remaining ones. An error here does not
-// prevent the node from starting.
+// pruneQuarantine deletes old copies of corrupt data from the quarantine, and logs the copies that are kept.
+// An error here does not prevent the node from starting.
 func (n *Node) pruneQuarantine() {
 	pruneErr := n.local.Identity.Prune()
 	directories, listErr := n.local.Identity.Quarantine()

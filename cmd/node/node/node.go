@@ -213,9 +213,9 @@ func (n *Node) openGossip() (err error) {
 		advertise = net.JoinHostPort(n.cfg.Advertise, port)
 	}
 	// Announce the cluster id in gossip only if this node is already a member, and not if it has merely
-	// promised to form that cluster. Gossip ignores nodes that announce a different id. If another cluster
-	// already exists, this node would then never hear of it, and could not report why its own cluster does
-	// not form.
+	// promised to form that cluster. Gossip ignores nodes that announce a different id, so an early
+	// announcement would hide any cluster that already exists. The node could then not report that cluster as
+	// the reason why its own does not form.
 	clusterID := ""
 	if n.local.Identity.Member() {
 		clusterID = n.local.Identity.ClusterID()

@@ -71,8 +71,8 @@ func (n *Node) watchMeta(ctx context.Context, p *localnode.Parts) {
 // retryInterval is the pause before a failed background task is retried.
 const retryInterval = 10 * time.Second
 
-// onChange calls the function "do" each time the channel from "changed" fires, until the context ends. If a
-// call fails, onChange repeats it after retryInterval, because no further change may come to trigger it.
+// onChange waits on the channel that changed() returns, and calls do() each time it fires, until the context
+// ends. If do() fails, onChange retries after retryInterval, without waiting for another change.
 func onChange(ctx context.Context, changed func() <-chan struct{}, do func() error) {
 	again := time.NewTimer(retryInterval)
 	again.Stop()

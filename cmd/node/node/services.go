@@ -59,7 +59,8 @@ func (n *Node) openSources() {
 	n.metrics.Registry.MustRegister(n.sources.Collector())
 }
 
-// openAdmin starts the services for operators and the metrics that are read at each scrape.
+// openAdmin starts the services for operators. It also registers the metrics that are computed at each
+// scrape.
 func (n *Node) openAdmin() {
 	n.keyWatch = keys.NewWatch(n.keys, n.admin.KeysCluster(), n.metrics.Registry)
 	n.auditor = verify.New(n.cfg.ID, n.admin.VerifyCluster(), n.log, n.metrics.Registry)

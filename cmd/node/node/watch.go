@@ -68,9 +68,9 @@ const (
 	readyCheck   = time.Second
 )
 
-// These are the service names for gRPC health checks. The empty name, which a probe sends by default, also
-// reports liveness. It must not report readiness, because a failed liveness probe restarts the node. A
-// restart does not restore a lost quorum, and would interrupt a replica that is catching up.
+// These are the service names for gRPC health checks. The empty name, which a probe sends by default, reports
+// liveness like healthAlive. If it reported readiness, a default liveness probe would restart any node that
+// is not ready. That would not restore a lost quorum, and would interrupt a replica that is catching up.
 const (
 	healthAlive = "liveness"
 	healthStart = "startup"

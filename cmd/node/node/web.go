@@ -24,7 +24,8 @@ type WebConfig struct {
 	// is "on" only if the node has tokens, because the HTTP port may be reachable from a network that must
 	// not send commands.
 	API string
-	// Origins lists the web origins that may call the API. Hosts lists additional host names of this node.
+	// Origins lists the web origins that may call the API. Hosts lists additional host names by which clients
+	// may address this node.
 	Origins, Hosts []string
 	// Hooks is a separate address for webhooks. By default they use the HTTP port.
 	Hooks string
@@ -80,7 +81,8 @@ func (c Config) checkWeb() error {
 	return errors.Join(errs...)
 }
 
-// web holds the node's HTTP ports, keyed by the names of their flags.
+// web holds the node's HTTP API and its HTTP ports. Each port is keyed by the name of the flag that sets its
+// address.
 type web struct {
 	api   *httpapi.API
 	local *grpc.ClientConn // the console's in-process connection

@@ -46,8 +46,8 @@ func (c *Cluster) Audit() Counts {
 	return Counts{Effects: report.Effects, Applied: report.Applied}
 }
 
-// Leader returns the name of the running node that leads an entity of the tenant "default". Kill that node to
-// test a failover.
+// Leader returns the name of the running node that leads the shard of the given entity, in the tenant
+// "default". Kill that node to test a failover.
 func (c *Cluster) Leader(of entity.Address) (name string) {
 	c.tb.Helper()
 	c.eventually(func(ctx context.Context, admin nodev1.AdminServiceClient) error {

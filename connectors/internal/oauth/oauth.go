@@ -39,8 +39,8 @@ type grant struct {
 	token      *oauth2.Token
 	// issued is when the token was obtained. rejected is when a receiver first rejected the token.
 	issued, rejected time.Time
-	// futile counts how many tokens in a row, before this one, a receiver rejected within freshFor of their
-	// issue. It determines the backoff before the next token is requested.
+	// futile is the number of consecutive earlier tokens that a receiver rejected while they were younger
+	// than freshFor. It determines the backoff before the next token is requested.
 	futile int
 }
 

@@ -96,7 +96,8 @@ type Reply struct {
 	Broken bool // the body broke off
 }
 
-// Do sends a request. If there is no reply, the result says whether the request may have arrived.
+// Do sends a request. If there is no reply, the Result is Unknown if the request may have arrived, and
+// Trouble if it has not.
 func (c *Client) Do(r Request) (*Reply, connectors.Result) {
 	transport, err := c.current()
 	if err != nil {

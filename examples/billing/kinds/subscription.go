@@ -138,7 +138,7 @@ func (o Options) charged(c *entity.Context, s *v1.Subscription, a entity.Answer[
 	case a.Declined == nil:
 		s.Paid++
 		in, _ := invoices.Get(c, row(s.Paid))
-		in.Receipt = cmp.Or(a.Reply.Receipt, a.ID) // use the call's id if an operator settled it, which leaves no body
+		in.Receipt = cmp.Or(a.Reply.Receipt, a.ID) // if an operator settled the call by hand, there is no receipt, so use the call's id
 		invoices.Put(c, row(s.Paid), in)
 		Postings.Append(c, &v1.Posting{AmountMinor: in.AmountMinor, Currency: s.Plan.Currency})
 		if s.Status == v1.Status_PAST_DUE {

@@ -43,8 +43,8 @@ func (s Shop) place(c *entity.Context, o *shopv1.Order, cmd *shopv1.Place) (*sho
 	return o, nil
 }
 
-// checkLines reports every invalid field. Nothing is stored, so the caller may send the corrected command
-// with the same key.
+// checkLines reports every invalid field of the order's lines. An invalid command leaves no stored outcome,
+// so the caller may correct it and send it again with the same key.
 func checkLines(c *entity.Context, lines []*shopv1.Line) error {
 	if len(lines) == 0 || len(lines) > maxLines {
 		return c.Invalid("lines", "must be 1 to %d", maxLines)

@@ -34,9 +34,10 @@ func Add(log *nodev1.AuditLog, entries ...*nodev1.Order) {
 	}
 }
 
-// dropOne drops one entry if a part of the log exceeds its byte budget, and reports whether it did. The
-// parameter refused selects the part: the refused operations, or all others. It drops the oldest entry of the
-// caller that has the most entries.
+// dropOne drops one entry if a part of the log exceeds its byte budget, and reports whether it did. If
+// refused is true, that part is the refused operations, and otherwise all other entries. It groups the
+// entries by caller and outcome, and also by method unless they were refused. It drops the oldest entry of
+// the largest group.
 func dropOne(log *nodev1.AuditLog, refused bool, budget int) bool {
 	counts, oldest := map[call]int{}, map[call]int{}
 	var busiest call

@@ -24,8 +24,8 @@ const (
 	// writes.
 	writeFor   = time.Second
 	writePause = 5 * time.Second
-	// maxLines is the maximum number of client calls that are logged per caller and method in one period of
-	// shareFor.
+	// maxLines limits the lines that client calls add to the node's own log, per caller and method in each
+	// minute (shareFor).
 	maxLines = 600
 	// allowed is the outcome that is recorded for a client call. The real outcome is not known yet, because
 	// the call is recorded before it runs.
@@ -94,9 +94,9 @@ func (l *Log) Refused(who, from, method string, request proto.Message, reason st
 	}
 }
 
-// Allowed records that the caller who has called a method of the client API. It counts every call, but
-// records the request, which it gets from the function describe, only for the first calls in each minute. It
-// never waits for the meta group.
+// Allowed records that a caller has called a method of the client API. It counts every call, but records the
+// request only for the first calls in each minute. It calls describe to get the caller's address and the
+// request's text. It never waits for the meta group.
 func (l *Log) Allowed(who, method string, describe func() (from, request string)) {
 	like, now := call{who: who, method: method, outcome: allowed}, time.Now()
 	l.mu.Lock()

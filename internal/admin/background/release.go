@@ -19,9 +19,10 @@ const (
 	cleanPasses = 2
 )
 
-// Backlog checks whether a shard has caught up after a restore. It names the first source that still has
-// input to read, or the first lane that still holds an event emitted at or before the time given by the
-// parameter through. It returns "" if there is none. If that time is 0, it checks only sources.
+// Backlog checks whether a shard has caught up after a restore. It returns the name of the first source that
+// still has input to read, or of the first lane that still holds an old event, or "" if there is neither. An
+// event is old if it was emitted at or before the time "through". If that time is 0, only sources are
+// checked.
 type Backlog func(ctx context.Context, shard uint32, through int64) (string, error)
 
 // ReleaseTimers lets the timers of a restored cluster fire again after an operator has resumed it. It first

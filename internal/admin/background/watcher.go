@@ -56,8 +56,8 @@ func NewWatcher(n WatcherConfig) *Watcher {
 	return w
 }
 
-// Run evaluates the preconditions once per second until the context ends. It calls the callback in its second
-// parameter after each evaluation.
+// Run evaluates the preconditions once per second until the context ends. Each evaluation is followed by a
+// call to the given function.
 func (w *Watcher) Run(ctx context.Context, after func()) {
 	tick := time.NewTicker(watchEvery)
 	defer tick.Stop()
@@ -142,7 +142,7 @@ func (w *Watcher) observe() guarantee.Observation {
 		o.Meta = "this node has not joined its cluster yet"
 		return o
 	}
-	// Call Ready before State, because its answer does not apply to a state that was read earlier.
+	// Call Ready before State, so that the state is at least as new as Ready's answer.
 	ok, reason := p.Meta.Ready()
 	state := p.Meta.State()
 	if !ok {

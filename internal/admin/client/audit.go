@@ -52,9 +52,9 @@ func Audit(ctx context.Context, admin nodev1.AdminServiceClient, wait time.Durat
 	return untilComplete(ctx, wait, func() (*AuditReport, error) { return Recount(ctx, admin, wait) })
 }
 
-// untilComplete calls count repeatedly while a shard is electing a leader or a node is unreachable, until the
-// duration wait has passed. It stops as soon as a count has a finding, because the next count might not show
-// that finding.
+// untilComplete repeats an audit, by calling count(), while a shard is electing a leader or a node is
+// unreachable. It gives up after the given duration. It stops as soon as an audit has a finding, because the
+// next audit might not show that finding.
 func untilComplete(ctx context.Context, wait time.Duration, count func() (*AuditReport, error)) (*AuditReport, error) {
 	var first time.Time
 	for {

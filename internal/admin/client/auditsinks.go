@@ -26,10 +26,10 @@ func (s SinkAudit) String() string {
 	return fmt.Sprintf("sink %s: calls taken %d ÷ events marked %d = %.3f; declined %d, dropped by operators %d", s.Sink, s.Taken, s.Marked, s.Ratio, s.Declined, s.Dropped)
 }
 
-// compareSinks checks that each sink has made one call per applied event. The maps marks and skips count each
-// sink's applied and skipped events. The maps before and after count its calls, and were read before and
-// after the events were counted. Because events may be in flight, the check passes if the number of applied
-// events lies between the two call counts.
+// compareSinks checks that each sink has made one call per applied event. The maps "marks" and "skips" hold
+// each sink's numbers of applied and skipped events. Calls were counted twice, before and after the events
+// were counted. Because events may be in flight, the check passes if the number of applied events lies
+// between the two call counts.
 func (r *AuditReport) compareSinks(before, after map[string]*sinkv1.Counts, marks, skips map[string]uint64) {
 	for _, name := range slices.Sorted(maps.Keys(after)) {
 		first, last := before[name], after[name]

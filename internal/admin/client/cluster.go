@@ -121,8 +121,8 @@ func (c *Cluster) Client() (*client.Client, error) {
 func (c *Cluster) Answered() { c.notice.cancel() }
 
 // WithTimeout returns a context that limits one call made with [Cluster.Client]. If timeout is 0, the limit
-// is a minute, which is long enough for an election. In that case the context ends already after
-// ConnectTimeout if no node answers at all.
+// is a minute, which is long enough for an election. With that default, the context ends early, after
+// ConnectTimeout, if no node answers at all.
 func (c *Cluster) WithTimeout(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
 	if timeout != 0 {
 		return context.WithTimeout(ctx, timeout)

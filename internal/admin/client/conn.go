@@ -134,7 +134,7 @@ func (c *Cluster) endpoints(ctx context.Context) (all []endpoint) {
 func (c *Cluster) connect(ctx context.Context, first int, probe Probe) (*nodeConn, error) {
 	defer c.notice.cancel()
 	deadline := time.Now().Add(ConnectTimeout)
-	var last error // the error of the latest round of attempts that ran to its end
+	var last error // the errors from the last pass over all nodes that the context did not cut short
 	for {
 		all := c.endpoints(ctx)
 		if len(all) == 0 {

@@ -76,8 +76,8 @@ func problemsIn(view *nodev1.ListDefinitionsResponse, of *nodev1.DefinitionInfo)
 	return []string{"another revision of the definition is in use"}
 }
 
-// EffectiveJSON returns the definition that the nodes use, merged with their binary's declaration. It is
-// empty if the definition is missing.
+// EffectiveJSON returns the definition as the nodes use it: the operator's definition merged with the
+// declaration in their binary. It is empty if the definition is missing.
 func EffectiveJSON(info *nodev1.DefinitionInfo) string {
 	return cmp.Or(info.GetEffectiveJson(), info.GetDefinition().GetJson())
 }

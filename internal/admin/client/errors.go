@@ -24,7 +24,7 @@ func (e *callError) Error() string { return e.text }
 
 func (e *callError) Unwrap() error { return e.err }
 
-// GRPCStatus keeps the code and details, with the readable text.
+// GRPCStatus returns the wrapped error's status, with its message replaced by the readable text.
 func (e *callError) GRPCStatus() *status.Status {
 	st := status.Convert(e.err).Proto()
 	st.Message = e.text

@@ -209,8 +209,8 @@ func traceID(traceparent string) string {
 	return parts[1]
 }
 
-// event writes whether the requested event is still in its emitter's outbox, and if so, why. The parameter
-// seen is the result of inspecting the emitter.
+// event writes whether the requested event is still in its emitter's outbox, and if so, why. The
+// InspectResponse must describe the emitter.
 func (x *explainer) event(ctx context.Context, asked *recordv1.EventId, seen *nodev1.InspectResponse) {
 	source, number := asked.GetSource(), asked.GetSequence()
 	x.where(source, seen)
@@ -246,8 +246,8 @@ func (x *explainer) event(ctx context.Context, asked *recordv1.EventId, seen *no
 	}
 }
 
-// beyond reports whether the event with the given number could still be in the outbox although the response
-// seen does not list it. That is possible if the response omits some lanes, or the later events of a lane.
+// beyond reports whether the event with the given number could still be in the outbox, although the response
+// does not list it. That is possible if the response omits some lanes, or the later events of a lane.
 func beyond(seen *nodev1.InspectResponse, number uint64) bool {
 	if seen.GetCut() {
 		return true
@@ -301,8 +301,8 @@ func (x *explainer) entity(ctx context.Context, ref *recordv1.Ref, seen *nodev1.
 	}
 }
 
-// waitingEvents writes why each undelivered event of the emitter source is waiting. It considers only the
-// events that the filter wanted accepts, and returns how many there were.
+// waitingEvents writes why each undelivered event of an emitter is waiting. It considers only the events for
+// which wanted() returns true, and returns their number.
 func (x *explainer) waitingEvents(ctx context.Context, depth int, source *recordv1.Ref, seen *nodev1.InspectResponse, wanted func(*recordv1.Row) bool) int {
 	n := 0
 	for _, l := range seen.GetOutgoing() {
@@ -327,8 +327,8 @@ func (x *explainer) waitingEvents(ctx context.Context, depth int, source *record
 	return n
 }
 
-// downstream follows an event to its destination, which is the entity in the parameter at. If that entity
-// emitted further events while handling the event, downstream writes why any of them are still undelivered.
+// downstream follows an event to its destination, the given entity. If that entity emitted further events
+// while handling the event, downstream writes why any of them are still undelivered.
 func (x *explainer) downstream(ctx context.Context, depth int, at *recordv1.Ref, seen *nodev1.InspectResponse, event *recordv1.Row) {
 	x.waitingEvents(ctx, depth, at, seen, func(next *recordv1.Row) bool {
 		parent := next.GetParent()
@@ -356,8 +356,8 @@ func (x *explainer) destination(ctx context.Context, l *nodev1.InspectedLane) *d
 	return there
 }
 
-// why returns a sentence that says why an event is still in the lane l. The parameter there holds the state
-// of the lane's destination.
+// why returns a sentence that says why an event is still in the lane l, given the state of the lane's
+// destination.
 func (x *explainer) why(l *nodev1.InspectedLane, event *recordv1.Row, there *destinationView) string {
 	lane, to := l.GetLane(), NameOf(l.GetDestination())
 	switch {
