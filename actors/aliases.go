@@ -77,7 +77,7 @@ const (
 	TimerLateness    = ports.TimerLateness
 )
 
-// The labels of RepliesCompleted, which say what ended a deferred reply.
+// These labels of the RepliesCompleted metric say what ended a deferred reply.
 const (
 	ReplyByHandler  = activation.ReplyByHandler
 	ReplyByDeadline = activation.ReplyByDeadline
@@ -99,8 +99,9 @@ const (
 // nanoseconds.
 func TimerProblem(timer *recordv1.Timer, now int64) string { return timerqueue.Problem(timer, now) }
 
-// ClientsCall reports whether an entry of the InFlightJournal is a client's command or query, which
-// is refused after too many crashes. For other entries, a lane or a timer is parked instead.
+// ClientsCall reports whether an entry of the InFlightJournal describes a client's command or query. Such a
+// call is refused once it has crashed the process too often. For an event or a timer's command, the lane or
+// the timer is parked instead.
 func ClientsCall(what string) bool { return activation.ClientsCall(what) }
 
 // Lease is the former name of [Leadership].

@@ -19,7 +19,7 @@ const (
 )
 
 // maxBacklog returns the number of entities that may stay in memory only to send their events. Together they
-// may use twice as much memory as the idle entities.
+// may use twice the shard's memory budget for idle entities.
 func (s *shardActor) maxBacklog() int {
 	if s.rt.cfg.IdleBytes == nil {
 		return math.MaxInt

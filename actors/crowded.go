@@ -61,8 +61,8 @@ func stillFull(old *map[entity.Ref]*entry, limit int, also ...*entry) map[entity
 	return entries
 }
 
-// forget removes a stopped activation from the set. Its count of calls might never decrease again, so tidy
-// cannot be relied on to remove it.
+// forget removes a stopped activation from the set. The method tidy might never remove it, because its count
+// of calls might never decrease again.
 func (c *crowded) forget(e *entry) {
 	if old := c.entries.Load(); old != nil && (*old)[e.ref] == e {
 		entries := maps.Clone(*old)

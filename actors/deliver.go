@@ -29,8 +29,9 @@ type laneAnswer struct {
 	admission.Answer
 }
 
-// DeliverBatch applies the events of many lanes to a shard that this node leads, and reports the results as a
-// [Transport] does. The answers reflect committed state only. It is safe for concurrent use.
+// DeliverBatch applies the events of many lanes to a shard that this node leads. It passes each lane's result
+// to the callback, as a [Transport] does. The results reflect committed state only. It is safe for concurrent
+// use.
 func (r *Runtime) DeliverBatch(
 	ctx context.Context, req *nodev1.DeliverBatchRequest, answered func(lane int, answer *nodev1.DeliverResponse, err error),
 ) error {

@@ -78,7 +78,7 @@ func creditTaken(c *entity.Context, b *accountv1.Balance, taken *accountv1.Credi
 	return settle(c, b, taken)
 }
 
-// creditRefused ends a refused transfer at the paying account, which gets the money back.
+// creditRefused returns the money to the paying account after the receiver has refused a transfer.
 func creditRefused(c *entity.Context, b *accountv1.Balance, refused *accountv1.CreditRefused) error {
 	if err := settle(c, b, refused); err != nil {
 		return err

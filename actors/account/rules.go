@@ -44,8 +44,8 @@ func credit(b *accountv1.Balance, m money) Reason {
 	if b.GetCurrency() != "" && b.GetCurrency() != m.GetCurrency() {
 		return OtherCurrency
 	}
-	// The subtraction cannot overflow, because this rule keeps the sum of the balance and the money in flight
-	// within an int64.
+	// The subtraction cannot overflow, because this check ensures that the balance plus the money in flight
+	// always fits in an int64.
 	if m.GetAmountMinor() > math.MaxInt64-b.GetAmountMinor()-b.GetInFlightMinor() {
 		return Overflow
 	}

@@ -63,9 +63,9 @@ func (c *Client) first(ctx context.Context, ref *writv1.EntityRef) uint64 {
 	return c.next.Add(1) - 1
 }
 
-// pick chooses the node for the next attempt. It goes round the list of nodes, starting at the index at, and
-// takes the first one that has not failed recently. If all have failed recently, it takes the node at that
-// index. next is the index from which the following attempt should search.
+// pick chooses the node for the next attempt. It searches the list of nodes from the given index, wrapping
+// around, and takes the first one that has not failed recently. If all have, it takes the node at the given
+// index. It also returns the index from which the following attempt should search.
 func (c *Client) pick(at uint64) (node *endpoint, next uint64) {
 	now := time.Now()
 	all := c.nodes.all()

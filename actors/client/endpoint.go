@@ -45,7 +45,7 @@ type endpoint struct {
 	// streamEpoch is the latest cluster epoch that the client knew when it opened the shared stream. The
 	// stream is replaced once the client learns of a newer epoch, which means that the cluster was restored.
 	streamEpoch atomic.Pointer[string]
-	// name is the name of the node that answered the latest stream, or nil before the first answer.
+	// name is the node's name, as last reported on the shared stream. It is nil until the first report.
 	name atomic.Pointer[string]
 	// created is when the endpoint was created. The fields avoid and waitingSince hold nanoseconds since then
 	// on the monotonic clock, so that a jump of the wall clock cannot make a node look unresponsive.
@@ -59,7 +59,7 @@ type endpoint struct {
 	connected atomic.Bool
 }
 
-// newEndpoint creates the connection to the nth node that the address resolves to.
+// newEndpoint creates a connection to one node. If the address resolves to several nodes, nth selects which.
 func newEndpoint(address string, nth int, cfg Config, fence *epochFence) (*endpoint, error) {
 	monitor := dial.NewMonitor(address)
 	connect := cfg.Dial

@@ -54,9 +54,9 @@ func (f *epochFence) observe(epoch string) {
 	}
 }
 
-// supersedes reports whether the client should remember the epochHeader value next instead of known. That is
-// the case if next has a higher epoch, or if it has a different lineage, which means that the addresses now
-// lead to an unrelated cluster.
+// supersedes reports whether a newly received epochHeader value (next) should replace the remembered one
+// (known). It should if the new value has a higher epoch or a different lineage. A different lineage means
+// that the addresses now lead to an unrelated cluster.
 func supersedes(next, known string) bool {
 	parse := func(text string) (string, uint64) {
 		lineage, number, _ := strings.Cut(text, "/")

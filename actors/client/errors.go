@@ -40,7 +40,8 @@ const domain = "writ"
 // outcome, and is a [RejectedError] instead.
 type Error struct {
 	// Reason classifies the last response. It is empty if the response did not come from Writ. It is also
-	// empty if a read-only call timed out, because such a call has no outcome to find out.
+	// empty if a read-only call timed out, because OUTCOME_UNKNOWN does not apply to a call that changes
+	// nothing.
 	Reason string
 	// Code is the gRPC code of the last response.
 	Code codes.Code
@@ -219,7 +220,8 @@ func classify(a answer, sent bool) retryDecision {
 	case codes.ResourceExhausted:
 		return retryDecision{again: true, unknown: sent}
 	case codes.Internal, codes.Unknown, codes.DataLoss:
-		// If the request was sent, a stream broke. Otherwise the request could not be encoded.
+		// If the request was sent, these codes mean that the gRPC stream broke. Otherwise they mean that the
+		// request could not be encoded.
 		return retryDecision{again: sent, unknown: sent}
 	default:
 		return retryDecision{unknown: sent && a.err.Code != codes.Unimplemented}

@@ -38,8 +38,8 @@ type JournalPage[E proto.Message] struct {
 	Entries []JournalEntry[E]
 	// Cursor continues after this page, even if it is empty.
 	Cursor string
-	// First and Last are the sequences of the entries that the journal currently holds. Earlier entries were
-	// removed.
+	// First and Last are the sequence numbers of the oldest and the newest entry that the journal currently
+	// holds. Entries before First were removed.
 	First, Last uint64
 }
 

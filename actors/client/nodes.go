@@ -50,8 +50,8 @@ func (n *nodes) open(cfg Config) error {
 	return nil
 }
 
-// grow adds endpoints for address until their number reaches the parameter to. Endpoints are never removed.
-// If the address later resolves to fewer nodes, several endpoints connect to the same node.
+// grow adds endpoints for address until it has the given number of them. Endpoints are never removed. If the
+// address later resolves to fewer nodes, several endpoints connect to the same node.
 func (n *nodes) grow(address string, to int) error {
 	all := append([]*endpoint(nil), n.all()...)
 	for ; n.count[address] < to; n.count[address]++ {

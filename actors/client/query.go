@@ -78,8 +78,8 @@ func (c *Client) Read(ctx context.Context, kind, id string, opts ReadOptions) (*
 // KeyState is the status of an idempotency key.
 type KeyState = writv1.OutcomeResponse_State
 
-// These are the states of a key. After NeverSeen, a delayed copy of the command can still arrive; only Cancel
-// prevents that.
+// These are the states of an idempotency key. A command that is reported as NeverSeen may only be delayed,
+// and can still be executed. Only Cancel prevents that.
 const (
 	NeverSeen = writv1.OutcomeResponse_NEVER_SEEN
 	InFlight  = writv1.OutcomeResponse_IN_FLIGHT
@@ -106,8 +106,8 @@ type KeyOptions struct {
 	IssuedAt time.Time
 }
 
-// Outcome returns the status of a key. commandType is the full name of the
-// command's message type. It changes nothing and is linearizable.
+// Outcome returns the status of an idempotency key. The call changes nothing and is linearizable. commandType
+// is the full name of the command's message type.
 func (c *Client) Outcome(ctx context.Context, kind, id, key, commandType string, opts ...KeyOptions) (*KeyOutcome, error) {
 	return c.keyCall(ctx, false, keyRequest(kind, id, key, commandType, opts), writv1.EntityServiceClient.Outcome)
 }

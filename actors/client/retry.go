@@ -40,8 +40,8 @@ type attempt func(ctx context.Context, service writv1.EntityServiceClient, opts 
 type call struct {
 	client *Client
 	try    attempt
-	// search makes one attempt of a call to the catalog service, and replaces the field try for such calls.
-	// The field timeout is the time limit of each such attempt, if it is longer than Config.AttemptTimeout.
+	// search makes one attempt of a call to the catalog service. If it is set, the field try is not used.
+	// Each such attempt is limited by the field timeout or by Config.AttemptTimeout, whichever is longer.
 	search  func(context.Context, writv1.CatalogServiceClient) error
 	timeout time.Duration
 	// entity is set if the call concerns one entity. The call is then sent to that entity's leader if
@@ -214,9 +214,9 @@ func (k *call) givesUp(a answer, v retryDecision) bool {
 	return k.exhausted >= maxExhausted || k.foreignAnswers >= len(k.client.nodes.all())
 }
 
-// pause waits before the next attempt, and returns false if the call's deadline comes first. If there is
-// another address to try, pause skips the wait when the last node was unreachable, and waits only briefly
-// when the connection to that node has just been lost.
+// pause waits before the next attempt, and returns false if the call's deadline comes first. The wait is
+// shorter if the node failed and there is another one to try. There is no wait if the failed node was never
+// reachable, and only failoverDelay if it was just lost.
 func (k *call) pause(ctx context.Context, v retryDecision, hint time.Duration) bool {
 	if ctx.Err() != nil {
 		return false

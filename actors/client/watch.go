@@ -122,7 +122,7 @@ func (w *watcher) open(ctx context.Context) (first *writv1.WatchResponse, err er
 	return first, err
 }
 
-// ErrDeleted is wrapped by the error of an [Await] whose entity was deleted.
+// ErrDeleted is the error, in wrapped form, that [Await] returns if the entity was deleted.
 var ErrDeleted = errors.New("the entity is deleted")
 
 // Await returns an entity's state as soon as it meets a condition, which may be at once. It sees every change

@@ -59,7 +59,7 @@ func (c *Context) writeRare() *rareChanges {
 type Emission struct {
 	To    Ref
 	Event proto.Message
-	// Key is the idempotency key of [Context.EmitWithKey], if Keyed is set.
+	// Key is the idempotency key that was passed to [Context.EmitWithKey]. It is valid only if Keyed is set.
 	Key   string
 	Keyed bool
 }

@@ -29,9 +29,9 @@ type Entries interface {
 	First(from, to string) (*Entry, error)
 }
 
-// FirstOver returns the first entry with from ≤ key < to, after overlaying the entries in changes on those in
-// below. A change replaces or removes the underlying entry with the same key, which FirstOver then does not
-// read. The argument below may be nil.
+// FirstOver returns the first entry with from ≤ key < to, as if the changes had been applied to the
+// underlying entries (below), which may be nil. A change replaces or removes the underlying entry with the
+// same key, so that entry is not read.
 //
 // Deprecated: Only Writ's runtime uses this.
 func FirstOver(changes, below Entries, from, to string) (*Entry, error) {

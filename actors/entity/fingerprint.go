@@ -54,8 +54,8 @@ func Fingerprints(command proto.Message) []byte {
 	return append(sum, (&walker{opaque: w.opened}).command(command)...)
 }
 
-// maxTypesTried is the maximum number of message types that SameCommand considers as possibly missing from
-// another binary. It tries every subset of them, so each additional type doubles its work.
+// maxTypesTried limits the work of SameCommand. The binary that stored a fingerprint may have lacked some of
+// the types in the command's Any fields, so SameCommand tries every subset of up to this many types.
 const maxTypesTried = 4
 
 // SameCommand reports whether stored is the result of [Fingerprint] or [Fingerprints] for this command, even
@@ -102,8 +102,8 @@ type walker struct {
 	sum hash.Hash
 	buf [8]byte
 
-	opaque []string // types in an Any to hash by their bytes, as if they were not linked in
-	opened []string // types in an Any that were unpacked
+	opaque []string // types that are hashed as raw bytes when found in an Any, as if they were not linked in
+	opened []string // types that were found in an Any and unpacked
 }
 
 func (w *walker) number(n uint64) {

@@ -101,9 +101,9 @@ func (j Journal[S, E]) Append(c *Context, event E) {
 	c.writeRare().journaled = append(c.Journaled(), JournalChange{Kind: j.Kind(), Journal: j.name, Type: string(proto.MessageName(event)), Data: data})
 }
 
-// Clear removes all existing entries in the background. Later entries continue the numbering. Deleting an
-// entity can remove only a limited number of entries, so call Clear first if the journal may be longer than
-// that.
+// Clear removes all existing entries in the background. Later entries continue the numbering.
+// [Context.Delete] can remove only a limited number of entries, so call Clear before you delete an entity
+// that may have a long journal.
 func (j Journal[S, E]) Clear(c *Context) {
 	c.writeRare().journaled = append(c.Journaled(), JournalChange{Kind: j.Kind(), Journal: j.name})
 }

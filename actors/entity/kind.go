@@ -97,7 +97,7 @@ func On[S, E proto.Message](k *Kind[S], fn func(*Context, S, E) error) {
 	}}, fn == nil, nil)
 }
 
-// Read defines the answer R to query Q. It must not change the state.
+// Read defines the handler of query Q, whose answer is R. The handler must not change the state.
 func Read[S, Q, R proto.Message](k *Kind[S], fn func(S, Q) (R, error)) {
 	var reply R
 	k.def.add("query", k.def.queries, replying(func(_ *Context, s S, q Q) (R, error) { return fn(s, q) }), fn == nil, reply)
@@ -185,8 +185,8 @@ type Definition struct {
 	answers *Handler                // nil unless a request has an answer
 
 	internal bool
-	// carrier is the handler of the event that wraps a command, which every kind accepts. [Registry.Carry]
-	// sets it.
+	// carrier handles the event that wraps a command. Every kind that is not internal accepts that event.
+	// [Registry.Carry] sets this field.
 	carrier    atomic.Pointer[Handler]
 	registered atomic.Bool
 }
@@ -255,9 +255,10 @@ func (d *Definition) wrong(format string, args ...any) {
 	d.problems = append(d.problems, fmt.Errorf(format, args...))
 }
 
-// add validates the handler h and stores it in the map to. The argument what ("command", "event" and so on)
-// is used in error messages, and missing says that the user passed a nil function. The argument reply is the
-// zero value of the reply's type, or nil if the handler has no reply or chooses the type itself.
+// add validates the handler h and stores it in the given map. The first argument, such as "command" or
+// "event", is used in error messages. The bool argument is true if the user passed a nil function. The last
+// argument is the zero value of the reply's type, or nil if the handler has no reply or chooses the type
+// itself.
 func (d *Definition) add(what string, to map[protoreflect.FullName]*Handler, h *Handler, missing bool, reply proto.Message) {
 	name := h.name()
 	// Refuse a handler that is added after NewRegistry, because it would not be validated, and because the
@@ -282,8 +283,8 @@ func (d *Definition) add(what string, to map[protoreflect.FullName]*Handler, h *
 	to[name] = h
 }
 
-// linked reports whether t is the type that the global protobuf registry has under its name. Otherwise a
-// stored message of that type could not be decoded again.
+// linked reports whether t is the type that the global protobuf registry has under its name. If it is not, a
+// stored message of that type cannot be decoded again.
 func linked(t protoreflect.MessageType) bool {
 	if t == nil {
 		return false
@@ -397,8 +398,8 @@ func NewRegistry(kinds ...Definer) (*Registry, error) {
 // Kind returns the kind with the given name, or nil if it is not registered.
 func (r *Registry) Kind(name string) *Definition { return r.kinds[name] }
 
-// Find is like Kind, but returns an INVALID error that lists the registered kinds, so that a misspelled name
-// does not look like an empty entity.
+// Find is like Kind, but returns an INVALID error if the kind is not registered, so that a misspelled name
+// does not look like an empty entity. The error lists the registered kinds.
 func (r *Registry) Find(name string) (*Definition, error) {
 	if def := r.kinds[name]; def != nil {
 		return def, nil

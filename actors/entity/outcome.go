@@ -115,8 +115,8 @@ func Errorf(reason Reason, format string, args ...any) *Error {
 // overflow.
 const maxLimit = 1 << 40
 
-// CheckLimit validates the configured value of a limit. The error uses the limit's name in
-// docs/reference/limits.md.
+// CheckLimit validates the configured value of a limit. name is the limit's name as listed in
+// docs/reference/limits.md, and appears in the error.
 //
 // Deprecated: Only Writ's runtime uses this.
 func CheckLimit(name string, value int64) error {

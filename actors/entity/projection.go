@@ -16,12 +16,12 @@ const maxRevisions = 2
 
 // Project makes a kind a read model: its entities are computed from journals, by applying ("folding") each
 // journal entry exactly once. A read model can have queries, indexes and tables, but no commands, events,
-// timers or journals of its own. It has the option [PurgeDeleted].
+// timers or journals of its own. The option [PurgeDeleted] always applies to it.
 //
 // Revisions count from 1. Raise the revision whenever you change what a fold computes. Writ then folds the
-// journals again in the background, and readers see the former revision until the new one is complete. During
-// that rebuild, the former revision stays up to date only if you keep its call of Project beside the new
-// call. Otherwise the binary lacks its functions, and it receives no new entries.
+// journals again in the background, and readers see the former revision until the new one is complete. To
+// keep the former revision up to date during that rebuild, call Project for both revisions. If you remove the
+// former revision's call, that revision receives no new entries.
 func Project[S proto.Message](k *Kind[S], revision uint32, folds ...FoldRule[S]) {
 	d := k.def
 	if d.registered.Load() {

@@ -42,18 +42,16 @@ func (e *FieldError) Error() string { return e.Field + ": " + e.Problem }
 // "field.lines[2].sku".
 const FieldDetail = "field."
 
-// Invalid returns the error with which a handler refuses a malformed command or
-// query; combine several with [errors.Join]. Nothing is stored, so the
-// corrected command can reuse the key. A key whose outcome is already stored is
-// replayed without calling the handler, even if validation has since become
-// stricter.
+// Invalid returns the error with which a handler refuses a malformed command or query; combine several with
+// [errors.Join]. Nothing is stored, so the corrected command can reuse the key. A key whose outcome is
+// already stored is replayed without calling the handler, even if validation has since become stricter.
 //
-// Use Invalid only for checks on the message itself, and [Context.Reject] for
-// checks that depend on state or time. Otherwise a delayed copy of the refused
-// command could still be executed.
+// Use Invalid only for checks on the message itself. Use [Context.Reject] for checks that depend on state or
+// time. Invalid stores no outcome, so a delayed copy of the command could pass such a check later and be
+// executed.
 //
-// For an event or a timer, the error counts as a failure. A source lists it as
-// a problem.
+// For an event or a timer, the error counts as a failure. If the command came from a source, the source lists
+// the error among its problems.
 func (c *Context) Invalid(field, format string, args ...any) error {
 	return &FieldError{Field: field, Problem: fmt.Sprintf(format, args...)}
 }

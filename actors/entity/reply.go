@@ -61,9 +61,9 @@ type Pending[C, R proto.Message] struct {
 	command C
 }
 
-// Pending returns the deferred command that caused the message being handled, through any chain of events,
-// sink answers and timers that do not repeat. It returns nil if this entity has no such command of this type,
-// or if its reply is no longer pending.
+// Pending returns the deferred command that led to the message being handled. The two can be linked by any
+// chain of events, sink answers and non-repeating timers. It returns nil if this entity has no such command
+// of this type, or if its reply is no longer pending.
 func (Command[S, C, R]) Pending(c *Context) *Pending[C, R] {
 	if list := pending[C, R](c, false); len(list) > 0 {
 		return list[0]
@@ -170,7 +170,8 @@ type ReplyChange struct {
 	Reply     proto.Message
 	Rejection *Rejection
 
-	// The remaining fields describe a deferral. Command is nil if an event's handler tried to defer.
+	// The remaining fields are set when a reply is deferred. Command is nil if an event's handler tried to
+	// defer a reply.
 	Within  time.Duration
 	Command proto.Message
 	// If the command arrived wrapped in an event (see [Registry.Carry]), Carrier is that event and

@@ -41,18 +41,18 @@ func NewSink[Q, A, S proto.Message](kind Name[S], name, settings string) Sink[S,
 // Name is the name under which the operator defines the sink.
 func (d Sink[S, Q, A]) Name() string { return d.name }
 
-// MaxAnsweredRequest is the maximum size in bytes of a request that gets an answer. The answer includes a
-// copy of the request.
+// MaxAnsweredRequest is the maximum size in bytes of a request whose answer goes to a [Sink.OnAnswer]
+// handler. The limit exists because the answer includes a copy of the request.
 const MaxAnsweredRequest = 64 << 10
 
-// Emit sends a request, as [Context.Emit] does. Requests with the same id, which is usually that of
-// the emitter, are sent in order.
+// Emit sends a request, as [Context.Emit] does. Requests with the same id are sent in order. The id is
+// usually the emitter's own.
 func (d Sink[S, Q, A]) Emit(c *Context, id string, request Q) {
 	d.admit(c, request)
 	c.Emit(To(d.name, id), request)
 }
 
-// EmitWithKey is Emit with the idempotency key of [Context.EmitWithKey].
+// EmitWithKey is like Emit, but sets an idempotency key as [Context.EmitWithKey] does.
 func (d Sink[S, Q, A]) EmitWithKey(c *Context, id string, request Q, key string) {
 	d.admit(c, request)
 	c.EmitWithKey(To(d.name, id), request, key)
@@ -78,8 +78,8 @@ type Answer[Q, A proto.Message] struct {
 	// Reply is never nil. It is empty if there is no body, or if the request was declined with a body that
 	// cannot be decoded as A.
 	Reply A
-	// Declined is nil if the receiver took the request. Otherwise the request had no effect, will
-	// not be repeated, and Declined says why.
+	// Declined is nil if the receiver accepted the request. Otherwise it says why the receiver declined. A
+	// declined request had no effect and is not repeated.
 	Declined error
 	// Settled means that the reply was lost, and an operator decided the outcome. There is no body.
 	Settled bool

@@ -77,8 +77,8 @@ func (c *Context) SetTimer(name string, t Timer) {
 	c.timers = append(c.timers, TimerChange{Name: name, Set: &t})
 }
 
-// MoveTimer reschedules a timer. It does nothing if there is no timer of that
-// name. A timer that was parked because it failed starts again.
+// MoveTimer reschedules a timer. It does nothing if there is no timer of that name. If the timer was parked
+// after failures, moving it reactivates it.
 func (c *Context) MoveTimer(name string, at time.Time) {
 	c.timers = append(c.timers, TimerChange{Name: name, MoveTo: at})
 }

@@ -61,7 +61,7 @@ func (d Event[S, E]) On(k *Kind[S], fn func(*Context, S, E) error) {
 // Emit sends the event to one entity of its kind, as [Context.Emit] does.
 func (d Event[S, E]) Emit(c *Context, id string, event E) { c.Emit(d.kind.To(id), event) }
 
-// EmitWithKey is Emit with the idempotency key of [Context.EmitWithKey].
+// EmitWithKey is like Emit, but sets an idempotency key as [Context.EmitWithKey] does.
 func (d Event[S, E]) EmitWithKey(c *Context, id string, event E, key string) {
 	c.EmitWithKey(d.kind.To(id), event, key)
 }

@@ -9,13 +9,13 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// Upgrade lets a kind read states that were stored as the message Old. New is the kind's state, or the Old of
-// another upgrade. Handlers, reads and lists see only the result, which is stored with the entity's next
-// change. Until then fn runs at every read, on any replica, so it must depend on nothing but its argument.
-// Keep the call of Upgrade for as long as any entity may still have a state of type Old.
+// Upgrade lets a kind read states that were stored as the message type Old, by converting them with fn. The
+// type New is either the kind's state or the input of another Upgrade. Handlers, reads and lists see only the
+// converted state, which is stored with the entity's next change. Until then fn runs at every read, on any
+// replica, so it must depend on nothing but its argument. Keep the call of Upgrade for as long as any entity
+// may still have a state of type Old.
 //
-// A node whose binary lacks the new message refuses an entity that was stored
-// with it.
+// Once an entity is stored with the new type, a node whose binary lacks that type refuses the entity.
 func Upgrade[S, Old, New proto.Message](k *Kind[S], fn func(Old) New) {
 	var old Old
 	var next New

@@ -10,9 +10,8 @@ import (
 	"writ/actors/entity"
 )
 
-// Call is [client.Call] with a new key, and fails the test unless the command
-// is executed. Like Rejected, Get and Ask it takes any client, including one
-// connected to real nodes.
+// Call runs [client.Call] with a new key, and fails the test unless the command is executed. It accepts any
+// client, including one connected to real nodes, as do [Rejected], [Get] and [Ask].
 func Call[S, C, R proto.Message](tb testing.TB, c *client.Client, declared entity.Command[S, C, R], id string, command C) R {
 	tb.Helper()
 	reply, _, err := client.Call(tb.Context(), c, declared, id, client.NewKey(), command)

@@ -24,10 +24,10 @@ import (
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
-// Serve is [World.Sink] for a declared sink. answer returns the receiver's reply, which may be nil, and its
-// HTTP status. A 2xx status accepts the request, and a 4xx status declines it. If the sink lists its
-// "declined" statuses, any other error status fails the test, because a node would not pass it to the
-// handler.
+// Serve is like [World.Sink], for a declared sink. The function answer returns the receiver's reply, which
+// may be nil, and its HTTP status. A 2xx status accepts the request, and a 4xx status declines it. If the
+// sink's settings have a "declined" list, only those statuses decline. Any other status fails the test,
+// because a node would retry or park the request instead of calling the handler.
 func Serve[S, Q, A proto.Message](w *World, sink entity.Sink[S, Q, A], answer func(Q) (reply A, status int)) *Receiver {
 	w.t.Helper()
 	return w.Sink(sink.Name(), func(e connectors.Event) *sinkv1.Answer {
@@ -108,8 +108,8 @@ func (o *external) declines(sink string, status int) bool {
 	return status/100 == 4
 }
 
-// DefineSources loads the JSON text of a definition file, and fails the test if a node would refuse
-// it. Only sources of webhooks run in a world. They need no secret files.
+// DefineSources loads the JSON text of a definition file, and fails the test if a node would refuse it. Only
+// webhook sources run in a [World], and they need no secret files.
 func (w *World) DefineSources(file string) {
 	w.t.Helper()
 	texts, err := definitions.Parse([]byte(file))

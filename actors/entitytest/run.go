@@ -26,18 +26,18 @@ func Run(t *testing.T, kinds func() []entity.Definer, test func(*testing.T, *Wor
 	run(t, 0, kinds, test)
 }
 
-// Explore runs a test many times, each in a new world. The first run is that of
-// [Run]. Then there is one run for every commit boundary of the first, with a
-// crash at that boundary. Finally there are 20 shuffled runs, with random
-// crashes and with delays that reorder lanes and calls. There is a boundary
-// before and after the record of each command, event, timer, sink call and
-// acknowledgement, so the time grows with the square of a test's length. Use
-// [Shuffle] for long tests.
+// Explore runs a test many times, each in a new world. The first run has no crashes or delays, as with [Run].
+// Explore then repeats the test once for each commit boundary of that run, and crashes the node at that
+// boundary. Finally there are 20 shuffled runs, with random crashes and with delays that reorder lanes and
+// calls.
 //
-// Explore stops at the first failing run and prints its seed. Set
-// ENTITYTEST_SEED to repeat only that run, and ENTITYTEST_SHUFFLES to change
-// the number of shuffled runs. The seeds are fixed, so a passing test does not
-// fail by chance later.
+// A commit boundary is the moment just before or after a record is applied. Each command, event, timer, sink
+// call and acknowledgement has a record, so the time grows with the square of a test's length. Use [Shuffle]
+// for long tests.
+//
+// Explore stops at the first failing run and prints its seed. Set ENTITYTEST_SEED to repeat only that run,
+// and ENTITYTEST_SHUFFLES to change the number of shuffled runs. The seeds are fixed, so a passing test does
+// not fail by chance later.
 func Explore(t *testing.T, kinds func() []entity.Definer, test func(*testing.T, *World)) {
 	t.Helper()
 	if _, chosen := setting(t, "ENTITYTEST_SEED"); !chosen {

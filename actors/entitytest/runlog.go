@@ -57,7 +57,8 @@ func (w *World) Strict() {
 }
 
 // Logged returns the lines that handlers have written with c.Log, as "LEVEL message name=value …". A crash
-// just after a commit loses that commit's lines, so check them under [Run].
+// just after a commit loses that commit's lines, so check them only in a test that uses [Run], which injects
+// no crashes.
 func (w *World) Logged() []string {
 	w.scheduler.between(func() {})
 	w.runLog.mu.Lock()

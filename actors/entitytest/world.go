@@ -235,8 +235,8 @@ func (w *World) Deploy(kinds func() []entity.Definer) {
 	w.Quiesce()
 }
 
-// Redeliver quiesces, and then sends every event that was applied and every command with a key
-// once more. The test fails if that changes anything.
+// Redeliver quiesces, and then resends every event that was applied and every command that has an idempotency
+// key. The test fails if that changes anything.
 func (w *World) Redeliver() {
 	w.t.Helper()
 	w.Quiesce()

@@ -84,9 +84,9 @@ const (
 	// Supervisor.Broken. The next phase is leaving or revoked.
 	breaking
 	// leaving means that the shard actor has asked the activation to stop, and sends it no more work. The
-	// next phase is over.
+	// final phase follows.
 	leaving
-	// revoked means that this node no longer leads the shard. The next phase is over.
+	// revoked means that this node no longer leads the shard. The final phase follows.
 	revoked
 	// over is the final phase. The activation has told the shard actor that it has nothing in flight and can
 	// be stopped.

@@ -73,10 +73,11 @@ func (t *timers) firingOrigin(fired *firedTimer, now time.Time) origin {
 	return from
 }
 
-// causedAt returns the value of Row.caused_at for the events that a handler emits. A sink uses that time to
-// decide whether the cluster from before a restore may have emitted the same event. If the event being
-// handled was emitted before the restore, but a fast clock dated it after the restore, causedAt returns the
-// time of the backup.
+// causedAt returns the value of Row.caused_at for the events that a handler emits. After a restore, a sink
+// uses that time to decide whether the old cluster may have emitted the same event.
+//
+// One case needs a correction: the old cluster emitted the event being handled, but its clock was fast and
+// dated the event after the restore. causedAt then returns the time of the backup.
 func (a *activation) causedAt(from origin) int64 {
 	if from.cause == nil || from.causedAt != 0 || from.parent == nil || from.parent.GetEpoch() >= a.leadership.Epoch() {
 		return from.causedAt
@@ -87,10 +88,10 @@ func (a *activation) causedAt(from origin) int64 {
 	return 0
 }
 
-// setCause stores in a timer the cause of the decision that sets it. If fixedTimes is set, the timer's due
-// times are the same in the original and in a restored cluster, so each occurrence is identified by its due
-// time. Otherwise the first due time depends on when the handler ran, which differs after a restore, so each
-// occurrence is identified by its distance from the first due time.
+// setCause copies the cause of the current message into a timer that its handler sets. Each occurrence of the
+// timer must be identified in the same way after a restore. If fixedTimes is set, the due times do not depend
+// on when the handler ran, so they identify the occurrences. Otherwise an occurrence is identified by the
+// time since the first due time.
 func (t *timers) setCause(timer *recordv1.Timer, fixedTimes bool, now time.Time, from origin) {
 	timer.Cause = from.cause
 	if timer.Cause == nil {
@@ -158,8 +159,8 @@ func (a *activation) setRecordCause(event *recordv1.Row, record *sourcev1.Comman
 	event.Cause = causeOf(content, 0, "record", a.ref.Tenant, a.ref.ID, record.GetRecord(), record.GetKind(),
 		record.GetId())
 	if r := a.cfg.Restore(); lineage.TimersHeld(r) {
-		// The source is still rereading records that the former cluster may have processed, so date the cause
-		// at the time of the backup.
+		// The cluster was restored, and the source is still rereading records that the old cluster may have
+		// processed. Use the time of the backup as the time of the cause.
 		event.CausedAt = max(1, r.GetCutAt())
 	}
 }

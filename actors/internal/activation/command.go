@@ -255,11 +255,11 @@ func (a *activation) errRead(what string, err error) error {
 }
 
 // mayBeForgotten reports whether a command whose idempotency key is not in the store may have been executed
-// so long ago that the key has expired. at is the command's issued_at, or zero if it has none.
+// so long ago that the key has expired. The argument is the command's issued_at, or zero if it has none.
 //
-// It compares at with the kind's key horizon, which is the acceptance time up to which keys may have been
-// removed. A command's acceptance time is never earlier than its issued_at (see accepted), so the comparison
-// finds every expired key, even if clocks are wrong.
+// The kind's key horizon is the acceptance time up to which keys may have been removed. mayBeForgotten
+// compares issued_at with that time. A command's acceptance time is never earlier than its issued_at (see the
+// method accepted), so the comparison finds every expired key, even if clocks are wrong.
 func (cmds *commands) mayBeForgotten(at time.Time) bool {
 	if at.IsZero() {
 		return false
@@ -267,10 +267,9 @@ func (cmds *commands) mayBeForgotten(at time.Time) bool {
 	cfg, def := cmds.a.cfg, cmds.a.def
 	dated, undated, shared := cmds.a.shard.Store.KeyHorizon(def.Name())
 	if undated != 0 {
-		// The value undated is the time up to which the keys of commands without issued_at may have been
-		// removed. If it lies in the future, a clock is or was wrong, and every command would be refused
-		// until that date. Replace it with an estimate, which is acceptable because the guarantee does not
-		// cover commands without issued_at.
+		// The variable undated is the key horizon for commands without issued_at. If it lies in the future, a
+		// clock is or was wrong, and every command would be refused until then. Use an estimate instead. That
+		// is acceptable because the guarantee does not cover commands without issued_at.
 		if now := cfg.Clock(); undated > now.UnixNano() {
 			undated = nanos.Of(now.Add(cfg.Allowance(def) - cfg.WindowOf(def)))
 		}
@@ -280,15 +279,16 @@ func (cmds *commands) mayBeForgotten(at time.Time) bool {
 }
 
 // checkIssued validates the issued_at of a command whose idempotency key is not stored. It refuses a time so
-// old that the key may have expired. It also refuses a time far in the future. Once a key with such a time
-// had expired, all commands issued before that time would be refused as too old, including other clients' new
-// ones.
+// old that the key may have expired.
+//
+// It also refuses a time far in the future. When a key expires, all commands issued up to its time are
+// refused as too old. With a future time, that would include other clients' new commands.
 func (cmds *commands) checkIssued(at time.Time) error {
 	if cmds.mayBeForgotten(at) {
 		return errExpired()
 	}
-	// Check against a restore only if the command has issued_at. Without it, a retry cannot be told from a
-	// new command, so all new commands would be refused too.
+	// Check whether a restore may have lost the command, but only if it has issued_at. Without issued_at, a
+	// retry cannot be told from a new command, so all new commands would be refused too.
 	if !at.IsZero() {
 		if err := cmds.lostInRestore(at); err != nil {
 			return err
@@ -337,9 +337,11 @@ func (o *outbox) errFull() error {
 }
 
 // accepted returns the acceptance time of a command or a cancellation that has an issued_at. It is the
-// current time, clamped to the range from issued to issued+window-allowance. The lower bound ensures that a
-// retry of a forgotten key is refused as expired. The upper bound stops a leader's fast clock from making
-// other clients' new commands expire.
+// current time, clamped to the range from issued_at to issued_at + idempotency window - Config.Allowance.
+//
+// When the key expires, commands issued up to this time are refused as expired. The lower bound ensures that
+// this covers the command's own retries. The upper bound ensures that it does not cover other clients' new
+// commands, even if the leader's clock is fast.
 func (cmds *commands) accepted(now, issued int64) int64 {
 	return min(max(now, issued), nanos.Add(issued, cmds.a.cfg.WindowOf(cmds.a.def)-cmds.a.cfg.Allowance(cmds.a.def)))
 }
@@ -473,9 +475,9 @@ func (cmds *commands) undecided(c *admission.Call, err error, span trace.Span) {
 }
 
 // refuseFinally refuses the call c with err, which tells the client that nothing was executed under its
-// idempotency key. The client may rely on that and send a different command. refuseFinally therefore first
-// waits until the commits in flight have succeeded and the leadership is confirmed: the refusal may depend on
-// those commits, and a newer leader may have executed the key.
+// idempotency key. The client may rely on that and send a different command, so the refusal must be certain.
+// refuseFinally first waits for the commits in flight, because the refusal may depend on them. It also
+// confirms the leadership, because a newer leader may have executed the command.
 func (a *activation) refuseFinally(c *admission.Call, err error) {
 	a.barrier(func(earlier error) {
 		if earlier != nil {

@@ -47,7 +47,8 @@ type origin struct {
 	trace      string
 	parent     *recordv1.EventId
 	hops       uint32
-	// These correspond to the fields of recordv1.Row. A command has no cause until withCause adds it.
+	// The next three fields correspond to the recordv1.Row fields of the same names. A command has no cause
+	// until withCause adds it.
 	cause    []byte
 	causedAt int64
 	salvaged recordv1.Row_Salvaged
@@ -55,8 +56,8 @@ type origin struct {
 	awaited  *recordv1.Awaited
 }
 
-// handlerError reports that a handler panicked or broke its contract. how may be shown to the caller. text
-// may contain confidential data, and is only for the log.
+// handlerError reports that a handler panicked or produced an invalid result. The field how may be shown to
+// the caller. The field text may contain confidential data, and is only for the log.
 type handlerError struct {
 	how  string
 	text string

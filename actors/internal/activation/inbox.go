@@ -52,7 +52,7 @@ type Delivery struct {
 	source entity.Ref
 	events []*recordv1.Row
 	stamp  []byte
-	opens  bool // set if the delivery starts a lane, whose first applied mark must then store the field stamp
+	opens  bool // set if the delivery starts a lane; the stamp is then stored with the lane's first applied mark
 	// again is set once the delivery has found a gap before its events and has waited for a barrier.
 	again bool
 	// lane is the state of the delivery's lane. It is set once all events of the delivery have been applied
@@ -105,8 +105,8 @@ type inboundLane struct {
 	inFlight int
 }
 
-// lane returns how far this entity has applied the lane from the emitter ref. That state stays in memory only
-// while events of the lane are in flight, because an entity may receive events from very many emitters.
+// lane returns how far this entity has applied the events from the given emitter. That state stays in memory
+// only while events of the lane are in flight, because an entity may receive events from very many emitters.
 func (in *inbox) lane(ref entity.Ref) (*inboundLane, error) {
 	if s := in.sources[ref]; s != nil {
 		return s, nil
@@ -198,9 +198,9 @@ func (in *inbox) deliver(c *admission.Call, d *Delivery) {
 	a.settled(func(err error) { in.ack(c, d, &nodev1.DeliverResponse{}, asNotExecuted(err)) })
 }
 
-// postpone answers a delivery that has stopped at its event with index i. If that event's handler asked to
-// wait, the earlier events are acknowledged first. Otherwise they would stay in the outbox during the wait,
-// and an operator would mistake one of them for the event that blocks the lane.
+// postpone answers a delivery that has stopped at its event with index i. If that event's handler returned
+// NotYet, postpone acknowledges the earlier events. Unacknowledged, they would stay in the outbox during the
+// wait, and an operator would mistake one of them for the event that blocks the lane.
 func (in *inbox) postpone(c *admission.Call, d *Delivery, i int, err error) {
 	if i == 0 || entity.ReasonOf(err) != entity.NotYet {
 		c.Refuse(err)
@@ -262,7 +262,8 @@ func (in *inbox) refuseEvent(c *admission.Call, d *Delivery, sequence uint64, re
 }
 
 // apply runs the handler of one event and proposes the result. It returns a refusal if the event is at fault,
-// and an error for a transient failure. If it proposes a commit, the commit ends the span.
+// and an error for a transient failure. If it proposes a commit, the trace span ends when the commit's result
+// arrives.
 func (in *inbox) apply(s *inboundLane, event *recordv1.Row, span trace.Span) (*nodev1.Refusal, error) {
 	a := in.a
 	commit, state, timers := a.emptyCommit(), a.current.state, (*timerChanges)(nil)
@@ -420,9 +421,10 @@ func (in *inbox) laneOf(c *admission.Call, d *Delivery) *inboundLane {
 	if err == nil && s.current > 0 {
 		fence = s.opened
 	} else if err == nil {
-		// The lane has no applied mark, possibly because a purge removed it. Read the purge's fence, which
-		// identifies deliveries that were sent before the purge (see relay/stamp.go). This read must follow
-		// that of the applied mark, because a purge removes the mark and raises the fence atomically.
+		// The lane has no applied mark, possibly because a purge removed it. Read the fence, which is the
+		// lowest stamp that may begin a new lane. Deliveries from before the purge have lower stamps (see
+		// relay/stamp.go). Read the fence only after the applied mark, because a purge removes the mark and
+		// raises the fence atomically.
 		if fence, err = in.a.shard.Store.Fence(d.source); fence != nil {
 			s.opened, d.opens = d.stamp, true
 		}

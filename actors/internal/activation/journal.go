@@ -124,7 +124,7 @@ func (j *journals) feedHandler(event string) *entity.Handler {
 	})
 }
 
-// delivered reports whether all of the entity's events to the given kinds, up to the sequence number through,
+// delivered reports whether all of the entity's events to the given kinds, up to the given sequence number,
 // have been committed and acknowledged. It implements journal.Turn.Delivered.
 func (j *journals) delivered(through uint64, kinds ...string) (bool, error) {
 	a := j.a
@@ -201,9 +201,9 @@ func (j *journals) answerUncommitted(c *admission.Call, err error) {
 	}
 }
 
-// shownSnapshot returns the snapshot from which a read is answered, which is normally s. If the entity
-// belongs to a read model and its state is empty, shownSnapshot checks why. It returns an error if the state
-// is empty only because no revision of the projection is visible in the entity yet.
+// shownSnapshot returns the snapshot from which a read is answered, which is normally s. An entity of a read
+// model can have an empty state merely because its first revision is still being built. In that case
+// shownSnapshot returns an error instead.
 func (q *Query) shownSnapshot(s snapshot) (snapshot, error) {
 	if !q.model || proto.Size(s.state) > 0 {
 		return s, nil

@@ -24,9 +24,9 @@ type Node struct {
 	// storeOf returns the store of a hosted shard, or nil.
 	storeOf func(shard uint32) ports.Store
 	running runningHandlers
-	// replyWaits counts the calls that wait for a deferred reply. Their limit applies to the whole node,
-	// because each waiting call also uses gateway capacity. Without the limit, they could crowd out the calls
-	// that would complete the replies.
+	// replyWaits counts the calls that wait for a deferred reply. Their number is limited per node, because
+	// each also uses gateway capacity. Without the limit, they could crowd out the calls that would complete
+	// the replies.
 	replyWaits admission.Gauge
 	// unsetSchedules holds the scheduleIDs of the declared schedules whose timers could not be set, so that
 	// each failure is logged only once.

@@ -81,11 +81,11 @@ func (o *outbox) lastNumber(to entity.Ref) (uint64, error) {
 }
 
 // newLaneBase returns the sequence number after which a new lane starts counting. That is normally 0. If an
-// earlier lane of the entity may have been removed, it is the total number of events that the entity has
-// emitted, which is an upper bound of the numbers that the removed lane used.
+// earlier lane of the entity may have been removed, the new lane must not reuse its numbers. newLaneBase then
+// returns the total number of events that the entity has emitted.
 //
-// Call newLaneBase only after a read has found no lane. In the other order, a lane that is removed between
-// the two reads would go unnoticed.
+// Call newLaneBase only after a read has found no lane. If it were called first, a lane that is removed
+// between the call and the read would go unnoticed.
 func (o *outbox) newLaneBase() (uint64, error) {
 	a := o.a
 	if a.sequence == 0 {
@@ -242,8 +242,8 @@ func (o *outbox) changeLane(c *admission.Call, change *relay.Change) {
 }
 
 func (o *outbox) laneChanged(change *relay.Change) {
-	// The call may be gone already. The relay's Terminated message can overtake this one, and relayEnded then
-	// answers the call.
+	// The call may already have been answered by relayEnded, because the relay's Terminated message can
+	// overtake this message.
 	if c := o.changes[change]; c != nil {
 		delete(o.changes, change)
 		c.Answer(nil, change.Err)

@@ -47,8 +47,9 @@ func (n *Node) OpenOutcome(c *admission.Call, tenant string, body *writv1.Outcom
 	return nil
 }
 
-// outcome answers a request for a key's outcome. A stored outcome never changes, so it is returned at once. A
-// key in flight is reported as IN_FLIGHT, but a cancellation waits for its result.
+// outcome answers a request for a key's outcome. A stored outcome never changes, so it is returned at once.
+// If the key's commit is in flight, the answer is IN_FLIGHT, except that a cancellation waits for the
+// commit's result.
 func (cmds *commands) outcome(c *admission.Call, o *outcome) {
 	if p := cmds.keys.Get(o.id); p != nil {
 		if !o.cancel {

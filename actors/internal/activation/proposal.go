@@ -149,8 +149,8 @@ func (a *activation) conclude(p *proposal) {
 	}
 }
 
-// failed stops the activation after a commit has failed, and returns the error for the callers of that commit
-// or of a later one.
+// failed stops the activation after a commit has failed. It returns the error to give to the callers that
+// wait for that commit or for a later one.
 func (a *activation) failed(err error) error {
 	if a.failure == nil {
 		a.failure = err

@@ -12,8 +12,8 @@ import (
 // purging is the part of an activation that schedules the entity's removal, and deletes it when idle.
 type purging struct {
 	a *activation
-	// floor is the starting point for the sequence numbers of an entity that had no stored record. Its first
-	// event gets the number floor+1.
+	// floor is where event numbering starts if the store had no record of the entity. The entity's first
+	// event gets the sequence number floor+1.
 	floor uint64
 	// stateless is set if the entity is deleted or has never had a state. Only then can it be purged.
 	stateless bool

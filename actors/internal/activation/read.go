@@ -114,8 +114,8 @@ func (q *Query) respond(s snapshot) (*nodev1.ForwardResponse, error) {
 }
 
 // run calls the query's handler and returns an error that is meant for the caller. It lists the query in the
-// in-flight journal, because a query can crash the process just like a command, and its caller would retry it
-// on the next node.
+// in-flight journal, so that crashes are counted as they are for a command. Otherwise the caller's retries
+// could crash one node after another.
 func (q *Query) run(state proto.Message, tables entity.Entries) (result proto.Message, err error) {
 	cfg, name := q.node.cfg, string(q.message.ProtoReflect().Descriptor().FullName())
 	inFlightID := callEntry(queryPrefix, q.ref, name, entity.Fingerprint(q.message))
@@ -234,8 +234,8 @@ func (w *versionWait) stop() {
 	w.stopWatch()
 }
 
-// waitForVersion suspends a read until the entity reaches the version want. Meanwhile the call counts against
-// Limits.Waits instead of the limits on calls in progress.
+// waitForVersion suspends a read until the entity reaches the given version. Meanwhile the call counts
+// against Limits.Waits instead of the limits on calls in progress.
 func (rs *reads) waitForVersion(c *admission.Call, want uint64) {
 	a := rs.a
 	limits := &a.cfg.Limits

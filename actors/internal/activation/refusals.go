@@ -33,8 +33,8 @@ func (n *Node) unstored(err error) *entity.Error {
 		truncate.UTF8(e.Details[entity.WaitsFor], 64)).Retry(e.RetryAfter)
 }
 
-// maxFields limits the number of invalid fields that an answer names, because a status holds at most 16
-// details.
+// maxFields limits the number of invalid fields that an answer names, because Writ puts at most 16 details
+// into a gRPC status.
 const maxFields = 15
 
 func (n *Node) invalidFields(fields []*entity.FieldError) *entity.Error {
@@ -60,7 +60,7 @@ func mustWait(err error) bool {
 	return reason == entity.NotExecuted || reason == entity.NotYet
 }
 
-// These limits ensure that all details of a rejection fit into a status.
+// These limits ensure that all details of a rejection fit into a gRPC status.
 const (
 	maxDetails       = 8
 	detailNameBytes  = 24

@@ -164,9 +164,9 @@ func (rs *replies) all() (list []namedReply, _ error) {
 	return list, nil
 }
 
-// plan validates a handler's changes to deferred replies and records them in d. If a reply is still pending
-// afterwards, plan returns the reference to it that the emitted events and new timers must carry, so that a
-// later handler can find the reply. Otherwise it returns nil.
+// plan validates a handler's changes to deferred replies and records them in d. It returns a reference to the
+// pending reply that the current message belongs to, or nil if there is none. The emitted events and new
+// timers must carry that reference, so that a later handler can find the reply.
 func (rs *replies) plan(d *decision, from origin) (*recordv1.Awaited, error) {
 	var deferral *entity.ReplyChange
 	for i, change := range d.replies {
