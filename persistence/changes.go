@@ -25,13 +25,13 @@ type ChangePlace struct {
 	// Next is the number of the first change that has not been reported. If it is 0, Changes also reports the
 	// entities that were written before records had change numbers.
 	Next uint64
-	// ID and Then are set only while Changes lists all entities of the kind, which it does if the changes
-	// from Next on are no longer in memory. ID is the last listed entity, and Then is the value that Next
-	// gets when the listing ends. An entity that changes during the listing may be reported twice.
+	// If the changes from Next on are no longer in memory, Changes lists all entities of the kind instead. ID
+	// and Then are set only during such a listing. ID is the last listed entity, and Then is the value that
+	// Next gets when the listing ends. An entity that changes during the listing may be reported twice.
 	ID   string
 	Then uint64
-	// Seen is the change number that the replica which served the previous call had reached. Changes uses it
-	// to detect a replica that lags behind that one.
+	// Seen is the highest change number that was applied on the replica that served the previous call.
+	// Changes uses it to detect that the current replica is further behind.
 	Seen uint64
 }
 

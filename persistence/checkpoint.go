@@ -21,8 +21,8 @@ const (
 	differencesKept = 16
 )
 
-// audits holds the state hashes that a store remembers for comparison with other replicas. It is kept
-// in memory only, and is not part of the content.
+// audits holds the state hashes that a store remembers for comparison with other replicas. It is kept in
+// memory only, and is not part of the shard's replicated data.
 type audits struct {
 	due         []string // names of the audits for which the current entry has a checkpoint
 	checkpoints []checkpoint
@@ -53,9 +53,9 @@ func (a *audits) remember(index, hash uint64) bool {
 	return true
 }
 
-// compare checks whether a new leader had the same content as this replica, at the index given in the
-// leader's TermStart record. It only reports a difference and does not refuse the record, because all
-// replicas must apply the record in the same way.
+// compare checks the state hash in a new leader's TermStart record against this replica's hash at the same
+// index. It only reports a difference and does not refuse the record, because all replicas must apply the
+// record in the same way.
 func (a *audits) compare(t *logentry.TermStart, cfg Config) {
 	known := a.hashes[t.Index%hashesKept]
 	// Skip index 0, because an unused element of a.hashes also has index 0 and would appear to match.

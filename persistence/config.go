@@ -33,10 +33,14 @@ type Config struct {
 	FlushInterval time.Duration
 	FlushRecords  int
 	// FlushBytes is the size of unflushed data at which a flush begins at once. It also limits the pages that
-	// a flush holds in memory, to three times that size (but see minDirty).
-	// FilterBytes limits the size of the key filters in memory. Filters that do not fit are read from the
-	// file.
-	// CacheBytes is the file size above which new outcomes are dropped from the page cache.
+	// a flush holds in memory to three times that size, within the bounds minDirty and maxDirty.
+	//
+	// FilterBytes limits the memory for the filters that speed up lookups of idempotency keys. Filters that
+	// do not fit are read from the file.
+	//
+	// CacheBytes is the file size above which the store drops newly written command outcomes from the page
+	// cache.
+	//
 	// All three functions are called often, and their results may change at any time. Nil means no limit.
 	FlushBytes, FilterBytes, CacheBytes func() int64
 	// FlushSlot is a semaphore that limits the concurrent flushes of a node's stores. A flush sends a value

@@ -16,12 +16,13 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// contents is a shard's data behind one lock: the file, the unflushed levels on top of it, and the
-// state machine. The Store reads and applies through it, and the flusher replaces its file.
+// contents holds a shard's data behind one lock: the file, the state machine, and the in-memory levels
+// (memtables) with the changes that are not flushed yet. The Store uses it to read and to apply entries, and
+// the flusher replaces its file.
 type contents struct {
 	cfg Config
-	// scans is read-locked during each long read. Code that reopens the file waits for this lock instead of
-	// mu.
+	// scans is read-locked during each long read. Code that reopens the file locks scans before mu, so that
+	// it does not hold mu while it waits for those reads.
 	scans sync.RWMutex
 	// seal is a copy of the header's Seal record, which is nil until the shard splits. Callers can read it
 	// without holding mu.
@@ -179,10 +180,11 @@ func (c *contents) readLocked(access func(*shardfile.View) error) error {
 	return c.withView(access)
 }
 
-// detach returns a view of the current content that does not change and can be read without holding mu. It
-// calls the function "snapshot" to copy the active level. If the function "locked" is not nil, detach calls
-// it while still holding mu, on the same content. The caller must close the view soon, because the file
-// cannot be closed while a view is open.
+// detach returns an immutable view of the shard's current data, which can be read without holding mu. The
+// caller must close the view soon, because the file cannot be closed while a view is open.
+//
+// The first callback may be nil. It runs while mu is still held, and sees the same data as the view. The
+// second callback copies the active level.
 func (c *contents) detach(
 	locked func(*shardfile.View) error, snapshot func(*memtable.Level) *memtable.Level,
 ) (*shardfile.View, error) {

@@ -1,6 +1,6 @@
 // Package persistence stores the data of one shard: the states of its entities, the idempotency keys
 // with their outcomes, the outbox, and the applied marks (the consumer offset of each incoming lane).
-// The content is a function of the Raft log.
+// This data, called the content, is determined by the Raft log alone.
 //
 // # Contract
 //
@@ -66,7 +66,7 @@
 //	shardfile   opens, checks, reads and writes the bbolt file
 //	keyindex    stores idempotency keys in runs with filters
 //	indexstats  counts entities by kind
-//	block       packs sorted pairs into checksummed blocks
+//	block       packs sorted key-value pairs into checksummed blocks
 //	boltcheck   reads bbolt pages without trusting them
 //	memtable    holds unflushed writes
 //	logentry    decodes log entries

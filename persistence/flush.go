@@ -40,8 +40,8 @@ func (f *flusher) run() {
 	tick := time.NewTicker(f.cfg.FlushInterval)
 	defer tick.Stop()
 	var delay postponed
-	// An idle store stops its ticker, because a node may have hundreds of stores, and each would wake
-	// it at a different moment.
+	// An idle store stops its ticker. A node may have hundreds of stores, and each ticker would wake the
+	// process at a different moment.
 	var changed <-chan struct{} // not nil while the ticker is stopped
 	var sweep <-chan time.Time  // not nil while a sweep is scheduled
 	for {
@@ -98,9 +98,9 @@ func (f *flusher) do(task func() error) error {
 // These constants set how long a flush is postponed on a busy shard. Postponing saves work, because the cost
 // of a flush depends on the pages that it touches, and a busy shard touches the same pages in every interval.
 //
-// A flush is postponed only while new records keep arriving. It may wait one interval for each intervalBytes
-// that the last flush wrote, plus busyIntervals if at least busyRecords arrived in the last interval, but at
-// most maxIntervals. Config.FlushRecords and maxReplay force an earlier flush, which limits how much log a
+// A flush is postponed only while new records keep arriving. It may wait one interval for every 256 KiB that
+// the last flush wrote, and 5 more if at least 200 records arrived in the last interval. It never waits more
+// than 20 intervals. Config.FlushRecords and maxReplay force an earlier flush, which limits how much log a
 // restart must replay.
 const (
 	busyRecords   = 200
@@ -112,8 +112,8 @@ const (
 
 // These constants bound the memory of flushes, relative to Config.FlushBytes.
 const (
-	// One transaction may change pages of up to dirtyFactor times Config.FlushBytes. That limit is kept
-	// between minDirty and maxDirty. The transaction needs about twice that much heap.
+	// The pages that one transaction changes may total dirtyFactor times Config.FlushBytes. That limit is
+	// clamped between minDirty and maxDirty. The transaction needs about twice that much heap.
 	dirtyFactor = 3
 	minDirty    = 4 << 20
 	maxDirty    = 64 << 20
@@ -128,7 +128,8 @@ const (
 // sweepPause is the delay before each step that deletes garbage from the file.
 const sweepPause = 50 * time.Millisecond
 
-// postponed records how often the next flush was postponed, and how many records it had the last time.
+// postponed records how often the next flush has been postponed, and how many records were unflushed the last
+// time.
 type postponed struct{ times, records int }
 
 // postpone reports whether the flush that is due may wait for another interval.

@@ -24,8 +24,7 @@ func (s *Store) LaneFloor(source entity.Ref) (floor uint64, err error) {
 	return floor, err
 }
 
-// LanesRemovedThrough returns the most recent last-use time, in log time, among the idle lanes that this
-// shard has removed.
+// LanesRemovedThrough returns the latest log time at which any of this shard's removed idle lanes was used.
 func (s *Store) LanesRemovedThrough() (logTime int64, err error) {
 	err = s.readPurge(func(v *shardfile.View) error {
 		logTime = int64(v.PurgeNumber(codec.PurgeOwnHorizonKey))
@@ -39,8 +38,8 @@ func (s *Store) LanesRemovedThrough() (logTime int64, err error) {
 // at the key "from" ("" for the beginning), examines at most limit records, and returns the key at which to
 // continue, or "" at the end.
 //
-// The argument "rewritten" is the size of the emitter's record, which must be rewritten to remove the lane.
-// It is 0 for an applied mark, and for a lane that has the same emitter as the previous one.
+// Removing a lane rewrites its emitter's record, so yield also gets the size of that record. The size is 0
+// for an applied mark, and for a lane that has the same emitter as the previous one.
 func (s *Store) ScanIdle(
 	marks bool, from string, limit int,
 	idle func(source, destination entity.Ref, usedAt int64) bool, yield func(lane *recordv1.IdleLane, rewritten int),

@@ -16,8 +16,8 @@ import (
 	"time"
 )
 
-// Variable names the environment variable that arms points at the start. ClockVariable names the one that
-// offsets the wall clock.
+// Variable is the name of the environment variable that lists the fault points to arm at startup.
+// ClockVariable is the name of the one that sets an offset for the wall clock.
 const (
 	Variable      = "WRIT_FAULT"
 	ClockVariable = "WRIT_CLOCK"
@@ -145,8 +145,8 @@ func Point(name Name) error {
 	return nil
 }
 
-// Handler arms points and sets the clock in a running process: /debug/fault and
-// /debug/clock.
+// Handler returns an HTTP handler that injects faults into a running process. POST /debug/fault arms a fault
+// point, and POST /debug/clock sets the offset of the wall clock.
 func Handler() http.Handler {
 	mux := http.NewServeMux()
 	handle := func(path string, do func(*http.Request) error) {

@@ -22,11 +22,13 @@ const (
 	Orders uint32 = 3
 	// SinkSettings is the first format with sinks' rate limits, certificates, OAuth and AWS roles.
 	SinkSettings uint32 = 4
-	// SafeDefaults is the first format in which a definition records the format it was created in.
+	// SafeDefaults is the first format in which the definition of a sink or source records the format that it
+	// was created in. Older definitions keep the old defaults.
 	SafeDefaults uint32 = 4
-	// Declarations is the first format in which a definition may leave out what the binary declares.
+	// Declarations is the first format in which the definition of a sink or source may omit the settings that
+	// a kind declares in code.
 	Declarations uint32 = 4
-	// ShownTables is the first format whose nodes all answer a request for the entries of a table.
+	// ShownTables is the first format in which every node supports requests to show an entity's table.
 	ShownTables uint32 = 4
 	// SourceProblems is the first format in which a source uses entity tables to store its idempotency keys
 	// and its problems, together with the input records that caused them.
@@ -44,8 +46,8 @@ const (
 	// Blocks is the first format whose shard files may hold checksummed blocks and sorted indexes (runs) of
 	// idempotency keys.
 	Blocks uint32 = 4
-	// Causes is the first format in which events and timers carry their causes, and in which an event can
-	// have a named key.
+	// Causes is the first format in which events and timers carry their cause, a hash of what led to them. It
+	// also lets a handler choose an event's idempotency key, with EmitWithKey.
 	Causes uint32 = 4
 	// Replies is the first format with deferred replies.
 	Replies uint32 = 4
@@ -57,7 +59,7 @@ const (
 	Splits uint32 = 4
 	// CronForms is the first format whose timers may use 7 for Sunday, full names, L and # in Cron.
 	CronForms uint32 = 5
-	// UnknownOutcomes is the first format in which a source's problem records that its outcome is unknown.
+	// UnknownOutcomes is the first format in which a source can mark a problem as having an unknown outcome.
 	UnknownOutcomes uint32 = 5
 	// JournalLogTimes is the first format in which a journal entry stores its log time.
 	JournalLogTimes uint32 = 5

@@ -115,8 +115,8 @@ func (k *Keeper) SetServingCheck(check func(Model) error) {
 }
 
 // CheckShown returns an error if an entity of a read model has no valid state to read yet. That is the case
-// while no revision serves, and until the entity has switched to the serving revision. The function header
-// must read the entity's current header.
+// while no revision serves, and until the entity has switched to the serving revision. The callback must read
+// the entity's current header each time it is called.
 func (k *Keeper) CheckShown(m Model, header func() (*journalv1.Header, error)) error {
 	k.mu.RLock()
 	serves, check := k.serving[m] > 0, k.check

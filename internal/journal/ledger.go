@@ -117,13 +117,13 @@ func (t *Turn) report(lost map[string]*journalv1.Losses) {
 	}
 }
 
-// recoveryKey is the key under which the ledger stores the counts of [AddMismatches]. The ledger treats it
-// like the key of a journal.
+// recoveryKey is the key under which the ledger stores the counts that [AddMismatches] records. The ledger
+// treats it like the key of a journal.
 const recoveryKey = Hidden + "recovery"
 
 // AddMismatches records in a ledger that a revision no longer matches the journals that it was computed from.
-// A forced recovery calls it after finding events for that revision which only one end of their lane has
-// recorded.
+// A forced recovery calls it if the two ends of a lane disagree about the events that were sent to that
+// revision.
 func AddMismatches(l *journalv1.Ledger, kind string, revision uint32, events uint64) {
 	losses := &journalv1.Losses{Adjustments: map[string]int64{revisionKey(kind, revision): int64(events)}}
 	_ = addLosses(nil, l, &journalv1.Lost{Journals: map[string]*journalv1.Losses{recoveryKey: losses}}) // it never fails

@@ -256,10 +256,12 @@ func (t *Turn) trim(j *journalv1.Journal, limit int) error {
 	return nil
 }
 
-// setOldest records that e is the oldest entry of the journal j, and the log time from which its age is
-// measured. An entry that was written before format 5 has only a wall-clock time, which may have been wrong.
-// The age of such an entry is therefore measured from when setOldest first finds it in the journal. That time
-// is recorded only if the parameter ages is true, which means that the journal is trimmed by age.
+// setOldest records that e is the oldest entry of the journal j. It also records the log time from which the
+// entry's age is measured.
+//
+// An entry from before format 5 has only a wall-clock time, which may have been wrong. If the journal is
+// trimmed by age (ages is true), such an entry's age is measured from when setOldest first finds it in the
+// journal.
 func (t *Turn) setOldest(j *journalv1.Journal, e *journalv1.Entry, ages bool) {
 	since := e.GetLogTime()
 	if since == 0 && ages {

@@ -132,8 +132,8 @@ func put(c *entity.Context, key string, m proto.Message) error {
 
 func remove(c *entity.Context, key string) { c.SetEntry(&entity.Entry{Key: key}) }
 
-// decode decodes an entry's event. It fails if the event has another type, or has fields that this binary
-// does not know.
+// decode decodes the event in a journal entry. It fails if the event is not of the type that the fold
+// expects, or has fields that this binary does not know.
 func decode(f *entity.JournalFold, e *journalv1.Entry) (proto.Message, error) {
 	if want := string(f.Type.Descriptor().FullName()); e.GetType() != want {
 		return nil, fmt.Errorf("it is a %s, not a %s: a journal's message type cannot change", e.GetType(), want)

@@ -44,9 +44,9 @@ type Turn struct {
 	// Delivered reports whether the events that the entity has sent to the given kinds have all been applied,
 	// up to the given sequence number.
 	Delivered func(through uint64, kinds ...string) (bool, error)
-	// Congested is true if new journal entries must not be sent now. Background maintenance then sends them
-	// later. Otherwise a read model that accepts no events would fill the entity's outbox, and the entity's
-	// commands would be refused.
+	// Congested is true if new journal entries must not be sent now, but later by background maintenance.
+	// Without this limit, a read model that accepts no events would fill the entity's outbox, and the
+	// entity's commands would be refused.
 	Congested bool
 
 	header  *journalv1.Header
@@ -59,9 +59,10 @@ type Turn struct {
 type Limits struct {
 	// Events and Entries bound the emitted events and the changed table entries.
 	Events, Entries int
-	// Bytes limits the size of the entries that one commit sends, and Name the length of an id.
+	// Bytes limits the size of the journal entries that one commit sends. Name limits the length of an entity
+	// id.
 	Bytes, Name int
-	// State bounds the size of a state or a table entry, and Record that of a commit.
+	// State limits the size of a state or a table entry. Record limits the size of a whole commit.
 	State, Record int
 }
 

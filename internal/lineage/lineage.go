@@ -22,8 +22,8 @@ func FenceTime(r *nodev1.Restore) int64 {
 	return max(r.GetRestoredAt(), r.GetResumedAt())
 }
 
-// TimersHeld reports whether the timers of a restored cluster must not fire yet. It also checks the flag
-// Paused, because older releases stored only that flag.
+// TimersHeld reports whether the timers of a restored cluster must not fire yet. A restore that is still
+// paused also counts, because older releases had no separate flag for timers.
 func TimersHeld(r *nodev1.Restore) bool { return r.GetPaused() || r.GetTimersHeld() }
 
 // Position is a cluster's place in its lineage. The zero value is unknown.

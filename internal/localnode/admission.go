@@ -12,9 +12,9 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// Admit refuses commands while the disk is nearly full, or a shard's flushes cannot keep up. After a start it
-// also refuses them until the meta state is current, because an outdated contract could give new keys too
-// short a window.
+// Admit refuses commands while the disk is nearly full, or a shard's flushes cannot keep up. After the node
+// starts, Admit also refuses them until the meta state is current. With an outdated contract, new idempotency
+// keys could be forgotten too early.
 func (p *Parts) Admit(shard uint32) error {
 	if ok, reason := p.CaughtUp(); !ok {
 		return entity.Errorf(entity.NotExecuted, "node %s cannot accept commands until it has the current contract from the meta group: %s", p.node.ID, reason)
@@ -57,10 +57,11 @@ func (p *Parts) HoldBack(req *nodev1.DeliverRequest) error {
 	return checkPaused(p.Meta.State(), req.GetRows()[0].GetDestination())
 }
 
-// Capped returns an OVERLOADED error, with which commands are refused, while the node is at its memory cap.
+// Capped returns an OVERLOADED error while the node is at its memory cap. The runtime then refuses commands.
 func (p *Parts) Capped() error { return p.refuseAt(p.node.MemoryCap) }
 
-// DiskCapped refuses commands that need space while the node is at its disk cap.
+// DiskCapped returns an OVERLOADED error while the node is at its disk cap. The runtime then refuses the
+// commands that need more disk space.
 func (p *Parts) DiskCapped() error { return p.refuseAt(p.node.DiskCap) }
 
 func (p *Parts) refuseAt(c *caps.Cap) error {
@@ -93,8 +94,9 @@ func (p *Parts) Restore() *nodev1.Restore {
 	return lineage.Latest(p.Meta.State())
 }
 
-// UnderReplicated returns a reason if a restored shard has not been replicated to the initial nodes yet, and
-// otherwise "". Until it has, an acknowledged command would be on fewer disks than the operator expects.
+// UnderReplicated returns a reason to refuse commands if a restored shard has not been replicated to the
+// initial nodes yet. A command would then be stored on fewer disks than the operator expects. In all other
+// cases it returns "".
 func (p *Parts) UnderReplicated(shard uint32, voters int) string {
 	if want := min(p.node.InitialNodes, int(p.Meta.State().GetReplication())); voters < want && p.Restore().GetPaused() {
 		return fmt.Sprintf("restored shard %d has %d of %d replicas so far: start the other initial nodes on empty data directories", shard, voters, want)

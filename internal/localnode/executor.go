@@ -15,8 +15,8 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// Searchable returns this node's replica of a shard for catalog queries, or the zero value if it cannot
-// answer them.
+// Searchable returns this node's replica of a shard for queries such as lists and counts. It returns the zero
+// value if the replica cannot answer them.
 func (n *Node) Searchable(shard uint32) (none query.Replica) {
 	p := n.Parts()
 	if p == nil {
@@ -74,8 +74,8 @@ func (h Executor) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequ
 	return h.redirected(req.GetShard(), p.Runtime.DeliverBatch(ctx, req, answered))
 }
 
-// redirected adds the current leader to a NOT_EXECUTED error, or replaces the error if the shard has split.
-// The caller's routing table may be older than this node's.
+// redirected adds the shard's current leader to a NOT_EXECUTED error, because the caller's routing table may
+// be older than this node's. If the shard has split, it returns shardmap.ErrSealed instead.
 func (h Executor) redirected(shard uint32, err error) error {
 	refused, ok := errors.AsType[*entity.Error](err)
 	if !ok || refused.Reason != entity.NotExecuted {

@@ -57,7 +57,8 @@ func (n *Node) BeginStop() { n.stopping.Store(true) }
 // Stopping reports whether BeginStop has been called.
 func (n *Node) Stopping() bool { return n.stopping.Load() }
 
-// ClusterID returns "" until the node has joined a cluster or promised to form one.
+// ClusterID returns the id of the cluster that the node has joined or promised to form, or "" if there is
+// none yet.
 func (n *Node) ClusterID() string { return n.Identity.ClusterID() }
 
 // MetaState is the local copy of the meta group's state, which may be stale. It is nil until the

@@ -142,9 +142,10 @@ func (n *Node) needed(p *Parts) (leaders, voters []string) {
 	return append(leaders, p.Meta.Leader()), ServerNodes(servers)
 }
 
-// splitBrain describes another cluster that uses this cluster's name, or returns "". The two share no data
-// and no idempotency keys, so a retry could execute in both. A node cannot tell which cluster is the right
-// one. It ignores the other cluster if that is smaller, so that a small cluster cannot take down a large one.
+// splitBrain describes another cluster that uses this cluster's name, or returns "" if there is none. The two
+// share no data and no idempotency keys, so a retry could execute in both. A node cannot tell which cluster
+// is the right one. splitBrain ignores a cluster with fewer nodes than this one, so that a small cluster
+// cannot take down a large one.
 func (n *Node) splitBrain() string {
 	self, own := n.Gossip.Self().ClusterID, 0
 	for _, m := range n.Gossip.Members() {

@@ -132,8 +132,8 @@ func (r *Replicas) Group(shard uint32) cluster.Group {
 	return nil
 }
 
-// A node that should not lead reports these states for its healthy replicas. The cluster gives no leadership
-// and no new vote to a replica whose state is not "serving".
+// A node that should not lead reports these states for its healthy replicas. The cluster makes a replica a
+// leader or a voter only if its state is "serving".
 const (
 	stateLowDisk  = cluster.StateLowDisk
 	stateStopping = "stopping"

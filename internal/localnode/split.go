@@ -118,8 +118,8 @@ func (n *Node) Placements(state *nodev1.MetaState) []*nodev1.ShardPlacement {
 	return serving
 }
 
-// MissingChild describes a child of an unfinished split that this node should have and has not created yet.
-// It returns "" for any other shard.
+// MissingChild returns a reason if the shard is a child of an unfinished split, and this node has yet to
+// create its replica of that child. It returns "" for any other shard.
 func (n *Node) MissingChild(shard uint32) string {
 	p := n.Parts()
 	if p == nil || n.Table.Placed(shard) || p.Host.Replica(shard) != nil || !slices.Contains(n.Table.Replicas(shard), n.ID) {
@@ -133,9 +133,9 @@ func (n *Node) MissingChild(shard uint32) string {
 	return reason
 }
 
-// awaitedCopy returns the reason why a replica is not ready if its shard is about to be sealed for a split,
-// and the replica has not finished copying its data for the children. The children would then start without
-// this node. It returns "" in all other cases.
+// awaitedCopy returns a reason to report a replica as not ready, or "". It returns one if the shard is about
+// to be sealed for a split, but the replica is still copying its data for the children. The children would
+// then start without this node.
 func awaitedCopy(state *nodev1.MetaState, r *replica.Replica) string {
 	sealing := slices.ContainsFunc(state.GetSplits(), func(split *nodev1.Split) bool {
 		return split.GetParent() == r.Shard() && split.GetPhase() == nodev1.Split_SEALING

@@ -28,8 +28,8 @@ func diff(from, to protoreflect.Message) (*nodev1.Patch, error) {
 	return p, nil
 }
 
-// diffField returns the patch that changes one field from its value in the message from to its value in the
-// message to. It returns nil if the values are equal.
+// diffField returns the patch for one field, from its value in the first message to its value in the second.
+// It returns nil if the values are equal.
 func diffField(from, to protoreflect.Message, field protoreflect.FieldDescriptor) (_ *nodev1.FieldPatch, err error) {
 	was, is := from.Get(field), to.Get(field)
 	if from.Has(field) == to.Has(field) && equal(field, was, is) {
@@ -85,9 +85,9 @@ func diffMap(was, is, changed, removed protoreflect.Map) {
 	}
 }
 
-// diffList describes the new list (is) as ranges that are copied from the old list (was), with insertions
-// between them. It matches elements by comparing their encodings, and appends the new elements to the
-// parameter inserted.
+// diffList describes the new list as ranges that are copied from the old list, with insertions between them.
+// It matches elements by comparing their encodings. The arguments are the old list, the new list, and a list
+// to which diffList appends the inserted elements.
 func diffList(was, is, inserted protoreflect.List) ([]*nodev1.ListRun, error) {
 	encode := func(v protoreflect.Value) (string, error) {
 		b, err := proto.MarshalOptions{Deterministic: true}.Marshal(v.Message().Interface())

@@ -38,8 +38,8 @@ func Encode(base, next *nodev1.MetaState) (_ []byte, err error) {
 	return proto.Marshal(command)
 }
 
-// Apply returns the state after a command, which shares all unchanged parts with the given one.
-// With an error it returns the given state.
+// Apply applies an encoded command to a state, and returns the new state. The two states share all unchanged
+// parts. If there is an error, Apply returns the old state.
 func Apply(state *nodev1.MetaState, encoded []byte) (*nodev1.MetaState, error) {
 	command := &nodev1.MetaCommand{}
 	err := proto.Unmarshal(encoded, command)

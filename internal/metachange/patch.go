@@ -13,7 +13,7 @@ import (
 
 var errMismatch = errors.New("the patch does not fit the field")
 
-// patch applies p to the message from, and writes the result into the empty message to. It does not change
+// patch writes a patched copy of the second message into the first, which must be empty. It does not change
 // the original, but the two messages share their unchanged parts.
 func patch(to, from protoreflect.Message, p *nodev1.Patch) error {
 	for field, value := range from.Range {

@@ -1,3 +1,3 @@
-// Package scaffold writes the project of "writ new": the files of _project, and a go.mod
-// that says where Writ comes from. It needs neither Go nor the network.
+// Package scaffold writes the project that "writ new" creates: the files in the directory _project, and a
+// go.mod that says where Writ comes from. It needs neither Go nor the network.
 package scaffold

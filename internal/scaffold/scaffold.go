@@ -38,7 +38,8 @@ type Project struct {
 }
 
 // Plan validates the arguments and prepares a project without writing anything. The project is named after
-// its directory. writ is the directory of a clone, or PATH@VERSION. Both module and writ may be empty.
+// its directory. The parameter writ says where to get Writ: the directory of a clone, or a module as
+// PATH@VERSION. Both module and writ have defaults if they are empty.
 func Plan(dir, module, writ string) (*Project, error) {
 	dir, err := filepath.Abs(dir)
 	if err != nil {
@@ -93,7 +94,8 @@ func (p *Project) Write() error {
 }
 
 // RunTidy runs "go mod tidy" in the written project, and writes its output to log. Call it before the .proto
-// file is replaced, because tidy needs the generated code, and the generator cannot run until tidy has.
+// file is replaced. Tidy needs the generated code, and the code for a new .proto file can be generated only
+// after tidy has run.
 func (p *Project) RunTidy(ctx context.Context, log io.Writer) error {
 	tidy := exec.CommandContext(ctx, "go", "mod", "tidy")
 	tidy.Dir, tidy.Stdout, tidy.Stderr = p.Dir, log, log

@@ -28,7 +28,7 @@ type source struct {
 	requirements, sums string
 }
 
-// ownModule is "writ", or the path under which this source was released.
+// ownModule returns the path of Writ's own Go module: "writ", or the path under which it was released.
 func ownModule() string { return strings.TrimSuffix(reflect.TypeFor[source]().PkgPath(), ownPackage) }
 
 func findSource(location string) (source, error) {

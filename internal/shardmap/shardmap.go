@@ -18,8 +18,8 @@ func Tree(s *nodev1.MetaState) sharding.Tree {
 	return sharding.Tree(cmp.Or(s.GetInitialShards(), uint32(len(s.GetShards()))))
 }
 
-// Of returns the shard map of a meta state, or the zero Map until the shards are placed. While a split is in
-// progress, the map contains the parent, even if that is already sealed.
+// Of returns the shard map of a meta state, or the zero Map until the shards are placed. The map contains the
+// parent of a split until the split has finished, even if the parent is already sealed.
 func Of(s *nodev1.MetaState) (sharding.Map, error) {
 	if len(s.GetShards()) == 0 {
 		return sharding.Map{}, nil

@@ -30,7 +30,7 @@ const (
 // Sealed reports whether an error, which may be a gRPC status, says that the shard has split.
 func Sealed(err error) bool { return shardmap.IsSealed(decoded(err)) }
 
-// NotExecuted reports whether an error, which may be a gRPC status, has that reason.
+// NotExecuted reports whether an error, which may be a gRPC status, has the reason NOT_EXECUTED.
 func NotExecuted(err error) bool { return entity.ReasonOf(decoded(err)) == entity.NotExecuted }
 
 // decoded converts a gRPC status with a reason to an entity.Error, and returns any other error unchanged.

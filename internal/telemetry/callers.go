@@ -12,7 +12,8 @@ import (
 	"writ/internal/api/gateway"
 )
 
-// maxExportedTenants limits the values of the tenant label, because callers can name any number of tenants.
+// maxExportedTenants limits how many different values the tenant label can have, because callers can name any
+// number of tenants.
 const maxExportedTenants = 100
 
 // Callers exports load by tenant, connections and refused credentials.

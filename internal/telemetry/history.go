@@ -15,7 +15,8 @@ const (
 	sampleInterval = 10 * time.Second
 	keptSamples    = int(time.Hour / sampleInterval)
 
-	// Latencies are counted in buckets that grow by a fifth, from 50 µs to almost a minute.
+	// Latencies are counted in buckets from 50 µs to almost a minute. Each bucket is about 20% wider than the
+	// previous one.
 	minLatency         = 50 * time.Microsecond
 	bucketsPerDoubling = 4
 	latencyBuckets     = 20 * bucketsPerDoubling

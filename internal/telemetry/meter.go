@@ -60,7 +60,8 @@ func (m *meter) flushing() (ended func()) {
 	return func() { m.flush.Observe(time.Since(began).Seconds()) }
 }
 
-// oldestPending returns the age of the oldest idempotency key that is in flight, or 0.
+// oldestPending returns how long the oldest proposal with an idempotency key has waited for its result, or 0
+// if none is waiting.
 func (m *meter) oldestPending() time.Duration {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -88,8 +89,8 @@ type meteredLeadership struct {
 	meter *meter
 
 	mu sync.Mutex
-	// pending holds the start times of the keys in flight. It is a queue, because results arrive in the order
-	// of the proposals.
+	// pending holds the start time of each proposal that has an idempotency key and no result yet. It is a
+	// queue, because results arrive in the order of the proposals.
 	pending []time.Time
 }
 
@@ -150,8 +151,8 @@ func (l *meteredLeadership) oldest() (since time.Time, ok bool) {
 	return l.pending[0], true
 }
 
-// countRefused counts a proposal's result if the state machine has refused the record. The label comes from a
-// fixed list in package persistence.
+// countRefused counts a proposal if the state machine has refused its record. The metric's label is the name
+// of the failed check, from a fixed list in package persistence.
 func (m *meter) countRefused(err error, mark bool) {
 	var e *entity.Error
 	if err == nil || !errors.As(err, &e) {

@@ -76,7 +76,8 @@ type Sources struct {
 	Sinks   *sink.Set
 	// Guarantee is this node's view of the guarantee's preconditions.
 	Guarantee func() *writv1.Guarantee
-	// OldestEvents gives the acceptance time of the oldest undelivered event of each shard led here.
+	// OldestEvents returns, for each shard that this node leads, the time at which its oldest undelivered
+	// event was accepted.
 	OldestEvents func() map[uint32]time.Time
 }
 

@@ -15,7 +15,7 @@ type projections struct {
 	behind, tenants *prometheus.Desc
 }
 
-// NewProjections makes the collector of [query.Service.Projections].
+// NewProjections returns a collector that exports the result of [query.Service.Projections] as metrics.
 func NewProjections(read func() map[string]*query.ProjectionGauges) prometheus.Collector {
 	return projections{
 		read,

@@ -11,8 +11,9 @@ import (
 )
 
 // shardCollector reads the local replicas at each scrape, and labels each series with the shard's number.
-// Counters that only the leader exports also carry the term. Without it, a node that regains a leadership
-// would continue its old series, and a rate would count the other leaders' work a second time.
+// Counters that only the leader exports are also labeled with the Raft term. Without that label, a node that
+// regains a leadership would continue its old series. The series would jump by the work of the leaders in
+// between, and a rate would count that work twice.
 type shardCollector struct {
 	node Sources
 }

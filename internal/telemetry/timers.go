@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// timerScanBudget is how long one scrape reads timers, over all shards.
+	// timerScanBudget is the total time that one scrape may spend reading the timers of all shards.
 	timerScanBudget = 100 * time.Millisecond
 	// timerScanRest sets the pause after a complete scan of a shard's timers. The pause is this many times as
 	// long as the scan took, but at most a minute.

@@ -31,7 +31,7 @@ type Tracing struct {
 // traceparent is the name of the W3C trace header, and its key in OpenTelemetry's carriers.
 const traceparent = "traceparent"
 
-// tracesTimeout limits how long a stop waits for the last spans to be sent.
+// tracesTimeout limits how long a stopping node waits for its last spans to be sent.
 const tracesTimeout = time.Second
 
 // TracingConfig says where spans go.

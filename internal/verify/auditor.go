@@ -26,7 +26,8 @@ type Cluster interface {
 	Map() sharding.Map
 	Shards(ctx context.Context, node string) ([]*nodev1.ShardStatus, error)
 	ReplicaStatus(ctx context.Context, node string, req *nodev1.ReplicaStatusRequest) (*nodev1.ReplicaStatusResponse, error)
-	// LookupLanes asks a shard's leader to call [Ends] after a read barrier.
+	// LookupLanes asks a shard's leader for its ends of some lanes. The leader waits for a read barrier, and
+	// then answers with [Ends].
 	LookupLanes(ctx context.Context, req *nodev1.LookupLanesRequest) (*nodev1.LookupLanesResponse, error)
 }
 
@@ -173,8 +174,8 @@ func (a *Auditor) Run(ctx context.Context, interval time.Duration) {
 	}
 }
 
-// Lead tells the auditor that this node has become the leader of a shard, so that it starts its next round of
-// audits early. Findings are not handed over between leaders. Unless the new leader rediscovers them soon,
+// Lead tells the auditor that this node has become the leader of a shard, so that the next round of audits
+// starts early. A new leader does not inherit the old leader's findings. It must rediscover them soon, or
 // their alert would stop although nothing was fixed.
 func (a *Auditor) Lead() {
 	select {
@@ -268,8 +269,8 @@ type View struct {
 }
 
 // Views returns the audit results of this node's shards, in no particular order. It omits a shard as soon as
-// its replica has left the node. A shard that has another leader stays until the next round, because that
-// leader may not have audited it yet.
+// its replica has left the node. If only the leadership has moved, Views keeps returning the shard until the
+// next round, because the new leader may not have audited it yet.
 func (a *Auditor) Views() []View {
 	held := map[uint32]bool{}
 	for _, r := range a.cluster.Replicas() {

@@ -164,12 +164,12 @@ func (p *pass) lookUpOwners(ctx context.Context, tree sharding.Tree, shard uint3
 	})
 }
 
-// Claimed returns the position up to which one end of a lane expects the other end to know its events. An
+// Claimed returns the position that the other end of a lane must have reached, according to the given end. An
 // emitter expects its acknowledged events to have been applied, and a destination expects its applied events
 // to have been emitted.
 //
-// The parameter applied is the destination's applied mark, or 0 if it has none. A lane that is being removed
-// expects nothing if that mark is missing, because the mark is removed before the lane.
+// The second argument is the destination's applied mark, or 0 if it has none. If that mark is missing and the
+// lane is being removed, Claimed returns 0, because the mark is removed before the lane.
 func Claimed(end *nodev1.AuditLane, applied uint64) uint64 {
 	if end.GetClosing() && applied == 0 {
 		return 0
@@ -238,7 +238,7 @@ func (a *Auditor) Lookup(ctx context.Context, shard uint32, asDestination bool, 
 	return res.GetLanes(), err
 }
 
-// Ends answers a lookup with the store's ends of the requested lanes.
+// Ends answers a LookupLanes request. For each requested lane, it returns the end that is in this store.
 func Ends(store *persistence.Store, req *nodev1.LookupLanesRequest) (*nodev1.LookupLanesResponse, error) {
 	if len(req.GetLanes()) > maxLookup {
 		return nil, entity.Errorf(entity.Invalid, "%d lanes were requested, but the limit is %d", len(req.GetLanes()), maxLookup)
@@ -289,9 +289,9 @@ func endOf(store *persistence.Store, at persistence.LaneName, asDestination bool
 	return SourceEnd(store, at)
 }
 
-// SourceEnd returns the emitter's end of a lane. A lane that is not stored may have been removed while its
-// destination still has an applied mark for it. In that case, Numbered is an upper bound on the positions
-// that the lane used.
+// SourceEnd returns the emitter's end of a lane. If the store has no such lane, it may have been removed
+// while the destination still has an applied mark for it. The result's Numbered field is then an upper bound
+// on the positions that the lane used.
 func SourceEnd(store *persistence.Store, at persistence.LaneName) (*nodev1.AuditLane, error) {
 	lane, err := store.Lane(at.Source, at.Destination)
 	end := describe(at, lane, nil)

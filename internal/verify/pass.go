@@ -123,8 +123,8 @@ func (p *pass) recount(ctx context.Context) (*nodev1.AuditShardResponse, error) 
 		}
 	}
 	for node, finding := range differ {
-		// Count a finding only if the node had none before. The texts cannot be compared, because they
-		// contain a log index that changes each time.
+		// Count a finding only if the node had none before. Comparing the old and the new finding would not
+		// work, because their text contains a log index that changes each time.
 		if s.replicas[node] == "" {
 			p.count(res.GetShard(), Replicas, finding)
 		}

@@ -35,7 +35,7 @@ var ErrForgotten = errors.New("the log has lost entries that this replica has ac
 // Config describes a replica.
 type Config struct {
 	Self sharding.Server
-	// Stored is the replica's state on disk. Its Check must have succeeded.
+	// Stored is the replica's state on disk. [Stored.Check] must have succeeded on it.
 	Stored *Stored
 	// Read returns the log entries on disk with from ≤ index < to. It may stop early once their total size is
 	// about the given number of bytes, but always returns at least the first entry.
@@ -56,9 +56,9 @@ type Output struct {
 	Writes []Write
 	// Apply holds the entries to apply to the state machine, in order. The driver then calls Applied.
 	Apply []Committed
-	// Install is the token that was passed to Offer for a snapshot that the driver must now install, or nil.
-	// After applying all earlier entries, the driver durably records the snapshot as installed, swaps it in,
-	// empties the log, and calls Written.
+	// Install is not nil if the driver must now install a snapshot. It is the token that was passed to Offer
+	// with that snapshot. After applying all earlier entries, the driver durably records the snapshot as
+	// installed, swaps it in, empties the log, and calls Written.
 	Install any
 	// Behind lists the followers that need a snapshot. The driver sends each one a snapshot, and calls
 	// SnapshotSent whether or not that succeeds.
@@ -118,7 +118,7 @@ type Core struct {
 	eager   bool
 	raft    *raft.RawNode
 	log     *storage
-	servers []sharding.Server // indexed by the library's id; the first is the zero Server, for raft.None
+	servers []sharding.Server // the server for each id of the Raft library; index 0 (raft.None) is the zero Server
 	tracked Members           // the members that the library knows; equal to log.configuration between calls
 	vote    Vote              // the latest vote that was added to the disk queue
 	status  Status
@@ -270,9 +270,9 @@ func (c *Core) Offer(from sharding.Server, term uint64, s Snapshot, token any) (
 		return false
 	}
 	c.offered = &diskStep{install: token, snapshot: s}
-	// Tell the library that this replica is the snapshot's only member. The library accepts a snapshot only
-	// if this replica is a member in it, but the snapshot may have been taken before this replica joined.
-	// Core.store tells the library the real members before the library does anything else.
+	// Tell the library that this replica is the snapshot's only member. The library refuses a snapshot that
+	// does not list this replica, and the real snapshot may have been taken before this replica joined.
+	// Core.store sets the real members before the library does anything else.
 	c.Receive(Message{From: from, To: c.self, raft: &pb.Message{Type: pb.MsgSnap.Enum(), Term: &term, Snapshot: &pb.Snapshot{
 		Metadata: &pb.SnapshotMetadata{Index: &s.Index, Term: &s.Term, ConfState: &pb.ConfState{Voters: []uint64{c.id(c.self)}}},
 	}}})

@@ -18,8 +18,8 @@ import (
 const (
 	// SilenceTicks is how long a follower waits for its leader before it treats the leader as lost.
 	SilenceTicks = 10
-	// quorumTicks is the timeout of a leader. It steps down if it has not heard from a majority for one to
-	// two times this long, and abandons a leadership transfer after it.
+	// quorumTicks is the timeout of a leader. A leader steps down if it has not heard from a majority for
+	// between quorumTicks and 2*quorumTicks. It also abandons a leadership transfer after quorumTicks.
 	quorumTicks = 8
 	// retryTicks is the pause between two rounds of pre-votes, which do not disrupt a working leader. When
 	// the leader is lost, it is also the delay between one voter's campaign and the next voter's.
@@ -29,9 +29,8 @@ const (
 	QuiescentTicks = 4
 	// spreadTicks is the maximum random delay of a campaign, which makes simultaneous campaigns rare.
 	spreadTicks = 3
-	// maxBackoff is how many times a candidate can double its wait for votes. The longest wait exceeds the
-	// time that a voter can take to sync its vote, because a replica whose disk is slower than that is
-	// suspended.
+	// maxBackoff is how many times a candidate can double its wait for votes. The longest wait is enough for
+	// any voter to sync its vote: a replica whose disk takes longer is suspended.
 	maxBackoff = 3
 )
 
@@ -93,7 +92,7 @@ func (c *Core) Tick(number uint64) {
 }
 
 // Quiescent reports whether the ticks before the next multiple of QuiescentTicks would have no effect. The
-// driver may then postpone them until that tick, or until just before its next call.
+// driver may then postpone those ticks until that multiple, or until just before it next calls the Core.
 func (c *Core) Quiescent() bool {
 	if c.status.Leads {
 		return c.seen == c.status.Commit && c.rests()

@@ -79,7 +79,7 @@ func (s *Stored) Add(e Entry) error {
 		switch {
 		case e.Index == 1:
 			s.log.terms = []position{{}}
-		case e.Index <= s.Snapshot.Index: // the log can be read only after this entry, because the previous entry's term is unknown
+		case e.Index <= s.Snapshot.Index: // the previous entry's term is unknown, so the readable log begins after this entry
 			s.log.terms = nil
 		}
 	} else if e.Index != s.log.last+1 {
@@ -116,8 +116,8 @@ type position struct{ index, term uint64 }
 // still in progress.
 type outline struct {
 	// terms[0] is the base, which is the entry before the first readable one. Each further element is the
-	// first entry of a term. base <= applied <= last always holds, except while a snapshot is being
-	// installed.
+	// first entry of a term. The applied index is always between the base and the last index, except while a
+	// snapshot is being installed.
 	terms []position
 	last  uint64
 	// configurations are ordered by index. The first one is committed, so no truncation removes it.

@@ -109,12 +109,13 @@ func DecodeConfiguration(index uint64, data []byte) (c Configuration, err error)
 	return c, nil
 }
 
-// Change proposes new members to replace the configuration at index base. It is answered like Propose.
+// Change proposes new members to replace the configuration at index base. The result is reported in the same
+// way as for Propose.
 //
 // A change may add or remove only one voter, so that the majorities of the old and the new configuration
-// overlap. It also requires that the previous configuration and an entry of the current term are committed,
-// which rules out unfinished changes of earlier leaders. A leader cannot remove its own vote, and must
-// transfer the leadership first.
+// overlap. The previous configuration must be committed, and so must an entry of the current term. That rules
+// out unfinished changes of earlier leaders. A leader cannot remove itself as a voter; it must transfer the
+// leadership first.
 func (c *Core) Change(base uint64, next Members, token any) {
 	now, differ := c.log.configuration(), 0
 	for _, s := range slices.Concat(now.Voters, next.Voters) {

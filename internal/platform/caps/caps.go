@@ -10,7 +10,7 @@ import (
 const checkEvery = 250 * time.Millisecond
 
 // Cap limits the use of one resource. It is reached when the use rises to Max bytes, and stays reached until
-// an eighth of them is free again. Without that margin, a node at its cap would alternate between accepting
+// the use has fallen to 7/8 of Max. Without that margin, a node at its cap would alternate between accepting
 // and refusing commands.
 type Cap struct {
 	// Name is the flag that sets the cap.

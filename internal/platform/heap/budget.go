@@ -9,8 +9,9 @@ import (
 	"time"
 )
 
-// Each cache may use the memory budget divided by its constant here. Together with the Raft log's buffers and
-// running flushes, the caches then fill about targetPercent of the budget.
+// These divisors give each cache its share of the memory budget. For example, idle entities may use 1/16 of
+// it. Together with the Raft log's buffers and running flushes, the caches then fill about targetPercent of
+// the budget.
 const (
 	idleShare      = 16
 	unflushedShare = 5
@@ -26,14 +27,14 @@ const (
 )
 
 const (
-	// full is the maximum of the scale that sizes the caches: they have their full size at this value, and
-	// are empty at 0. After the caches have shrunk, the scale grows by one with each measurement.
+	// full is the number of steps between an empty cache and its full size. After the caches have shrunk,
+	// they grow back by one step per measurement.
 	full = 64
 	// shedTime is the time that evictions and flushes get to free memory before commands are refused.
 	shedTime = 3 * time.Second
-	// staleAfter is the age at which a measurement of the live heap above targetPercent is refreshed by
-	// forcing a garbage collection. That is necessary because a process that has stopped allocating does not
-	// collect by itself.
+	// staleAfter is how long Measure waits for a garbage collection while the live heap is above
+	// targetPercent. It then forces one, because a process that has stopped allocating does not collect by
+	// itself.
 	staleAfter = time.Second
 )
 
@@ -75,9 +76,9 @@ func (b *Budget) FilterBytes() int64 {
 	return int64(b.bytes / filterShare)
 }
 
-// CacheBytes returns how much page cache the shard files can expect. The page cache is not part of the
-// budget. The default budget is half of the memory, and the shard files share the other half with the Raft
-// log.
+// CacheBytes returns how much page cache the shard files can expect, which is half the size of the budget.
+// The page cache is not part of the budget. By default the budget takes half of the memory, and the shard
+// files share the rest with the Raft log.
 func (b *Budget) CacheBytes() int64 {
 	if b.bytes == 0 {
 		return math.MaxInt64

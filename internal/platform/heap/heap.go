@@ -11,8 +11,7 @@ import (
 )
 
 const (
-	// share limits the heap size up to which [SetFloor] delays garbage collection. That size is at most the
-	// process's memory limit divided by share.
+	// share limits the floor in [SetFloor] to a quarter of the process's memory limit.
 	share = 4
 	// goPercent is Go's default GOGC, and goMinimum is its minimum heap size at that setting.
 	goPercent = 100
@@ -34,8 +33,7 @@ func SetFloor(floor uint64) {
 	})
 }
 
-// within returns the heap size floor, lowered if necessary so that it does not exceed any of the memory
-// limits divided by share. It ignores limits that are not set.
+// within caps floor at a quarter (1/share) of the smallest memory limit. It ignores limits that are not set.
 func within(floor uint64, limits ...memlimit.Provider) uint64 {
 	for _, limit := range limits {
 		if bytes, err := limit(); err == nil {

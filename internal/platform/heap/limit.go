@@ -7,8 +7,8 @@ import (
 	"github.com/KimMachineGun/automemlimit/memlimit"
 )
 
-// MinBudget is the smallest memory budget. It leaves space beside the Raft log's buffers, which a node never
-// frees.
+// MinBudget is the smallest memory budget. It must exceed the size of the Raft log's buffers, which a node
+// never frees.
 const MinBudget = 128 << 20
 
 // Limit is a memory budget and its origin.

@@ -9,8 +9,8 @@ import (
 const (
 	// busyRate is the number of changes per second from which a node counts as busy.
 	busyRate = 500
-	// measureEvery is the minimum time between two measurements of that rate. A measurement over more than
-	// staleAfter is ignored, because it says little about the current load.
+	// measureEvery is the minimum time between two measurements of the rate of changes. A measurement that
+	// spans more than staleAfter is ignored, because it says little about the current load.
 	measureEvery = 100 * time.Millisecond
 	staleAfter   = 5 * time.Second
 	// maxRest is the longest pause of one call to Throttle. Without it, the pauses of many concurrent workers
@@ -31,7 +31,7 @@ type Pacer struct {
 }
 
 // New returns a Pacer that limits its workers to the given share of one CPU while the node is busy. It does
-// not limit them otherwise. Changes must return the number of changes that the node has applied.
+// not limit them otherwise. The callback must return the total number of changes that the node has applied.
 func New(share float64, changes func() uint64) *Pacer {
 	return &Pacer{share: share, changes: changes}
 }

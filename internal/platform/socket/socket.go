@@ -32,7 +32,8 @@ func Replacement() Network {
 
 type originKey struct{}
 
-// WithOrigin records which node dials, so that a replacement can cut the links between nodes.
+// WithOrigin records in the context which node is dialing, so that a test's [Network] can cut the links
+// between nodes.
 func WithOrigin(ctx context.Context, node string) context.Context {
 	return context.WithValue(ctx, originKey{}, node)
 }

@@ -25,8 +25,8 @@ type TLS struct {
 // Config says where a node's keys are. All fields are optional.
 type Config struct {
 	TLS TLS
-	// GossipKey holds the gossip keys themselves. Unlike those in GossipKeyFile, they cannot change while the
-	// node runs.
+	// GossipKey holds the gossip keys as text, and GossipKeyFile is the path of a file that holds them. Only
+	// the keys in a file can change while the node runs.
 	GossipKey, GossipKeyFile string
 	Tokens                   string
 	// Listeners are the node's TCP addresses for callers and other nodes, as configured.
@@ -115,7 +115,8 @@ func holds(ring [][]byte, key []byte) bool {
 	return slices.ContainsFunc(ring, func(k []byte) bool { return bytes.Equal(k, key) })
 }
 
-// plainAt returns 0 if the node sends unencrypted gossip, 1 if it only accepts it, and -1 otherwise.
+// plainAt returns 0 if the node sends unencrypted gossip, 1 if it accepts unencrypted gossip but does not
+// send any, and -1 if it does neither.
 func plainAt(ring [][]byte) int {
 	return min(1, slices.IndexFunc(ring, func(key []byte) bool { return key == nil }))
 }

@@ -111,8 +111,8 @@ func (c *conn) serverConfig(port Port, called string) *tls.Config {
 		config.ClientAuth = tls.RequestClientCert
 		config.VerifyConnection = func(state tls.ConnectionState) error {
 			// Fail the handshake if a node presents a bad certificate, so that it dials again instead of
-			// staying connected as a client. Nodes are recognized by not negotiating a protocol with ALPN,
-			// which gRPC clients always do.
+			// staying connected as a client. ALPN tells the two apart: a gRPC client always negotiates a
+			// protocol, and a node never does.
 			if err := c.meet(certificates, state); port == Raft || state.NegotiatedProtocol == "" {
 				return err
 			}

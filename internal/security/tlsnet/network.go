@@ -77,9 +77,9 @@ func (n *Network) Dial(ctx context.Context, address string) (net.Conn, error) {
 	return c, nil
 }
 
-// speaksPlain reports whether a handshake error could come from a node without TLS. That includes a closed
-// connection, although it can have other causes. It never includes a refused certificate, which is no reason
-// to fall back to plain text.
+// speaksPlain reports whether a handshake error could mean that the peer does not use TLS. A closed
+// connection counts, although it can have other causes. A refused certificate never counts, because it is no
+// reason to fall back to plain text.
 func speaksPlain(err error) bool {
 	_, other := errors.AsType[tls.RecordHeaderError](err)
 	return other || errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET)

@@ -145,7 +145,8 @@ func (e *Expression) addItem(to *field, d domain, item string) error {
 	return nil
 }
 
-// parseRange parses "a-b" or "a". A single value with a step extends to the field's last value.
+// parseRange parses "a-b" or "a". If a single value has a step, as in "5/10", the range runs from that value
+// to the field's maximum.
 func (e *Expression) parseRange(d domain, span string, stepped bool) (first, last int, err error) {
 	start, end, isRange := strings.Cut(span, "-")
 	if first, err = e.parseValue(d, start); err != nil {

@@ -53,7 +53,7 @@ func (l *Leadership) Epoch() uint64 { return Epoch }
 // Term is the term given to New.
 func (l *Leadership) Term() uint64 { return l.term }
 
-// LogTime follows the clock, which is virtual under testing/synctest.
+// LogTime returns the initial log time plus the time since New. That time is virtual under testing/synctest.
 func (l *Leadership) LogTime() int64 { return l.logTime + int64(time.Since(l.began)) }
 
 // Load counts the queued proposals.
@@ -113,7 +113,7 @@ func (l *Leadership) Take(hold func(*recordv1.Record) bool) (taken []Proposal) {
 // Cancel ends the context. Proposals are still queued.
 func (l *Leadership) Cancel() { l.cancel() }
 
-// Close fails the queued proposals in order, and all later ones immediately, with err.
+// Close fails the queued proposals with err, in order. Any later proposal fails with err immediately.
 func (l *Leadership) Close(err error) {
 	for {
 		l.mu.Lock()

@@ -1,5 +1,5 @@
-// Package audit recounts a shard's content, and reports where it contradicts its counters, its hashes
-// or itself.
+// Package audit recounts a shard's stored data. It reports where the data does not match the shard's counters
+// or hashes, and where two parts of the data contradict each other.
 package audit
 
 import (
@@ -47,8 +47,8 @@ type Report struct {
 	Applied uint64
 	// Findings describes each inconsistency.
 	Findings []string
-	// Differences describes each time since the store was opened that a new leader's state hash differed from
-	// this replica's. The other replica may have been repaired since.
+	// Differences has one item for each new leader whose state hash differed from this replica's, since the
+	// store was opened. The leader's replica may have been repaired in the meantime.
 	Differences []string
 }
 
@@ -103,7 +103,8 @@ func (a *auditor) find(format string, args ...any) {
 	a.Findings = append(a.Findings, fmt.Sprintf(format, args...))
 }
 
-// every visits the pairs of a bucket that begin with a prefix, and adds them to the bucket's hash.
+// every visits the keys of a bucket that begin with a prefix, and adds each key and its value to the bucket's
+// hash.
 func (a *auditor) every(b codec.Bucket, prefix string, visit func(key string, value []byte) error) error {
 	return a.Each(b, prefix, func(key string, value []byte) error {
 		a.hashes[b] += codec.PairHash(a.digest, b, key, value)
@@ -306,8 +307,8 @@ func (a *auditor) conclude() {
 	}
 }
 
-// expectIndexed adds an entity's index keys to the expected hash. Comparing that sum with the indexes bucket
-// checks all keys without a lookup.
+// expectIndexed adds an entity's index keys to the hash that the indexes bucket should have. Comparing that
+// hash with the bucket's real one checks all keys without a lookup.
 func (a *auditor) expectIndexed(key string, indexed []byte) {
 	for _, key := range codec.IndexKeys(key, indexed) {
 		a.indexed += codec.PairHash(a.digest, codec.IndexesBucket, key, []byte(codec.Present))
@@ -345,7 +346,7 @@ func (a *auditor) purges() error {
 	return err
 }
 
-// replies compares the number of deferred replies in the entities' records with the timers that hold them.
+// replies checks that the entities' records count as many deferred replies as there are timers that hold one.
 func (a *auditor) replies() error {
 	if a.repliesCounted != a.replyTimers {
 		a.find("pending replies: %d timers hold one, the entities count %d", a.replyTimers, a.repliesCounted)
