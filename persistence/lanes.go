@@ -15,7 +15,7 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// LaneName identifies a lane or its applied mark. As a position in a listing, the zero value is the start.
+// LaneName identifies a lane or its applied mark. Pass the zero value to list lanes from the beginning.
 type LaneName struct{ Source, Destination entity.Ref }
 
 // LaneState is a lane with its name.
@@ -30,7 +30,7 @@ type MarkState struct {
 	Mark *recordv1.Applied
 }
 
-// Which selects the lanes of a listing. The cost of a listing depends only on the number of selected lanes.
+// Which selects the lanes to list. The cost of listing them depends only on how many are selected.
 type Which int
 
 const (
@@ -86,7 +86,8 @@ func (s *Store) MarksOf(destination entity.Ref, limit int) ([]MarkState, error) 
 	return s.marks(string(codec.AppendRef(nil, destination)), LaneName{}, limit)
 }
 
-// lanes returns the first lanes after a position that have a key in any of the given buckets.
+// lanes returns up to limit lanes, starting after the given one. It includes only lanes that have a key with
+// the prefix in at least one of the given buckets.
 func (c *contents) lanes(prefix string, at LaneName, limit int, in ...codec.Bucket) (list []LaneState, err error) {
 	for _, b := range in {
 		visit := func(v *shardfile.View, source, destination entity.Ref, _ *shardfile.Cursor) error {

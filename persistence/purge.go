@@ -101,13 +101,13 @@ func (s *Store) Fence(source entity.Ref) (fence []byte, err error) {
 	return fence, err
 }
 
-// KeyHorizon returns the times up to which a kind's commands may have lost their idempotency keys to expiry.
-// Each result is the latest acceptance time in one group of expired keys, in Unix nanoseconds, or 0 if none
-// has expired.
+// KeyHorizon reports how far a kind's idempotency keys have expired. A command that was accepted up to the
+// returned time may no longer have its key. Times are in Unix nanoseconds, and are 0 if no key has expired.
 //
-// The result "dated" covers the kind's commands with issued_at, and "undated" covers those without. Both
-// include an allowance for the client's clock skew. The result "shared" covers the keys of all kinds that
-// were stored before format 5, and does not include that allowance.
+// There are three results, for three groups of keys. The result "dated" covers the kind's commands with
+// issued_at, and "undated" covers those without. Both include an allowance for the client's clock skew. The
+// result "shared" covers the keys of all kinds that were stored before format 5, and does not include that
+// allowance.
 func (s *Store) KeyHorizon(kind string) (dated, undated, shared int64) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()

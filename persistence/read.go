@@ -104,8 +104,8 @@ func (c *contents) inSteps(b codec.Bucket, prefix, from string, visit stepVisito
 }
 
 // Rows returns a lane's unacknowledged events in order, starting at a lane sequence. It returns at most
-// maxEvents events with at most maxBytes in total, but always the first one. A limit of 0 or less means no
-// limit.
+// maxEvents events with at most maxBytes in total. The first event is returned even if it exceeds maxBytes. A
+// limit of 0 or less means no limit.
 func (s *Store) Rows(source, destination entity.Ref, from uint64, maxEvents, maxBytes int) ([]*recordv1.Row, error) {
 	var events []*recordv1.Row
 	lane := codec.LaneKey(source, destination)

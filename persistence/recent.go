@@ -9,7 +9,8 @@ import (
 )
 
 // recent remembers which entities have changed lately, and who is waiting for the next change. It is only a
-// cache: each entity's record holds its change number, so a listing of all entities gives the same result.
+// cache: each entity's record holds the number of its last change, so scanning all entities finds the same
+// ones.
 type recent struct {
 	// The field "first" is the oldest change number that the lists cover: they hold that change and all later
 	// ones.
@@ -31,7 +32,8 @@ type change struct {
 	from, to uint32 // position of the entity's key in changeList.keys
 }
 
-// recentBytes is the size of the keys in a full list, which is enough for a few thousand changes.
+// recentBytes is the total size of keys at which a changeList is full. It is enough for a few thousand
+// changes.
 const recentBytes = 96 << 10
 
 type changeWait struct {

@@ -78,8 +78,8 @@ func (g *group) applyAll(entries []consensus.Committed) error {
 }
 
 // swapIn installs a snapshot in three steps: it records a marker in the log, replaces the state, and empties
-// the log. The core allows no other write meanwhile. A crash after the first step leaves the replica
-// unchanged. If a crash follows the second step, the next start finds the marker and empties the log.
+// the log. The Raft core allows no other write meanwhile. A crash between the first two steps leaves the
+// replica unchanged. After a crash between the last two, the next start finds the marker and empties the log.
 func (g *group) swapIn(r *received) error {
 	g.supersede(r.Term)
 	g.log.Installing(r.Index, g.machine.floor())

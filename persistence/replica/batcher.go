@@ -283,8 +283,8 @@ func (b *batcher) deliverQueued() bool {
 	return true
 }
 
-// wait returns the results of a batch's records, or sets its error. A result
-// that indicates lost leadership ends the Leadership.
+// wait waits for a proposed batch, and returns the results of its records. If the whole batch has failed, it
+// sets next.err. If that error means that leadership was lost, it also ends the Leadership.
 func (b *batcher) wait(next *batch) []error {
 	r := next.request
 	if r == nil {

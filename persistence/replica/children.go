@@ -169,8 +169,8 @@ func (h *Host) neverCreated(l *raftlog.Log) bool {
 }
 
 // adoptChildFile makes r.childFile, the file that a split has prepared, the replica's shard file. It does so
-// only if the replica was never created. It initializes the replica's log before it moves the file, because a
-// file without a log is taken to mean that the replica's votes are lost.
+// only for a new replica (see Host.neverCreated). It initializes the replica's log before it moves the file,
+// because a file without a log is taken to mean that the replica's votes are lost.
 func (r *Replica) adoptChildFile() (created bool, err error) {
 	point := r.host.config.splitPoint
 	created = r.childFile != nil && r.host.neverCreated(r.log)
@@ -187,7 +187,7 @@ func (r *Replica) adoptChildFile() (created bool, err error) {
 			return false, err
 		}
 	}
-	if r.log.OnlySeeded() { // make the move durable before the replica votes, even if a crash came in between
+	if r.log.OnlySeeded() { // sync the rename before the replica votes; an earlier process may have crashed just after it
 		err = durable.SyncDir(filepath.Dir(r.path()))
 	}
 	return created, err
@@ -211,8 +211,9 @@ func (h *Host) Held() []uint32 {
 	return slices.Compact(shards)
 }
 
-// Retire deletes this node's replica of a shard whose split has finished, whether it is open or not. If a
-// backup still has to read its log, Retire does nothing and returns false, for up to maxRetireDelay.
+// Retire deletes this node's replica of a shard whose split has finished, whether it is open or not. While a
+// backup still needs the shard's log, Retire does nothing and returns false. After maxRetireDelay, it deletes
+// the replica anyway.
 func (h *Host) Retire(shard uint32) (gone bool, err error) {
 	if r := h.Replica(shard); r != nil && r.Store() != nil {
 		last := uint64(math.MaxUint64)

@@ -34,15 +34,15 @@ type Config struct {
 	// Timing defaults to DefaultTiming().
 	Timing Timing
 	Store  StoreConfig
-	// UnflushedMax limits the data that is applied but not yet in the shard file. Above it, a follower waits
-	// for the flush and a leader fails. It defaults to 256 MiB.
+	// UnflushedMax limits the bytes that are applied but not yet in the shard file. Above the limit, a
+	// follower waits for the flush, and a leader's replica is marked as failed. It defaults to 256 MiB.
 	UnflushedMax int64
 	// LogRetention is the maximum age of log entries that no follower or backup needs. It defaults to
 	// DefaultLogRetention.
 	LogRetention time.Duration
-	// CheckSpace is called before a shard file is copied or received, with the
-	// unwritten bytes of all transfers in progress. If it returns an error, the
-	// transfer is postponed. If it is nil, space is not checked.
+	// CheckSpace is called before a shard file is copied or received. Its argument is the number of bytes
+	// that all transfers in progress have yet to write. If it returns an error, the transfer is postponed. If
+	// CheckSpace is nil, space is not checked.
 	CheckSpace func(bytes int64) error
 	// OnLeadership receives each new leadership of a shard, after the previous one has ended and answered all
 	// proposals. OnLeader receives the node that a replica believes to be the leader, or "". The replica's
@@ -67,7 +67,8 @@ type Config struct {
 
 // StoreConfig holds the settings that all shard files of the node share.
 type StoreConfig struct {
-	// GenerationWidth is fixed when a shard file is created. It defaults to 10 minutes.
+	// GenerationWidth is the interval by which idempotency keys are grouped for expiry. A shard file keeps
+	// the width with which it was created. It defaults to 10 minutes.
 	GenerationWidth time.Duration
 	// FlushInterval and FlushRecords are described in persistence.Config.
 	FlushInterval time.Duration

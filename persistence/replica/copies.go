@@ -21,18 +21,17 @@ const (
 	freshenLimit = 5 * time.Second
 	// copyLife is how long a copy is reused for other followers, or for a retry after a failed transfer.
 	copyLife = 30 * time.Second
-	// These constants set how long the log entries that follow a copy are retained (pinned), because the
-	// receiver continues from there. The entries are pinned for the duration pinWhile after each chunk that
-	// is read, and for pinAfter after the last chunk. By then the leader knows the receiver's progress, and
-	// retains the log accordingly (see group.trim). The log grows while it is pinned, so one copy pins it for
-	// at most about maxPin.
+	// The receiver of a copy also needs the log entries that follow it, so those are retained (pinned). Each
+	// chunk that is read pins them for the duration pinWhile, and the last chunk for pinAfter. After that,
+	// the leader knows the receiver's progress, and retains what it needs (see group.trim). A pinned log
+	// keeps growing, so one copy pins it for at most about maxPin.
 	pinWhile = 10 * time.Minute
 	pinAfter = 30 * time.Second
 	maxPin   = time.Hour
 )
 
-// copies provides copies of one shard file for sending. A long read of the file
-// itself would block its writer and make the file grow.
+// copies provides temporary copies of one shard file for sending. Sending the shard file directly would need
+// a long read, which would block its writer and make the file grow.
 type copies struct {
 	replica *Replica
 	dir     string

@@ -22,8 +22,8 @@
 //
 // # Splits
 //
-// [Host.SetSplits] has each replica of a shard copy its file into one for each child, and the leader
-// seal the shard (split.go). Every replica that applies the seal starts the children from those
+// After [Host.SetSplits], each replica of a shard copies its file into two, one for each child. The leader
+// then seals the shard (split.go). Every replica that applies the seal starts the children from those
 // files, and [Host.Retire] deletes the parent (children.go).
 //
 // # Invariants

@@ -134,8 +134,8 @@ func (g *group) do(f func(*consensus.Core)) {
 	l.post(g.ctx, func() { l.step(g, f) })
 }
 
-// request is a proposal or read that was passed to a core, which uses the pointer as its token. A group that
-// stops leaves its requests unanswered.
+// request is a proposal or read that was passed to the Raft core. The pointer to the request is the token
+// that the core returns with the answer. A group that stops leaves its requests unanswered.
 type request struct {
 	done    chan struct{}
 	results []error // one for each record of an entry

@@ -289,9 +289,9 @@ func (h *Host) server(generation uint64) Server {
 	return Server{Node: h.config.Node, Incarnation: h.config.Incarnation, Generation: generation}
 }
 
-// Kept returns the newest generation of a shard's replica in the given epoch. It considers only replicas that
-// were in the log before this start and have not been dropped, and returns 0 if there is none. Such a replica
-// may be a voter that its group needs.
+// Kept returns the generation of the newest replica of a shard and epoch that the host found in its log at
+// startup, and has not dropped since. It returns 0 if there is none. Such a replica may be a voter that its
+// group needs.
 func (h *Host) Kept(shard uint32, epoch uint64) (generation uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -1,17 +1,17 @@
-// Package block stores the sorted pairs of a bbolt bucket in small, checksummed blocks. It exists
+// Package block stores the sorted key-value pairs of a bbolt bucket in small, checksummed blocks. It exists
 // because bbolt has no checksums on data pages, and spends 16 bytes and a whole key on each pair.
 //
 // A block is one bbolt value. It holds all pairs whose keys lie in a range low ≤ key < bound, and is
-// stored under the bound. Each block's low equals the bound of the previous block. A block that
-// passes its checksum therefore also proves which keys do not exist, and a lost block leaves a gap
+// stored with the bound as its bbolt key. Each block's range begins where the previous one ends. A block
+// that passes its checksum therefore also proves which keys do not exist, and a lost block leaves a gap
 // that readers notice.
 //
-// A block consists of a CRC-32C, then low as a pair without a value, then the pairs. Each key is
-// encoded as its difference from the previous key, starting from the bound:
+// A block consists of a CRC-32C, the start of its range (encoded as a pair without a value), and the pairs.
+// Each key is encoded as its difference from the previous key, and the first as its difference from the bound:
 //
 //	shared prefix, shared suffix, size of the rest, size of the value (uvarints), rest, value
 //
-// Neighboring keys differ in a few bytes of one id, so a lane or a mark takes about a dozen bytes.
+// Neighboring keys differ in a few bytes of one id, so a lane or an applied mark takes about a dozen bytes.
 // Large values are stored outside of their blocks (chunks.go).
 //
 // Like bbolt, the readers of this package panic if the file is corrupt. Callers must recover.
@@ -27,8 +27,9 @@ import (
 )
 
 const (
-	// maxBlock is the size limit of a block with more than one pair. Four blocks fit into a page,
-	// which matters because bbolt does not split a page that has fewer values.
+	// maxBlock is the size limit of a block with more than one key-value pair. It lets four blocks fit into a
+	// page. With larger blocks, pages would overflow, because bbolt does not split a page that has so few
+	// values.
 	maxBlock = 768
 	// minBlock is the size below which a changed block is joined with the next one.
 	minBlock = maxBlock / 4

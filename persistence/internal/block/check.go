@@ -17,8 +17,8 @@ type Checker struct {
 	// bounds holds, for each bucket, the upper key bound of the last block that was read. Buckets are
 	// identified by their checksum seed.
 	bounds map[uint32][]byte
-	// unclaimed is a checksum over the numbers of all stored chunks, minus the same checksum over the chunks
-	// that are listed in a reference or a garbage entry. It ends at 0 if each chunk has exactly one owner.
+	// unclaimed detects chunks that do not have exactly one owner. The hash of a chunk's number is added when
+	// the chunk is read, and subtracted when a reference or a garbage entry lists it. The sum must end at 0.
 	unclaimed uint64
 	digest    xxhash.Digest
 }

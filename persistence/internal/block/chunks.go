@@ -106,7 +106,7 @@ func (w *ChunkWriter) store(b codec.Bucket, key, value []byte) (_ Reference, err
 		}
 		w.chunks.SetFill(1)
 		if last, stored := w.chunks.Last(); last != nil {
-			_, err := Verify(chunkSeed, last, stored) // verify the last number, because a corrupt one could make us overwrite chunks
+			_, err := Verify(chunkSeed, last, stored) // a corrupt chunk number could make us overwrite existing chunks
 			codec.Must(err)
 			w.next = binary.BigEndian.Uint64(last) + 1
 		}
@@ -122,8 +122,9 @@ func (w *ChunkWriter) store(b codec.Bucket, key, value []byte) (_ Reference, err
 	return r, nil
 }
 
-// discard lists a value's chunks as garbage. An entry's key is the number after the last chunk, and its
-// value is the number of chunks that are left, so that Sweep can shrink the entry in place.
+// discard adds an entry for a value's chunks to the garbage bucket. The entry's key is the last chunk's
+// number plus 1, and its value counts the chunks that remain to be deleted. Sweep can thus shrink the entry
+// without changing its key.
 func (w *ChunkWriter) discard(r Reference) (err error) {
 	if w.garbage == nil {
 		if w.garbage, err = w.root.Writable([]byte(GarbageName)); err != nil {

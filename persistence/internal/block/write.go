@@ -33,12 +33,13 @@ type Changes = btree.MapIter[string, *memtable.Item]
 
 // Writer changes buckets of blocks. It reuses its buffers between calls.
 type Writer struct {
-	// Chunks stores large values. If it is nil, all values are stored in their blocks. Otherwise the
-	// seed must be the bucket's number.
+	// Chunks stores large values. If it is nil, all values are stored in their blocks. If it is set, the seed
+	// that is passed to Write must be the bucket's codec.Bucket number.
 	Chunks *ChunkWriter
 	// Replaced, if not nil, is called for each stored pair that is overwritten or deleted.
 	Replaced func(key, value []byte)
-	// MaxDirty is the size of a transaction at which Write stops early.
+	// MaxDirty limits the bytes that a transaction holds in memory. Write stops early when it reaches this
+	// limit.
 	MaxDirty int64
 
 	to                  *boltcheck.Bucket
@@ -79,7 +80,7 @@ func (w *Writer) Write(to *boltcheck.Bucket, seed uint32, created bool, change *
 			}
 			bound, stored := from.blocks.Next()
 			if len(w.merged.pairs) > 0 && len(stored) > 2*maxBlock {
-				break // do not rewrite a large value for the sake of its small neighbor
+				break // the next block holds a large value, which is not worth rewriting for a join
 			}
 			joined = append(joined, from.bound)
 			from.follow(bound, stored)

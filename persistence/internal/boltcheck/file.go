@@ -246,8 +246,8 @@ func (f *File) readFirst(id uint64) (page, error) {
 	return p, p.checkHeader(id, f.meta.high())
 }
 
-// readRest returns the whole page that begins with p. It first compares the number of overflow pages
-// with the page's last element, so that a corrupt number cannot cause a huge allocation.
+// readRest returns p together with its overflow pages. It first checks that the page's elements need that
+// many overflow pages, so that a corrupt count cannot cause a huge allocation.
 func (f *File) readRest(p page) (page, error) {
 	if p.overflow() == 0 {
 		return p, nil
@@ -259,7 +259,7 @@ func (f *File) readRest(p page) (page, error) {
 	case p.count() > 0 && need <= uint64(len(p)):
 		at, keySize, valueSize := p.locate(p.count() - 1)
 		need = at + keySize + valueSize
-	default: // the last element is on a later page; an upper bound is enough
+	default: // the last element is on an overflow page, so use a generous estimate of the size
 		need *= 1 << 10
 	}
 	if p.overflow() > need/f.meta.pageSize()+1 {
@@ -292,8 +292,8 @@ func (f *File) claim(id uint64) (page, error) {
 	return f.readRest(p)
 }
 
-// FreelistPages returns the number of pages that a stored list of free pages takes. The real list may be one
-// page longer, because bbolt computes its size before removing the pages that will hold the list.
+// FreelistPages returns how many pages bbolt needs to store a freelist with the given number of entries. The
+// stored list may take one page more, because bbolt sizes it before removing the list's own pages from it.
 func FreelistPages(free, pageSize int64) int64 { return (pageHeaderSize+8*free)/pageSize + 1 }
 
 // CheckFreelist checks that the stored list of free pages names no page that is in use, because bbolt

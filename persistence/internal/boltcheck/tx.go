@@ -10,14 +10,14 @@ import (
 	"writ/persistence/internal/codec"
 )
 
-// maxCachedBranches limits the branch pages that a Tx keeps if it reads through a File.
+// maxCachedBranches is the maximum number of branch pages that a Tx caches when it reads through a File.
 const maxCachedBranches = 256
 
 // Tx reads the trees of a file as they were when a bbolt transaction began. It does not see the
 // transaction's own writes. Its buckets and cursors panic if they meet a corrupt page.
 type Tx struct {
 	pageSize, high uint64
-	// The pages come either from bbolt's memory map, or from file.
+	// Pages are read from bbolt's memory map, or through a File. Only one of the next two fields is set.
 	mapped   []byte
 	file     *File
 	branches map[uint64]page
@@ -133,8 +133,8 @@ func (b *Bucket) rootPage() page {
 // Cursor iterates over the pairs of a bucket. Its methods return a nil key after the last pair.
 type Cursor struct {
 	bucket *Bucket
-	// path holds the pages from the root to the current leaf. Its size is enough for usual trees. The slice
-	// "deep" holds any further levels, which occur only if keys are so large that a branch holds just two.
+	// path holds the first six pages on the way from the root to the current leaf, and c.deep holds the rest.
+	// A tree is deeper than six levels only if its keys are so large that a branch page holds just two.
 	path  [6]step
 	deep  []step
 	depth int

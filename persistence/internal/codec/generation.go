@@ -2,7 +2,8 @@ package codec
 
 import "math"
 
-// GenerationOf returns the generation of a key that expires at the given log time.
+// GenerationOf returns the key generation for an idempotency key that expires at the given log time. The
+// width is the span of log time that each generation covers.
 func GenerationOf(expiresAt, width int64) uint64 {
 	if expiresAt <= 0 {
 		return 0

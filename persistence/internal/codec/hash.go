@@ -8,9 +8,9 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// The hash of a bucket is the sum of the hashes of its pairs, modulo 2^64. It can be updated with one hash
-// per change, does not depend on the order of changes, and can be recomputed from the content. It detects
-// replicas that differ by accident, but is not collision-resistant.
+// The hash of a bucket is the sum of the hashes of its key-value pairs, modulo 2^64. It can be updated
+// incrementally, does not depend on the order of changes, and can be recomputed from the stored data. It
+// detects replicas that differ by accident, but is not collision-resistant.
 
 // PairHash returns the hash of one pair. It includes the key's length, so that the boundary between key and
 // value matters.
@@ -25,8 +25,9 @@ func PairHash(d *xxhash.Digest, b Bucket, key string, value []byte) uint64 {
 	return d.Sum64()
 }
 
-// ContentHash returns the state hash, which covers everything that replicas must agree on. That is the whole
-// header except for the replica generation and the Raft index, term and configuration.
+// ContentHash returns the shard's state hash, on which all replicas must agree. It hashes the shard's header,
+// which includes the hash of each bucket. It leaves out the replica generation and the Raft index, term and
+// configuration.
 func ContentHash(m *recordv1.ShardMeta) uint64 {
 	b := make([]byte, 0, 384)
 	b = binary.AppendUvarint(b, uint64(m.Format))
@@ -44,7 +45,7 @@ func ContentHash(m *recordv1.ShardMeta) uint64 {
 	for _, h := range m.Hashes {
 		b = binary.LittleEndian.AppendUint64(b, h)
 	}
-	if m.ChangeOffset != 0 || m.Seal != nil { // hash these fields only if set, so that other headers hash as in older versions
+	if m.ChangeOffset != 0 || m.Seal != nil { // skipped if unset, so that the hash matches that of older versions
 		b = binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(b, m.ChangeOffset), m.Seal.GetIndex())
 	}
 	for _, h := range m.KeyHorizons {

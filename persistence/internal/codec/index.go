@@ -9,8 +9,8 @@ import (
 	"writ/persistence/internal/wire"
 )
 
-// Index functions are user code, so only the leader runs them. It sends their values with the state, and they
-// are stored in the entity's record. Apply keeps one pair per value in the indexes bucket.
+// Index functions are user code, so only the leader runs them. Their results are replicated with the entity's
+// state, and stored in the entity's record. Apply also adds a key to the indexes bucket for each result.
 
 // Index names a secondary index of a kind. Each revision is a separate index.
 type Index struct {
@@ -69,13 +69,13 @@ const (
 // ValueKey encodes an index value for use in a key.
 func ValueKey(value string) string { return strings.ReplaceAll(value, "\x00", ValueZero) + ValueEnd }
 
-// Prefix returns the prefix of all keys of the index, given the KindKey.
+// Prefix returns the prefix of all keys of the index. The kind must be encoded by KindKey.
 func (i Index) Prefix(kind string) string {
 	return string(binary.AppendUvarint(AppendPart([]byte(kind), i.Name), uint64(i.Revision)))
 }
 
-// IndexKeys returns an entity's keys in the indexes bucket, given the key of its record and its encoded index
-// values. Each returned key ends with the same bytes as the key of the record.
+// IndexKeys returns an entity's keys in the indexes bucket, given its StateKey and its encoded index values.
+// Each returned key ends with the part of the StateKey that follows the kind.
 func IndexKeys(key string, indexed []byte) (keys []string) {
 	values, _ := ParseIndexed(indexed) // validated by Apply
 	for _, v := range values {

@@ -78,8 +78,8 @@ var BucketNames = [BucketCount + 1]string{
 	"meta", "state", "idem", "outbox", "applied", "lanes", "timers", "parked", "tables", "indexes", "purge",
 }
 
-// BucketsOf returns the buckets that exist in a format. The header has hashes only for these, so that it
-// equals the header that an older version would write.
+// BucketsOf returns the buckets that exist in a format. A shard's header has hashes only for these buckets,
+// so that old and new versions of Writ write the same header.
 func BucketsOf(f uint32) []Bucket {
 	if f < format.Catalog {
 		return Buckets[:ParkedBucket]

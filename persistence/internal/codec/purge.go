@@ -3,13 +3,12 @@ package codec
 import "encoding/binary"
 
 // Every delivery of events carries a stamp (its sender's epoch, term and counter), which orders it among the
-// sender's deliveries. A fence is the lowest stamp with which a delivery may begin a new lane. It rejects
-// late duplicates after the lane's applied mark was purged.
+// sender's deliveries. A fence is the lowest stamp with which a delivery may begin a new lane. The fence
+// rejects late duplicates after the lane's applied mark was purged.
 //
-// Fences are stored by ranges of the emitter's hash, called steps. The pair stored under a hash holds the
-// fence for all hashes above that of the previous pair, up to and including its own. A fence is raised for
-// the whole hash range of the emitter's shard, so it stays valid when either shard splits, and needs no shard
-// map.
+// Each stored fence covers a range of emitter hashes, called a step. Its key holds the last hash of the
+// range, and the range begins after the previous key's hash. A fence is always raised for the whole hash
+// range of the emitter's shard. It therefore stays valid when either shard splits, and needs no shard map.
 
 // NoFence is the stored value for a range of emitters whose deliveries are all allowed to begin a lane. It
 // sorts before every delivery stamp.
@@ -36,15 +35,15 @@ const (
 	PurgeFloor = "s"
 	// PurgeTotalsKey is the key of the PurgeTotals.
 	PurgeTotalsKey = "t"
-	// PurgeIdleAppliedKey is the key of the number of events that were counted by the applied marks of
-	// removed idle lanes. PurgeTotals.Applied includes this number.
+	// PurgeIdleAppliedKey is the key of a counter: the number of events that this shard had applied from idle
+	// lanes whose applied marks it has removed. PurgeTotals.Applied includes these events.
 	PurgeIdleAppliedKey = "a"
-	// PurgeOwnHorizonKey is the key of the most recent last-use time, in log time, among the idle lanes that
-	// this shard has removed.
+	// PurgeOwnHorizonKey is the key of a log time: the last time that any idle lane which this shard has
+	// removed was in use.
 	PurgeOwnHorizonKey = "h"
-	// PurgeSourceHorizon is followed by the first and the last hash of an emitting shard. The value is what
-	// that shard stored under PurgeOwnHorizonKey when it last allowed this shard to remove applied marks. A
-	// forced recovery needs it.
+	// PurgeSourceHorizon is followed by the hash range (first and last hash) of a shard that sends events to
+	// this one. The value is a copy of the sender's time under PurgeOwnHorizonKey, taken when the sender last
+	// allowed this shard to remove applied marks. A forced recovery needs this time.
 	PurgeSourceHorizon = "g"
 )
 

@@ -206,7 +206,8 @@ func EncodeParked(sequence uint64, reason []byte) []byte {
 	return b
 }
 
-// WithoutPayload returns an encoded Row without its event field. The result replaces a skipped event.
+// WithoutPayload returns an encoded Row without its payload, the field Row.event. When an event is skipped,
+// the result takes its place in the outbox.
 func WithoutPayload(event []byte) ([]byte, error) {
 	kept := make([]byte, 0, len(event))
 	s := wire.Scanner{Rest: event}

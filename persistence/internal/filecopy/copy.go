@@ -38,9 +38,9 @@ type Copy struct {
 	bucket codec.Bucket
 	next   string
 	block  uint32
-	// blocks holds the number of blocks that each generation had when the copy began, or nil if the file was
-	// plain. Steps copy only these blocks, and flushes write all later keys to the targets. If the steps had
-	// to copy the later keys too, a throttled copy might never catch up.
+	// blocks holds the number of blocks that each key generation had when the copy began. It is nil if the
+	// file was not packed then. Step copies only these blocks, and Mirror writes all newer idempotency keys.
+	// If Step had to copy the newer keys too, a throttled copy might never catch up.
 	blocks map[uint64]uint32
 }
 
@@ -69,8 +69,8 @@ func NewSplit(children [2]codec.Child, step int64) *Copy {
 // Splits reports whether the copy has two targets.
 func (c *Copy) Splits() bool { return len(c.targets) == 2 }
 
-// Started reports whether Mirror has been called. The first batch that is passed to Mirror must hold all
-// statistics, and not only the changed ones.
+// Started reports whether Mirror has been called. In the first call, the batch's Stats must hold the entity
+// counts of all kinds, not only those that have changed.
 func (c *Copy) Started() bool { return c.last != nil }
 
 // Done reports whether the targets hold everything that was flushed.
@@ -143,8 +143,8 @@ func (c *Copy) Mirror(flushed *shardfile.Batch) error {
 	return err
 }
 
-// Step copies the next pairs from the source. After the last step, it verifies that the targets add
-// up to the source's hashes. A *shardfile.CorruptionError always refers to the source.
+// Step copies the next key-value pairs from the source file. After the last step, it checks the copied data
+// against the source's hashes. A *shardfile.CorruptionError always refers to the source.
 func (c *Copy) Step(source *shardfile.File) error {
 	err := shardfile.Guard(source.Path(), func() error {
 		from := shardfile.NewView(source, nil, nil)
@@ -185,7 +185,7 @@ func (t *target) write(b *shardfile.Batch) error {
 	return t.update(func() (*shardfile.File, error) { return t.file.Write(b) })
 }
 
-// update runs a write to the target, and keeps the file's new state.
+// update calls write, and replaces t.file with the File that it returns.
 func (t *target) update(write func() (*shardfile.File, error)) error {
 	return t.guard(func() error {
 		file, err := write()
@@ -205,7 +205,7 @@ func (t *target) guard(access func() error) error {
 	return nil
 }
 
-// verify checks that the content of the targets adds up to the hashes in the source's header.
+// verify checks that each bucket's hash, summed over the targets, equals its hash in the source's header.
 func (c *Copy) verify(source *shardfile.File, header *recordv1.ShardMeta) error {
 	for _, b := range codec.Buckets {
 		sum := uint64(0)

@@ -32,7 +32,7 @@ func (c *Copy) FinishSplit(source *shardfile.File, last *shardfile.Batch, childr
 	})
 	if err == nil {
 		last.MaxDirty = c.last.MaxDirty
-		last.NoSync = true // skip the sync, because the write of the headers follows and syncs both
+		last.NoSync = true // the headers are written next, and their sync covers this write too
 		err = c.write(last)
 	}
 	if err == nil {

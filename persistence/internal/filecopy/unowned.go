@@ -44,9 +44,9 @@ func putPurgePair(l *memtable.Level, key string, value []byte) {
 	l.Set(codec.PurgeBucket, key, &memtable.Item{Value: value, Hash: hash})
 }
 
-// divide distributes the unowned data and the parent's counters. The second child gets the counts of
-// its own content, and the first child gets the remainder. The cluster's sums therefore do not change,
-// and an audit still finds any error in the parent's counters.
+// divide distributes the unowned data and the parent's counters between the children. The second child's
+// counters are computed from the data that it holds, and the first child gets the remainder. The cluster's
+// totals therefore do not change, and an audit still finds any error in the parent's counters.
 func (e *unowned) divide(parent *recordv1.ShardMeta, children []*target) [2]portion {
 	low := portion{memtable.NewLevel(), &recordv1.Counters{}}
 	high := portion{e.bounds, children[1].tally.counters}

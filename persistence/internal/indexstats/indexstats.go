@@ -1,6 +1,6 @@
-// Package indexstats counts a shard's entities by tenant and kind, and how many of them each secondary
-// index covers. The counts follow from the state bucket, so they are not part of the state hash. A
-// packed file stores them, and a full check recounts them.
+// Package indexstats counts a shard's entities by tenant and kind, and how many of them each secondary index
+// covers. The counts can be derived from the state bucket, so they are not part of the state hash. A packed
+// shard file stores them, and a full check of the file recomputes them.
 package indexstats
 
 import (
@@ -119,7 +119,8 @@ func (t *Table) Change(key string, old, now codec.Entity) {
 	t.changed[n] = true
 }
 
-// TakeChanges returns the pairs of the stats bucket that have changed since the last call, or all of them.
+// TakeChanges returns the encoded Counts that have changed since the last call, keyed as in the stats bucket.
+// If the argument is true, it returns the unchanged Counts too.
 func (t *Table) TakeChanges(all bool) *btree.Map[string, *memtable.Item] {
 	list := t.all
 	if !all {

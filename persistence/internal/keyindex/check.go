@@ -9,14 +9,14 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// Checker verifies that the runs of one generation index exactly its outcomes.
+// Checker verifies that a generation's runs have one entry for each stored idempotency key, and no others.
 type Checker struct {
 	generation uint64
 	header     *recordv1.Generation
 
 	blocks, runs, fences, filters, segments int
-	// unindexed is a checksum over all keys minus the same checksum over all run entries. It ends at
-	// 0 if they match.
+	// unindexed is a running sum: each stored key adds a hash, and its run entry subtracts the same hash. The
+	// sum ends at 0 if the keys and the entries match.
 	unindexed uint64
 }
 

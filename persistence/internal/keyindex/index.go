@@ -11,8 +11,8 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// Index describes the keys of one generation in a packed file. It does not change once a reader can
-// see it. Methods that read the file take its idem bucket.
+// Index describes the keys of one generation in a packed file. It does not change once a reader can see it.
+// Its methods read the file through the idem bucket, which the caller passes in.
 type Index struct {
 	Generation uint64
 	Keys, Hash uint64
@@ -40,8 +40,8 @@ func (x *Index) ReadBlock(idem *boltcheck.Bucket, n uint32, visit Visitor) {
 	partsOf(idem, x.Generation).outcomes(n, visit)
 }
 
-// StoredBlocks returns the blocks of outcomes with from ≤ number < to. The results are slices of bbolt's
-// memory map.
+// StoredBlocks returns the blocks of outcomes whose numbers are in the range [from, to). The results are
+// slices of bbolt's memory map.
 func (x *Index) StoredBlocks(idem *boltcheck.Bucket, from, to uint32) (blocks [][]byte) {
 	c, end := partsOf(idem, x.Generation).bucket.Cursor(), partKey(outcomePart, 0, to)
 	for key, b := c.Seek(partKey(outcomePart, 0, from)); key != nil && bytes.Compare(key, end) < 0; key, b = c.Next() {
@@ -74,8 +74,8 @@ func (x *Index) KeysOf(idem *boltcheck.Bucket, name []byte, visit func(record []
 	return true
 }
 
-// write appends the level's idempotency keys of this generation to the file, and adds a run that indexes
-// them. If there are no new keys, it merges x.runs[from:] instead.
+// write appends this generation's idempotency keys from the in-memory level to the file, and adds a run that
+// indexes them. If there are no new keys, it merges x.runs[from:] instead.
 func (x *Index) write(idem *boltcheck.Bucket, level *memtable.Level, from int) (err error) {
 	prefix := codec.AppendNumber(nil, x.Generation)
 	w := outcomeWriter{parts: parts{seed: partSeed(x.Generation)}, index: x}

@@ -28,8 +28,8 @@ func growing() mergePolicy { return mergePolicy{runs: 4, multiple: 0.5} }
 // lookup tests only one filter per generation.
 func finished() mergePolicy { return mergePolicy{runs: 2, multiple: 32} }
 
-// from returns the position in runs at which a merge should begin: that run, all later runs and the given
-// number of new entries are merged into one. It returns len(runs) if no merge is due.
+// from returns the position of the oldest run to merge, given the number of new entries. That run, all later
+// runs and the new entries become one run. The result is len(runs) if no merge is due.
 func (p mergePolicy) from(runs []*run, entries int) int {
 	from, count := len(runs), min(entries, 1)
 	for i, r := range slices.Backward(runs) {

@@ -5,11 +5,11 @@ import (
 	"math/bits"
 )
 
-// A segment's filter is a homogeneous Ribbon filter (Dillinger and Walzer, "Ribbon filter:
-// practically smaller than Bloom and Xor", 2021). It is a matrix of bits with a row per slot. A
-// hash selects some of 64 consecutive rows, and the matrix is chosen so that they add up to zero
-// (by exclusive or) for every hash of the segment. For any other hash, each column does so by
-// chance, so one in 2^filterColumns passes: far fewer than with a Bloom filter of the same size.
+// A segment's filter is a homogeneous Ribbon filter (Dillinger and Walzer, "Ribbon filter: practically
+// smaller than Bloom and Xor", 2021). It is a matrix of bits. A hash selects a subset of 64 consecutive rows,
+// and passes the filter if the XOR of those rows is zero. The matrix is computed so that every hash in the
+// segment passes. Any other hash passes by chance, with a probability of 1 in 2^filterColumns. A Bloom filter
+// of the same size has far more false positives.
 //
 // The matrix is stored in bands of 64 rows, with one little-endian word per column.
 const (
@@ -19,8 +19,8 @@ const (
 	// bandEntries is the number of hashes per band. It is less than the number of rows, because an overfull
 	// band would match every hash.
 	bandEntries = 60
-	// maxBands is the number of bands of a full segment. It includes one extra band at the end, for the rows
-	// of hashes whose first row is in the band before it.
+	// maxBands is the number of bands in the filter of a full segment. There is one extra band at the end,
+	// because the 64 rows of a hash can extend into the next band.
 	maxBands = segmentEntries/bandEntries + 1
 )
 

@@ -25,7 +25,8 @@ import (
 // covers only the keys.
 const (
 	entrySize = 8 + 4
-	// segmentEntries is the size of a full segment. It is chosen so that two filters fill a page.
+	// segmentEntries is the number of entries in a full segment. It is chosen so that two filters fill a
+	// page.
 	segmentEntries = 960
 )
 
@@ -81,9 +82,9 @@ type run struct {
 	cached  atomic.Int64 // total size of the loaded filters
 }
 
-// cachedFilter holds the filter of one segment. It is an array instead of a slice, because a slice would cost
-// each lookup another CPU cache miss per run. That wastes little, since only the last segment of a run has a
-// smaller filter.
+// cachedFilter holds the filter of one segment. It is an array, because a slice would cost each lookup
+// another CPU cache miss per run. The fixed size wastes little memory, since only the last segment of a run
+// has a smaller filter.
 type cachedFilter [maxBands * bandBytes]byte
 
 // readRun loads the run with the given id from its fencesPart, which holds the number of entries followed by

@@ -53,7 +53,8 @@ type Record struct {
 	Seal        []byte // an encoded Seal
 }
 
-// TermStart is the first record of a leader. It carries the leader's state hash at an index.
+// TermStart is the first record of a new leader. It carries the state hash that the leader had at the given
+// log index, so that other replicas can compare theirs.
 type TermStart struct {
 	Node  []byte
 	Index uint64
@@ -160,7 +161,7 @@ func (e *Entry) Decode(b []byte) error {
 	return nil
 }
 
-// grow appends an empty record, and reuses the slices of an earlier one.
+// grow appends an empty record. It reuses slices that are left over from a previously decoded entry.
 func (e *Entry) grow() *Record {
 	if n := len(e.Records); n < cap(e.Records) {
 		e.Records = e.Records[:n+1]

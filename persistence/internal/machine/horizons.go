@@ -17,9 +17,9 @@ import (
 // other kinds look expired.
 
 const (
-	// maxAllowance is the clock skew, in nanoseconds, that is allowed for a client whose key was cancelled.
-	// If the key is kept for less than four times maxAllowance, the allowance is a quarter of the key's
-	// lifetime instead.
+	// maxAllowance limits the time, in nanoseconds, that raiseHorizon adds to a key's acceptance time in case
+	// the client's clock is ahead. This protects keys that Cancel has stored. The added time is also limited
+	// to a quarter of the key's lifetime.
 	maxAllowance = 60e9
 	// timerCommands is the prefix of the command type in a timer's idempotency key. No client can retry such
 	// a command.

@@ -47,8 +47,8 @@ func (sm *Machine) removeIdleLanes(lanes []logentry.IdleLane) {
 			}
 			horizon = max(horizon, lane.UsedAt)
 		}
-		// Update the emitter's record only after its last lane in the list, because the record may be large.
-		// The lanes of one emitter are adjacent.
+		// The lanes of one emitter are adjacent in the list. Write the emitter's record only once, after the
+		// last of them, because the record may be large.
 		if retired > 0 && (i+1 == len(lanes) || !lanes[i+1].Source.Equal(idle.Source)) {
 			codec.Must(sm.planEntity(idle.Source)) // cannot fail, because the shard has stored a lane of this entity
 			v := sm.plan.value

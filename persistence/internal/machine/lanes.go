@@ -6,7 +6,7 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// updateLane changes the source's side of a lane, without raising the source's version.
+// updateLane changes the emitter's side of a lane, without raising the emitter's version.
 //
 // A lane is ACTIVE, PARKED or PAUSED:
 //

@@ -1,9 +1,9 @@
-// Package machine is the state machine of a shard: it validates the records of log entries, and
-// applies them to the shard's content.
+// Package machine is the state machine of a shard: it validates the records of log entries, and applies them
+// to the shard's data.
 //
-// The result depends only on the content and the entry. The package uses no clock, no randomness and no
-// map order, so all replicas that have applied the same entries have the same content. It does no
-// locking and no I/O of its own: it reads and writes through a [shardfile.View].
+// The result depends only on that data and the entry. The package uses no clock, no randomness and no map
+// order, so all replicas that have applied the same entries hold the same data. It does no locking and no I/O
+// of its own: it reads and writes through a [shardfile.View].
 package machine
 
 import (
@@ -20,7 +20,7 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// Hooks tell the store about applied records. They must not change the content.
+// Hooks tell the store about applied records. They must not change the shard's data.
 type Hooks struct {
 	// EntityChanged receives the change number and the key of an entity whose state was written.
 	EntityChanged func(number uint64, key string)
@@ -34,7 +34,7 @@ type Hooks struct {
 
 // Machine applies log entries to one shard. It is not safe for concurrent use.
 type Machine struct {
-	// Summary describes the content after the last applied entry. The store sets it when it opens a file.
+	// Summary describes the shard after the last applied entry. The store sets it when it opens a file.
 	shardfile.Summary
 	hooks Hooks
 
@@ -49,7 +49,7 @@ type Machine struct {
 // New returns a Machine. The caller must set its Summary before applying entries.
 func New(hooks Hooks) *Machine { return &Machine{hooks: hooks, digest: xxhash.New()} }
 
-// Decode reads the next entry. It does not use the content, so the caller needs no lock. The entry's
+// Decode reads the next entry. It does not access the shard's data, so the caller needs no lock. The entry's
 // bytes must not change until Apply has returned.
 func (sm *Machine) Decode(entry []byte) error { return sm.entry.Decode(entry) }
 
@@ -71,8 +71,8 @@ func (sm *Machine) Apply(v *shardfile.View, index, term uint64) []error {
 	if sm.entry.ChangesContent() && !sealed {
 		header.LogTime = max(header.LogTime, sm.entry.LogTime)
 	}
-	// Raise the file's format only to that of the applied entries, so that a binary that could apply all
-	// entries can also read the file.
+	// The file's format is the newest format among the applied entries. Any binary that could apply those
+	// entries can therefore read the file.
 	if !sealed {
 		header.Format = max(header.Format, sm.entry.Format)
 	}

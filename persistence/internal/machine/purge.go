@@ -50,9 +50,9 @@ func (sm *Machine) dueAfter(c *logentry.Commit, v codec.Entity) int64 {
 	return codec.GenerationEnd(codec.GenerationOf(c.PurgeAt, sm.Header.GenerationWidth), sm.Header.GenerationWidth)
 }
 
-// recordUse sets v.UsedAt to the current log time if the entity is queued for expiry and v.UsedAt is not set
-// yet. The leader needs this start of the idle period to recompute the expiry if the kind's ExpireIdle
-// changes.
+// recordUse sets v.UsedAt to the current log time, if it is not set yet and the entity is queued for expiry.
+// UsedAt marks the start of the entity's idle period. The leader needs it to recompute the expiry if the
+// kind's ExpireIdle setting changes.
 func (sm *Machine) recordUse(v *codec.Entity) {
 	if v.UsedAt == 0 && v.Due != 0 && v.State != nil && !v.IsLedger() && sm.Header.Format >= format.LastUse {
 		v.UsedAt = max(1, sm.Header.LogTime)
@@ -114,9 +114,9 @@ func (sm *Machine) purge(r *logentry.Purge) error {
 	return refuse("record", "the record does not say what to do")
 }
 
-// closeLane stops a lane from accepting events, if the lane is empty and its number of delivered events
-// equals the parameter "acked". Otherwise it removes the lane from the purge queue, and the destination asks
-// again later.
+// closeLane stops a lane from accepting events. The lane must be active, have no pending events, and be
+// acknowledged up to exactly the given position. Otherwise closeLane removes the request from the purge
+// queue, and the destination asks again later.
 func (sm *Machine) closeLane(key string, acked uint64) {
 	old, lane := sm.lane(key)
 	switch {
@@ -149,7 +149,7 @@ func (sm *Machine) removeMark(key string, r *logentry.Purge) error {
 	sm.delete(codec.AppliedBucket, key, old)
 	sm.raiseFence(r.Sources, r.Fence)
 	sm.countPurged(func(t *codec.PurgeTotals) { t.Applied += mark.Events() })
-	if v := sm.plan.value; v.IsLedger() { // queue a sink's ledger for removal, which happens after its last applied mark is gone
+	if v := sm.plan.value; v.IsLedger() { // queue a sink's ledger, so that it is removed once it has no applied marks left
 		v.Closed, v.Due = v.Closed+mark.Events(), r.Due
 		sm.putEntity(v)
 	}

@@ -241,7 +241,7 @@ func (sm *Machine) checkMarks(c *logentry.Commit) error {
 		}
 		last := &p.marks[at].value
 		next := last.Sequence + 1
-		if m.Opens && m.LaneSequence > next { // no format check: the emitter may have learned of format 5 before this leader
+		if m.Opens && m.LaneSequence > next { // accepted in any format, because the emitter may learn of format 5 before this leader does
 			last.Base += m.LaneSequence - next
 			next = m.LaneSequence
 		}

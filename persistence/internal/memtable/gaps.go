@@ -3,8 +3,8 @@ package memtable
 import "github.com/tidwall/btree"
 
 // gaps holds key ranges of the tables bucket that contain no entry, in this level or in any older one. A
-// cursor jumps over such a range. Otherwise a table that is used as a queue would have to skip every
-// entry that was deleted since the last flush, at each read of its first entry.
+// cursor jumps over such a range. This matters for a table that is used as a queue: without gaps, each read
+// of its first entry would step through all entries deleted since the last flush.
 type gaps struct {
 	ends  btree.Map[string, string] // the exclusive end of each range, by its start; ranges do not overlap
 	bytes int64

@@ -74,7 +74,8 @@ func (l *Level) Set(b codec.Bucket, key string, it *Item) *Item {
 	return old
 }
 
-// Put is like Set, but first copies the pair into the level's slabs, unless the bucket is transient.
+// Put is like Set, but first copies the key and value into the level's large shared buffers (see slabs). It
+// does not copy outbox events, because most of them are deleted before the flush.
 func (l *Level) Put(b codec.Bucket, key string, it Item) (stored, old *Item) {
 	it.epoch = l.memtables[b].epoch
 	if transient(b) {
@@ -89,7 +90,8 @@ func (l *Level) Put(b codec.Bucket, key string, it Item) (stored, old *Item) {
 // transient reports whether most pairs of a bucket are deleted before the flush.
 func transient(b codec.Bucket) bool { return b == codec.OutboxBucket }
 
-// freed returns the memory that a level gets back when it drops a value. Slabs are never freed.
+// freed returns the bytes that a level gets back when it drops a value. That is 0 for a value in a slab,
+// because slabs live as long as the level.
 func freed(b codec.Bucket, value []byte) int64 {
 	if transient(b) || len(value) > maxInSlab {
 		return int64(len(value))

@@ -51,7 +51,8 @@ func (m *memtable) get(key string) *Item {
 	return it
 }
 
-// find searches the chain of writes with one hash for a key, newest first.
+// find returns the newest item for a key, or nil. It follows the chain of writes whose keys have the same
+// hash, starting at the given position.
 func (m *memtable) find(key string, from int32) *Item {
 	for ; from > 0; from = m.writes[from-1].previous {
 		if w := &m.writes[from-1]; w.key == key {

@@ -217,7 +217,7 @@ func (c *checker) meta(key string, value []byte) error {
 	}
 	header := &recordv1.ShardMeta{}
 	if err := readSummed(key, value, header); err != nil {
-		return fmt.Errorf("header %w", err) // report corruption, because even the format in the header cannot be trusted
+		return fmt.Errorf("header %w", err) // counts as corruption, not as a newer format: the header's format field cannot be trusted either
 	}
 	header.Sum = 0 // an older version may have left a stale checksum inside the message
 	c.Header = header
@@ -283,7 +283,7 @@ func (c *checker) finishPacked() error {
 }
 
 // trustHeaders takes each key generation's count and hash from its stored header, without reading the keys.
-// It checks that they add up to the totals in the shard's header, which detects a missing generation.
+// To detect a missing generation, it compares their sums with the key count and hash in the shard's header.
 func (c *checker) trustHeaders() error {
 	var keys, hash uint64
 	for n, header := range c.generationHeaders {

@@ -10,13 +10,15 @@ import (
 	"writ/persistence/internal/memtable"
 )
 
-// Cursor iterates in key order over the pairs of one bucket whose keys begin with a prefix. It merges
-// the levels with the file, and skips deleted keys. A write to one of the view's levels invalidates it.
+// Cursor iterates in key order over the keys of one bucket that begin with a prefix. It merges the unflushed
+// changes in the view's levels with the file, and skips deleted keys. A write to one of those levels
+// invalidates the cursor.
 //
-// In the idem bucket, the prefix must begin with a generation, and the keys of a packed file are left out.
+// In the idem bucket, the prefix must begin with a key generation. If the file is packed, the cursor sees
+// only the unflushed keys of that bucket.
 type Cursor struct {
-	// End, if not empty, is an exclusive upper limit for the keys. It keeps the cursor from skipping
-	// over deleted keys beyond the range of interest.
+	// End, if not empty, is an exclusive upper limit for the keys. Setting it saves the cost of stepping
+	// through deleted keys that lie beyond the range of interest.
 	End string
 
 	view   *View
@@ -43,7 +45,8 @@ type fileCursor interface {
 // levelCursor is a position in a level's tree.
 type levelCursor struct {
 	iter btree.MapIter[string, *memtable.Item]
-	// gaps is the level whose empty ranges the cursor jumps over. It is set only in the tables bucket.
+	// gaps is the level itself if the bucket is the tables bucket, and nil otherwise. The cursor uses it to
+	// jump over key ranges that the level knows to be empty.
 	gaps *memtable.Level
 	used bool // the level has pairs in this bucket
 	ok   bool // false after the last pair

@@ -46,7 +46,8 @@ const (
 	TempSuffix = ".new"
 )
 
-// The stats bucket of a packed file holds the counts of package indexstats.
+// The stats bucket of a packed file holds the entity counts for each tenant and kind (see package
+// indexstats).
 const (
 	statsName = "stats"
 	statsSeed = 1 << 7
@@ -70,7 +71,7 @@ type File struct {
 	empty bool
 	keys  *keyindex.Set
 	views *viewPool
-	// format and expired are the Format and the ExpiredGeneration of the file's header.
+	// The next two fields are copies of Format and ExpiredGeneration in the file's header.
 	format  uint32
 	expired uint64
 	// garbage is true if the file holds expired keys or discarded chunks. See sweep.go.
@@ -121,8 +122,8 @@ func (f *File) Rename(path string) error {
 	return err
 }
 
-// Size returns the size of the file, and how much of it holds content. The rest consists of free
-// pages and the list of them. Both results are 0 if the file cannot be read.
+// Size returns the size of the file, and how much of it holds data. The rest consists of free pages and
+// bbolt's list of those pages. Both results are 0 if the file cannot be read.
 func (f *File) Size() (total, live int64) {
 	err := Guard(f.path, func() error {
 		return f.db.View(func(tx *bolt.Tx) error {
@@ -160,7 +161,7 @@ func openBolt(path string, check func(*os.File) error) (*File, error) {
 		// By default, do not store the list of free pages; each write can override this. If a file has no
 		// such list, Open scans the file for free pages.
 		NoFreelistSync: true,
-		// This type reuses the lowest pages first, which keeps the busy part of the file small.
+		// The array freelist reuses the lowest pages first, which keeps the busy part of the file small.
 		FreelistType:    bolt.FreelistArrayType,
 		InitialMmapSize: f.MapSize,
 		OpenFile: func(path string, _ int, _ os.FileMode) (_ *os.File, err error) {
@@ -191,13 +192,13 @@ func mapFor(path string) int {
 	return minMapSize + 4*int(info.Size()>>30<<30)
 }
 
-// OutgrowsMap reports whether a packed file has grown enough that it should be reopened with a larger
-// memory map. Otherwise bbolt would eventually remap it for each further GiB, and each time block
-// Apply until all long reads have ended.
+// OutgrowsMap reports whether a packed file has grown enough that it should be reopened with a larger memory
+// map. Once the map is full, bbolt remaps the file for each further GiB. Each remap blocks Apply until all
+// long reads have ended.
 func (f *File) OutgrowsMap() bool { return f.packed && mapFor(f.path) > 2*f.MapSize }
 
-// Reopen closes the file and opens it with a memory map that fits its size. The caller must exclude
-// all readers.
+// Reopen closes the file and opens it with a memory map that fits its size. The caller must ensure that
+// nothing reads the file meanwhile.
 func (f *File) Reopen() (*File, error) {
 	if err := f.Close(); err != nil {
 		return nil, err

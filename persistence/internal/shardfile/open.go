@@ -51,11 +51,11 @@ type Options struct {
 	// QuickOpen is the size from which a packed file is opened without a full check. With 0, every
 	// file is checked in full.
 	QuickOpen int64
-	// FilterBytes limits the key filters that are kept in memory.
+	// FilterBytes returns the memory limit for the filters that speed up lookups of idempotency keys.
 	FilterBytes func() int64
 }
 
-// Summary is the part of a shard's content that a store keeps in memory at all times.
+// Summary is the part of a shard's data that a store keeps in memory at all times.
 type Summary struct {
 	Header      *recordv1.ShardMeta
 	Generations keyindex.Generations

@@ -6,8 +6,8 @@ import (
 	"writ/internal/platform/system"
 )
 
-// keptOutcomes is the number of a generation's last outcome blocks that stay in the page cache,
-// because the next flush appends to their page.
+// keptOutcomes is how many of a key generation's newest outcome blocks stay in the page cache. The next flush
+// appends to the page that holds them.
 const keptOutcomes = 8
 
 // EvictOutcomes drops recently written command outcomes from the page cache, if the file is larger than

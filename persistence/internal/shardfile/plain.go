@@ -6,9 +6,9 @@ import (
 	"writ/persistence/internal/codec"
 )
 
-// Formats 1 to 3 store each pair as a plain bbolt pair without a checksum, and each idempotency key
-// under its tuple. A store keeps writing this layout as long as its cluster can be rolled back to a
-// version that needs it. Afterwards a compaction packs the file.
+// Formats 1 to 3 use the plain layout: each key and value is stored directly in bbolt, without a checksum. An
+// idempotency key is stored under its entity name, command type and key. A store keeps writing this layout as
+// long as its cluster can be rolled back to a version that needs it. Afterwards a compaction packs the file.
 
 func (w *writer) writePlainBuckets() error {
 	for _, b := range codec.Buckets {

@@ -37,8 +37,9 @@ func (v *View) PurgeNumber(key string) uint64 {
 	return codec.ReadNumber(string(v.Get(codec.PurgeBucket, key).Value))
 }
 
-// LaneFloor returns an upper bound on the positions of all removed lanes of the emitter whose record has the
-// given key. It returns 0 if the emitter cannot have had a lane removed.
+// LaneFloor returns a position that is at least as high as the last position of any removed lane of an
+// emitter. The emitter is identified by its codec.StateKey. The result is 0 if none of its lanes can have
+// been removed.
 func (v *View) LaneFloor(stateKey string) uint64 {
 	stored := v.Get(codec.StateBucket, stateKey)
 	if !stored.Exists() {

@@ -13,15 +13,15 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// bbolt holds all pages that a transaction changes in memory until the commit. Their size depends on the
-// neighbors of the changed keys, and can be many times that of the batch. A write therefore commits
+// bbolt holds all pages that a transaction changes in memory until the commit. These pages also contain the
+// neighbors of the changed keys, so they can be many times larger than the batch. A write therefore commits
 // whenever it reaches Batch.MaxDirty, and continues in a new transaction.
 //
-// Such a write is still atomic. Its first transaction stores a savepoint, which describes the file
-// before the write, and its last transaction deletes the savepoint. In between, a read transaction keeps
-// the old pages from being reused. If a crash interrupts the write, the next open returns to the
-// savepoint, and the log is replayed as after any other crash. Readers are not affected, because the
-// frozen level hides every key that the write changes.
+// Such a write is still atomic. Its first transaction stores a savepoint, which describes the file before the
+// write, and its last transaction deletes the savepoint. In between, a read transaction keeps the old pages
+// from being reused. If a crash interrupts the write, the next open returns to the savepoint, and the log is
+// replayed as after any other crash. Readers never see a partial write, because they find every changed key
+// in memory, in the level that is being flushed.
 const (
 	// savepointKey is the key of the savepoint in the meta bucket.
 	savepointKey  = "savepoint"

@@ -20,7 +20,7 @@ var ErrReopened = errors.New("the shard file was opened again")
 // It pins the file's pages, so the file grows meanwhile, and closing the file waits for it.
 type Scan struct {
 	View
-	// Header and Generations describe the content that the scan sees.
+	// Header and Generations describe the shard as the scan sees it.
 	Header      *recordv1.ShardMeta
 	Generations map[uint64]*recordv1.Generation
 	// Numbers lists the live generations in ascending order.

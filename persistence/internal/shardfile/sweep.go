@@ -24,9 +24,9 @@ func (f *File) sweeps() bool { return f.packed && f.format >= format.Chunks }
 // HasGarbage reports whether Sweep has work to do.
 func (f *File) HasGarbage() bool { return f.garbage }
 
-// Sweep deletes a limited amount of garbage in one transaction, and returns the file's new state. It
-// does not change the content. After a write, the caller passes the size of the written level, so that
-// old values are deleted at least as fast as new ones arrive.
+// Sweep deletes a limited amount of garbage in one transaction, and returns the file's new state. Readers see
+// the same data afterwards. After a write, pass the size of the written changes as levelBytes, so that old
+// values are deleted at least as fast as new ones arrive.
 func (f *File) Sweep(levelBytes int64) (*File, error) {
 	w := f.newWriter(&Batch{})
 	next, err := w.run(func() error {

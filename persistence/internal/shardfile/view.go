@@ -13,9 +13,9 @@ import (
 	"writ/persistence/internal/memtable"
 )
 
-// View reads a shard's content: the active level, then the frozen level, then the file. Its methods
-// panic if the file cannot be read, so they must run inside [Guard]. The values that they return are
-// valid until the view is closed or released.
+// View reads a shard's data. It looks first in the active level (the newest changes), then in the frozen
+// level (the changes being flushed), and then in the file. Its methods panic if the file cannot be read, so
+// they must run inside [Guard]. The values that they return are valid until the view is closed or released.
 type View struct {
 	active, frozen *memtable.Level
 	file           *File
@@ -187,8 +187,8 @@ func (v *View) Put(b codec.Bucket, key string, value []byte, hash uint64, old Fo
 		v.active.Change(b, key, old.item, value, hash)
 		return
 	}
-	// If the write replaces a deletion in the active level, take Fresh from that deletion. A caller that
-	// skipped Get does not know that an older level or the file may still hold the key.
+	// If the write replaces a deletion in the active level, copy the Fresh flag from that deletion. An older
+	// level or the file may still hold the key, which a caller that skipped Get cannot know.
 	it, deleted := v.active.Put(b, key, memtable.Item{Value: value, Hash: hash, Fresh: old.origin == absent})
 	if deleted != nil {
 		it.Fresh = deleted.Fresh
@@ -244,8 +244,8 @@ func (v *View) FindKey(live keyindex.Generations, tuple []byte) []byte {
 	return v.file.keys.Find(v.idem, live[0].Number, tuple)
 }
 
-// StoredKeysOf visits the KeyRecords that a packed file holds of one entity in one generation. It
-// returns false if the visitor has stopped the iteration.
+// StoredKeysOf visits one entity's KeyRecords in one key generation of a packed file. It returns false if the
+// visitor has stopped the iteration.
 func (v *View) StoredKeysOf(generation uint64, name []byte, visit func(record []byte) bool) bool {
 	x := v.file.keys.Index(generation)
 	return x == nil || x.KeysOf(v.idem(), name, visit)

@@ -18,7 +18,8 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// Batch is the input of one write: a level, and the headers that are valid after it.
+// Batch is the input of one write to the file: the changes, and the headers that describe the shard after
+// them.
 type Batch struct {
 	Level  *memtable.Level
 	Header *recordv1.ShardMeta
@@ -35,8 +36,8 @@ type Batch struct {
 	// Replaced, if not nil, is called for each stored pair that is overwritten or deleted. Setting it also
 	// makes the write fill pages more fully, because the keys of a copy arrive in ascending order.
 	Replaced func(b codec.Bucket, key, value []byte)
-	// Final, if not nil, is called after the pairs are written, and may still change Header. The
-	// headers of all generations are then rewritten, not only those of the changed ones.
+	// Final, if not nil, is called after the data is written, and may still change Header. Setting it also
+	// makes the write store the headers of all key generations, including unchanged ones.
 	Final func(keys *keyindex.Set)
 	// NoSync skips the sync. The file is not durable until a later write has synced it.
 	NoSync bool

@@ -15,7 +15,8 @@ import (
 var ErrTwice = errors.New("field occurs twice")
 
 // Scanner iterates over the fields of one encoded message. Its accessors are strict: a wrong wire type, a
-// repeated singular field or an unknown field sets Err. Ignoring such a field could make replicas differ.
+// singular field that occurs twice, or an unknown field sets Err. Ignoring such a field could make replicas
+// differ.
 type Scanner struct {
 	Rest     []byte
 	Number   protowire.Number
@@ -121,7 +122,7 @@ func AppendBytes(b []byte, number protowire.Number, v []byte) []byte {
 	return protowire.AppendBytes(protowire.AppendTag(b, number, protowire.BytesType), v)
 }
 
-// BytesField returns the first length-delimited field of a message with the given number, or nil.
+// BytesField returns the first length-delimited field with the given field number in a message, or nil.
 func BytesField(b []byte, want protowire.Number) []byte {
 	for len(b) > 0 {
 		number, wire, n := protowire.ConsumeTag(b)

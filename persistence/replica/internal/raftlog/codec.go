@@ -8,9 +8,10 @@ import (
 	"writ/persistence/consensus"
 )
 
-// A key in the store consists of the shard (u32), epoch (u64), generation (u64) and class (u8), followed by
-// the index (u64) of a log entry or the name of a stable value. All numbers are big-endian, so that a group's
-// entries are adjacent and in index order. This is a disk format.
+// A key in the store begins with the shard (u32), epoch (u64), generation (u64) and class (u8). The class
+// says what follows: the index (u64) of a log entry, or the name of a stable value such as the current term.
+// All numbers are big-endian, so that a group's entries are adjacent and in index order. This is a disk
+// format.
 const (
 	prefixLen   = 4 + 8 + 8
 	classStable = 1

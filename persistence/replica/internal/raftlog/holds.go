@@ -5,12 +5,11 @@ import (
 	"time"
 )
 
-// maxHeldLogs limits how large backups can make a log grow by retaining its entries, as a multiple of the
-// log's usual size limit. Otherwise a backup that keeps renewing its Hold without making progress could fill
-// the disk.
+// maxHeldLogs limits the entries that backups can retain to this multiple of the log's usual size limit.
+// Without the limit, a backup that keeps renewing its Hold but makes no progress could fill the disk.
 const maxHeldLogs = 4
 
-// Hold retains the entries that one backup still has to read, until it expires.
+// Hold is a backup's request to retain the log entries that it still has to read. It has an expiry time.
 type Hold struct {
 	first uint64
 	until time.Time

@@ -59,8 +59,8 @@ func (l *Store) Log(key Key, limit int64) *Log {
 // Key returns the key of the replica that the log belongs to.
 func (l *Log) Key() Key { return l.key }
 
-// Locate returns the database and the key of an entry, and the end of the log's keys. It exists for tests
-// that corrupt a log.
+// Locate returns the database, the key of the given entry, and the upper bound of the log's keys. It exists
+// for tests that corrupt a log.
 func (l *Log) Locate(index uint64) (db *pebble.DB, key, end []byte) {
 	return l.node.db, l.key.log(index), l.key.end()
 }
@@ -75,7 +75,8 @@ func (l *Log) Bounds() (first, last uint64) {
 }
 
 // Scan calls visit for the entries in [from, to) until it returns false. An entry's data is valid only during
-// the call. The errors of Scan affect only this replica: an entry is missing, or has a newer format.
+// the call. Scan returns an error if an entry is missing or has a newer format. Such an error affects only
+// this replica, not the whole store.
 func (l *Log) Scan(from, to uint64, visit func(consensus.Entry) (more bool)) (own error) {
 	l.node.must("read log", func() error {
 		it, err := l.node.db.NewIter(&pebble.IterOptions{LowerBound: l.key.log(from), UpperBound: l.key.log(to)})
@@ -187,8 +188,8 @@ func (l *Log) stage(b *pebble.Batch, w consensus.Write) {
 	}
 }
 
-// Reset removes all entries after a snapshot at an index has been installed. From then on, only that snapshot
-// may be ahead of the log.
+// Reset empties the log. It is called once the snapshot with the given index has been installed. From then
+// on, that snapshot is the only file that is allowed to be ahead of the log.
 func (l *Log) Reset(index uint64) {
 	b := l.node.db.NewBatch()
 	l.setNumber(b, stableInstalled, index)

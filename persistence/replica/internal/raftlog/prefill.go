@@ -7,17 +7,18 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// These constants set how far ahead of its end a write-ahead log is filled with zeros. The zeros are written
-// prefillStep bytes at a time. Meanwhile, about one append in a thousand takes a few milliseconds longer.
+// These constants control how a write-ahead log is extended with zeros, ahead of the appended data. The zeros
+// are written prefillStep bytes at a time. This delays about one append in a thousand by a few milliseconds.
 const (
 	prefillStep  = 1 << 20
 	minPrefill   = prefillStep / 2 // the next step begins when less than this is left
-	prefillChunk = 64 << 10        // the size of one write, which is the most that an append waits for
+	prefillChunk = 64 << 10        // the size of one write of zeros; an append waits for at most one
 )
 
-// prefillFS fills the write-ahead logs that it creates with zeros ahead of their end. Syncing an append that
-// extends the file also waits for the file system's journal. Syncing an overwrite does not, and takes about
-// half as long. pebble reuses old logs for the same reason, but has none to reuse when it starts.
+// prefillFS extends each write-ahead log that it creates with zeros, so that appends only overwrite existing
+// bytes. Syncing an overwrite takes about half as long as extending the file, because it does not wait for
+// the file system's journal. pebble reuses old logs for the same reason, but has none to reuse when it
+// starts.
 type prefillFS struct{ vfs.FS }
 
 // Create implements vfs.FS.
@@ -52,9 +53,9 @@ func (a prefillFS) ahead(f vfs.File, name string, category vfs.DiskWriteCategory
 	return &prefillFile{File: f, filled: size, open: func() (vfs.File, error) { return a.OpenReadWrite(name, category) }}
 }
 
-// prefillFile is a write-ahead log that is written sequentially. One goroutine at a time fills it through a
-// separate file descriptor. The kernel reports a failed write once per descriptor, so the log's own sync
-// still sees it. Errors of the filling are ignored, because they only make the log slower.
+// prefillFile is a write-ahead log that is written sequentially. One goroutine at a time writes the zeros,
+// and ignores errors, because missing zeros only make the log slower. It uses a separate file descriptor: the
+// kernel reports a failed write once per descriptor, so the log's own sync still sees the failure.
 type prefillFile struct {
 	vfs.File
 	open func() (vfs.File, error)

@@ -78,7 +78,8 @@ func (l *Store) writeAheadLogs() ([]string, error) {
 	return slices.DeleteFunc(names, func(name string) bool { return !strings.HasSuffix(name, ".log") }), err
 }
 
-// scrubFS replaces a write-ahead log with an empty file while the store is scrubbed.
+// scrubFS stops pebble from reusing write-ahead logs during a scrub. It deletes the old file and creates an
+// empty one instead.
 type scrubFS struct {
 	vfs.FS
 	*scrubbing

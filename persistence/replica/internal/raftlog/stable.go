@@ -107,7 +107,8 @@ func (l *Log) Installing(index, replaced uint64) {
 	l.node.commit(b)
 }
 
-// Installed reports whether the file at an index is an installed snapshot, which may be ahead of the log.
+// Installed reports whether a shard file with the given last index was installed as a snapshot. Such a file
+// may be ahead of the log.
 func (l *Log) Installed(index uint64) bool {
 	return index > 0 && (l.LastInstalled() == index || l.number(stableReplaced) == index)
 }
