@@ -20,8 +20,8 @@ import (
 // Delete deletes an entity of a shard that this node leads, without running a handler. It returns when the
 // deletion is committed.
 //
-// If the entity is the ledger of a read model, it is reset instead of deleted. It still records which
-// revision of the read model serves reads, but loses its counts of missing journal entries.
+// If the entity is the ledger of a read model, it is reset instead of deleted. The ledger keeps its record of
+// which revision serves reads, but loses its counts of missing journal entries.
 func (r *Runtime) Delete(ctx context.Context, number uint32, ref entity.Ref) (err error) {
 	c := admission.NewCall(ctx)
 	c.Work = activation.ForcedDeletion{}
@@ -104,7 +104,7 @@ func (r *Runtime) SettleCall(ctx context.Context, number uint32, req *nodev1.Set
 
 // HoldSinkCalls blocks a shard's new calls to sinks until release is called, and waits for the open calls
 // until ctx ends. It returns how many are still open. A split needs this because sealing a shard interrupts
-// calls, which parks the lanes of sinks that cannot safely repeat a call.
+// open calls. If a sink cannot safely repeat an interrupted call, its lane is parked.
 func (r *Runtime) HoldSinkCalls(ctx context.Context, number uint32) (open int, release func()) {
 	s := r.shard(number)
 	if s == nil {

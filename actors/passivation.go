@@ -10,11 +10,14 @@ import (
 	"writ/actors/internal/admission"
 )
 
-// An activation stops without losing work as follows. The shard actor sends Retire and holds back new work;
-// all earlier work is ahead of Retire in the mailbox. The activation either answers Busy and receives the
-// held work, or answers Finished and is stopped. If an activation fails, it reports Broken, returns the calls
-// that it receives before Retire to the shard actor, and finishes when all its records have their results.
-// The entity's next activation starts only after Terminated.
+// An activation stops without losing work as follows. The shard actor sends Retire, and holds back new work
+// from then on. All earlier work is ahead of Retire in the mailbox. If the activation answers Busy, it keeps
+// running and receives the held work. If it answers Finished, it is stopped.
+//
+// An activation that fails reports Broken. Until Retire arrives, it returns each call that it receives to the
+// shard actor. It finishes once all of its proposed records have succeeded or failed.
+//
+// The entity's next activation starts only after the shard actor has received Terminated for the old one.
 
 const (
 	// probationSize limits the probation list, which holds a shard's entities that are in memory but have
@@ -32,7 +35,7 @@ const (
 )
 
 // touch records that an entity has received a call. Once the entity is used often, touch moves it from the
-// short probation list to the list named used, where it stays in memory longer.
+// short probation list to the main LRU list (s.used), where it stays in memory longer.
 func (s *shardActor) touch(e *entry) {
 	e.uses, e.recurs = min(e.uses+1, probationUses), e.recurs || !e.usedAt.Equal(s.now)
 	if e.uses == probationUses && e.recurs && e.state == serving && e.list == &s.probation {
@@ -45,8 +48,8 @@ func (s *shardActor) touch(e *entry) {
 }
 
 // excess is the amount by which the idle activations of a shard exceed their limits on number, state size and
-// memory. Busy activations are not counted. While a destination is down, the activations that retry their
-// events would otherwise cause all others to be evicted.
+// memory. Busy activations are not counted. If they were, those that retry events to an unreachable
+// destination could cause all others to be evicted.
 type excess struct {
 	count          int
 	states, memory int64
@@ -78,8 +81,8 @@ func (e *entry) unused() bool {
 }
 
 // evictIfNeeded evicts up to two idle entities if the probation list is full or memory is short. It runs
-// before each new activation, so that memory is also bounded between two sweeps. Evicting two for one new
-// activation makes up for earlier candidates that were busy and could not be evicted.
+// before each new activation, so that memory also stays bounded between periodic sweeps. It evicts two
+// instead of one to catch up after earlier calls that found only busy entities.
 func (s *shardActor) evictIfNeeded() {
 	for range 2 {
 		from := &s.probation

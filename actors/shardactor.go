@@ -66,7 +66,7 @@ type entry struct {
 	place        *list.Element
 	uses         uint8 // number of calls, up to probationUses
 	recurs       bool  // set if it has received a call after the tick in which it started
-	starting     bool  // set while the takeover waits for it to load its state; see maxStarts
+	starting     bool  // set while a new leader's takeover waits for this activation to load its state; see maxStarts
 	busy         bool  // set if it is stopping, or has declined to stop and has had no call since
 	countedBytes int64 // the size of its state that was added to shardActor.busyBytes
 	resumed      bool  // set while it is counted in takeover.resumed

@@ -134,8 +134,8 @@ func (a *Attempt) End(l *sinkv1.Ledger) Step {
 		case guarded(call) && !knowsKey(r.Answer):
 			return k.unknown(d, call, "the refusal of its repetition says nothing of the earlier attempt")
 		case r.Answer != nil && k.cfg.answers(row) && (guarded(call) || !call.GetInDoubt()):
-			// The refusal is final, so end the call. Either no earlier attempt is in doubt, or the receiver
-			// recognized the key, which means that its refusal applies to the earlier attempts too.
+			// The refusal is final, so end the call. An earlier attempt can be in doubt here only if the
+			// receiver has recognized the idempotency key. Its refusal then applies to that attempt too.
 			d.decide(call, sinkv1.Call_REFUSED)
 		default:
 			call.State = sinkv1.Call_REFUSED
@@ -168,8 +168,8 @@ func (k *sink) postpone(d draft, call *sinkv1.Call, r connectors.Result) error {
 	}
 	call.NotBefore = k.cfg.Clock().Add(wait).UnixNano()
 	call.InDoubt = call.GetInDoubt() || r.Outcome == connectors.Unknown
-	// Store the call, and ignore whether the ledger had space. A call that must not be lost (see guarded) is
-	// already in the ledger, so keep cannot fail for it.
+	// Store the call if the ledger has space. The result can be ignored: a call that must not be lost (see
+	// guarded) is already in the ledger, so storing it again cannot fail.
 	d.keep(call)
 	return k.retry(wait, call)
 }

@@ -12,8 +12,8 @@ import (
 const maxBodies = 64 << 10
 
 // eventOf returns the event for a call's next attempt. It reuses the body of the first attempt, because a
-// deploy may have renamed or removed fields since then. A call that was refused and certainly had no effect
-// gets a new body, because the deploy may be the fix for it.
+// deploy may have renamed or removed fields since then. However, if the call was refused and certainly had no
+// effect, the body is encoded again, because a deploy may have fixed the cause of the refusal.
 func (k *sink) eventOf(call *sinkv1.Call, row *recordv1.Row) (connectors.Event, error) {
 	if call.GetState() == sinkv1.Call_REFUSED && !call.GetInDoubt() {
 		call.Body = nil

@@ -210,9 +210,9 @@ func (s *Set) Consequences(_, old, next string) []string {
 	return list
 }
 
-// recordsCalls reports whether the connector of the sink definition in text has each call recorded in the
-// ledger before it is sent. If the outcome of such a call is unknown, the call may be repeated only with
-// unchanged settings.
+// recordsCalls reports whether a sink with the given definition records each call in its ledger before
+// sending it. That depends on the connector. If the outcome of such a call is unknown, the call may be
+// repeated only with unchanged settings.
 func (s *Set) recordsCalls(text string) bool {
 	_, connector, err := s.connect(text)
 	if err != nil {

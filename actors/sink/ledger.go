@@ -103,9 +103,9 @@ func newCall(s *nodev1.MetaState, k *sink, row *recordv1.Row) *sinkv1.Call {
 	return call
 }
 
-// guarded reports whether a call may have taken effect at a receiver for which a repetition is not always
-// safe. Such a call is repeated only if sink.repeatable allows it, and it stays in the ledger until its event
-// is marked as applied.
+// guarded reports whether a call may have taken effect at a receiver that cannot always recognize a
+// duplicate. Such a call is repeated only if sink.repeatable allows it. It stays in the ledger until its
+// event is marked as applied.
 func guarded(call *sinkv1.Call) bool { return call.GetInDoubt() && len(call.GetRequestSha256()) > 0 }
 
 // expendable reports whether dropping a call from the ledger would lose only its count of attempts.

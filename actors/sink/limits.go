@@ -19,9 +19,9 @@ const (
 	// start later is not admitted yet. Its event waits in the outbox, where a change of leader cannot make
 	// its outcome unknown.
 	horizon = time.Second
-	// minQueue is the minimum length of the queue of attempts that wait because the sink has reached its
-	// "concurrency". The queue lets the next call start as soon as one ends, even while the other lanes are
-	// backing off.
+	// minQueue is the minimum capacity of the queue in which attempts wait while the sink is at its
+	// "concurrency" limit. Lanes that find the queue full must back off. With the queue, the next call can
+	// still start as soon as one ends.
 	minQueue = 32
 	// ticketTTL is how long an admitted attempt counts against the limiter's capacity if it is not sent.
 	// After that time, the limiter assumes that the attempt's activation has stopped and that it will never
@@ -33,7 +33,7 @@ const (
 type schedule struct{ next time.Time }
 
 // backlog returns how long a new call must wait before it may reserve a start time. The result is positive
-// only if the start times are already reserved for more than the constant horizon ahead.
+// only if all start times in the next second (see horizon) are already reserved.
 func (s *schedule) backlog() time.Duration { return max(time.Until(s.next), 0) - horizon }
 
 // reserve returns the earliest free start time, and reserves the time that the given number of calls takes at
@@ -58,9 +58,9 @@ type limiter struct {
 	capacity int           // maximum number of admitted attempts; 0 for no limit
 
 	mu sync.Mutex
-	// The rate limit is enforced twice: by the schedule named admitted when an attempt is admitted, and by
-	// the one named sent when it is sent. An attempt waits for a commit in between, and a slow commit would
-	// otherwise release many calls at once.
+	// The rate limit is enforced twice, with one schedule each: when an attempt is admitted, and when it is
+	// sent. An attempt waits for a commit in between. Without the second schedule, a slow commit would
+	// release many calls at once.
 	admitted, sent schedule
 	tickets        map[*Attempt]time.Time // the admitted attempts; those not yet sent have an expiry time
 }

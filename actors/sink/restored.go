@@ -13,9 +13,10 @@ import (
 )
 
 // originCluster returns the cluster that emitted an event, and the event's epoch there. The event's id
-// derives from these, so that a receiver recognizes it after a restore. If a forced recovery kept an event
-// that may never have been committed, the event counts as emitted by the recovered cluster, because the old
-// cluster may have given its id to another event.
+// derives from these, so that a receiver recognizes it after a restore.
+//
+// A forced recovery can keep an event that the old cluster never committed. The old cluster may then have
+// given the same id to another event. Such an event therefore counts as emitted by the recovered cluster.
 func originCluster(s *nodev1.MetaState, row *recordv1.Row) (cluster string, epoch uint64) {
 	epoch, salvaged := row.GetEpoch(), row.GetSalvaged() == recordv1.Row_ITSELF
 	for _, r := range s.GetRestores() {
@@ -30,17 +31,17 @@ func originCluster(s *nodev1.MetaState, row *recordv1.Row) (cluster string, epoc
 	return s.GetClusterId(), epoch
 }
 
-// repeated reports whether row was emitted after the restore r, by work that the cluster before the restore
-// may also have done. The receiver may then have got the same event already.
+// repeated reports whether an event that was emitted after the restore r comes from work that the old cluster
+// may also have done. If so, the receiver may already have the same event.
 func repeated(row *recordv1.Row, r *nodev1.Restore) bool {
 	at := cmp.Or(row.GetCausedAt(), row.GetAcceptedAt())
 	return row.GetEpoch() >= r.GetEpoch() && at <= lineage.FenceTime(r)
 }
 
-// earliestCall returns the earliest time at which the cluster before the restore r can have made the call for
-// the event in row. The result is never before the time of the backup, because an earlier call would be in
-// the restored ledger. If the event's command arrived after the restore, it may be a retry of a command of
-// any age, so the result is the time of the backup.
+// earliestCall returns the earliest time at which the old cluster, which the restore r replaced, can have
+// made the call for an event. The result is never before the time of the backup, because an earlier call
+// would be in the restored ledger. If the event's command arrived after the restore, it may be a retry of a
+// command of any age. The result is then the time of the backup.
 func earliestCall(row *recordv1.Row, r *nodev1.Restore) int64 {
 	if row.GetCausedAt() == 0 && row.GetAcceptedAt() > r.GetRestoredAt() {
 		return r.GetCutAt()
@@ -48,10 +49,12 @@ func earliestCall(row *recordv1.Row, r *nodev1.Restore) int64 {
 	return max(cmp.Or(row.GetCausedAt(), row.GetAcceptedAt()), r.GetCutAt())
 }
 
-// markInDoubt sets call.InDoubt if the cluster before a restore may have made the same call after the backup
-// was taken. It does so only once per restore, so that it does not undo an operator's verdict. If the
-// receiver could not deduplicate the call even though it remembers idempotency keys, markInDoubt returns the
-// reason, and the lane must be parked.
+// markInDoubt sets call.InDoubt if the cluster was restored, and the old cluster may have made the same call
+// after the backup was taken. It does so only once per restore, so that it does not undo an operator's
+// verdict.
+//
+// Sometimes a call is unsafe even if the receiver remembers idempotency keys, for example because the old
+// cluster would have used another key. markInDoubt then returns the reason, and the lane must be parked.
 func (k *sink) markInDoubt(restores []*nodev1.Restore, call *sinkv1.Call, row *recordv1.Row) (park string) {
 	for _, r := range restores {
 		waited := row.GetEpoch() < r.GetEpoch()

@@ -203,7 +203,7 @@ func (s *Set) Subscribers(source entity.Ref, event, to string) (names []string, 
 
 // Status is the state of a sink on one node.
 type Status struct {
-	// The problems in DefinitionInfo report a missing connector or secret.
+	// DefinitionInfo describes the sink. Its Problems field reports a missing connector or secret.
 	*nodev1.DefinitionInfo
 	// Calls is the number of calls in progress.
 	Calls int
@@ -248,7 +248,7 @@ func (k *sink) unready() error {
 const maxReason = 400
 
 // printable truncates a connector's message and removes secrets from it, so that it can be stored and shown.
-// Receivers and libraries often quote their input.
+// The message may contain secrets because receivers and libraries often quote their input in errors.
 func (k *sink) printable(text string) string {
 	if text == "" {
 		return ""

@@ -95,8 +95,8 @@ func (s *Set) Begin(l *sinkv1.Ledger, rows []*recordv1.Row) Step {
 }
 
 // batch returns the longest prefix of rows that can be sent together and marked as applied in one log record.
-// It stops before an event that a forced recovery has salvaged, unless that is the first, because each such
-// event must be checked separately (see markInDoubt).
+// An event that a forced recovery has salvaged must be checked on its own (see markInDoubt), so it can only
+// be the first of a batch.
 func (k *sink) batch(rows []*recordv1.Row) []*recordv1.Row {
 	for i, row := range rows {
 		if row.GetEvent() == nil || i >= maxAnswers && k.cfg.answers(row) || i > 0 && row.GetSalvaged() != recordv1.Row_SALVAGED_UNSPECIFIED {
@@ -153,9 +153,9 @@ func (k *sink) begin(d draft, call *sinkv1.Call, rows []*recordv1.Row, keepBody 
 		d.end(call, sinkv1.Call_REFUSED)
 		return Step{Ledger: d.Ledger, Refusal: why}
 	}
-	// Wait until the call's backoff is over, with two exceptions. Do not wait if the definition has changed,
-	// which may have fixed the cause. Do not wait if the delay is longer than any backoff, because then a
-	// former leader's clock was wrong.
+	// Wait until the call's backoff is over, with two exceptions. Do not wait if the sink's definition has
+	// changed, because the change may have fixed the failure. Do not wait if the remaining delay exceeds
+	// maxRetryAfter, because only a wrong clock on a former leader can cause that.
 	if wait := time.Duration(call.GetNotBefore() - now); wait > 0 && wait <= maxRetryAfter && call.GetRevision() == k.stored.GetRevision() {
 		return Step{Trouble: k.retry(wait, call)}
 	}

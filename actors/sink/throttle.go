@@ -31,9 +31,8 @@ type tenantThrottle struct {
 	reason                 string
 	rate                   float64 // calls per second until slowUntil
 	schedule               schedule
-	// These fields measure the rate at which the receiver accepts calls. The field named second is the
-	// current Unix second. The field named accepted counts the calls in that second, and the one named before
-	// counts those in the previous second.
+	// These fields measure the rate at which the receiver accepts calls. In order, they hold the current Unix
+	// second, the number of calls accepted in that second, and the number accepted in the previous second.
 	second           int64
 	accepted, before float64
 }

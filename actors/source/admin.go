@@ -43,10 +43,11 @@ func (s *Sources) Status(ctx context.Context, req *sourcev1.StatusRequest) (*sou
 	return res, err
 }
 
-// listed returns a source's problems, starting at the number from. Before format 4, problems were stored in
-// separate entities called pages. A timer moves them into the intake, the entity that holds the source's
-// progress. That timer may not have run yet, for example while a restored cluster is paused, so listed also
-// reads the pages.
+// listed returns a source's problems, starting at the given problem number.
+//
+// Before format 4, problems were stored in separate entities called pages. A timer moves the problems into
+// the intake. It may not have finished yet, for example while a restored cluster is paused, so this method
+// also reads the pages.
 func (s *Sources) listed(ctx context.Context, intake entity.Ref, in *sourcev1.Intake, from uint64) ([]*sourcev1.Problem, error) {
 	list := in.GetList()
 	if list == nil {
@@ -168,8 +169,8 @@ func (s *Sources) retry(ctx context.Context, d *definition, p *sourcev1.Problem)
 		return err
 	}
 	rejectedBefore := h.report.GetOutcome() == sourcev1.Report_REJECTED && h.report.GetReplayed() && p.GetRejected()
-	// If the outcome has only now turned out to be unknown, do not send the command again, because the
-	// operator has not agreed to repeat it.
+	// If this retry has just revealed that the command's outcome is unknown, do not send the command again.
+	// The operator has not agreed to repeat a command that may have taken effect.
 	newlyUnknown := OutcomeUnknown(h.report.GetProblem()) && !OutcomeUnknown(p)
 	if rejectedBefore && !newlyUnknown && h.command != nil && bytes.Equal(h.report.GetKey(), p.GetKey()) {
 		// The entity has a rejection stored under this key, and would only replay it. Send the command

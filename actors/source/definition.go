@@ -265,8 +265,8 @@ func (s *Sources) Consequences(name, old, next string) []string {
 	case was.intake != now.intake:
 		return []string{"another tenant has its own positions and keys: what was taken already may be executed there, too"}
 	}
-	// Check the record types that either definition names. A type that appears only in the new definition can
-	// change its destination too, because it may have used the catch-all route "*" before.
+	// Check the record types of both the old and the new definition. Adding a route for a type can change
+	// where its records go, because they may have used the catch-all route "*" before.
 	for _, t := range slices.AppendSeq(slices.Collect(maps.Keys(was.routes)), maps.Keys(now.routes)) {
 		for _, r := range was.routesOf(t) {
 			sameScope := func(n *route) bool {

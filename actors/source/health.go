@@ -37,9 +37,9 @@ func (s *Sources) localFault(state *nodev1.MetaState, name string) error {
 	return nil
 }
 
-// currentFailure returns the reader's failure that is stored in the intake in, or "" if that failure is out
-// of date. It is out of date if the source has no running reader, because it is paused or takes webhooks.
-// However, a paused source still reports a failure that has stopped it until an operator chooses a position.
+// currentFailure returns the reader's failure that is stored in the intake. It returns "" if the source is
+// paused or takes webhooks, because no reader is running and the failure is out of date. The exception is a
+// failure that has stopped the source (see isStop), which is reported even while the source is paused.
 func currentFailure(d *definition, stored *nodev1.Definition, in *sourcev1.Intake) string {
 	if d.verifier != nil || stored.GetPaused() && !isStop(in.GetFailure()) {
 		return ""

@@ -134,8 +134,8 @@ func (in *intake) send(c *sourcev1.Command, resolves *sourcev1.Problem) {
 	in.c.Emit(entity.To(c.GetKind(), c.GetId()), c)
 }
 
-// refused adds a problem for a command that its entity did not complete. If the command was an operator's
-// retry, it reopens the existing problem instead.
+// refused adds a problem for a command that the destination entity rejected or could not complete. If the
+// command was an operator's retry, it reopens the existing problem instead.
 func (in *intake) refused(p *sourcev1.Problem) error {
 	listed := in.get(p.GetNumber())
 	if listed != nil {
@@ -234,8 +234,8 @@ func (in *intake) report(r *sourcev1.Report) (*sourcev1.ReportReply, error) {
 		} else if own.GetNumber() != listed.GetProblem() {
 			in.resolve(own, sourcev1.Problem_DUPLICATE)
 		} else if isOpen(own) && OutcomeUnknown(r.GetProblem()) && !OutcomeUnknown(own) {
-			// The listed problem does not yet say that the outcome is unknown, because the first report of
-			// that was lost. Record it now.
+			// The outcome is unknown, but the stored problem does not say so yet, because the earlier report
+			// was lost. Record it now.
 			in.update(own, r.GetProblem())
 		}
 	}

@@ -65,9 +65,9 @@ func (in *intake) useKey(c *sourcev1.Command, retried *sourcev1.Problem) keyUse 
 	return keyConflict
 }
 
-// freeForRetry reports whether an operator's retry of the problem retried may reuse key, which an earlier
-// command has used. It may if the entity refused that earlier command. If the earlier command's outcome is
-// unknown, only the retry of that same command may reuse the key.
+// freeForRetry reports whether an operator's retry of a problem may reuse an idempotency key that an earlier
+// command has used. The key is free if the entity refused that earlier command. If the earlier command's
+// outcome is unknown, only a retry of that same command may reuse the key.
 func (in *intake) freeForRetry(key []byte, seen *sourcev1.SeenKey, retried *sourcev1.Problem) bool {
 	if OutcomeUnknown(retried) && bytes.Equal(key, retried.GetKey()) {
 		return true
@@ -82,9 +82,9 @@ func (in *intake) markKeyRefused(key []byte, problem uint64) {
 	}
 }
 
-// ageKeys advances KeyClock, the clock by which stored idempotency keys expire, and removes keys that have
-// expired. adding is the number of keys that the caller is about to store. ageKeys removes at most two more
-// than that, which bounds its work and still lets the table shrink.
+// ageKeys advances KeyClock, the clock by which stored idempotency keys expire, and removes expired keys. If
+// the caller is about to store n keys, it passes n, and ageKeys removes at most n+2. That bounds the work and
+// still lets the table shrink.
 func (in *intake) ageKeys(adding int) {
 	if in.GetRetention() == nil {
 		return

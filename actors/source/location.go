@@ -71,7 +71,7 @@ type message struct {
 	connectors.Record
 	body    *commandjson.Value
 	badBody error
-	// The field webhook is set if the record is a webhook, whose header names are in lower case. The field
+	// webhook is set if the record is a webhook. Its header names are then in lower case.
 	// embedded is set if a JSON string that contains a JSON object should be read as that object.
 	webhook, embedded bool
 }

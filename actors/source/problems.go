@@ -97,8 +97,7 @@ func (in *intake) store(p *sourcev1.Problem) {
 	in.listChanged = true
 }
 
-// update copies the details of latest, a new failed attempt, into the stored problem listed, and reopens that
-// problem.
+// update reopens a stored problem, and copies the details of the latest failed attempt into it.
 func (in *intake) update(listed, latest *sourcev1.Problem) {
 	if !isOpen(listed) {
 		in.List.Open++

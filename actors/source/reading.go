@@ -72,7 +72,7 @@ func (s *Sources) Run(ctx context.Context) {
 }
 
 // Behind returns the name of a running source that this node has not yet read to its end, or "" if there is
-// none. It considers a source only if the function among returns true for the source's intake entity.
+// none. It considers only the sources whose intake entity passes the given filter.
 func (s *Sources) Behind(among func(entity.Ref) bool) string {
 	state := s.cfg.Meta()
 	for _, name := range slices.Sorted(maps.Keys(state.GetSources())) {
@@ -184,8 +184,8 @@ func failureOf(name string, err error) string {
 const stopMark = "stopped: "
 
 // isStop reports whether a stored failure has stopped the source until an operator lets it continue. Such a
-// failure is marked in its text instead of in a field, so that every format can store it. The second text
-// that isStop looks for is the one that version 0.2.0 wrote.
+// failure is marked in its text instead of in a field, so that every format can store it. isStop also
+// recognizes the wording that version 0.2.0 used for these failures.
 func isStop(failure string) bool {
 	return strings.HasPrefix(failure, stopMark) || strings.Contains(failure, " is not the one that was read so far")
 }

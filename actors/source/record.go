@@ -53,9 +53,8 @@ func recordOf(p *sourcev1.Problem) connectors.Record {
 	return r
 }
 
-// convert translates the record r into a command, or into a problem if that fails. It returns neither if the
-// record is ignored. Unless the argument extended is true, the results have only the fields that nodes of
-// format 3 know.
+// convert translates a record into a command, or into a problem if that fails. It returns neither if the
+// record is ignored. If the last argument is false, the results omit the fields that were added in format 4.
 func (d *definition) convert(r connectors.Record, limits Limits, extended bool) (*sourcev1.Command, *sourcev1.Problem) {
 	t, err := d.translate(r, limits)
 	if err != nil {

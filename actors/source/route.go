@@ -40,8 +40,8 @@ type route struct {
 	legacy  bool
 }
 
-// fields says where in a record the command's fields are. Either all is the location of one object that holds
-// them, or each maps every field's name to its own location.
+// fields says where in a record the command's fields are. It has two forms: the location of one object that
+// holds all the fields, or a map from each field's name to its own location.
 type fields struct {
 	all  location
 	each map[string]location
@@ -54,7 +54,8 @@ func (f *fields) UnmarshalJSON(text []byte) error {
 	return json.Unmarshal(text, &f.all)
 }
 
-// condition requires a record to have one of the values at a location. A null matches a missing value.
+// condition requires the value at a location in a record to equal one of the listed values. A null in the
+// list also matches a missing value.
 type condition struct {
 	at     location
 	values []commandjson.Value

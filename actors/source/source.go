@@ -51,9 +51,9 @@ type Limits struct {
 	Rows, Entries int
 }
 
-// record returns the maximum size of one record in bytes, which is also the size at which a batch is closed.
-// It is a quarter of Message, because the last record added to a nearly full batch brings both a command and
-// a copy of the record, and the batch must still fit in one message.
+// record returns the maximum size of one record in bytes, which is a quarter of Message. A batch is closed
+// when it reaches the same size. The last record can then still add both its command and a copy of itself
+// without making the batch exceed Message.
 func (l Limits) record() int { return l.Message / 4 }
 
 // batch returns the maximum number of records in a batch.

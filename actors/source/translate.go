@@ -27,9 +27,9 @@ type translation struct {
 	command   *anypb.Any
 }
 
-// translate converts a record to its command. It checks the command's size and the entity's id here, and
-// returns an error if they are invalid. Otherwise one bad record would make the intake refuse its whole
-// batch, and block the source.
+// translate converts a record to its command. It returns an error if the command is too large or the entity's
+// id is invalid. Without these checks, one bad record would make the intake refuse its whole batch, which
+// would block the source.
 func (d *definition) translate(record connectors.Record, limits Limits) (t translation, err error) {
 	if record.Err != nil {
 		return t, record.Err

@@ -49,8 +49,8 @@ func (w *replyWait) stop() {
 
 func (rs *replies) waited() bool { return len(rs.waits) > 0 }
 
-// find returns the reply that is pending under a key, or that a commit in flight completes. The result has a
-// nil timer if there is none.
+// find returns the pending reply for an idempotency key. A reply counts as pending until the commit that
+// completes it has succeeded. If there is no such reply, the result's timer is nil.
 func (rs *replies) find(id keyID) (r namedReply, err error) {
 	if rs.count+len(rs.closing) == 0 {
 		return r, nil

@@ -99,10 +99,10 @@ func (sc *sinkCaller) deliver(c *admission.Call, d *Delivery) {
 	sc.carryOut(d.source, a.cfg.Sinks.Begin(ledger, events), []*admission.Call{c})
 }
 
-// carryOut performs the step that the sink has chosen for the lane from the emitter source. It first proposes
-// the step's changes to the ledger, if any. If the step has an attempt, it then starts the call to the
-// external system. Otherwise it fails the waiting deliveries with the step's error or refusal, or continues
-// with their next events.
+// carryOut performs the step that the sink has chosen for one emitter's lane. It first proposes the step's
+// changes to the ledger, if any. If the step has an attempt, it then starts the call to the external system.
+// If the step has an error or a refusal instead, it fails the waiting deliveries. Otherwise it continues with
+// their next events.
 func (sc *sinkCaller) carryOut(source entity.Ref, step sink.Step, waiting []*admission.Call) {
 	a := sc.a
 	s, err := a.inbox.lane(source)
@@ -132,7 +132,7 @@ func (sc *sinkCaller) carryOut(source entity.Ref, step sink.Step, waiting []*adm
 	}
 }
 
-// startCall calls the receiver once the ledger that records the attempt is committed. The call uses the
+// startCall calls the external system once the attempt has been committed to the ledger. The call uses the
 // leadership's context instead of the delivery's, because its result is needed even if the delivery times
 // out.
 func (sc *sinkCaller) startCall(out *outCall) {

@@ -179,8 +179,9 @@ func (t pinnedTables) First(from, to string) (*entity.Entry, error) {
 // maxPin limits how long a query may read tables, because the shard file cannot grow while it is pinned.
 const maxPin = 2 * time.Second
 
-// runPinned runs a query on the state and the tables of one version, which is at least minimum. The store
-// holds everything that the activation knew to be committed, so the read remains linearizable.
+// runPinned runs a query on a snapshot of the entity's state and tables, taken from the store. It fails if
+// the snapshot's version is below minimum. The store already holds every commit that the activation has seen
+// succeed, so the read remains linearizable.
 func (q *Query) runPinned(minimum uint64) (result proto.Message, version uint64, err error) {
 	store := q.node.storeOf(q.shard)
 	if store == nil {

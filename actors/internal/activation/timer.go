@@ -32,7 +32,7 @@ const (
 	timerCommands = "timer "
 	// maxTimers limits the number of timers that deleting an entity may cancel.
 	maxTimers = 100_000
-	// reserveHint is appended to the reason when a stored message has an unknown field.
+	// reserveHint is appended to the error text when a stored message has an unknown protobuf field.
 	reserveHint = " (if the field was removed, reserve its number)"
 )
 
@@ -71,8 +71,8 @@ type timers struct {
 	pending map[string]pendingTimer // the timers that commits in flight have changed
 }
 
-// timerChanges holds the timers that a decision sets or removes, by name. A nil timer is a removal. The field
-// names lists the timers in the order of the commit's mutations.
+// timerChanges holds the timers that a decision sets or removes. byName maps each name to its new timer, or
+// to nil for a removal. The slice lists the same names in the order of the commit's mutations.
 type timerChanges struct {
 	names   []string
 	byName  map[string]*recordv1.Timer
@@ -114,8 +114,8 @@ func (t *timers) get(name string) (*recordv1.Timer, error) {
 	return t.a.shard.Store.Timer(t.a.ref, name)
 }
 
-// compose adds a handler's changes of timers to a commit. It first rearms or removes the timer that has
-// fired, if any, so the handler's own change of that timer takes precedence.
+// compose adds a handler's timer changes to a commit. If a timer has fired, compose first rearms or removes
+// it, so that the handler can override that by setting or cancelling the same timer.
 func (t *timers) compose(commit *recordv1.Commit, d *decision, from origin) error {
 	a := t.a
 	changes := &timerChanges{}
@@ -271,8 +271,8 @@ func (t *timers) rearmed(fired *firedTimer, commit *recordv1.Commit, now time.Ti
 	}
 	timer := proto.CloneOf(fired.timer)
 	timer.Due, timer.Next, timer.Attempts, timer.Reason = fired.following, fired.following, 0, fired.rejection
-	// Set SetAt to now, unless it lies in the future. A future SetAt shows that a fast clock set the timer,
-	// and that problem must still be reported after an operator has fired the timer by hand.
+	// Never move SetAt backwards. A SetAt in the future shows that the timer was set by a clock that ran
+	// ahead. That problem must still be reported after an operator has fired the timer by hand.
 	timer.SetAt = max(timer.GetSetAt(), now.UnixNano())
 	timer.Set, timer.Term = commit.GetBaseVersion()+1, t.a.leadership.Term()
 	return timer
@@ -339,7 +339,7 @@ type firedTimer struct {
 	// following is the time of the next occurrence, or 0 if the timer does not repeat.
 	following int64
 	key       keyID  // the key under which its command's outcome is stored
-	skipped   int64  // how overdue the oldest skipped occurrence is, or 0 if none is skipped
+	skipped   int64  // the age in nanoseconds of the oldest skipped occurrence, or 0 if none is skipped
 	crashed   bool   // set if its handler has crashed the process
 	rejection string // the reason, if its command was rejected
 }
@@ -425,8 +425,8 @@ func tooEarly(timer *recordv1.Timer, term uint64, now time.Time, skew time.Durat
 	return now.UnixNano() < timerqueue.EarliestFiring(timer, term, skew)
 }
 
-// postpone leaves a due timer unfired, so that it is tried again later. It commits reason to the timer for
-// operators to see, unless the timer already has that reason.
+// postpone leaves a due timer unfired, so that it is tried again later. It stores the given reason in the
+// timer for operators to see, unless the timer already has that reason.
 func (t *timers) postpone(c *admission.Call, fired *firedTimer, reason string) {
 	reason = truncate.UTF8(reason, t.a.cfg.Limits.Text)
 	if fired.timer.GetReason() == reason {
@@ -550,9 +550,9 @@ func (t *timers) unfired(c *admission.Call, fired *firedTimer, now time.Time, er
 		return
 	}
 	if mustWait(err) {
-		// The error is transient. Store it as the timer's reason only if the timer is late and has no reason
-		// from an earlier attempt to fire this occurrence. The text may differ at each attempt, and each
-		// change would cost a commit.
+		// The error is transient. Store it as the timer's reason only once per occurrence, and only if the
+		// timer is late. The error's text may differ at each attempt, and storing each one would cost a
+		// commit.
 		if reason := fired.timer.GetReason(); now.UnixNano()-fired.timer.GetDue() > int64(timerqueue.LateAfter) &&
 			(reason == "" || strings.HasPrefix(reason, timerqueue.RejectedPrefix)) {
 			t.postpone(c, fired, err.Error())
@@ -578,8 +578,8 @@ func (t *timers) awaitUpgrade(c *admission.Call, fired *firedTimer, now time.Tim
 	t.fail(c, fired, now, reason, true)
 }
 
-// conclude proposes the commit of a timer that has fired. If the decision has no timer changes yet, conclude
-// rearms or removes the timer.
+// conclude proposes the commit of a timer that has fired. It first adds the rearming or removal of the timer
+// to the commit, unless compose has already done so.
 func (t *timers) conclude(c *admission.Call, d *decision, commit *recordv1.Commit, late int64) {
 	a := t.a
 	fired := d.fired

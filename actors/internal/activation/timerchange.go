@@ -36,7 +36,7 @@ func (t *timers) change(c *admission.Call, req *nodev1.ChangeTimerRequest) {
 	t.replace(c, req.GetName(), timer, nil)
 }
 
-// reset moves a repeating timer back to the first occurrence of its series after now.
+// reset reschedules a repeating timer to its first occurrence after the current time.
 func (t *timers) reset(c *admission.Call, name string, timer *recordv1.Timer) {
 	now := t.a.cfg.Clock().UnixNano()
 	timer = proto.CloneOf(timer)

@@ -82,8 +82,8 @@ func (s *System) Actors() (n int) {
 	return n
 }
 
-// spawner holds actor.Props that are reused for one actor after another. That is safe because no actor is
-// ever restarted, so the producer is called only during the spawn.
+// spawner holds actor.Props that are reused for one child actor after another. That is safe because a child
+// actor is never restarted, so the producer is called only during the spawn.
 type spawner struct {
 	props *actor.Props
 	next  actor.Actor

@@ -16,8 +16,8 @@ type Call struct {
 	Ref entity.Ref
 	// Work is the request. The activation chooses its action by the type of this value.
 	Work any
-	// Caller (which may be nil) and Deadline tell whether the caller is still waiting. Once the work has
-	// begun, it is completed regardless.
+	// Caller is the caller's context, or nil. Together with Deadline, it tells whether the caller is still
+	// waiting. Work that has begun is completed even if the caller has left.
 	Caller   context.Context //nolint:containedctx // a call is one request
 	Deadline time.Time
 	Size     int64         // in bytes, as counted by the gauges
@@ -100,9 +100,9 @@ func (c *Call) EnterEntity(g *Gauge, limits *config.Limits) (full *Bound) {
 	return full
 }
 
-// EnterWait stops counting the call as work in progress, and counts it in g, a gauge of waiting calls. A long
-// wait thus cannot use up the capacity for commands. It returns the limit of g that the call would exceed, or
-// nil on success.
+// EnterWait stops counting the call as work in progress, and counts it in g, a gauge of waiting calls. Long
+// waits therefore cannot use up the capacity for commands. EnterWait returns nil on success, or the limit of
+// g that the call would exceed.
 func (c *Call) EnterWait(g *Gauge, items Bound, limits *config.Limits) (full *Bound) {
 	// Move the call unless g already counts it, which is the case if it waited in an earlier activation.
 	if c.shard != g {

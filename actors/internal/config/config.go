@@ -37,7 +37,7 @@ type Config struct {
 	// Limits are DefaultLimits if left zero.
 	Limits Limits
 	// Window returns how long a kind's idempotency keys are remembered, in log time. If it is nil or returns
-	// 0, the kind's own window applies, or else DefaultWindow.
+	// 0, the window in the kind's definition applies. If the definition has none, DefaultWindow applies.
 	Window func(kind string) time.Duration
 	// Clock is the wall clock by which commands are accepted and timers fire. The default is time.Now. It may
 	// jump, and may differ from the clocks of other nodes and of clients.
@@ -50,8 +50,8 @@ type Config struct {
 	// HoldBack is called before a lane's events are accepted. An error postpones the delivery as a transient
 	// failure. It may be nil.
 	HoldBack func(lane *nodev1.DeliverRequest) error
-	// Restore returns the restore that created the cluster, or nil if the cluster started empty. It may be
-	// nil.
+	// Restore describes the restore that created the cluster. It returns nil if the cluster was not restored.
+	// The field itself may also be nil.
 	Restore func() *nodev1.Restore
 	// Format returns the cluster's active format. If it is nil, the newest format is used.
 	Format func() uint32
@@ -87,8 +87,8 @@ type Config struct {
 	// Admit is called before every client call. If it returns an error, which must be an *entity.Error, the
 	// call is refused with it. It may be nil.
 	Admit func(shard uint32) error
-	// Capped is called before every command, which is refused if Capped returns an error. While Shed returns
-	// true, unused entities are evicted from memory at once. Both may be nil.
+	// Capped is called before every command. If it returns an error, the command is refused. Shed reports
+	// whether unused entities must be evicted from memory at once. Both fields may be nil.
 	Capped func() error
 	Shed   func() bool
 	// IdleBytes returns the memory that the idle entities of all shards may use together. It is called often,
@@ -110,8 +110,8 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// Retry is an exponential backoff from First to Most, with jitter. Steady disables the jitter, for
-// simulations that must be repeatable.
+// Retry is an exponential backoff with jitter. First is the initial delay, and Most is the longest. Steady
+// disables the jitter, for simulations that must be repeatable.
 type Retry struct {
 	First, Most time.Duration
 	Steady      bool
@@ -212,16 +212,18 @@ func (c *Config) WindowOf(def *entity.Definition) time.Duration {
 	return DefaultWindow
 }
 
-// Slack returns how far the issued_at of a kind's command may be ahead of the leader's clock. The limit is
-// generous, because the leader's clock may be the wrong one. It must stay well below the idempotency window.
-// Otherwise a key could expire while its issued_at is still recent, and new commands would be refused as too
-// old.
+// Slack returns how far a command's issued_at may be ahead of the leader's clock: a quarter of the kind's
+// idempotency window. The limit is generous, because the leader's clock may be the wrong one. But it must
+// stay well below the window, or a key could expire while its issued_at is still recent. All commands issued
+// up to that time would then be refused as too old, including new ones.
 func (c *Config) Slack(def *entity.Definition) time.Duration { return c.WindowOf(def) / 4 }
 
-// Allowance returns the clock skew of clients that is tolerated when a kind's idempotency keys expire. It is
-// added to the time up to which keys may have expired, and commands issued before the resulting time are
-// refused. A delayed command that arrives after the cancellation of its key has expired is therefore still
-// refused, provided that its client's clock is ahead by no more than the allowance.
+// Allowance returns how far a client's clock may be ahead without weakening deduplication. Commands are
+// refused as too old if they were issued before the kind's key horizon (the time up to which keys may have
+// expired). The allowance is added to that time.
+//
+// For example, a client cancels a key, the cancellation expires, and then the delayed command arrives. The
+// command is still refused, provided that the client's clock is ahead by no more than the allowance.
 func (c *Config) Allowance(def *entity.Definition) time.Duration {
 	return min(time.Minute, c.Slack(def))
 }

@@ -66,7 +66,7 @@ type Limits struct {
 	ProposalBytes int
 }
 
-// DefaultLimits returns limits that suit a node whose messages may have up to 16 MiB.
+// DefaultLimits returns limits that suit a node whose network messages may be up to 16 MiB in size.
 func DefaultLimits() Limits {
 	return Limits{
 		Command:         4 << 20,
@@ -167,8 +167,8 @@ func (l Limits) ValidRef(ref entity.Ref) bool {
 // ValidName reports whether s is valid UTF-8 of 1 to limit bytes.
 func ValidName(s string, limit int) bool { return s != "" && len(s) <= limit && utf8.ValidString(s) }
 
-// MaxKindName limits the length of a kind's name. An event may be addressed to a kind that is not defined;
-// its lane is then parked.
+// MaxKindName limits the length of a kind's name. A valid name need not belong to a defined kind: an event
+// may be addressed to an undefined kind, and its lane is then parked.
 const MaxKindName = 64
 
 // JournalEntry returns the size limit of a journal entry. It leaves room for the messages that wrap an entry

@@ -34,10 +34,10 @@ const WindowSlices = 24
 
 // Expiry returns logTime plus window, rounded up to a multiple of window/WindowSlices.
 //
-// The rounding limits the number of distinct expiry times. The store groups idempotency keys by expiry time
-// into key generations, whose length was fixed by the window that the cluster started with. Without the
-// rounding, a much longer window would spread its keys over thousands of generations, and each new key is
-// looked up in all of them.
+// The rounding limits the number of distinct expiry times. The store groups idempotency keys that expire in
+// the same interval into a key generation, and looks up each new key in all generations. The interval's
+// length is derived from the cluster's initial window, and never changes. Without the rounding, a much longer
+// window would spread its keys over thousands of generations.
 func Expiry(logTime int64, window time.Duration) int64 {
 	end, slice := Add(logTime, window), max(1, int64(window)/WindowSlices)
 	if over := end % slice; over != 0 {

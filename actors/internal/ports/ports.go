@@ -54,16 +54,15 @@ type Store interface {
 	TimerNames(ref entity.Ref, limit int) ([]string, error)
 	// ReplyTimers returns the names of the timers that hold pending replies.
 	ReplyTimers(ref entity.Ref) ([]string, error)
-	// DueTimers yields up to limit timers that are due at or before until, earliest first, starting after a
-	// position. If it yields fewer than limit, next is the time of the first later timer, or 0 if there is
-	// none.
+	// DueTimers yields up to limit timers that are due by the given time, earliest first. It starts after the
+	// given position. If it yields fewer than limit, it returns the due time of the next timer, or 0 if there
+	// is none.
 	DueTimers(after string, until int64, limit int, yield func(position string, ref entity.Ref, name string, t *recordv1.Timer)) (next int64, err error)
 	Expirable(logTime int64) (throughGeneration uint64, ok bool)
-	// KeyHorizon returns the acceptance times up to which the idempotency keys of a kind's commands may have
-	// expired. The result named dated is for commands with issued_at, and the one named undated is for
-	// commands without it. Both include the margin for clients' clock skew (see Config.Allowance). The result
-	// named shared is for the keys that were stored before format 5, whatever their kind, and does not
-	// include that margin.
+	// KeyHorizon returns three times. If a command was accepted at or before the time that applies to it, its
+	// idempotency key may have expired. The first time applies to the kind's commands with issued_at, and the
+	// second to those without it. Both include the margin for clients' clock skew (see Config.Allowance). The
+	// third applies to keys of any kind that were stored before format 5, and does not include that margin.
 	KeyHorizon(kind string) (dated, undated, shared int64)
 	// AppliedLogTime returns the log time from which a new leader would continue, and whether any
 	// idempotency keys are stored.
@@ -89,13 +88,13 @@ type Store interface {
 	// LaneFloor returns an upper bound of the sequence numbers that the removed lanes of the emitter source
 	// have used. It returns 0 if the emitter's new lanes can begin at 1.
 	LaneFloor(source entity.Ref) (uint64, error)
-	// LanesRemovedThrough returns the log time of the most recent use among all idle lanes that the shard has
-	// removed.
+	// LanesRemovedThrough returns the latest log time at which any of the shard's removed idle lanes was
+	// used.
 	LanesRemovedThrough() (int64, error)
-	// ScanIdle reads one page of the shard's lanes that have no waiting events or, if marks is set, of its
-	// applied marks. It visits up to limit of them, starting at the position from. It yields those for which
-	// idle returns true, each with the number of bytes that the store must rewrite to remove it. It returns
-	// the position of the next page, or "" at the end.
+	// ScanIdle reads one page of up to limit items, starting at the given position. The items are the shard's
+	// applied marks if marks is true, and otherwise its lanes that have no waiting events. ScanIdle yields
+	// each item for which idle returns true, with the number of bytes that the store must rewrite to remove
+	// it. It returns the position of the next page, or "" at the end.
 	ScanIdle(marks bool, from string, limit int, idle func(source, destination entity.Ref, usedAt int64) bool,
 		yield func(lane *recordv1.IdleLane, rewritten int)) (string, error)
 }

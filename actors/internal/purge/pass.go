@@ -78,8 +78,8 @@ func (p *pass) plan() error {
 	}
 	var due []entity.Ref
 	// Expire no entity while the clock is suspect, or before a restored cluster has delivered its waiting
-	// events. Still remove the queued lanes, because an emitter cannot send to a destination while its old
-	// lane there is closed but not yet removed.
+	// events. The queued lanes are removed even then, because a closed lane blocks new events to its
+	// destination until it is removed.
 	if err == nil && p.cfg.TimersHeld() == "" {
 		due, err = store.DueEntities(p.Leadership.LogTime(), maxPage)
 	}
@@ -164,9 +164,10 @@ func windowOf(cfg *config.Config, def *entity.Definition) time.Duration {
 	return config.DefaultWindow
 }
 
-// closeLanes removes the lanes in p.lanes in three steps. It closes them to new events, asks their
-// destinations to replace the applied marks with fence, and then deletes the lanes' records. If a step fails
-// for a lane, a later pass tries that lane again.
+// closeLanes removes the lanes in p.lanes in three steps. First it closes them to new events. Then it asks
+// each destination to remove its applied mark, and to store the given fence, which rejects late copies of the
+// events. Finally it deletes the lanes' records. If a step fails for a lane, a later pass tries that lane
+// again.
 func (p *pass) closeLanes(ctx context.Context, fence []byte) error {
 	if len(p.lanes) == 0 {
 		return nil
@@ -198,9 +199,9 @@ func (p *pass) closeLanes(ctx context.Context, fence []byte) error {
 			requests = append(requests, requestFor(step, name.destination, name.source))
 		}
 	}
-	// Confirm the leadership before sending the fence to the destinations. A deposed leader may have read a
-	// lane that its successor has closed. The deposed leader's fence is older than the successor's
-	// deliveries, so it would not stop late copies of them.
+	// Confirm that this node is still the leader before sending the fence. Otherwise a new leader may have
+	// sent more events on a lane and then closed it. This node's fence would be older than those deliveries,
+	// so it would not stop late copies of them.
 	if err := p.await(ctx, 1, func(_ int, done func(error)) { p.Leadership.Barrier(done) }); err != nil {
 		return err
 	}

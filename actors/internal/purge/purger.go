@@ -38,7 +38,8 @@ const (
 	maxPage = 2048
 	// maxPeers limits the number of lanes and of applied marks that one pass handles per entity.
 	maxPeers = 256
-	// minLogTimeLag and maxLogTimeLag bound how far an idle shard lets its committed log time fall behind.
+	// An idle shard commits its log time periodically (see mustCommitLogTime). The interval normally lies
+	// between minLogTimeLag and maxLogTimeLag.
 	minLogTimeLag = 2 * time.Second
 	maxLogTimeLag = 10 * time.Minute
 	// warnEvery is the interval between two log lines about a purge that keeps failing.
@@ -186,10 +187,10 @@ func (p *Purger) expireKeys() {
 	p.Leadership.Propose(rec, func(error) { p.system.Send(p.Actor, &Message{from: p}) })
 }
 
-// mustCommitLogTime reports whether an idle shard must write a record only to commit its log time. That is
-// the case if the last commit is too old and something is waiting to expire. A new leader continues from the
-// last committed log time, so without such records nothing might ever expire on an idle shard whose leader
-// changes often.
+// mustCommitLogTime reports whether an idle shard must write a record only to commit its log time. It must if
+// the last commit is too old and something is waiting to expire. A new leader continues from the last
+// committed log time. Without these records, log time could stand still on an idle shard whose leader changes
+// often, and nothing would expire.
 func (p *Purger) mustCommitLogTime(now int64) bool {
 	applied, hasKeys := p.Store.AppliedLogTime()
 	tick := p.cfg.TickInterval()

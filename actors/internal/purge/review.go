@@ -11,11 +11,10 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// The time at which an entity is due to expire or to be purged was computed by its last commit, from the
-// ExpireIdle and PurgeDeleted options that its kind had then. A deploy may have changed those options. Each
-// new leader therefore reviews the entities of the kinds that have them, one page per pass, and corrects due
-// times that are missing or too late. A due time that is too early is corrected by planEntity when it is
-// reached.
+// An entity's last commit computed when the entity is due to expire or to be purged. It used the kind's
+// ExpireIdle and PurgeDeleted options, which a deploy may have changed since. Each new leader therefore
+// reviews all entities whose kind has either option, one page per pass. It corrects due times that are
+// missing or too late. A due time that is too early is corrected by planEntity when that time comes.
 
 // maxReviewed is the number of entities that one pass reviews.
 const maxReviewed = 1024

@@ -96,9 +96,8 @@ func (p *Purger) sweepInterval() time.Duration {
 	return max(shortest/sweepsPerWindow, minPurgeRetry)
 }
 
-// endSweepPage starts the next page of the sweep after page has been processed, or ends the sweep. If page
-// had little to remove, the next one is left for the next tick, which limits the cost of scanning lanes that
-// are in use.
+// endSweepPage continues or ends the sweep after a page has been processed. If that page had little to
+// remove, the next page waits for the next tick. This limits the cost of scanning lanes that are in use.
 func (p *Purger) endSweepPage(page *sweepPage) {
 	s := &p.sweeper
 	s.cancel = nil
@@ -193,7 +192,8 @@ func (s *sweepPage) ask(ctx context.Context, shard uint32, lanes []*recordv1.Idl
 }
 
 // commit proposes a purge step and waits for its result. Proposing one step at a time lets clients' commands
-// be committed in between. end is the metric label, and says which end of the lanes is removed.
+// be committed in between. The last argument is a metric label that says which end of the lanes is removed:
+// "source" or "destination".
 func (s *sweepPage) commit(ctx context.Context, step *recordv1.Purge, end string) error {
 	result := make(chan error, 1)
 	s.Leadership.Propose(&recordv1.Record{Body: &recordv1.Record_Purge{Purge: step}}, func(err error) { result <- err })
@@ -235,9 +235,9 @@ func (p *Purger) findRemoved(c *admission.Call, lanes []*recordv1.IdleLane) {
 		return
 	}
 	step.Fence = p.sender.NewFence(p.Leadership)
-	// Confirm the leadership before answering. A deposed leader may not know of a new lane, or may have seen
-	// its successor remove one. Its fence would be older than the successor's deliveries, and would not stop
-	// late copies of them.
+	// Confirm that this node is still the leader before answering. Otherwise a lane may be absent here only
+	// because a new leader has just created it. Or the new leader may have used and removed the lane, and
+	// this node's fence would be too old to stop late copies of those deliveries.
 	p.Leadership.Barrier(func(err error) {
 		if err != nil {
 			c.Refuse(err)

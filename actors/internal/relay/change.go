@@ -19,11 +19,12 @@ type Change struct {
 	Err    error // the commit result
 }
 
-// SkipAtDestination makes the destination of a lane mark the lane's first event as applied and skipped. Call
-// it before committing the skip to the lane's record at the emitter. Copies of the event may still be in a
-// mailbox or on the network, so only the destination can decide whether the event is applied or skipped.
-// taken is false if there is no event to mark. The state machine then either refuses the change of the lane's
-// record, or finds that the skip is already done.
+// SkipAtDestination asks a lane's destination to skip the lane's first unacknowledged event. Call it before
+// committing the skip at the emitter. Copies of the event may still be in a mailbox or on the network, so
+// only the destination can decide whether the event is applied or skipped.
+//
+// It returns false and no error if there is no such event to skip. When the caller then proposes the skip,
+// the state machine either refuses it or finds that it is already done.
 func (s *Sender) SkipAtDestination(
 	ctx context.Context, leadership ports.Leadership, store ports.Store, source, destination entity.Ref, sequence uint64,
 ) (taken bool, err error) {

@@ -149,8 +149,8 @@ func (r *relay) sent(j *job) {
 	}
 	// Ignore the position in an answer that reports a gap, because none of the events were applied.
 	if j.err == nil && !j.answer.GetGap() {
-		// Count only the events that this delivery has sent as applied. The destination may report a higher
-		// number, which it reached before a restore.
+		// Do not advance beyond the last event of this delivery. After a restore, the destination may report
+		// a higher number, because it applied those events before the restore.
 		through := min(j.answer.GetApplied(), j.last)
 		if skipped != 0 {
 			// Stop before the skipped event. The skip must be committed before that event is acknowledged, or
@@ -162,8 +162,8 @@ func (r *relay) sent(j *job) {
 	switch applied := j.answer.GetApplied(); {
 	case j.outdated.Load():
 	case errors.Is(j.err, errEventGone):
-		// The event is missing from the outbox. Reload the lane, because a later leader may have acknowledged
-		// the event. If it has not, park the lane.
+		// The event is missing from the outbox, possibly because a newer leader has acknowledged it. Reload
+		// the lane to find out, and park it if the event is still unacknowledged.
 		r.reload(l)
 		if l.state.acked < j.from {
 			r.decide(l, &verdict{sequence: j.from, park: true, reason: errEventGone.Error()})
@@ -259,9 +259,10 @@ func (r *relay) refused(l *Lane, sequence uint64, refusal *nodev1.Refusal) {
 	r.decide(l, d)
 }
 
-// awaitUpgrade treats a refusal as transient when the destination's node does not know the event's kind, type
-// or one of its fields, because that node may be the older one in a rolling upgrade. It returns false if this
-// node does not know the kind either, or if the wait has lasted too long.
+// awaitUpgrade handles a refusal by a node that does not know the event's type, one of its fields, or the
+// destination's kind. That node may not have been upgraded yet, so the refusal is treated as transient.
+// awaitUpgrade returns false instead if this node does not know the kind either, or after
+// Config.UpgradePatience.
 func (r *relay) awaitUpgrade(l *Lane, reason string) bool {
 	if r.cfg.Registry.Kind(l.to.Kind) == nil && !r.cfg.Sinks.MayBe(l.to.Kind) {
 		return false // neither node knows the kind, so the address is wrong

@@ -10,10 +10,9 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// This file holds the records that a relay writes about its lanes:
-// acknowledgements, refused attempts, parking, and operators' changes. The
-// leader commits each of them after the send that it reports and before the
-// next send that depends on it.
+// This file holds the records that a relay writes about its lanes: acknowledgements, refused attempts,
+// parking, and operators' changes. A record that reports on a delivery is committed after that delivery. A
+// later delivery that depends on the record waits until the record is committed.
 
 // written is the message that carries the commit result of a lane's record.
 type written struct {

@@ -83,9 +83,9 @@ func New(s *Sender, source Source, report bool) actor.Actor {
 // tell sends a message to the relay itself. It may be called from any goroutine.
 func (r *relay) tell(message any) { r.sender.system.Send(r.self, message) }
 
-// MaxIdleLanes limits the number of an entity's idle lanes that stay in memory. Keeping idle lanes helps an
-// entity that emits to the same destinations repeatedly. The limit is needed because other entities keep
-// emitting to new destinations.
+// MaxIdleLanes limits how many idle lanes of one entity stay in memory. Keeping them saves reads when an
+// entity emits to the same destinations repeatedly. Without a limit, an entity that always emits to new
+// destinations would use ever more memory.
 const MaxIdleLanes = 64
 
 // Receive handles one message. If the store or this package's own code fails, the relay stops, and so does
@@ -166,8 +166,8 @@ func (r *relay) work(message any) {
 }
 
 // taken decrements Counts.Relaying after the relay has handled a message from its activation. Call it only
-// after step has counted the lanes that the message made busy, so that the count does not drop to 0 in
-// between. A stopped relay leaves the count as it is, which shows that events remain to be delivered.
+// after relay.step has counted the lanes that the message made busy, or the count could briefly drop to 0. A
+// stopped relay does not decrement the count, so that the activation sees that events remain undelivered.
 func (r *relay) taken() {
 	if !r.stopped() {
 		r.Counts.Relaying.Add(-1)

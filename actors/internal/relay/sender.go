@@ -28,9 +28,9 @@ const (
 	MaxBatchLanes = 256
 	maxBatchBytes = 1 << 20
 	maxLaneEvents = 512
-	// smallLaneBytes is a lower size limit for one lane's delivery, which saves memory. It applies while the
-	// delivery is queued, and when the unanswered events of its route have used half of the route's memory
-	// budget.
+	// smallLaneBytes is a reduced size limit for one lane's delivery, which saves memory. A queued delivery
+	// holds its event in memory only up to this size. The limit also applies to all deliveries of a route
+	// whose events in flight have used half of its memory budget.
 	smallLaneBytes = 2 << 10
 )
 
@@ -86,7 +86,7 @@ type Sender struct {
 type routeKey struct {
 	shard   uint32
 	retry   bool // set for lanes whose last delivery failed or was refused
-	outside bool // set for lanes to sinks, or to other kinds that this binary does not define
+	outside bool // set for lanes whose destination is a sink, or any other kind that this binary does not define
 }
 
 // outsideTimeouts is the factor by which the timeout of a batch to sinks exceeds Config.SendTimeout.
@@ -210,7 +210,8 @@ func (s *Sender) pack(r *route) *batch {
 	return p
 }
 
-// read loads a job's events, unless it has them already, and keeps only those of the first event's epoch.
+// read loads a job's events from the store, unless the job already has them. A delivery cannot span epochs,
+// so read cuts the list off at the first event of another epoch.
 func (j *job) read(bytes int) error {
 	// Take the delivery's stamp, which orders it relative to purges (see stamp.go), before checking that the
 	// relay is running. A stopped relay must never send with a stamp that was taken after it stopped.
@@ -218,9 +219,9 @@ func (j *job) read(bytes int) error {
 	if j.relay.stopped() {
 		return context.Canceled
 	}
-	// Check in the store that the first event is still unacknowledged, now that the stamp is taken. If it
-	// were acknowledged, a purge could already have removed the lane. A stamp newer than that purge would
-	// make the destination apply the event a second time.
+	// Now that the stamp is taken, check in the store that the first event is still unacknowledged. Otherwise
+	// a purge may already have removed the lane. The stamp would then be newer than the purge's fence, so the
+	// destination would apply the event a second time.
 	stored, err := j.relay.Store.Lane(j.relay.Ref, j.to)
 	if err != nil {
 		return fmt.Errorf("read the lane: %w", err)
@@ -306,8 +307,9 @@ func (s *Sender) end(p *batch, err error) {
 // request sorts the jobs of a batch and builds its request.
 func (s *Sender) request(p *batch) *nodev1.DeliverBatchRequest {
 	jobs := p.jobs
-	// Make the lanes to one entity adjacent, so that they share a log record there. The order does not depend
-	// on which relay ran first, which keeps simulations repeatable.
+	// Group the lanes by destination entity, so that each destination can commit their events in one record.
+	// Sort by emitter within a group, so that the order does not depend on which relay ran first and
+	// simulations are repeatable.
 	slices.SortFunc(jobs, func(a, b *job) int {
 		if a.recipient != b.recipient {
 			return CompareRefs(&a.to, &b.to)

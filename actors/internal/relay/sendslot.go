@@ -12,16 +12,16 @@ const (
 	// batchDelay is the minimum time that an event waits before it is sent. The delay leaves the CPUs free to
 	// answer the clients whose commands have just been committed.
 	batchDelay = time.Millisecond
-	// After a batch is sent, the next one waits for eventInterval per event in the sent batch, but for at
-	// least minInterval and at most maxInterval. The wait lets more events share a call, a record and a sync,
-	// which leaves more capacity for commands. Waiting gains little if there are few events, and nothing if
-	// there is a backlog.
+	// The interval between two batches is eventInterval times the number of events in the first, clamped to
+	// the range from minInterval to maxInterval. Waiting lets more events share a call, a record and a sync,
+	// which leaves more capacity for commands. It gains little if there are few events. It gains nothing if
+	// there is a backlog, so the interval is then minInterval.
 	minInterval   = 4 * time.Millisecond
 	maxInterval   = 12 * time.Millisecond
 	eventInterval = time.Millisecond
-	// Each open batch of a route beyond maxOpenBatches adds batchSlowdown to the interval. A batch is open
-	// until its slowest lane is answered. With a hard limit, lanes that hang would block all others; with no
-	// limit, they would use up the streams of a connection.
+	// A batch is open until its slowest lane is answered. If a route has more than maxOpenBatches open, each
+	// extra one adds batchSlowdown to the interval. A hard limit would let hanging lanes block all others.
+	// With no limit at all, hanging lanes would use up the streams of a connection.
 	maxOpenBatches = 32
 	batchSlowdown  = 500 * time.Microsecond
 )
@@ -53,10 +53,10 @@ func (s *Sender) plan(r *route) {
 	s.schedule(d, time.Duration(max(0, r.open-maxOpenBatches))*batchSlowdown)
 }
 
-// slotOf returns the sendSlot that schedules the next batch of the route r. Routes to shards with the same
-// leader share a slot, so that their batches go out in one call. A route uses a slot of its own if bundling
-// is not available, if the leader is unknown, or if the route has so many unanswered batches that it must be
-// slowed down, which would delay the other routes.
+// slotOf returns the sendSlot that schedules a route's next batch. Routes to shards with the same leader
+// share a slot, so that their batches go out in one call. A route uses its own slot if bundling is not
+// available or the leader is unknown. It also does so if it has more than maxOpenBatches open, so that
+// slowing it down does not delay other routes.
 func (s *Sender) slotOf(r *route) *sendSlot {
 	if s.bundler == nil || r.open > maxOpenBatches || s.cfg.Format() < format.Bundles {
 		return &r.alone

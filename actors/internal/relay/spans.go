@@ -11,8 +11,8 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// sendSpans starts a span for each traced event of a delivery, at the event's index. It returns nil if no
-// event is traced.
+// sendSpans starts a span for each traced event of a delivery. Element i of the result is the span of
+// events[i], or nil. The result is nil if no event is traced.
 func (s *Sender) sendSpans(j *job, events []*recordv1.Row) []trace.Span {
 	if s.cfg.Tracer == nil {
 		return nil

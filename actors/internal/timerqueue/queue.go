@@ -38,8 +38,8 @@ const (
 	timerPage = 128
 	// retryTimer is the delay before a refused firing, or a pass that could not start, is tried again.
 	retryTimer = time.Second
-	// slowTimers is how long a pass over the due timers may be stalled because too many are still firing.
-	// After that time, it stops waiting for the entity that has the most of them (see relieve).
+	// slowTimers is how long a pass over the due timers may be stalled because too many timers are still
+	// firing. The pass then stops waiting for the entity with the most firing timers (see relieve).
 	slowTimers = time.Second
 )
 
@@ -64,9 +64,9 @@ type Queue struct {
 	again        bool      // set if another pass must follow this one
 	position     string
 	earliestLeft int64 // the earliest due time among the timers that the pass has not fired
-	// firing holds the timers that are firing. A timer's value is true if a pass has skipped it because it
-	// was firing. Such a timer may have been moved or set again, so another pass must follow when it has
-	// finished.
+	// firing holds the timers that are firing now. The map value is true if a pass has skipped the timer for
+	// that reason. The timer may have been moved or set again meanwhile, so another pass must follow when the
+	// firing ends.
 	firing map[timerID]bool
 	// fires counts the firing timers of each entity. slow holds the entities that relieve has marked as slow.
 	// An entity's value in slow is true if a pass has skipped one of its timers.
@@ -193,9 +193,9 @@ func (t *Queue) arm(at int64) {
 	t.wake = time.AfterFunc(time.Unix(0, at).Sub(t.cfg.Clock()), func() { t.tell(&timerDue{inTerm{t.Leadership}}) })
 }
 
-// checkDue starts a pass if a timer is due. It also runs at every tick, because the clock can jump. If the
-// clock has gone back, it starts a pass at once, because the planned time may now be far away and only the
-// store knows what is due.
+// checkDue starts a pass if a timer is due. The queue calls it at the planned time, and also at every tick,
+// because the clock can jump. If the clock has gone back, checkDue starts a pass at once. The planned time
+// may then be far away, and only the store knows what is due.
 func (t *Queue) checkDue() {
 	now := t.cfg.Clock().UnixNano()
 	back := now < t.lastNow
@@ -294,7 +294,7 @@ func (t *Queue) relieve(now time.Time) {
 	t.readOn()
 }
 
-// remember records that another pass over the due timers is needed no later than the time at. conclude
+// remember records that another pass over the due timers is needed by the given time. Queue.conclude
 // schedules that pass.
 func (t *Queue) remember(at int64) {
 	if at != 0 && (t.earliestLeft == 0 || at < t.earliestLeft) {
