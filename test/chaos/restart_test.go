@@ -13,6 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
 	"writ/test/check"
 )
 
@@ -20,6 +21,21 @@ import (
 type content struct {
 	Entities, Live, Expired, Effects, Numbered, Pending, Applied uint64
 	Hash                                                         string
+}
+
+// awaitNoLanes waits until the entities have neither lanes nor applied marks.
+func (r *rig) awaitNoLanes(ctx context.Context, kind string, ids ...string) {
+	r.t.Helper()
+	for _, id := range ids {
+		req := &nodev1.InspectRequest{Entity: &recordv1.Ref{Tenant: "default", Kind: kind, Id: id}}
+		must(r.t, eventually(ctx, "removal of idle lanes", func(ctx context.Context) error {
+			seen, err := r.links.Admin(r.running()[0]).Inspect(ctx, req)
+			if out, in := len(seen.GetOutgoing()), len(seen.GetIncoming()); out+in > 0 {
+				return fmt.Errorf("%s/%s has %d lanes and %d applied marks", kind, id, out, in)
+			}
+			return err
+		}))
+	}
 }
 
 // contents audits every shard; all replicas must be equal. It waits for those that
@@ -72,7 +88,12 @@ func TestProcessRestartChangesNothing(t *testing.T) {
 	w, _ := r.load(WorkloadConfig{Seed: random.Uint64(), Clients: 8, Accounts: 40, Registers: 10, OpsPerClient: 40})
 	w.Run(ctx)
 
-	// Wait until nothing changes by itself any more: all keys are expired.
+	// Wait until nothing changes by itself any more: all lanes are removed, and all keys are expired.
+	// The first pass outlasts the events in flight, which can open lanes of accounts that it has visited.
+	for range 2 {
+		r.awaitNoLanes(ctx, "account", w.Accounts()...)
+		r.awaitNoLanes(ctx, "statement", "all")
+	}
 	var before map[uint32]content
 	must(t, eventually(ctx, "expiry of all keys", func(ctx context.Context) error {
 		before = r.contents(ctx)
