@@ -93,7 +93,7 @@ func (s *Set) view() *view {
 	v := &view{state: state, sinks: map[string]*sink{}, subscribers: map[string][]*sink{}}
 	for _, name := range slices.Sorted(maps.Keys(state.GetSinks())) {
 		if s.cfg.Registry.Kind(name) != nil {
-			continue // a newer binary has a kind of this name; Describe reports the conflict
+			continue // a deploy has added a kind with this sink's name; Describe reports the conflict
 		}
 		k, stored := old.sinks[name], state.GetSinks()[name]
 		if k == nil || k.stored.GetRevision() != stored.GetRevision() || k.declared != s.Declarations().Applies(state, name) ||

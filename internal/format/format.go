@@ -12,7 +12,7 @@ const (
 	// Fingerprints is the first format in which an idempotency key may be stored with two fingerprints
 	// (hashes of its command's payload).
 	Fingerprints uint32 = 2
-	// Catalog is the first format with indexes, and in which entities have change numbers.
+	// Catalog is the first format with indexes. It also numbers each change to an entity, for change streams.
 	Catalog uint32 = 3
 	// Tables is the first format in which entities can have tables, and rejections can have details.
 	Tables uint32 = 3

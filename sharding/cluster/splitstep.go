@@ -56,7 +56,7 @@ func (c *Controller) stepSplits(ctx context.Context, state *nodev1.MetaState, se
 	changed, err = c.update(ctx, func(s *nodev1.MetaState) error {
 		p = nil
 		if s.GetVersion() != state.GetVersion() {
-			return errNothing // do nothing, because the nodes' reports may be older than this state
+			return errNothing // the meta state has changed since the nodes' reports were collected
 		}
 		p = &splitPass{c: c, s: s, seen: seen, now: now, majority: map[splitPhase]time.Time{}}
 		if err := p.run(wanted); err != nil || len(p.events) > 0 {

@@ -2,7 +2,6 @@ package chaos
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net/http"
@@ -12,7 +11,6 @@ import (
 	"testing"
 	"time"
 
-	"writ/actors/client"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -29,10 +27,9 @@ func TestProcessNemesisOfClocksAndDisks(t *testing.T) {
 		Plan(random.Uint64(), r.cluster.Nodes(), kinds, 2*len(kinds), 4*time.Second))
 }
 
-// The clock of a leader is set hours ahead and hours back, while commands come in
-// and timers wait. No command is refused for it, or waits; log time goes its way; each
-// timer fires once, and none early but those of the leader whose clock is ahead, by
-// no more than that (docs/decisions/0008).
+// The clock of a leader is set hours ahead and hours back, while commands come in and timers wait.
+// The node notices. No command is refused or delayed, log time is unaffected, and each timer fires
+// once and not early.
 func TestProcessClockSteps(t *testing.T) {
 	beside(t)
 	random := rand.New(rand.NewPCG(seed(t), 48))
@@ -65,7 +62,12 @@ func TestProcessClockSteps(t *testing.T) {
 		r.deposits(prompt, fmt.Sprintf("clock%v-", offset), 64) // of all shards
 		cancel()
 		if offset == ahead { // all timers are due by this clock
-			must(t, eventually(within(t, time.Minute), "a timer that fires early", a.begun))
+			must(t, eventually(within(t, time.Minute), "the node to notice its wrong clock", func(ctx context.Context) error {
+				if seen := r.metric(ctx, wrong, "writ_clock_offset_seconds"); seen < ahead.Seconds()/2 {
+					return fmt.Errorf("it reports an offset of %v s", seen)
+				}
+				return nil
+			}))
 		}
 		pause(ctx, time.Second)
 	}
@@ -73,28 +75,17 @@ func TestProcessClockSteps(t *testing.T) {
 	late := a.firedBy(ctx)
 	after := a.inspect(ctx)
 	elapsed := time.Since(began)
-	early, earliest := 0, time.Duration(0)
 	for id, each := range late {
 		was, is := before[id], after[id]
 		if grown := time.Duration(is.GetLogTime() - was.GetLogTime()); grown < 0 || grown > elapsed+10*time.Second {
 			t.Errorf("the log time of shard %d went on by %v within %v", is.GetShard(), grown, elapsed)
 		}
 		for _, by := range each {
-			if by >= 0 {
-				continue
-			}
-			early, earliest = early+1, min(earliest, by)
-			if was.GetTerm() == is.GetTerm() && is.GetLeader() != wrong {
+			// An offset of up to two seconds is tolerated, and only the wrong node has one.
+			if tolerated := is.GetLeader() == wrong || was.GetTerm() != is.GetTerm(); by < -2*time.Second || by < 0 && !tolerated {
 				t.Errorf("a timer of alarm %s, in a shard that %s leads, fired %v early", id, is.GetLeader(), -by)
 			}
 		}
-	}
-	t.Logf("%d of %d timers fired early, by at most %v", early, a.entities*timersEach, -earliest)
-	if -earliest > ahead {
-		t.Errorf("a timer fired %v early, the clock was ahead by %v", -earliest, ahead)
-	}
-	if early == 0 {
-		t.Error("no timer fired early: the clock was not ahead, and the run proves nothing")
 	}
 	stop()
 	wg.Wait()
@@ -105,16 +96,6 @@ func TestProcessClockSteps(t *testing.T) {
 	}
 	a.fired(ctx) // a second firing would have come by now
 	r.verify(w, hedge)
-}
-
-// begun wants a timer to have fired, of any alarm: leaderships move.
-func (a *alarms) begun(ctx context.Context) error {
-	for i := range a.entities {
-		if state, err := a.rig.client.Read(ctx, "alarm", fmt.Sprint(i), client.ReadOptions{}); err != nil || state.Version > 1 {
-			return err
-		}
-	}
-	return errors.New("none has fired")
 }
 
 // inspect asks for all alarms, at a node for one after the other.

@@ -315,9 +315,9 @@ func (in *inbox) apply(s *inboundLane, event *recordv1.Row, span trace.Span) (*n
 	return nil, nil
 }
 
-// derived returns the origin for the events that are emitted while event is handled. The new events get their
-// ids from this entity's own counters, not from the id of their parent. That is safe because the parent is
-// applied only once, so a redelivery cannot emit them again.
+// derived returns the origin for the events that a handler emits while it handles the given event. The new
+// events are numbered by this entity's own counters. That is safe because the given event is applied only
+// once, so its redelivery cannot emit them again.
 func derived(event *recordv1.Row) origin {
 	from := origin{
 		acceptedAt: event.GetAcceptedAt(),

@@ -94,7 +94,7 @@ func (s *Sender) fill(d *sendSlot) (batches []*batch) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	routes, events, backlog := d.routes, 0, false
-	d.routes = nil // pack releases the lock, and routes that join meanwhile take the next call
+	d.routes = nil // s.pack releases the lock; routes that are added meanwhile are sent in the next call
 	for _, r := range routes {
 		p := s.pack(r)
 		events, backlog = max(events, p.events), backlog || p.events >= MaxBatchLanes || p.bytes >= maxBatchBytes/2
