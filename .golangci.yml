@@ -1,7 +1,7 @@
 # Correctness rules, and the import rules between the layers that docs/concepts/architecture.md describes.
 version: "2"
 run:
-  timeout: 10m
+  timeout: 30m # it shares two cores with the chaos tests
 linters:
   default: none
   enable: # alphabetical

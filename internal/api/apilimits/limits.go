@@ -98,10 +98,12 @@ func (l Limits) Validate() error {
 const (
 	// MaxHeaderBytes limits the headers of a request, which carry the key, the token and the trace context.
 	MaxHeaderBytes = 16 << 10
-	// StreamWindow and ConnectionWindow are fixed flow-control windows, in bytes. gRPC's dynamic windows
+	// StreamWindow is the fixed flow-control window of one stream, in bytes. gRPC's dynamic windows
 	// send a ping for almost every call on an otherwise idle connection, which costs two more messages
 	// and wake-ups on each side.
-	StreamWindow, ConnectionWindow = 1 << 20, 4 << 20
+	StreamWindow = 1 << 20
+	// ConnectionWindow is the fixed flow-control window of a whole connection, in bytes.
+	ConnectionWindow = 4 << 20
 	// MinPingInterval is the shortest interval at which the server accepts keepalive pings.
 	MinPingInterval = 5 * time.Second
 )
