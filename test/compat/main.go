@@ -30,13 +30,14 @@ type promise struct {
 // public lists what CHANGELOG.md promises.
 func public() []promise {
 	return []promise{
-		{pattern: "writ/actors", only: []string{"Limits", "DefaultLimits"}},
+		{pattern: "writ/actors", only: []string{"Limits", "DefaultLimits"}, movedTo: "writ/actors/internal/config"},
 		{pattern: "writ/actors/account"},
 		{pattern: "writ/actors/client"},
 		{pattern: "writ/actors/entity"},
 		{pattern: "writ/actors/entitytest"},
-		{pattern: "writ/actors/gateway", only: []string{"Limits", "DefaultLimits"}, movedTo: "writ/internal/api/apilimits"},
-		{pattern: "writ/actors/keys", only: []string{"TLS"}, movedTo: "writ/internal/security/keys"}, // as node.TLSConfig
+		{pattern: "writ/actors/gateway"},
+		{pattern: "writ/internal/api/gateway", only: []string{"Limits", "DefaultLimits"}, movedTo: "writ/internal/api/apilimits"},
+		{pattern: "writ/internal/security/keys", only: []string{"TLS"}}, // as node.TLSConfig
 		{pattern: "writ/cmd/node/cli"},
 		{pattern: "writ/cmd/node/node"},
 		{pattern: "writ/cmd/node/nodetest"},
