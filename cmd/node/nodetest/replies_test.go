@@ -126,7 +126,7 @@ func TestPendingKeyAcrossAFailover(t *testing.T) {
 	awaitIdle(1)
 	cluster := adminclient.NewCluster(adminclient.Config{Addresses: []string{c.Addresses(nodes[0]).GRPC}})
 	defer cluster.Close()
-	for key, want := range map[string]string{"k": "The reply is pending until", "short": "has not undone", "": `with key "k" is pending`} {
+	for key, want := range map[string]string{"k": "The reply is pending until", "short": "do not send it with a new key", "": `with key "k" is pending`} {
 		about := &recordv1.EventId{Source: &recordv1.Ref{Tenant: "default", Kind: "gate", Id: "g"}}
 		text := wait.For(t, func(ctx context.Context) (string, error) {
 			var out strings.Builder
