@@ -15,8 +15,8 @@ import (
 	"time"
 )
 
-// timeout bounds one run of a test binary. Running out of time never counts as catching a mutant,
-// because a starved test would do so too.
+// timeout bounds one run of a test binary. A timeout alone does not count as catching a mutant,
+// because a starved test would time out too.
 const timeout = 3 * time.Minute
 
 // repeats is how often a failed seed is run again. Some seeds have several histories, so not every
@@ -83,14 +83,10 @@ func anchor(tests string) string { return "^" + strings.ReplaceAll(tests, "|", "
 // judge runs the tests with the mutant enabled, and requires the expected failure.
 func (c trial) judge(t *testing.T, binary, baseline string) {
 	t.Helper()
-	if line := c.Failure.FindString(baseline); line != "" && os.Getenv("RECORD") == "" {
+	if line := c.Failure.FindString(baseline); line != "" {
 		t.Fatalf("the expected failure %q also matches a passing run: %s", c.Failure, line)
 	}
 	output, err := run(t, binary, c.Package, c.mutant, "-test.v", "-test.failfast", "-test.run", anchor(c.Tests))
-	if dir := os.Getenv("RECORD"); dir != "" {
-		_ = os.WriteFile(filepath.Join(dir, c.mutant+"@"+strings.ReplaceAll(c.Package+" "+c.Tests, "/", "_")), []byte(output), 0o600)
-		_ = os.WriteFile(filepath.Join(dir, "base@"+strings.ReplaceAll(c.Package, "/", "_")), []byte(baseline), 0o600)
-	}
 	switch {
 	case err == nil && strings.Contains(output, "--- SKIP"):
 		t.Errorf("%s was skipped:\n%s", c.Tests, output)

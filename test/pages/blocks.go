@@ -76,7 +76,7 @@ func (b *Block) place(info string) (typed bool, err error) {
 		b.Machine = words[1]
 		return true, nil
 	}
-	return false, fmt.Errorf("line %d: the block's info string is %q: \"sh\" and \"sh host2\" are run; text, json, yaml, go, js, sql and mermaid are shown",
+	return false, fmt.Errorf("line %d: the block's info string is %q: \"sh\" and \"sh host2\" are run; text, json, yaml, go, js, ts, sql and mermaid are shown",
 		b.Line-1, info)
 }
 
