@@ -22,7 +22,7 @@ var (
 	fence   = regexp.MustCompile("^( *)(```+|~~~+) *(.*?) *$")
 	machine = regexp.MustCompile(`^host[1-9]$`)
 	// shown matches the languages of blocks that are only displayed, and never run.
-	shown     = regexp.MustCompile(`^(text|json|yaml|go|js|sql|mermaid)$`)
+	shown     = regexp.MustCompile(`^(text|json|yaml|go|js|ts|sql|mermaid)$`)
 	interrupt = regexp.MustCompile(`\b(?:End|Press|Stop)\b[^.]*\bCtrl-C\b`)
 	// server matches a command that starts a node in the foreground. Its only "&" may be in a redirection.
 	server = regexp.MustCompile(`^(?:\S*/)?(?:writ|go run \S+) +(?:serve|dev)\b(?:[^&]|>&)*$`)
