@@ -28,7 +28,7 @@ func TestConfigInvalid(t *testing.T) {
 		{"defaults", func(*actors.Config) {}, ""},
 		{"no registry", func(c *actors.Config) { c.Registry = nil }, "registry"},
 		{"no transport", func(c *actors.Config) { c.Courier = nil }, "Courier"},
-		{"negative timeout", func(c *actors.Config) { c.SendTimeout = -1 }, "send timeout"},
+		{"negative timeout", func(c *actors.Config) { c.SendTimeout = -1 }, "SendTimeout"},
 		{"negative attempts", func(c *actors.Config) { c.MaxAttempts = -1 }, "attempts"},
 		{"falling retry", func(c *actors.Config) { c.Retry = actors.Retry{First: 2, Most: 1} }, "retry"},
 		{"no rows", func(c *actors.Config) { c.Limits = limits(func(l *actors.Limits) { l.Rows = 0 }) }, "limit entities.Rows must"},
