@@ -534,6 +534,8 @@ linters:
       - {path: '_test\.go', linters: [gochecknoglobals, unparam]}
       # What the test kit runs is a test, not a helper.
       - {path: '_test\.go', linters: [thelper], source: 'entitytest\.World\) \{'}
+      # The steps of the pods' test are subtests, not helpers.
+      - {path: '_test\.go', linters: [thelper], source: '^\sstep\('}
       # The test kit sleeps in virtual time.
       - {path: '^actors/entitytest/', linters: [forbidigo], text: 'synctest'}
       # Commands, events and queries are declared as variables.

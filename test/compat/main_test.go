@@ -65,7 +65,8 @@ func TestChangelogListsThePublicPackages(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, p := range public() {
-		if !strings.Contains(string(changelog), "`"+p.pattern+"`") {
+		// Users reach the types of an internal package only through aliases.
+		if !strings.Contains(p.pattern, "/internal/") && !strings.Contains(string(changelog), "`"+p.pattern+"`") {
 			t.Errorf("CHANGELOG.md does not name %s", p.pattern)
 		}
 	}

@@ -249,11 +249,11 @@ func (k *kube) kubectl(w http.ResponseWriter, r *http.Request) {
 	name := args[2]
 	switch strings.TrimSpace(strings.Join(slices.Delete(args, 2, 3), " ")) {
 	case "get statefulset --ignore-not-found -o jsonpath={.metadata.generation} {.status.observedGeneration} {.spec.replicas} {.status.updateRevision}":
-		fmt.Fprintf(w, "1 1 %d %s", *k.set.Spec.Replicas, k.revision())
+		_, _ = fmt.Fprintf(w, "1 1 %d %s", *k.set.Spec.Replicas, k.revision())
 	case "get pod --ignore-not-found -o jsonpath={.metadata.labels.controller-revision-hash}":
-		fmt.Fprint(w, k.pods[name].revision)
+		_, _ = fmt.Fprint(w, k.pods[name].revision)
 	case `get pod --ignore-not-found -o jsonpath={.status.conditions[?(@.type=="Ready")].status}`:
-		fmt.Fprint(w, map[bool]string{true: "True", false: "False"}[k.ready(name)])
+		_, _ = fmt.Fprint(w, map[bool]string{true: "True", false: "False"}[k.ready(name)])
 	case "delete pod --ignore-not-found":
 		k.replace(name)
 	default:
@@ -270,7 +270,7 @@ func forward(w http.ResponseWriter, r *http.Request, addr string) {
 		return
 	}
 	context.AfterFunc(r.Context(), func() { _ = listener.Close() })
-	fmt.Fprintf(w, "Forwarding from %s -> 7400\n", listener.Addr())
+	_, _ = fmt.Fprintf(w, "Forwarding from %s -> 7400\n", listener.Addr())
 	_ = http.NewResponseController(w).Flush() // if it fails, the request has ended
 	for {
 		local, err := listener.Accept()
@@ -278,7 +278,7 @@ func forward(w http.ResponseWriter, r *http.Request, addr string) {
 			return
 		}
 		go func() {
-			defer local.Close()
+			defer func() { _ = local.Close() }()
 			remote, err := net.Dial("tcp", addr)
 			if err != nil {
 				return
