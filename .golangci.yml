@@ -41,7 +41,7 @@ linters:
           files:
             - "**/actors/entity/*.go"
             - "!$test"
-          allow: [$gostd, google.golang.org/protobuf, writ/internal/util/cron$, writ/internal/commandjson$, writ/internal/entityext$, writ/proto/writ/sink/v1$]
+          allow: [$gostd, google.golang.org/protobuf, writ/internal/util/cron$, writ/internal/commandjson$, writ/internal/entityext$, writ/proto/writ/app/v1$, writ/proto/writ/sink/v1$]
           deny: [{pkg: net, desc: entity only declares types}]
         proto: # Generated code.
           list-mode: lax
@@ -68,12 +68,13 @@ linters:
             - "**/internal/metachange/*.go"
             - "**/internal/platform/**"
             - "**/internal/scaffold/*.go"
+            - "**/sdk/*.go"
             - "**/internal/util/**"
             - "!$test"
           allow: [
             writ/actors/entity$, writ/internal/fault$, writ/internal/format$,
             writ/internal/platform/, writ/internal/util/,
-            writ/proto/,
+            writ/proto/, writ/sdk$,
           ]
           deny: *other-layers
         journal: # Journals and projections inside an entity's turn, without I/O.
@@ -81,7 +82,42 @@ linters:
           files:
             - "**/internal/journal/*.go"
             - "!$test"
-          allow: [$gostd, writ/actors/entity$, writ/proto/writ/journal/v1$, google.golang.org/protobuf]
+          allow: [$gostd, writ/actors/entity$, writ/internal/entityext$, writ/proto/writ/journal/v1$, google.golang.org/protobuf]
+        apps: # Manifests, and the kinds that are deployed at run time.
+          list-mode: strict
+          files:
+            - "**/internal/apps/**"
+            - "!$test"
+          allow: [
+            $gostd, writ/actors/entity$, writ/internal/apps/, writ/internal/entityext$, writ/internal/format$, writ/internal/remote$, writ/proto/,
+            github.com/bufbuild/protocompile, google.golang.org/protobuf,
+          ]
+        remote: # The worker protocol, and the node's side of it.
+          list-mode: strict
+          files:
+            - "**/internal/remote/*.go"
+            - "**/internal/workerproto/*.go"
+            - "!$test"
+          allow: [
+            $gostd, writ/actors/entity$, writ/internal/commandjson$, writ/internal/entityext$, writ/internal/util/,
+            writ/internal/workerproto$, writ/proto/writ/sink/v1$, google.golang.org/protobuf,
+          ]
+        worker: # The Go worker. Its dependencies become those of every user.
+          list-mode: strict
+          files:
+            - "**/actors/worker/*.go"
+            - "!$test"
+          allow: [
+            $gostd, writ/actors/entity$, writ/internal/apps/manifest$, writ/internal/entityext$, writ/internal/platform/socket$,
+            writ/internal/util/, writ/internal/workerproto$, writ/proto/writ/sink/v1$, google.golang.org/protobuf,
+          ]
+        jobs: # Batch jobs reach entities only through the functions in their configuration.
+          list-mode: lax
+          files:
+            - "**/internal/jobs/*.go"
+            - "!$test"
+          allow: [writ/actors/entity$, writ/internal/entityext$, writ/internal/format$, writ/internal/lineage$, writ/internal/util/, writ/proto/]
+          deny: *other-layers
         kindschema: # The description of a kind that nodes and "writ check" share.
           list-mode: strict
           files:
@@ -194,7 +230,7 @@ linters:
             - "**/actors/sink/*.go"
             - "!$test"
           allow: [
-            $gostd, writ/actors/entity$, writ/connectors$, writ/internal/definitions$, writ/internal/fault$,
+            $gostd, writ/actors/entity$, writ/connectors$, writ/internal/definitions$, writ/internal/entityext$, writ/internal/fault$,
             writ/internal/format$, writ/internal/lineage$, writ/internal/platform/, writ/internal/util/,
             writ/proto/, google.golang.org/protobuf,
           ]
@@ -254,6 +290,7 @@ linters:
           allow: [
             writ/actors/entity$, writ/internal/api/dial$, writ/internal/api/gateway$, writ/internal/api/mesh$, writ/internal/api/mux$,
             writ/internal/api/apilimits$, writ/internal/api/auth$, writ/internal/api/grpcerr$, writ/internal/api/header$,
+            writ/internal/remote$, writ/internal/workerproto$,
             writ/internal/api/admission$, writ/internal/api/route$, writ/internal/entityext$,
             writ/internal/catalogjson$, writ/internal/commandjson$, writ/internal/fault$, writ/internal/format$, writ/internal/lineage$,
             writ/internal/platform/, writ/internal/util/, writ/internal/security/tlsnet$,
@@ -267,7 +304,8 @@ linters:
             - "**/actors/source/*.go"
             - "!$test"
           allow: [
-            writ/actors/entity$, writ/connectors$, writ/connectors/, writ/internal/api/gateway$, writ/internal/commandjson$,
+            writ/internal/jobs$,
+            writ/actors/entity$, writ/connectors$, writ/connectors/, writ/internal/api/gateway$, writ/internal/commandjson$, writ/internal/entityext$,
             writ/internal/lineage$,
             writ/internal/api/apilimits$, writ/internal/api/auth$, writ/internal/api/grpcerr$, writ/internal/api/header$,
             writ/internal/definitions$, writ/internal/fault$, writ/internal/format$,
@@ -288,7 +326,7 @@ linters:
             - "**/internal/verify/*.go"
             - "!$test"
           allow: [
-            writ/actors$, writ/actors/entity$, writ/actors/sink$, writ/internal/backup/objectstore$, writ/internal/fault$,
+            writ/actors$, writ/actors/entity$, writ/actors/sink$, writ/internal/backup/objectstore$, writ/internal/entityext$, writ/internal/fault$,
             writ/internal/format$, writ/internal/platform/, writ/internal/util/,
             writ/internal/verify$, writ/persistence$, writ/persistence/, writ/proto/, writ/sharding$,
             writ/internal/shardmap$, writ/internal/shardwalk$,
@@ -316,6 +354,13 @@ linters:
             - "!$test"
           allow: [writ/actors/client$, writ/actors/entity$, writ/internal/catalogjson$, writ/internal/journal$, writ/persistence$, writ/proto/]
           deny: *other-layers
+        schemaguard: # Compares a node's kinds with the schemas in the meta state.
+          list-mode: lax
+          files:
+            - "**/internal/admin/schemaguard/*.go"
+            - "!$test"
+          allow: [writ/actors/entity$, writ/internal/admin/deploycheck$, writ/internal/format$, writ/internal/util/, writ/proto/]
+          deny: *other-layers
         localnode: # Joins storage, gossip and the runtime.
           list-mode: lax
           files:
@@ -328,7 +373,7 @@ linters:
             writ/persistence$, writ/persistence/replica$, writ/proto/, writ/sharding$,
             writ/sharding/,
             writ/internal/shardmap$,
-            writ/internal/clockwatch$,
+            writ/internal/clockwatch$, writ/internal/admin/schemaguard$,
           ]
           deny: *other-layers
         node-services: # Admin services and telemetry read all parts of a node.
@@ -339,9 +384,11 @@ linters:
             - "**/internal/telemetry/*.go"
             - "!$test"
           allow: [
+            writ/internal/jobs$,
             writ/actors$, writ/actors/entity$, writ/actors/sink$, writ/actors/source$, writ/connectors$,
+            writ/internal/remote$,
             writ/internal/admin/auditlog$, writ/internal/admin/guarantee$, writ/internal/api/, writ/internal/backup$,
-            writ/internal/admin/kindschema$, writ/internal/entityext$,
+            writ/internal/admin/kindschema$, writ/internal/admin/schemaguard$, writ/internal/apps$, writ/internal/entityext$,
             writ/internal/backup/restore$, writ/internal/crashloop$, writ/internal/definitions$, writ/internal/fault$,
             writ/internal/format$, writ/internal/lineage$, writ/internal/localnode$, writ/internal/platform/,
             writ/internal/util/, writ/internal/security/,
@@ -361,8 +408,9 @@ linters:
             - "**/internal/exitcode/*.go"
             - "!$test"
           allow: [
+            writ/internal/jobs$,
             writ/internal/bulk$, writ/internal/exitcode$, writ/internal/util/,
-            writ/actors/client$, writ/actors/entity$, writ/actors/sink$, writ/internal/admin/client$,
+            writ/actors/client$, writ/actors/entity$, writ/actors/sink$, writ/actors/source$, writ/internal/admin/client$,
             writ/internal/api/dial$, writ/internal/api/gateway$, writ/internal/catalogjson$, writ/internal/commandjson$, writ/internal/fault$,
             writ/internal/api/apilimits$, writ/internal/api/auth$, writ/internal/api/grpcerr$, writ/internal/api/header$,
             writ/internal/api/route$, writ/internal/journal$, writ/internal/admin/kindschema$, writ/internal/entityext$,
@@ -390,7 +438,11 @@ linters:
           list-mode: lax
           files:
             - "**/cmd/**"
+            - "**/test/conformance/*.go"
+            - "**/test/consolenode/*.go"
             - "**/test/soak/*.go"
+            - "**/test/workerbench/*.go"
+            - "**/test/wallet/*.go"
             - "!$test"
           allow: [
             writ/actors$, writ/actors/, writ/cmd/, writ/connectors$, writ/connectors/, writ/internal/, writ/persistence$,
@@ -534,14 +586,15 @@ linters:
       - {path: '_test\.go', linters: [gochecknoglobals, unparam]}
       # What the test kit runs is a test, not a helper.
       - {path: '_test\.go', linters: [thelper], source: 'entitytest\.World\) \{'}
+      - {path: '_test\.go', linters: [thelper], source: 'withRig\('}
       # The steps of the pods' test are subtests, not helpers.
       - {path: '_test\.go', linters: [thelper], source: '^\sstep\('}
       # The test kit sleeps in virtual time.
       - {path: '^actors/entitytest/', linters: [forbidigo], text: 'synctest'}
       # Commands, events and queries are declared as variables.
-      - {path: '^examples/(shop|billing|trip)/', linters: [gochecknoglobals]}
+      - {path: '^(examples/(shop|billing|trip)|test/conformance)/', linters: [gochecknoglobals]}
       # internal/entityext reaches these embedded fields through a generic function.
-      - {path: '^actors/entity/', linters: [unused], text: '(kind|handler|context)Part is unused'}
+      - {path: '^actors/entity/', linters: [unused], text: '(kind|handler|registry|context)Part is unused'}
       # Examples print: their output is what is compared.
       - {path: 'example_test\.go', linters: [forbidigo], text: 'slog'}
       # Clock and randomness are banned only where the bytes must be the same on every replica.

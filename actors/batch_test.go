@@ -169,6 +169,20 @@ func TestRowsShareBatchesAndConfirmations(t *testing.T) {
 	})
 }
 
+func TestOnlyEventOfANodeIsSentAtOnce(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) { //nolint:thelper // the test itself
+		w := newWorld(t, worldConfig{kinds: []entity.Definer{emitter("a"), kind("b", hooks{})}})
+		began := time.Now()
+		for i := range 3 {
+			w.must(ref("a", fmt.Sprint(i)), "k", &text{Value: "b/1"})
+			synctest.Wait()
+			if applied := w.metrics.get("events_applied"); applied != i+1 || time.Since(began) > 0 {
+				t.Errorf("%d of %d events are applied after %v", applied, i+1, time.Since(began))
+			}
+		}
+	})
+}
+
 // Deliveries that hang hold up no other lane, in their batch or behind it.
 func TestHangingLanesHoldUpNoOther(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) { //nolint:thelper // the test itself

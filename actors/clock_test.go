@@ -234,3 +234,40 @@ func TestSplitLogsNoError(t *testing.T) {
 		}
 	})
 }
+
+// A node that doubts its clock cannot know that issued_at is wrong, so its refusal must not be final.
+func TestSuspectClockDoesNotBlameTheClient(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		t.Helper()
+		var clock wrongClock
+		w, session := newWorld(t, worldConfig{change: clock.install, kinds: sessionKinds(purgeWindow)}), ref("session", "a")
+		clock.offset.Store(-int64(time.Hour))
+		wantReason(t, w.addIssued(session, "k", time.Now()), entity.Invalid)
+		clock.suspect.Store(true)
+		wantReason(t, w.addIssued(session, "k", time.Now()), entity.NotExecuted)
+		clock.offset.Store(0)
+		wantReason(t, w.addIssued(session, "k", time.Now()), "")
+	})
+}
+
+func TestDelaySetByAFastClockIsListedAndReset(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		t.Helper()
+		var clock wrongClock
+		clock.offset.Store(int64(year))
+		w, e, fired := seriesWorld(t, &clock, entity.Timer{After: 10 * time.Second})
+		clock.offset.Store(0)
+		timer, err := w.stores[0].Timer(e, "t")
+		if got := actors.TimerProblem(timer, time.Now().UnixNano()); err != nil || got != actors.TimerAhead {
+			t.Fatalf("the problem of %v is %q: %v", timer, got, err)
+		}
+		want := time.Now().Add(10 * time.Second)
+		wantReason(t, w.rt.ChangeTimer(t.Context(), 0, &nodev1.ChangeTimerRequest{
+			Entity: protoref.Of(e), Name: "t", Set: timer.GetSet(), Action: nodev1.ChangeTimerRequest_RESET,
+		}), "")
+		pause(20 * time.Second)
+		if dues := fired(); !slices.EqualFunc(dues, []time.Time{want}, time.Time.Equal) {
+			t.Errorf("fired for %v, want %v", dues, want)
+		}
+	})
+}

@@ -489,11 +489,12 @@ type panicking struct{ actors.Store }
 func (panicking) Entity(entity.Ref) (*recordv1.EntityRecord, error) { panic("a damaged page") }
 
 func TestPanicWhileLoading(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t, worldConfig{wrap: func(s actors.Store) actors.Store { return panicking{s} }})
-	_, err := w.submit(submitted{ref: ref("counter", "a"), key: "1", command: &num{Value: 1}})
-	wantReason(t, err, entity.NotExecuted)
-	if n := w.metrics.get(string(actors.LoadFailures)); n != 1 {
-		t.Errorf("%d failed loads were counted, want 1", n)
-	}
+	inVirtualTime(t, func(t *testing.T) { //nolint:thelper // the test itself
+		w := newWorld(t, worldConfig{wrap: func(s actors.Store) actors.Store { return panicking{s} }})
+		_, err := w.submit(submitted{ref: ref("counter", "a"), key: "1", command: &num{Value: 1}})
+		wantReason(t, err, entity.NotExecuted)
+		if n := w.metrics.get(string(actors.LoadFailures)); n != 1 {
+			t.Errorf("%d failed loads were counted, want 1", n)
+		}
+	})
 }

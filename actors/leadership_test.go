@@ -130,8 +130,11 @@ func (l *leadership) end(commitResult error) {
 	if commitResult == nil {
 		commitResult = entity.Errorf(entity.NotExecuted, "leadership was lost")
 	}
-	l.set(func() { l.over = cmp.Or(l.over, commitResult) })
-	l.Cancel()
+	// Cancel under the lock, so that no record fails while the context is still live. A relay would retry.
+	l.set(func() {
+		l.over = cmp.Or(l.over, commitResult)
+		l.Cancel()
+	})
 }
 
 // stop ends the leadership's goroutine; what is proposed later has no result.

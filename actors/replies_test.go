@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -207,19 +208,19 @@ func TestReplyOutlivesItsLeader(t *testing.T) {
 }
 
 func TestReplyOutlivesItsActivation(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t, worldConfig{kinds: deskKinds(), change: func(c *actors.Config) { c.Passivation = time.Millisecond }})
-	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-	defer cancel()
-	w.begin("k", "wait")
-	w.awaitCount("passivations", 1)
-	// The wait keeps the entity in memory, and ends before the caller's deadline.
-	if _, err := w.rt.Forward(ctx, w.request(asking("k", "wait"))); ctx.Err() == nil {
+	inVirtualTime(t, func(t *testing.T) { //nolint:thelper // the test itself
+		w := newWorld(t, worldConfig{kinds: deskKinds(), change: func(c *actors.Config) { c.Passivation = time.Millisecond }})
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		w.begin("k", "wait")
+		w.awaitCount("passivations", 1)
+		// The wait keeps the entity in memory, and ends before the caller's deadline.
+		_, err := w.rt.Forward(ctx, w.request(asking("k", "wait")))
 		wantPending(t, err, entity.OutcomeUnknown)
-	}
-	w.awaitCount("passivations", 2)
-	w.must(desk, "a", &text{Value: "all"})
-	wantReply(t, <-w.later(asking("k", "wait")), 0, true)
+		w.awaitCount("passivations", 2)
+		w.must(desk, "a", &text{Value: "all"})
+		wantReply(t, <-w.later(asking("k", "wait")), 0, true)
+	})
 }
 
 func TestReplyWhileItsCommitsAreInFlight(t *testing.T) {
@@ -340,24 +341,26 @@ func TestReplyToATimersCommand(t *testing.T) {
 }
 
 func TestRepliesAreBounded(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t, worldConfig{kinds: deskKinds(), change: func(c *actors.Config) {
-		c.Limits = actors.DefaultLimits()
-		c.Limits.PendingReplies, c.Limits.ReplyWaits, c.Limits.EntityCalls = 2, 1, 1
-	}})
-	first := w.attached(asking("1", "wait"))
-	_, err := w.submit(asking("2", "wait"))
-	wantPending(t, err, entity.OutcomeUnknown)
-	_, err = w.submit(asking("3", "wait"))
-	wantReason(t, err, entity.Overloaded)
-	wantReply(t, <-w.later(asking("a", "all")), 2, false)
-	wantReply(t, <-first, 0, false)
+	inVirtualTime(t, func(t *testing.T) { //nolint:thelper // the test itself
+		w := newWorld(t, worldConfig{kinds: deskKinds(), change: func(c *actors.Config) {
+			c.Limits = actors.DefaultLimits()
+			c.Limits.PendingReplies, c.Limits.ReplyWaits, c.Limits.EntityCalls = 2, 1, 1
+		}})
+		first := w.attached(asking("1", "wait"))
+		synctest.Wait() // a call counts as waiting before it stops counting against EntityCalls
+		_, err := w.submit(asking("2", "wait"))
+		wantPending(t, err, entity.OutcomeUnknown)
+		_, err = w.submit(asking("3", "wait"))
+		wantReason(t, err, entity.Overloaded)
+		wantReply(t, <-w.later(asking("a", "all")), 2, false)
+		wantReply(t, <-first, 0, false)
 
-	ctx, leave := context.WithCancel(t.Context())
-	go func() { _, _ = w.rt.Forward(ctx, w.request(asking("3", "wait"))) }()
-	w.awaitWaits(1)
-	leave()
-	w.awaitWaits(0)
+		ctx, leave := context.WithCancel(t.Context())
+		go func() { _, _ = w.rt.Forward(ctx, w.request(asking("3", "wait"))) }()
+		w.awaitWaits(1)
+		leave()
+		w.awaitWaits(0)
+	})
 }
 
 func TestRepliesThatCannotBeDeferred(t *testing.T) {

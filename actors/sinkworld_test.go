@@ -58,6 +58,10 @@ func newSinkWorld(t *testing.T, definition string, receive receiver, change ...f
 	t.Helper()
 	w := &sinkWorld{bodies: map[string]string{}, answers: map[int64]*sinkv1.Answer{}}
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(reply http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodGet { // another test's client, which polls a port that its own server has released
+			http.NotFound(reply, r)
+			return
+		}
 		status := receive(w.note(reply, r), reply, r)
 		if status == 0 {
 			panic(http.ErrAbortHandler)

@@ -16,6 +16,7 @@ import (
 
 	"writ/actors"
 	"writ/actors/entity"
+	"writ/internal/format"
 	recordv1 "writ/proto/writ/record/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -338,4 +339,26 @@ func TestTablesRefuse(t *testing.T) {
 	if _, version := w.read(w.ref); version != 1 {
 		t.Errorf("version %d", version)
 	}
+}
+
+func TestLeaderRemovesTheLargeTableOfADeletedEntity(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		t.Cleanup(func() { <-time.After(time.Minute) }) // outlast the timers of the stopped actor system
+		var store actors.Store
+		w := newScripted(t, worldConfig{
+			wrap:   func(s actors.Store) actors.Store { store = s; return s },
+			change: func(c *actors.Config) { c.Format = func() uint32 { return format.DroppedTables } },
+		}, nil)
+		w.do(fillCart(0, 3000))
+		w.do(func(c *entity.Context, _ *num) { c.Delete() })
+		if n, err := store.CountEntries(w.ref, 3000); n == 0 {
+			t.Fatalf("the deletion has removed all entries at once: %v", err)
+		}
+		w.has(writv1.Consistency_STALE)
+		<-time.After(time.Minute)
+		if n, err := store.CountEntries(w.ref, 3000); n != 0 || err != nil {
+			t.Errorf("%d entries are left: %v", n, err)
+		}
+	})
 }

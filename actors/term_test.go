@@ -493,35 +493,36 @@ func TestDropWithHangingHandler(t *testing.T) {
 
 // A query that does not come back is named as one, and its entity goes on.
 func TestHangingQuery(t *testing.T) {
-	t.Parallel()
-	begun, hang := make(chan struct{}), make(chan struct{})
-	var told lines
-	asked := kind("counter", hooks{})
-	entity.Read(asked, func(s *num, _ *text) (*num, error) {
-		close(begun)
-		<-hang
-		return s, nil
+	inVirtualTime(t, func(t *testing.T) { //nolint:thelper // the test itself
+		begun, hang := make(chan struct{}), make(chan struct{})
+		var told lines
+		asked := kind("counter", hooks{})
+		entity.Read(asked, func(s *num, _ *text) (*num, error) {
+			close(begun)
+			<-hang
+			return s, nil
+		})
+		w := newWorld(t, worldConfig{kinds: []entity.Definer{asked}, change: func(c *actors.Config) {
+			c.Patience, c.Passivation = 50*time.Millisecond, 80*time.Millisecond
+			c.Logger = slog.New(slog.NewTextHandler(&told, nil))
+		}})
+		e := ref("counter", "a")
+		answered := make(chan error, 1)
+		go func() {
+			_, err := w.readWith(e, func(r *writv1.ReadRequest) { r.Query = pack(t, &text{}) })
+			answered <- err
+		}()
+		<-begun
+		w.metrics.until(t, func() bool { return w.metrics.get("handlers_hung") == 1 })
+		w.must(e, "1", &num{Value: 1})
+		if !told.has("it is a query, and blocks only its caller") || told.has("is blocked") {
+			t.Errorf("the log says %q", told.text.String())
+		}
+		close(hang)
+		if err := <-answered; err != nil {
+			t.Error(err)
+		}
 	})
-	w := newWorld(t, worldConfig{kinds: []entity.Definer{asked}, change: func(c *actors.Config) {
-		c.Patience, c.Passivation = 50*time.Millisecond, 80*time.Millisecond
-		c.Logger = slog.New(slog.NewTextHandler(&told, nil))
-	}})
-	e := ref("counter", "a")
-	answered := make(chan error, 1)
-	go func() {
-		_, err := w.readWith(e, func(r *writv1.ReadRequest) { r.Query = pack(t, &text{}) })
-		answered <- err
-	}()
-	<-begun
-	w.metrics.until(t, func() bool { return w.metrics.get("handlers_hung") == 1 })
-	w.must(e, "1", &num{Value: 1})
-	if !told.has("it is a query, and blocks only its caller") || told.has("is blocked") {
-		t.Errorf("the log says %q", told.text.String())
-	}
-	close(hang)
-	if err := <-answered; err != nil {
-		t.Error(err)
-	}
 }
 
 // lines is a log that can be looked into.

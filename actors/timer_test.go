@@ -10,6 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/protobuf/encoding/protowire"
@@ -290,46 +291,47 @@ func TestTimerMovedWhileItFires(t *testing.T) {
 }
 
 func TestRepeatedTimers(t *testing.T) {
-	t.Parallel()
-	const every = 20 * time.Millisecond
-	k, w := newClockworld(t, nil)
-	a := ref("clock", "a")
-	for _, policy := range []string{"once", "skip", "all"} {
-		w.must(a, policy, &text{Value: fmt.Sprintf("every %s %v %s", policy, every, policy)})
-	}
-	enough := func(n int) func() bool {
-		return func() bool {
-			return len(k.times("a once")) >= n && len(k.times("a skip")) >= n && len(k.times("a all")) >= n
+	inVirtualTime(t, func(t *testing.T) { //nolint:thelper // the test itself
+		const every = 20 * time.Millisecond
+		k, w := newClockworld(t, nil)
+		a := ref("clock", "a")
+		for _, policy := range []string{"once", "skip", "all"} {
+			w.must(a, policy, &text{Value: fmt.Sprintf("every %s %v %s", policy, every, policy)})
 		}
-	}
-	w.metrics.until(t, enough(3))
-	w.leaderships[w.shard(a)].end(nil)
-	time.AfterFunc(6*every, func() { w.lead(int(w.shard(a))) }) // an outage
-	before := len(k.times("a all"))
-	w.metrics.until(t, enough(before+12))
-	for _, policy := range []string{"once", "skip", "all"} {
-		// A handler whose record was lost with its leadership has run twice.
-		times := slices.Compact(k.times("a " + policy))
-		gaps := 0
-		for i := 1; i < len(times); i++ {
-			switch d := times[i].Sub(times[i-1]); {
-			case d < every || d%every != 0:
-				t.Errorf("%s: %v after the time before", policy, d)
-			case d > every:
-				gaps++
+		enough := func(n int) func() bool {
+			return func() bool {
+				return len(k.times("a once")) >= n && len(k.times("a skip")) >= n && len(k.times("a all")) >= n
 			}
 		}
-		if (gaps == 0) != (policy == "all") {
-			t.Errorf("%s: %d gaps in %d times", policy, gaps, len(times))
+		w.metrics.until(t, enough(3))
+		w.leaderships[w.shard(a)].end(nil)
+		time.AfterFunc(6*every, func() { w.lead(int(w.shard(a))) }) // an outage
+		before := len(k.times("a all"))
+		w.metrics.until(t, enough(before+12))
+		for _, policy := range []string{"once", "skip", "all"} {
+			// A handler whose record was lost with its leadership has run twice.
+			times := slices.Compact(k.times("a " + policy))
+			gaps := 0
+			for i := 1; i < len(times); i++ {
+				switch d := times[i].Sub(times[i-1]); {
+				case d < every || d%every != 0:
+					t.Errorf("%s: %v after the time before", policy, d)
+				case d > every:
+					gaps++
+				}
+			}
+			if (gaps == 0) != (policy == "all") {
+				t.Errorf("%s: %d gaps in %d times", policy, gaps, len(times))
+			}
 		}
-	}
-	if w.metrics.get("timers_skipped") == 0 {
-		t.Error("nothing was skipped")
-	}
-	for _, name := range []string{"once", "skip", "all"} {
-		w.must(a, "stop "+name, &text{Value: "cancel " + name})
-	}
-	k.check(t)
+		if w.metrics.get("timers_skipped") == 0 {
+			t.Error("nothing was skipped")
+		}
+		for _, name := range []string{"once", "skip", "all"} {
+			w.must(a, "stop "+name, &text{Value: "cancel " + name})
+		}
+		k.check(t)
+	})
 }
 
 // Every timer fires once and none early, whatever leaders come and go.
@@ -489,20 +491,24 @@ func (s countingStore) DueTimers(behind string, until int64, limit int, yield fu
 
 // A leader asks for timers once, and then only when one is due.
 func TestTimersAreNotPolled(t *testing.T) {
-	t.Parallel()
-	var looks atomic.Int64
-	k := &clockwork{}
-	w := newWorld(t, worldConfig{
-		kinds:  []entity.Definer{k.kind()},
-		change: func(c *actors.Config) { c.Passivation = 80 * time.Millisecond }, // a tick is 10 ms
-		wrap:   func(s actors.Store) actors.Store { return countingStore{s, &looks} },
+	inVirtualTime(t, func(t *testing.T) { //nolint:thelper // the test itself
+		var looks atomic.Int64
+		k := &clockwork{}
+		w := newWorld(t, worldConfig{
+			kinds:  []entity.Definer{k.kind()},
+			change: func(c *actors.Config) { c.Passivation = 80 * time.Millisecond }, // a tick is 10 ms
+			wrap:   func(s actors.Store) actors.Store { return countingStore{s, &looks} },
+		})
+		w.must(ref("clock", "a"), "1", &text{Value: "set far 1h"})
+		w.must(ref("clock", "a"), "2", &text{Value: "set near 1ms"})
+		w.metrics.until(t, func() bool { return w.metrics.get("timers_fired") == 1 && w.metrics.get("passivations") == 1 })
+		synctest.Wait()
+		before := looks.Load()
+		pause(time.Second) // a hundred ticks
+		if n := looks.Load(); before > 3 || n != before {
+			t.Errorf("%d looks until the shard was idle, and %d more since", before, n-before)
+		}
 	})
-	w.must(ref("clock", "a"), "1", &text{Value: "set far 1h"})
-	w.must(ref("clock", "a"), "2", &text{Value: "set near 1ms"})
-	w.metrics.until(t, func() bool { return w.metrics.get("timers_fired") == 1 && w.metrics.get("passivations") == 1 })
-	if n := looks.Load(); n > 3 {
-		t.Errorf("%d looks", n)
-	}
 }
 
 // A timer for a time that nobody will see does not fire now, and keeps no other

@@ -2,6 +2,7 @@ package persistence_test
 
 import (
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"os"
 	"runtime"
@@ -24,7 +25,9 @@ func BenchmarkApply(b *testing.B) {
 func benchmarkApply(b *testing.B, size int, cold bool) {
 	b.Helper()
 	const entities = 20_000
-	s := newShard(b, create(b, config(b)))
+	cfg := config(b)
+	cfg.FlushRecords = math.MaxInt // a flush in the background would be counted as part of Apply
+	s := newShard(b, create(b, cfg))
 	step, at := 0, 0
 	next := func(n int) []byte {
 		var records []*recordv1.Record

@@ -151,3 +151,31 @@ func TestExpiryReadsNoColdPagesInAFlush(t *testing.T) {
 		}
 	}
 }
+
+// A quick open reads the branch pages, and at most one leaf for each free page. The test is not parallel,
+// because it counts the disk reads of the whole process.
+func TestQuickOpenReadsFewPages(t *testing.T) {
+	d := newDocs(t, config(t), format.Chunks)
+	ids := make([]string, 10_000)
+	for i := range ids {
+		ids[i] = d.uuid()
+		d.putState(ids[i], 1000)
+	}
+	for _, overwritten := range []int{0, 500} {
+		for _, id := range ids[:overwritten] {
+			d.putState(id, 1000)
+		}
+		flush(t, d.Store)
+		noError(t, d.Close())
+		var before, after unix.Rusage
+		noError(t, unix.Getrusage(unix.RUSAGE_SELF, &before))
+		d.reopenCold()
+		noError(t, unix.Getrusage(unix.RUSAGE_SELF, &after))
+		total, live := d.FileBytes()
+		read := 512 * int64(after.Inblock-before.Inblock) //nolint:unconvert // 32 bits on some systems
+		t.Logf("%d kB were read of %d kB, of which %d kB are free", read>>10, total>>10, (total-live)>>10)
+		if read > live/30+total-live {
+			t.Error("the open has read too much")
+		}
+	}
+}

@@ -28,6 +28,8 @@ type Selection struct {
 	Index    Index
 	From, To string
 	Deleted  bool
+	// Stateless also selects deleted entities, and those whose commands were all rejected. It takes no index.
+	Stateless bool
 }
 
 // Place is an entity's position in a selection. The zero value is the start.
@@ -89,6 +91,8 @@ func (s *Store) Select(sel Selection, after Place, visit Visitor) (step Step, er
 	list := false
 	count := func(*shardfile.View) error {
 		switch n := s.machine.Stats.Kind(kind); {
+		case sel.Stateless:
+			list = true
 		case n == nil:
 		case sel.Index.Name != "":
 			list, step.Unindexed, step.Failed = true, n.Live-n.Indexed[sel.Index], n.Failed[sel.Index]
@@ -144,7 +148,7 @@ func (st *Step) byID(v *shardfile.View, kind string, sel Selection, after string
 			if err != nil {
 				return err
 			}
-			if ok && (sel.Deleted || !e.Deleted) {
+			if sel.Stateless || ok && (sel.Deleted || !e.Deleted) {
 				st.Count++
 				wantsMore = visit == nil || visit(e)
 			}

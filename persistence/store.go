@@ -146,8 +146,8 @@ func (s *Store) Close() error {
 func (s *Store) Apply(index, term uint64, entry []byte) (results []error, err error) {
 	invalid := s.machine.Decode(entry)
 	if invalid == nil {
-		for name := range s.machine.Deletions {
-			s.prefetchTables(name)
+		for drop := range s.machine.Drops {
+			s.prefetchTables(drop)
 		}
 	}
 	s.mu.Lock()

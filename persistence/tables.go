@@ -9,6 +9,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/persistence/internal/codec"
+	"writ/persistence/internal/machine"
 	"writ/persistence/internal/memtable"
 	"writ/persistence/internal/shardfile"
 	recordv1 "writ/proto/writ/record/v1"
@@ -17,14 +18,15 @@ import (
 // FirstEntry returns the first entry of an entity's tables with from ≤ key < to, or nil.
 func (s *Store) FirstEntry(ref entity.Ref, from, to string) (e *entity.Entry, err error) {
 	err = s.read(func(v *shardfile.View) (err error) {
-		e, err = firstEntry(v, ref, from, to)
+		if name := string(codec.AppendRef(make([]byte, 0, codec.KeyCapacity), ref)); !v.TablesDropped(s.machine.Header, name) {
+			e, err = firstEntry(v, name, from, to)
+		}
 		return err
 	})
 	return e, err
 }
 
-func firstEntry(v *shardfile.View, ref entity.Ref, from, to string) (*entity.Entry, error) {
-	prefix := string(codec.AppendRef(make([]byte, 0, codec.KeyCapacity), ref))
+func firstEntry(v *shardfile.View, prefix, from, to string) (*entity.Entry, error) {
 	c := v.Cursor(codec.TablesBucket, prefix)
 	c.End = prefix + to
 	if !c.Seek(prefix + from) {
@@ -37,7 +39,8 @@ func firstEntry(v *shardfile.View, ref entity.Ref, from, to string) (*entity.Ent
 	return &entity.Entry{Key: c.Key()[len(prefix):], Type: p.GetType(), Data: p.GetData()}, nil
 }
 
-// CountEntries counts the entries of an entity's tables, up to limit.
+// CountEntries counts the stored entries of an entity's tables, up to limit. That includes those which are
+// left from the entity's deletion.
 func (s *Store) CountEntries(ref entity.Ref, limit int) (n int, err error) {
 	name := string(codec.AppendRef(nil, ref))
 	err = s.inSteps(codec.TablesBucket, name, "", func(_ *shardfile.View, c *shardfile.Cursor) (string, error) {
@@ -50,17 +53,43 @@ func (s *Store) CountEntries(ref entity.Ref, limit int) (n int, err error) {
 	return n, err
 }
 
-// prefetchTables reads the pages of an entity's tables into the page cache, without holding the lock.
-// Deleting the entity visits all its entries under the lock, and must not wait for the disk there.
-func (c *contents) prefetchTables(name string) {
+// DroppedTables returns up to limit deleted entities whose table entries are not all removed yet.
+func (s *Store) DroppedTables(limit int) (refs []entity.Ref, err error) {
+	err = s.readPurge(func(v *shardfile.View) error {
+		c := v.Cursor(codec.PurgeBucket, codec.PurgeTables)
+		for ok := c.First(); ok && len(refs) < limit; ok = c.Next() {
+			ref, _, err := codec.CutRef(c.Key()[len(codec.PurgeTables):])
+			if err != nil {
+				return err
+			}
+			refs = append(refs, ref)
+		}
+		return nil
+	})
+	return refs, err
+}
+
+// prefetchTables reads the pages of table entries into the page cache, without holding the lock. Apply
+// removes those entries under the lock, and must not wait for the disk there.
+func (c *contents) prefetchTables(drop machine.Drop) {
+	needed := !drop.IfDropped
+	if drop.IfDropped {
+		_ = c.readLocked(func(v *shardfile.View) error { // Apply will get the same error and report it
+			needed = v.TablesDropped(c.machine.Header, drop.Name)
+			return nil
+		})
+	}
+	if !needed {
+		return
+	}
 	v, err := c.detach(nil, (*memtable.Level).SnapshotTables)
 	if err != nil {
 		return // ignore the error, because Apply will get the same one and report it
 	}
 	defer v.Close()
 	_ = shardfile.Guard(c.cfg.Path, func() error {
-		at := v.Cursor(codec.TablesBucket, name)
-		for ok := at.First(); ok; {
+		at := v.Cursor(codec.TablesBucket, drop.Name)
+		for n, ok := 0, at.First(); ok && n < drop.Entries; n++ {
 			ok = at.Next()
 		}
 		return nil
@@ -73,15 +102,17 @@ func (c *contents) prefetchTables(name string) {
 func (s *Store) PinEntity(ctx context.Context, ref entity.Ref) (*recordv1.EntityRecord, entity.Entries, error) {
 	s.scans.RLock()
 	var record []byte
+	p := &pinnedTables{store: s, name: string(codec.AppendRef(make([]byte, 0, codec.KeyCapacity), ref))}
 	v, err := s.detach(func(v *shardfile.View) error {
 		record = bytes.Clone(v.Get(codec.StateBucket, codec.StateKey(ref)).Value)
+		p.dropped = v.TablesDropped(s.machine.Header, p.name)
 		return nil
 	}, (*memtable.Level).SnapshotTables)
 	if err != nil {
 		s.scans.RUnlock()
 		return nil, nil, s.failIfCorrupt(err)
 	}
-	p := &pinnedTables{store: s, ref: ref, view: v}
+	p.view = v
 	context.AfterFunc(ctx, func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
@@ -96,8 +127,9 @@ func (s *Store) PinEntity(ctx context.Context, ref entity.Ref) (*recordv1.Entity
 // pinnedTables reads the tables of one entity from a fixed view of the store, which later changes do not
 // affect.
 type pinnedTables struct {
-	store *Store
-	ref   entity.Ref
+	store   *Store
+	name    string // the entity's encoded name
+	dropped bool   // the stored entries are left from a deletion
 
 	mu    sync.Mutex
 	view  *shardfile.View
@@ -115,7 +147,9 @@ func (p *pinnedTables) read(access func() error) error {
 
 func (p *pinnedTables) First(from, to string) (e *entity.Entry, err error) {
 	err = p.read(func() (err error) {
-		e, err = firstEntry(p.view, p.ref, from, to)
+		if !p.dropped {
+			e, err = firstEntry(p.view, p.name, from, to)
+		}
 		return err
 	})
 	return e, p.store.failIfCorrupt(err)

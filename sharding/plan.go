@@ -89,10 +89,11 @@ type Change struct {
 
 // Initial places the shards 0 to shards-1 on the nodes that are neither draining nor dead. Each shard gets
 // min(replication, nodes) replicas, on different nodes and in as many zones as possible. Replicas and
-// preferred leaders are spread evenly. The result does not depend on the order of the nodes, and is nil if no
-// node is usable.
+// preferred leaders are spread evenly, and the nodes form copysets. The result does not depend on the order of
+// the nodes, and is nil if no node is usable.
 func Initial(shards uint32, nodes []Node, replication int, nextGeneration func() uint64) []Placement {
-	p := newPlanner(View{Nodes: nodes, Replication: replication})
+	nodes = slices.DeleteFunc(slices.Clone(nodes), func(n Node) bool { return n.Draining || n.Dead })
+	p := newPlanner(View{Nodes: nodes, Replication: replication, MaxMoving: exchangeMax}, exchangeMax)
 	if len(p.usable) == 0 || replication < 1 {
 		return nil
 	}
@@ -131,6 +132,8 @@ func Initial(shards uint32, nodes []Node, replication int, nextGeneration func()
 //  5. Drop surplus replicas.
 //  6. Balance zones and load, but only while no shard is under-replicated.
 //  7. Balance the leaders.
+//  8. Gather the replicas in copysets, which are small groups of nodes that hold the same shards. Most of
+//     these steps must start together with others, so only [Steps] returns them.
 //
 // A step changes one replica. It removes a replica without a substitute only if the replica is surplus or no
 // substitute exists. It never changes the replicas of a shard that is leaderless, unformed or splitting.
@@ -149,8 +152,8 @@ func Steps(v View, limit int, nextGeneration func() uint64) (changes []Change) {
 	if limit < 1 {
 		return nil
 	}
-	p := newPlanner(v)
-	for _, stage := range []iter.Seq2[*shard, Change]{p.replaceLost, p.addMissing, p.fixLeader, p.addLeader, p.dropSurplus, p.spreadZones, p.spreadLoad, p.spreadLeaders} {
+	p := newPlanner(v, limit)
+	for _, stage := range []iter.Seq2[*shard, Change]{p.replaceLost, p.addMissing, p.fixLeader, p.addLeader, p.dropSurplus, p.spreadZones, p.spreadLoad, p.spreadLeaders, p.regroup} {
 		for s, change := range stage {
 			replicas := slices.Clone(change.Placement.Replicas)
 			if !slices.Equal(replicas, s.Replicas) && s.phase != Moving {
@@ -166,7 +169,8 @@ func Steps(v View, limit int, nextGeneration func() uint64) (changes []Change) {
 			change.Placement.Replicas = replicas
 			p.set(s, change.Placement)
 			changes = append(changes, change)
-			if len(changes) == limit {
+			p.stepsLeft--
+			if p.stepsLeft == 0 {
 				return changes
 			}
 		}
@@ -185,7 +189,8 @@ type planner struct {
 	zones  []int   // the zones that have a usable host
 	moving int     // the number of shards that are moving
 	// weighted is true if not all leaderships have the same weight.
-	weighted bool
+	weighted  bool
+	stepsLeft int // how many more steps the plan may have
 }
 
 // host is a node together with the replicas that are placed on it.
@@ -197,6 +202,10 @@ type host struct {
 	shards          []*shard // the shards with a replica here, sorted by number
 	replicas, leads burden
 	moving          int // the number of moving shards with a healthy replica here
+	// These fields belong to the [layout].
+	rank     int   // the index in planner.usable
+	copysets int   // the number of copysets that the host is in
+	due      int64 // the number of replicas that it still gets
 }
 
 // burden is the number and total weight of a host's replicas or leaderships.
@@ -216,6 +225,7 @@ type shard struct {
 	weight, leadWeight int64
 	members            []member // one for each replica
 	preferred          *host    // nil if that node cannot lead
+	home               []*host  // the hosts that the [layout] chose for the replicas
 }
 
 // member is a replica on its host.
@@ -228,8 +238,8 @@ type member struct {
 
 func (m member) mayLead() bool { return m.healthy && m.host.usable }
 
-func newPlanner(v View) *planner {
-	p := &planner{View: v, hosts: make(map[string]*host, len(v.Nodes)), shards: make([]*shard, 0, len(v.Placements))}
+func newPlanner(v View, limit int) *planner {
+	p := &planner{View: v, stepsLeft: limit, hosts: make(map[string]*host, len(v.Nodes)), shards: make([]*shard, 0, len(v.Placements))}
 	zones := map[string]int{"": 0}
 	for _, n := range slices.SortedFunc(slices.Values(v.Nodes), func(a, b Node) int { return cmp.Compare(a.Name, b.Name) }) {
 		if _, known := zones[n.Zone]; !known {
@@ -244,9 +254,15 @@ func newPlanner(v View) *planner {
 			}
 		}
 	}
-	for _, place := range slices.SortedFunc(slices.Values(v.Placements), func(a, b Placement) int { return cmp.Compare(a.Shard, b.Shard) }) {
-		w := v.Weights[place.Shard]
-		s := &shard{Placement: place, phase: v.Phases[place.Shard], leadWeight: BaseWeight + int64(w.Load)}
+	shards := make([]shard, len(v.Placements))
+	for i, place := range v.Placements {
+		shards[i].Placement = place
+	}
+	slices.SortFunc(shards, func(a, b shard) int { return cmp.Compare(a.Shard, b.Shard) })
+	for i := range shards {
+		s := &shards[i]
+		w := v.Weights[s.Shard]
+		s.phase, s.leadWeight = v.Phases[s.Shard], BaseWeight+int64(w.Load)
 		s.weight = s.leadWeight + int64(w.Size)
 		p.add(s)
 		p.weighted = p.weighted || s.leadWeight != p.shards[0].leadWeight

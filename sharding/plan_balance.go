@@ -101,8 +101,7 @@ func (p *planner) movable(from, to *host) (best *shard, replica member, possible
 	gap := from.replicas.weight - to.replicas.weight
 	rest := func(s *shard) int64 { return max(gap-2*s.weight, 2*s.weight-gap) }
 	for _, s := range from.shards {
-		if s.phase != Settled || from.zone != to.zone && inZone(s.members, to.zone) >= inZone(s.members, from.zone) ||
-			holds(s.members, to) || !from.replicas.exceeds(to.replicas, s.weight) {
+		if s.phase != Settled || !s.relieves(from, to) {
 			continue
 		}
 		i := slices.IndexFunc(s.members, func(m member) bool { return m.host == from && m.healthy })
@@ -119,6 +118,28 @@ func (p *planner) movable(from, to *host) (best *shard, replica member, possible
 		}
 	}
 	return best, replica, possible
+}
+
+// accepts reports whether the shard's replica on one host can move to another without worsening the spread
+// over zones.
+func (s *shard) accepts(from, to *host) bool {
+	surplus := 0 // the replicas in the zone of "from", minus those in the zone of "to"
+	for i := range s.members {
+		switch h := s.members[i].host; {
+		case h == to:
+			return false
+		case h.zone == from.zone:
+			surplus++
+		case h.zone == to.zone:
+			surplus--
+		}
+	}
+	return from.zone == to.zone || surplus > 0
+}
+
+// relieves reports whether that move is possible, and would improve the balance.
+func (s *shard) relieves(from, to *host) bool {
+	return from.replicas.exceeds(to.replicas, s.weight) && s.accepts(from, to)
 }
 
 // mayRebalance reports whether moves that only improve the balance may start. Repairs come first, so it
@@ -195,12 +216,12 @@ func (p *planner) lastHop(source *host, seen map[*host]bool) (*shard, *host) {
 	return nil, nil
 }
 
-// even balances zones, load and leaders until nothing is left to improve, without waiting for any move to
-// finish. It must be used only on an initial placement, whose replicas do not exist yet.
+// even balances zones, load and leaders, and forms copysets, until nothing is left to improve. It does not wait
+// for any move to finish, so it must be used only on an initial placement, whose replicas do not exist yet.
 func (p *planner) even() {
 	for changed := true; changed; {
 		changed = false
-		for _, stage := range []iter.Seq2[*shard, Change]{p.spreadZones, p.spreadLoad, p.spreadLeaders} {
+		for _, stage := range []iter.Seq2[*shard, Change]{p.spreadZones, p.spreadLoad, p.regroup, p.spreadLeaders} {
 			for s, change := range stage {
 				p.set(s, change.Placement)
 				changed = true

@@ -133,7 +133,7 @@ func (c *Client) submit(ctx context.Context, req *writv1.SubmitRequest) (*Outcom
 	// Send the tenant in the request as well as in the metadata, because the commands of different tenants
 	// share one stream. It also makes an older node refuse the call: such a node rejects the unknown field,
 	// but would silently ignore the metadata.
-	req.Tenant = c.cfg.tenant(ctx)
+	req.Tenant, req.Private = c.cfg.tenant(ctx), c.cfg.Private
 	if err := checkUTF8("tenant", req.GetTenant()); err != nil {
 		return nil, err
 	}

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
@@ -145,26 +146,29 @@ func TestTimeEnds(t *testing.T) {
 // TestDeadlineOfTheCall: a call without a deadline ends by the configured one.
 func TestDeadlineOfTheCall(t *testing.T) {
 	t.Parallel()
-	node := &fakeNode{reply: func(ctx context.Context, req *writv1.SubmitRequest) (*writv1.SubmitResponse, error) {
-		if req.GetIdempotencyKey() == "connect" {
-			return &writv1.SubmitResponse{}, nil
+	synctest.Test(t, func(t *testing.T) {
+		node := &fakeNode{reply: func(ctx context.Context, req *writv1.SubmitRequest) (*writv1.SubmitResponse, error) {
+			if req.GetIdempotencyKey() == "connect" {
+				return &writv1.SubmitResponse{}, nil
+			}
+			<-ctx.Done()
+			return nil, ctx.Err()
+		}}
+		c := connect(t, func(cfg *client.Config) {
+			cfg.Dial, cfg.CallTimeout = serveInMemory(t, node), 300*time.Millisecond
+		}, liveInMemory)
+		// Connected first, by a call with a deadline of its own: what was not sent is
+		// known not to be executed.
+		connecting, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		_, err := c.Submit(connecting, "account", "a", "connect", deposit(), client.SubmitOptions{})
+		must(t, err)
+		_, err = submit(t, c, "k")
+		var e *client.Error
+		if !errors.As(err, &e) || e.Reason != client.ReasonOutcomeUnknown || !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("got %+v", err)
 		}
-		<-ctx.Done()
-		return nil, ctx.Err()
-	}}
-	address, _ := serve(t, node)
-	c := connect(t, func(cfg *client.Config) { cfg.CallTimeout = 300 * time.Millisecond }, address)
-	// Connected first, by a call with a deadline of its own: what was not sent is
-	// known not to be executed.
-	connecting, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	_, err := c.Submit(connecting, "account", "a", "connect", deposit(), client.SubmitOptions{})
-	must(t, err)
-	_, err = submit(t, c, "k")
-	var e *client.Error
-	if !errors.As(err, &e) || e.Reason != client.ReasonOutcomeUnknown || !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("got %+v", err)
-	}
+	})
 }
 
 func TestRejected(t *testing.T) {
@@ -445,39 +449,41 @@ func TestAddressIsCheckedAtOnce(t *testing.T) {
 // not speak of keys.
 func TestOutOfTime(t *testing.T) {
 	t.Parallel()
-	node := &fakeNode{}
-	for range 1000 {
-		node.script = append(node.script, entityStatus("shard 7 has no leader"))
-	}
-	address, _ := serve(t, node)
-	var mu sync.Mutex
-	troubled := map[string]bool{}
-	c := connect(t, func(cfg *client.Config) {
-		cfg.CallTimeout = 500 * time.Millisecond
-		cfg.Troubled = func(e *client.Error) {
-			mu.Lock()
-			defer mu.Unlock()
-			troubled[e.Address] = true
+	synctest.Test(t, func(t *testing.T) {
+		node := &fakeNode{}
+		for range 1000 {
+			node.script = append(node.script, entityStatus("shard 7 has no leader"))
 		}
-	}, address, dead(t))
-	for range 2 { // each node is the first in turn
-		_, err := submit(t, c, "k")
-		var e *client.Error
-		if !errors.As(err, &e) || e.Address != address || !strings.Contains(e.Message, "shard 7 has no leader") {
-			t.Errorf("submit: %v", err)
-		} else if e.Reason != client.ReasonNotExecuted && e.Reason != client.ReasonOutcomeUnknown { // one was still on its way
-			t.Errorf("submit: %v", err)
+		const address = liveInMemory
+		var mu sync.Mutex
+		troubled := map[string]bool{}
+		c := connect(t, func(cfg *client.Config) {
+			cfg.Dial, cfg.CallTimeout = serveInMemory(t, node), 500*time.Millisecond
+			cfg.Troubled = func(e *client.Error) {
+				mu.Lock()
+				defer mu.Unlock()
+				troubled[e.Address] = true
+			}
+		}, address, deadInMemory)
+		for range 2 { // each node is the first in turn
+			_, err := submit(t, c, "k")
+			var e *client.Error
+			if !errors.As(err, &e) || e.Address != address || !strings.Contains(e.Message, "shard 7 has no leader") {
+				t.Errorf("submit: %v", err)
+			} else if e.Reason != client.ReasonNotExecuted && e.Reason != client.ReasonOutcomeUnknown { // one was still on its way
+				t.Errorf("submit: %v", err)
+			}
+			_, err = c.Read(t.Context(), "account", "a", client.ReadOptions{})
+			if !errors.As(err, &e) || e.Reason != "" || strings.Contains(err.Error(), "key") || !strings.Contains(e.Message, "shard 7 has no leader") || !errors.Is(err, context.DeadlineExceeded) {
+				t.Errorf("read: %v", err)
+			}
 		}
-		_, err = c.Read(t.Context(), "account", "a", client.ReadOptions{})
-		if !errors.As(err, &e) || e.Reason != "" || strings.Contains(err.Error(), "key") || !strings.Contains(e.Message, "shard 7 has no leader") || !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("read: %v", err)
+		mu.Lock()
+		defer mu.Unlock()
+		if !troubled[address] {
+			t.Errorf("told of trouble at %v", troubled)
 		}
-	}
-	mu.Lock()
-	defer mu.Unlock()
-	if !troubled[address] {
-		t.Errorf("told of trouble at %v", troubled)
-	}
+	})
 }
 
 func entityStatus(text string) error {

@@ -29,6 +29,9 @@ type Config struct {
 	// Tenant is the tenant to act for, unless a call uses [WithTenant]. The
 	// default is the token's own tenant.
 	Tenant string
+	// Private lets the client send commands that are declared with entity.Private. It is for operators' tools:
+	// all commands are then refused unless the token has the permission "repair".
+	Private bool
 	// TLS secures the connections. If it is nil, they are unencrypted.
 	TLS *tls.Config
 	// CallTimeout bounds a call whose context has no deadline. The default is

@@ -4,6 +4,7 @@ import (
 	"context"
 	"net"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -12,6 +13,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/grpc/test/bufconn"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -150,6 +152,28 @@ func serve(t *testing.T, node writv1.EntityServiceServer) (address string, stop 
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
+	return l.Addr().String(), serveOn(t, l, node)
+}
+
+// These addresses are for the dialer of serveInMemory, which opens no socket.
+const liveInMemory, deadInMemory = "127.0.0.1:1", "127.0.0.1:2"
+
+// serveInMemory runs a node for a test in virtual time. It returns a Config.Dial that reaches the node at
+// liveInMemory, and refuses any other address.
+func serveInMemory(t *testing.T, node writv1.EntityServiceServer) func(context.Context, string) (net.Conn, error) {
+	t.Helper()
+	l := bufconn.Listen(32 << 10)
+	serveOn(t, l, node)
+	return func(ctx context.Context, address string) (net.Conn, error) {
+		if address != liveInMemory {
+			return nil, syscall.ECONNREFUSED
+		}
+		return l.DialContext(ctx)
+	}
+}
+
+func serveOn(t *testing.T, l net.Listener, node writv1.EntityServiceServer) (stop func()) {
+	t.Helper()
 	s := grpc.NewServer()
 	writv1.RegisterEntityServiceServer(s, node)
 	served := make(chan struct{})
@@ -162,7 +186,7 @@ func serve(t *testing.T, node writv1.EntityServiceServer) (address string, stop 
 		<-served
 	}
 	t.Cleanup(stop)
-	return l.Addr().String(), stop
+	return stop
 }
 
 // connect makes a client with short pauses.
@@ -181,13 +205,17 @@ func connect(t *testing.T, change func(*client.Config), addresses ...string) *cl
 	return c
 }
 
-// dead is an address on which nobody listens.
+// dead is an address on which nobody listens. It is the near end of a connection, so that the system gives
+// its port to no other test's server.
 func dead(t *testing.T) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
-	must(t, l.Close())
-	return l.Addr().String()
+	t.Cleanup(func() { _ = l.Close() })
+	conn, err := net.Dial("tcp", l.Addr().String())
+	must(t, err)
+	t.Cleanup(func() { _ = conn.Close() })
+	return conn.LocalAddr().String()
 }
 
 func submit(t *testing.T, c *client.Client, key string) (*client.Outcome, error) {

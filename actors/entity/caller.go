@@ -8,7 +8,9 @@ import (
 
 // Private prevents clients from sending a command: the API refuses it, and the OpenAPI document leaves it
 // out. Only the entity's own timers, the named sources, and sources with a [Source.Route] to the command can
-// send it.
+// send it. An operator with the permission "repair" can too, by asking for it: see "writ submit --private".
+//
+// A batch job can also send it, with "writ entities send".
 //
 // If the handler rejects the command of a timer that does not repeat, the timer is parked, because no client
 // would see the rejection.
@@ -23,7 +25,7 @@ func (h *Handler) Private() bool { return h.private }
 //
 // Deprecated: Only Writ's runtime uses this.
 func (h *Handler) Admit(from Caller) error {
-	if !h.private || from.Timer != "" || from.Source != "" && slices.Contains(h.sources, from.Source) {
+	if !h.private || from.Timer != "" || from.Job != "" || from.Source != "" && slices.Contains(h.sources, from.Source) {
 		return nil
 	}
 	senders := "the entity's timers"
@@ -41,6 +43,8 @@ type Caller struct {
 	Source string
 	// Timer is the name of the timer that fired. For a schedule, it begins with [SchedulePrefix].
 	Timer string
+	// Job is the name of the batch job that sent the command. A job may send a [Private] command.
+	Job string
 }
 
 // Caller returns the sender of the command being handled. It is zero in an event and in a query; for the

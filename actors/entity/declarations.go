@@ -9,6 +9,8 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+
+	"writ/internal/entityext"
 )
 
 // declaration is the part of a sink's or source's definition that is written in Go code.
@@ -21,22 +23,22 @@ type jsonObject = map[string]any
 // map.
 //
 // Deprecated: Only Writ's runtime uses this.
-func (r *Registry) Sinks() map[string]string { return r.sinks }
+func (r *Registry) Sinks() map[string]string { return entityext.Of(r).Load().Sinks }
 
 // Sources is like [Registry.Sinks], but for sources. Their settings include their routes.
 //
 // Deprecated: Only Writ's runtime uses this.
-func (r *Registry) Sources() map[string]string { return r.sources }
+func (r *Registry) Sources() map[string]string { return entityext.Of(r).Load().Sources }
 
 // declare collects and validates the sink and source declarations of all kinds.
 func (r *Registry) declare() (errs []error) {
 	sinks, sources := declarations{}, declarations{}
 	routes := map[[2]string][]jsonObject{} // keyed by source name and record type
-	for _, kind := range slices.Sorted(maps.Keys(r.kinds)) {
-		def := r.kinds[kind]
+	for _, kind := range slices.Sorted(maps.Keys(r.kinds())) {
+		def := r.kinds()[kind]
 		for _, d := range def.sinks {
 			err := sinks.add(d.declaration)
-			if r.kinds[d.name] != nil {
+			if r.kinds()[d.name] != nil {
 				err = errors.New("a kind has this name: give the sink another one")
 			}
 			if err != nil {
@@ -60,7 +62,8 @@ func (r *Registry) declare() (errs []error) {
 			errs = append(errs, fmt.Errorf("source %q: %w", at[0], err))
 		}
 	}
-	r.sinks, r.sources = sinks.texts(), sources.texts()
+	snapshot := entityext.Of(r).Load()
+	snapshot.Sinks, snapshot.Sources = sinks.texts(), sources.texts()
 	return errs
 }
 

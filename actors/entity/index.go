@@ -60,6 +60,7 @@ type index struct {
 	name     string
 	revision uint32
 	value    func(proto.Message) string
+	field    string // set by IndexField
 }
 
 func (i index) of(state proto.Message) (value string, err error) {

@@ -23,7 +23,7 @@ func (d *Definition) Internal() bool { return d.internal }
 //
 // Deprecated: Only Writ's runtime uses this.
 func (r *Registry) Carry(event proto.Message, fn func(def *Definition, c *Context, state, event proto.Message) error) {
-	for _, def := range r.kinds {
+	for _, def := range r.kinds() {
 		if def.internal {
 			continue
 		}

@@ -39,22 +39,26 @@ func (j Journal[S, E]) Keep(k *Kind[S], options ...JournalOption) {
 	}
 	var zero E
 	j.belongs(k, zero)
-	kept := &KeptJournal{Name: j.name, Type: messageType(zero)}
+	d.keep(&KeptJournal{Name: j.name, Type: messageType(zero)}, options)
+}
+
+// keep validates a journal and adds it to the kind.
+func (d *Definition) keep(kept *KeptJournal, options []JournalOption) {
 	switch {
-	case !validKindName(j.name):
-		d.wrong("the name of journal %q must be 1 to 64 letters, digits, '-', '_' or '.'", j.name)
-	case d.Journal(j.name) != nil:
-		d.wrong("journal %q is kept twice", j.name)
-	case !linked(kept.Type):
-		d.wrong("the event of journal %q must be a generated message that is linked into the program", j.name)
+	case !validKindName(kept.Name):
+		d.wrong("the name of journal %q must be 1 to 64 letters, digits, '-', '_' or '.'", kept.Name)
+	case d.Journal(kept.Name) != nil:
+		d.wrong("journal %q is kept twice", kept.Name)
+	case !d.knows(kept.Type):
+		d.wrong("the event of journal %q must be a generated message that is linked into the program", kept.Name)
 	case len(d.journals) == maxJournals:
-		d.wrong("journal %q exceeds the limit: a kind has at most %d", j.name, maxJournals)
+		d.wrong("journal %q exceeds the limit: a kind has at most %d", kept.Name, maxJournals)
 	case slices.ContainsFunc(options, func(o JournalOption) bool { return o == nil }):
-		d.wrong("an option of journal %q is nil", j.name)
+		d.wrong("an option of journal %q is nil", kept.Name)
 	default:
 		for _, o := range options {
 			if err := o(kept); err != nil {
-				d.wrong("journal %q: %w", j.name, err)
+				d.wrong("journal %q: %w", kept.Name, err)
 			}
 		}
 		d.journals = append(d.journals, kept)

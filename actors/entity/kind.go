@@ -35,6 +35,7 @@ func NewKind[S proto.Message](name string, options ...KindOption) *Kind[S] {
 		upgrades: map[protoreflect.FullName]*Handler{},
 		schema:   1,
 	}}
+	entityext.Of(k.def).Portable = portable{k.def}
 	for _, o := range options {
 		if o == nil {
 			k.def.wrong("an option is nil")
@@ -118,12 +119,13 @@ func replying[S, M, R proto.Message](fn func(*Context, S, M) (R, error)) *Handle
 	}}
 }
 
-// These aliases let Definition, Handler and Context embed an entityext.Part under an unexported name. The
+// These aliases let Definition, Handler, Registry and Context embed an entityext.Part under an unexported name. The
 // part holds fields that Writ's own packages need, but that must stay out of the public API.
 type (
-	kindPart    = entityext.Part[entityext.Kind]
-	handlerPart = entityext.Part[entityext.Handler[*Handler]]
-	contextPart = entityext.Part[entityext.Existence]
+	kindPart     = entityext.Part[entityext.Kind]
+	handlerPart  = entityext.Part[entityext.Handler[*Handler]]
+	registryPart = entityext.Part[entityext.Registry[*Definition]]
+	contextPart  = entityext.Part[entityext.Existence]
 )
 
 // Handler is the untyped handler of one command, event or query. Applications do not use it directly.
@@ -293,6 +295,11 @@ func linked(t protoreflect.MessageType) bool {
 	return err == nil && found == t
 }
 
+// knows reports whether a node can decode a message of one of the kind's types.
+func (d *Definition) knows(t protoreflect.MessageType) bool {
+	return linked(t) || t != nil && entityext.Of(d).App != ""
+}
+
 func (d *Definition) check() []error {
 	var errs []error
 	if !validKindName(d.name) {
@@ -301,7 +308,7 @@ func (d *Definition) check() []error {
 	switch {
 	case d.state == nil:
 		errs = append(errs, errors.New("the state must be a generated protobuf message"))
-	case !linked(d.state):
+	case !d.knows(d.state):
 		errs = append(errs, fmt.Errorf("state %s is not linked into the program", d.state.Descriptor().FullName()))
 	}
 	if len(d.commands)+len(d.events)+len(d.projections) == 0 {
@@ -315,12 +322,12 @@ func (d *Definition) check() []error {
 	}
 	for _, handlers := range []map[protoreflect.FullName]*Handler{d.commands, d.events, d.queries} {
 		for name, h := range handlers {
-			if !linked(h.Type) {
+			if !d.knows(h.Type) {
 				errs = append(errs, fmt.Errorf("message %s is not linked into the program", name))
 			}
 		}
 	}
-	return slices.Concat(errs, d.checkUpgrades(), d.checkFormerNames(), d.checkSchedules(), d.problems)
+	return slices.Concat(errs, d.checkUpgrades(), d.checkTableUpgrades(), d.checkFormerNames(), d.checkSchedules(), d.problems)
 }
 
 func validKindName(name string) bool {
@@ -354,16 +361,17 @@ func messageType(zero proto.Message) (t protoreflect.MessageType) {
 // Definer is implemented by every [Kind], so that kinds with different state types can be passed in one list.
 type Definer interface{ Definition() *Definition }
 
-// Registry is the validated set of a node's kinds. It is immutable and safe for concurrent use.
+// Registry is the validated set of a node's kinds. It is safe for concurrent use. A node's registry changes
+// when an app is deployed; any other is immutable.
 type Registry struct {
-	kinds          map[string]*Definition
-	sinks, sources map[string]string
-	report         func(carrier proto.Message, rejection *Rejection) proto.Message
+	registryPart
+	report func(carrier proto.Message, rejection *Rejection) proto.Message
 }
 
 // NewRegistry validates the kinds. Its error lists every problem found.
 func NewRegistry(kinds ...Definer) (*Registry, error) {
-	r := &Registry{kinds: make(map[string]*Definition, len(kinds))}
+	r := &Registry{}
+	entityext.Of(r).Store(&entityext.Snapshot[*Definition]{Kinds: make(map[string]*Definition, len(kinds))})
 	var errs []error
 	for i, k := range kinds {
 		var d *Definition
@@ -378,14 +386,14 @@ func NewRegistry(kinds ...Definer) (*Registry, error) {
 		for _, err := range d.check() {
 			errs = append(errs, fmt.Errorf("kind %q: %w", d.name, err))
 		}
-		if _, twice := r.kinds[d.name]; twice {
+		if _, twice := r.kinds()[d.name]; twice {
 			errs = append(errs, fmt.Errorf("kind %q is registered twice", d.name))
 		}
-		r.kinds[d.name] = d
+		r.kinds()[d.name] = d
 	}
 	errs = append(errs, r.declare()...)
 	for _, name := range r.Kinds() {
-		for _, err := range r.kinds[name].checkProjections(r) {
+		for _, err := range r.kinds()[name].checkProjections(r) {
 			errs = append(errs, fmt.Errorf("kind %q: %w", name, err))
 		}
 	}
@@ -395,14 +403,26 @@ func NewRegistry(kinds ...Definer) (*Registry, error) {
 	return r, nil
 }
 
+func (r *Registry) kinds() map[string]*Definition { return entityext.Of(r).Load().Kinds }
+
 // Kind returns the kind with the given name, or nil if it is not registered.
-func (r *Registry) Kind(name string) *Definition { return r.kinds[name] }
+func (r *Registry) Kind(name string) *Definition { return r.kinds()[name] }
 
 // Find is like Kind, but returns an INVALID error if the kind is not registered, so that a misspelled name
-// does not look like an empty entity. The error lists the registered kinds.
+// does not look like an empty entity. The error lists the registered kinds. On a node, it first waits
+// for recent deploys, and returns NOT_EXECUTED if it cannot.
 func (r *Registry) Find(name string) (*Definition, error) {
-	if def := r.kinds[name]; def != nil {
+	if def := r.kinds()[name]; def != nil {
 		return def, nil
+	}
+	// Another node may already have executed commands of a kind that was deployed a moment ago.
+	if catchUp := entityext.Of(r).CatchUp; catchUp != nil {
+		if err := catchUp(); err != nil {
+			return nil, err
+		}
+		if def := r.kinds()[name]; def != nil {
+			return def, nil
+		}
 	}
 	registered := strings.Join(r.Kinds(), ", ")
 	if registered == "" {
@@ -412,9 +432,10 @@ func (r *Registry) Find(name string) (*Definition, error) {
 }
 
 // All yields the definitions of all kinds, in no particular order.
-func (r *Registry) All() iter.Seq[*Definition] { return maps.Values(r.kinds) }
+func (r *Registry) All() iter.Seq[*Definition] { return maps.Values(r.kinds()) }
 
 // Kinds returns the sorted names of all kinds, except Writ's internal ones.
 func (r *Registry) Kinds() []string {
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(r.kinds)), func(name string) bool { return r.kinds[name].internal })
+	kinds := r.kinds()
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(kinds)), func(name string) bool { return kinds[name].internal })
 }

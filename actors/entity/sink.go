@@ -126,18 +126,23 @@ func (d Sink[S, Q, A]) attach(k *Kind[S], answer answerFunc) {
 		def.wrong("the request and the reply of sink %s must be generated messages that are linked into the program", d.name)
 		return
 	}
-	call := sinkCall{d.name, proto.MessageName(request)}
-	if _, twice := def.calls[call]; twice {
-		def.wrong("request %s to sink %s is defined twice", call.request, d.name)
-	}
-	if def.calls == nil {
-		def.calls = map[sinkCall]answerFunc{}
-	}
-	def.calls[call], def.sinks = answer, append(def.sinks, sinkDeclaration{declaration{d.name, d.settings}, call.request, proto.MessageName(reply)})
-	if answer != nil {
-		def.answers = &Handler{Type: messageType((*sinkv1.Answer)(nil)), call: def.answer}
-	}
+	def.attach(sinkDeclaration{declaration{d.name, d.settings}, proto.MessageName(request), proto.MessageName(reply)}, answer)
 	d.use.attached.Store(true)
+}
+
+// attach adds a type of request to a sink. The answer function is nil if the kind needs no answer.
+func (d *Definition) attach(sink sinkDeclaration, answer answerFunc) {
+	call := sinkCall{sink.name, sink.request}
+	if _, twice := d.calls[call]; twice {
+		d.wrong("request %s to sink %s is defined twice", call.request, sink.name)
+	}
+	if d.calls == nil {
+		d.calls = map[sinkCall]answerFunc{}
+	}
+	d.calls[call], d.sinks = answer, append(d.sinks, sink)
+	if answer != nil {
+		d.answers = &Handler{Type: messageType((*sinkv1.Answer)(nil)), call: d.answer}
+	}
 }
 
 type sinkDeclaration struct {

@@ -20,8 +20,8 @@ import (
 // and [Context.Delete] empties all tables. Keep counts and sums in the state.
 //
 // A table name has the same format as a kind name. A key is up to 1024
-// arbitrary bytes. A table's message type must stay the same, although its
-// fields can change; [Table.Keep] lets "writ check" verify that. No method
+// arbitrary bytes. A table's fields can change, but a new message type needs
+// [UpgradeTable]; [Table.Keep] lets "writ check" verify that. No method
 // returns an error: if one fails, the handler is aborted and nothing is stored.
 type Table[V proto.Message] string
 
@@ -111,7 +111,7 @@ func (t Table[V]) prefix(c *Context) string {
 func (t Table[V]) decode(c *Context, e *Entry) (value V) {
 	of := messageType(value)
 	if of == nil || string(of.Descriptor().FullName()) != e.Type {
-		c.fail(fmt.Errorf("table %s holds a %s, not a %T: a table's message type cannot change", t, e.Type, value))
+		c.fail(fmt.Errorf("table %s holds a %s, not a %T: keep the table's message type, or convert the former one with entity.UpgradeTable", t, e.Type, value))
 	}
 	value = of.New().Interface().(V)
 	if err := proto.Unmarshal(e.Data, value); err != nil {

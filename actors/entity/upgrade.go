@@ -7,6 +7,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"writ/internal/entityext"
 )
 
 // Upgrade lets a kind read states that were stored as the message type Old, by converting them with fn. The
@@ -81,4 +83,51 @@ func (d *Definition) DecodeState(message string, data []byte) (state proto.Messa
 		}
 	}
 	return state, nil
+}
+
+// UpgradeTable is [Upgrade] for the entries of a table, which the kind must declare with [Table.Keep]. It
+// converts entries that were stored as the message type Old whenever a handler or a query reads them. An
+// entry is stored in the new type when a handler puts it, or by "writ entities rewrite". If a table has had
+// several types, call UpgradeTable for each. The function must depend on nothing but its argument.
+func UpgradeTable[Old, V proto.Message](k Definer, table Table[V], fn func(Old) V) {
+	d := k.Definition()
+	if d.registered.Load() {
+		panic(fmt.Sprintf("entity: table %q is upgraded after kind %q was registered: define all of a kind before NewRegistry", table, d.name))
+	}
+	var old Old
+	var current V
+	part, from := entityext.Of(d), messageType(old)
+	if fn == nil || !linked(from) {
+		d.wrong("the upgrade of table %q needs a function, whose argument is a generated message that is linked into the program", table)
+		return
+	}
+	if part.TableUpgrades == nil {
+		part.TableUpgrades = map[string]map[string]entityext.TableUpgrade{}
+	}
+	if part.TableUpgrades[string(table)] == nil {
+		part.TableUpgrades[string(table)] = map[string]entityext.TableUpgrade{}
+	}
+	upgrades, name := part.TableUpgrades[string(table)], string(from.Descriptor().FullName())
+	if _, twice := upgrades[name]; twice {
+		d.wrong("table %q has two upgrades of %s", table, name)
+	}
+	upgrades[name] = entityext.TableUpgrade{From: from, To: messageType(current), Convert: func(m proto.Message) proto.Message { return fn(m.(Old)) }}
+}
+
+// checkTableUpgrades makes sure that every upgrade of a table leads from another type to the declared one.
+func (d *Definition) checkTableUpgrades() (errs []error) {
+	part := entityext.Of(d)
+	for _, table := range slices.Sorted(maps.Keys(part.TableUpgrades)) {
+		for _, name := range slices.Sorted(maps.Keys(part.TableUpgrades[table])) {
+			switch u := part.TableUpgrades[table][name]; {
+			case len(d.projections) > 0:
+				errs = append(errs, fmt.Errorf("table %q of a read model cannot be upgraded: rebuild it with a new revision", table))
+			case u.To == nil || u.To != part.Tables[table]:
+				errs = append(errs, fmt.Errorf("the upgrade of %s does not lead to the declared type of table %q: call the table's Keep", name, table))
+			case u.From == u.To:
+				errs = append(errs, fmt.Errorf("%s is the current message of table %q and cannot be upgraded", name, table))
+			}
+		}
+	}
+	return errs
 }

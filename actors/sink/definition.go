@@ -10,9 +10,9 @@ import (
 	"strings"
 
 	"google.golang.org/protobuf/reflect/protoreflect"
-	"google.golang.org/protobuf/reflect/protoregistry"
 
 	"writ/connectors"
+	"writ/internal/entityext"
 	"writ/internal/format"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -114,7 +114,7 @@ func (s *Set) checkNames(d definition) error {
 			return fmt.Errorf(`subscribe: name the events of %s, or write ["*"] for all`, kind)
 		}
 		for _, event := range d.subscribe[kind] {
-			if _, err := protoregistry.GlobalTypes.FindMessageByName(protoreflect.FullName(event)); err != nil && event != every {
+			if _, err := entityext.Of(s.cfg.Registry).FindMessageByName(protoreflect.FullName(event)); err != nil && event != every {
 				return fmt.Errorf("subscribe: event %.100q is not known: give the full name of its message, such as writ.account.v1.Posted", event)
 			}
 			if s.cfg.Registry.Kind(kind).Command(event) != nil && !s.handled(event) {

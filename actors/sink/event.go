@@ -19,6 +19,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/connectors"
+	"writ/internal/entityext"
 	"writ/internal/lineage"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -97,7 +98,7 @@ func (k *sink) envelope(row *recordv1.Row) connectors.Event {
 // event converts an event from the outbox to the form that connectors send.
 func (k *sink) event(row *recordv1.Row) (connectors.Event, error) {
 	e := k.envelope(row)
-	t, err := protoregistry.GlobalTypes.FindMessageByName(protoreflect.FullName(e.Type))
+	t, err := entityext.Of(k.cfg.Registry).FindMessageByName(protoreflect.FullName(e.Type))
 	if err != nil {
 		return e, err
 	}

@@ -11,6 +11,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/connectors"
+	"writ/internal/entityext"
 	"writ/internal/format"
 	"writ/internal/util/longlock"
 	nodev1 "writ/proto/writ/node/v1"
@@ -45,6 +46,7 @@ type Set struct {
 // view holds the sinks that one state of the meta group defines. It is immutable.
 type view struct {
 	state       *nodev1.MetaState
+	kinds       *entityext.Snapshot[*entity.Definition]
 	sinks       map[string]*sink
 	subscribers map[string][]*sink // by kind, in the order of their names
 	closed      bool
@@ -80,23 +82,28 @@ func NewSet(cfg Config) *Set {
 	return s
 }
 
+func (s *Set) kinds() *entityext.Snapshot[*entity.Definition] {
+	return entityext.Of(s.cfg.Registry).Load()
+}
+
 func (s *Set) view() *view {
-	if v := s.latest.Load(); v.state == s.cfg.State() {
+	if v := s.latest.Load(); v.state == s.cfg.State() && v.kinds == s.kinds() {
 		return v
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	old, state := s.latest.Load(), s.cfg.State()
-	if old.closed || old.state == state {
+	old, state, kinds := s.latest.Load(), s.cfg.State(), s.kinds()
+	if old.closed || old.state == state && old.kinds == kinds {
 		return old
 	}
-	v := &view{state: state, sinks: map[string]*sink{}, subscribers: map[string][]*sink{}}
+	v := &view{state: state, kinds: kinds, sinks: map[string]*sink{}, subscribers: map[string][]*sink{}}
 	for _, name := range slices.Sorted(maps.Keys(state.GetSinks())) {
 		if s.cfg.Registry.Kind(name) != nil {
 			continue // a deploy has added a kind with this sink's name; Describe reports the conflict
 		}
 		k, stored := old.sinks[name], state.GetSinks()[name]
 		if k == nil || k.stored.GetRevision() != stored.GetRevision() || k.declared != s.Declarations().Applies(state, name) ||
+			kinds != old.kinds && (k.broken != nil || kinds.Sinks[name] != old.kinds.Sinks[name]) ||
 			(k.rate > 0 || k.concurrency > 0) && k.nodes != sharers(state) {
 			k = s.open(name, state)
 		}

@@ -186,3 +186,21 @@ func TestBreaker(t *testing.T) {
 		want(0, 0)
 	})
 }
+
+// Lanes store the reason for which they were parked as text, so rewording it would strand them.
+func TestReasonOfAnUndefinedSinkIsStable(t *testing.T) {
+	t.Parallel()
+	s, _ := define(t, `{"other": {"own": {}}}`)
+	rows := posted("alice")
+	to, refused := rows[0].GetDestination().GetKind(), s.Begin(nil, rows).Refusal
+	for reason, want := range map[string]bool{
+		refused.GetKind().String() + ": " + refused.GetReason():         true,
+		`UNKNOWN_KIND: the kind "` + to + `" is not defined on node n1`: true,
+		`REJECTED: the kind "` + to + `" is not defined on node n1`:     false,
+		`UNKNOWN_KIND: kind "` + to + `" of node n1 does not handle it`: false,
+	} {
+		if got := AwaitsDefinition(to, &recordv1.Lane{Status: recordv1.Lane_PARKED, Reason: reason}); got != want {
+			t.Errorf("%s: got %t", reason, got)
+		}
+	}
+}

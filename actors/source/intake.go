@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"writ/actors/entity"
+	"writ/internal/jobs"
 	"writ/internal/journal"
 	sourcev1 "writ/proto/writ/source/v1"
 )
@@ -18,7 +19,7 @@ import (
 // That entity is called the intake, and its id is the source's name.
 const intakeKind = "writ.intake"
 
-// NewRegistry calls [entity.NewRegistry], and adds the kinds that sources need. It also makes every kind
+// NewRegistry calls [entity.NewRegistry], and adds the kinds that sources and batch jobs need. It also makes every kind
 // handle the event that carries a source's command.
 func NewRegistry(kinds ...entity.Definer) (*entity.Registry, error) {
 	// Give the internal kinds a one-year idempotency window. The clock skew that the cluster tolerates
@@ -35,7 +36,7 @@ func NewRegistry(kinds ...entity.Definer) (*entity.Registry, error) {
 	entity.On(k, event((*intake).executed))
 	entity.On(k, event((*intake).takePage))
 	entity.NewQuery[*sourcev1.ListProblems, *sourcev1.Problems](entity.Name[*sourcev1.Intake](intakeKind)).Read(k, listProblems)
-	registry, err := entity.NewRegistry(append(slices.Clip(journal.WithLedger(kinds)), k, pageKind(options))...)
+	registry, err := entity.NewRegistry(append(slices.Clip(journal.WithLedger(kinds)), k, pageKind(options), jobs.Kind(options...))...)
 	if err != nil {
 		return nil, err
 	}

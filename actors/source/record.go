@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/entity"
 	"writ/connectors"
@@ -72,7 +73,7 @@ func (d *definition) convert(r connectors.Record, limits Limits, extended bool) 
 		c.Original = storedRecord(r, limits)
 		c.Key = t.scopedKey(t.key)
 		if c.Key != nil {
-			command, _ := t.command.UnmarshalNew() // cannot fail: it has just been marshaled
+			command, _ := anypb.UnmarshalNew(t.command, proto.UnmarshalOptions{Resolver: t.route.types}) // cannot fail: it has just been marshaled
 			c.Fingerprint, c.Identity = entity.Fingerprint(command), identity(r)
 		}
 	}

@@ -11,12 +11,12 @@ import (
 	"strings"
 
 	"google.golang.org/protobuf/reflect/protoreflect"
-	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/entity"
 	"writ/connectors"
 	"writ/internal/commandjson"
+	"writ/internal/entityext"
 )
 
 // anyType is the catch-all record type. Its routes apply to every type that has no routes of its own.
@@ -24,6 +24,8 @@ const anyType = "*"
 
 // route converts the records of one type to commands.
 type route struct {
+	types commandjson.Types
+
 	Kind    string              `json:"kind" need:"the kind of entity that gets the command"`
 	Command string              `json:"command" need:"the name of the command, such as \"Deposit\""`
 	When    conditions          `json:"when"`
@@ -195,7 +197,8 @@ func (r *route) parse(text []byte, registry *entity.Registry) (err error) {
 	}
 	// Build a trial command, so that wrong field names and constants are reported now instead of for every
 	// record.
-	if _, err := r.build(protoregistry.GlobalTypes, unset); err != nil {
+	r.types = entityext.Of(registry)
+	if _, err := r.build(r.types, unset); err != nil {
 		return err
 	}
 	return connectors.OneOf("unknown_fields", r.Unknown, "ignore", "reject")
@@ -225,7 +228,7 @@ func (r *route) build(types commandjson.Types, given map[string]json.RawMessage)
 }
 
 func (r *route) command(m *message) (*anypb.Any, error) {
-	var types commandjson.Types = protoregistry.GlobalTypes
+	types := r.types
 	if r.Unknown == "ignore" {
 		types = commandjson.IgnoreUnknown(types)
 	}

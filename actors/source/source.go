@@ -18,6 +18,7 @@ import (
 	"writ/connectors"
 	"writ/internal/api/gateway"
 	"writ/internal/api/grpcerr"
+	"writ/internal/entityext"
 	"writ/internal/format"
 	nodev1 "writ/proto/writ/node/v1"
 	sourcev1 "writ/proto/writ/source/v1"
@@ -76,6 +77,7 @@ type parsed struct {
 	stored     *nodev1.Definition
 	declared   bool // the binary's declaration was merged into stored
 	definition *definition
+	kinds      *entityext.Snapshot[*entity.Definition]
 }
 
 // New prepares the sources of a node. [Sources.Run] reads them.
@@ -87,14 +89,15 @@ func extended(state *nodev1.MetaState) bool { return state.GetActiveFormat() >= 
 // definition returns the parsed definition of a stored source, from a cache if possible.
 func (s *Sources) definition(state *nodev1.MetaState, name string) (*definition, error) {
 	stored, declared := state.GetSources()[name], s.Declarations().Applies(state, name)
+	kinds := entityext.Of(s.cfg.Registry).Load()
 	cached, _ := s.parsed.Load(name)
 	if p, ok := cached.(parsed); ok && p.stored.GetJson() == stored.GetJson() && p.stored.GetCreatedFormat() == stored.GetCreatedFormat() &&
-		p.declared == declared && p.definition.format == state.GetActiveFormat() {
+		p.declared == declared && p.kinds == kinds && p.definition.format == state.GetActiveFormat() {
 		return p.definition, nil
 	}
 	d, err := s.parse(state, name, s.Declarations().Complete(state, name, stored.GetJson()))
 	if err == nil {
-		s.parsed.Store(name, parsed{stored, declared, d})
+		s.parsed.Store(name, parsed{stored, declared, d, kinds})
 	}
 	return d, err
 }

@@ -49,6 +49,8 @@ tests:
       - {series: 'writ_backup_timestamp_seconds{job="pods",namespace="staging",instance="n1"}', values: 1+60x90}
       - {series: 'writ_backup_log_timestamp_seconds{job="pods",namespace="prod",instance="n1"}', values: 1x90}
       - {series: 'writ_backup_log_timestamp_seconds{job="pods",namespace="staging",instance="n1"}', values: 1+60x90}
+      - {series: 'writ_worker_failures_total{job="pods",namespace="prod",instance="n1",app="a",reason="no_worker"}', values: 0+5x90}
+      - {series: 'writ_worker_failures_total{job="pods",namespace="staging",instance="n1",app="a",reason="no_worker"}', values: 0x90}
     promql_expr_test:
       - expr: group by (alertname, namespace) (ALERTS{severity="page",alertstate="firing"})
         eval_time: 70m
@@ -71,6 +73,7 @@ tests:
           - {labels: '{alertname="WritSourceStopped",namespace="prod"}', value: 1}
           - {labels: '{alertname="WritSplitStuck",namespace="prod"}', value: 1}
           - {labels: '{alertname="WritWindowShrunk",namespace="prod"}', value: 1}
+          - {labels: '{alertname="WritWorkersUnavailable",namespace="prod"}', value: 1}
   - name: all nodes of a are down, and one of b
     interval: 1m
     input_series:

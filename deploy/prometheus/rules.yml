@@ -133,6 +133,14 @@ groups:
           up{job="writ"}
           or (up and on (job, namespace, cluster, instance) last_over_time(writ_disk_total_bytes[1d]))
           or (up and on (job, namespace, cluster, instance) last_over_time(writ:node_up[1d]))
+      - alert: WritNodeRefusesKinds
+        expr: writ_guarantee_precondition_met{precondition="kinds_compatible"} == 0
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          runbook: docs/operate/alerts.md#writnoderefuseskinds
+          summary: The binary of {{ $labels.instance }} would misread stored data
+          description: The node does not serve. Run "writ cluster status", and roll the node back.
       - alert: WritClockWrong
         expr: writ_guarantee_precondition_met{precondition="clocks_agree"} == 0
         for: 2m
@@ -250,6 +258,13 @@ groups:
         annotations:
           runbook: docs/operate/alerts.md#writpurgefailing
           summary: Node {{ $labels.instance }} cannot finish removing deleted entities
+      - alert: WritJobStuck
+        expr: max by (job, namespace, cluster) (writ_job_stalled_seconds) > 600
+        labels: {severity: ticket}
+        annotations:
+          runbook: docs/operate/alerts.md#writjobstuck
+          summary: A batch job has made no progress for ten minutes
+          description: Run "writ jobs list", and "writ jobs show NAME" for what the job is waiting for.
       - alert: WritProjectionFailing
         expr: max by (job, namespace, cluster, kind, state) (writ_projection_tenants{state=~"stuck|incomplete"}) > 0
         for: 2m
@@ -445,6 +460,21 @@ groups:
         annotations:
           runbook: docs/operate/alerts.md#writsplitswithheld
           summary: A limit keeps large or busy shards from splitting
+  - name: writ-workers
+    rules:
+      - alert: WritWorkersUnavailable
+        expr: sum by (job, namespace, cluster, app, reason) (rate(writ_worker_failures_total{reason=~"no_worker|overloaded"}[2m])) > 0
+        for: 3m
+        labels: {severity: page}
+        annotations:
+          runbook: docs/operate/alerts.md#writworkersunavailable
+          summary: Messages of app {{ $labels.app }} wait for workers ({{ $labels.reason }})
+      - alert: WritWorkersFailing
+        expr: sum by (job, namespace, cluster, app, reason) (increase(writ_worker_failures_total{reason=~"lost|poison|malformed|exception"}[15m])) > 0
+        labels: {severity: ticket}
+        annotations:
+          runbook: docs/operate/alerts.md#writworkersfailing
+          summary: Workers of app {{ $labels.app }} have failed ({{ $labels.reason }})
   - name: writ-backups
     rules:
       - alert: WritBackupOld

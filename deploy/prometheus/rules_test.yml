@@ -17,6 +17,35 @@ tests:
               runbook: docs/operate/alerts.md#writeffectperkeyaboveone
               summary: Shard 1 has more effects than keys (1.002 per key)
               description: A command has taken effect more than once, or a shard is inconsistent. Writ does not repair this. Run "writ audit --deep".
+  - name: a node that refuses its kinds gets a ticket
+    interval: 1m
+    input_series:
+      - {series: 'writ_guarantee_precondition_met{instance="n1",precondition="kinds_compatible"}', values: '0x5'}
+      - {series: 'writ_guarantee_precondition_met{instance="n2",precondition="kinds_compatible"}', values: '1x5'}
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: WritNodeRefusesKinds
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: n1, precondition: kinds_compatible}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writnoderefuseskinds
+              summary: The binary of n1 would misread stored data
+              description: The node does not serve. Run "writ cluster status", and roll the node back.
+  - name: a job without progress gets a ticket after ten minutes
+    interval: 1m
+    input_series:
+      - {series: 'writ_job_stalled_seconds{instance="n1"}', values: '0+60x12'}
+      - {series: 'writ_job_stalled_seconds{instance="n2"}', values: '0x12'}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: WritJobStuck}
+      - eval_time: 11m
+        alertname: WritJobStuck
+        exp_alerts:
+          - exp_labels: {severity: ticket}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writjobstuck
+              summary: A batch job has made no progress for ten minutes
+              description: Run "writ jobs list", and "writ jobs show NAME" for what the job is waiting for.
   - name: a clock that stays wrong pages, and a jump, an offset or a zone at risk gets a ticket
     interval: 1m
     input_series:
@@ -703,3 +732,25 @@ tests:
             exp_annotations:
               runbook: docs/operate/alerts.md#writprojectionstalled
               summary: The rebuild of read model b does not advance
+  - name: workers
+    interval: 1m
+    input_series:
+      - {series: 'writ_worker_failures_total{app="a",reason="no_worker"}', values: 0+10x20}
+      - {series: 'writ_worker_failures_total{app="brief",reason="no_worker"}', values: 0x8 5x11}
+      - {series: 'writ_worker_failures_total{app="a",reason="poison"}', values: 0x5 1x14}
+      - {series: 'writ_worker_failures_total{app="a",reason="lost"}', values: 0x20}
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: WritWorkersUnavailable
+        exp_alerts:
+          - exp_labels: {severity: page, app: a, reason: no_worker}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writworkersunavailable
+              summary: Messages of app a wait for workers (no_worker)
+      - eval_time: 10m
+        alertname: WritWorkersFailing
+        exp_alerts:
+          - exp_labels: {severity: ticket, app: a, reason: poison}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writworkersfailing
+              summary: Workers of app a have failed (poison)

@@ -19,17 +19,18 @@ import (
 	"writ/actors/client"
 	adminclient "writ/internal/admin/client"
 	"writ/internal/util/pause"
-	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
 // Config describes one run. The fields match the flags of "writ bench".
 type Config struct {
-	// Load is "commands", "reads", "stale-reads" or "file".
+	// Load is "commands", "transfers", "events", "reads", "stale-reads" or "file".
 	Load                              string
 	Lines, Clients, Entities, Payload int
 	Duration, Warmup, Every           time.Duration
 	Rate, Duplicates                  float64
+	// Open makes commands due at a fixed Rate, and counts their latency from that time.
+	Open bool
 	// OnInterval is called at the end of each interval of length Every. It is optional.
 	OnInterval func(Interval)
 }
@@ -86,6 +87,8 @@ type Report struct {
 	DuplicatesMismatch int64                    `json:"duplicates_mismatched"`
 	Failed             int64                    `json:"failed"`
 	Audit              *adminclient.AuditReport `json:"audit"`
+	// Backlog is omitted for loads without one, and if the lanes could not be listed in time.
+	Backlog *Backlog `json:"backlog,omitempty"`
 	// Intervals lists the complete intervals of --every.
 	Intervals []Interval `json:"intervals,omitempty"`
 }
@@ -143,6 +146,9 @@ type load struct {
 	retries                       atomic.Int64
 	sentTwice, mismatched, failed atomic.Int64
 
+	schedule schedule // of an open load
+	backlog  *Backlog
+
 	refuse context.CancelCauseFunc // stops the clients at the first refused command
 
 	mu        sync.Mutex
@@ -152,8 +158,11 @@ type load struct {
 	intervals []Interval
 }
 
+// maxLatency is the highest latency that a histogram holds. Higher ones count as this.
+const maxLatency = time.Minute
+
 func newLatency() *hdrhistogram.Histogram {
-	return hdrhistogram.New(1, int64(time.Minute/time.Microsecond), 3)
+	return hdrhistogram.New(1, maxLatency.Microseconds(), 3)
 }
 
 // milliseconds returns the percentile q, from 0 to 100, of a histogram of microseconds.
@@ -167,13 +176,13 @@ func (l *load) measure(ctx context.Context, admin nodev1.AdminServiceClient) (*R
 	if err != nil {
 		return nil, err
 	}
-	if ReadsOnly(l.config.Load) {
-		if err := l.fill(ctx, cl); err != nil {
+	if ReadsOnly(l.config.Load) || l.transfers() {
+		if err := cmp.Or(l.fill(ctx, cl), adminclient.AwaitDelivery(ctx, admin, 2*time.Minute)); err != nil {
 			return nil, err
 		}
 	}
 	used := cpuTimesOf(ctx, l.cluster)
-	begin, seconds, err := l.send(ctx, cl)
+	begin, seconds, err := l.send(ctx, cl, admin)
 	if err != nil {
 		return nil, err
 	}
@@ -196,32 +205,42 @@ func (l *load) measure(ctx context.Context, admin nodev1.AdminServiceClient) (*R
 	r.DrainS = drained.Sub(answered).Seconds()
 	r.LatencyMS.P50, r.LatencyMS.P90, r.LatencyMS.P99 = milliseconds(l.latency, 50), milliseconds(l.latency, 90), milliseconds(l.latency, 99)
 	r.LatencyMS.Max = float64(l.latency.Max()) / 1e3
-	r.Intervals = l.intervals
+	r.Intervals, r.Backlog = l.intervals, l.backlog
 	return r, nil
 }
 
 // send generates the load. It returns the time at which the load began, including the warmup, and the number
 // of seconds that were measured.
-func (l *load) send(ctx context.Context, cl *client.Client) (begin time.Time, seconds float64, err error) {
+func (l *load) send(ctx context.Context, cl *client.Client, admin nodev1.AdminServiceClient) (begin time.Time, seconds float64, err error) {
 	if l.config.Load == "file" {
 		return l.sendFile(ctx)
 	}
 	sending, refuse := context.WithCancelCause(ctx)
 	defer refuse(nil)
 	l.refuse = refuse
-	sendCtx, stop := context.WithTimeout(sending, l.config.Warmup+l.config.Duration)
+	sendCtx, stop := context.WithCancel(sending)
 	defer stop()
 	var wg sync.WaitGroup
 	begin = time.Now()
+	l.schedule.begin = begin
 	for range l.config.Clients {
 		wg.Go(func() { l.client(ctx, sendCtx, cl) })
 	}
 	pause.For(sendCtx, l.config.Warmup)
+	before, known := l.pending(sendCtx, admin)
+	measured, cancel := context.WithTimeout(sendCtx, l.config.Duration)
+	defer cancel()
 	l.measuring.Store(true)
 	start := time.Now()
-	l.watch(sendCtx, start)
+	l.watch(measured, start)
 	l.measuring.Store(false)
 	seconds = time.Since(start).Seconds()
+	if known {
+		if after, known := l.pending(sendCtx, admin); known { // the clients are still sending
+			l.backlog = newBacklog(before, after, l.eventsPerCommand()*float64(l.counted.Load())/seconds)
+		}
+	}
+	stop()
 	wg.Wait()
 	if ctx.Err() == nil {
 		err = cmp.Or(context.Cause(sending), l.checkMeasured())
@@ -258,17 +277,17 @@ func (l *load) checkMeasured() error {
 	return errors.New("no command was answered while measuring: give a longer --duration or a higher --rate")
 }
 
-// watch records the results of each interval, and returns when sending ends.
-func (l *load) watch(sendCtx context.Context, start time.Time) {
+// watch records the results of each interval, and returns when the context ends.
+func (l *load) watch(ctx context.Context, start time.Time) {
 	if l.config.Every <= 0 {
-		<-sendCtx.Done()
+		<-ctx.Done()
 		return
 	}
 	tick := time.NewTicker(l.config.Every)
 	defer tick.Stop()
 	for {
 		select {
-		case <-sendCtx.Done():
+		case <-ctx.Done():
 			return
 		case <-tick.C:
 		}
@@ -288,62 +307,44 @@ func (l *load) watch(sendCtx context.Context, start time.Time) {
 }
 
 func (l *load) account(i int) string { return "bench-" + l.run + "-" + strconv.Itoa(i) }
-func (l *load) anyAccount() string   { return l.account(mrand.IntN(l.config.Entities)) }
 
-// answered records the answer to a call that began at start.
+// answered records the answer to a call whose latency counts from start.
 func (l *load) answered(start time.Time) {
 	l.acked.Add(1)
 	if !l.measuring.Load() {
 		return
 	}
-	took := time.Since(start)
+	took := min(time.Since(start), maxLatency).Microseconds()
 	l.counted.Add(1)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	_ = l.latency.RecordValue(took.Microseconds())
+	_ = l.latency.RecordValue(took)
 	if l.config.Every > 0 {
-		_ = l.interval.RecordValue(took.Microseconds())
-	}
-}
-
-// rateLimiter returns the function that a client calls before each command. Clients start at
-// random offsets, and one that falls behind does not catch up.
-func (l *load) rateLimiter() (wait func(context.Context)) {
-	if l.config.Rate <= 0 {
-		return func(context.Context) {}
-	}
-	const maxPeriod = 365 * 24 * time.Hour // longer than any run; keeps a tiny rate from overflowing
-	period := time.Duration(min(float64(maxPeriod), float64(time.Second)*float64(l.config.Clients)/l.config.Rate))
-	next := time.Now().Add(mrand.N(period))
-	return func(ctx context.Context) {
-		due := time.NewTimer(time.Until(next))
-		defer due.Stop()
-		select {
-		case now := <-due.C:
-			next = now.Add(period - now.Sub(next)%period)
-		case <-ctx.Done():
-		}
+		_ = l.interval.RecordValue(took)
 	}
 }
 
 // client sends commands one after another until sendCtx ends. It always finishes a command that it has begun.
 func (l *load) client(ctx, sendCtx context.Context, cl *client.Client) {
-	wait := l.rateLimiter()
+	wait := l.pacer()
 	text := strings.Repeat("x", l.config.Payload)
 	for {
-		wait(sendCtx)
+		start := wait(sendCtx)
 		if sendCtx.Err() != nil {
 			return
 		}
-		id := l.anyAccount()
+		number := mrand.IntN(l.config.Entities)
+		id := l.account(number)
 		if ReadsOnly(l.config.Load) {
-			l.read(ctx, cl, id)
+			l.read(ctx, cl, id, start)
 			continue
 		}
-		command := &accountv1.Deposit{AmountMinor: 1, Currency: "EUR", Reference: text}
 		key := client.NewKey()
-		start := time.Now()
+		command := l.command(number, key, text)
 		out, err := cl.Submit(ctx, "account", id, key, command, client.SubmitOptions{})
+		if err == nil && l.config.Load == "events" {
+			_, err = cl.Read(ctx, "account", l.newAccount(key), client.ReadOptions{MinVersion: 1})
+		}
 		if err != nil {
 			l.recordFailure(ctx, err)
 			continue

@@ -3,6 +3,8 @@ package bench
 import (
 	"context"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"writ/actors/client"
 )
@@ -42,5 +44,26 @@ func TestFailuresOfBench(t *testing.T) {
 		if got := l.failed.Load(); got != int64(len(tt.errs)) {
 			t.Errorf("%s: %d failed", name, got)
 		}
+	}
+}
+
+func TestAStallCountsAgainstEveryCommandThatWasDue(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := schedule{begin: time.Now()}
+		s.next(t.Context(), 100)
+		<-time.After(35 * time.Millisecond) // the first command stalls
+		for _, want := range []time.Duration{25, 15, 5, 0, 0} {
+			if late := time.Since(s.next(t.Context(), 100)); late != want*time.Millisecond {
+				t.Fatalf("a command starts %v late, want %d ms", late, want)
+			}
+		}
+	})
+}
+
+func TestBacklogGrowsOnlyBeyondBatchedAcknowledgements(t *testing.T) {
+	t.Parallel()
+	if newBacklog(100, 700, 1000).Grew || newBacklog(5000, 0, 1000).Grew || !newBacklog(100, 1200, 1000).Grew {
+		t.Error("a backlog must count as growing exactly if it gains more than one second's events")
 	}
 }

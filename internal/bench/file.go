@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	mrand "math/rand/v2"
 	"os"
 	"strings"
 	"time"
@@ -26,7 +27,7 @@ func (l *load) sendFile(ctx context.Context) (begin time.Time, seconds float64, 
 	text := strings.Repeat("x", l.config.Payload)
 	for i := 0; i < l.config.Lines && ctx.Err() == nil; i++ {
 		_, _ = fmt.Fprintf(w, `{"kind": "account", "id": %q, "key": %q, "command": {"@type": "writ.account.v1.Deposit", "amount_minor": 1, "currency": "EUR", "reference": %q}}`+"\n",
-			l.anyAccount(), client.NewKey(), text) // Flush reports the error
+			l.account(mrand.IntN(l.config.Entities)), client.NewKey(), text) // Flush reports the error
 	}
 	if err := errors.Join(w.Flush(), f.Close(), ctx.Err()); err != nil {
 		return begin, 0, err

@@ -22,6 +22,8 @@ import (
 type fileCheck struct {
 	types  *adminclient.Types
 	client *client.Client
+	// private is set if the file may hold private commands.
+	private bool
 	// timeout bounds one request to the cluster.
 	timeout time.Duration
 	// known caches the cluster's answers, by kind and command.
@@ -138,6 +140,12 @@ func (c *fileCheck) registered(ctx context.Context, l *commandLine) error {
 	case err == nil, ok && keepsNoOutcome(e):
 		c.known[about] = nil
 		return nil
+	case ok && e.Details["private"] != "":
+		c.known[about] = nil
+		if !c.private {
+			c.known[about] = errors.New(e.Message + "; an operator can send it with --private")
+		}
+		return c.known[about]
 	case ok && e.Reason == client.ReasonTooLarge:
 		return errors.New(e.Message)
 	case ok && e.Reason == client.ReasonInvalid:

@@ -105,6 +105,7 @@ func (r *fileRun) run(ctx context.Context) (err error) {
 		return err
 	}
 	r.check = newFileCheck(r.cluster.Types(ctx), cl, r.Timeout)
+	r.check.private = r.cluster.Private
 	if r.file.pipe && !r.Check {
 		return r.send(ctx, cl)
 	}

@@ -105,7 +105,8 @@ type verdict struct {
 	unverified bool
 }
 
-// New returns a monitor of clock. A stepHold of 0 means [DefaultStepHold].
+// New returns a monitor of clock. A stepHold of 0 means [DefaultStepHold]. If it is negative, the monitor
+// always trusts the clock, and does not report it to other nodes.
 func New(clock func() time.Time, stepHold time.Duration, log *slog.Logger) *Monitor {
 	m := &Monitor{
 		clock: clock, created: time.Now(), stepHold: cmp.Or(stepHold, DefaultStepHold), log: log, peers: map[string]*peer{},
@@ -153,6 +154,9 @@ const readingSize = 9
 
 // Reading encodes the local clock for the answer to a probe.
 func (m *Monitor) Reading() []byte {
+	if m.stepHold < 0 {
+		return nil
+	}
 	v, wall := m.current()
 	reading := binary.BigEndian.AppendUint64(nil, uint64(wall.UnixMicro()))
 	if v.stepped {
@@ -226,6 +230,9 @@ func (m *Monitor) update(change func()) *verdict {
 func (m *Monitor) evaluate(before *verdict) *verdict {
 	origin, now := m.read()
 	v := &verdict{Status: Status{Incidents: before.Incidents}, origin: origin, at: now}
+	if m.stepHold < 0 {
+		return v
+	}
 	if origin.Sub(before.origin).Abs() > MaxOffset {
 		m.lastStep = now
 	}

@@ -198,3 +198,17 @@ func TestClusterTimeSurvivesAStepBetweenAnyTwoReadings(t *testing.T) {
 		}
 	})
 }
+
+func TestUncheckedClockIsTrustedAndHasNoVote(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, stopped := start(t, 0, 0), time.Now()
+		c.monitors[0] = clockwatch.New(func() time.Time { return stopped }, -1, slog.New(slog.DiscardHandler))
+		c.run(time.Minute)
+		stopped = stopped.Add(year)
+		c.want("++")
+		if got := c.monitors[0].ClusterTime(); !got.Equal(stopped) {
+			t.Errorf("the time is %v, want %v", got, stopped)
+		}
+	})
+}

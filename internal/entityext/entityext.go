@@ -20,8 +20,14 @@ func Of[T any](owner interface{ part() *T }) *T { return owner.part() }
 
 // Kind holds the internal fields of an entity.Definition.
 type Kind struct {
+	// App and Hash name the app and the manifest that define the kind. They are empty for a compiled kind.
+	App, Hash string
+	// Portable is a [Portable], whose type parameter this package cannot name.
+	Portable any
 	// Tables has the message type of each declared table, by the table's name.
 	Tables map[string]protoreflect.MessageType
+	// TableUpgrades has the conversions of each table, by the table's name and the former message's name.
+	TableUpgrades map[string]map[string]TableUpgrade
 }
 
 // Handler holds the internal fields of an entity.Handler. H is *entity.Handler, which this package cannot

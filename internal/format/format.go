@@ -57,6 +57,8 @@ const (
 	CallBodies uint32 = 4
 	// Splits is the first format in which a shard can be sealed and split in two.
 	Splits uint32 = 4
+	// CommandSearch is the first format in which every node can search its shards for commands.
+	CommandSearch uint32 = 5
 	// CronForms is the first format whose timers may use 7 for Sunday, full names, L and # in Cron.
 	CronForms uint32 = 5
 	// UnknownOutcomes is the first format in which a source can mark a problem as having an unknown outcome.
@@ -71,9 +73,17 @@ const (
 	// IdleLanes is the first format in which idle lanes and their applied marks are removed. As a result, a
 	// lane's first event can have a sequence number higher than 1.
 	IdleLanes uint32 = 5
+	// Apps is the first format whose meta state holds the manifests of apps.
+	Apps uint32 = 5
 	// Chunks is the first format whose shard files store large values in chunks, and delete obsolete data in
 	// steps.
 	Chunks uint32 = 5
+	// Jobs is the first format with batch jobs.
+	Jobs uint32 = 5
+	// KindRecords is the first format in which the meta state records the schema of each kind.
+	KindRecords uint32 = 5
+	// DroppedTables is the first format in which the large tables of a deleted entity are removed in steps.
+	DroppedTables uint32 = 5
 
 	// current is the format of this version.
 	current uint32 = 5

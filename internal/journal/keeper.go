@@ -4,17 +4,20 @@ import (
 	"cmp"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"writ/actors/entity"
+	"writ/internal/entityext"
 	journalv1 "writ/proto/writ/journal/v1"
 )
 
 // Keeper holds the [Plan] of each kind on a node. It also caches which revision of each read model serves
 // reads. It is safe for concurrent use.
 type Keeper struct {
-	plans map[string]*Plan
-	woken chan struct{}
+	registry *entity.Registry
+	planned  atomic.Pointer[planned]
+	woken    chan struct{}
 
 	mu      sync.RWMutex
 	serving map[Model]uint32
@@ -47,17 +50,36 @@ type Target struct {
 
 // New returns a keeper for a node's kinds. registry may be nil.
 func New(registry *entity.Registry) *Keeper {
-	k := &Keeper{plans: map[string]*Plan{}, woken: make(chan struct{}, 1), serving: map[Model]uint32{}}
-	if registry == nil {
-		return k
+	return &Keeper{registry: registry, woken: make(chan struct{}, 1), serving: map[Model]uint32{}}
+}
+
+// planned holds the plans for the registry's content between two deploys.
+type planned struct {
+	kinds *entityext.Snapshot[*entity.Definition]
+	plans map[string]*Plan
+}
+
+func (k *Keeper) plans() map[string]*Plan {
+	if k.registry == nil {
+		return nil
 	}
-	for def := range registry.All() {
+	kinds, p := entityext.Of(k.registry).Load(), k.planned.Load()
+	if p == nil || p.kinds != kinds {
+		p = &planned{kinds, plansOf(kinds.Kinds)}
+		k.planned.Store(p)
+	}
+	return p.plans
+}
+
+func plansOf(kinds map[string]*entity.Definition) map[string]*Plan {
+	plans := map[string]*Plan{}
+	for _, def := range kinds {
 		if len(def.Journals())+len(def.Projections()) > 0 {
-			k.plans[def.Name()] = &Plan{Def: def, Upkeep: upkeepIndex(def)}
+			plans[def.Name()] = &Plan{Def: def, Upkeep: upkeepIndex(def)}
 		}
 	}
-	for _, plan := range k.plans {
-		for model := range registry.All() {
+	for _, plan := range plans {
+		for _, model := range kinds {
 			for _, p := range model.Projections() {
 				if model == plan.Def || slices.ContainsFunc(p.Folds, func(f *entity.JournalFold) bool { return f.Kind == plan.Def.Name() }) {
 					plan.Targets = append(plan.Targets, Target{model.Name(), p, behindIndex(model.Name(), p.Revision)})
@@ -66,14 +88,14 @@ func New(registry *entity.Registry) *Keeper {
 		}
 		slices.SortFunc(plan.Targets, func(a, b Target) int { return cmp.Compare(a.Index, b.Index) })
 	}
-	return k
+	return plans
 }
 
 // Used reports whether any kind has a journal.
-func (k *Keeper) Used() bool { return len(k.plans) > 0 }
+func (k *Keeper) Used() bool { return len(k.plans()) > 0 }
 
 // Plan returns a kind's plan, or nil if the kind has no journals and is not a read model.
-func (k *Keeper) Plan(kind string) *Plan { return k.plans[kind] }
+func (k *Keeper) Plan(kind string) *Plan { return k.plans()[kind] }
 
 // IsModel reports whether the kind is a read model.
 func (p *Plan) IsModel() bool { return len(p.Def.Projections()) > 0 }

@@ -37,6 +37,12 @@ func WithLedger(kinds []entity.Definer) []entity.Definer {
 func journalKey(kind, journal string) string          { return kind + "/" + journal }
 func revisionKey(kind string, revision uint32) string { return fmt.Sprintf("%s/%d", kind, revision) }
 
+func parseRevisionKey(key string) (kind string, revision uint32) {
+	kind, number, _ := strings.Cut(key, "/")
+	n, _ := strconv.ParseUint(number, 10, 32)
+	return kind, uint32(n)
+}
+
 // Journals returns one key for each journal that a revision is computed from. The ledger counts a journal's
 // lost entries under that key.
 func Journals(p *entity.Projection) (keys []string) {
@@ -83,9 +89,8 @@ func switchRevision(_ *entity.Context, l *journalv1.Ledger, to *journalv1.Switch
 	l.Serving[kind] = revision
 	for _, losses := range l.GetJournals() {
 		maps.DeleteFunc(losses.GetAdjustments(), func(key string, _ int64) bool {
-			of, number, _ := strings.Cut(key, "/")
-			n, _ := strconv.ParseUint(number, 10, 32)
-			return of == kind && n < uint64(revision)
+			of, n := parseRevisionKey(key)
+			return of == kind && n < revision
 		})
 	}
 	return l, nil
@@ -129,7 +134,14 @@ func AddMismatches(l *journalv1.Ledger, kind string, revision uint32, events uin
 	_ = addLosses(nil, l, &journalv1.Lost{Journals: map[string]*journalv1.Losses{recoveryKey: losses}}) // it never fails
 }
 
-// Mismatches returns the number of events that [AddMismatches] has recorded for a revision.
-func Mismatches(l *journalv1.Ledger, kind string, revision uint32) uint64 {
-	return Missing(l, kind, revision, []string{recoveryKey})
+// Mismatches returns the largest number of events that [AddMismatches] has recorded for a revision or a higher
+// one, and the highest such revision. Higher revisions count too, because a journal that has seen one of them
+// serve sends nothing to lower ones, even if the recovered ledger has lost that switch.
+func Mismatches(l *journalv1.Ledger, kind string, revision uint32) (events uint64, highest uint32) {
+	for key, count := range l.GetJournals()[recoveryKey].GetAdjustments() {
+		if of, n := parseRevisionKey(key); of == kind && n >= revision && count > 0 {
+			events, highest = max(events, uint64(count)), max(highest, n)
+		}
+	}
+	return events, highest
 }

@@ -49,6 +49,17 @@ func TestFormerRevisionServesUntilTheNewOneIsComplete(t *testing.T) {
 	})
 }
 
+func TestReadModelWithoutEntitiesIsCurrent(t *testing.T) {
+	entitytest.Run(t, first.kinds, func(t *testing.T, w *entitytest.World) {
+		wantStatus(t, w, writv1.Projection_CURRENT, 0, "")
+		w.Deploy(second.kinds)
+		wantStatus(t, w, writv1.Projection_CURRENT, 0, "")
+		sale(t, w, "a", "EUR", 1)
+		wantTotal(t, w, "EUR", 10)
+		wantStatus(t, w, writv1.Projection_CURRENT, 2, "")
+	})
+}
+
 // picky returns a fold whose route function is like byCurrency, but panics for an amount of 13.
 func picky(factor int64) entity.FoldRule[*sum] {
 	return entity.Fold(sales, func(e entry) string {

@@ -19,6 +19,9 @@ func (p *Parts) Admit(shard uint32) error {
 	if ok, reason := p.CaughtUp(); !ok {
 		return entity.Errorf(entity.NotExecuted, "node %s cannot accept commands until it has the current contract from the meta group: %s", p.node.ID, reason)
 	}
+	if reason := p.node.Schemas.Reason(); reason != "" {
+		return entity.Errorf(entity.NotExecuted, "%s", reason)
+	}
 	if err := p.node.Disk.Admit(); err != nil {
 		return err
 	}

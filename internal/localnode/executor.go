@@ -23,10 +23,10 @@ func (n *Node) Searchable(shard uint32) (none query.Replica) {
 		return none
 	}
 	r := p.Host.Replica(shard)
-	if r == nil || n.Table.Sealed(shard) {
+	if r == nil || n.Table.Sealed(shard) || n.Schemas.Reason() != "" {
 		return none
 	}
-	if leadership := r.Leadership(); leadership != nil {
+	if leadership := r.Leadership(); leadership != nil && n.Schemas.Admitted() {
 		return query.Replica{Store: r.Store(), Leadership: leadership}
 	}
 	st := r.Status()
@@ -51,6 +51,9 @@ func (h Executor) Execute(ctx context.Context, req *nodev1.ForwardRequest) (*nod
 		return nil, h.node.ErrNotFormed()
 	}
 	if read := req.GetRead(); read.GetConsistency() == writv1.Consistency_STALE {
+		if err := h.node.Schemas.Check(read.GetEntity().GetKind()); err != nil {
+			return nil, err
+		}
 		res, err := p.Runtime.ReadStale(req.GetShard(), req.GetTenant(), read)
 		// Refuse the read if the shard has split, because its data will never be updated again.
 		if h.node.Table.Sealed(req.GetShard()) {

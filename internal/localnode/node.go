@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
+	"writ/internal/admin/schemaguard"
 	"writ/internal/api/mesh"
 	"writ/internal/clockwatch"
 	"writ/internal/platform/caps"
@@ -38,6 +39,7 @@ type Node struct {
 	Disk               *disk.Guard
 	MemoryCap, DiskCap *caps.Cap
 	Memory             *heap.Budget
+	Schemas            *schemaguard.Guard
 
 	inner    atomic.Pointer[Parts]
 	stopping atomic.Bool
@@ -89,10 +91,10 @@ func (n *Node) Replicas() []*replica.Replica {
 	return nil
 }
 
-// Leads reports whether this node leads the shard of an entity.
+// Leads reports whether this node leads the shard of an entity, and is admitted to serve it.
 func (n *Node) Leads(ref entity.Ref) bool {
 	p, shards := n.Parts(), n.Table.Map()
-	if p == nil || shards.Len() == 0 {
+	if p == nil || shards.Len() == 0 || !n.Schemas.Admitted() {
 		return false
 	}
 	r := p.Host.Replica(shards.Locate(ref))

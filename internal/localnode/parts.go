@@ -23,6 +23,7 @@ type Parts struct {
 	Runtime    *actors.Runtime
 	Agent      *cluster.Agent
 	Controller *cluster.Controller
+	Replicas   *Replicas
 
 	node     *Node
 	caughtUp atomic.Bool

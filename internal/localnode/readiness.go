@@ -119,6 +119,9 @@ func (n *Node) unready() Readiness {
 			r.Reasons["placement"] = state
 		}
 	}
+	if caughtUp, _ := p.CaughtUp(); caughtUp && len(placed) > 0 && !n.Schemas.Admitted() {
+		r.Reasons["kinds"] = cmp.Or(n.Schemas.Reason(), "the schemas of this binary's kinds are not recorded in the meta group yet")
+	}
 	for _, place := range placed {
 		if reason := n.shardReason(p, place); reason != "" {
 			r.Shards[place.GetShard()] = reason

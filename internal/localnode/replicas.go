@@ -4,10 +4,10 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"runtime"
 	"sync"
 
 	"writ/actors"
+	"writ/internal/platform/system"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding/cluster"
@@ -39,9 +39,22 @@ func (r *Replicas) Lead(shard uint32, leadership *replica.Leadership) {
 	}
 }
 
-// leadLocked passes a new leadership to an open shard actor. The caller holds mu.
+// LeadAll passes on the leaderships that were withheld before the schema guard admitted the node.
+func (r *Replicas) LeadAll() {
+	open := r.parts.Host.Replicas()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, opened := range open {
+		if _, hasActor := r.leaderships[opened.Shard()]; hasActor {
+			r.leadLocked(opened.Shard(), opened.Leadership())
+		}
+	}
+}
+
+// leadLocked passes a new leadership to an open shard actor. The caller holds mu. Until the node is admitted,
+// the leadership is withheld, so that no handler, timer, delivery or purge runs even if the node wins an election.
 func (r *Replicas) leadLocked(shard uint32, leadership *replica.Leadership) {
-	if leadership == nil || r.leaderships[shard] == leadership {
+	if leadership == nil || !r.parts.node.Schemas.Admitted() || r.leaderships[shard] == leadership {
 		return
 	}
 	r.leaderships[shard] = leadership
@@ -147,6 +160,9 @@ func (p *Parts) unfitToLead() (state, reason string) {
 	if reason := p.node.Disk.Reason(); reason != "" {
 		return stateLowDisk, reason
 	}
+	if reason := p.node.Schemas.Reason(); reason != "" {
+		return cluster.StateRefusing, reason
+	}
 	return "", ""
 }
 
@@ -154,7 +170,7 @@ func (p *Parts) unfitToLead() (state, reason string) {
 func (p *Parts) Report() *nodev1.ReportResponse {
 	return &nodev1.ReportResponse{
 		Shards: p.statuses(), MetaLeader: p.Meta.Leader(), MetaVersion: p.Meta.State().GetVersion(), BrokenLinks: p.node.Mesh.Broken(),
-		Cores: uint32(runtime.GOMAXPROCS(0)),
+		Cores: uint32(system.CPUs()),
 	}
 }
 

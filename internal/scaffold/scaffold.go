@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -41,24 +40,13 @@ type Project struct {
 // its directory. The parameter writ says where to get Writ: the directory of a clone, or a module as
 // PATH@VERSION. Both module and writ have defaults if they are empty.
 func Plan(dir, module, writ string) (*Project, error) {
-	dir, err := filepath.Abs(dir)
+	p, name, err := newProject(dir)
 	if err != nil {
 		return nil, err
 	}
-	name := filepath.Base(dir)
-	if !projectName.MatchString(name) || len(name) > 63 {
-		return nil, fmt.Errorf("name %q: it also names an image, so use up to 63 lowercase letters and digits, with - or _ between them, and begin with a letter", name)
-	}
-	p := &Project{Dir: dir, Module: cmp.Or(module, "example.com/"+name)}
+	p.Module = cmp.Or(module, "example.com/"+name)
 	if !modulePath.MatchString(p.Module) {
 		return nil, fmt.Errorf("--module %q: write it as example.com/team/%s", module, name)
-	}
-	entries, err := os.ReadDir(dir)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, err
-	}
-	if slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() != ".git" }) {
-		return nil, fmt.Errorf("%s is not empty: choose another name", dir)
 	}
 	from, err := findSource(writ)
 	if err != nil {
@@ -67,16 +55,28 @@ func Plan(dir, module, writ string) (*Project, error) {
 	p.Tidy = from.sums == ""
 	p.texts = map[string]string{"go.mod": from.goMod(p.Module), "go.sum": from.sums}
 	fill := strings.NewReplacer("example.com/PROJECT", p.Module, "PROJECT", name, `"`+ownModule()+"/", `"`+from.module+"/")
-	err = fs.WalkDir(template, "_project", func(path string, e fs.DirEntry, err error) error {
-		if err != nil || e.IsDir() {
-			return err
-		}
-		text, err := template.ReadFile(path)
-		p.texts[strings.TrimPrefix(path, "_project/")] = fill.Replace(string(text))
-		return err
-	})
-	p.Files = slices.Sorted(maps.Keys(p.texts))
+	err = p.add(template, "_project", "", fill)
 	return p, err
+}
+
+// newProject checks that a project can be written into dir, and returns it with its name.
+func newProject(dir string) (*Project, string, error) {
+	dir, err := filepath.Abs(dir)
+	if err != nil {
+		return nil, "", err
+	}
+	name := filepath.Base(dir)
+	if !projectName.MatchString(name) || len(name) > 63 {
+		return nil, "", fmt.Errorf("name %q: it also names an image, so use up to 63 lowercase letters and digits, with - or _ between them, and begin with a letter", name)
+	}
+	entries, err := os.ReadDir(dir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, "", err
+	}
+	if slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() != ".git" }) {
+		return nil, "", fmt.Errorf("%s is not empty: choose another name", dir)
+	}
+	return &Project{Dir: dir}, name, nil
 }
 
 // Write writes the files.

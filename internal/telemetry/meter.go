@@ -99,8 +99,7 @@ func (l *meteredLeadership) Propose(rec *recordv1.Record, done func(error)) {
 	l.Leadership.Propose(rec, l.measured(rec, done, false))
 }
 
-// ProposeWithin implements actors.Leadership. The commit latency that it records includes the time for which
-// the record waits to be batched. It does not time lane updates, such as acknowledgements, because they are
+// ProposeWithin implements actors.Leadership. It does not time acknowledgements of events, because they are
 // delayed on purpose and would make the log look slow.
 func (l *meteredLeadership) ProposeWithin(timeout time.Duration, rec *recordv1.Record, done func(error)) {
 	l.Leadership.ProposeWithin(timeout, rec, l.measured(rec, done, true))

@@ -262,6 +262,31 @@ func (c *Core) NeededByFollowers(limit uint64) uint64 {
 	return first
 }
 
+// Spare reports whether a leader can commit without a follower for now, because enough faster voters form a
+// majority with the leader. Voters that are silent or catching up do not count. No follower is spare while it
+// catches up itself, or while the leadership or the members change.
+func (c *Core) Spare(follower sharding.Server, faster func(sharding.Server) bool) bool {
+	if c.eager || c.status.HandsOver || c.committedInTerm() <= c.log.configuration().Index {
+		return false
+	}
+	votes, follows := 0, false
+	c.raft.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
+		switch s, replicates := c.servers[id], p.State == tracker.StateReplicate && p.Next > c.log.last; {
+		case s == follower:
+			follows = replicates && !p.IsLearner
+		case s == c.self, replicates && !p.IsLearner && c.beat-c.lastContact[id] <= retryTicks && faster(s):
+			votes++
+		}
+	})
+	return follows && 2*votes > len(c.tracked.Voters)
+}
+
+// Trails reports whether this replica is a follower that has entries which it does not know to be committed.
+// Its leader is then busy, and will report more commits soon.
+func (c *Core) Trails() bool {
+	return !c.eager && !c.status.Leads && c.status.Leader.Node != "" && c.status.Commit < c.log.last
+}
+
 // Offer reports that a complete snapshot has arrived from the leader of a term. If the Core accepts it, its
 // token appears in Output.Install. The Core refuses a snapshot of an old term, or one that the log already
 // covers.
@@ -378,11 +403,7 @@ func (c *Core) release(held []*pb.Message) {
 }
 
 func (c *Core) send(m *pb.Message) {
-	bytes := 0
-	for _, e := range m.GetEntries() {
-		bytes += len(e.GetData())
-	}
-	if bytes > probeBytes {
+	if (Message{raft: m}).Size() > probeBytes {
 		// Send a probe without its large entries. Probes are repeated at every heartbeat, and would saturate
 		// a slow link.
 		c.raft.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {

@@ -26,6 +26,48 @@ type Message struct {
 // and other messages should not wait behind them.
 func (m Message) Appends() bool { return m.raft.GetType() == pb.MsgApp }
 
+// Size returns the total size of the message's entries in bytes.
+func (m Message) Size() (bytes int) {
+	for _, e := range m.raft.GetEntries() {
+		bytes += len(e.GetData())
+	}
+	return bytes
+}
+
+// Len returns the number of the message's entries.
+func (m Message) Len() int { return len(m.raft.GetEntries()) }
+
+// LastIndex returns the index of the last entry that the message replicates, or 0 if it has none.
+func (m Message) LastIndex() uint64 {
+	if n := m.Len(); n > 0 && m.Appends() {
+		return m.raft.GetIndex() + uint64(n)
+	}
+	return 0
+}
+
+// Acknowledged returns the index up to which the sender confirms that it has synced the leader's log, or 0 if
+// the message is no such confirmation.
+func (m Message) Acknowledged() uint64 {
+	if m.raft.GetType() != pb.MsgAppResp || m.raft.GetReject() {
+		return 0
+	}
+	return m.raft.GetIndex()
+}
+
+// Merge returns one message that has the effect of m followed by next. That is possible if both replicate
+// entries to the same follower in the same term, and next continues where m ends. Neither may be used
+// afterwards if ok is true.
+func (m Message) Merge(next Message) (merged Message, ok bool) {
+	if !m.Appends() || !next.Appends() || m.To != next.To || m.raft.GetTerm() != next.raft.GetTerm() ||
+		m.raft.GetIndex()+uint64(m.Len()) != next.raft.GetIndex() {
+		return m, false
+	}
+	// Concat copies, because the Raft library shares its slices of entries between messages.
+	m.raft.Entries = slices.Concat(m.raft.GetEntries(), next.raft.GetEntries())
+	m.raft.Commit, m.committed = next.raft.Commit, next.committed
+	return m, true
+}
+
 // Encode appends the message, without From and To, to b. This is a wire format.
 func (m Message) Encode(b []byte) []byte {
 	if m.raft == nil {

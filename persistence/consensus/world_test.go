@@ -66,6 +66,7 @@ type node struct {
 	unsynced            []Write
 	diskFree, applyFree int
 	waiting             map[*call]bool
+	held                map[sharding.Server]Message // waits to be merged with the next message
 }
 
 // call is a proposal of data, a change, or a read that must see an index.
@@ -150,6 +151,7 @@ func (n *node) start() {
 		n.tally["installations interrupted"]++
 	}
 	n.state, n.waiting, n.diskFree, n.applyFree = n.file, map[*call]bool{}, 0, 0
+	n.held = map[sharding.Server]Message{}
 	n.core = New(Config{Self: n.self, Stored: stored, Seed: n.dice.Uint64(), Eager: n.unlucky(4), Read: func(from, to uint64, _ int) ([]Entry, error) {
 		return n.log[from-n.log[0].Index:][:1+n.dice.Uint64N(to-from)], nil
 	}})
@@ -222,6 +224,17 @@ func (n *node) drive() {
 		n.leaders[status.Term] = n.core
 	}
 	for _, m := range out.Send {
+		if held, ok := n.held[m.To]; ok && m.Appends() {
+			delete(n.held, m.To)
+			if merged, ok := held.Merge(m); ok { // otherwise the held message is lost
+				m = merged
+				n.tally["merged messages"]++
+			}
+		}
+		if m.LastIndex() != 0 && n.unlucky(4) {
+			n.held[m.To] = m
+			continue
+		}
 		wire := m.Encode(nil)
 		n.carry(m.To, func(to *node) {
 			got := Message{From: m.From, To: m.To}
@@ -434,7 +447,7 @@ func TestSeeds(t *testing.T) {
 		live(t, first+i, tally)
 	}
 	t.Log(tally)
-	for _, what := range []string{"installations interrupted", "configurations overwritten", "unknown outcomes", "commands refused", "reads"} {
+	for _, what := range []string{"installations interrupted", "configurations overwritten", "unknown outcomes", "commands refused", "reads", "merged messages"} {
 		if count == 0 && tally[what] == 0 {
 			t.Errorf("no %s: the worlds are too kind", what)
 		}

@@ -37,9 +37,7 @@ func (r *Replica) Entries(first, last uint64, bytes int) ([]consensus.Entry, err
 // holder names the backup that needs them, and the call replaces that holder's previous request. An index of
 // 0 cancels the previous request.
 func (r *Replica) KeepLog(holder string, first uint64, life time.Duration) {
-	if state, _ := r.currentState(); state == Serving {
-		r.log.Keep(holder, first, life)
-	}
+	r.ifServing(func(r *Replica) { r.log.Keep(holder, first, life) })
 }
 
 // RenewLog makes the holder's [Replica.KeepLog] request last for the duration "life" from now. This also

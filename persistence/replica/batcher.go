@@ -3,6 +3,7 @@ package replica
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/protobuf/encoding/protowire"
@@ -20,9 +21,6 @@ import (
 const (
 	batchRecords = 1024
 	batchBytes   = 1 << 20
-	// batchesInFlight is the number of entries that may be proposed and not answered yet. Records that arrive
-	// meanwhile are combined into the next entry, which is much faster than many small entries.
-	batchesInFlight = 2
 	// answerGrace is how long the batcher waits for the results of in-flight
 	// entries after leadership is lost, before it reports them as unknown. They
 	// may never arrive.
@@ -42,7 +40,11 @@ type batch struct {
 	bytes   int      // the total size of the records; 0 if there are only barriers
 	request *request // nil if the batch failed before it was submitted
 	err     error
-	round   *round
+
+	// rounds.join sets these fields.
+	round    *round
+	proposed time.Time
+	alone    bool // set if the node had no other entry in flight
 }
 
 // batcher packs a leader's records into log entries and returns their results. It has two goroutines:
@@ -56,7 +58,8 @@ type batcher struct {
 	submit     func(term uint64, entry []byte) *request
 
 	wake     chan struct{} // signalled when the queue is not empty
-	slots    chan struct{} // one value for each entry in flight
+	answered chan struct{} // signalled when inFlight has decreased
+	inFlight atomic.Int64  // the entries that are proposed and not answered yet
 	proposed chan *batch
 	drained  chan struct{} // closed when everything queued before the loss of leadership is answered
 
@@ -73,8 +76,8 @@ func newBatcher(l *Leadership, shared *rounds, submit func(term uint64, entry []
 	b := &batcher{
 		leadership: l, rounds: shared, submit: submit,
 		wake:     make(chan struct{}, 1),
-		slots:    make(chan struct{}, batchesInFlight),
-		proposed: make(chan *batch, batchesInFlight),
+		answered: make(chan struct{}, 1),
+		proposed: make(chan *batch, distantEntries),
 		drained:  make(chan struct{}),
 	}
 	go b.propose()
@@ -156,17 +159,15 @@ func (b *batcher) propose() {
 		case <-b.leadership.ctx.Done():
 			return
 		}
-		for {
-			select {
-			case b.slots <- struct{}{}:
-			case <-b.leadership.ctx.Done():
-				return
+		for !b.empty() {
+			for int(b.inFlight.Load()) >= b.rounds.entriesInFlight() {
+				select {
+				case <-b.answered:
+				case <-b.leadership.ctx.Done():
+					return
+				}
 			}
-			if b.empty() {
-				<-b.slots
-				break
-			}
-			next := b.rounds.join(b.take)
+			next := b.rounds.join(int(b.inFlight.Add(1)), b.take)
 			switch {
 			case b.leadership.ctx.Err() != nil:
 				next.err = b.ended()
@@ -246,7 +247,8 @@ func (b *batcher) settle() {
 		if err := fault.Point(fault.AfterCommit); err != nil {
 			next.err = entity.Errorf(entity.OutcomeUnknown, "the commit result is unknown: %v", err)
 		}
-		<-b.slots
+		b.inFlight.Add(-1)
+		syncutil.Signal(b.answered)
 		b.rounds.answered(next)
 		b.deliver(next, results)
 	}

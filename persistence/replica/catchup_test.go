@@ -97,10 +97,12 @@ func TestVoterFarBehindIsNotReady(t *testing.T) {
 	c.startAll(1)
 	c.write(0, "e", 0, "x")
 	c.wantEverywhere(0, "e", "x")
-	eventually(t, "c to be ready", func() bool { ok, _ := c.host("c").Replica(0).Ready(); return ok })
+	old := c.host("c").Replica(0)
+	eventually(t, "c to be ready", func() bool { ok, _ := old.Ready(); return ok })
 	if err := c.stop("c"); err != nil {
 		t.Fatal(err)
 	}
+	before := old.applied.Load() // the next replica may apply entries as soon as it is open
 	value := strings.Repeat("x", 24<<10)
 	for i := range 120 {
 		c.write(0, fmt.Sprintf("late%d", i), 0, value)
@@ -111,7 +113,6 @@ func TestVoterFarBehindIsNotReady(t *testing.T) {
 	slow = newThrottle(messageAndAHalf)
 	c.start("c")
 	r := c.open("c", shardConfig(0, 1, c.servers(1)))
-	before := r.Status().AppliedIndex
 	eventually(t, "the link to be used up", func() bool {
 		select {
 		case <-slow.shut:

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"cmp"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -19,6 +20,7 @@ import (
 	"writ/persistence/replica/internal/raftlog"
 	"writ/persistence/replica/internal/syncutil"
 	recordv1 "writ/proto/writ/record/v1"
+	"writ/sharding"
 )
 
 // After a split, the parent shard's leader requests votes in each child shard every campaignInterval. It must
@@ -32,6 +34,10 @@ const (
 // maxRetireDelay limits how long a backup can delay the deletion of a shard that has split, so that a stuck
 // backup cannot fill the disk.
 const maxRetireDelay = time.Hour
+
+// stableSplitRange names the value in a parent's log that says that this node has created the children. It
+// holds the parent's hash range, which is needed to open the parent after the placement has forgotten it.
+const stableSplitRange = "writ/split-range"
 
 // childFile is a child's finished shard file in the temporary directory, with its index and term.
 type childFile struct {
@@ -91,6 +97,12 @@ func (s *splitter) createChildren(seal *recordv1.Seal) error {
 		if err := h.openChild(c, from, r.view().Leads); err != nil {
 			return err
 		}
+	}
+	if err := syncutil.Isolate(func() error {
+		r.log.Put(stableSplitRange, binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, r.config.Range.First), r.config.Range.Last))
+		return nil
+	}); err != nil {
+		return err
 	}
 	r.logger.Info("shard split", slog.Any("first_child", children[0].Shard), slog.Any("second_child", children[1].Shard), slog.Uint64("index", seal.Index))
 	s.report(func(st *SplitStatus) { *st = SplitStatus{Phase: SplitCreated, Percent: 100} })
@@ -215,6 +227,9 @@ func (h *Host) Held() []uint32 {
 // backup still needs the shard's log, Retire does nothing and returns false. After maxRetireDelay, it deletes
 // the replica anyway.
 func (h *Host) Retire(shard uint32) (gone bool, err error) {
+	if err := h.reopenParent(shard); err != nil {
+		h.logger.Warn("a backup may need the log of a shard that has split, but it cannot be opened", slog.Any("error", err))
+	}
 	if r := h.Replica(shard); r != nil && r.Store() != nil {
 		last := uint64(math.MaxUint64)
 		if seal := r.Store().Seal(); seal != nil {
@@ -240,6 +255,31 @@ func (h *Host) Retire(shard uint32) (gone bool, err error) {
 		}
 	}
 	return err == nil, err
+}
+
+// reopenParent opens a shard that has split if a backup was still reading its log when this node stopped.
+// Otherwise a rolling restart just after a split would delete every copy of the end of that log.
+func (h *Host) reopenParent(shard uint32) error {
+	h.mu.Lock()
+	kept := slices.Clone(h.kept)
+	h.mu.Unlock()
+	i := slices.IndexFunc(kept, func(key raftlog.Key) bool { return key.Shard == shard })
+	if i < 0 || h.log == nil || h.Replica(shard) != nil {
+		return nil
+	}
+	var hashes []byte
+	if err := syncutil.Isolate(func() error {
+		if l := h.log.Log(kept[i], 0); l.Keeps(math.MaxUint64) {
+			hashes = l.Value(stableSplitRange)
+		}
+		return nil
+	}); err != nil || len(hashes) != 16 {
+		return err
+	}
+	return h.Open(ShardConfig{
+		Shard: shard, Epoch: kept[i].Epoch, Generation: kept[i].Generation,
+		Range: sharding.Range{First: binary.BigEndian.Uint64(hashes), Last: binary.BigEndian.Uint64(hashes[8:])},
+	})
 }
 
 // retiringFor returns how long the deletion of the parent shard has been waiting for a backup. The first call

@@ -15,6 +15,8 @@
 //   - batcher.go: the Leadership packs waiting records into one log entry.
 //   - loop.go: one goroutine steps the cores of all groups. Another writes their entries and
 //     votes with one sync (internal/raftlog), while internal/transport sends their messages.
+//   - deferral.go: what no commit waits for is done later and in batches: sending entries to followers
+//     beyond the fastest majority (roundtrips.go), and applying them on followers.
 //   - apply.go: one goroutine per group applies committed entries and answers their proposers.
 //   - trim.go truncates the log, but keeps what backups and followers that are catching up
 //     still need. A follower that is behind the start of the log gets a copy of the shard

@@ -37,6 +37,7 @@ type group struct {
 	// Only the loop's goroutine uses these fields.
 	core    *consensus.Core
 	touched bool
+	held    heldWork
 	ticks   uint64           // the last tick that the core has received; 0 before its first step
 	sending map[Server]bool  // the followers to which a snapshot is being sent
 	refused map[Server]int64 // the size of the last snapshot that each follower failed to receive

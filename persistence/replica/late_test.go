@@ -118,9 +118,8 @@ func TestLateSnapshotOfAShardIsNotInstalled(t *testing.T) {
 	<-late.answered
 	c.write(0, "after", 0, "x")
 	c.wantEverywhere(0, "after", "x")
-	if now := learner.Status().AppliedIndex; now <= applied {
-		t.Errorf("b has applied %d entries, and had %d", now, applied)
-	}
+	// The status changes after the store.
+	eventually(t, fmt.Sprint("b to apply more than ", applied, " entries"), func() bool { return learner.Status().AppliedIndex > applied })
 	if err := c.stop("b"); err != nil {
 		t.Fatal(err)
 	}

@@ -35,7 +35,8 @@ type loop struct {
 	ticks   uint64
 	// The set "active" holds the groups that need every tick. Idle groups get several ticks at once instead,
 	// so that an idle node does not load the state of hundreds of groups into the CPU's caches at each tick.
-	active map[*group]struct{}
+	active   map[*group]struct{}
+	deferral deferral
 }
 
 // groupWrite is a write on its way to the shared log.
@@ -59,13 +60,15 @@ func (l *loop) post(ctx context.Context, f func()) {
 func (l *loop) run() {
 	ticker := time.NewTicker(l.host.config.Timing.ElectionTimeout / consensus.SilenceTicks)
 	defer ticker.Stop()
-	l.ticks, l.active = 1, map[*group]struct{}{}
+	l.ticks, l.active, l.deferral = 1, map[*group]struct{}{}, newDeferral()
+	defer l.deferral.timer.Stop()
 	for {
 		select {
 		case f := <-l.inbox:
 			f()
 		case <-ticker.C:
 			l.tick()
+		case <-l.deferral.timer.C:
 		case <-l.host.ctx.Done():
 			return
 		}
@@ -132,6 +135,7 @@ func (l *loop) step(g *group, f func(*consensus.Core)) {
 func (l *loop) receive(messages []transport.Envelope) {
 	for _, m := range messages {
 		if g := l.groups[m.Shard]; g != nil && g.key.Epoch == m.Epoch && !g.suspended.Load() {
+			l.deferral.peers.received(m.Shard, m.Message)
 			l.step(g, func(c *consensus.Core) { c.Receive(m.Message) })
 		}
 	}
@@ -140,7 +144,6 @@ func (l *loop) receive(messages []transport.Envelope) {
 // finishTurn ends an iteration of the event loop. It collects the output of the Raft cores that were called,
 // and passes it to the transport, the log writer and the groups' appliers.
 func (l *loop) finishTurn() {
-	var messages []transport.Envelope
 	var writes []groupWrite
 	now := time.Now()
 	for _, g := range l.touched {
@@ -156,16 +159,13 @@ func (l *loop) finishTurn() {
 		out := g.core.Output()
 		g.show(g.core.Status(), now)
 		for _, m := range out.Send {
-			if !g.suspended.Load() {
-				messages = append(messages, transport.Envelope{Shard: g.key.Shard, Epoch: g.key.Epoch, Message: m})
-			}
+			l.deferral.send(g, m, now)
 		}
 		for _, w := range out.Writes {
 			writes = append(writes, groupWrite{g, w})
 		}
-		if install, _ := out.Install.(*received); install != nil || len(out.Apply) > 0 {
-			g.committed.Put(applyTask{out.Apply, install})
-		}
+		install, _ := out.Install.(*received)
+		l.deferral.apply(g, applyTask{out.Apply, install})
 		for _, b := range out.Behind {
 			g.beginSending(b.Follower, b.Term)
 		}
@@ -175,7 +175,7 @@ func (l *loop) finishTurn() {
 	}
 	clear(l.touched)
 	l.touched = l.touched[:0]
-	l.host.transport.Send(messages)
+	l.host.transport.Send(l.deferral.finishTurn(now))
 	l.writes.Put(writes...)
 }
 

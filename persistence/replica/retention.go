@@ -22,12 +22,16 @@ const (
 	// interval between two restore points.
 	purgeWait = 70 * time.Second
 	purgePoll = 20 * time.Millisecond
+	// ageSaves is how often an age mark's age is stored during its life: every ten minutes by default. A
+	// restart forgets the time since the last save.
+	ageSaves = 144
 )
 
 // expireLogs runs until the host closes, and removes log entries that are older than LogRetention. To track
-// age, each shard stores an age mark: a time, and the log's last index at that time. When half of
-// LogRetention has passed since that time, the entries before that index are removed, and a new age mark is
-// stored. expireLogs also runs the purges that PurgeLog requests.
+// age, each shard stores an age mark: an index, and how long the replica has run since that was its last
+// index. At half of LogRetention, the entries before that index are removed, and a new age mark is stored.
+// Age is measured with the monotonic clock, so that a step of the wall clock removes nothing early.
+// expireLogs also runs the purges that PurgeLog requests.
 func (h *Host) expireLogs() {
 	period := h.config.LogRetention / 2
 	tick := time.NewTicker(min(period/4, time.Minute))
@@ -42,7 +46,10 @@ func (h *Host) expireLogs() {
 		case <-tick.C:
 		}
 		expired := false
-		h.eachServing(func(r *Replica) { expired = r.expire(period) || expired })
+		h.eachServing(func(r *Replica) {
+			r.log.SaveHolds() // forget the backups that have fallen silent
+			expired = r.expire(period) || expired
+		})
 		if !expired {
 			continue
 		}
@@ -55,37 +62,50 @@ func (h *Host) expireLogs() {
 // eachServing calls do for each serving replica in turn, and keeps that replica from closing meanwhile.
 func (h *Host) eachServing(do func(*Replica)) {
 	for _, r := range h.Replicas() {
-		if state, _ := r.currentState(); state == Serving && r.enter() {
-			_ = syncutil.Isolate(func() error { // a failed log ends the goroutine, and is reported elsewhere
-				do(r)
-				return nil
-			})
-			r.busy.Done()
-		}
+		r.ifServing(do)
+	}
+}
+
+// ifServing calls do if the replica is serving, and keeps it from closing meanwhile.
+func (r *Replica) ifServing(do func(*Replica)) {
+	if state, _ := r.currentState(); state == Serving && r.enter() {
+		defer r.busy.Done()
+		_ = syncutil.Isolate(func() error { // a failed log ends the goroutine, and is reported elsewhere
+			do(r)
+			return nil
+		})
 	}
 }
 
 // expire trims the log if its age mark (see Host.expireLogs) is at least the given period old. It removes the
 // entries before the mark's index, and then stores a new mark. It reports whether it has trimmed the log.
 func (r *Replica) expire(period time.Duration) bool {
-	index, at := r.log.AgeMark()
-	age := time.Since(time.Unix(0, at))
-	if age >= 0 && age < period {
+	now := time.Now()
+	r.ageSavedAt = cmp.Or(r.ageSavedAt, now)
+	index, age, marked := r.log.AgeMark()
+	unsaved := now.Sub(r.ageSavedAt)
+	switch {
+	case !marked:
+	case age+unsaved < period:
+		if unsaved >= period/ageSaves {
+			r.log.SetAge(age + unsaved)
+			r.ageSavedAt = now
+		}
 		return false
-	}
-	due := at != 0 && age > 0
-	if due && !r.dropBefore(index, time.Second) {
+	case !r.dropBefore(r.ctx, index, time.Second):
 		return false // try again later, because a follower or a backup still needs the entries
 	}
 	r.log.SetAgeMark(time.Now())
-	return due
+	r.ageSavedAt = time.Now()
+	return marked
 }
 
 // dropBefore removes the log entries before index, and reports whether they were gone from the store within
-// the duration "wait".
-func (r *Replica) dropBefore(index uint64, wait time.Duration) (dropped bool) {
-	ctx, cancel := context.WithTimeout(r.ctx, wait)
+// the duration "wait". It stops waiting when ctx ends or the replica closes.
+func (r *Replica) dropBefore(ctx context.Context, index uint64, wait time.Duration) (dropped bool) {
+	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
+	defer context.AfterFunc(r.ctx, cancel)()
 	for r.log.HoldsBefore(index) {
 		_, last := r.log.Bounds()
 		r.trim(last + 1 - min(index, last))
@@ -109,8 +129,13 @@ func (h *Host) PurgeLog(ctx context.Context) error {
 	done := make(chan error, 1)
 	select {
 	case h.purges <- func() { done <- h.purge(ctx) }: // the purge runs in the goroutine of expireLogs, so that Close waits for it
-		return <-done
 	case <-ctx.Done():
+		return ctx.Err()
+	}
+	select {
+	case err := <-done:
+		return err
+	case <-ctx.Done(): // a node that stops waits for its callers, so do not wait for the disk
 		return ctx.Err()
 	}
 }
@@ -123,7 +148,7 @@ func (h *Host) purge(ctx context.Context) error {
 			return
 		}
 		r.copies.purge()
-		if !r.dropBefore(r.applied.Load(), max(time.Until(over), time.Second)) {
+		if !r.dropBefore(ctx, r.applied.Load(), max(time.Until(over), time.Second)) {
 			held = append(held, r.key.Shard)
 		}
 	})

@@ -2,7 +2,9 @@ package replica
 
 import (
 	"bytes"
+	"context"
 	"crypto/rand"
+	"errors"
 	"os"
 	"path/filepath"
 	"testing"
@@ -65,4 +67,41 @@ func TestOldEntriesExpireOnAllNodes(t *testing.T) {
 	}
 	c.write(0, "a", 2, "after")
 	c.wantEverywhere(0, "a", "after")
+}
+
+// A node's stop waits for the calls in progress, so a purge that waits for a backup must end with its caller.
+func TestPurgeEndsWithItsCaller(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1, nil)
+	c.startAll(1)
+	h := c.host(c.nodes[0])
+	c.write(0, "a", 0, "first")
+	first, _ := h.Replica(0).log.Bounds()
+	h.Replica(0).KeepLog("backup", first, time.Hour)
+	c.write(0, "a", 1, "second")
+	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+	defer cancel()
+	began := time.Now()
+	if err := h.PurgeLog(ctx); !errors.Is(err, context.DeadlineExceeded) || time.Since(began) > purgeWait/2 {
+		t.Errorf("the purge ended after %v with %v", time.Since(began), err)
+	}
+}
+
+func TestLogAgesByRunningTime(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1, nil)
+	c.startAll(1)
+	c.write(0, "a", 0, "first")
+	c.write(0, "a", 1, "second")
+	r := c.host(c.nodes[0]).Replica(0)
+	r.log.SetAgeMark(time.Now().AddDate(-1, 0, 0)) // as if the clock had stepped forward since
+	if r.expire(time.Hour) {
+		t.Error("a clock step has expired the log")
+	}
+	r.ageSavedAt = r.ageSavedAt.Add(-40 * time.Minute)
+	if r.expire(time.Hour) {
+		t.Error("the log has expired after 40 minutes")
+	}
+	r.ageSavedAt = time.Now().Add(-30 * time.Minute) // only the stored age is left of the first 40 minutes
+	eventually(t, "the expiry after 70 minutes", func() bool { return r.expire(time.Hour) })
 }

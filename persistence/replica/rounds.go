@@ -9,10 +9,26 @@ import (
 const (
 	// roundRecords is the number of records in flight at which a node counts as busy, and starts to propose
 	// the entries of its shards together, in rounds. With fewer records, entries are proposed at once,
-	// because waiting for other shards would only delay a single command.
+	// because waiting for other shards would only delay a single command. If a commit takes longer than
+	// nearCommit, the number grows in proportion, because the same load then keeps more records in flight.
 	roundRecords = 4
+	nearCommit   = 750 * time.Microsecond
 	// maxRoundWait limits how long a slow shard, or one without a majority, can delay the others.
 	maxRoundWait = 10 * time.Millisecond
+	// nearEntries is the number of a shard's entries that may be in flight. Records that arrive meanwhile are
+	// combined into the next entry, which is much faster than many small entries.
+	nearEntries = 2
+)
+
+// If even the fastest commit takes maxRoundWait, the replicas are distant, and waiting for an answer would
+// leave the CPU and the disk idle. The node then pipelines: a shard may have distantEntries entries in flight,
+// and a busy node begins roundsPerCommit rounds in the time of one commit, at least minRoundWait apart. A shard
+// with more than pacedEntries in flight waits for rounds too, so that it does not use up its entries in a burst.
+const (
+	roundsPerCommit = 12
+	minRoundWait    = 2 * time.Millisecond
+	distantEntries  = 32
+	pacedEntries    = 8
 )
 
 // rounds implements group commit across the shards that a node leads. On a busy node, the shards propose
@@ -22,6 +38,8 @@ type rounds struct {
 	mu sync.Mutex
 	// Invariant: next is set only while current has entries in flight.
 	current, next *round
+	// fastest estimates the time of a commit that does not queue. It is 0 before the first commit.
+	fastest time.Duration
 }
 
 // round is a set of entries that are proposed together.
@@ -33,15 +51,16 @@ type round struct {
 }
 
 // join waits until an entry may be proposed, and then calls the function "take" to collect the entry's
-// records. The caller must later pass the batch to rounds.answered.
-func (r *rounds) join(take func() *batch) *batch {
+// records. inFlight counts the shard's unanswered entries. The caller must later pass the batch to
+// rounds.answered.
+func (r *rounds) join(inFlight int, take func() *batch) *batch {
 	r.mu.Lock()
 	if r.current == nil {
 		r.current = &round{}
 	}
-	if r.next == nil && r.current.records >= roundRecords {
+	if r.next == nil && (r.full() || inFlight > pacedEntries) {
 		next := &round{begun: make(chan struct{})}
-		next.overdue = time.AfterFunc(maxRoundWait, func() {
+		next.overdue = time.AfterFunc(r.wait(), func() {
 			r.mu.Lock()
 			defer r.mu.Unlock()
 			if r.next == next {
@@ -63,7 +82,7 @@ func (r *rounds) join(take func() *batch) *batch {
 	b := take()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	b.round = own
+	b.round, b.proposed, b.alone = own, time.Now(), own.entries == 1 && !waits
 	own.records += len(b.items)
 	return b
 }
@@ -71,6 +90,9 @@ func (r *rounds) join(take func() *batch) *batch {
 func (r *rounds) answered(b *batch) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if b.err == nil && b.bytes > 0 {
+		r.observe(time.Since(b.proposed), b.alone)
+	}
 	b.round.entries--
 	b.round.records -= len(b.items)
 	if r.current.entries == 0 && r.next != nil {
@@ -78,10 +100,46 @@ func (r *rounds) answered(b *batch) {
 	}
 }
 
+// observe updates r.fastest with the time of a commit. Only an entry that had the node to itself can raise the
+// estimate. Otherwise an overloaded node would mistake its own queues for distance, and add to its load by
+// proposing smaller entries. The caller holds r.mu.
+func (r *rounds) observe(took time.Duration, alone bool) {
+	const smoothing = 16
+	switch {
+	case r.fastest == 0 || took < r.fastest:
+		r.fastest = max(took, 1)
+	case alone:
+		r.fastest += (min(took, 2*r.fastest+maxRoundWait) - r.fastest) / smoothing
+	}
+}
+
+// wait returns how long the next round may wait for the current one. The caller holds r.mu.
+func (r *rounds) wait() time.Duration {
+	if r.fastest < maxRoundWait {
+		return maxRoundWait
+	}
+	return min(max(r.fastest/roundsPerCommit, minRoundWait), maxRoundWait)
+}
+
+// entriesInFlight returns how many entries of one shard may be proposed and not answered yet.
+func (r *rounds) entriesInFlight() int {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.fastest < maxRoundWait {
+		return nearEntries
+	}
+	return distantEntries
+}
+
 func (r *rounds) busy() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.current != nil && r.current.records >= roundRecords
+	return r.current != nil && r.full()
+}
+
+// full reports whether the current round has so many records that further ones should wait. The caller holds r.mu.
+func (r *rounds) full() bool {
+	return time.Duration(r.current.records)*nearCommit >= roundRecords*max(r.fastest, nearCommit)
 }
 
 // begin starts the next round. The caller holds r.mu.

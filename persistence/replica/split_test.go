@@ -248,6 +248,18 @@ func TestSplitUnderWrites(t *testing.T) {
 		t.Errorf("retired: %t, %v; file: %v; held: %v", gone, err, left, h.Held())
 	}
 
+	// A restart does not end the delay, although nothing else opens the parent again.
+	s.host("c").Replica(0).KeepLog("backup", seal, time.Hour)
+	s.kill("c")
+	h = s.start("c")
+	if gone, err := h.Retire(0); gone || err != nil {
+		t.Fatalf("retired after a restart: %t, %v", gone, err)
+	}
+	eventually(t, "the seal in the reopened parent", func() bool {
+		entries, _ := h.Replica(0).Entries(seal, seal, 1)
+		return len(entries) == 1
+	})
+
 	// A backup that is stuck does not keep it for good.
 	h = s.host("b")
 	parent = h.Replica(0)
@@ -383,7 +395,7 @@ func TestSealArrivesInASnapshot(t *testing.T) {
 	w.stop()
 	for _, name := range []string{"a", "b"} {
 		r := s.host(name).Replica(0)
-		if !r.dropBefore(r.Store().Seal().GetIndex(), timeout) {
+		if !r.dropBefore(r.ctx, r.Store().Seal().GetIndex(), timeout) {
 			t.Fatal("the log was not trimmed")
 		}
 	}

@@ -66,7 +66,7 @@ func (t Timing) Validate() error {
 		name  string
 		value time.Duration
 	}{
-		{"heartbeat", t.ElectionTimeout},
+		{"election timeout", t.ElectionTimeout},
 		{"rpc", t.RPC},
 		{"dial", t.Dial},
 		{"stall", t.Stall},

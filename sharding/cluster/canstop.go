@@ -71,6 +71,15 @@ func (c stopCheck) reasons(state *nodev1.MetaState, metaVoters, metaLearners []s
 	if reason := c.checkMeta(state, metaVoters, metaLearners); reason != "" {
 		reasons = append(reasons, "the meta group "+reason)
 	}
+	// Stop a rolling restart at a node that refuses to serve, even if it shares no shard with c.node. That node
+	// itself may stop, to be rolled back.
+	refusing := func(r *nodev1.ShardStatus) bool { return r.GetState() == StateRefusing }
+	for _, node := range slices.Sorted(maps.Keys(c.later)) {
+		shards := c.later[node].GetShards()
+		if i := slices.IndexFunc(shards, refusing); i >= 0 && !slices.ContainsFunc(c.later[c.node].GetShards(), refusing) {
+			return append(reasons, shards[i].GetReason())
+		}
+	}
 	for _, p := range state.GetShards() {
 		groups, origin := []*nodev1.ShardPlacement{p}, ""
 		for _, split := range state.GetSplits() {
@@ -122,7 +131,7 @@ func (c stopCheck) checkShard(p *nodev1.ShardPlacement) string {
 		switch r := reportOf(c.later[node].GetShards(), p.GetShard()); {
 		case r == nil:
 			return "has no replica yet"
-		case r.GetState() != stateServing:
+		case r.GetState() != stateServing && r.GetState() != StateRefusing: // a refusing replica still votes
 			return fmt.Sprintf("reports %q", strings.TrimSuffix(r.GetState()+": "+r.GetReason(), ": "))
 		case r.GetLeader() != current.GetLeader():
 			return "does not follow the leader"

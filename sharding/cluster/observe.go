@@ -161,12 +161,14 @@ func (o *observer) since(key string, now bool) time.Duration {
 
 // These are states of a replica. A quarantined replica will never work again, while a failed one may work
 // after it is reopened. StateLowDisk means that the replica is healthy, but its node refuses commands because
-// the disk is nearly full, so another node should lead.
+// the disk is nearly full, so another node should lead. StateRefusing is the same for a node whose binary
+// would misread stored data.
 const (
 	stateServing     = "serving"
 	stateQuarantined = "quarantined"
 	stateFailed      = "failed"
 	StateLowDisk     = "low disk"
+	StateRefusing    = "refusing"
 )
 
 // findBroken records the replicas that are in quarantine. If a replica and then its replacement are

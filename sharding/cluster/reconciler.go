@@ -235,7 +235,7 @@ func (p *pass) shard(place *nodev1.ShardPlacement) (bool, error) {
 		return false, err
 	case here.GetLeader() != p.r.config.Node, here.GetSplit().GetStage() == nodev1.SplitProgress_SEALED:
 		return false, nil
-	case here.GetState() == stateServing, here.GetState() == StateLowDisk:
+	case here.GetState() == stateServing, here.GetState() == StateLowDisk, here.GetState() == StateRefusing:
 		return p.lead(place, here)
 	}
 	return false, nil // the node is stopping, and transfers its leaderships anyway

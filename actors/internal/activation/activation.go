@@ -16,6 +16,7 @@ import (
 	"writ/actors/internal/purge"
 	"writ/actors/internal/relay"
 	"writ/actors/internal/timerqueue"
+	"writ/internal/entityext"
 	"writ/internal/shardmap"
 	"writ/internal/util/protoref"
 	journalv1 "writ/proto/writ/journal/v1"
@@ -33,8 +34,9 @@ type activation struct {
 	supervisor Supervisor
 	usage      *Usage
 	ref        entity.Ref
-	name       *recordv1.Ref      // ref as a message, shared by all records of the entity
-	def        *entity.Definition // nil if the kind is not defined on this node
+	name       *recordv1.Ref                           // ref as a message, shared by all records of the entity
+	def        *entity.Definition                      // nil if the kind is not defined on this node
+	kinds      *entityext.Snapshot[*entity.Definition] // the registry's content when def was last found to be current
 	self       *actor.PID
 
 	// current is the state that the next message works on. It includes the commits in flight.
@@ -55,13 +57,14 @@ type activation struct {
 	journals journals
 	sink     sinkCaller
 	purging  purging
+	ahead    lookahead
 
 	handlerName string // type of the message whose handler ran last
 
-	phase   phase
 	failure error // error of the first record that failed
 	loadErr error // reason why the state could not be read
-	idle    bool  // set if the activation stops because it is not used
+	phase   phase
+	idle    bool // set if the activation stops because it is not used
 	// announce is set if the supervisor must be told when the state has been read.
 	announce bool
 	// half says which half of the shard's hash range contains the entity: 0 or 1.
@@ -75,7 +78,7 @@ type snapshot struct {
 }
 
 // phase is a stage in the life cycle of an activation.
-type phase int
+type phase uint8
 
 const (
 	// active means that the activation accepts work. The next phase is breaking, leaving or revoked.
@@ -98,9 +101,10 @@ const (
 func New(
 	n *Node, s *Shard, leadership ports.Leadership, ref entity.Ref, usage *Usage, supervisor Supervisor, announce bool,
 ) actor.Actor {
+	kinds := entityext.Of(n.cfg.Registry).Load()
 	a := &activation{
 		node: n, cfg: n.cfg, shard: s, leadership: leadership, supervisor: supervisor, usage: usage,
-		ref: ref, name: protoref.Of(ref), def: n.cfg.Registry.Kind(ref.Kind),
+		ref: ref, name: protoref.Of(ref), kinds: kinds, def: kinds.Kinds[ref.Kind],
 		announce: announce, half: halfOf(n.cfg, s.Number, ref),
 	}
 	a.commands.a, a.reads.a, a.inbox.a, a.out.a, a.timers.a = a, a, a, a, a
@@ -161,6 +165,7 @@ func (a *activation) Receive(c actor.Context) {
 			a.node.system.Send(a.out.relay, m)
 		}
 	}
+	a.ahead.endMessage()
 	a.proposeShared()
 	a.out.wakeRelay(c)
 	a.leave()
@@ -197,7 +202,7 @@ func (a *activation) load() (err error) {
 		return fmt.Errorf("read entity: %w", err)
 	}
 	if a.current, err = decodeState(a.def, rec); err != nil {
-		return err
+		return fmt.Errorf("%w: %w", errDecode, err)
 	}
 	a.purging.stateless = rec.GetState() == nil
 	a.committed, a.sequence = a.current, rec.GetSourceSequence()
@@ -264,13 +269,14 @@ func (a *activation) take(c *admission.Call) {
 		c.Refuse(NotLeading(a.cfg.Node, a.shard.Number))
 		return
 	case a.loadErr != nil:
-		c.Refuse(a.node.errUnread(a.loadErr))
+		c.Refuse(a.errLoad(c))
 		return
 	case a.phase != active:
 		a.supervisor.Bounce(c)
 		return
-	case a.purging.removed():
-		// A purge has removed the entity, so the state in memory is stale. Stop, and let the next activation
+	case a.purging.removed() || a.redefined():
+		// A purge has removed the entity or a deploy has changed its kind, so the state in memory is stale.
+		// Stop, and let the next activation
 		// read the store.
 		a.stopAccepting()
 		a.supervisor.Bounce(c)
@@ -292,8 +298,12 @@ func (a *activation) take(c *admission.Call) {
 		a.purging.expireIdle(c, work)
 	case *journalv1.Maintenance:
 		a.journals.maintain(c, work)
+	case *nodev1.JobCall:
+		a.tables.rewrite(c, work)
 	case ForcedDeletion:
 		a.deleteForced(c)
+	case *repair:
+		work.run(a, c)
 	case *timerqueue.Firing:
 		a.timers.fire(c, work)
 	case *relay.Change:

@@ -6,8 +6,12 @@ import (
 	"encoding/binary"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/anypb"
+
 	"writ/actors/entity"
 	"writ/actors/internal/config"
+	"writ/internal/entityext"
 	"writ/internal/format"
 	"writ/internal/lineage"
 	recordv1 "writ/proto/writ/record/v1"
@@ -151,7 +155,7 @@ func (a *activation) setEventCause(event *recordv1.Row, e entity.Emission, nth u
 // reuses its positions.
 func (a *activation) setRecordCause(event *recordv1.Row, record *sourcev1.Command) {
 	content := record.GetCommand().GetValue()
-	if command, err := record.GetCommand().UnmarshalNew(); err == nil {
+	if command, err := anypb.UnmarshalNew(record.GetCommand(), proto.UnmarshalOptions{Resolver: entityext.Of(a.cfg.Registry)}); err == nil {
 		// Hash the fingerprint instead of the encoded bytes, because map fields are encoded in no fixed
 		// order.
 		content = entity.Fingerprint(command)

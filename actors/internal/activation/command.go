@@ -43,21 +43,31 @@ type commands struct {
 // submit is a command that the entry point has validated and decoded.
 type submit struct {
 	id          keyID
+	def         *entity.Definition // under which a client's command was decoded
 	handler     *entity.Handler
 	command     proto.Message
 	size        int
 	fingerprint []byte
-	issuedAt    time.Time // zero if the client gave none
+	issued      *timestamppb.Timestamp // valid, or nil if the client gave none
 	ifVersion   *uint64
-	noWait      bool
 	tag         uint64
 	trace       string
 	caller      entity.Caller
+	noWait      bool
+	dryRun      bool // set by a batch job that stores nothing
 }
 
 // fingerprinted returns the message from which the command's fingerprint is computed. If the command was
 // renamed (see entity.FormerName), the message has the former name, under which the keys are stored.
 func (s *submit) fingerprinted() proto.Message { return entityext.Renamed(s.command, s.id.commandType) }
+
+// issuedAt returns the time at which the client first sent the command, or zero if it gave none.
+func (s *submit) issuedAt() time.Time {
+	if s.issued == nil {
+		return time.Time{}
+	}
+	return s.issued.AsTime()
+}
 
 // keyID identifies an idempotency key within one entity.
 type keyID struct{ commandType, key string }
@@ -72,17 +82,22 @@ func (n *Node) OpenSubmit(c *admission.Call, req *nodev1.ForwardRequest, body *w
 	if err != nil {
 		return err
 	}
+	if req.GetJob().GetRewrite() {
+		c.Ref, c.Work = ref, req.GetJob()
+		return nil
+	}
 	name := typeName(body.GetCommand())
 	h := def.Command(name)
 	if h == nil {
-		return entity.Errorf(entity.Invalid, "kind %q has no command %q", def.Name(), truncate.UTF8(name, 256))
+		return n.unlessOutdated(def, entity.Errorf(entity.Invalid, "kind %q has no command %q", def.Name(), truncate.UTF8(name, 256)))
 	}
 	s := &submit{
-		id: keyID{entityext.Of(h).KeyName, requestKey(body)}, handler: h, size: len(body.GetCommand().GetValue()),
+		id: keyID{entityext.Of(h).KeyName, requestKey(body)}, def: def, handler: h, size: len(body.GetCommand().GetValue()),
 		ifVersion: body.IfVersion, noWait: body.GetNoWait(), tag: body.GetTag(), trace: traceparent(req.GetTrace()),
 	}
 	s.caller = entity.Caller{Client: req.GetClient(), Source: req.GetSource()}
-	if h.Admit(s.caller) != nil {
+	s.caller.Job, s.dryRun = req.GetJob().GetName(), req.GetJob().GetDryRun()
+	if h.Admit(s.caller) != nil && !body.GetPrivate() {
 		// An older node does not say which source a forwarded command comes from. Answer NOT_EXECUTED,
 		// because a retry may succeed once that node is upgraded.
 		return entity.Errorf(entity.NotExecuted,
@@ -91,11 +106,12 @@ func (n *Node) OpenSubmit(c *admission.Call, req *nodev1.ForwardRequest, body *w
 	if !h.AtLeastOnce && (s.id.key == "" || len(s.id.key) > n.cfg.Limits.Key) {
 		return n.badKey(s.id.key)
 	}
-	if s.issuedAt, err = issuedAt(body.GetIssuedAt()); err != nil {
+	s.issued = body.GetIssuedAt()
+	if _, err := issuedAt(s.issued); err != nil {
 		return err
 	}
 	if s.command, err = decodePayload("command", h, body.GetCommand().GetValue()); err != nil {
-		return err
+		return n.unlessOutdated(def, err)
 	}
 	if n.cfg.Format() >= format.Fingerprints {
 		s.fingerprint = entity.Fingerprints(s.fingerprinted())
@@ -149,6 +165,10 @@ func traceparent(header string) string {
 // retry gets the original outcome even if it would fail one of the other checks by now.
 func (cmds *commands) submit(c *admission.Call, s *submit) {
 	a := cmds.a
+	if s.def != nil && s.def != a.def {
+		c.Refuse(errRedefined(s.def))
+		return
+	}
 	if !s.handler.AtLeastOnce {
 		if p := cmds.keys.Get(s.id); p != nil {
 			cmds.join(c, s, p)
@@ -166,10 +186,14 @@ func (cmds *commands) submit(c *admission.Call, s *submit) {
 			cmds.recall(c, s, stored)
 			return
 		}
-		if err := cmds.checkIssued(s.issuedAt); err != nil {
+		if err := cmds.checkIssued(s.issuedAt()); err != nil {
 			a.refuseFinally(c, err)
 			return
 		}
+	}
+	if s.caller.Job != "" && a.purging.stateless { // the entity was deleted after the job had listed it
+		answerJob(a, c, &nodev1.JobAnswer{})
+		return
 	}
 	if err := cmds.admit(s); err != nil {
 		c.Refuse(err)
@@ -296,6 +320,11 @@ func (cmds *commands) checkIssued(at time.Time) error {
 	}
 	ahead := at.Sub(cmds.a.cfg.Clock())
 	if limit := cmds.a.cfg.Slack(cmds.a.def); ahead > limit {
+		if cmds.a.cfg.ClockIsSuspect() { // the client may well be right, so it must not give up
+			return entity.Errorf(entity.NotExecuted,
+				"issued_at lies %v ahead of the time of node %s, which does not trust its clock: retry with the same key",
+				ahead.Round(time.Millisecond), cmds.a.cfg.Node).Retry(time.Second)
+		}
 		return entity.Errorf(entity.Invalid,
 			"issued_at lies %v ahead of the clock of node %s, more than %v: set the clock that is wrong, the client's or the node's, and issue the command again",
 			ahead.Round(time.Millisecond), cmds.a.cfg.Node, limit)
@@ -351,8 +380,8 @@ func (cmds *commands) decide(c *admission.Call, s *submit) {
 	a := cmds.a
 	now := a.cfg.Clock()
 	accepted := now.UnixNano()
-	if !s.handler.AtLeastOnce && !s.issuedAt.IsZero() {
-		accepted = cmds.accepted(accepted, nanos.Of(s.issuedAt))
+	if !s.handler.AtLeastOnce && !s.issuedAt().IsZero() {
+		accepted = cmds.accepted(accepted, nanos.Of(s.issuedAt()))
 	}
 	inFlightID := commandEntry(a.ref, s.id.commandType, s.id.key)
 	if s.handler.AtLeastOnce {
@@ -374,6 +403,11 @@ func (cmds *commands) decide(c *admission.Call, s *submit) {
 		cmds.undecided(c, err, span)
 		return
 	}
+	if s.dryRun {
+		endSpan(span, nil)
+		c.Answer(forwardSubmit(submitResponse(nil, result, s.tag, false)), nil)
+		return
+	}
 	if err := cmds.checkDiskCap(d); err != nil {
 		endSpan(span, err)
 		c.Refuse(err)
@@ -388,7 +422,7 @@ func (cmds *commands) decide(c *admission.Call, s *submit) {
 	if !s.handler.AtLeastOnce {
 		cmds.fillKey(key, s)
 		commit.Key, commit.Outcome = key, result
-		commit.Undated = s.issuedAt.IsZero() && a.cfg.Format() >= format.KeyHorizons
+		commit.Undated = s.issuedAt().IsZero() && a.cfg.Format() >= format.KeyHorizons
 	} else if result.GetDecision() == recordv1.Outcome_REJECTED { // there is nothing to store, so answer without a record
 		result.Version--
 		endSpan(span, nil)

@@ -78,15 +78,16 @@ func (f *handlerError) Error() string { return f.text }
 func (a *activation) run(
 	d *decision, h *entity.Handler, ctx *entity.Context, message proto.Message, inFlightID string,
 ) error {
-	d.state, d.now = proto.Clone(a.current.state), ctx.Time()
+	d.state = proto.Clone(a.current.state)
 	a.handlerName = string(message.ProtoReflect().Descriptor().FullName())
-	leave, running := a.cfg.Hands.Take(inFlightID), a.node.running.begin(a.shard, a.ref, a.handlerName)
-	ctx.SetTables(currentTables{a})
+	leave, running := a.node.listInFlight(inFlightID, d.state), a.node.running.Begin(a.shard, a.ref, a.handlerName)
+	ctx.SetTables(upgrading(a.def, currentTables{a}))
 	*entityext.Of(ctx) = entityext.Present
 	if a.purging.stateless {
 		*entityext.Of(ctx) = entityext.Absent
 	}
 	reply, err := a.call(h, ctx, d.state, message)
+	d.now = ctx.Time() // a result that a worker has prepared brings its own time
 	// Run the index functions while the message is still listed in the in-flight journal, because they are
 	// user code and can crash the process too.
 	if err == nil && !ctx.Deleted() {
@@ -95,7 +96,7 @@ func (a *activation) run(
 	if err == nil {
 		a.journals.update(ctx, d)
 	}
-	a.node.running.end(running)
+	a.node.running.End(running)
 	leave()
 	if failure := ctx.Failure(); failure != nil {
 		if entity.ReasonOf(failure) == "" {

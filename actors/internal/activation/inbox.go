@@ -37,6 +37,7 @@ func (in *inbox) takeAll(calls []*admission.Call) {
 			a.settled(func(error) { in.takeAll(calls[i:]) })
 			return
 		}
+		a.ahead.events, a.ahead.calls = nil, calls[i+1:]
 		a.take(c)
 	}
 }
@@ -180,6 +181,7 @@ func (in *inbox) deliver(c *admission.Call, d *Delivery) {
 			in.gap(c, d)
 			return
 		case next:
+			a.ahead.events = d.events[i+1:]
 			span := in.applySpan(event)
 			refusal, err := in.apply(s, event, span)
 			if err != nil {

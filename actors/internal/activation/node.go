@@ -2,6 +2,7 @@ package activation
 
 import (
 	"cmp"
+	"errors"
 	"sync"
 	"sync/atomic"
 
@@ -11,6 +12,7 @@ import (
 	"writ/actors/internal/config"
 	"writ/actors/internal/ports"
 	"writ/actors/internal/relay"
+	"writ/actors/internal/running"
 	"writ/internal/util/truncate"
 	writv1 "writ/proto/writ/v1"
 )
@@ -23,7 +25,7 @@ type Node struct {
 	sender *relay.Sender
 	// storeOf returns the store of a hosted shard, or nil.
 	storeOf func(shard uint32) ports.Store
-	running runningHandlers
+	running running.Set[*Shard]
 	// replyWaits counts the calls that wait for a deferred reply. Their number is limited per node, because
 	// each also uses gateway capacity. Without the limit, they could crowd out the calls that would complete
 	// the replies.
@@ -115,8 +117,10 @@ func (n *Node) CheckRef(tenant string, e *writv1.EntityRef) (entity.Ref, *entity
 	if err := cmp.Or(n.checkName("tenant", tenant), n.checkName("entity's id", ref.ID)); err != nil {
 		return ref, nil, err
 	}
-	def := n.cfg.Registry.Kind(ref.Kind)
-	if def == nil {
+	def, err := n.cfg.Registry.Find(ref.Kind)
+	if e, ok := errors.AsType[*entity.Error](err); ok && e.Reason != entity.Invalid {
+		return ref, nil, err
+	} else if err != nil {
 		return ref, nil, entity.Errorf(entity.Invalid, "the kind %q is not defined", truncate.UTF8(ref.Kind, 64))
 	}
 	return ref, def, nil

@@ -25,13 +25,14 @@ type outbox struct {
 	// current number.
 	numbers small.Map[entity.Ref, uint64]
 
-	relay    *actor.PID  // nil if no relay is running
-	work     []any       // messages to send to the relay once the current message has been handled
-	used     bool        // set if the relay has had work since checkRelay last ran
-	check    *time.Timer // triggers checkRelay; nil if the relay reports by itself when it is idle
-	hadRelay bool        // set if this activation has started a relay before
+	relay *actor.PID  // nil if no relay is running
+	work  []any       // messages to send to the relay once the current message has been handled
+	check *time.Timer // triggers checkRelay; nil if the relay reports by itself when it is idle
 	// changes holds the operators' calls that the relay has not answered yet.
-	changes  map[*relay.Change]*admission.Call
+	changes map[*relay.Change]*admission.Call
+
+	used     bool // set if the relay has had work since checkRelay last ran
+	hadRelay bool // set if this activation has started a relay before
 	stopping bool // set if the relay has been asked to stop
 	failed   bool // set if the relay has stopped by itself or could not start
 }

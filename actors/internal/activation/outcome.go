@@ -32,7 +32,7 @@ func (n *Node) OpenOutcome(c *admission.Call, tenant string, body *writv1.Outcom
 	h := def.Command(o.id.commandType)
 	switch {
 	case h == nil:
-		return entity.Errorf(entity.Invalid, "kind %q has no command %q", def.Name(), truncate.UTF8(o.id.commandType, 256))
+		return n.unlessOutdated(def, entity.Errorf(entity.Invalid, "kind %q has no command %q", def.Name(), truncate.UTF8(o.id.commandType, 256)))
 	case h.AtLeastOnce:
 		return entity.Errorf(entity.Invalid, "command %q is declared AtLeastOnce, so its keys are not stored",
 			o.id.commandType)

@@ -1,8 +1,6 @@
 package activation
 
 import (
-	"time"
-
 	"writ/actors/entity"
 	"writ/internal/format"
 	recordv1 "writ/proto/writ/record/v1"
@@ -63,19 +61,8 @@ func (a *activation) submitToLog(p *proposal) {
 	a.purging.schedule(p.commit)
 	a.shard.changes.count(a.half, p.commit)
 	rec := &recordv1.Record{Body: &recordv1.Record_Commit{Commit: p.commit}}
-	if len(p.commit.GetApplied()) > 0 {
-		// Let the record wait briefly to share a log entry with other records. No client waits for the commit
-		// of a handled event, so the delay does no harm.
-		a.leadership.ProposeWithin(eventBatchDelay, rec, a.commitResult(p))
-		return
-	}
 	a.leadership.Propose(rec, a.commitResult(p))
 }
-
-// eventBatchDelay is how long the commit of a handled event may wait for other records, to share their log
-// entry and its sync. Sharing matters because a shard's throughput is limited by the number of log entries
-// that it writes.
-const eventBatchDelay = time.Millisecond
 
 // barrier runs the given callback once all earlier proposals have been committed or have failed, and a
 // majority has confirmed that this node is still the leader. Only a confirmation obtained after the call of

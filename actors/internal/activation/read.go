@@ -38,6 +38,7 @@ type Query struct {
 	node    *Node
 	shard   uint32
 	ref     entity.Ref
+	def     *entity.Definition
 	handler *entity.Handler // nil if the read returns the state itself
 	message proto.Message
 	model   bool // set if the kind is a read model
@@ -58,20 +59,20 @@ func (n *Node) newQuery(shard uint32, tenant string, body *writv1.ReadRequest) (
 	if err != nil {
 		return nil, err
 	}
-	q := &Query{node: n, shard: shard, ref: ref, model: len(def.Projections()) > 0}
+	q := &Query{node: n, shard: shard, ref: ref, def: def, model: len(def.Projections()) > 0}
 	if body.GetQuery() == nil {
 		return q, nil
 	}
 	name := typeName(body.GetQuery())
 	q.handler = def.Query(name)
 	if q.handler == nil {
-		return nil, entity.Errorf(entity.Invalid, "kind %q has no query %q", def.Name(), truncate.UTF8(name, 256))
+		return nil, n.unlessOutdated(def, entity.Errorf(entity.Invalid, "kind %q has no query %q", def.Name(), truncate.UTF8(name, 256)))
 	}
 	if size := len(body.GetQuery().GetValue()); size > n.cfg.Limits.Command {
 		return nil, config.TooLarge("query", "Command", size, n.cfg.Limits.Command)
 	}
 	if q.message, err = decodePayload("query", q.handler, body.GetQuery().GetValue()); err != nil {
-		return nil, err
+		return nil, n.unlessOutdated(def, err)
 	}
 	return q, nil
 }
@@ -85,6 +86,9 @@ func (q *Query) Answer(value any) (*nodev1.ForwardResponse, error) {
 // respond runs the query and encodes its result. The handler gets a clone of the state, because user code may
 // modify it.
 func (q *Query) respond(s snapshot) (*nodev1.ForwardResponse, error) {
+	if q.handler != nil && q.node.cfg.Registry.Kind(q.ref.Kind) != q.def {
+		return nil, errRedefined(q.def)
+	}
 	s, err := q.shownSnapshot(s)
 	if err != nil {
 		return nil, err
@@ -123,14 +127,14 @@ func (q *Query) run(state proto.Message, tables entity.Entries) (result proto.Me
 		return nil, entity.Errorf(entity.HandlerPanic,
 			"nodes have crashed %d times while running the query's handler: it is not run again until an operator allows it (writ crashes forget)", n)
 	}
-	leave, running := cfg.Hands.Take(inFlightID), q.node.running.begin(nil, q.ref, name)
+	leave, running := q.node.listInFlight(inFlightID, state), q.node.running.Begin(nil, q.ref, name)
 	defer leave()
-	defer q.node.running.end(running)
+	defer q.node.running.End(running)
 	ctx := entity.NewContext(q.ref, entity.Ref{}, cfg.Clock().UTC())
 	if q.model {
 		tables = journal.ShownTables(tables)
 	}
-	ctx.SetTables(tables)
+	ctx.SetTables(upgrading(cfg.Registry.Kind(q.ref.Kind), tables))
 	ctx.SetReplies(queriedReplies{})
 	defer func() {
 		p := recover()

@@ -114,8 +114,9 @@ func errOldFormat(what string) error {
 		what, format.Tables)
 }
 
-// checkDroppable refuses the deletion of an entity with too many table entries, because every replica must
-// remove them in one step. It does not count entries in flight, which the limits on proposals already bound.
+// checkDroppable refuses the deletion of an entity with too many table entries, because every replica removes
+// them in one step before format 5, or if the entity writes to a table again before they are gone.
+// It does not count entries in flight, which the limits on proposals already bound.
 func (t *tables) checkDroppable() error {
 	a := t.a
 	limit := a.cfg.Limits.DroppedEntries

@@ -200,6 +200,7 @@ func (t *timers) changed(
 	moveTimerCause(timer, nanos.Due(change.MoveTo))
 	timer.Due, timer.Attempts, timer.Reason = nanos.Due(change.MoveTo), 0, ""
 	timer.Next = timer.GetDue()
+	timer.SetAt = 0 // the new date of a single timer may be intended, whatever the clock says
 	if repeats(timer) {
 		timer.SetAt = now.UnixNano()
 	}
@@ -245,9 +246,10 @@ func (t *timers) build(set *entity.Timer, now time.Time, from origin) (*recordv1
 	}
 	timer := &recordv1.Timer{Due: due, Next: due, Message: payload, Every: int64(set.Every), Calendar: calendar, Trace: from.trace}
 	t.setCause(timer, set.Cron != "" || !set.Anchor.IsZero() || repeats(timer) && !set.At.IsZero(), now, from)
-	if repeats(timer) {
+	if repeats(timer) || set.At.IsZero() && set.Anchor.IsZero() { // its due time comes from the clock
 		timer.SetAt = now.UnixNano()
-	} else if due <= from.awaited.GetDeadline() {
+	}
+	if !repeats(timer) && due <= from.awaited.GetDeadline() {
 		timer.Awaited = from.awaited
 	}
 	if set.Event != nil {

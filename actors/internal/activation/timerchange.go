@@ -1,6 +1,8 @@
 package activation
 
 import (
+	"time"
+
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
@@ -36,7 +38,8 @@ func (t *timers) change(c *admission.Call, req *nodev1.ChangeTimerRequest) {
 	t.replace(c, req.GetName(), timer, nil)
 }
 
-// reset reschedules a repeating timer to its first occurrence after the current time.
+// reset reschedules a repeating timer to its first occurrence after the current time. For a timer that does
+// not repeat, it starts the delay again.
 func (t *timers) reset(c *admission.Call, name string, timer *recordv1.Timer) {
 	now := t.a.cfg.Clock().UnixNano()
 	timer = proto.CloneOf(timer)
@@ -44,12 +47,15 @@ func (t *timers) reset(c *admission.Call, name string, timer *recordv1.Timer) {
 	if calendar := timer.GetCalendar(); calendar.GetStart() > now {
 		calendar.Start = now
 	}
-	after, err := occurrences(timer)
-	if err != nil {
-		c.Refuse(entity.Errorf(entity.NotExecuted, "timer %q cannot be reset on node %s: %v", name, t.a.cfg.Node, err))
-		return
+	due := nanos.Add(now, time.Duration(timer.GetDue()-timer.GetSetAt()))
+	if repeats(timer) {
+		after, err := occurrences(timer)
+		if err != nil {
+			c.Refuse(entity.Errorf(entity.NotExecuted, "timer %q cannot be reset on node %s: %v", name, t.a.cfg.Node, err))
+			return
+		}
+		due = after(now)
 	}
-	due := after(now)
 	timer.Due, timer.Next, timer.SetAt, timer.Attempts, timer.Reason = due, due, now, 0, ""
 	timer.Set, timer.Term = t.a.current.version+1, t.a.leadership.Term()
 	t.replace(c, name, timer, nil)
@@ -71,9 +77,9 @@ func (t *timers) checkChange(req *nodev1.ChangeTimerRequest, timer *recordv1.Tim
 	case action == nodev1.ChangeTimerRequest_CANCEL && timer.GetReply() != nil:
 		return entity.Errorf(entity.Invalid,
 			`timer %q holds a pending reply, whose command a retry would execute again: "writ timers fire" ends the reply now`, name)
-	case action == nodev1.ChangeTimerRequest_RESET && !repeats(timer):
+	case action == nodev1.ChangeTimerRequest_RESET && !repeats(timer) && timer.GetSetAt() <= a.cfg.Clock().UnixNano():
 		return entity.Errorf(entity.Invalid,
-			`timer %q does not repeat, so it cannot be reset: "writ timers fire" runs it now`, name)
+			`timer %q does not repeat and is not ahead, so it cannot be reset: "writ timers fire" runs it now`, name)
 	case action == nodev1.ChangeTimerRequest_RESET && timer.GetDue() <= a.cfg.Clock().UnixNano():
 		return entity.Errorf(entity.Invalid, "timer %q is already due, and a reset would drop that occurrence", name)
 	case action == nodev1.ChangeTimerRequest_RETRY && timer.GetNext() >= timer.GetDue() && timer.GetAttempts() == 0 &&

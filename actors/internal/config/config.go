@@ -186,8 +186,8 @@ func (c Config) Validate() error {
 	if c.Courier == nil {
 		errs = append(errs, errors.New("the transport (Config.Courier) is missing"))
 	}
-	if c.SendTimeout < 0 || c.Passivation < 0 || c.Patience < 0 {
-		errs = append(errs, errors.New("SendTimeout, Passivation and Patience must not be negative"))
+	if c.SendTimeout < 0 || c.Passivation < 0 || c.Patience < 0 || c.UpgradePatience < 0 {
+		errs = append(errs, errors.New("SendTimeout, Passivation, Patience and UpgradePatience must not be negative"))
 	}
 	if c.MaxAttempts < 1 || c.MaxCrashes < 1 {
 		errs = append(errs, errors.New("max attempts and max crashes must be at least 1"))

@@ -82,6 +82,8 @@ type Store interface {
 	// ScanDue yields the due times of up to limit entities of the wanted kinds, and returns the position
 	// at which to continue, or "" at the end.
 	ScanDue(from string, limit int, wanted func(kind string) bool, yield func(entity.Ref, *recordv1.EntityRecord)) (string, error)
+	// DroppedTables returns up to limit deleted entities whose table entries are not all removed yet.
+	DroppedTables(limit int) ([]entity.Ref, error)
 	QueuedLanes(afterSource, afterDestination entity.Ref, limit int, yield func(source, destination entity.Ref)) error
 	Peers(ref entity.Ref, limit int) (destinations, sources []entity.Ref, err error)
 

@@ -57,7 +57,7 @@ func (p *pass) run(ctx context.Context) error {
 	p.expire(ctx)
 	_, asked := p.send(ctx, p.requests)
 	closed := p.closeLanes(ctx, fence)
-	err := errors.Join(asked, closed, p.propose(ctx, p.entities), p.reviewPage(ctx))
+	err := errors.Join(asked, closed, p.removeEntries(ctx), p.propose(ctx, p.entities), p.reviewPage(ctx))
 	next, unread := p.Store.NextDue()
 	p.nextDue = next
 	return errors.Join(err, unread)
@@ -145,6 +145,21 @@ func (p *pass) planEntity(ref entity.Ref) error {
 		step.Due = 0 // the kind is not configured to remove this entity
 	}
 	p.entities = append(p.entities, step)
+	return nil
+}
+
+// removeEntries removes table entries that deleted entities have left. It proposes one step at a time, so that
+// no log entry delays the shard's commands for long.
+func (p *pass) removeEntries(ctx context.Context) error {
+	for range maxDropSteps {
+		refs, err := p.Store.DroppedTables(1)
+		if len(refs) == 0 {
+			return err
+		}
+		if err := p.propose(ctx, []*recordv1.Purge{{Step: recordv1.Purge_REMOVE_ENTRIES, Entity: protoref.Of(refs[0])}}); err != nil {
+			return err
+		}
+	}
 	return nil
 }
 

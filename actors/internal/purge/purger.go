@@ -13,6 +13,7 @@ import (
 	"writ/actors/internal/config"
 	"writ/actors/internal/ports"
 	"writ/actors/internal/relay"
+	"writ/internal/entityext"
 	"writ/internal/format"
 	"writ/internal/shardmap"
 	"writ/internal/util/protoref"
@@ -38,6 +39,8 @@ const (
 	maxPage = 2048
 	// maxPeers limits the number of lanes and of applied marks that one pass handles per entity.
 	maxPeers = 256
+	// maxDropSteps limits the steps in which one pass removes the table entries of deleted entities.
+	maxDropSteps = 256
 	// An idle shard commits its log time periodically (see mustCommitLogTime). The interval normally lies
 	// between minLogTimeLag and maxLogTimeLag.
 	minLogTimeLag = 2 * time.Second
@@ -88,6 +91,8 @@ type Purger struct {
 	nextDue int64
 	// agesJournals is set if some kind removes journal entries by their age in log time.
 	agesJournals bool
+	// kinds is the registry's content that agesJournals and the review are based on.
+	kinds *entityext.Snapshot[*entity.Definition]
 	// failingSince is when the current series of failed passes began, or when it was last logged. It is
 	// zero after a pass that succeeded.
 	failingSince time.Time
@@ -107,13 +112,23 @@ type Message struct {
 func New(cfg *config.Config, system *actorsystem.System, sender *relay.Sender, shard Shard) *Purger {
 	shard.Failures.clear()
 	p := &Purger{Shard: shard, cfg: cfg, system: system, sender: sender}
-	for def := range cfg.Registry.All() {
+	p.readKinds()
+	return p
+}
+
+// readKinds notes what the kinds want removed, at the start of a term and after each deploy.
+func (p *Purger) readKinds() {
+	kinds := entityext.Of(p.cfg.Registry).Load()
+	if kinds == p.kinds {
+		return
+	}
+	p.kinds, p.review, p.agesJournals = kinds, review{}, false
+	for _, def := range kinds.Kinds {
 		p.review.needed = p.review.needed || removes(def)
 		for _, kept := range def.Journals() {
 			p.agesJournals = p.agesJournals || kept.MaxAge > 0
 		}
 	}
-	return p
 }
 
 // Tick starts whatever removal is due. The shard actor calls it at each of its own ticks.
@@ -210,6 +225,7 @@ func (p *Purger) startPass() {
 	if p.cancel != nil || active < format.Purge {
 		return
 	}
+	p.readKinds()
 	if !p.Store.UsesPurge() && !p.review.pending(active) {
 		p.nextDue = 0
 		return

@@ -134,6 +134,7 @@ func (r *relay) send(l *Lane, fresh []*recordv1.Row) {
 		len(fresh[0].GetEvent().GetData()) <= smallLaneBytes {
 		j.events = fresh // the common case needs no read of the store
 	}
+	j.single = r.single && len(fresh) == 1
 	l.sending = j
 	r.sender.queue(j)
 }
@@ -259,12 +260,19 @@ func (r *relay) refused(l *Lane, sequence uint64, refusal *nodev1.Refusal) {
 	r.decide(l, d)
 }
 
+// unknownKind reports whether a kind is certainly not defined, even by a deploy that this node has yet to see.
+func (r *relay) unknownKind(name string) bool {
+	_, err := r.cfg.Registry.Find(name)
+	e, ok := errors.AsType[*entity.Error](err)
+	return ok && e.Reason == entity.Invalid
+}
+
 // awaitUpgrade handles a refusal by a node that does not know the event's type, one of its fields, or the
 // destination's kind. That node may not have been upgraded yet, so the refusal is treated as transient.
 // awaitUpgrade returns false instead if this node does not know the kind either, or after
 // Config.UpgradePatience.
 func (r *relay) awaitUpgrade(l *Lane, reason string) bool {
-	if r.cfg.Registry.Kind(l.to.Kind) == nil && !r.cfg.Sinks.MayBe(l.to.Kind) {
+	if !r.cfg.Sinks.MayBe(l.to.Kind) && r.unknownKind(l.to.Kind) {
 		return false // neither node knows the kind, so the address is wrong
 	}
 	if r.retries(l).unknown.IsZero() {

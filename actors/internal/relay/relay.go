@@ -72,6 +72,8 @@ type relay struct {
 	ended  bool
 	// reports is set while the relay still has to tell its owner that it has drained the outbox.
 	reports bool
+	// single is set if the entity's last commit emitted only one event.
+	single bool
 }
 
 // New returns the actor that drains an entity's outbox. If report is set, the relay sends MaybeIdle to its
@@ -239,6 +241,7 @@ func (r *relay) reload(l *Lane) {
 
 // grow adds the events of a commit to their lanes.
 func (r *relay) grow(events []*recordv1.Row) {
+	r.single = len(events) == 1
 	for _, event := range events {
 		switch l, n := r.lanes.Get(protoref.Entity(event.GetDestination())), event.GetLaneSequence(); {
 		case l == nil: // the lane is not in memory, and is read from the store below

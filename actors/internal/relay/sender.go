@@ -49,6 +49,7 @@ type job struct {
 	from    uint64
 	attempt int             // 1 plus the failures and refusals since the lane's last success
 	events  []*recordv1.Row // if nil, the events are read when the batch is packed
+	single  bool            // set if the job's commit has just emitted this event, and no other
 	// outdated is set by the relay when an operator has changed the lane. The job is then not packed. If it
 	// has been sent already, its answer still updates the destination's position, but counts no attempt.
 	outdated atomic.Bool
@@ -77,6 +78,7 @@ type Sender struct {
 	wg      sync.WaitGroup
 
 	mu     sync.Mutex
+	jobs   int // queued or in flight, on all routes
 	routes map[routeKey]*route
 	shared map[slotKey]*sendSlot
 }
@@ -148,7 +150,11 @@ func (s *Sender) queue(j *job) {
 		r.recipients[j.to] = j.recipient
 	}
 	j.recipient.jobs = append(j.recipient.jobs, j)
+	s.jobs++
 	s.offer(r, j.recipient)
+	if s.jobs == 1 && j.single {
+		s.hurry(s.slotOf(r))
+	}
 }
 
 // offer adds the recipient t to the ready list of the route r, if t has queued jobs and is below its limit of
@@ -343,6 +349,7 @@ func (s *Sender) finish(r *route, j *job, answer *nodev1.DeliverResponse, err er
 	endSends(j.spans, j.events, answer, err)
 	t := j.recipient
 	s.mu.Lock()
+	s.jobs--
 	r.lanes, r.bytes, t.lanes, t.bytes = r.lanes-1, r.bytes-j.bytes, t.lanes-1, t.bytes-j.bytes
 	if t.lanes == 0 && len(t.jobs) == 0 {
 		delete(r.recipients, j.to)

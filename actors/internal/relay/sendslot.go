@@ -9,8 +9,8 @@ import (
 
 // These constants pace the batches.
 const (
-	// batchDelay is the minimum time that an event waits before it is sent. The delay leaves the CPUs free to
-	// answer the clients whose commands have just been committed.
+	// batchDelay is the minimum time that an event waits before it is sent, unless Sender.hurry
+	// applies. The delay leaves the CPUs free to answer the clients whose commands have just been committed.
 	batchDelay = time.Millisecond
 	// The interval between two batches is eventInterval times the number of events in the first, clamped to
 	// the range from minInterval to maxInterval. Waiting lets more events share a call, a record and a sync,
@@ -33,6 +33,7 @@ type sendSlot struct {
 	routes []*route
 	next   time.Time   // the earliest time for the next call
 	timer  *time.Timer // set from when the call is scheduled until its batches are packed
+	shared bool        // set if the last call carried several events, so that the next one is likely to as well
 }
 
 // slotKey identifies a sendSlot that is shared by the routes to all shards that one node leads. retry and
@@ -82,6 +83,14 @@ func (s *Sender) schedule(d *sendSlot, slowdown time.Duration) {
 	})
 }
 
+// hurry makes the scheduled call of d at once, without batchDelay or the interval between batches. It is meant for
+// the node's only delivery, and does nothing if the last call carried several events. The caller holds mu.
+func (s *Sender) hurry(d *sendSlot) {
+	if !d.shared && d.timer != nil && d.timer.Stop() {
+		d.timer.Reset(0)
+	}
+}
+
 func (s *Sender) cancelSlot(d *sendSlot) {
 	if d.timer != nil && d.timer.Stop() {
 		s.wg.Done()
@@ -93,11 +102,12 @@ func (s *Sender) cancelSlot(d *sendSlot) {
 func (s *Sender) fill(d *sendSlot) (batches []*batch) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	routes, events, backlog := d.routes, 0, false
+	routes, events, total, backlog := d.routes, 0, 0, false
 	d.routes = nil // s.pack releases the lock; routes that are added meanwhile are sent in the next call
 	for _, r := range routes {
 		p := s.pack(r)
 		events, backlog = max(events, p.events), backlog || p.events >= MaxBatchLanes || p.bytes >= maxBatchBytes/2
+		total += p.events
 		if len(p.jobs) == 0 {
 			r.open--
 			continue
@@ -108,7 +118,7 @@ func (s *Sender) fill(d *sendSlot) (batches []*batch) {
 	if !backlog {
 		interval = min(max(interval, time.Duration(events)*eventInterval), maxInterval)
 	}
-	d.timer, d.next = nil, time.Now().Add(interval)
+	d.timer, d.next, d.shared = nil, time.Now().Add(interval), total > 1
 	for _, r := range routes {
 		r.planned = false
 		s.plan(r)

@@ -37,6 +37,11 @@ func (q *Queue[T]) Push(item T) {
 	}
 }
 
+// Peek returns a copy of the oldest items, at most limit of them.
+func (q *Queue[T]) Peek(limit int) []T {
+	return append([]T(nil), q.items[q.front:][:min(limit, q.Len())]...)
+}
+
 // Pop removes and returns the oldest item. The queue must not be empty.
 func (q *Queue[T]) Pop() T {
 	var zero T

@@ -12,6 +12,7 @@ import (
 	"writ/actors/internal/config"
 	"writ/actors/internal/nanos"
 	"writ/actors/internal/ports"
+	"writ/internal/entityext"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -75,6 +76,8 @@ type Queue struct {
 	// uncompared holds the schedules that are declared in this binary and that have not been checked against
 	// their stored timers in this term.
 	uncompared map[timerID]struct{}
+	// kinds is the registry's content from which uncompared was filled.
+	kinds *entityext.Snapshot[*entity.Definition]
 }
 
 // timerID names a timer.
@@ -140,7 +143,7 @@ func TimerSet(leadership ports.Leadership, next int64) Message {
 func Start(cfg *config.Config, system *actorsystem.System, shard Shard) *Queue {
 	t := &Queue{
 		Shard: shard, cfg: cfg, system: system,
-		firing: map[timerID]bool{}, fires: map[entity.Ref]int{}, slow: map[entity.Ref]bool{}, uncompared: schedules(cfg.Registry),
+		firing: map[timerID]bool{}, fires: map[entity.Ref]int{}, slow: map[entity.Ref]bool{}, kinds: entityext.Of(cfg.Registry).Load(), uncompared: schedules(cfg.Registry),
 	}
 	t.pass()
 	return t
@@ -174,6 +177,10 @@ func (t *Queue) Receive(message Message, route func(*admission.Call)) {
 func (t *Queue) Tick(now time.Time) {
 	t.Refusals.forgetStale(now)
 	t.relieve(now)
+	if kinds := entityext.Of(t.cfg.Registry).Load(); kinds != t.kinds { // a deploy may have changed the schedules
+		t.kinds, t.uncompared = kinds, schedules(t.cfg.Registry)
+		t.pass()
+	}
 	t.checkDue()
 }
 

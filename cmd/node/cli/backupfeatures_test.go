@@ -24,6 +24,7 @@ import (
 	"writ/actors/entity"
 	"writ/actors/entitytest"
 	"writ/cmd/node/node"
+	adminclient "writ/internal/admin/client"
 	"writ/internal/backup"
 	"writ/internal/backup/restore"
 	"writ/internal/format"
@@ -159,6 +160,20 @@ func TestCompactFollowsASplit(t *testing.T) {
 	}
 }
 
+func TestMoveEndsWhenItsShardSplits(t *testing.T) {
+	skipIfShort(t)
+	c := operate(t, 1, account.Kinds, twoShards)
+	c.writ("cluster", "split", "1")
+	s, err := nodev1.NewAdminServiceClient(c.conn()).Status(t.Context(), &nodev1.StatusRequest{})
+	noError(t, err)
+	if _, err := stepsLeft(adminclient.Move{Shard: 1, To: "n1"}, s); err == nil || !strings.Contains(err.Error(), "move its children") {
+		t.Errorf("the move of a shard that has split ends with %v", err)
+	}
+	if left, err := stepsLeft(adminclient.Move{Shard: 0, To: "n1"}, s); left != 0 || err != nil {
+		t.Errorf("the move of another shard has %d steps left: %v", left, err)
+	}
+}
+
 // Both lanes are closing after two events. One destination has applied only one, and the purge has
 // removed the other's mark.
 func TestClosingLaneWhoseDestinationLacksAnEvent(t *testing.T) {
@@ -206,6 +221,7 @@ func TestClosingLaneWhoseDestinationLacksAnEvent(t *testing.T) {
 	c := operate(t, 1, account.Kinds, on(dir))
 	call(t, "audit", "--deep", "--addr", c.Addresses("n1").GRPC).says(t, 1, "confirmed up to 3, but applied only up to 2")
 	c.backUp(archive)
+	call(t, "backup", "verify", "--from", archive).says(t, 1, "confirmed up to 3, but applied only up to 2")
 	dir, report = restoreBackup(t, archive, "--force", "--yes")
 	wantLane(report, 3)
 	r := resumed(t, dir)

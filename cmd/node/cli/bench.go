@@ -14,7 +14,7 @@ import (
 // benchCommand measures a running cluster.
 type benchCommand struct {
 	target     `embed:""`
-	Load       string        `default:"commands" enum:"commands,reads,stale-reads,file" help:"What to measure: commands, reads, stale-reads, or file (as \"writ submit --file\" sends it)."`
+	Load       string        `default:"commands" enum:"commands,transfers,events,reads,stale-reads,file" help:"What to measure: commands (deposits), transfers (between random accounts), events (a transfer, until its receiver shows it), reads, stale-reads, or file (as \"writ submit --file\" sends it)."`
 	Lines      int           `default:"50000" help:"Number of commands in the file for --load file. The whole file is sent once."`
 	Unary      bool          `help:"Use one gRPC call per command, as clients in other languages usually do."`
 	Clients    int           `default:"64" help:"Number of concurrent clients, each with one command in flight."`
@@ -23,6 +23,7 @@ type benchCommand struct {
 	Duration   time.Duration `default:"10s" help:"How long to measure."`
 	Warmup     time.Duration `default:"1s" help:"How long to send load before measuring."`
 	Rate       float64       `default:"0" help:"Maximum commands per second across all clients. 0 means no limit."`
+	Open       bool          `help:"Make commands due at --rate, and count their latency from that time, including any wait for a free client."`
 	Every      time.Duration `help:"Also report on each interval of this length."`
 	Duplicates float64       `default:"0.01" help:"Fraction of commands that are sent a second time with the same key."`
 	JSON       bool          `name:"json" help:"Print one JSON object."`
@@ -36,7 +37,7 @@ func (c *benchCommand) Run(ctx context.Context, std streams, cluster *adminclien
 	cluster.Unary = c.Unary
 	config := bench.Config{
 		Load: c.Load, Lines: c.Lines, Clients: c.Clients, Entities: c.Entities, Payload: c.Payload,
-		Duration: c.Duration, Warmup: c.Warmup, Every: c.Every, Rate: c.Rate, Duplicates: c.Duplicates,
+		Duration: c.Duration, Warmup: c.Warmup, Every: c.Every, Rate: c.Rate, Open: c.Open, Duplicates: c.Duplicates,
 	}
 	if !c.JSON {
 		config.OnInterval = func(in bench.Interval) {
@@ -68,6 +69,10 @@ func (c *benchCommand) validate() error {
 		return usage("--lines must be at least 1")
 	case c.Load == "file" && (c.Rate != 0 || c.Every != 0):
 		return usage("--rate and --every cannot be used with --load file: a file is sent as fast as possible")
+	case c.Load == "transfers" && c.Entities < 2:
+		return usage("--load transfers needs at least 2 --entities")
+	case c.Open && c.Rate == 0:
+		return usage("--open needs a --rate")
 	case c.Payload < 0 || c.Payload > 4096:
 		return usage("--payload must be 0 to 4096 bytes")
 	case c.Duplicates < 0 || c.Duplicates > 1:
@@ -93,6 +98,9 @@ func printBench(w io.Writer, r *bench.Report) error {
 		fmt.Fprintf(w, "answer        p50 %.2f ms   p90 %.2f ms   p99 %.2f ms   max %.1f ms\n", r.LatencyMS.P50, r.LatencyMS.P90, r.LatencyMS.P99, r.LatencyMS.Max)
 		fmt.Fprintf(w, "fdatasync     p50 %.2f ms one after the other (answer p50 ÷ it = %.2f), %.2f ms one at a time (%.2f)\n",
 			r.Fdatasync.P50MS, r.Fdatasync.AnswerRatio, r.LoneFdatasync.P50MS, r.LoneFdatasync.AnswerRatio)
+	}
+	if b := r.Backlog; b != nil && b.Grew {
+		fmt.Fprintf(w, "backlog       grew from %d to %d events: the cluster cannot sustain this throughput\n", b.Before, b.After)
 	}
 	if r.ProcessorS > 0 {
 		fmt.Fprintf(w, "CPU           %.3f s on all nodes per 1,000 %ss\n", r.ProcessorS, what)

@@ -6,12 +6,12 @@ import (
 
 	"github.com/alecthomas/kong"
 
-	"writ/actors/entity"
 	"writ/actors/sink"
 	"writ/actors/source"
 	"writ/connectors/all"
 	adminclient "writ/internal/admin/client"
 	"writ/internal/admin/deploycheck"
+	"writ/internal/apps"
 	"writ/internal/util/plural"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -33,25 +33,15 @@ func (c *checkCommand) Run(ctx context.Context, kinds definers, std streams, clu
 	if err != nil {
 		return fmt.Errorf("a node would not start: %w", err)
 	}
-	report, err := c.compare(ctx, cluster, registry)
+	report, err := c.compare(ctx, cluster, kinds)
 	if err != nil {
 		return err
 	}
-	breaking := 0
-	for _, change := range report.Changes {
-		label := "warning"
-		if change.Breaks {
-			label = "BREAKS "
-			breaking++
-		}
-		if !c.JSON {
-			fmt.Fprintf(std.out, "%s %s\n", label, oneLine(change.String()))
-		}
-	}
+	breaking := breakingChanges(report)
 	if c.JSON {
 		err = printJSON(std.out, report)
 	} else {
-		_, err = fmt.Fprintf(std.out, "%s, %s.\n", plural.Count(breaking, "breaking change"), plural.Count(len(report.Changes)-breaking, "warning"))
+		printChanges(std, report)
 	}
 	if err == nil && breaking > 0 {
 		return errSilent
@@ -59,14 +49,56 @@ func (c *checkCommand) Run(ctx context.Context, kinds definers, std streams, clu
 	return err
 }
 
-func (c *checkCommand) compare(ctx context.Context, cluster *adminclient.Cluster, registry *entity.Registry) (*deploycheck.Report, error) {
-	admin := cluster.Admin()
-	deployed, err := deploycheck.Read(ctx, admin, cluster.Types(ctx))
-	if err == nil && !c.SkipCount {
+func breakingChanges(report *deploycheck.Report) (n int) {
+	for _, change := range report.Changes {
+		if change.Breaks {
+			n++
+		}
+	}
+	return n
+}
+
+// printChanges prints a report, and returns the number of breaking changes.
+func printChanges(std streams, report *deploycheck.Report) int {
+	for _, change := range report.Changes {
+		label := "warning"
+		if change.Breaks {
+			label = "BREAKS "
+		}
+		fmt.Fprintf(std.out, "%s %s\n", label, oneLine(change.String()))
+	}
+	breaking := breakingChanges(report)
+	fmt.Fprintf(std.out, "%s, %s.\n", plural.Count(breaking, "breaking change"), plural.Count(len(report.Changes)-breaking, "warning"))
+	return breaking
+}
+
+// readCluster gets what a check needs to know about a cluster.
+func readCluster(ctx context.Context, cluster *adminclient.Cluster, skipCount bool) (*deploycheck.Cluster, error) {
+	deployed, err := deploycheck.Read(ctx, cluster.Admin(), cluster.Types(ctx))
+	if err == nil && !skipCount {
 		err = deployed.Count(ctx, nodev1.NewTenantServiceClient(cluster.Conn(adminclient.HasShards)))
 	}
+	return deployed, err
+}
+
+func (c *checkCommand) compare(ctx context.Context, cluster *adminclient.Cluster, kinds definers) (*deploycheck.Report, error) {
+	admin := cluster.Admin()
+	deployed, err := readCluster(ctx, cluster, c.SkipCount)
 	if err != nil {
 		return nil, err
+	}
+	// A node of this binary would also serve the cluster's apps.
+	infos, err := listApps(ctx, cluster, true)
+	if err != nil {
+		return nil, err
+	}
+	stored := map[string]*nodev1.App{}
+	for name, info := range infos {
+		stored[name] = info.GetApp()
+	}
+	registry, err := apps.Builder{Compiled: kinds, NewRegistry: source.NewRegistry}.BuildCurrent(stored)
+	if err != nil {
+		return nil, fmt.Errorf("a node could not serve the deployed apps: %w", err)
 	}
 	report, err := deployed.Compare(registry)
 	if err != nil {

@@ -20,6 +20,7 @@ type clusterCommand struct {
 	Nodes   clusterNodesCommand   `cmd:"" help:"List the nodes with their zones and states."`
 	Shards  clusterShardsCommand  `cmd:"" help:"List the shards with their replicas, leaders and hash ranges."`
 	CanStop clusterCanStopCommand `cmd:"" help:"Check whether a node can stop now without costing a shard or the meta group its majority. Exits with 0 if it can, and with 3 if it cannot."`
+	Accept  clusterAcceptCommand  `cmd:"" help:"List the changes because of which a node refuses to serve, or accept that it will misread stored data."`
 	Drain   clusterDrainCommand   `cmd:"" help:"Move all leaderships off a node and place nothing new on it. It keeps its replicas. Not required before stopping a node."`
 	Remove  clusterRemoveCommand  `cmd:"" help:"Permanently remove a node from the cluster."`
 	Move    clusterMoveCommand    `cmd:"" help:"Move a shard's replica, or its leadership, to another node."`
@@ -71,7 +72,7 @@ func (c *clusterStatusCommand) Run(ctx context.Context, std streams, cluster *ad
 
 // printWarnings prints the problems with clocks, disks and zones, and how far apart the clocks are.
 func printWarnings(w io.Writer, s *nodev1.StatusResponse) {
-	topics := map[string]string{guarantee.ClocksAgree: "clock", guarantee.DiskSpace: "disk", guarantee.ZonesRedundant: "zones"}
+	topics := map[string]string{guarantee.ClocksAgree: "clock", guarantee.DiskSpace: "disk", guarantee.ZonesRedundant: "zones", guarantee.KindsCompatible: "kinds"}
 	for _, warning := range s.GetWarnings() {
 		for _, reason := range warning.GetReasons() {
 			if warning.GetAdvisory() {

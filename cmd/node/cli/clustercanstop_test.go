@@ -24,7 +24,11 @@ func TestCanStop(t *testing.T) {
 	canStop("n9").says(t, 1, "registered: n1, n2, n3")
 	c.Kill("n3")
 	canStop("n3", "--wait", "1m", "--json").says(t, 0, `"can_stop": true`)
-	canStop("n2").says(t, 3, "n2 cannot stop now", "shard 0 would have 1 of the 2 voters that it needs: n3 does not answer")
+	awaitText(t, func() string { // while a leadership moves, the reason is a different one
+		res := canStop("n2")
+		res.says(t, 3, "n2 cannot stop now")
+		return res.out
+	}, "shard 0 would have 1 of the 2 voters that it needs: n3 does not answer")
 	c.Restart("n3")
 	canStop("n2", "--wait", "1m").says(t, 0, "n2 can stop")
 }
@@ -36,6 +40,7 @@ func TestStatusWarnsOfClocksAndZones(t *testing.T) {
 	c := operate(t, 3, account.Kinds, func(cfg *node.Config) {
 		cfg.Zone = map[string]string{"n1": "a", "n2": "a", "n3": "b"}[cfg.ID]
 		if cfg.ID == "n2" {
+			cfg.ClockStepHold = time.Minute
 			cfg.Clock = func() time.Time { return time.Now().Add(time.Duration(offset.Load())) }
 		}
 	})

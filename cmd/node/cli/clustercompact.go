@@ -97,7 +97,7 @@ func (c *clusterCompactCommand) compact(
 	}
 	for left, progressed := planned, time.Now(); len(left) > 0; {
 		r, total := left[0], count(len(done)+len(left), "replica")
-		res, failed := admin.CompactReplica(ctx, &nodev1.CompactReplicaRequest{Shard: r.Shard, Node: r.Node})
+		res, failed := admin.CompactReplica(ctx, &nodev1.CompactReplicaRequest{Shard: r.Shard, Node: r.Node, CatchUp: c.PurgeLog})
 		if failed == nil {
 			r.BytesBefore, r.BytesAfter = res.GetBytesBefore(), res.GetBytesAfter()
 			done, progressed = append(done, r), time.Now()

@@ -129,17 +129,22 @@ func (c *clusterMoveCommand) Run(ctx context.Context, std streams, cluster *admi
 	done, err := c.await(ctx, std, "steps", w, func(s *nodev1.StatusResponse) (int, error) {
 		now := adminclient.ShardOf(s, c.Shard)
 		result.Leader, result.Voters = now.GetLeader(), append([]string{}, now.GetVoters()...)
-		left := move.StepsLeft(now)
-		if shards, err := shardmap.Of(s.GetMeta()); err == nil && shardmap.HasSplit(shards, c.Shard) {
-			return left, fmt.Errorf("shard %d has split in the meantime: see writ cluster shards, and move its children instead", c.Shard)
-		}
-		if left > 0 && !move.Planned(s) {
-			return left, fmt.Errorf("the cluster has since placed shard %d differently, to balance replicas and leaderships: see writ cluster shards", c.Shard)
-		}
-		return left, nil
+		return stepsLeft(move, s)
 	})
 	result.Progress = done
 	return c.report(std, done, result, err)
+}
+
+// stepsLeft counts the remaining steps of a move. It returns an error if the move can no longer finish.
+func stepsLeft(move adminclient.Move, s *nodev1.StatusResponse) (int, error) {
+	left := move.StepsLeft(adminclient.ShardOf(s, move.Shard))
+	if shards, err := shardmap.Of(s.GetMeta()); err == nil && shardmap.HasSplit(shards, move.Shard) {
+		return left, fmt.Errorf("shard %d has split in the meantime: see writ cluster shards, and move its children instead", move.Shard)
+	}
+	if left > 0 && !move.Planned(s) {
+		return left, fmt.Errorf("the cluster has since placed shard %d differently, to balance replicas and leaderships: see writ cluster shards", move.Shard)
+	}
+	return left, nil
 }
 
 // await polls the cluster's status until the function "left", which counts the remaining work, returns 0, or

@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 
@@ -60,19 +61,25 @@ func customerKinds(settings, route string) []entity.Definer {
 	return []entity.Definer{k}
 }
 
-// fakeBank answers each charge with its amount as the status, and counts them.
-func fakeBank(t *testing.T) (definition string, calls *atomic.Int64) {
+// fakeBank answers each charge with its amount as the status. It counts the calls, and their distinct
+// idempotency keys.
+func fakeBank(t *testing.T) (definition string, calls, keys *atomic.Int64) {
 	t.Helper()
-	calls = new(atomic.Int64)
+	calls, keys = new(atomic.Int64), new(atomic.Int64)
+	var seen sync.Map
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
 		status, _ := strconv.Atoi(strings.Split(string(body), `"`)[3])
 		calls.Add(1)
+		_, again := seen.LoadOrStore(r.Header.Get("Idempotency-Key"), true)
+		if !again {
+			keys.Add(1)
+		}
 		w.WriteHeader(status)
 		fmt.Fprint(w, `{"text": "ok", "fee": 1}`)
 	}))
 	t.Cleanup(server.Close)
-	return `{"bank": {"http": {"url": "` + server.URL + `"}}}`, calls
+	return `{"bank": {"http": {"url": "` + server.URL + `"}}}`, calls, keys
 }
 
 func writeFile(t *testing.T, dir, name, text string) string {
@@ -147,7 +154,7 @@ func TestDeclaredSinksAndSources(t *testing.T) {
 	awaitText(t, parked, "UNKNOWN_KIND")
 
 	// The operator gives an address and a secret.
-	definition, calls := fakeBank(t)
+	definition, calls, _ := fakeBank(t)
 	c.DefineSinks(definition)
 	c.SetSecret("hooks", signingKey)
 	c.DefineSources(`{"hooks": {"webhook": {"secret": "secret:hooks"}}}`)
@@ -198,10 +205,11 @@ func TestParkedLanesResumeOnAllNodes(t *testing.T) {
 		return fmt.Sprint("parked: ", strings.Count(call(t, "lanes", "list", "--parked", "--addr", c.Addresses("n1").GRPC).out, "UNKNOWN_KIND"))
 	}, fmt.Sprint("parked: ", lanes))
 	c.Kill("n2")
-	definition, calls := fakeBank(t)
+	definition, calls, keys := fakeBank(t)
 	c.DefineSinks(definition)
-	if counts := c.Audit(); counts.Applied != 2*lanes || calls.Load() != lanes {
-		t.Errorf("%+v, after %d calls", counts, calls.Load())
+	// If a leadership moves, the new leader repeats the calls that were in flight, with the same keys.
+	if counts := c.Audit(); counts.Applied != 2*lanes || keys.Load() != lanes {
+		t.Errorf("%+v, after %d calls with %d keys", counts, calls.Load(), keys.Load())
 	}
 }
 
@@ -210,7 +218,7 @@ func TestDevLoadsDefinitions(t *testing.T) {
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
 	dir := t.TempDir()
-	definition, _ := fakeBank(t)
+	definition, _, _ := fakeBank(t)
 	args := []string{"dev", "--nodes", "1", "--dir", filepath.Join(dir, "data"), "--base-port", freePorts(t), "--sinks"}
 	call(t, append(args, writeFile(t, dir, "bad.json", "{"))...).says(t, exitcode.Usage, "--sinks", "bad.json")
 	out, err := os.Create(filepath.Join(dir, "out"))

@@ -36,6 +36,7 @@ type devCommand struct {
 	Public       bool           `help:"Listen for gRPC and HTTP on all interfaces, not only on loopback. Needed to publish ports from a container."`
 	ReadyFile    string         `type:"path" help:"Write the nodes' addresses to this JSON file once all shards are ready."`
 	Definitions  devDefinitions `embed:""`
+	Worker       workerCommand  `arg:"" optional:"" help:"The command that starts a worker, after \"--\". Its app is deployed, and deployed and restarted again whenever a source file in the current directory changes."`
 	browserFlags `embed:""`
 	clusterFlags `embed:""`
 	logFlags     `embed:""`
@@ -93,7 +94,9 @@ func (c *devCommand) Run(ctx context.Context, kinds definers, std streams) (err 
 		return err
 	}
 	defer onHangUp(nodes...)()
-	if err := c.awaitUse(ctx, nodes, ready, wanted, std); err != nil {
+	worker := &devWorker{argv: c.Worker, dataDir: c.Dir, nodes: ready.Nodes, std: std}
+	defer worker.stop()
+	if err := c.awaitUse(ctx, nodes, worker, ready, wanted, std); err != nil {
 		if ctx.Err() != nil {
 			return nil // being interrupted is not a failure
 		}
@@ -118,10 +121,13 @@ func (c *devCommand) Run(ctx context.Context, kinds definers, std streams) (err 
 	}
 }
 
-// awaitUse prepares the cluster for use. It waits until all shards serve, defines the sinks and sources,
-// writes the ready file, and waits until each shard is led by its preferred node.
-func (c *devCommand) awaitUse(ctx context.Context, nodes []*node.Node, ready readyFile, wanted []*nodev1.ChangeDefinitionsRequest, std streams) error {
+// awaitUse prepares the cluster for use. It waits until all shards serve, starts the worker, defines the
+// sinks and sources, writes the ready file, and waits until each shard is led by its preferred node.
+func (c *devCommand) awaitUse(ctx context.Context, nodes []*node.Node, worker *devWorker, ready readyFile, wanted []*nodev1.ChangeDefinitionsRequest, std streams) error {
 	if err := awaitReady(ctx, nodes, std.err); err != nil {
+		return err
+	}
+	if err := worker.start(ctx); err != nil {
 		return err
 	}
 	// Skip the call to define if the cluster requires tokens and there is nothing to define. That call also
@@ -236,7 +242,7 @@ func (c *devCommand) start(ctx context.Context, kinds definers, logs io.Writer, 
 		configs = append(configs, node.Config{
 			ID: id, Dir: filepath.Join(c.Dir, id), GRPC: at(0), HTTP: at(1), Gossip: at(2), Raft: at(3), Web: c.web(webFlags{API: "on"}),
 			Cluster: c.Cluster, GossipKey: c.GossipKey, GossipKeyFile: c.GossipKeyFile, Tokens: c.Tokens, Shards: c.Shards, Window: c.Window, RetryHorizon: c.RetryFor,
-			Caps: caps, Kinds: kinds, Secrets: c.Secrets, TraceEndpoint: c.TraceEndpoint, TraceRatio: c.TraceRatio,
+			Caps: caps, Kinds: kinds, AcceptChanges: true, Secrets: c.Secrets, TraceEndpoint: c.TraceEndpoint, TraceRatio: c.TraceRatio,
 			Logger: c.logger(logs, id, level),
 		})
 	}
@@ -373,7 +379,9 @@ func (c *devCommand) announce(out io.Writer, ready readyFile, kinds definers) er
 	}
 	var guide strings.Builder
 	fmt.Fprintf(&guide, "%s %s all shards. In another terminal:\n%s\n", count(len(ready.Nodes), "node"), serve, tokens)
-	if kinds.handle("account", "writ.account.v1.Deposit") {
+	if len(c.Worker) > 0 {
+		fmt.Fprintf(&guide, "  %s apps list --addr %s\n\nThe worker is reloaded when a source file changes.\n", program, all)
+	} else if kinds.handle("account", "writ.account.v1.Deposit") {
 		fmt.Fprintf(&guide, `  %s submit --addr %s --kind account --id alice --key order-1 --command writ.account.v1.Deposit --json '{"amount_minor":500,"currency":"EUR"}'
   %s read   --addr %s --kind account --id alice
   %s audit  --addr %s

@@ -25,6 +25,11 @@ type entitiesCommand struct {
 	Types entitiesTypesCommand `cmd:"" help:"Count the stored states, tables and journal entries of all tenants by message type."`
 	Show  entitiesShowCommand  `cmd:"" help:"Show one entity with its latest commands, its events and its timers."`
 	Watch entitiesWatchCommand `cmd:"" help:"Stream the changes to a kind, or to one entity."`
+
+	Send     entitiesSendCommand     `cmd:"" help:"Start a job that sends one command to every entity of a kind, a prefix or an index value."`
+	Rewrite  entitiesRewriteCommand  `cmd:"" help:"Start a job that stores the states and table entries that still have a former message type."`
+	Repair   entitiesRepairCommand   `cmd:"" help:"Replace one entity's state, or take its state and tables from a backup. Shows the difference first."`
+	Commands entitiesCommandsCommand `cmd:"" help:"Search the remembered commands of a kind by key, time and outcome."`
 }
 
 // anyKind is the name of a kind with any state type. The command line uses it because this binary may not

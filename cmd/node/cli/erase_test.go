@@ -2,7 +2,9 @@ package cli
 
 import (
 	"bytes"
+	"context"
 	"crypto/rand"
+	"fmt"
 	"io/fs"
 	"log/slog"
 	"os"
@@ -17,6 +19,7 @@ import (
 	"writ/actors/entity"
 	"writ/cmd/node/node"
 	"writ/cmd/node/nodetest"
+	"writ/internal/util/wait"
 	testingv1 "writ/proto/writ/testing/v1"
 )
 
@@ -86,12 +89,15 @@ func TestEraseACustomer(t *testing.T) {
 	}
 	backups := filepath.Join(dir, "backups")
 	at(t, "backup", "create", "--to", backups).says(t, 0)
-	found := filesWith(t, dir, erased)
-	for _, place := range []string{"/n1/log/", "/n2/log/", "/n3/log/", "/shards/", "/backups/"} {
-		if !slices.ContainsFunc(found, func(name string) bool { return strings.Contains(name, place) }) {
-			t.Fatalf("the search misses the text in %s: %q", place, found)
+	wait.For(t, func(context.Context) ([]string, error) { // one follower may receive the entry later
+		found := filesWith(t, dir, erased)
+		for _, place := range []string{"/n1/log/", "/n2/log/", "/n3/log/", "/shards/", "/backups/"} {
+			if !slices.ContainsFunc(found, func(name string) bool { return strings.Contains(name, place) }) {
+				return nil, fmt.Errorf("the search misses the text in %s: %q", place, found)
+			}
 		}
-	}
+		return found, nil
+	})
 
 	at(t, "submit", "--kind", "customer", "--id", "7f3a91", "--key", "erase", "--command", "writ.testing.v1.Touch", "--json", "{}").says(t, 0)
 	eventually(t, func() bool {

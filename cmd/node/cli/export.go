@@ -6,14 +6,14 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"os"
 	"slices"
 	"time"
 
-	"google.golang.org/protobuf/reflect/protoregistry"
-
+	"writ/actors/entity"
 	adminclient "writ/internal/admin/client"
+	"writ/internal/apps"
 	"writ/internal/backup"
+	"writ/internal/entityext"
 	"writ/internal/export"
 	"writ/internal/util/plural"
 	nodev1 "writ/proto/writ/node/v1"
@@ -63,8 +63,12 @@ func (c *exportCommand) Run(ctx context.Context, std streams, cluster *adminclie
 		w = export.NewWriter(std.out, cluster.Types(ctx))
 		err = c.fromCluster(ctx, cluster, sel, w)
 	} else {
-		w = export.NewWriter(std.out, protoregistry.GlobalTypes)
-		err = c.fromBackup(ctx, std, kinds, sel, w)
+		var registry *entity.Registry
+		if registry, err = entity.NewRegistry(); err != nil {
+			return err
+		}
+		w = export.NewWriter(std.out, entityext.Of(registry))
+		err = c.fromBackup(ctx, std, kinds, registry, sel, w)
 	}
 	if err = cmp.Or(err, w.Flush()); err != nil {
 		if w.States+w.TableEntries+w.JournalEntries > 0 {
@@ -105,24 +109,14 @@ func (c *exportCommand) fromCluster(ctx context.Context, cluster *adminclient.Cl
 	return export.FromCluster(ctx, export.Cluster{Client: cl, Schemas: status.GetSchemas(), Timeout: c.Timeout}, sel, w)
 }
 
-func (c *exportCommand) fromBackup(ctx context.Context, std streams, kinds definers, sel export.Selection, w *export.Writer) (err error) {
-	archive, point, err := (&backupPoint{backupPlace{*c.From}, c.KeyFile, c.Backup, c.At}).open(ctx)
-	if err != nil {
-		return err
-	}
-	dir, err := os.MkdirTemp(c.Scratch, "writ-export-")
-	if err != nil {
-		return fmt.Errorf("--scratch must name a directory with enough free space for all shards: %w", err)
-	}
-	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	cut, err := archive.Materialise(ctx, point, dir, backupProgress(std.err, isTerminal(std.err)))
-	if err != nil {
-		return err
-	}
-	fmt.Fprintf(std.err, "reading backup %s, cut at %s\n", cut.ID, cut.Until.Format(backup.TimeLayout))
-	from := export.Backup{Kinds: kinds}
-	for _, s := range cut.Shards {
-		from.Files = append(from.Files, backup.ShardPath(dir, s.Shard))
-	}
-	return export.FromBackup(ctx, from, sel, w)
+// fromBackup exports a backup. It fills types, the writer's resolver, with the messages of the backup's apps.
+func (c *exportCommand) fromBackup(ctx context.Context, std streams, kinds definers, types *entity.Registry, sel export.Selection, w *export.Writer) error {
+	return unpackBackup(ctx, std, &backupPoint{backupPlace{*c.From}, c.KeyFile, c.Backup, c.At}, c.Scratch, func(cut *backup.Cut, files []string) error {
+		registry, err := apps.Builder{Compiled: kinds, NewRegistry: entity.NewRegistry}.BuildCurrent(cut.Meta.GetApps())
+		if err != nil {
+			return err
+		}
+		entityext.Of(types).Store(entityext.Of(registry).Load())
+		return export.FromBackup(ctx, export.Backup{Files: files, Kinds: kinds}, sel, w)
+	})
 }

@@ -1,27 +1,36 @@
 package cli
 
 import (
+	"context"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"sync/atomic"
 	"testing"
+
+	"writ/actors/account"
+	"writ/internal/exitcode"
 )
 
 // TestHealthTellsTheLastAnswer: a node that says why it is not ready is not called
 // silent because the last question was asked when the time was over.
 func TestHealthTellsTheLastAnswer(t *testing.T) {
 	t.Parallel()
+	ctx, end := context.WithCancel(t.Context())
+	defer end()
 	var asked atomic.Int32
 	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if asked.Add(1) > 1 {
-			<-r.Context().Done() // it is asked, and the time ends before it answers
+			end() // it is asked, and the time ends before it answers
+			<-r.Context().Done()
 			return
 		}
 		http.Error(w, "waiting for n2", http.StatusServiceUnavailable)
 	}))
 	t.Cleanup(node.Close)
-	call(t, "health", "--http", strings.TrimPrefix(node.URL, "http://"), "--wait", "1s").says(t, 1, "waiting for n2")
+	var out strings.Builder
+	err := run(ctx, []string{"health", "--http", strings.TrimPrefix(node.URL, "http://"), "--wait", "1m"}, account.Kinds(), streams{&out, &out})
+	result{out: out.String(), status: exitcode.Of(err)}.says(t, 1, "waiting for n2")
 	if asked.Load() < 2 {
 		t.Error("it was asked only once")
 	}

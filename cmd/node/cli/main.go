@@ -39,6 +39,7 @@ type commands struct {
 	Outbox  outboxCommand  `cmd:"" group:"Events and timers" help:"List events that have not been acknowledged yet."`
 	Timers  timersCommand  `cmd:"" group:"Events and timers" help:"List, retry, fire and cancel timers."`
 
+	Jobs        jobsCommand        `cmd:"" group:"Events and timers" help:"Show, pause, resume and cancel batch jobs."`
 	Projections projectionsCommand `cmd:"" group:"Events and timers" help:"Show the read models that are computed from journals, and their rebuilds."`
 
 	Sinks   sinksCommand   `cmd:"" group:"Connectors" help:"Manage sinks, which send events to external systems."`
@@ -46,6 +47,8 @@ type commands struct {
 
 	Serve    serveCommand    `cmd:"" group:"Run a cluster" help:"Run one node."`
 	Check    checkCommand    `cmd:"" group:"Run a cluster" help:"Before a deploy, compare this binary's kinds with a running cluster. Exits with 1 if something would break."`
+	Deploy   deployCommand   `cmd:"" group:"Run a cluster" help:"Check an app whose handlers run in workers, and deploy its kinds."`
+	Apps     appsCommand     `cmd:"" group:"Run a cluster" help:"List and remove deployed apps."`
 	Health   healthCommand   `cmd:"" group:"Run a cluster" help:"Check whether a node is ready. Exits with 1 and prints the reason if it is not."`
 	Cluster  clusterCommand  `cmd:"" group:"Run a cluster" help:"Inspect and manage nodes and shards."`
 	Backup   backupCommand   `cmd:"" group:"Run a cluster" help:"Create, list, verify and restore backups."`

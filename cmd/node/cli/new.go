@@ -11,15 +11,26 @@ import (
 // newCommand creates a starter project.
 type newCommand struct {
 	Name   string `arg:"" type:"path" help:"Directory for the project, new or empty. Its last element is the project's name."`
+	Lang   string `default:"go" enum:"go,python,typescript" help:"Language of the project: go, python or typescript."`
 	Module string `type:"word" placeholder:"PATH" help:"Path of the Go module. Default: example.com/NAME."`
 	Writ   string `type:"word" placeholder:"SOURCE" help:"Where the project imports Writ from: the directory of a clone, or [https://]HOST/PATH@VERSION. Default: the release that this binary was installed from, or the clone that contains it or the current directory."`
 	NoTidy bool   `help:"Do not run \"go mod tidy\". It is needed only if Writ comes from a host, and downloads the project's dependencies."`
 	JSON   bool   `name:"json" help:"Print one JSON object."`
 }
 
+func (c *newCommand) plan() (*scaffold.Project, error) {
+	if c.Lang == "go" {
+		return scaffold.Plan(c.Name, c.Module, c.Writ)
+	}
+	if c.Module != "" || c.Writ != "" {
+		return nil, fmt.Errorf("--module and --writ are only for Go: a %s project gets a copy of the library", c.Lang)
+	}
+	return scaffold.PlanWorker(c.Name, c.Lang)
+}
+
 // Run implements the subcommand.
 func (c *newCommand) Run(ctx context.Context, std streams) error {
-	project, err := scaffold.Plan(c.Name, c.Module, c.Writ)
+	project, err := c.plan()
 	if err != nil {
 		return &exitcode.UsageError{Err: err}
 	}
@@ -34,6 +45,12 @@ func (c *newCommand) Run(ctx context.Context, std streams) error {
 	}
 	if c.JSON {
 		return printJSON(std.out, project)
+	}
+	if steps, isWorker := map[string]string{
+		"python": "python3 -m unittest\n  writ dev -- python3 worker.py", "typescript": "npm test\n  writ dev -- node dist/worker.js",
+	}[c.Lang]; isWorker {
+		_, err = fmt.Fprintf(std.out, "Wrote the project into %q. See its README.md. In that directory, run:\n\n  %s\n", project.Dir, steps)
+		return err
 	}
 	fmt.Fprintf(std.out, "Wrote %s into %q. See its README.md. In that directory, run:\n\n", project.Module, project.Dir)
 	if project.Tidy {

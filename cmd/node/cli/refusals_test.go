@@ -46,6 +46,8 @@ func desk() entity.Definer {
 			return nil, c.RejectWith(entity.Details{"free": "3"}, entity.OutOfRange, "FEW", "too few")
 		case what == "never", what == "soon" && asked.Add(1) < 3:
 			return nil, c.NotYet(time.Millisecond, "SHUT", "not open")
+		case what == "later": // the client does not try again, so its deadline cannot end an attempt
+			return nil, c.NotYet(time.Minute, "SHUT", "not open")
 		}
 		return s, nil
 	})
@@ -132,9 +134,9 @@ func typedCalls(t *testing.T, addr string) {
 	if day, _, err := client.Ask(ctx, cl, account.Day, account.StatementID, &accountv1.DayQuery{}); err != nil || day == nil {
 		t.Error(day, err)
 	}
-	short, cancel := context.WithTimeout(ctx, 2*time.Second)
+	short, cancel := context.WithTimeout(ctx, 8*time.Second)
 	defer cancel()
-	_, _, err = client.Call(short, cl, deskAct(), "a", "n", &testingv1.Act{What: "never"})
+	_, _, err = client.Call(short, cl, deskAct(), "a", "n", &testingv1.Act{What: "later"})
 	if e, ok := errors.AsType[*client.Error](err); !ok || e.Reason != client.ReasonNotYet || e.Unknown || !errors.Is(err, context.DeadlineExceeded) {
 		t.Error(err)
 	}
@@ -147,12 +149,12 @@ func refusalsOnTheCommandLine(t *testing.T, call caller) {
 	call(t, strings.Fields(`submit --json {"what":"reject"}`+key)...).says(t, exitcode.Rejected, `too few, free="3"`, `"free": "3"`)
 	call(t, strings.Fields("outcome"+key)...).says(t, 0, `"free": "3"`)
 	var lines []byte
-	for i, l := range [][2]string{{"c", "never"}, {"c", "ok"}, {"d", "reject"}, {"e", "invalid"}, {"f", "ok"}} {
+	for i, l := range [][2]string{{"c", "later"}, {"c", "ok"}, {"d", "reject"}, {"e", "invalid"}, {"f", "ok"}} {
 		lines = fmt.Appendf(lines, `{"kind":"desk","id":%q,"key":"%d","command":{"@type":"writ.testing.v1.Act","what":%q}}`+"\n", l[0], i, l[1])
 	}
 	file := filepath.Join(t.TempDir(), "commands")
 	if err := os.WriteFile(file, lines, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	call(t, "submit", "--file", file, "--timeout", "2s").says(t, exitcode.NotExecuted, `key "0": NOT_YET`, `key "1": HELD`, `free="3"`, `key "3": INVALID`, "executed 1,")
+	call(t, "submit", "--file", file, "--timeout", "8s").says(t, exitcode.NotExecuted, `key "0": NOT_YET`, `key "1": HELD`, `free="3"`, `key "3": INVALID`, "executed 1,")
 }

@@ -350,8 +350,14 @@ func TestSealedParentThatOutlivesItsNode(t *testing.T) {
 	call(t, "cluster", "recover", survivor, "--id", "n1", "--dir", recovered, "--yes").says(t, 0)
 	resumed(t, recovered).expectRounds(everyAccount(1))
 
-	// After the restart its log is gone, so archiving must report a gap and begin anew.
+	// Once the other backup has released it, the parent's log is gone. Archiving must then report a gap and
+	// make a new backup.
 	c.Restart("n1")
+	wait.Until(t, "the parent to be deleted", func() bool {
+		_, err := c.backupOptions(func(any) {}).Cluster.KeepLog(t.Context(), &nodev1.KeepLogRequest{Holder: "another backup"})
+		files, _ := filepath.Glob(filepath.Join(dir, "shards", "*.db"))
+		return err == nil && len(files) == 3
+	})
 	ctx, cancel := context.WithTimeout(t.Context(), wait.Timeout)
 	defer cancel()
 	var gap atomic.Bool

@@ -57,14 +57,7 @@ func (c *submitCommand) runOne(ctx context.Context, std streams, cl *client.Clie
 	if flag := c.needsFile(); flag != "" {
 		return usage("%s requires --file", flag)
 	}
-	command, err := c.command(types, std)
-	if err != nil {
-		err = c.nameCommands(ctx, cl, err)
-		if full, ok := fullName(c.Command, err); ok {
-			c.Command = full
-			command, err = c.command(types, std)
-		}
-	}
+	command, err := c.resolve(ctx, std, cl, types)
 	if err != nil {
 		return err
 	}
@@ -137,6 +130,19 @@ func (f *jsonFlag) Decode(ctx *kong.DecodeContext) error {
 
 // IsBool implements kong.BoolMapperValue: the flag may stand alone.
 func (f *jsonFlag) IsBool() bool { return true }
+
+// resolve builds the command's message. If its short name is ambiguous or unknown, it asks a node for the full name.
+func (c *submitCommand) resolve(ctx context.Context, std streams, cl *client.Client, types *adminclient.Types) (*anypb.Any, error) {
+	command, err := c.command(types, std)
+	if err != nil {
+		err = c.nameCommands(ctx, cl, err)
+		if full, ok := fullName(c.Command, err); ok {
+			c.Command = full
+			command, err = c.command(types, std)
+		}
+	}
+	return command, err
+}
 
 // command builds the command's message from the type in --command and the fields in --json or --data.
 func (c *submitCommand) command(types *adminclient.Types, std streams) (*anypb.Any, error) {

@@ -20,6 +20,7 @@ type fileFlags struct {
 	KeepGoing bool    `help:"With --file: keep sending an entity's commands after one of them was refused or rejected."`
 	Clients   int     `default:"64" help:"With --file: number of commands in flight. With 1, all lines are sent in file order."`
 	Rate      float64 `placeholder:"N" help:"With --file: send at most this many commands per second. Default: no limit."`
+	Private   bool    `help:"With --file: also send commands that are declared private. The token needs the permissions write and repair."`
 
 	csvFlags `embed:""`
 }
@@ -37,6 +38,8 @@ func (f *fileFlags) needsFile() string {
 		return "--keep-going"
 	case f.Rate != 0:
 		return "--rate"
+	case f.Private:
+		return "--private"
 	case f.CSV:
 		return "--csv"
 	}
@@ -57,6 +60,7 @@ func (c *submitCommand) runFile(ctx context.Context, std streams, cluster *admin
 	if err != nil {
 		return err
 	}
+	cluster.Private = c.Private
 	sum, err := bulk.Run(ctx, cluster, bulk.Config{
 		File: c.File, Results: c.Results, From: c.From, Clients: c.Clients, Check: c.Check, KeepGoing: c.KeepGoing, Timeout: c.Timeout,
 		Rate: c.Rate, CSV: layout,

@@ -177,7 +177,8 @@ func TestLinesThatWait(t *testing.T) {
 		return r, became
 	}
 
-	r, became := send([]string{actLine("a", "1", "wait"), actLine("b", "1", ""), actLine("a", "2", ""), actLine("b", "2", "")}, "--timeout", "1s")
+	// The timeout that ends line 1 also applies to the lines that must be executed.
+	r, became := send([]string{actLine("a", "1", "wait"), actLine("b", "1", ""), actLine("a", "2", ""), actLine("b", "2", "")}, "--timeout", "8s")
 	if want := []string{"1 unknown OUTCOME_UNKNOWN", "2 yes ", "3 no HELD", "4 yes "}; !slices.Equal(became, want) || r.status != exitcode.Unknown {
 		t.Errorf("behind a line without an outcome: %q, want %q: %v", became, want, r)
 	}

@@ -17,7 +17,7 @@ type timersCommand struct {
 	List   timersListCommand   `cmd:"" default:"withargs" help:"List timers with their due time, action and delay."`
 	Retry  timersRetryCommand  `cmd:"" help:"Try parked timers again, after their cause is fixed."`
 	Fire   timersFireCommand   `cmd:"" help:"Fire a timer now instead of at its due time. A repeating timer then continues with its following occurrence."`
-	Reset  timersResetCommand  `cmd:"" help:"Move repeating timers that a wrong clock has put far ahead back to their next occurrence. Occurrences that fired early will fire again at their true time."`
+	Reset  timersResetCommand  `cmd:"" help:"Move timers that a wrong clock has put far ahead back to their next occurrence, or start their delay again. Occurrences that fired early will fire again at their true time."`
 	Cancel timersCancelCommand `cmd:"" help:"Remove a timer without firing it. Its entity is not told."`
 }
 

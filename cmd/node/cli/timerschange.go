@@ -95,7 +95,7 @@ func (c *timersRetryCommand) Run(ctx context.Context, std streams, admin nodev1.
 	return err
 }
 
-// timersResetCommand moves repeating timers back to their next occurrence, after a wrong clock has scheduled
+// timersResetCommand moves timers back to their next occurrence, after a wrong clock has scheduled
 // them too far in the future.
 type timersResetCommand struct {
 	target `embed:""`

@@ -15,7 +15,6 @@ import (
 	"writ/cmd/node/nodetest"
 	"writ/internal/exitcode"
 	testingv1 "writ/proto/writ/testing/v1"
-	"writ/test/servers"
 )
 
 // TestUnfinishedReply checks that no subcommand takes a reply that timed out for a rejection.
@@ -80,7 +79,5 @@ func TestUnfinishedReply(t *testing.T) {
 	writ("sources", "retry", "shop", "1", "--repeat-unknown").says(t, 1, "may have taken effect")
 	expectBegun(1)
 
-	closed := servers.Listen(t)
-	noError(t, closed.Close())
-	writ(append(send, closed.Addr().String())...).says(t, 1, "the webhook was not sent")
+	writ(append(send, nobody(t))...).says(t, 1, "the webhook was not sent")
 }

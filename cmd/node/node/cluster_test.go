@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"maps"
+	"os"
 	"sync"
 	"testing"
 	"time"
@@ -43,7 +45,10 @@ func newCluster(t *testing.T, size int, conf func(*node.Config)) *testCluster {
 }
 
 func (c *testCluster) config(name string) node.Config {
-	cfg := testnode.Config(c.dir, "test", name, c.names)
+	// Only the clusters of one test share a name. Nodes keep calling a stopped member's port, which a node
+	// of another test may have by then, and two clusters with one name report a split brain.
+	cluster := fmt.Sprintf("test-%d-%x", os.Getpid(), crc32.ChecksumIEEE([]byte(c.t.Name())))
+	cfg := testnode.Config(c.dir, cluster, name, c.names)
 	cfg.Join, cfg.Logger = c.join, testnode.Logger(c.t, name)
 	if c.conf != nil {
 		c.conf(&cfg)

@@ -14,6 +14,7 @@ import (
 	"writ/actors/entity"
 	"writ/connectors"
 	"writ/internal/admin/guarantee"
+	"writ/internal/clockwatch"
 	"writ/internal/fault"
 	"writ/internal/security/keys"
 )
@@ -66,18 +67,22 @@ type Config struct {
 	LogRetention time.Duration
 	// Limits defaults to [DefaultLimits].
 	Limits Limits
-	// Clock is the wall clock. The default is the machine's. While it differs by more than two seconds from
-	// the clocks of most other nodes, the node neither fires timers nor deletes expired data.
+	// Clock is the wall clock. The default is the machine's, which the node checks: while it has just jumped,
+	// or differs by more than two seconds from the clocks of most other nodes, the node neither fires timers
+	// nor deletes expired data. A Clock that you provide is not checked unless you also set ClockStepHold, so
+	// a test can stop it or advance it by hand.
 	Clock func() time.Time
-	// ClockStepHold is how long the node distrusts Clock after Clock has jumped by more than two seconds,
-	// unless other nodes confirm the new time. During that time, the node neither fires timers nor deletes
-	// expired data. The default is one minute. A test that advances Clock on purpose can set a negative
-	// value, so that the node accepts a jump at once.
+	// ClockStepHold is how long the node distrusts its clock after a jump of more than two seconds, unless
+	// other nodes confirm the new time. The default is one minute if Clock is nil. A negative value turns all
+	// checks of the clock off, and is the default otherwise.
 	ClockStepHold time.Duration
 	// FreeMin is the minimum free space on the data disk, in bytes. Below it, the node refuses commands and
 	// transfers its leaderships. The default is 256 MiB.
 	FreeMin uint64
 	Caps    Caps
+	// AcceptChanges makes the node serve even if its kinds would misread stored data, without waiting for "writ
+	// cluster accept". It is meant for development: "writ dev" and package nodetest set it.
+	AcceptChanges bool
 	// TraceEndpoint is the URL of a trace collector that accepts OTLP over gRPC. If it is empty, tracing is
 	// off.
 	TraceEndpoint string
@@ -104,8 +109,9 @@ func (c Config) withDefaults() Config {
 		c.Kinds = account.Kinds()
 	}
 	if c.Clock == nil {
-		c.Clock = fault.Now
+		c.Clock, c.ClockStepHold = fault.Now, cmp.Or(c.ClockStepHold, clockwatch.DefaultStepHold)
 	}
+	c.ClockStepHold = cmp.Or(c.ClockStepHold, -1)
 	if c.AuditInterval == 0 {
 		c.AuditInterval = defaultAuditInterval
 	}

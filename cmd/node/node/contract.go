@@ -55,7 +55,9 @@ func (n *Node) checkStart() {
 	if !ready || contract == nil || shards == 0 || n.agreed.Load() {
 		return
 	}
-	if err := guarantee.CheckContract(contract, n.local.Registry); err != nil {
+	n.admin.SyncApps(p)
+	// If an app cannot be loaded, the contract may name its kinds. The node must still serve the others.
+	if err := guarantee.CheckContract(contract, n.local.Registry); err != nil && n.apps.Lacking() == nil {
 		n.check(fmt.Errorf("contract: %w", err))
 		return
 	}

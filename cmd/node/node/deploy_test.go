@@ -58,6 +58,13 @@ func TestRulesAndDashboardNameRealMetrics(t *testing.T) {
 	if !json.Valid(dashboard) {
 		t.Error("the dashboard is no JSON")
 	}
+	// A query without the selector would mix the clusters of one Prometheus.
+	const selector = `{job=\"$job\",namespace=\"$namespace\",cluster=\"$cluster\"`
+	for line := range strings.Lines(string(dashboard)) {
+		if strings.Contains(line, `"expr"`) && strings.Count(line, selector) != len(word.FindAllString(line, -1)) {
+			t.Errorf("every metric of this query needs the selector %s}: %s", selector, line)
+		}
+	}
 	// A fixed range holds too few samples where Prometheus scrapes seldom.
 	if fixed := regexp.MustCompile(`\[\d+[smh]\]`).FindString(string(dashboard)); fixed != "" {
 		t.Errorf("the dashboard has the range %s: use $__rate_interval", fixed)

@@ -20,14 +20,13 @@ func TestFollowRecipe(t *testing.T) {
 		t.Skip("SKIP node: it is not installed (Debian: nodejs)")
 	}
 	manual, err := os.ReadFile("../../../docs/guides/http.md")
-	tokens, addr := filepath.Join(t.TempDir(), "tokens.json"), "127.0.0.1:0"
+	tokens, addr := filepath.Join(t.TempDir(), "tokens.json"), ports(t, 1)[0]
 	if err != nil || os.WriteFile(tokens, []byte(`{"t": "shop"}`), 0o600) != nil {
 		t.Fatal(err)
 	}
 	c := newCluster(t, 1, func(cfg *node.Config) {
 		cfg.Tokens, cfg.GossipKey, cfg.HTTP, cfg.Shards = tokens, strings.Repeat("A", 32), addr, 1
 	})
-	addr = c.nodes["n1"].Addresses().HTTP
 	recipe := regexp.MustCompile("(?s)async function follow.*?\n}\n").Find(manual)
 	script := exec.CommandContext(t.Context(), "node", "-e",
 		fmt.Sprintf(`%s follow("http://%s/v1/account:watch", "t", (list) => console.log("ids", list.map((e) => e.id).join()))`, recipe, addr))

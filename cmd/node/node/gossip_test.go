@@ -14,8 +14,13 @@ import (
 // command on. Whoever restarts nodes one by one must be stopped at the first.
 func TestNodeWithoutGossipIsNotReady(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 3, func(cfg *node.Config) { cfg.Shards = 1 })
-	raft := c.nodes["n3"].Addresses().Raft
+	raft := ports(t, 1)[0]
+	c := newCluster(t, 3, func(cfg *node.Config) {
+		cfg.Shards = 1
+		if cfg.ID == "n3" {
+			cfg.Raft = raft
+		}
+	})
 	for want, change := range map[string]func(*node.Config){
 		"gossip key of this node differs": func(cfg *node.Config) { cfg.GossipKey = base64.StdEncoding.EncodeToString(make([]byte, 32)) },
 		"no gossip with n1, n2":           func(cfg *node.Config) { cfg.Join = nil }, // and nobody knows its new port
@@ -24,7 +29,7 @@ func TestNodeWithoutGossipIsNotReady(t *testing.T) {
 			t.Fatal(err)
 		}
 		cfg := c.config("n3")
-		cfg.Raft, cfg.Join = raft, cfg.Join[:2]
+		cfg.Join = cfg.Join[:2]
 		change(&cfg)
 		c.nodes["n3"] = eventually(t, func(ctx context.Context) (*node.Node, error) { return node.Start(ctx, cfg) })
 		eventually(t, func(context.Context) (any, error) {

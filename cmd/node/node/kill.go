@@ -21,6 +21,7 @@ func (n *Node) Kill() error {
 		var gossip, replicas error
 		silenced.Go(func() { n.server.Shutdown(over) })
 		silenced.Go(n.web.close)
+		silenced.Go(n.workers.Close)
 		silenced.Go(func() { gossip = n.local.Gossip.Close() })
 		if p := n.local.Parts(); p != nil {
 			silenced.Go(func() { replicas = p.Host.Close(context.Background()) })

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"writ/actors/entity"
 	"writ/cmd/node/node"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -31,14 +32,18 @@ func TestFindingsLeaveWithTheShard(t *testing.T) {
 	for _, r := range st.GetMeta().GetShards()[shard].GetReplicas() {
 		holders = append(holders, r.GetNode())
 	}
-	from := st.GetShards()[shard].GetLeader()
+	from := st.GetMeta().GetShards()[shard].GetPreferred()
 	next := holders[slices.IndexFunc(holders, func(name string) bool { return name != from })]
 	free := c.names[slices.IndexFunc(c.names, func(name string) bool { return !slices.Contains(holders, name) })]
 
 	n := c.nodes[from]
-	if err := n.Propose(t.Context(), shard, haunt(1)); err != nil {
-		t.Fatal(err)
-	}
+	eventually(t, func(ctx context.Context) (any, error) { // a leader is known before it accepts proposals
+		err := n.Propose(ctx, shard, haunt(1))
+		if entity.ReasonOf(err) == entity.OutcomeUnknown {
+			return nil, nil // the finding is awaited below
+		}
+		return nil, err
+	})
 	n.Recount(t.Context())
 	c.awaitPrecondition(from, "lanes_agree", false)
 

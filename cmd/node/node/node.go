@@ -19,10 +19,12 @@ import (
 	"writ/internal/api/gateway"
 	"writ/internal/api/query"
 	"writ/internal/api/route"
+	"writ/internal/apps"
 	"writ/internal/clockwatch"
 	"writ/internal/crashloop"
 	"writ/internal/definitions"
 	"writ/internal/format"
+	"writ/internal/jobs"
 	"writ/internal/journal"
 	"writ/internal/localnode"
 	"writ/internal/platform/caps"
@@ -30,6 +32,7 @@ import (
 	"writ/internal/platform/heap"
 	"writ/internal/platform/socket"
 	"writ/internal/platform/system"
+	"writ/internal/remote"
 	"writ/internal/security/keys"
 	"writ/internal/security/tlsnet"
 	"writ/internal/telemetry"
@@ -57,8 +60,10 @@ type Node struct {
 	entities  *gateway.EntityService
 	journals  *journal.Keeper
 	catalog   *query.Service
+	jobs      *jobs.Service
 	lists     *gateway.CatalogService
 	web       web
+	workers   *remote.Pool
 
 	keys     *keys.Set
 	keyWatch *keys.Watch
@@ -68,6 +73,7 @@ type Node struct {
 	sinks    *sink.Set
 	sources  *source.Sources
 	secrets  connectors.Secrets
+	apps     *apps.Set
 	// metaChanged wakes resumeLanes.
 	metaChanged chan struct{}
 
@@ -99,14 +105,12 @@ func Start(_ context.Context, cfg Config) (*Node, error) {
 	}
 	cfg.Limits.fitOpenFiles(cfg.Logger)
 	cfg.Limits.fitMemory(cfg.Caps.Memory, cfg.Logger)
-	registry, err := source.NewRegistry(cfg.Kinds...)
-	if err == nil {
-		err = sink.CheckDeclarations(registry, cfg.connectors())
-	}
+	registry, err := cfg.newRegistry(cfg.Kinds...)
 	if err != nil {
 		return nil, fmt.Errorf("kinds: %w", err)
 	}
 	n := &Node{cfg: cfg, log: cfg.Logger, metrics: telemetry.NewMetrics(), secrets: definitions.Secrets(cfg.Secrets), failed: make(chan error, 1)}
+	n.workers = n.newWorkers()
 	n.local = &localnode.Node{
 		ID: cfg.ID, Dir: cfg.Dir, Registry: registry, Clock: cfg.Clock, Log: cfg.Logger,
 		InitialNodes: len(cfg.InitialNodes), MaxUnflushed: cfg.Limits.Store.Unflushed,
@@ -136,6 +140,7 @@ func Start(_ context.Context, cfg Config) (*Node, error) {
 	n.wg.Go(func() { n.syncHealth(ctx) })
 	n.wg.Go(func() { n.watcher.Run(ctx, n.checkStart) })
 	n.wg.Go(func() { n.sources.Run(ctx) })
+	n.wg.Go(func() { n.jobs.Run(ctx) })
 	n.wg.Go(func() { n.catalog.Run(ctx) })
 	n.wg.Go(func() { n.catalog.RunJournals(ctx) })
 	n.wg.Go(func() { n.auditor.Run(ctx, cfg.AuditInterval) })
@@ -152,6 +157,9 @@ func Start(_ context.Context, cfg Config) (*Node, error) {
 // the listeners, gossip and the gateway.
 func (n *Node) open() (err error) {
 	if err := n.openKeys(); err != nil {
+		return err
+	}
+	if err := n.openSchemaGuard(); err != nil {
 		return err
 	}
 	if n.local.Identity, err = cluster.OpenIdentity(n.cfg.Dir, n.cfg.ID); err != nil {
@@ -264,7 +272,7 @@ func (n *Node) openGateway() (err error) {
 	}
 	n.entities, err = gateway.NewEntityService(gateway.EntityConfig{
 		Registry: n.local.Registry, Forwarder: n.router, Credentials: n.keys.Credentials, Limits: limits, Names: n.cfg.Limits.names(), Tracer: n.tracing.Tracer(),
-		Audit: n.auditLog, Logger: n.log,
+		Audit: n.auditLog, CheckKind: n.local.Schemas.Check, Logger: n.log,
 	})
 	if err != nil {
 		return err
@@ -286,6 +294,8 @@ func (n *Node) openGateway() (err error) {
 	writv1.RegisterCatalogServiceServer(n.server.Registrar(), n.lists)
 	n.openSinks()
 	n.openSources()
+	n.openApps()
+	n.openJobs()
 	n.openAdmin()
 	return n.openWeb(healthHandler(n.Readiness, func() bool { return n.local.Parts() != nil }, n.local.NeedsRestart, n.metrics.Registry))
 }

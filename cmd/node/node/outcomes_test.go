@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -364,10 +365,16 @@ func TestOutcomeUnknown(t *testing.T) {
 		answer          answer
 	}
 	begun, failed := make(chan struct{}, clients), make(chan last, clients)
+	var stopping atomic.Bool
 	for i := range clients {
 		go func() {
 			for n := 0; ; n++ {
 				got := submit(t.Context(), cl, add(i, n))
+				for got.code == codes.Unavailable && !stopping.Load() { // leaderships still move after the start
+					late := got.late || got.reason != "NOT_EXECUTED"
+					got = submit(t.Context(), cl, add(i, n))
+					got.late = late
+				}
 				if got.code != codes.OK {
 					failed <- last{i, n, got}
 					return
@@ -381,6 +388,7 @@ func TestOutcomeUnknown(t *testing.T) {
 	for range clients {
 		<-begun
 	}
+	stopping.Store(true)
 	for _, name := range []string{"n2", "n3"} {
 		if err := c.nodes[name].Stop(t.Context()); err != nil {
 			t.Fatal(err)
@@ -407,7 +415,7 @@ func TestOutcomeUnknown(t *testing.T) {
 	c.restart("n2", "n3")
 	for i, end := range ends {
 		again := send(t, cl, add(i, end.command))
-		if again.code != codes.OK || (end.answer.reason == "NOT_EXECUTED" && !again.first()) {
+		if again.code != codes.OK || (end.answer.reason == "NOT_EXECUTED" && !end.answer.late && !again.first()) {
 			t.Errorf("the same key again, after %v: %v", end.answer, again)
 		}
 		out, err := patiently(t, func(ctx context.Context) (*writv1.ReadResponse, error) {

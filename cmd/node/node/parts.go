@@ -40,6 +40,8 @@ func (n *Node) form(ctx context.Context) error {
 	n.local.SetParts(p)
 	n.wg.Go(func() { n.check(n.recordCorruption(p.Host.AwaitLogCorruption(ctx))) })
 	n.wg.Go(func() { n.watchMeta(ctx, p) })
+	n.wg.Go(func() { n.admin.SwitchApps(ctx, p) })
+	n.wg.Go(func() { n.local.Schemas.Run(ctx) })
 	n.wg.Go(func() { n.reportMissing(ctx) })
 	n.wg.Go(func() { n.resumeLanes(ctx, p) })
 	n.wg.Go(func() { n.journal.Run(ctx) })
@@ -51,6 +53,7 @@ func (n *Node) form(ctx context.Context) error {
 // watchMeta notifies the node's components whenever the meta state changes.
 func (n *Node) watchMeta(ctx context.Context, p *localnode.Parts) {
 	onChange(ctx, p.Meta.Changed, func() error {
+		n.admin.SyncApps(p)
 		n.checkStart()
 		select {
 		case n.metaChanged <- struct{}{}:
@@ -104,6 +107,7 @@ func (n *Node) openParts(formed cluster.Formed) (p *localnode.Parts, err error) 
 		return nil, err
 	}
 	replicas := localnode.NewReplicas(p, n.metrics.MeasureProposals)
+	p.Replicas = replicas
 	if p.Host, err = replica.NewHost(replica.Config{
 		Node: n.cfg.ID, Incarnation: n.local.Identity.Incarnation(), ClusterID: formed.ClusterID, Dir: n.cfg.Dir, HeldLog: n.local.Identity.HeldData(),
 		Listener: n.keys.Network.Listen(n.listeners.raft, tlsnet.Raft), Dial: n.local.Mesh.Dial, Resolve: n.local.RaftAddress,
@@ -137,6 +141,7 @@ func (n *Node) openParts(formed cluster.Formed) (p *localnode.Parts, err error) 
 	if p.Meta, err = p.Host.OpenMeta(replica.MetaConfig{Generation: cluster.MetaGeneration, Bootstrap: formed.Bootstrap}); err != nil {
 		return nil, errors.Join(err, p.Close(context.Background()))
 	}
+	n.admin.SyncApps(p) // before any shard is opened
 	n.openAgent(p, replicas, formed.ClusterID)
 	return p, nil
 }

@@ -53,7 +53,7 @@ func (n *Node) openSources() {
 	n.sources = source.New(source.Config{
 		Registry: n.local.Registry, Service: n.entities, Forwarder: n.router, Window: guarantee.WindowOf, Secrets: n.secrets, Logger: n.log,
 		Limits: source.Limits{Message: min(limits.Command, limits.Event), ID: limits.Name, Rows: limits.Rows, Entries: limits.Entries},
-		Meta:   n.local.CurrentMeta,
+		Meta:   n.servingMeta,
 		Leads:  n.local.Leads,
 	})
 	n.metrics.Registry.MustRegister(n.sources.Collector())
@@ -69,6 +69,7 @@ func (n *Node) openAdmin() {
 	})
 	n.admin.Register(n.server.Registrar(), adminserver.Deps{
 		Version: Version, Open: n.cfg.Tokens == "", Guarantee: n.watcher.View,
+		Apps: n.apps, CountWorkers: n.workers.Count,
 		Pool: n.pool, Peers: n.peers, Keys: n.keys, KeyWatch: n.keyWatch, AuditLog: n.auditLog,
 		Journal: n.journal, Auditor: n.auditor, Sinks: n.sinks, Sources: n.sources, Secrets: n.secrets, Samples: n.metrics.History().Samples,
 	})
@@ -82,7 +83,7 @@ func (n *Node) openAdmin() {
 func (n *Node) openTenants(web *admission.Connections) {
 	tenants := gateway.NewTenantService(gateway.TenantConfig{
 		Node: n.cfg.ID, Nodes: n.admin.KeysCluster().Names, Peers: n.peers, Catalog: n.lists, Stored: n.catalog.Usage,
-		CountStored: n.catalog.CountStored,
+		CountStored: n.catalog.CountStored, FindCommands: n.catalog.FindCommands,
 		Connections: []*admission.Connections{n.server.Connections(), web},
 	})
 	nodev1.RegisterTenantServiceServer(n.server.Registrar(), tenants)

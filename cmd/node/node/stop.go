@@ -103,6 +103,7 @@ func (n *Node) stop(ctx context.Context) error {
 func (n *Node) close(ctx context.Context) error {
 	var errs []error
 	n.web.close()
+	n.workers.Close()
 	if p := n.local.Parts(); p != nil {
 		errs = append(errs, p.Close(ctx))
 	}

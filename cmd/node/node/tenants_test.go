@@ -245,7 +245,7 @@ func TestEventStreamOfAStartingNode(t *testing.T) {
 		{"GET /v1/account:watch", browser, "", http.StatusOK, "event: end\nretry: 1000\nid: abc\ndata: {"},
 		{"GET /v1/account:watch?id=a", browser, "", http.StatusOK, "Access-Control-Allow-Origin:[https://shop.example]"},
 		{"GET /v1/account:watch", "", "", http.StatusServiceUnavailable, "NOT_EXECUTED"},
-		{"GET /v1/acount:watch", browser, "", http.StatusNotFound, ""},
+		{"GET /v1/deployed:watch", browser, "", http.StatusOK, "NOT_EXECUTED"}, // the node cannot know yet which kinds are deployed
 		{"GET /v1/account:count", browser, "", http.StatusServiceUnavailable, ""},
 	})
 }

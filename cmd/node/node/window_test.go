@@ -23,7 +23,7 @@ func brief(acts *acting, wrong *clocks) func(*node.Config) {
 	return func(cfg *node.Config) {
 		acts.conf(cfg)
 		cfg.Window, cfg.RetryHorizon = shortWindow, shortWindow
-		cfg.Clock = wrong.of(cfg.ID)
+		cfg.Clock, cfg.ClockStepHold = wrong.of(cfg.ID), time.Minute
 	}
 }
 

@@ -34,19 +34,11 @@ type Watcher struct {
 	judge    *guarantee.Judge
 	// oldest holds, for each shard that this node leads, when its oldest undelivered event was accepted.
 	oldest atomic.Pointer[map[uint32]time.Time]
-	// nextSearch is the earliest time at which findOldestEvents reads the outboxes again.
-	nextSearch time.Time
+	search oldestSearch
 }
 
 // watchEvery is the time between two evaluations.
 const watchEvery = time.Second
-
-// The search for the oldest events costs one read per lane with waiting events, so it is throttled. The pause
-// after a search is the search's duration multiplied by searchThrottle, and is capped at maxSearchPause.
-const (
-	searchThrottle = 20
-	maxSearchPause = time.Minute
-)
 
 // NewWatcher returns a watcher. Call Run to keep its view current.
 func NewWatcher(n WatcherConfig) *Watcher {
@@ -100,34 +92,13 @@ func (w *Watcher) findOldestEvents(ctx context.Context) {
 	if p == nil {
 		return
 	}
-	oldest, previous, began := map[uint32]time.Time{}, w.OldestEvents(), time.Now()
-	paused := began.Before(w.nextSearch)
+	led := map[uint32]outbox{}
 	for _, r := range p.Host.Replicas() {
-		store := r.Store()
-		if r.Leadership() == nil || store == nil {
-			continue
-		}
-		if store.Meta().GetCounters().GetRowsPending() == 0 {
-			oldest[r.Shard()] = time.Time{}
-			continue
-		}
-		if at, ok := previous[r.Shard()]; ok && paused {
-			oldest[r.Shard()] = at
-			continue
-		}
-		at, err := store.OldestEvent(ctx)
-		switch {
-		case err != nil: // the store is closing, or has already reported its error
-		case at == 0:
-			oldest[r.Shard()] = time.Time{}
-		default:
-			oldest[r.Shard()] = time.Unix(0, at)
+		if store := r.Store(); store != nil && r.Leadership() != nil {
+			led[r.Shard()] = store
 		}
 	}
-	w.oldest.Store(&oldest)
-	if !paused {
-		w.nextSearch = began.Add(min(searchThrottle*time.Since(began), maxSearchPause))
-	}
+	w.oldest.Store(new(w.search.run(ctx, led)))
 }
 
 // observe collects the facts from which the preconditions are evaluated.
@@ -135,7 +106,7 @@ func (w *Watcher) observe() guarantee.Observation {
 	n := w.node
 	o := guarantee.Observation{
 		Disk: n.Disk.Reason(), Clock: n.Clocks.Status().Problem, Audits: n.Auditor.Views(), Sinks: n.Sinks.Statuses(),
-		BrokenLinks: n.Mesh.Broken(),
+		BrokenLinks: n.Mesh.Broken(), Kinds: n.Schemas.Reason(),
 	}
 	p := n.Parts()
 	if p == nil {

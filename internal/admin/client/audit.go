@@ -183,14 +183,7 @@ func AwaitDelivery(ctx context.Context, admin nodev1.AdminServiceClient, wait ti
 	tick := time.NewTicker(200 * time.Millisecond)
 	defer tick.Stop()
 	for {
-		var pending uint64
-		err := EachLane(ctx, admin, &nodev1.ListLanesRequest{}, func(l Lane) error {
-			if lane := l.Info.GetLane(); lane.GetStatus() == recordv1.Lane_ACTIVE {
-				pending += lane.GetNumbered() - lane.GetConfirmed()
-			}
-			return nil
-		})
-		if err != nil || pending == 0 {
+		if pending, err := PendingEvents(ctx, admin); err != nil || pending == 0 {
 			return err
 		}
 		select {
@@ -201,4 +194,15 @@ func AwaitDelivery(ctx context.Context, admin nodev1.AdminServiceClient, wait ti
 		case <-tick.C:
 		}
 	}
+}
+
+// PendingEvents counts the unacknowledged events in all lanes that are neither parked nor paused.
+func PendingEvents(ctx context.Context, admin nodev1.AdminServiceClient) (pending uint64, _ error) {
+	err := EachLane(ctx, admin, &nodev1.ListLanesRequest{}, func(l Lane) error {
+		if lane := l.Info.GetLane(); lane.GetStatus() == recordv1.Lane_ACTIVE {
+			pending += lane.GetNumbered() - lane.GetConfirmed()
+		}
+		return nil
+	})
+	return pending, err
 }

@@ -37,7 +37,9 @@ type Config struct {
 // Cluster creates clients for one cluster. They connect on first use, and Close closes them all.
 type Cluster struct {
 	Config
-	notice notice
+	// Private makes the clients that [Cluster.Client] creates from now on send private commands too.
+	Private bool
+	notice  notice
 	// unanswered is called with the number of attempts so far whenever a client from [Cluster.Client] fails
 	// to reach a node. It may be nil.
 	unanswered func(attempts int)
@@ -102,7 +104,7 @@ func (c *Cluster) Admin() nodev1.AdminServiceClient {
 // Client returns a client for commands and queries.
 func (c *Cluster) Client() (*client.Client, error) {
 	cl, err := client.New(client.Config{
-		Addresses: c.Addresses, Token: c.Token, Tenant: c.Tenant, TLS: c.TLS, Unary: c.Unary,
+		Addresses: c.Addresses, Token: c.Token, Tenant: c.Tenant, TLS: c.TLS, Unary: c.Unary, Private: c.Private,
 		Troubled: func(e *client.Error) {
 			c.notice.retrying(Readable(&client.Error{Message: e.Message}))
 			if e.Reason == "" && c.unanswered != nil {

@@ -105,7 +105,7 @@ func (x *explainer) key(ctx context.Context, ref *recordv1.Ref, key string, seen
 		} else if through != 0 {
 			x.say(0, "Keys accepted up to %s have been forgotten.", x.ago(through))
 		} else {
-			x.say(0, "This shard has not forgotten any key yet, so no command with this key was committed. It may still be in flight: run \"writ outcome\".")
+			x.say(0, "This shard has not forgotten any key of this kind yet, so no command with this key was committed. It may still be in flight: run \"writ outcome\".")
 		}
 		return
 	}

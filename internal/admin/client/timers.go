@@ -7,6 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -19,6 +21,28 @@ func Timers(ctx context.Context, admin nodev1.AdminServiceClient, req *nodev1.Li
 	stream, err := admin.ListTimers(ctx, req)
 	err = Drain(stream, err, func(t *nodev1.TimerInfo) error { list = append(list, t); return nil })
 	return list, err
+}
+
+// SurveyTimers lists the timers of all shards that match a filter: the parked ones first, and then the others
+// by due time. The filter's limit applies to each shard. missed names the shards that did not answer.
+func SurveyTimers(ctx context.Context, admin nodev1.AdminServiceClient, cluster *nodev1.StatusResponse, filter *nodev1.ListTimersRequest) (all []*nodev1.TimerInfo, missed []string) {
+	parked := func(t *nodev1.TimerInfo) bool { return TimerProblem(t) == "parked" }
+	all, missed = gather(ctx, cluster, func(ctx context.Context, shard uint32) ([]*nodev1.TimerInfo, error) {
+		req := proto.CloneOf(filter)
+		req.Shard = shard
+		list, err := Timers(ctx, admin, req)
+		if err != nil || filter.GetParkedOnly() {
+			return list, err
+		}
+		req.ParkedOnly = true // a list by due time lacks them
+		stopped, err := Timers(ctx, admin, req)
+		return append(slices.DeleteFunc(list, parked), stopped...), err
+	})
+	rank := map[bool]int{false: 1}
+	slices.SortStableFunc(all, func(a, b *nodev1.TimerInfo) int {
+		return cmp.Or(rank[parked(a)]-rank[parked(b)], cmp.Compare(a.GetTimer().GetDue(), b.GetTimer().GetDue()))
+	})
+	return all, missed
 }
 
 // TimerProblem returns "parked", "late", "rejected" or "ahead", or "" if the timer has no problem. It detects

@@ -17,11 +17,18 @@ import (
 // caller returns the token's identity and permissions, and the kinds, indexes and queries that it can use.
 func (c *console) caller(ctx context.Context, _ url.Values) (any, error) {
 	who, err := c.security.WhoAmI(ctx, &nodev1.WhoAmIRequest{})
-	indexes, queries := map[string][]string{}, map[string][]string{}
+	indexes, queries, journals := map[string][]string{}, map[string][]string{}, map[string][]string{}
 	for _, kind := range c.kinds(who) {
-		indexes[kind], queries[kind] = c.Registry.Kind(kind).Indexes(), c.Registry.Kind(kind).Queries()
+		def := c.Registry.Kind(kind)
+		if def == nil { // its app has just been removed
+			continue
+		}
+		indexes[kind], queries[kind] = def.Indexes(), def.Queries()
+		for _, j := range def.Journals() {
+			journals[kind] = append(journals[kind], j.Name)
+		}
 	}
-	return object{"who": message{who}, "kinds": indexes, "queries": queries, "node": c.Node, "cluster": c.Cluster, "version": c.Version}, err
+	return object{"who": message{who}, "kinds": indexes, "queries": queries, "journals": journals, "node": c.Node, "cluster": c.Cluster, "version": c.Version}, err
 }
 
 // kinds returns the kinds that the caller has permission to read.
@@ -52,6 +59,7 @@ func (c *console) overview(ctx context.Context, _ url.Values) (any, error) {
 		return nil, err
 	}
 	o := adminclient.Look(ctx, c.admin, cluster, g)
+	markRefusing(o.Nodes, g)
 	ctx, cancel := context.WithTimeout(ctx, keysWait)
 	defer cancel()
 	// Ignore an error, because the overview already names the nodes that do not answer.
@@ -59,7 +67,23 @@ func (c *console) overview(ctx context.Context, _ url.Values) (any, error) {
 	if texts := slices.Concat(keys.GetProblems(), keys.GetUnfinished()); len(texts) > 0 && len(g.GetSilent()) == 0 {
 		o.Warnings = append(o.Warnings, adminclient.Warning{Title: "Keys, tokens or certificates need attention", Text: strings.Join(texts, "; ")})
 	}
-	return o, nil
+	return struct {
+		*adminclient.Overview
+		Backup *moment `json:"backup"`
+	}{o, momentOf(cluster.GetMeta().GetBackups().GetBackup())}, nil
+}
+
+// markRefusing changes the state of the nodes whose binary would misread stored data. They would otherwise
+// look healthy. Each reason of a precondition begins with the node that reports it.
+func markRefusing(nodes []adminclient.Node, g *writv1.Guarantee) {
+	for _, p := range g.GetPreconditions() {
+		for i, n := range nodes {
+			if p.GetName() == "kinds_compatible" && !p.GetMet() && !p.GetUnknown() &&
+				slices.ContainsFunc(p.GetReasons(), func(reason string) bool { return strings.HasPrefix(reason, n.Name+": ") }) {
+				nodes[i].State = "refuses to serve"
+			}
+		}
+	}
 }
 
 const (

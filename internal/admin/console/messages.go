@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 
+	"writ/internal/entityext"
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
@@ -36,16 +37,16 @@ const (
 )
 
 // payload formats a state or an event for display, truncated to limit bytes.
-func payload(typeName string, data []byte, limit int) string {
-	text := readable(typeName, data)
+func (c *console) payload(typeName string, data []byte, limit int) string {
+	text := c.readable(typeName, data)
 	if len(text) > limit {
 		return fmt.Sprintf("%s\n… and %d bytes more", strings.ToValidUTF8(text[:limit], ""), len(text)-limit)
 	}
 	return text
 }
 
-func readable(typeName string, data []byte) string {
-	m, err := (&anypb.Any{TypeUrl: typeName, Value: data}).UnmarshalNew()
+func (c *console) readable(typeName string, data []byte) string {
+	m, err := anypb.UnmarshalNew(&anypb.Any{TypeUrl: typeName, Value: data}, proto.UnmarshalOptions{Resolver: entityext.Of(c.Registry)})
 	// Show the body of a sink's request as text, because JSON would encode it in base64.
 	if r, ok := m.(*sinkv1.Request); ok && err == nil && utf8.Valid(r.GetBody()) {
 		lines := []string{cmp.Or(r.GetMethod(), http.MethodPost) + " " + r.GetPath()}

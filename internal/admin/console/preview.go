@@ -13,11 +13,12 @@ import (
 
 // preview says what an action would do. Nothing is changed until the page posts one of its choices.
 type preview struct {
-	Title string   `json:"title"`
-	Notes []string `json:"notes"`
-	Lanes []object `json:"lanes"`
-	Rows  []object `json:"rows"`
-	Call  *message `json:"call"`
+	Title    string   `json:"title"`
+	Notes    []string `json:"notes"`
+	Lanes    []object `json:"lanes"`
+	Rows     []object `json:"rows"`
+	Problems []object `json:"problems"`
+	Call     *message `json:"call"`
 	// Permission is the permission that the action requires.
 	Permission string `json:"permission"`
 	// Choices is empty if there is nothing to do.
@@ -44,8 +45,10 @@ func (c *console) preview(ctx context.Context, q url.Values) (any, error) {
 		return c.previewLanes(ctx, q, action)
 	case action == "skip" || action == "settle":
 		return c.previewEvent(ctx, q, action)
+	case action == "retry":
+		return c.previewRetry(ctx, q)
 	}
-	return nil, invalid("the action must be replay, resume, skip or settle")
+	return nil, invalid("the action must be replay, resume, skip, settle or retry")
 }
 
 func (c *console) previewLanes(ctx context.Context, q url.Values, action string) (*preview, error) {

@@ -5,9 +5,8 @@ import (
 	"context"
 	"net/url"
 
-	"google.golang.org/protobuf/reflect/protoregistry"
-
 	"writ/internal/commandjson"
+	"writ/internal/entityext"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -36,7 +35,7 @@ func (c *console) query(ctx context.Context, q url.Values) (any, error) {
 	}
 	fields, err := commandjson.Parse([]byte(cmp.Or(q.Get("data"), "{}")))
 	if err == nil {
-		req.Query, err = commandjson.Command(protoregistry.GlobalTypes, name, fields)
+		req.Query, err = commandjson.Command(entityext.Of(c.Registry), name, fields)
 	}
 	if err != nil {
 		return nil, invalid("the fields of %s: %v", name, err)
@@ -45,5 +44,5 @@ func (c *console) query(ctx context.Context, q url.Values) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return object{"version": res.GetVersion(), "answer": payload(res.GetState().GetTypeUrl(), res.GetState().GetValue(), wholeBytes)}, nil
+	return object{"version": res.GetVersion(), "answer": c.payload(res.GetState().GetTypeUrl(), res.GetState().GetValue(), wholeBytes)}, nil
 }

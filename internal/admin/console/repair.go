@@ -31,6 +31,10 @@ type operation struct {
 	Destination *nodev1.PausedDestination `json:"destination,omitempty"`
 	Class       nodev1.Definition_Class   `json:"class,omitempty"`
 	Name        string                    `json:"name,omitempty"`
+	// Name and Problems are set to retry a source's records. With RepeatUnknown there is one problem, and
+	// Attempts is how often it had been retried.
+	Problems      []uint64 `json:"problems,omitempty"`
+	RepeatUnknown bool     `json:"repeat_unknown,omitempty"`
 }
 
 type seenLane struct {
@@ -66,6 +70,8 @@ func (c *console) repair(ctx context.Context, r *http.Request) (any, error) {
 		return nil, invalid("the request cannot be read: %v", err)
 	}
 	switch {
+	case o.Action == "retry":
+		return c.retry(ctx, o)
 	case o.Name != "":
 		_, err = c.admin.ChangeDefinitions(ctx, &nodev1.ChangeDefinitionsRequest{Class: o.Class, Resume: []string{o.Name}})
 	case o.Destination != nil:

@@ -59,7 +59,7 @@ func (c *check) waitingMessages() {
 		switch _, deployed := c.Kinds[t.kind]; {
 		case def == nil && deployed:
 			change.Text = fmt.Sprintf("its kind %q is not in this binary", t.kind)
-		case def == nil && linkedMessage(protoreflect.FullName(t.message)) == nil:
+		case def == nil && messageIn(c.registry, protoreflect.FullName(t.message)) == nil:
 			change.Text = fmt.Sprintf("it is on its way to %q, and this binary lacks the message", t.kind)
 		case def != nil && t.command && def.Command(t.message) == nil:
 			change.Text = fmt.Sprintf("kind %q does not handle this command", t.kind)
@@ -91,7 +91,7 @@ func (c *check) kinds() error {
 	for _, name := range c.registry.Kinds() {
 		def := c.registry.Kind(name)
 		old, deployed := c.Kinds[name]
-		k := &kindDiff{diff: diff{subject: "kind " + name}, cluster: c.Cluster, def: def, old: old, next: kindschema.Of(def), stored: c.Stored[name]}
+		k := &kindDiff{diff: diff{subject: "kind " + name}, cluster: c.Cluster, registry: c.registry, def: def, old: old, next: kindschema.Of(def), stored: c.Stored[name]}
 		if deployed && old == nil {
 			if err := k.guessState(); err != nil {
 				return err

@@ -29,6 +29,7 @@ func compareMessage(old, next protoreflect.MessageDescriptor) []Change {
 			d.field(false, was, "is removed; states, tables, journals, timers and events lose its value, and clients that still send it are refused")
 		default:
 			d.field(true, was, `is removed but not reserved, so timers and events that hold it stop; add "reserved %d;"`, was.Number())
+			d.keepsValues()
 		}
 	}
 	for i := range next.Fields().Len() {
@@ -50,6 +51,7 @@ func compareMessage(old, next protoreflect.MessageDescriptor) []Change {
 	for i := range old.ReservedRanges().Len() {
 		if n, found := firstUnreserved(old.ReservedRanges().Get(i), next); found {
 			d.add(true, `number %d is no longer reserved, so timers and events that still hold it stop; keep "reserved %[1]d;"`, n)
+			d.keepsValues()
 		}
 	}
 	return d.changes
@@ -149,6 +151,7 @@ func compareEnum(old, next protoreflect.EnumDescriptor) []Change {
 			add(false, "is removed; stored data keeps the number, so handlers must still expect it")
 		default:
 			add(true, `is removed but not reserved, while stored data keeps the number; add "reserved %d;"`, was.Number())
+			d.keepsValues()
 		}
 	}
 	for i := range next.Values().Len() {

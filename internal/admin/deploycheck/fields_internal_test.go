@@ -111,7 +111,7 @@ func TestSchemaWalk(t *testing.T) {
 	} {
 		w, old := newSchemaWalk(), renewWith(t, tt.old)
 		w.message(old, renewWith(t, tt.next))
-		w.removed(old.Messages(), w.compared())
+		w.removed(nil, old.Messages(), w.compared())
 		wantChanges(t, "from "+tt.old+" to "+tt.next, w.changes, tt.want...)
 	}
 }

@@ -2,6 +2,7 @@ package deploycheck
 
 import (
 	"slices"
+	"strings"
 
 	"google.golang.org/protobuf/reflect/protoreflect"
 
@@ -13,8 +14,9 @@ import (
 // kindDiff compares one kind of the binary with its deployed schema and its stored data.
 type kindDiff struct {
 	diff
-	cluster *Cluster
-	def     *entity.Definition
+	registry *entity.Registry
+	cluster  *Cluster
+	def      *entity.Definition
 	// old is nil if the kind is new, or if the nodes report no schema. A new kind can still have stored data,
 	// from an earlier binary.
 	old, next *nodev1.KindSchema
@@ -72,28 +74,51 @@ func (k *kindDiff) tables() {
 	// serve reads.
 	breaks := k.next.GetOptions().GetRevision() <= k.old.GetOptions().GetRevision()
 	for name, was := range deployed {
-		if is := declared[name]; is != "" && is != was {
+		switch is := declared[name]; {
+		case is == "" || is == was:
+		case upgradesTable(k.next, name, was):
+			if !upgradesTable(k.old, name, is) {
+				k.affect(false, Amount{Tables: sum(k.stored.GetTables()[name].GetEntities())}, "the entries of table %q change from %s to %s, which the deployed binary cannot "+
+					"read, so the deploy cannot be rolled back; to keep that possible, first deploy a binary that has an entity.UpgradeTable from %[3]s to %[2]s", name, was, is)
+			}
+		default:
 			k.affect(breaks, Amount{Tables: k.stored.GetTables()[name].GetEntities()[was]},
-				"the entries of table %q change from %s to %s, so stored entries cannot be read; use a new table", name, was, is)
+				"the entries of table %q change from %s to %s, so stored entries cannot be read; use a new table, or entity.UpgradeTable", name, was, is)
 		}
 	}
 	for name, table := range k.stored.GetTables() {
 		for message, n := range table.GetEntities() {
 			switch is := declared[name]; {
 			// Report nothing if the type is unchanged, or if the loop above has already reported the change.
-			case is == message, is != "" && message == deployed[name]:
+			case is == message, is != "" && message == deployed[name], upgradesTable(k.next, name, message):
+			case upgradesTable(k.old, name, message):
+				k.affect(true, Amount{Tables: n}, "it cannot read the entries of table %q that are stored as %s; keep the entity.UpgradeTable "+
+					`until "writ entities rewrite" has converted them`, name, message)
 			case is != "":
 				k.affect(breaks, Amount{Tables: n}, "table %q is declared with %s, but stores %s, so its entries cannot be read; use a new table", name, is, message)
-			case linkedMessage(protoreflect.FullName(message)) == nil:
+			case messageIn(k.registry, protoreflect.FullName(message)) == nil:
 				k.affect(breaks, Amount{Tables: n}, "table %q stores %s, which is not in this binary, so its entries cannot be read; keep the message", name, message)
 			default:
 				k.affect(false, Amount{Tables: n}, "table %q stores %s, and is not declared, so its type was not checked; call the table's Keep", name, message)
 			}
 		}
 	}
+	if k.cluster.Uncounted != "" {
+		for _, upgrade := range without(k.old.GetOptions().GetTableUpgrades(), k.next.GetOptions().GetTableUpgrades()) {
+			if name, former, _ := strings.Cut(upgrade, "/"); declared[name] != former {
+				k.add(true, "the entity.UpgradeTable of table %q from %s is removed, and it is not known whether such entries are still stored; "+
+					"keep it until they can be counted", name, former)
+			}
+		}
+	}
 	if k.stored.GetMoreTables() {
 		k.add(false, "it has too many different tables, and only the first %d were checked", len(k.stored.GetTables()))
 	}
+}
+
+// upgradesTable reports whether a kind converts the entries of a table that are stored as the given message.
+func upgradesTable(kind *nodev1.KindSchema, table, message string) bool {
+	return slices.Contains(kind.GetOptions().GetTableUpgrades(), table+"/"+message)
 }
 
 // journals reports journals that are removed, or whose stored entries have another type than the binary expects.

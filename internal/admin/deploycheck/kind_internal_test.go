@@ -167,3 +167,22 @@ func TestKindChanges(t *testing.T) {
 		wantChanges(t, name, report.Changes, tt.want...)
 	}
 }
+
+func TestNewUpgradeIsOneWay(t *testing.T) {
+	t.Parallel()
+	k := entity.NewKind[*testingv1.Told]("gift")
+	entity.Upgrade(k, func(*testingv1.Sum) *testingv1.Told { return &testingv1.Told{} })
+	entity.Handle(k, func(_ *entity.Context, s *testingv1.Told, _ *testingv1.Act) (*testingv1.Told, error) { return s, nil })
+	next := kindschema.Of(k.Definition())
+	for name, tt := range map[string]struct {
+		deployed *nodev1.KindSchema
+		want     []string
+	}{
+		"in one step":  {&nodev1.KindSchema{State: sumName}, []string{"the deploy cannot be rolled back"}},
+		"in two steps": {&nodev1.KindSchema{State: sumName, FormerStates: []string{toldName}}, nil},
+	} {
+		d := &kindDiff{cluster: &Cluster{}, def: k.Definition(), old: tt.deployed, next: next}
+		d.states()
+		wantChanges(t, name, d.changes, tt.want...)
+	}
+}

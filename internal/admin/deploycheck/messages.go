@@ -24,7 +24,7 @@ func (c *check) messages() error {
 		inside.add(d)
 		for name := range inside.withEnums() {
 			affected[name] = affected[name].plus(amount)
-			all.add(linkedMessage(name))
+			all.add(messageIn(c.registry, name))
 		}
 	}
 	walk, files := newSchemaWalk(), map[string]protoreflect.FileDescriptor{}
@@ -39,7 +39,7 @@ func (c *check) messages() error {
 		}
 	}
 	for _, file := range files {
-		walk.removed(file.Messages(), walk.compared())
+		walk.removed(c.registry, file.Messages(), walk.compared())
 	}
 	for _, change := range walk.changes {
 		change.Amount = affected[protoreflect.FullName(change.Subject)]
@@ -122,11 +122,16 @@ func kindMessages(registry *entity.Registry) messageSet {
 		for _, j := range def.Journals() {
 			addFile(j.Type.Descriptor())
 		}
+		for _, upgrades := range entityext.Of(def).TableUpgrades {
+			for _, u := range upgrades {
+				addFile(u.From.Descriptor())
+			}
+		}
 		for _, t := range entityext.Of(def).Tables {
 			addFile(t.Descriptor())
 		}
 		for _, name := range slices.Concat(def.Commands(), def.Events(), def.Queries(), def.FormerStates(), def.SinkMessages()) {
-			addFile(linkedMessage(protoreflect.FullName(name))) // the registry has checked that it is linked
+			addFile(messageIn(registry, protoreflect.FullName(name))) // the registry has checked that it is linked
 			if h := cmp.Or(def.Command(name), def.Query(name)); h != nil && h.Reply != nil {
 				addFile(h.Reply.Descriptor())
 			}

@@ -41,6 +41,8 @@ type Change struct {
 	// Subject names a kind, a message, an enum, a sink or a source, or is "cluster".
 	Subject string `json:"subject"`
 	Text    string `json:"text"`
+	// KeepsValues is set for a breaking change that alters no stored value, such as a missing "reserved".
+	KeepsValues bool `json:"-"`
 	Amount
 }
 
@@ -98,3 +100,6 @@ func (d *diff) add(breaks bool, format string, args ...any) {
 func (d *diff) affect(breaks bool, amount Amount, format string, args ...any) {
 	d.changes = append(d.changes, Change{Breaks: breaks, Subject: d.subject, Text: fmt.Sprintf(format, args...), Amount: amount})
 }
+
+// keepsValues marks the latest change as one that alters no stored value.
+func (d *diff) keepsValues() { d.changes[len(d.changes)-1].KeepsValues = true }

@@ -1,6 +1,10 @@
 package deploycheck
 
-import "google.golang.org/protobuf/reflect/protoreflect"
+import (
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"writ/actors/entity"
+)
 
 // schemaWalk recursively compares deployed messages with new ones, including the message and enum types of
 // their fields. It matches fields by number, so if a field's type is replaced by a type of another name, it
@@ -51,15 +55,15 @@ func (w *schemaWalk) message(old, next protoreflect.MessageDescriptor) {
 
 // removed reports the messages of a deployed file that this binary lacks, except those that another type
 // replaces.
-func (w *schemaWalk) removed(deployed protoreflect.MessageDescriptors, replaced map[protoreflect.FullName]bool) {
+func (w *schemaWalk) removed(registry *entity.Registry, deployed protoreflect.MessageDescriptors, replaced map[protoreflect.FullName]bool) {
 	for i := range deployed.Len() {
 		m := deployed.Get(i)
-		if !m.IsMapEntry() && !replaced[m.FullName()] && linkedMessage(m.FullName()) == nil {
+		if !m.IsMapEntry() && !replaced[m.FullName()] && messageIn(registry, m.FullName()) == nil {
 			w.changes = append(w.changes, Change{
 				Subject: string(m.FullName()), Text: "it is not in this binary; table entries and stored replies of this type cannot be read, and clients that still send it are refused",
 			})
 		}
-		w.removed(m.Messages(), replaced)
+		w.removed(registry, m.Messages(), replaced)
 	}
 }
 

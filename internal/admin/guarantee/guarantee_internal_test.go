@@ -55,6 +55,7 @@ func TestEveryPreconditionCanBreak(t *testing.T) {
 		"nodes_connected":       {func(o *Observation) { o.BrokenLinks = []*nodev1.Link{{To: "n2", Via: "n3"}} }},
 		"disk_space":            {func(o *Observation) { o.Disk = "full" }},
 		"clocks_agree":          {func(o *Observation) { o.Clock = "ahead" }},
+		"kinds_compatible":      {func(o *Observation) { o.Kinds = "misread" }},
 		"zones_redundant":       {func(o *Observation) { o.State = zoned("a", "a", "b") }},
 		"sinks_ready": {func(o *Observation) {
 			o.Sinks = []sink.Status{{DefinitionInfo: &nodev1.DefinitionInfo{Problems: []string{"no secret"}}}}

@@ -50,6 +50,7 @@ type Observation struct {
 	Shards    []ObservedShard
 	Disk      string // why the disk has too little free space, or ""
 	Clock     string // why the node's clock is wrong, or ""
+	Kinds     string // why the node's binary would misread stored data, or ""
 	State     *nodev1.MetaState
 	Audits    []verify.View
 	Sinks     []sink.Status
@@ -88,10 +89,11 @@ type precondition struct {
 
 // These are the preconditions that "writ cluster status" also shows.
 const (
-	NodesConnected = "nodes_connected"
-	ClocksAgree    = "clocks_agree"
-	DiskSpace      = "disk_space"
-	ZonesRedundant = "zones_redundant"
+	NodesConnected  = "nodes_connected"
+	ClocksAgree     = "clocks_agree"
+	DiskSpace       = "disk_space"
+	ZonesRedundant  = "zones_redundant"
+	KindsCompatible = "kinds_compatible"
 )
 
 // preconditions returns all preconditions. Their names are metric labels that alerts refer to, so they must
@@ -109,6 +111,7 @@ func preconditions() []precondition {
 		{"storage_sound", clauseDegradation, "no replica is in quarantine or has failed", true, storageHealthy},
 		{DiskSpace, clauseDegradation, "the data disk has enough free space", true, func(o Observation) string { return o.Disk }},
 		{ClocksAgree, clauseDegradation, "the node's clock has not jumped, and is close to the clocks of most other nodes", true, func(o Observation) string { return o.Clock }},
+		{KindsCompatible, clauseDegradation, "the node's binary can read the stored data of its kinds", true, func(o Observation) string { return o.Kinds }},
 		{ZonesRedundant, advisory, "every shard keeps its majority if one zone is lost", false, zonesRedundant},
 		{"sinks_ready", clauseDegradation, "the node has the connector and the secrets of every sink", true, sinksReady},
 		{"lanes_agree", clauseBoundary, "both ends of every lane agree: nothing is applied that was not sent, nothing acknowledged that was not applied", true, found(verify.Phantom, verify.Lost)},

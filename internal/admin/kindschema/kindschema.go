@@ -54,7 +54,11 @@ func options(def *entity.Definition) *nodev1.KindOptions {
 	}
 	for name, t := range entityext.Of(def).Tables {
 		o.Tables[name] = string(t.Descriptor().FullName())
+		for former := range entityext.Of(def).TableUpgrades[name] {
+			o.TableUpgrades = append(o.TableUpgrades, name+"/"+former)
+		}
 	}
+	slices.Sort(o.GetTableUpgrades())
 	return o
 }
 

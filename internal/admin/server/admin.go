@@ -66,7 +66,7 @@ func (a *admin) Status(ctx context.Context, req *nodev1.StatusRequest) (*nodev1.
 	if p == nil {
 		return res, nil
 	}
-	res.Meta, res.MetaLeader, res.Security = withoutAuditLog(p.Meta.State()), p.Meta.Leader(), n.KeyWatch.Remarks()
+	res.Meta, res.MetaLeader, res.Security = withoutBulk(p.Meta.State()), p.Meta.Leader(), n.KeyWatch.Remarks()
 	voters, learners := p.Meta.Members()
 	res.MetaVoters, res.MetaLearners = localnode.ServerNodes(voters), localnode.ServerNodes(learners)
 	for _, placed := range res.GetMeta().GetShards() {

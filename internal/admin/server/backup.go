@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"slices"
 
 	"google.golang.org/grpc"
 
@@ -121,6 +122,9 @@ func (s *backupService) readLocalLog(req *nodev1.ReadLogRequest) (*nodev1.ReadLo
 		return nil, grpcerr.ToStatus(s.node.ErrNotFormed())
 	}
 	r := p.Host.Replica(shard)
+	if r == nil && slices.Contains(p.Host.Held(), shard) {
+		return nil, grpcerr.ToStatus(entity.Errorf(entity.NotExecuted, "node %s has not opened its replica of shard %d yet", s.node.ID, shard))
+	}
 	if r == nil {
 		return &nodev1.ReadLogResponse{Gone: true}, nil
 	}

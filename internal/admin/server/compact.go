@@ -3,12 +3,16 @@ package server
 import (
 	"context"
 	"errors"
+	"fmt"
+	"time"
 
 	"google.golang.org/grpc/metadata"
 
 	"writ/actors/entity"
 	"writ/internal/api/grpcerr"
+	"writ/internal/util/pause"
 	"writ/persistence"
+	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -33,6 +37,12 @@ func (a *admin) CompactReplica(ctx context.Context, req *nodev1.CompactReplicaRe
 			return nil, err
 		}
 	}
+	if req.GetCatchUp() {
+		if err := a.catchUp(ctx, r); err != nil {
+			return nil, grpcerr.ToStatus(entity.Errorf(entity.NotExecuted,
+				"shard %d on node %s may still hold deleted data, because %v: see \"writ cluster status\"", req.GetShard(), a.node.ID, err))
+		}
+	}
 	before := r.FileBytes()
 	switch err := r.Compact(ctx); {
 	case errors.Is(err, persistence.ErrOldFormat):
@@ -41,6 +51,38 @@ func (a *admin) CompactReplica(ctx context.Context, req *nodev1.CompactReplicaRe
 		return nil, grpcerr.ToStatus(entity.Errorf(entity.NotExecuted, "shard %d on node %s: %v", req.GetShard(), a.node.ID, err))
 	}
 	return &nodev1.CompactReplicaResponse{BytesBefore: before, BytesAfter: r.FileBytes()}, nil
+}
+
+const (
+	catchUpTimeout = time.Minute
+	catchUpPoll    = 20 * time.Millisecond
+)
+
+// catchUp waits until a replica has applied all that its leader had applied at the time of the call. A
+// follower applies entries late, so its file could otherwise be rewritten with data that is already deleted.
+func (a *admin) catchUp(ctx context.Context, r *replica.Replica) error {
+	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
+	defer cancel()
+	var leader *nodev1.ReplicaStatusResponse
+	for {
+		own := r.Status()
+		if own.State != replica.Serving {
+			return fmt.Errorf("the replica is %s", own.State)
+		}
+		if leader == nil && own.Leader != "" {
+			req := &nodev1.ReplicaStatusRequest{ClusterId: a.node.ClusterID(), Shard: r.Shard()}
+			res, err := ask(ctx, a.node, own.Leader, req, control.ReplicaStatus, a.node.Peers.ReplicaStatus)
+			if err == nil && res.GetLeader() == own.Leader {
+				leader = res
+			}
+		}
+		if leader != nil && own.AppliedIndex >= leader.GetAppliedIndex() {
+			return nil
+		}
+		if !pause.For(ctx, catchUpPoll) {
+			return errors.New("it has not caught up with a leader")
+		}
+	}
 }
 
 // PurgeLog removes old entries from the log of the node that the request names.

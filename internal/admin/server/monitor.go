@@ -61,6 +61,9 @@ func (s monitorService) OwnActivity(_ context.Context, req *nodev1.OwnActivityRe
 
 func (s monitorService) own(req *nodev1.OwnActivityRequest) *nodev1.NodeActivity {
 	a := &nodev1.NodeActivity{Node: s.node.ID, Links: s.node.Mesh.Links()}
+	if _, free, total, err := s.node.Disk.Fullest(); err == nil {
+		a.DiskFree, a.DiskTotal = free, total
+	}
 	if !req.GetLinksOnly() {
 		a.Samples = s.node.Samples()
 	}

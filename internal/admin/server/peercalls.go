@@ -61,7 +61,9 @@ func (c control) Report(context.Context, *nodev1.ReportRequest) (*nodev1.ReportR
 	if p == nil {
 		return nil, c.node.ErrNotFormed()
 	}
-	return p.Report(), nil
+	report := p.Report()
+	report.Apps = c.node.ownApps(p)
+	return report, nil
 }
 
 // Guarantee implements gateway.Control.

@@ -135,9 +135,10 @@ func (c control) noteOrders(ctx context.Context, req *nodev1.NoteOrdersRequest) 
 	return &nodev1.NoteOrdersResponse{Version: p.Meta.State().GetVersion()}, err
 }
 
-// withoutAuditLog returns a copy of the state without the audit log, to keep a status response small.
-func withoutAuditLog(state *nodev1.MetaState) *nodev1.MetaState {
+// withoutBulk returns a copy of the state without the audit log, the manifests and the recorded schemas, to keep
+// a status response small.
+func withoutBulk(state *nodev1.MetaState) *nodev1.MetaState {
 	state = proto.CloneOf(state)
-	state.AuditLog = nil
+	state.AuditLog, state.Apps, state.KindRecords = nil, nil, nil
 	return state
 }

@@ -11,6 +11,7 @@ import (
 	"writ/internal/admin/auditlog"
 	"writ/internal/api/gateway"
 	"writ/internal/api/route"
+	"writ/internal/apps"
 	"writ/internal/backup"
 	"writ/internal/crashloop"
 	"writ/internal/localnode"
@@ -26,6 +27,7 @@ import (
 type Server struct {
 	*localnode.Node
 	Deps
+	catchUps catchUps
 }
 
 // Deps are the components that the services use besides the local node.
@@ -46,6 +48,9 @@ type Deps struct {
 	Sinks    *sink.Set
 	Sources  *source.Sources
 	Secrets  connectors.Secrets
+	Apps     *apps.Set
+	// CountWorkers returns the number of this node's workers that can run the kinds of one version of an app.
+	CountWorkers func(app, hash string, kinds ...string) int
 	// Samples returns this node's activity samples for the last hour.
 	Samples func() []*nodev1.Sample
 }

@@ -22,7 +22,7 @@ func (s *Server) warnings(ctx context.Context, p *localnode.Parts) (brokenLinks 
 		switch pre.GetName() {
 		case guarantee.NodesConnected:
 			brokenLinks = pre.GetReasons()
-		case guarantee.ClocksAgree, guarantee.DiskSpace, guarantee.ZonesRedundant:
+		case guarantee.ClocksAgree, guarantee.DiskSpace, guarantee.ZonesRedundant, guarantee.KindsCompatible:
 			if !pre.GetMet() {
 				unmet = append(unmet, pre)
 			}

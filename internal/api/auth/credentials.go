@@ -104,7 +104,11 @@ func (t *tokenTable) summarize() {
 	var lines []string
 	tenants := map[string]bool{}
 	for hash, id := range t.byHash {
-		line := fmt.Sprintf("%x %q %q %q %q", hash, id.Tenant, id.Permissions, id.Kinds, id.Tenants)
+		permissions := id.Permissions
+		if id.admin { // hash the permissions that "admin" has in version 0.3.0
+			permissions = permissions[:slices.Index(permissions, ManageBackups)+1]
+		}
+		line := fmt.Sprintf("%x %q %q %q %q", hash, id.Tenant, permissions, id.Kinds, id.Tenants)
 		if !id.expires.IsZero() {
 			line += " " + id.expires.UTC().Format(time.RFC3339Nano)
 		}

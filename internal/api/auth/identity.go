@@ -38,6 +38,7 @@ type Identity struct {
 	Tenants []string `json:"tenants"`
 
 	own     string    // the token's tenant
+	admin   bool      // the token's entry says "admin"
 	expires time.Time // zero: never
 }
 
@@ -48,7 +49,11 @@ func (id Identity) expired() bool { return !id.expires.IsZero() && !time.Now().B
 
 // May reports whether the caller has a permission.
 func (id Identity) May(permission Permission) bool {
-	return slices.Contains(id.Permissions, permission)
+	if slices.Contains(id.Permissions, permission) {
+		return true
+	}
+	// An admin token has these two without listing them, so that all versions compute the same hash of a token table.
+	return (permission == Deploy || permission == Work) && !slices.ContainsFunc(adminPermissions(), func(p Permission) bool { return !id.May(p) })
 }
 
 // MayKind reports whether the caller may see entities of a kind.
@@ -63,6 +68,9 @@ func (id Identity) Allow(permission Permission, kind string) error {
 	}
 	return id.require(permission)
 }
+
+// AllowWork returns DENIED unless the caller may connect as a worker. [Identity.MayKind] tells for which kinds.
+func (id Identity) AllowWork() error { return id.require(Work) }
 
 // require returns DENIED unless the caller has the permission in id.Tenant.
 func (id Identity) require(permission Permission) error {
@@ -143,7 +151,7 @@ func parseIdentity(value []byte) (Identity, *TenantLimits, error) {
 	case entry.Admin && id.Permissions != nil:
 		return Identity{}, nil, errors.New(`"admin" gives all permissions: remove either it or "may"`)
 	case entry.Admin:
-		id.Permissions = adminPermissions()
+		id.Permissions, id.admin = adminPermissions(), true
 	case id.Permissions == nil:
 		id.Permissions = []Permission{Write}
 	}
@@ -195,7 +203,7 @@ func withIncluded(given []Permission) ([]Permission, error) {
 		if slices.Contains(given, Write) {
 			given = append(given, Read)
 		}
-	case slices.ContainsFunc(given, Permission.operators):
+	case slices.ContainsFunc(given, Permission.grantsView):
 		given = append(given, Read, View)
 	default:
 		given = append(given, Read)

@@ -92,7 +92,7 @@ func redactMeta(meta *nodev1.MetaState) {
 		hide(&restore.WaitingFor)
 	}
 	if meta != nil {
-		meta.AuditLog = nil
+		meta.AuditLog, meta.KindRecords = nil, nil
 	}
 }
 
@@ -102,7 +102,7 @@ func redactPreconditions(preconditions []*writv1.Precondition) {
 	for _, p := range preconditions {
 		switch p.GetName() {
 		case "window_agreed", "window_covers_retries", "leaders_known", "meta_group", "replicas_complete", "nodes_connected",
-			"storage_sound", "disk_space", "clocks_agree", "zones_redundant":
+			"storage_sound", "disk_space", "clocks_agree", "zones_redundant", "kinds_compatible":
 		default:
 			hideAll(p.GetReasons())
 		}

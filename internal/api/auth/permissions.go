@@ -34,6 +34,13 @@ const (
 	ManageDefinitions Permission = "definitions"
 	ManageCrashes     Permission = "crashes"
 	ManageBackups     Permission = "backup"
+	// Deploy allows deploying and removing apps. Work allows connecting as a worker, which sees its kinds in all
+	// tenants. Neither grants View, so a token's kinds can limit both.
+	Deploy Permission = "deploy"
+	Work   Permission = "work"
+	// Repair allows changing stored data in ways that clients cannot: repairing entities, sending private
+	// commands, and accepting a binary that would misread data.
+	Repair Permission = "repair"
 	// Pause allows pausing and resuming sinks and sources. It is a subset of ManageDefinitions.
 	Pause Permission = "pause"
 	// Operate allows running the cluster without seeing customers' data. operate.go lists its methods.
@@ -41,14 +48,17 @@ const (
 )
 
 // tokenPermissions returns the permissions that a token can have.
-func tokenPermissions() []Permission { return append(adminPermissions(), Pause, Operate) }
+func tokenPermissions() []Permission { return append(adminPermissions(), Deploy, Work, Pause, Operate) }
 
 // adminPermissions returns the permissions of an admin token, which together allow every operation.
 func adminPermissions() []Permission {
-	return []Permission{Read, Write, View, Audit, ManageCluster, ManageContract, ManageLanes, ManageDefinitions, ManageCrashes, ManageBackups}
+	return []Permission{Read, Write, View, Audit, ManageCluster, ManageContract, ManageLanes, ManageDefinitions, ManageCrashes, ManageBackups, Repair}
 }
 
 func (r Permission) operators() bool { return r != Anybody && r != Nodes && r != Read && r != Write }
+
+// grantsView reports whether the permission applies to all kinds and tenants.
+func (r Permission) grantsView() bool { return r.operators() && r != Deploy && r != Work }
 
 // Audited reports whether calls that need this permission go into the audit log.
 func (r Permission) Audited() bool { return r.operators() && r != View && r != Audit }
@@ -66,11 +76,20 @@ func (id Identity) AllowMethod(method string, request proto.Message) error {
 	if id.May(Operate) && operateMethods[method] || id.May(Pause) && onlyPauses(request) {
 		return nil
 	}
+	if id.May(Deploy) && method == nodev1.AdminService_ListApps_FullMethodName {
+		return nil
+	}
 	if err := id.require(permissions[method]); err != nil {
 		return err
 	}
 	if r, ok := request.(*nodev1.DeleteEntitiesRequest); ok {
 		return id.allowDeletion(r.GetTenant())
+	}
+	if r, ok := request.(*nodev1.RepairEntityRequest); ok && r.IfVersion != nil {
+		id.Tenant = grpcerr.Short(r.GetEntity().GetTenant(), tenantBytes)
+		if id.Tenant != r.GetEntity().GetTenant() || !id.actsForTenant() {
+			return id.errTenant()
+		}
 	}
 	return nil
 }
@@ -140,6 +159,8 @@ var permissions = map[string]Permission{ //nolint:gochecknoglobals // a constant
 	nodev1.AdminService_DeleteEntities_FullMethodName:    ManageCluster,
 	nodev1.AdminService_Upgrade_FullMethodName:           ManageCluster,
 	nodev1.AdminService_Resume_FullMethodName:            ManageCluster,
+	nodev1.AdminService_Deploy_FullMethodName:            Deploy,
+	nodev1.AdminService_ListApps_FullMethodName:          View,
 	nodev1.AdminService_SetContract_FullMethodName:       ManageContract,
 	nodev1.AdminService_ForgetCrashes_FullMethodName:     ManageCrashes,
 	nodev1.AdminService_ChangeDefinitions_FullMethodName: ManageDefinitions,
@@ -147,6 +168,9 @@ var permissions = map[string]Permission{ //nolint:gochecknoglobals // a constant
 	nodev1.AdminService_ChangeTimer_FullMethodName:       ManageLanes,
 	nodev1.AdminService_PauseDestination_FullMethodName:  ManageLanes,
 	nodev1.AdminService_SettleCall_FullMethodName:        ManageLanes,
+	nodev1.AdminService_RepairEntity_FullMethodName:      Repair,
+	nodev1.AdminService_AcceptKinds_FullMethodName:       Repair,
+	nodev1.AdminService_RecordKinds_FullMethodName:       Nodes,
 
 	nodev1.BackupService_ReadMeta_FullMethodName:   ManageBackups,
 	nodev1.BackupService_NoteIndex_FullMethodName:  ManageBackups,
@@ -166,9 +190,15 @@ var permissions = map[string]Permission{ //nolint:gochecknoglobals // a constant
 	nodev1.SecurityService_NoteOrders_FullMethodName: Nodes,
 	nodev1.SecurityService_WhoAmI_FullMethodName:     Read,
 
-	nodev1.TenantService_ListTenants_FullMethodName: View,
-	nodev1.TenantService_CountStored_FullMethodName: View,
-	nodev1.TenantService_NodeLoad_FullMethodName:    Nodes,
+	nodev1.JobService_StartJob_FullMethodName:  Repair,
+	nodev1.JobService_ChangeJob_FullMethodName: Repair,
+	nodev1.JobService_GetJob_FullMethodName:    View,
+	nodev1.JobService_ListJobs_FullMethodName:  View,
+
+	nodev1.TenantService_ListTenants_FullMethodName:  View,
+	nodev1.TenantService_CountStored_FullMethodName:  View,
+	nodev1.TenantService_NodeLoad_FullMethodName:     Nodes,
+	nodev1.TenantService_FindCommands_FullMethodName: View,
 
 	nodev1.NodeService_Forward_FullMethodName:       Nodes,
 	nodev1.NodeService_DeliverBatch_FullMethodName:  Nodes,

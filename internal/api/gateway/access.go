@@ -34,11 +34,16 @@ func (s *EntityService) allow(ctx context.Context, call Call) (auth.Identity, er
 	return id, s.Authorize(ctx, id, call)
 }
 
-// Authorize refuses a call with DENIED unless the caller may make it. It records an operator's
-// commands, and an operator's reads in other tenants, in the audit log.
+// Authorize refuses a call with DENIED unless the caller may make it, and with NOT_EXECUTED if this node
+// does not serve the kind. It records an operator's commands, and an operator's reads in other tenants, in the audit log.
 func (s *EntityService) Authorize(ctx context.Context, id auth.Identity, call Call) error {
 	if err := s.permit(id, call.Permission, call.Entity.GetKind()); err != nil {
 		return err
+	}
+	if s.checkKind != nil {
+		if err := s.checkKind(call.Entity.GetKind()); err != nil {
+			return err
+		}
 	}
 	if s.audit != nil && s.credentials.Required() && id.IsOperator() && (call.Permission == auth.Write || id.Tenant != id.OwnTenant()) {
 		s.record(ctx, id.Name, id.Tenant, call)

@@ -24,7 +24,7 @@ type Forwarder interface {
 	Route(ctx context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error)
 }
 
-// EntityConfig holds what an [EntityService] needs. All fields but Names, Tracer and Audit
+// EntityConfig holds what an [EntityService] needs. All fields but Names, Tracer, Audit and CheckKind
 // must be set.
 type EntityConfig struct {
 	Registry    *entity.Registry
@@ -36,8 +36,10 @@ type EntityConfig struct {
 	// Tracer may be nil. The service then only passes on the client's traceparent.
 	Tracer trace.Tracer
 	// Audit records operators' commands; it may be nil.
-	Audit  AuditLog
-	Logger *slog.Logger
+	Audit AuditLog
+	// CheckKind returns an error if this node must not serve a kind; it may be nil.
+	CheckKind func(kind string) error
+	Logger    *slog.Logger
 }
 
 // EntityService is the entry point for clients. It is safe for concurrent use.
@@ -48,6 +50,7 @@ type EntityService struct {
 	validator   *validator
 	gate        *admission.Gate
 	audit       AuditLog
+	checkKind   func(kind string) error
 	refusals    *refusalLog
 	limits      apilimits.Limits
 	tracer      trace.Tracer
@@ -73,6 +76,7 @@ func NewEntityService(cfg EntityConfig) (*EntityService, error) {
 		validator:   newValidator(cfg.Registry, cfg.Limits, cfg.Names),
 		gate:        admission.ForClients(cfg.Limits, cfg.Credentials),
 		audit:       cfg.Audit,
+		checkKind:   cfg.CheckKind,
 		refusals:    &refusalLog{log: cfg.Logger},
 		limits:      cfg.Limits,
 		tracer:      cfg.Tracer,
@@ -116,6 +120,9 @@ func (s *EntityService) sender(ctx context.Context, req *writv1.SubmitRequest) (
 		// version look for it.
 		req.Tenant = nil
 	}
+	if err == nil && req.GetPrivate() {
+		err = id.Allow(auth.Repair, req.GetEntity().GetKind())
+	}
 	if err != nil {
 		return id, err
 	}
@@ -155,7 +162,7 @@ func (s *EntityService) forward(ctx context.Context, tenant, traceparent string,
 		return nil, err
 	}
 	defer leave()
-	checked, err := s.validator.submit(ctx, from, req)
+	checked, err := current(s.validator, req.GetEntity(), func() (*writv1.SubmitRequest, error) { return s.validator.submit(ctx, from, req) })
 	if err != nil {
 		return nil, err
 	}
@@ -184,7 +191,7 @@ func (s *EntityService) Read(ctx context.Context, req *writv1.ReadRequest) (*wri
 		return nil, s.status(err)
 	}
 	defer leave()
-	if err := s.validator.read(req); err != nil {
+	if _, err := current(s.validator, req.GetEntity(), func() (*writv1.ReadRequest, error) { return req, s.validator.read(req) }); err != nil {
 		return nil, s.status(err)
 	}
 	call := &nodev1.ForwardRequest{Tenant: id.Tenant}
@@ -221,7 +228,7 @@ func (s *EntityService) outcome(ctx context.Context, method string, permission a
 	if err != nil {
 		return nil, s.status(err)
 	}
-	checked, err := s.validator.outcome(ctx, req)
+	checked, err := current(s.validator, req.GetEntity(), func() (*writv1.OutcomeRequest, error) { return s.validator.outcome(ctx, req) })
 	if err != nil {
 		return nil, s.status(err)
 	}

@@ -16,12 +16,15 @@ import (
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/reflection"
+	"google.golang.org/grpc/reflection/grpc_reflection_v1"
+	"google.golang.org/grpc/reflection/grpc_reflection_v1alpha"
 
 	"writ/internal/api/admission"
 	"writ/internal/api/apilimits"
 	"writ/internal/api/auth"
 	"writ/internal/api/mesh"
 	"writ/internal/api/route"
+	"writ/internal/entityext"
 	"writ/internal/lineage"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
@@ -93,7 +96,9 @@ func NewServer(cfg ServerConfig) (*Server, error) {
 	}
 	// Register both versions of reflection. Tools use it to find the messages of all kinds, which they need
 	// to build a command.
-	reflection.Register(s.grpc)
+	described := reflection.ServerOptions{Services: s.grpc, DescriptorResolver: entityext.Of(cfg.Entity.validator.registry)}
+	grpc_reflection_v1.RegisterServerReflectionServer(s.grpc, reflection.NewServerV1(described))
+	grpc_reflection_v1alpha.RegisterServerReflectionServer(s.grpc, reflection.NewServer(described)) // older tools use it
 	return s, nil
 }
 

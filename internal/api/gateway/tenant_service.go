@@ -32,6 +32,8 @@ type TenantConfig struct {
 	Stored func(context.Context) (map[string]*nodev1.TenantStorage, error)
 	// CountStored counts the whole cluster's data by kind and message type.
 	CountStored func(context.Context, *nodev1.CountStoredRequest) (*nodev1.CountStoredResponse, error)
+	// FindCommands performs one step of a search for commands.
+	FindCommands func(context.Context, *nodev1.FindCommandsRequest) (*nodev1.FindCommandsResponse, error)
 }
 
 // TenantService reports each tenant's storage and load to operators. It is safe for concurrent use.
@@ -79,6 +81,23 @@ func (s *TenantService) CountStored(ctx context.Context, req *nodev1.CountStored
 	res, err := s.cfg.CountStored(ctx, req)
 	if err != nil {
 		return nil, s.cfg.Catalog.api.status(err)
+	}
+	return res, nil
+}
+
+// FindCommands implements TenantService. Its permission covers all tenants and kinds.
+func (s *TenantService) FindCommands(ctx context.Context, req *nodev1.FindCommandsRequest) (*nodev1.FindCommandsResponse, error) {
+	api := s.cfg.Catalog.api
+	if req.GetTenant() == "" {
+		id, err := api.credentials.Authenticate(ctx)
+		if err != nil {
+			return nil, api.status(err)
+		}
+		req.Tenant = id.Tenant
+	}
+	res, err := s.cfg.FindCommands(ctx, req)
+	if err != nil {
+		return nil, api.status(err)
 	}
 	return res, nil
 }

@@ -13,8 +13,6 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/reflect/protoreflect"
-	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -33,40 +31,35 @@ type validator struct {
 	registry *entity.Registry
 	limits   apilimits.Limits
 	names    apilimits.NameLimits
-	commands map[string]string // each kind's commands, as a list for error messages
-	queries  map[string]string
 }
 
 func newValidator(registry *entity.Registry, limits apilimits.Limits, names apilimits.NameLimits) *validator {
-	kinds := registry.Kinds()
-	f := &validator{
-		registry: registry,
-		limits:   limits,
-		names:    names,
-		commands: make(map[string]string, len(kinds)),
-		queries:  make(map[string]string, len(kinds)),
-	}
-	for _, kind := range kinds {
-		def := registry.Kind(kind)
-		f.commands[kind] = known(def.Command)
-		f.queries[kind] = known(def.Query)
-	}
-	return f
+	return &validator{registry: registry, limits: limits, names: names}
 }
 
-// known returns a comma-separated list of the public message types that have a handler, according to the
-// given lookup function. It searches the global protobuf registry, which is complete because every handled
-// message is linked into the binary.
-func known(find func(name string) *entity.Handler) string {
-	var names []string
-	protoregistry.GlobalTypes.RangeMessages(func(mt protoreflect.MessageType) bool {
-		if name := string(mt.Descriptor().FullName()); find(name) != nil && !find(name).Private() {
-			names = append(names, name)
-		}
-		return true
-	})
-	slices.Sort(names)
-	return joinNames(names)
+// commandsOf returns a kind's public commands, as a list for error messages.
+func commandsOf(def *entity.Definition) string {
+	return joinNames(slices.DeleteFunc(def.Commands(), func(name string) bool { return def.Command(name).Private() }))
+}
+
+func queriesOf(def *entity.Definition) string { return joinNames(def.Queries()) }
+
+// current runs validate. If it refuses a request to a deployed kind, current runs it again after catching up,
+// because another node may already have executed the request under a newer version of the app.
+func current[T any](f *validator, ref *writv1.EntityRef, validate func() (T, error)) (T, error) {
+	kinds := entityext.Of(f.registry)
+	before := kinds.Load()
+	checked, err := validate()
+	if err == nil {
+		return checked, nil
+	}
+	if def := before.Kinds[ref.GetKind()]; def == nil || entityext.Of(def).App == "" || kinds.CatchUp == nil {
+		return checked, err
+	}
+	if err := kinds.CatchUp(); err != nil {
+		return checked, err
+	}
+	return validate()
 }
 
 func joinNames(names []string) string {
@@ -92,12 +85,12 @@ func (f *validator) submit(ctx context.Context, from entity.Caller, req *writv1.
 	if def.Internal() {
 		return nil, errInternal(def)
 	}
-	handler, err := f.payload("command", f.commands[def.Name()], def.Command, req.GetCommand())
+	handler, err := f.payload("command", def, commandsOf, def.Command, req.GetCommand())
 	if err != nil {
 		url := req.GetCommand().GetTypeUrl()
 		return nil, withFullName(f.hintAtQuery(def, url, err), url, def.Commands())
 	}
-	if err := handler.Admit(from); err != nil {
+	if err := handler.Admit(from); err != nil && !req.GetPrivate() { // the sender's permission has been checked
 		return nil, err
 	}
 	key, err := f.key(ctx, req, handler.AtLeastOnce)
@@ -122,6 +115,7 @@ func (f *validator) submit(ctx context.Context, from entity.Caller, req *writv1.
 		Tag:       req.GetTag(),
 		IfVersion: req.IfVersion,
 		NoWait:    req.GetNoWait(),
+		Private:   req.GetPrivate(),
 	}
 	checked.IdempotencyKey, checked.IdempotencyKeyBytes = keyFields(key)
 	return checked, nil
@@ -142,7 +136,7 @@ func (f *validator) read(req *writv1.ReadRequest) error {
 	if req.GetQuery() == nil {
 		return nil
 	}
-	_, err = f.payload("query", f.queries[def.Name()], def.Query, req.GetQuery())
+	_, err = f.payload("query", def, queriesOf, def.Query, req.GetQuery())
 	if err != nil {
 		return withFullName(err, req.GetQuery().GetTypeUrl(), def.Queries())
 	}
@@ -171,12 +165,12 @@ func (f *validator) outcome(ctx context.Context, req *writv1.OutcomeRequest) (*w
 	name := req.GetCommandType()
 	handler := def.Command(name)
 	if handler == nil {
-		return nil, withFullName(f.hintAtQuery(def, name, unknownType("command", name, f.commands[def.Name()])), name, def.Commands())
+		return nil, withFullName(f.hintAtQuery(def, name, unknownType("command", name, commandsOf(def))), name, def.Commands())
 	}
 	// Refuse command types that clients are not allowed to submit. Otherwise a client could cancel the key of
 	// a command that comes from a source.
-	if err := handler.Admit(entity.Caller{}); err != nil {
-		return nil, err
+	if refusal, ok := errors.AsType[*entity.Error](handler.Admit(entity.Caller{})); ok {
+		return nil, refusal.With("private", "true")
 	}
 	if handler.AtLeastOnce {
 		refusal := entity.Errorf(entity.Invalid, "command %s is at least once: no key and no outcome of it is kept", name)
@@ -275,7 +269,7 @@ func (f *validator) key(ctx context.Context, req keyed, optional bool) (string, 
 
 // payload checks the size of a command or query, and returns its handler. It does not decode the message; the
 // node that runs the handler does that.
-func (f *validator) payload(what, registered string, find func(string) *entity.Handler, packed *anypb.Any) (*entity.Handler, error) {
+func (f *validator) payload(what string, def *entity.Definition, registered func(*entity.Definition) string, find func(string) *entity.Handler, packed *anypb.Any) (*entity.Handler, error) {
 	if packed == nil {
 		return nil, entity.Errorf(entity.Invalid, "the request holds no %s", what)
 	}
@@ -283,7 +277,7 @@ func (f *validator) payload(what, registered string, find func(string) *entity.H
 	name := url[strings.LastIndexByte(url, '/')+1:]
 	handler := find(name)
 	if handler == nil {
-		return nil, unknownType(what, name, registered)
+		return nil, unknownType(what, name, registered(def))
 	}
 	if size := len(packed.GetValue()); size > f.limits.Command {
 		return nil, entity.OverLimit(what+" "+name, "gateway.Command", size, f.limits.Command)
@@ -302,7 +296,7 @@ func (f *validator) hintAtQuery(def *entity.Definition, url string, refusal erro
 	if _, notCommand := commandjson.FullName(name, def.Commands()); err != nil || notCommand == nil {
 		return refusal
 	}
-	return entity.Errorf(entity.Invalid, `%s is a query, so ask it with Read or "writ read --query": %s`, query, unknownType("command", name, f.commands[def.Name()]).Message)
+	return entity.Errorf(entity.Invalid, `%s is a query, so ask it with Read or "writ read --query": %s`, query, unknownType("command", name, commandsOf(def)).Message)
 }
 
 // withFullName adds a message's full name to the error for a call that used its short name. A client that

@@ -12,6 +12,7 @@ import (
 	"writ/internal/api/apilimits"
 	"writ/internal/api/auth"
 	"writ/internal/api/route"
+	"writ/internal/util/wait"
 	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
@@ -101,6 +102,9 @@ func TestWaitingCallersLeaveSpaceForTheirCompletion(t *testing.T) {
 				unknown := reason == string(entity.OutcomeUnknown) && details[entity.PendingUntil] != ""
 				if details["limit"] != tt.limit || retry <= 0 || unknown != (tt.call == "") {
 					t.Fatalf("caller %d: %v, with the details %v", i, err, details)
+				}
+				if tt.ownConnection { // a closed connection counts until the server notices
+					wait.Until(t, "the end of a connection", func() bool { return c.servers[node].Connections().Stats().Clients <= waits })
 				}
 			}
 			if err := call("n1", "approve"); err != nil || waits < 2 {

@@ -10,10 +10,12 @@ import (
 	"time"
 
 	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/entity"
 	"writ/internal/api/grpcerr"
+	"writ/internal/entityext"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -42,8 +44,8 @@ type outcome struct {
 	AcceptedAt time.Time         `json:"accepted_at,omitzero"`
 }
 
-func outcomeOf(res *writv1.SubmitResponse) outcome {
-	o := outcome{Executed: "yes", Replayed: res.GetReplayed(), Reply: messageJSON(res.GetReply()), Version: res.GetVersion()}
+func (a *API) outcomeOf(res *writv1.SubmitResponse) outcome {
+	o := outcome{Executed: "yes", Replayed: res.GetReplayed(), Reply: a.messageJSON(res.GetReply()), Version: res.GetVersion()}
 	if at := res.GetAcceptedAt(); at != nil {
 		o.AcceptedAt = at.AsTime()
 	}
@@ -58,11 +60,11 @@ func outcomeOf(res *writv1.SubmitResponse) outcome {
 
 // messageJSON returns a message as JSON. It must not fail, because the command has already been executed, so
 // it returns the raw bytes of a message that this node cannot decode.
-func messageJSON(packed *anypb.Any) any {
+func (a *API) messageJSON(packed *anypb.Any) any {
 	if packed == nil {
 		return nil
 	}
-	if m, err := packed.UnmarshalNew(); err == nil {
+	if m, err := anypb.UnmarshalNew(packed, proto.UnmarshalOptions{Resolver: entityext.Of(a.cfg.Registry)}); err == nil {
 		if text, err := (protojson.MarshalOptions{UseProtoNames: true, EmitDefaultValues: true}).Marshal(m); err == nil {
 			return json.RawMessage(text)
 		}

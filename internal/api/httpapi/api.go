@@ -14,7 +14,9 @@ import (
 	"writ/internal/api/apilimits"
 	"writ/internal/api/auth"
 	"writ/internal/api/gateway"
+	"writ/internal/remote"
 	"writ/internal/util/pause"
+	"writ/internal/workerproto"
 )
 
 const (
@@ -41,6 +43,8 @@ type Config struct {
 	Browsers Browsers
 	// Console serves / and /console/; it may be nil.
 	Console http.Handler
+	// Workers gets the connections of workers; it may be nil.
+	Workers *remote.Pool
 	// Version is the binary's version.
 	Version string
 }
@@ -99,6 +103,8 @@ func (a *API) Server(p Port) *http.Server {
 			refuse(w, refusalOf(r, invalid(http.StatusNotFound, "this port does not serve the HTTP API: start the node with --http-api on, or use the address given there")))
 		case (first == "console" || r.URL.Path == "/" && p.Commands) && a.cfg.Console != nil:
 			a.console(w, r, p)
+		case r.URL.Path == workerproto.Path && a.cfg.Workers != nil:
+			a.worker(w, r, p)
 		case first == "in" && p.Webhooks != nil:
 			a.serve(w, r, func(r *http.Request) error {
 				err := a.webhook(w, r, p.Webhooks, rest)

@@ -75,8 +75,8 @@ func (a *API) ofKind(w http.ResponseWriter, r *http.Request, path string) error 
 	if i < 0 {
 		return invalid(http.StatusNotFound, "there is nothing at this path: a kind may be followed by :count, :show, :watch, :journal or :projection")
 	}
-	if _, err := a.cfg.Registry.Find(kind); err != nil {
-		return &statusError{http.StatusNotFound, err}
+	if _, err := a.kind(kind); err != nil {
+		return err
 	}
 	values, err := checkedParameters(r.URL.RawQuery, all[i].parameters, checkKindParameter)
 	if err != nil {
@@ -131,10 +131,10 @@ func (s search) selection() *writv1.Selection {
 	return sel
 }
 
-func entitiesJSON(list []*writv1.Entity) []catalogjson.Entity {
+func (a *API) entitiesJSON(list []*writv1.Entity) []catalogjson.Entity {
 	entities := make([]catalogjson.Entity, len(list))
 	for i, e := range list {
-		entities[i] = catalogjson.Entity{ID: e.GetId(), Version: e.GetVersion(), Deleted: e.GetDeleted(), IndexValue: e.GetIndexValue(), State: messageJSON(e.GetState())}
+		entities[i] = catalogjson.Entity{ID: e.GetId(), Version: e.GetVersion(), Deleted: e.GetDeleted(), IndexValue: e.GetIndexValue(), State: a.messageJSON(e.GetState())}
 	}
 	return entities
 }
@@ -144,7 +144,7 @@ func (a *API) list(w http.ResponseWriter, r *http.Request, s search) error {
 		Selection: s.selection(), Consistency: s.consistency(), States: s.flag("states"), PageSize: s.number("page_size"), PageToken: s.Get("page_token"),
 	})
 	return found(w, r, err, catalogjson.Page{
-		Entities: entitiesJSON(res.GetEntities()), Next: res.GetNextPageToken(), Age: res.GetAge().AsDuration().Seconds(), Unindexed: res.GetUnindexed(),
+		Entities: a.entitiesJSON(res.GetEntities()), Next: res.GetNextPageToken(), Age: res.GetAge().AsDuration().Seconds(), Unindexed: res.GetUnindexed(),
 	})
 }
 
@@ -158,8 +158,8 @@ func (a *API) show(w http.ResponseWriter, r *http.Request, s search) error {
 		Entity: &writv1.EntityRef{Kind: s.kind, Id: s.Get("id")}, Consistency: s.consistency(), Limit: s.number("limit"),
 		Table: s.Get("table"), TableFrom: catalogjson.ParseKey(s.Get("table_from")),
 	})
-	h := catalogjson.HistoryOf(res, messageJSON(res.GetEntity().GetState()))
-	h.Entries = catalogjson.EntriesOf(res, messageJSON)
+	h := catalogjson.HistoryOf(res, a.messageJSON(res.GetEntity().GetState()))
+	h.Entries = catalogjson.EntriesOf(res, a.messageJSON)
 	return found(w, r, err, h)
 }
 

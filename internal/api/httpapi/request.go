@@ -13,13 +13,13 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"writ/actors/entity"
 	"writ/internal/api/header"
 	"writ/internal/commandjson"
+	"writ/internal/entityext"
 )
 
 const keyHeader = "Idempotency-Key"
@@ -166,7 +166,14 @@ func (a *API) message(r *http.Request, c *call) (*anypb.Any, error) {
 	if err != nil {
 		return nil, entity.Errorf(entity.Invalid, "the body, which must be JSON: %.1000s", err)
 	}
-	packed, err := commandjson.Command(protoregistry.GlobalTypes, string(of.FullName()), fields)
+	types := entityext.Of(a.cfg.Registry)
+	packed, err := commandjson.Command(types, string(of.FullName()), fields)
+	if err != nil && a.deployed(c.entity.GetKind()) {
+		if err := a.catchUp(); err != nil {
+			return nil, err
+		}
+		packed, err = commandjson.Command(types, string(of.FullName()), fields)
+	}
 	if err != nil {
 		return nil, entity.Errorf(entity.Invalid, "%s: %.1000s", of.FullName(), err)
 	}

@@ -12,6 +12,7 @@ import (
 	"writ/internal/api/gateway"
 	"writ/internal/api/grpcerr"
 	"writ/internal/commandjson"
+	"writ/internal/entityext"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -87,6 +88,11 @@ func (a *API) client(w http.ResponseWriter, r *http.Request, path string) error 
 		return invalid(http.StatusMethodNotAllowed, "this path takes %s: %s", rt.method, paths)
 	}
 	c, err := a.check(r, rt, parts)
+	if err != nil && a.deployed(parts[0]) {
+		if err = a.catchUp(); err == nil {
+			c, err = a.check(r, rt, parts)
+		}
+	}
 	if err != nil {
 		return err
 	}
@@ -116,11 +122,29 @@ func findRoute(path string) (route, []string, bool) {
 	return all[i], parts, true
 }
 
+// kind returns the definition of a kind, or an error with the status 404 if it does not exist.
+func (a *API) kind(name string) (*entity.Definition, error) {
+	def, err := a.cfg.Registry.Find(name)
+	if err != nil && problemOf(err).Reason == entity.Invalid {
+		return nil, &statusError{http.StatusNotFound, err}
+	}
+	return def, err
+}
+
+// deployed reports whether a kind belongs to an app. Before a request to such a kind is refused, the node must
+// catch up, because another node may already have executed the request under a newer version of the app.
+func (a *API) deployed(kind string) bool {
+	def := a.cfg.Registry.Kind(kind)
+	return def != nil && entityext.Of(def).App != "" && entityext.Of(a.cfg.Registry).CatchUp != nil
+}
+
+func (a *API) catchUp() error { return entityext.Of(a.cfg.Registry).CatchUp() }
+
 func (a *API) check(r *http.Request, rt route, parts []string) (*call, error) {
 	c := &call{entity: &writv1.EntityRef{Kind: parts[0], Id: parts[1]}}
-	def, err := a.cfg.Registry.Find(parts[0])
+	def, err := a.kind(parts[0])
 	if err != nil {
-		return nil, &statusError{http.StatusNotFound, err}
+		return nil, err
 	}
 	// Refuse If-Match, because ignoring it would execute a conditional request unconditionally.
 	if r.Header.Get("If-Match") != "" {
@@ -167,10 +191,10 @@ func (a *API) submit(w http.ResponseWriter, r *http.Request, c *call) error {
 		w.Header().Set(replayedHeader, "true")
 	}
 	if rejection := grpcerr.RejectionOf(res); rejection != nil {
-		writeProblem(w, rejectionStatus(rejection.Code), outcomeOf(res))
+		writeProblem(w, rejectionStatus(rejection.Code), a.outcomeOf(res))
 		return nil
 	}
-	write(w, http.StatusOK, outcomeOf(res))
+	write(w, http.StatusOK, a.outcomeOf(res))
 	return nil
 }
 
@@ -189,7 +213,7 @@ func (a *API) read(w http.ResponseWriter, r *http.Request, c *call) (err error) 
 	if err != nil {
 		return grpcerr.FromStatus(r.Context(), err, true)
 	}
-	answer := object{field: messageJSON(res.GetState()), "version": res.GetVersion()}
+	answer := object{field: a.messageJSON(res.GetState()), "version": res.GetVersion()}
 	if c.stale {
 		answer["log_index"], answer["age_seconds"] = res.GetLogIndex(), res.GetAge().AsDuration().Seconds()
 	}
@@ -198,14 +222,14 @@ func (a *API) read(w http.ResponseWriter, r *http.Request, c *call) (err error) 
 }
 
 func (a *API) outcome(w http.ResponseWriter, r *http.Request, c *call) error {
-	return c.ask(r.Context(), w, a.cfg.Service.Outcome)
+	return a.ask(r.Context(), w, c, a.cfg.Service.Outcome)
 }
 
 func (a *API) cancel(w http.ResponseWriter, r *http.Request, c *call) error {
-	return c.ask(r.Context(), w, a.cfg.Service.Cancel)
+	return a.ask(r.Context(), w, c, a.cfg.Service.Cancel)
 }
 
-func (c *call) ask(ctx context.Context, w http.ResponseWriter, ask func(context.Context, *writv1.OutcomeRequest) (*writv1.OutcomeResponse, error)) error {
+func (a *API) ask(ctx context.Context, w http.ResponseWriter, c *call, ask func(context.Context, *writv1.OutcomeRequest) (*writv1.OutcomeResponse, error)) error {
 	res, err := ask(ctx, &writv1.OutcomeRequest{
 		Entity: c.entity, IdempotencyKey: c.key, CommandType: string(c.handler.Type.Descriptor().FullName()), IssuedAt: c.issuedAt,
 	})
@@ -219,7 +243,7 @@ func (c *call) ask(ctx context.Context, w http.ResponseWriter, ask func(context.
 	case res.GetState() == writv1.OutcomeResponse_CANCELLED:
 		answer.Executed = "no"
 	case res.GetOutcome() != nil:
-		answer = outcomeOf(res.GetOutcome())
+		answer = a.outcomeOf(res.GetOutcome())
 	}
 	answer.State = res.GetState().String()
 	write(w, http.StatusOK, answer)

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
+	"writ/internal/entityext"
 	"writ/internal/format"
 	"writ/internal/journal"
 	"writ/persistence"
@@ -51,7 +52,7 @@ func (s *Service) Run(ctx context.Context) {
 	builders := map[uint32]*builder{}
 	for ctx.Err() == nil {
 		next := checkInterval
-		shards := s.cfg.Map()
+		shards, kinds := s.cfg.Map(), entityext.Of(s.cfg.Registry).Load()
 		maps.DeleteFunc(builders, func(shard uint32, _ *builder) bool { return !shards.Has(shard) })
 		for _, shard := range shards.Shards() {
 			r := s.cfg.Replica(shard)
@@ -59,8 +60,8 @@ func (s *Service) Run(ctx context.Context) {
 				delete(builders, shard)
 				continue
 			}
-			if b := builders[shard]; b == nil || b.Leadership != r.Leadership {
-				builders[shard] = &builder{Service: s, Replica: r, shard: shard, began: time.Now()}
+			if b := builders[shard]; b == nil || b.Leadership != r.Leadership || b.kinds != kinds {
+				builders[shard] = &builder{Service: s, Replica: r, shard: shard, began: time.Now(), kinds: kinds}
 			}
 			if err := builders[shard].build(ctx); err != nil {
 				s.cfg.Logger.Debug("indexing is postponed", slog.Uint64("shard", uint64(shard)), slog.Any("error", err))
@@ -81,6 +82,7 @@ type builder struct {
 	Replica
 	shard uint32
 	began time.Time
+	kinds *entityext.Snapshot[*entity.Definition] // a deploy replaces the builder
 	// changed holds the kinds whose index functions return values that differ from the stored ones.
 	changed map[string]bool
 	// tried is true once this builder has reindexed the changed kinds, and retried the entities that had

@@ -41,7 +41,13 @@ func (s *Service) GetProjection(ctx context.Context, tenant string, req *writv1.
 	if err != nil {
 		return nil, err
 	}
-	return projectionStatus(def, ledger, parts), nil
+	p := projectionStatus(def, ledger, parts)
+	// A tenant without entities has nothing to rebuild. No shard holds it, so no leader switches its revision
+	// until it gets its first entity.
+	if canSwitch(p) && p.GetEntities() == 0 {
+		p.State = writv1.Projection_CURRENT
+	}
+	return p, nil
 }
 
 func (s *Service) census(ctx context.Context, m journal.Model) ([]*nodev1.ProjectionPart, error) {
@@ -138,6 +144,15 @@ func (s *Service) projectionPart(shard uint32, store *persistence.Store, m journ
 // projectionStatus computes a read model's status from its ledger and the counts of some or all shards.
 func projectionStatus(def *entity.Definition, ledger *journalv1.Ledger, parts []*nodev1.ProjectionPart) *writv1.Projection {
 	newest, serving := journal.Newest(def), ledger.GetServing()[def.Name()]
+	// A forced recovery can take the ledger from before a switch that entities have already made. They never
+	// return to a lower revision, so this binary's revision must not be switched to.
+	for _, part := range parts {
+		for revision, count := range part.GetShown() {
+			if count > 0 && revision > newest.Revision {
+				serving = max(serving, revision)
+			}
+		}
+	}
 	p := &writv1.Projection{
 		Kind: def.Name(), ServingRevision: serving, Revision: newest.Revision,
 		MissingEntries: journal.Missing(ledger, def.Name(), newest.Revision, journal.Journals(newest)),
@@ -145,7 +160,7 @@ func projectionStatus(def *entity.Definition, ledger *journalv1.Ledger, parts []
 	for _, part := range parts {
 		p.Revision = max(p.GetRevision(), part.GetRevision())
 	}
-	mismatches := journal.Mismatches(ledger, def.Name(), newest.Revision)
+	mismatches, highest := journal.Mismatches(ledger, def.Name(), newest.Revision)
 	p.MissingEntries += mismatches
 	var others int
 	var problem string
@@ -179,7 +194,7 @@ func projectionStatus(def *entity.Definition, ledger *journalv1.Ledger, parts []
 	case mismatches > 0 && !def.AllowsGaps():
 		p.State, p.Reason = writv1.Projection_INCOMPLETE, fmt.Sprintf(
 			"revision %d differs from its journals, because a forced recovery took shards from different moments: "+
-				"to rebuild it, deploy the same functions as revision %d", newest.Revision, newest.Revision+1)
+				"to rebuild it, deploy the same functions as revision %d", newest.Revision, highest+1)
 	case p.GetMissingEntries() > 0 && !def.AllowsGaps():
 		p.State, p.Reason = writv1.Projection_INCOMPLETE, fmt.Sprintf(
 			"revision %d lacks %d entries, which retention or the deletion of entities has removed: "+

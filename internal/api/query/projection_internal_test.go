@@ -42,3 +42,22 @@ func TestStatusOfAReadModel(t *testing.T) {
 		}
 	}
 }
+
+// A forced recovery has taken the ledger from before revision 3 served, and the binary has revision 1.
+func TestStatusWithALedgerThatLostASwitch(t *testing.T) {
+	t.Parallel()
+	registry, err := entity.NewRegistry(readmodel.Kinds(1)...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	digest, ledger := registry.Kind("digest"), &journalv1.Ledger{}
+	p := projectionStatus(digest, ledger, []*nodev1.ProjectionPart{{Revision: 1, Entities: 2, Shown: map[uint32]uint64{3: 2}}})
+	if p.GetState() != writv1.Projection_STUCK || p.GetServingRevision() != 3 || !strings.Contains(p.GetReason(), "as revision 4") {
+		t.Errorf("with entities that show revision 3, the status is {%v}", p)
+	}
+	journal.AddMismatches(ledger, "digest", 3, 5)
+	p = projectionStatus(digest, ledger, []*nodev1.ProjectionPart{{Revision: 1, Entities: 2}})
+	if p.GetState() != writv1.Projection_INCOMPLETE || !strings.Contains(p.GetReason(), "as revision 4") {
+		t.Errorf("with journals that have fed revision 3, the status is {%v}", p)
+	}
+}

@@ -87,8 +87,12 @@ func (s *Service) Projections() map[string]*ProjectionGauges {
 // [Service.Run] must run at the same time, because it builds the hidden indexes.
 func (s *Service) RunJournals(ctx context.Context) {
 	every := cmp.Or(s.cfg.JournalsEvery, checkInterval)
-	for pause := roundPause; s.cfg.Journals.Used(); {
-		switch s.round(ctx).activity {
+	for pause := roundPause; ; {
+		activity := idle
+		if s.cfg.Journals.Used() { // a deploy can add the first journal
+			activity = s.round(ctx).activity
+		}
+		switch activity {
 		case working:
 			pause = roundPause
 		case waiting:

@@ -3,13 +3,13 @@ package query
 import (
 	"context"
 	"log/slog"
-	"runtime"
 	"time"
 
 	"writ/actors/entity"
 	"writ/internal/format"
 	"writ/internal/journal"
 	"writ/internal/platform/pace"
+	"writ/internal/platform/system"
 	"writ/internal/shardwalk"
 	"writ/persistence"
 	journalv1 "writ/proto/writ/journal/v1"
@@ -101,7 +101,7 @@ func New(cfg Config) *Service {
 	if cfg.Message > 0 {
 		c.bytes = min(c.bytes, cfg.Message/4)
 	}
-	processors := float64(runtime.GOMAXPROCS(0))
+	processors := float64(system.CPUs())
 	c.reading, c.building = pace.New(readingShare*processors, c.applied), pace.New(buildingShare*processors, c.applied)
 	c.serving, c.stop = context.WithCancel(context.Background())
 	cfg.Journals.SetServingCheck(func(m journal.Model) error { return c.checkServing(c.serving, m) })

@@ -153,24 +153,30 @@ func (h *history) commands() error {
 	return nil
 }
 
-// pending adds the commands whose deferred replies are pending, each with the version that it produced.
-func (h *history) pending() error {
-	names, err := h.store.ReplyTimers(h.ref)
-	if len(names) == 0 {
-		return err
-	}
+// eachPending visits the commands whose deferred replies are pending, each with the version that it produced.
+func eachPending(store *persistence.Store, ref entity.Ref, visit func(*recordv1.Key, *writv1.ShowResponse_Command)) error {
+	names, err := store.ReplyTimers(ref)
 	for _, name := range names {
-		timer, err := h.store.Timer(h.ref, name)
+		timer, err := store.Timer(ref, name)
 		if err != nil {
 			return err
 		}
 		if reply := timer.GetReply(); reply.GetKey() != nil {
 			c := commandOf(reply.GetKey(), reply.GetOutcome())
 			c.State, c.Version = writv1.OutcomeResponse_IN_FLIGHT, timer.GetSet()
-			h.Commands = append(h.Commands, c)
+			visit(reply.GetKey(), c)
 		}
 	}
-	h.scanned += len(names)
+	return err
+}
+
+// pending adds the commands whose deferred replies are pending.
+func (h *history) pending() error {
+	if err := eachPending(h.store, h.ref, func(_ *recordv1.Key, c *writv1.ShowResponse_Command) {
+		h.Commands, h.scanned = append(h.Commands, c), h.scanned+1
+	}); err != nil {
+		return err
+	}
 	slices.SortStableFunc(h.Commands, func(a, b *writv1.ShowResponse_Command) int { return cmp.Compare(b.GetVersion(), a.GetVersion()) })
 	h.Commands = limited(h, "commands", h.GetCommands())
 	h.More = slices.Compact(h.GetMore())

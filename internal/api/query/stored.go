@@ -2,6 +2,8 @@ package query
 
 import (
 	"context"
+	"errors"
+	"slices"
 	"strings"
 
 	"google.golang.org/protobuf/proto"
@@ -53,10 +55,36 @@ func (s *Service) countShard(ctx context.Context, shard uint32, req *nodev1.Coun
 }
 
 // searchStored counts the stored data of the next few entities of a shard. The cost of an entity depends on
-// the number of its tables and journals, and not on the number of their entries.
+// the number of its tables and journals, and not on the number of their entries, unless a table is being
+// upgraded.
 func (s *Service) searchStored(ctx context.Context, store *persistence.Store, req *nodev1.SearchStored) (*nodev1.SearchResponse, error) {
+	part, scanned, err := s.countPart(store, req)
+	if err != nil {
+		return nil, err
+	}
+	return &nodev1.SearchResponse{Stored: part}, s.throttle(ctx, &partialResult{scanned: scanned * entryScanCost})
+}
+
+// CountLocal counts one kind's data in the given stores. It is not throttled, because a node calls it before
+// it serves.
+func (s *Service) CountLocal(ctx context.Context, stores []*persistence.Store, kind string) (*nodev1.KindStorage, error) {
+	found := storedKinds{}
+	for _, store := range stores {
+		for at := new(nodev1.UsagePlace); at != nil; {
+			part, _, err := s.countPart(store, &nodev1.SearchStored{Request: &nodev1.CountStoredRequest{Kind: kind}, After: at})
+			if err = errors.Join(err, ctx.Err()); err != nil {
+				return nil, err
+			}
+			found.add(part.GetKinds())
+			at = part.GetNext()
+		}
+	}
+	return found.kind(kind), nil
+}
+
+func (s *Service) countPart(store *persistence.Store, req *nodev1.SearchStored) (part *nodev1.StoredPart, scanned int, err error) {
 	only, from := req.GetRequest().GetKind(), req.GetAfter()
-	scan := storedScan{store: store, found: storedKinds{}}
+	scan := storedScan{store: store, found: storedKinds{}, upgraded: s.upgradedTables, entry: string(from.GetEntry()), seen: from.GetSeen()}
 	scan.at = entity.Ref{Tenant: from.GetTenant(), Kind: from.GetKind(), ID: from.GetId()}
 	res := &nodev1.StoredPart{Kinds: scan.found}
 	for _, kind := range kindsFrom(store, scan.at) {
@@ -64,18 +92,18 @@ func (s *Service) searchStored(ctx context.Context, store *persistence.Store, re
 			continue
 		}
 		if kind.Tenant != scan.at.Tenant || kind.Kind != scan.at.Kind {
-			scan.at = kind
+			scan.at, scan.entry, scan.seen = kind, "", nil
 		}
 		done, err := scan.kind()
 		if err != nil {
-			return nil, err
+			return nil, 0, err
 		}
 		if !done {
-			res.Next = &nodev1.UsagePlace{Tenant: scan.at.Tenant, Kind: scan.at.Kind, Id: scan.at.ID}
+			res.Next = &nodev1.UsagePlace{Tenant: scan.at.Tenant, Kind: scan.at.Kind, Id: scan.at.ID, Entry: []byte(scan.entry), Seen: scan.seen}
 			break
 		}
 	}
-	return &nodev1.SearchResponse{Stored: res}, s.throttle(ctx, &partialResult{scanned: scan.scanned * entryScanCost})
+	return res, scan.scanned, nil
 }
 
 // storedScan holds the position and the counts of one request to count a shard's stored data. Each request
@@ -85,6 +113,11 @@ type storedScan struct {
 	at      entity.Ref // the last entity that was counted
 	scanned int
 	found   storedKinds
+	// upgraded returns the tables of a kind that are read in full. If entry is set, that has not been finished
+	// for the last entity, and seen lists what it has counted.
+	upgraded func(kind string) []string
+	entry    string
+	seen     []string
 }
 
 // kind counts the remaining entities of the current kind. It stops early, and returns false, when the scan
@@ -95,6 +128,11 @@ func (s *storedScan) kind() (done bool, err error) {
 		ledger      []byte
 	}
 	selection := persistence.Selection{Tenant: s.at.Tenant, Kind: s.at.Kind}
+	if s.entry != "" {
+		if done, err := s.mixedTables(); !done {
+			return false, err
+		}
+	}
 	for s.scanned < maxScanned {
 		// Collect the entities first, and read their tables afterwards, because the store is locked during
 		// the visit.
@@ -121,6 +159,9 @@ func (s *storedScan) kind() (done bool, err error) {
 				err = s.entity(e.message)
 			}
 			if err != nil {
+				return false, err
+			}
+			if done, err := s.mixedTables(); !done {
 				return false, err
 			}
 		}
@@ -160,14 +201,14 @@ func (s *storedScan) entity(state string) error {
 		}
 	}
 	if header.GetShown() != 0 {
-		return countTables(kind, journal.ShownTables(all))
+		return countTables(kind, journal.ShownTables(all), nil)
 	}
-	return countTables(kind, all)
+	return countTables(kind, all, s.upgraded(s.at.Kind))
 }
 
 // countTables adds an entity's tables to its kind's counts. It reads only the first entry of each table, to
-// learn the message type.
-func countTables(kind *nodev1.KindStorage, tables entity.Entries) error {
+// learn the message type. It leaves out the tables in except.
+func countTables(kind *nodev1.KindStorage, tables entity.Entries, except []string) error {
 	from := "\x00"
 	for range maxCountedTables + 1 {
 		e, err := tables.First(from, journal.Hidden)
@@ -175,7 +216,9 @@ func countTables(kind *nodev1.KindStorage, tables entity.Entries) error {
 			return err
 		}
 		name, _, _ := strings.Cut(e.Key, "\x00")
-		countTable(kind, name, e.Type, 1)
+		if !slices.Contains(except, name) {
+			countTable(kind, name, e.Type, 1)
+		}
 		from = name + "\x01"
 	}
 	return nil // countTable has set MoreTables

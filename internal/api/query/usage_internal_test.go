@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"writ/actors/entity"
 	"writ/internal/format"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
@@ -60,7 +61,10 @@ func TestUsageCountsEverythingOnce(t *testing.T) {
 	put("a table", "a", "x", maxScanned+10, false)
 	put("a table", "a", "y", 1, false)
 	pieces := 0
+	registry, err := entity.NewRegistry()
+	must(err)
 	service := New(Config{
+		Registry:  registry,
 		ClusterID: func() string { return "c" }, Map: func() sharding.Map { return sharding.Unsplit(1) }, Format: leadership.format.Load, Logger: slog.New(slog.DiscardHandler),
 		Replica: func(uint32) Replica { return Replica{Store: store, Leadership: leadership} },
 		Route: func(ctx context.Context, req *nodev1.SearchRequest, local Search) (*nodev1.SearchResponse, error) {

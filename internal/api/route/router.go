@@ -148,6 +148,7 @@ func (r *Router) Route(ctx context.Context, req *nodev1.ForwardRequest) (*nodev1
 			Trace:     req.GetTrace(),
 			Client:    req.GetClient(),
 			Source:    req.GetSource(),
+			Job:       req.GetJob(),
 			Call:      req.GetCall(),
 		}
 		if at.node == r.cfg.Node {

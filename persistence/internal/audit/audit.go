@@ -328,6 +328,9 @@ func (a *auditor) indexes() error {
 func (a *auditor) purges() error {
 	due := uint64(0)
 	err := a.every(codec.PurgeBucket, "", func(key string, value []byte) error {
+		if key[:1] == codec.PurgeTables && !a.Cursor(codec.TablesBucket, key[1:]).First() {
+			a.find("the tables of %q are marked as dropped, but have no entries", key[1:])
+		}
 		if key[:1] == codec.PurgeDue {
 			due += codec.PairHash(a.digest, codec.PurgeBucket, key, value)
 		}

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"sync"
 )
 
 const (
@@ -19,6 +20,8 @@ const (
 	// at a time. It does its own readahead, because the kernel's may be turned off for the file.
 	maxGap    = 8
 	maxWindow = 64
+	// parallelReads is the number of scattered pages that are read at a time.
+	parallelReads = 32
 	// noFreelist is the value in a meta page which says that no list of free pages is stored. bbolt then
 	// finds the free pages by scanning the file.
 	noFreelist = math.MaxUint64
@@ -35,6 +38,8 @@ type File struct {
 	// window holds the pages from windowStart on that were read ahead.
 	window      []byte
 	windowStart uint64
+	// spare holds the readahead buffers of branches that are finished, for the next branches.
+	spare [][]byte
 }
 
 type bitset []uint64
@@ -43,7 +48,7 @@ func (s bitset) has(i uint64) bool { return s[i/64]&(1<<(i%64)) != 0 }
 func (s bitset) set(i uint64)      { s[i/64] |= 1 << (i % 64) }
 
 // Visitor receives the pairs of a file, bucket by bucket and in key order. The path holds the names of
-// the buckets that contain the pair.
+// the buckets that contain the pair. The key and the value are only valid during the call.
 type Visitor func(path []string, key, value []byte) error
 
 // Open finds the file's last transaction, and checks that the file is long enough for it.
@@ -82,7 +87,7 @@ func (f *File) Walk(first string, visit Visitor) error {
 			if p.elementFlags(i) != elementBucket {
 				return fmt.Errorf("pair %q outside of all buckets", key)
 			}
-			headers[string(key)] = value
+			headers[string(key)] = bytes.Clone(value)
 		}
 		return nil
 	}}
@@ -187,6 +192,12 @@ func (w *walk) page(id uint64, first []byte, depth int) error {
 }
 
 func (w *walk) branch(p page, depth int) (err error) {
+	// Each branch in progress has its own buffer, because p and its ancestors may lie in those of their parents.
+	var buffer []byte
+	if n := len(w.file.spare); n > 0 {
+		buffer, w.file.spare = w.file.spare[n-1], w.file.spare[:n-1]
+	}
+	defer func() { w.file.window, w.file.spare = nil, append(w.file.spare, buffer) }()
 	for i := 0; i < p.count() && err == nil; i++ {
 		if w.skipLeaves && w.leafDepth == depth+1 {
 			if err = w.file.use(p.child(i)); err == nil {
@@ -195,7 +206,7 @@ func (w *walk) branch(p page, depth int) (err error) {
 			continue
 		}
 		if !w.skipLeaves {
-			w.file.readAhead(p, i, maxWindow)
+			buffer = w.file.readAhead(p, i, maxWindow, buffer)
 		}
 		err = w.page(p.child(i), p.key(i), depth+1)
 	}
@@ -203,22 +214,25 @@ func (w *walk) branch(p page, depth int) (err error) {
 }
 
 // readAhead reads child i of a branch together with the following children that lie close after it,
-// up to the given number of pages.
-func (f *File) readAhead(p page, i int, pages uint64) {
+// up to the given number of pages. It reads into buffer, and returns that or a larger one.
+func (f *File) readAhead(p page, i int, pages uint64, buffer []byte) []byte {
 	size, first := f.meta.pageSize(), p.child(i)
 	if first-f.windowStart < uint64(len(f.window))/size {
-		return
+		return buffer
 	}
 	last := first
 	for i++; i < p.count() && p.child(i)-last <= maxGap && p.child(i)-first < pages; i++ {
 		last = p.child(i)
 	}
 	if first < last && last < f.meta.high() {
-		f.window, f.windowStart = make([]byte, (last+1-first)*size), first
+		length := int((last + 1 - first) * size)
+		buffer = slices.Grow(buffer[:0], length)
+		f.window, f.windowStart = buffer[:length], first
 		if _, err := f.file.ReadAt(f.window, int64(first*size)); err != nil {
 			f.window = nil // ignore the error; it will occur again when the page itself is read
 		}
 	}
+	return buffer
 }
 
 // readPages returns n consecutive pages, starting at the given page id.
@@ -313,33 +327,46 @@ func (f *File) CheckFreelist() error {
 	if p.flags() != pageFreelist || count > uint64(len(ids)/8) {
 		return errors.New("list of free pages is invalid")
 	}
+	var suspects []overlap
 	last := uint64(1)
 	for i := range count {
 		id := order.Uint64(ids[8*i:])
 		if id <= last || id >= f.meta.high() || f.used.has(id) {
 			return fmt.Errorf("page %d is wrongly listed as free", id)
 		}
-		if err := f.checkNotOverflow(id, last); err != nil {
-			return err
+		leaf := id - 1
+		for leaf > last && !f.used.has(leaf) {
+			leaf--
+		}
+		if f.unread.has(leaf) {
+			suspects = append(suspects, overlap{leaf, id})
 		}
 		last = id
 	}
-	return nil
+	return f.checkNoOverlap(suspects)
 }
 
-// checkNotOverflow checks that a free page is not an overflow page of a leaf that WalkBranches has skipped.
-// It only needs to look at leaves that begin after previousFree, the previous free page.
-func (f *File) checkNotOverflow(id, previousFree uint64) error {
-	leaf := id - 1
-	for leaf > previousFree && !f.used.has(leaf) {
-		leaf--
+// overlap names a leaf that WalkBranches has skipped, and the next free page, which the leaf's overflow pages
+// must not reach.
+type overlap struct{ leaf, free uint64 }
+
+// checkNoOverlap reads the header of each leaf. A busy file has thousands of them, at scattered places, so
+// it reads several at a time.
+func (f *File) checkNoOverlap(suspects []overlap) error {
+	var errs [parallelReads]error
+	var readers sync.WaitGroup
+	for reader := range min(len(suspects), parallelReads) {
+		readers.Go(func() {
+			for i := reader; i < len(suspects) && errs[reader] == nil; i += parallelReads {
+				s := suspects[i]
+				p, err := f.readFirst(s.leaf)
+				if err == nil && s.leaf+p.overflow() >= s.free {
+					err = fmt.Errorf("page %d is listed as free, but belongs to page %d", s.free, s.leaf)
+				}
+				errs[reader] = err
+			}
+		})
 	}
-	if !f.unread.has(leaf) {
-		return nil
-	}
-	p, err := f.readFirst(leaf)
-	if err == nil && leaf+p.overflow() >= id {
-		err = fmt.Errorf("page %d is listed as free, but belongs to page %d", id, leaf)
-	}
-	return err
+	readers.Wait()
+	return cmp.Or(errs[:]...)
 }

@@ -171,7 +171,7 @@ func (c *Cursor) push(p page, index int) {
 func (c *Cursor) child(p page, i int) page {
 	t := c.bucket.tx
 	if t.file != nil && c.Ahead > 0 && t.branches[p.child(i)] == nil {
-		t.file.readAhead(p, i, min(c.Ahead/t.pageSize+2, maxWindow))
+		t.file.readAhead(p, i, min(c.Ahead/t.pageSize+2, maxWindow), nil)
 	}
 	return t.node(p.child(i), p.key(i))
 }

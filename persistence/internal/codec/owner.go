@@ -19,6 +19,8 @@ func OwnerOf(b Bucket, key string) (hash uint64, owned bool) {
 		key = key[min(len(key), 1+NumberSize):]
 	case b == PurgeBucket && strings.HasPrefix(key, PurgeLane):
 		key = key[len(PurgeLane):]
+	case b == PurgeBucket && strings.HasPrefix(key, PurgeTables):
+		key = key[len(PurgeTables):]
 	case b == PurgeBucket:
 		return 0, false
 	case b == IndexesBucket:

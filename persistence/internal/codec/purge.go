@@ -25,6 +25,8 @@ const (
 	PurgeDue = "d"
 	// PurgeLane is followed by the key of a lane that is closing, or whose destination has asked to close it.
 	PurgeLane = "l"
+	// PurgeTables is followed by the name of a deleted entity whose table entries are not all removed yet.
+	PurgeTables = "e"
 	// PurgeFence is the prefix of the keys that FenceKey builds. The value is a fence: the lowest stamp with
 	// which a delivery may begin a lane. A delivery with a lower stamp may be a late duplicate for a lane
 	// whose applied mark was removed.

@@ -1,6 +1,8 @@
 package machine
 
 import (
+	"math"
+
 	"writ/internal/format"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/logentry"
@@ -14,6 +16,9 @@ func (sm *Machine) commit(c *logentry.Commit) {
 	v := p.value
 	v.Version += 1 + c.FurtherVersions
 	v.Sequence += uint64(len(c.Events))
+	if changesTables(c) {
+		sm.continueDrop(math.MaxInt)
+	}
 	statePut := false
 	for i := range c.Mutations {
 		m := &c.Mutations[i]
@@ -110,23 +115,6 @@ func (sm *Machine) putKey(c *logentry.Commit) {
 func (sm *Machine) eventKey(lane string, sequence uint64) string {
 	sm.key = codec.AppendNumber(append(sm.key[:0], lane...), sequence)
 	return string(sm.key)
-}
-
-// dropTables deletes all table entries of the entity in sm.plan. The work is bounded, because the leader
-// limits the number of those entries.
-func (sm *Machine) dropTables() {
-	v := sm.view
-	var keys []string // collected first, because a write invalidates the cursor
-	c := v.Cursor(codec.TablesBucket, string(sm.plan.name))
-	for ok := c.First(); ok; ok = c.Next() {
-		keys = append(keys, c.Key())
-	}
-	for _, key := range keys {
-		sm.delete(codec.TablesBucket, key, v.Probe(codec.TablesBucket, key))
-	}
-	if len(keys) > 0 {
-		v.NoteGap(string(sm.plan.name), keys[0])
-	}
 }
 
 // indexTimer updates the index of due times when a timer changes. The parameters "old" and "now" are the

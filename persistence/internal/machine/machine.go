@@ -53,15 +53,6 @@ func New(hooks Hooks) *Machine { return &Machine{hooks: hooks, digest: xxhash.Ne
 // bytes must not change until Apply has returned.
 func (sm *Machine) Decode(entry []byte) error { return sm.entry.Decode(entry) }
 
-// Deletions yields the encoded names of the entities that the decoded entry asks to delete.
-func (sm *Machine) Deletions(yield func(name string) bool) {
-	for i := range sm.entry.Records {
-		if c := &sm.entry.Records[i].Commit; c.Tombstone && !yield(string(codec.AppendName(nil, c.Entity))) {
-			return
-		}
-	}
-}
-
 // Apply writes the effects of the decoded entry to the view. It returns one result per record: nil if
 // the record took effect, or the reason why it was refused. It panics if the file is corrupt.
 func (sm *Machine) Apply(v *shardfile.View, index, term uint64) []error {

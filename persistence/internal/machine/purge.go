@@ -88,6 +88,11 @@ func (sm *Machine) purge(r *logentry.Purge) error {
 	case recordv1.Purge_CLOSE_LANE:
 		sm.closeLane(lane, r.Number)
 		return nil
+	case recordv1.Purge_REMOVE_ENTRIES:
+		if sm.Header.Format >= format.DroppedTables {
+			sm.continueDrop(dropStep)
+			return nil
+		}
 	case recordv1.Purge_REMOVE_MARK:
 		return sm.removeMark(lane, r)
 	case recordv1.Purge_REMOVE_LANE:

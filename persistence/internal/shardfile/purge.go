@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 
 	"writ/persistence/internal/codec"
+	recordv1 "writ/proto/writ/record/v1"
 )
 
 // PurgeTotals returns the sums of the counters of all purged entities, lanes and applied marks.
@@ -51,4 +52,10 @@ func (v *View) LaneFloor(stateKey string) uint64 {
 		return 0
 	}
 	return record.Sequence
+}
+
+// TablesDropped reports whether the table entries under an encoded entity name are left from the entity's
+// deletion. Readers must ignore such entries. The header must be that of the view's content.
+func (v *View) TablesDropped(header *recordv1.ShardMeta, name string) bool {
+	return codec.HashOf(header, codec.PurgeBucket) != 0 && v.Get(codec.PurgeBucket, codec.PurgeTables+name).Exists()
 }

@@ -216,7 +216,9 @@ type SubmitRequest struct {
 	// Only in SubmitStream.
 	Control *StreamControl `protobuf:"bytes,9,opt,name=control,proto3" json:"control,omitempty"`
 	// The tenant of this command. It overrides the tenant of the call or stream.
-	Tenant        *string `protobuf:"bytes,10,opt,name=tenant,proto3,oneof" json:"tenant,omitempty"`
+	Tenant *string `protobuf:"bytes,10,opt,name=tenant,proto3,oneof" json:"tenant,omitempty"`
+	// Allows the command to be one that its kind declares private. It needs the permission "repair".
+	Private       bool `protobuf:"varint,120,opt,name=private,proto3" json:"private,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -319,6 +321,13 @@ func (x *SubmitRequest) GetTenant() string {
 		return *x.Tenant
 	}
 	return ""
+}
+
+func (x *SubmitRequest) GetPrivate() bool {
+	if x != nil {
+		return x.Private
+	}
+	return false
 }
 
 // SubmitResponse is the outcome of a command.
@@ -903,7 +912,7 @@ const file_writ_v1_entity_proto_rawDesc = "" +
 	"\x14writ/v1/entity.proto\x12\awrit.v1\x1a\x19google/protobuf/any.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17google/rpc/status.proto\"/\n" +
 	"\tEntityRef\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x0e\n" +
-	"\x02id\x18\x02 \x01(\tR\x02id\"\xb9\x03\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\"\xd3\x03\n" +
 	"\rSubmitRequest\x12*\n" +
 	"\x06entity\x18\x01 \x01(\v2\x12.writ.v1.EntityRefR\x06entity\x12'\n" +
 	"\x0fidempotency_key\x18\x02 \x01(\tR\x0eidempotencyKey\x12.\n" +
@@ -916,7 +925,8 @@ const file_writ_v1_entity_proto_rawDesc = "" +
 	"\x15idempotency_key_bytes\x18\b \x01(\fR\x13idempotencyKeyBytes\x120\n" +
 	"\acontrol\x18\t \x01(\v2\x16.writ.v1.StreamControlR\acontrol\x12\x1b\n" +
 	"\x06tenant\x18\n" +
-	" \x01(\tH\x01R\x06tenant\x88\x01\x01B\r\n" +
+	" \x01(\tH\x01R\x06tenant\x88\x01\x01\x12\x18\n" +
+	"\aprivate\x18x \x01(\bR\aprivateB\r\n" +
 	"\v_if_versionB\t\n" +
 	"\a_tenant\"\xa2\x02\n" +
 	"\x0eSubmitResponse\x12*\n" +

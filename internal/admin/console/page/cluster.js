@@ -2,8 +2,9 @@
 import {caller, get} from "./api.js";
 import {repairButton} from "./repair.js";
 import {ranges, splits} from "./splits.js";
-import {badge, capital, count, field, filters, h, heading, href, link, nameOf, note, section, table, when} from "./parts.js";
+import {badge, capital, count, field, figure, filters, h, heading, href, link, nameOf, note, section, table, when} from "./parts.js";
 import {problems} from "./projections.js";
+import {ago} from "./storage.js";
 
 export function concerns(list) {
   const open = (text, view, params) => h("a.button", {href: href(view, params)}, text);
@@ -15,7 +16,6 @@ export function concerns(list) {
     c.paused && repairButton("resume", c.paused))));
 }
 
-const figure = (name, value) => h("div.card", h("span.quiet", name), h("strong", value));
 const share = (list, good) => `${list.filter(good).length} of ${list.length}`;
 
 export const overview = {
@@ -32,10 +32,11 @@ export const overview = {
         figure("Nodes up", share(o.nodes, (n) => n.state !== "down")),
         figure("Healthy shards", link("shards", {}, share(o.shards, (s) => s.state === "healthy"))),
         figure("Events waiting", link("effects", {}, o.waiting.toLocaleString("en"), o.partial && " or more")),
+        figure("Last backup", link("storage", {}, ago(o.backup))),
         figure("The guarantee", o.held ? "Holds" : "Degraded")),
       section("Nodes", table(["Node", "State", "Zone", "Replicas", "Leads"], o.nodes.map((n) => [n.name, badge(n.state), n.zone || "none", n.replicas, count(n.leads, "shard")]))),
       o.definitions && section("Sinks and sources", table(["Name", "State", "Type", "Target"], o.definitions.map((d) =>
-        [d.class === "sink" ? link("effects", {to: d.name}, d.name) : d.name, badge(d.state), `${d.type} ${d.class}`, d.target]))),
+        [d.class === "sink" ? link("effects", {to: d.name}, d.name) : link("source", {source: d.name}, d.name), badge(d.state), `${d.type} ${d.class}`, d.target]))),
     ];
   },
 };

@@ -1,6 +1,7 @@
 // The search for entities, and one entity with its history.
 import {caller, get, may} from "./api.js";
-import {badge, choose, empty, entityLink, facts, failure, field, filters, h, heading, link, nameOf, note, section, table, when} from "./parts.js";
+import {journalsOf} from "./journals.js";
+import {badge, check, choose, empty, entityLink, facts, failure, field, filters, h, heading, hidden, link, nameOf, note, section, shortType, table, when} from "./parts.js";
 
 export const entities = {
   title: "Entities",
@@ -13,8 +14,7 @@ export const entities = {
     offer(params.kind);
     return [heading("Entities"), filters("entities", "Search",
       choose("Kind", "kind", params, "All kinds", Object.keys(caller.kinds), {onchange: (event) => offer(event.target.value)}),
-      field("ID prefix", "prefix", params), indexes, field("Tenant", "tenant", params),
-      h("label.check", h("input", {type: "checkbox", name: "deleted", checked: !!params.deleted}), "Include deleted"))];
+      field("ID prefix", "prefix", params), indexes, hidden({tenant: params.tenant}), check("Include deleted", "deleted", params))];
   },
   async body(params) {
     const found = (await get("entities", params)).filter((page) => page.entities.length || page.next);
@@ -36,7 +36,7 @@ export const entity = {
     return [
       heading(entity, [`Tenant ${tenant}`, may("view") && [" · ", link("explain", {tenant, entity}, "Explain this entity")]]),
       Array.isArray(queries) && queries.length > 0 && filters("entity", "Ask",
-        Object.entries({tenant, entity}).map(([name, value]) => h("input", {type: "hidden", name, value})),
+        hidden({tenant, entity}),
         choose("Query", "query", params, "None", queries), field("Its fields as JSON", "data", params, {placeholder: "{}"})),
     ];
   },
@@ -54,11 +54,12 @@ export const entity = {
         note(`Its lane to ${nameOf(l.entity)} is ${laneState(l)}. `, forOperators("lane", {from: entity, to: nameOf(l.entity)}, "See why"))),
       answer,
       section(`State at version ${version}`, h("div.card", deleted ? badge("deleted") : h("pre", state), facts(history.indexes))),
+      journalsOf(entity).length > 0 && section("Journals", table(["Journal"], journalsOf(entity).map((journal) => [link("journal", {tenant, entity, journal}, journal)]))),
       list("Tables", "tables", ["Table"], (name) => [link("entity", {tenant, entity, table: name}, name)]),
       opened && section(`Table ${opened}`, table(["Key", "Value"], entries.map((e) => [e.key, h("code.brief", e.value)]), "It has no entries here."),
         next && h("p.more", link("entity", {tenant, entity, table: opened, from: next}, "Next page"))),
       list("Commands whose keys are remembered", "commands", ["When", "Command", "Key", "Outcome", "Version", ""], (c) => [
-        when(c.accepted_at), c.type, c.key || `${c.key_bytes} (base64)`, outcome(c), c.version,
+        when(c.accepted_at), shortType(c.type), c.key || `${c.key_bytes} (base64)`, outcome(c), c.version,
         c.key && forOperators("explain", {entity, key: c.key, command: c.type}, "Show trace")]),
       history.commands_sampled && note("This entity has too many keys to scan: recent commands may be missing here."),
       list("Outgoing events", "outgoing", ["To", "State", "Emitted", "Waiting", ""], (l) => [

@@ -1,6 +1,6 @@
 // The way of a key or an event, as a picture. The node has walked it.
 import {get} from "./api.js";
-import {badge, count, empty, entityLink, field, filters, h, heading, href, nameOf, section, tone} from "./parts.js";
+import {badge, count, empty, entityLink, field, filters, h, heading, hidden, href, nameOf, section, tone} from "./parts.js";
 
 const roles = {command: "Command with the key", event: "Event", sink: "Sink", receiver: "External call, with the id"};
 const unfoldedMost = 4;
@@ -44,7 +44,7 @@ export const explain = {
   top: (params) => [
     heading("Explain", "What happened to a command or an event, and what it is waiting for."),
     filters("explain", "Show trace", field("Entity", "entity", params, {placeholder: "kind/id", required: true}),
-      field("Idempotency key", "key", params), field("Or event number", "event", params), field("Tenant", "tenant", params)),
+      field("Idempotency key", "key", params), field("Or event number", "event", params), hidden({tenant: params.tenant})),
   ],
   async body(params) {
     if (!params.entity) return empty("Enter an entity. If you do not know the key, find the entity first: its page lists its commands.");

@@ -4,15 +4,28 @@
 // The body of a live view is asked for again while the tab is in sight.
 import {activity, network} from "./activity.js";
 import {caller, get, may, mayRepair, token} from "./api.js";
+import {apps} from "./apps.js";
 import {orders, overview, shards} from "./cluster.js";
+import {commands} from "./commands.js";
 import {effects, lane} from "./effects.js";
 import {entities, entity} from "./entities.js";
 import {explain} from "./explain.js";
+import {job, jobs} from "./jobs.js";
+import {journal} from "./journals.js";
 import {badge, entityView, failure, field, fill, form, go, h, heading, href, notify, when} from "./parts.js";
 import {projections} from "./projections.js";
+import {source, sources} from "./sources.js";
+import {storage, tenants} from "./storage.js";
+import {timers} from "./timers.js";
 
-const views = new Map(Object.entries({overview, activity, shards, network, entities, entity, projections, explain, effects, lane, orders}));
-const [header, main, footer, dialog] = ["header", "main", "footer", "dialog"].map((name) => document.querySelector(name));
+const groups = {
+  "": {overview},
+  "Application": {entities, entity, commands, journal, projections, tenants, apps},
+  "Work": {effects, lane, explain, timers, sources, source, jobs, job},
+  "Cluster": {activity, shards, network, storage, orders},
+};
+const views = new Map(Object.values(groups).flatMap(Object.entries));
+const [header, menu, main, footer, dialog] = ["header", "#menu", "main", "footer", "dialog"].map((name) => document.querySelector(name));
 const pause = 5000;
 
 let turn = 0; // an answer to an earlier question must not replace a later one
@@ -28,6 +41,7 @@ function signIn(error) {
   dialog.close();
   notify("");
   fill(header, h("div.bar", brand()));
+  fill(menu);
   fill(footer);
   fill(main, form("card.sign-in", (given) => { token.set(given.token); show(); },
     heading("Sign in", "This cluster requires a token. It is kept until you close this tab."),
@@ -45,11 +59,27 @@ function find(text, tenant) {
   else go("entities", {tenant, prefix: text});
 }
 
-function frame(current, params) {
+// switcher opens the current list for another tenant. It suggests the tenants that are known without reading a shard.
+function switcher(current, tenant) {
+  const {who} = caller, known = h("datalist", {id: "tenants"});
+  const suggest = (names) => fill(known, [...new Set([who.tenant, ...who.tenants, ...names])].filter((name) => name !== "*").map((value) => h("option", {value})));
+  const ask = () => may("view") && get("tenants", {load_only: 1}).then(({tenants}) => suggest(tenants.map((t) => t.tenant)), () => {}); // any name can still be typed
+  suggest([]);
+  const input = h("input", {name: "tenant", placeholder: tenant, autocapitalize: "off", autocomplete: "off", spellcheck: false, required: true, onfocus: ask});
+  input.setAttribute("list", known.id);
+  return form("switcher", (chosen) => go(current, chosen), h("label.check", "Tenant", input), known);
+}
+
+function frame(current, view, params) {
   const {who} = caller;
-  const tabs = [...views].filter(([, view]) => !view.under && (may("view") || view.forClients && may("read") || view.forOperate && may("operate")));
+  const offered = ([, view]) => !view.under && (may("view") || view.forClients && may("read") || view.forOperate && may("operate"));
+  const tenant = params.tenant !== who.tenant && params.tenant; // the choice stays while you move between views
+  fill(menu, Object.entries(groups).map(([title, group]) => {
+    const links = Object.entries(group).filter(offered).map(([name, view]) => h("a", {href: href(name, {tenant}), ariaCurrent: name === current ? "page" : null}, view.title));
+    return links.length > 0 && h("nav", {ariaLabel: title || "Start"}, title && h("small", title), links);
+  }));
   fill(header, h("div.bar", brand(),
-    h("nav", tabs.map(([name, view]) => h("a", {href: href(name), ariaCurrent: name === current ? "page" : null}, view.title))),
+    view.ofTenant && (may("view") || who.tenants.length > 0) && switcher(current, params.tenant),
     form("find", ({text}) => find(text, params.tenant ?? who.tenant),
       h("input", {name: "text", type: "search", placeholder: "Find an id or kind/id", ariaLabel: "Find", ariaKeyShortcuts: "/", autocapitalize: "off"})),
     h("div.who", !who.open && h("span", who.name), !mayRepair("lanes") && !mayRepair("definitions") && badge("read-only"),
@@ -63,6 +93,7 @@ async function show() {
   notify("");
   try {
     if (!caller.who) Object.assign(caller, await get("caller"));
+    else get("caller").then(({who, ...rest}) => who.name === caller.who?.name && Object.assign(caller, rest), () => {}); // a deploy changes the kinds
   } catch (error) {
     if (mine !== turn) return;
     if (error.status === 401) return signIn(error);
@@ -78,7 +109,7 @@ async function show() {
   if (view.ofTenant) params.tenant ||= caller.who.tenant;
   shown = {view, params, body: h("div", h("p.quiet", "Loading…"))};
   document.title = `${view.title} · Writ`;
-  frame(view.under ?? name, params);
+  frame(view.under ?? name, view, params);
   fill(main, view.top(params), shown.body).focus({preventScroll: true});
   scrollTo(0, 0);
   await load();
@@ -125,6 +156,6 @@ addEventListener("refresh", () => load(500)); // what was fixed moves on at once
 addEventListener("keydown", (event) => {
   if (event.key !== "/" || event.target.matches("input, select") || dialog.open) return;
   event.preventDefault();
-  header.querySelector("input")?.focus();
+  header.querySelector(".find input")?.focus();
 });
 show();

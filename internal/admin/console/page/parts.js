@@ -22,7 +22,8 @@ export function h(name, ...children) {
 export const href = (view, params = {}) => "#/" + view + query(params);
 export const link = (view, params, ...text) => h("a", {href: href(view, params)}, text);
 export const nameOf = (ref) => ref.kind + "/" + ref.id;
-export const count = (n, noun) => `${Number(n).toLocaleString("en")} ${noun}${Number(n) === 1 ? "" : "s"}`;
+export const count = (n, noun) => `${number(n)} ${noun}${Number(n) === 1 ? "" : "s"}`;
+export const number = (n = 0) => Number(n).toLocaleString("en");
 export const capital = (text) => text[0].toUpperCase() + text.slice(1);
 export const refresh = () => dispatchEvent(new Event("refresh"));
 export const notify = (text) => fill(document.getElementById("notice"), text);
@@ -38,7 +39,7 @@ export const entityLink = (tenant, entity) => link(entityView(entity), {tenant, 
 
 const tones = {
   good: /^(healthy|active|ready|confirmed|executed|taken|OK)$/,
-  bad: /down|parked|unknown|refused|not ready|missing/,
+  bad: /down|parked|unknown|refuse|not ready|missing/,
   warn: /degraded|draining|paused|delayed|rejected|open/,
 };
 export const tone = (state = "") => Object.keys(tones).find((name) => tones[name].test(state)) ?? "plain";
@@ -51,6 +52,18 @@ export function when(at) {
   return h("time", {title: date.toString()}, date.toISOString().slice(0, 19).replace("T", " ") + " UTC");
 }
 
+export function size(bytes = 0) {
+  const unit = Math.min(4, Math.max(0, Math.floor(Math.log2(bytes) / 10)));
+  return unit ? `${(bytes / 1024 ** unit).toFixed(1)} ${" KMGT"[unit]}iB` : `${bytes} B`;
+}
+
+export function age(seconds) {
+  const [length, unit] = [[86400, "day"], [3600, "hour"], [60, "minute"]].find(([length]) => seconds >= 2 * length) ?? [1, "second"];
+  return count(Math.max(0, Math.floor(seconds / length)), unit);
+}
+
+export const shortType = (type) => h("span", {title: type}, type.split(".").at(-1));
+export const figure = (name, value, more) => h("div.card", h("span.quiet", name), h("strong", value), more && h("small", more));
 export const heading = (title, about) => h("div.heading", h("h1", title), about && h("p.quiet", about));
 export const section = (title, ...content) => h("section", h("h2", title), content);
 export const note = (...text) => h("p.note", text);
@@ -74,6 +87,9 @@ export const field = (label, name, params, more = {}) =>
 
 export const choose = (label, name, params, none, values, more = {}) =>
   h("label", label, h("select", {name, ...more}, ["", ...values].map((value) => h("option", {value, defaultSelected: value === params[name]}, value || none))));
+
+export const check = (label, name, params) => h("label.check", h("input", {type: "checkbox", name, checked: !!params[name]}), label);
+export const hidden = (params) => Object.entries(params).map(([name, value]) => h("input", {type: "hidden", name, value}));
 
 export function form(name, submit, ...content) {
   const onsubmit = (event) => {

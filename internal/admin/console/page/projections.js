@@ -1,6 +1,6 @@
 // The read models of a tenant, and their rebuilds.
 import {get} from "./api.js";
-import {badge, failure, field, filters, heading, link, note, table} from "./parts.js";
+import {badge, failure, heading, link, note, table} from "./parts.js";
 
 const shades = {CURRENT: "good", STUCK: "bad", INCOMPLETE: "bad"};
 const progress = (p) => p.behind ? `${(p.entities - p.behind).toLocaleString("en")} of ${p.entities.toLocaleString("en")} entities done` : "";
@@ -14,7 +14,7 @@ export const projections = {
   forClients: true,
   ofTenant: true,
   live: true,
-  top: (params) => [heading("Read models", "Kinds that are computed from journals."), filters("projections", "Show", field("Tenant", "tenant", params))],
+  top: () => heading("Read models", "Kinds that are computed from journals."),
   async body({tenant}) {
     const all = await get("projections", {tenant});
     return [

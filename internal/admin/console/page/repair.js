@@ -1,9 +1,9 @@
-// The dialog for replay, resume, skip and settle. The node builds the preview, and gets back the chosen operation.
+// The dialog for replay, resume, skip, settle and retry. The node builds the preview, and gets back the chosen operation.
 import {caller, get, mayRepair, post, query} from "./api.js";
 import {badge, capital, count, facts, failure, fill, form, h, note, notify, refresh, table, when} from "./parts.js";
 
 const dialog = document.querySelector("dialog");
-const done = {replay: "Replayed", skip: "Skipped", settle: "Settled", resume: "Resumed"};
+const done = {replay: "Replayed", skip: "Skipped", settle: "Settled", resume: "Resumed", retry: "Retried"};
 
 export const callFacts = (call) => facts({
   "ID at the receiver": h("code", call.event_id),
@@ -15,6 +15,14 @@ export const callFacts = (call) => facts({
 export const eventCard = (row, more) => h("div.card",
   h("div.line", h("p", h("strong", row.type || "Skipped by an operator"), h("span.quiet", ` · row ${row.row} · `, when(row.at))), more),
   row.payload && h("pre", row.payload));
+
+// problemCells shows a source's problem. One whose outcome is unknown must never look as if it had no effect.
+export const problemCells = (p) => [
+  [p.number, h("p.quiet", when(p.at))], p.record,
+  p.now === "open" ? [badge(p.was, p.was === "unknown" ? "bad" : "warn"), h("p.quiet", p.was === "unknown" ? "May have taken effect" : "No effect", !p.retryable && "; no copy to retry")]
+    : [badge(p.now), h("p.quiet", "Was ", p.was)],
+  [p.reason, p.content && h("details", h("summary", "Content"), h("pre", p.content))],
+];
 
 export const repairButton = (action, params, text = capital(action)) =>
   h("button", {value: action + query(params), onclick: () => ask(action, params)}, text + "…");
@@ -35,6 +43,7 @@ async function ask(action, params) {
     tell(box, p.title, h("p.quiet", "This is a preview. Nothing has been changed."),
       table(["From", "To", "Tenant", "State", "Events", ...p.rows ? [] : ["Why"]],
         p.lanes?.map((l) => [l.from, l.to, l.tenant, badge(l.state), l.waiting, ...p.rows ? [] : [l.reason]])),
+      table(["Problem", "Record", "Outcome", "Why"], p.problems?.map(problemCells)),
       p.rows?.map((row) => eventCard(row)), p.call && callFacts(p.call), p.notes?.map((text) => note(text)),
       p.choices ? choices(box, action, p) : [note(`There is nothing to ${action} now.`), closer("Close")]);
   } catch (error) {
@@ -60,12 +69,12 @@ async function order(box, action, what) {
     tell(box, title, content, closer("Close"));
   };
   try {
-    const result = await post("repair", what);
+    const result = await post("repair", what), noun = what.problems ? "record" : "lane";
     if (result.failed.length) {
-      fail(`${done[action]} ${result.done} of ${count(what.lanes.length, "lane")}`, result.failed.map((text) => failure(text)));
+      fail(`${what.problems ? "Resolved" : done[action]} ${result.done} of ${count(result.done + result.failed.length, noun)}`, result.failed.map((text) => failure(text)));
     } else {
       if (box.isConnected) dialog.close();
-      notify(`${done[action]}${result.done > 1 ? " " + count(result.done, "lane") : ""}. This page will show the result.`);
+      notify(`${done[action]}${result.done > 1 ? " " + count(result.done, noun) : ""}. This page will show the result.`);
     }
   } catch (error) {
     fail(error.status < 500 ? "The operation was refused" : "The outcome of the operation is unknown", failure(error.message));

@@ -1,9 +1,15 @@
 package raftlog
 
 import (
+	"encoding/json"
 	"maps"
 	"time"
+
+	"github.com/cockroachdb/pebble/v2"
 )
+
+// restoredHoldLife is how long a hold lasts after a restart, unless its backup renews it.
+const restoredHoldLife = time.Minute
 
 // maxHeldLogs limits the entries that backups can retain to this multiple of the log's usual size limit.
 // Without the limit, a backup that keeps renewing its Hold but makes no progress could fill the disk.
@@ -32,13 +38,44 @@ func (l *Log) HoldsForChild(first uint64) map[string]Hold {
 // that needs them, and the call replaces that holder's previous Hold. An index of 0 releases the Hold.
 func (l *Log) Keep(holder string, first uint64, life time.Duration) {
 	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.kept == nil {
-		l.kept = map[string]Hold{}
-	}
-	now := time.Now()
-	l.kept[holder] = Hold{first, now.Add(life)}
+	l.kept[holder] = Hold{first, time.Now().Add(life)}
+	l.mu.Unlock()
+	l.SaveHolds()
+}
+
+// SaveHolds forgets the holds that have ended, and stores the others if a holder has come or gone. A restart
+// then does not expose the entries that a backup needs. The write is not synced, because it only has to be
+// durable before the entries that follow it.
+func (l *Log) SaveHolds() {
+	l.saving.Lock()
+	defer l.saving.Unlock()
+	now, holds := time.Now(), map[string]uint64{}
+	l.mu.Lock()
 	maps.DeleteFunc(l.kept, func(_ string, k Hold) bool { return k.first == 0 || now.After(k.until) })
+	for holder, k := range l.kept {
+		holds[holder] = k.first
+	}
+	l.mu.Unlock()
+	if maps.EqualFunc(holds, l.saved, func(_, _ uint64) bool { return true }) {
+		return
+	}
+	l.node.must("store holds", func() error {
+		encoded, err := json.Marshal(holds)
+		if err != nil {
+			return err
+		}
+		return l.node.db.Set(l.key.stable([]byte(stableHolds)), encoded, pebble.NoSync)
+	})
+	l.saved = holds
+}
+
+// restoreHolds loads the holds that SaveHolds has stored. Their indexes may be old, so they can retain more
+// than the backups need until those renew them.
+func (l *Log) restoreHolds() {
+	_ = json.Unmarshal(l.Value(stableHolds), &l.saved) // without the value, there are no holds
+	for holder, first := range l.saved {
+		l.kept[holder] = Hold{max(first, l.first), time.Now().Add(restoredHoldLife)}
+	}
 }
 
 // firstHeld returns the first entry that a backup needs, or the given index if that is lower. The caller

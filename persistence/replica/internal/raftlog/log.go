@@ -35,11 +35,14 @@ type Log struct {
 	pinned      uint64
 	pinnedUntil time.Time
 	kept        map[string]Hold // the entries that each backup still needs, by the name of the holder
+
+	saving sync.Mutex        // serializes SaveHolds, and guards saved
+	saved  map[string]uint64 // the stored value of stableHolds
 }
 
 // Log opens one replica's log. A limit other than 0 is the size above which [Log.Oversize] is signalled.
 func (l *Store) Log(key Key, limit int64) *Log {
-	log := &Log{node: l, key: key, limit: limit, oversize: make(chan struct{}, 1)}
+	log := &Log{node: l, key: key, limit: limit, oversize: make(chan struct{}, 1), kept: map[string]Hold{}}
 	l.must("find log", func() error {
 		it, err := l.db.NewIter(&pebble.IterOptions{LowerBound: key.log(0), UpperBound: key.end()})
 		if err != nil {
@@ -53,6 +56,7 @@ func (l *Store) Log(key Key, limit int64) *Log {
 		}
 		return it.Close()
 	})
+	log.restoreHolds()
 	return log
 }
 

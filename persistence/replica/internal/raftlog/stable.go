@@ -40,6 +40,10 @@ const (
 	// nanoseconds. They are used to remove entries by age.
 	stableAgeIndex = "writ/age-index"
 	stableAgeTime  = "writ/age-time"
+	// stableHolds has the first index that each backup needed when the set of backups last changed, as JSON.
+	stableHolds = "writ/holds"
+	// stableAge is how long the replica has run since stableAgeTime, in nanoseconds.
+	stableAge = "writ/age"
 )
 
 func (l *Log) setVote(b *pebble.Batch, v consensus.Vote) {
@@ -176,9 +180,15 @@ func (l *Log) Committed() uint64 { return l.number(stableCommitted) }
 // LastInstalled returns the index of the last snapshot that was installed, or 0.
 func (l *Log) LastInstalled() uint64 { return l.number(stableInstalled) }
 
-// AgeMark returns the index and the time, in Unix nanoseconds, that [Log.SetAgeMark] stored last.
-func (l *Log) AgeMark() (index uint64, at int64) {
-	return l.number(stableAgeIndex), int64(l.number(stableAgeTime))
+// AgeMark returns the index that [Log.SetAgeMark] has recorded, and the age that [Log.SetAge] has stored for it
+// since. marked is false if there is no mark.
+func (l *Log) AgeMark() (index uint64, age time.Duration, marked bool) {
+	return l.number(stableAgeIndex), time.Duration(l.number(stableAge)), l.number(stableAgeTime) != 0
+}
+
+// SetAge durably records the age of the current mark.
+func (l *Log) SetAge(age time.Duration) {
+	l.Put(stableAge, binary.BigEndian.AppendUint64(nil, uint64(age)))
 }
 
 // SetAgeMark durably records the log's last index together with the current time.
@@ -187,5 +197,6 @@ func (l *Log) SetAgeMark(now time.Time) {
 	b := l.node.db.NewBatch()
 	l.setNumber(b, stableAgeIndex, last)
 	l.setNumber(b, stableAgeTime, uint64(now.UnixNano()))
+	l.setNumber(b, stableAge, 0)
 	l.node.commit(b)
 }

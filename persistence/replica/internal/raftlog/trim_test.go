@@ -26,3 +26,18 @@ func TestBackupsKeepTheLogWithinBounds(t *testing.T) {
 	}
 	want(100, "when the other has let it grow too large")
 }
+
+func TestHoldsSurviveARestart(t *testing.T) {
+	t.Parallel()
+	node := openTestLog(t, t.TempDir())
+	l := testGroup(node, 1)
+	store(t, l, entries(1, 100, 1))
+	l.Keep("a", 20, time.Hour)
+	if again := testGroup(node, 1); !again.Keeps(20) || again.Keeps(19) {
+		t.Errorf("the holds after a restart are %v", again.kept)
+	}
+	l.Keep("a", 0, 0)
+	if again := testGroup(node, 1); again.Keeps(100) {
+		t.Errorf("a released hold is back: %v", again.kept)
+	}
+}

@@ -42,6 +42,7 @@ type SearchRequest struct {
 	//	*SearchRequest_Stored
 	//	*SearchRequest_Journal
 	//	*SearchRequest_Projection
+	//	*SearchRequest_Commands
 	Call          isSearchRequest_Call `protobuf_oneof:"call"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -175,6 +176,15 @@ func (x *SearchRequest) GetProjection() *v1.GetProjectionRequest {
 	return nil
 }
 
+func (x *SearchRequest) GetCommands() *SearchCommands {
+	if x != nil {
+		if x, ok := x.Call.(*SearchRequest_Commands); ok {
+			return x.Commands
+		}
+	}
+	return nil
+}
+
 type isSearchRequest_Call interface {
 	isSearchRequest_Call()
 }
@@ -207,6 +217,10 @@ type SearchRequest_Projection struct {
 	Projection *v1.GetProjectionRequest `protobuf:"bytes,31,opt,name=projection,proto3,oneof"`
 }
 
+type SearchRequest_Commands struct {
+	Commands *SearchCommands `protobuf:"bytes,140,opt,name=commands,proto3,oneof"`
+}
+
 func (*SearchRequest_List) isSearchRequest_Call() {}
 
 func (*SearchRequest_Show) isSearchRequest_Call() {}
@@ -221,6 +235,8 @@ func (*SearchRequest_Journal) isSearchRequest_Call() {}
 
 func (*SearchRequest_Projection) isSearchRequest_Call() {}
 
+func (*SearchRequest_Commands) isSearchRequest_Call() {}
+
 // UsagePlace is the position up to which a shard's storage has been counted. It is empty at the start.
 type UsagePlace struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -229,7 +245,9 @@ type UsagePlace struct {
 	// The last entity that is counted.
 	Id string `protobuf:"bytes,3,opt,name=id,proto3" json:"id,omitempty"`
 	// The first key of that entity's tables that has not been counted. It is empty if all have been.
-	Entry         []byte `protobuf:"bytes,4,opt,name=entry,proto3" json:"entry,omitempty"`
+	Entry []byte `protobuf:"bytes,4,opt,name=entry,proto3" json:"entry,omitempty"`
+	// In a count by type: the tables and types that have been counted for that entity, as "table type".
+	Seen          []string `protobuf:"bytes,130,rep,name=seen,proto3" json:"seen,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -288,6 +306,13 @@ func (x *UsagePlace) GetId() string {
 func (x *UsagePlace) GetEntry() []byte {
 	if x != nil {
 		return x.Entry
+	}
+	return nil
+}
+
+func (x *UsagePlace) GetSeen() []string {
+	if x != nil {
+		return x.Seen
 	}
 	return nil
 }
@@ -841,6 +866,7 @@ type SearchResponse struct {
 	Stored        *StoredPart             `protobuf:"bytes,11,opt,name=stored,proto3" json:"stored,omitempty"`
 	Journal       *v1.ReadJournalResponse `protobuf:"bytes,30,opt,name=journal,proto3" json:"journal,omitempty"`
 	Projection    *ProjectionPart         `protobuf:"bytes,31,opt,name=projection,proto3" json:"projection,omitempty"`
+	Commands      *CommandsPart           `protobuf:"bytes,140,opt,name=commands,proto3" json:"commands,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -966,6 +992,13 @@ func (x *SearchResponse) GetProjection() *ProjectionPart {
 	return nil
 }
 
+func (x *SearchResponse) GetCommands() *CommandsPart {
+	if x != nil {
+		return x.Commands
+	}
+	return nil
+}
+
 // ProjectionPart is one shard's part of a read model's status.
 type ProjectionPart struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1053,7 +1086,7 @@ var File_writ_node_v1_catalog_proto protoreflect.FileDescriptor
 
 const file_writ_node_v1_catalog_proto_rawDesc = "" +
 	"\n" +
-	"\x1awrit/node/v1/catalog.proto\x12\fwrit.node.v1\x1a\x1awrit/node/v1/tenants.proto\x1a\x15writ/v1/catalog.proto\"\xf3\x03\n" +
+	"\x1awrit/node/v1/catalog.proto\x12\fwrit.node.v1\x1a\x1bwrit/node/v1/commands.proto\x1a\x1awrit/node/v1/tenants.proto\x1a\x15writ/v1/catalog.proto\"\xb0\x04\n" +
 	"\rSearchRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x14\n" +
@@ -1068,14 +1101,16 @@ const file_writ_node_v1_catalog_proto_rawDesc = "" +
 	"\ajournal\x18\x1e \x01(\v2\x1b.writ.v1.ReadJournalRequestH\x00R\ajournal\x12?\n" +
 	"\n" +
 	"projection\x18\x1f \x01(\v2\x1d.writ.v1.GetProjectionRequestH\x00R\n" +
-	"projectionB\x06\n" +
-	"\x04call\"^\n" +
+	"projection\x12;\n" +
+	"\bcommands\x18\x8c\x01 \x01(\v2\x1c.writ.node.v1.SearchCommandsH\x00R\bcommandsB\x06\n" +
+	"\x04call\"s\n" +
 	"\n" +
 	"UsagePlace\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x0e\n" +
 	"\x02id\x18\x03 \x01(\tR\x02id\x12\x14\n" +
-	"\x05entry\x18\x04 \x01(\fR\x05entry\"\xd6\x01\n" +
+	"\x05entry\x18\x04 \x01(\fR\x05entry\x12\x13\n" +
+	"\x04seen\x18\x82\x01 \x03(\tR\x04seen\"\xd6\x01\n" +
 	"\vSearchUsage\x12@\n" +
 	"\atenants\x18\x01 \x03(\v2&.writ.node.v1.SearchUsage.TenantsEntryR\atenants\x12,\n" +
 	"\x04next\x18\x02 \x01(\v2\x18.writ.node.v1.UsagePlaceR\x04next\x1aW\n" +
@@ -1120,7 +1155,7 @@ const file_writ_node_v1_catalog_proto_rawDesc = "" +
 	"\fChangeCursor\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x121\n" +
-	"\x06shards\x18\x02 \x03(\v2\x19.writ.node.v1.ChangePlaceR\x06shards\"\xa5\x04\n" +
+	"\x06shards\x18\x02 \x03(\v2\x19.writ.node.v1.ChangePlaceR\x06shards\"\xde\x04\n" +
 	"\x0eSearchResponse\x12+\n" +
 	"\bentities\x18\x01 \x03(\v2\x0f.writ.v1.EntityR\bentities\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\x04R\x05count\x12+\n" +
@@ -1137,7 +1172,8 @@ const file_writ_node_v1_catalog_proto_rawDesc = "" +
 	"\ajournal\x18\x1e \x01(\v2\x1c.writ.v1.ReadJournalResponseR\ajournal\x12<\n" +
 	"\n" +
 	"projection\x18\x1f \x01(\v2\x1c.writ.node.v1.ProjectionPartR\n" +
-	"projection\"\xf3\x01\n" +
+	"projection\x127\n" +
+	"\bcommands\x18\x8c\x01 \x01(\v2\x1a.writ.node.v1.CommandsPartR\bcommands\"\xf3\x01\n" +
 	"\x0eProjectionPart\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\rR\brevision\x12\x1a\n" +
 	"\bentities\x18\x02 \x01(\x04R\bentities\x12\x16\n" +
@@ -1181,13 +1217,15 @@ var file_writ_node_v1_catalog_proto_goTypes = []any{
 	(*v1.ShowRequest)(nil),          // 15: writ.v1.ShowRequest
 	(*v1.ReadJournalRequest)(nil),   // 16: writ.v1.ReadJournalRequest
 	(*v1.GetProjectionRequest)(nil), // 17: writ.v1.GetProjectionRequest
-	(*CountStoredRequest)(nil),      // 18: writ.node.v1.CountStoredRequest
-	(*v1.Selection)(nil),            // 19: writ.v1.Selection
-	(*v1.Entity)(nil),               // 20: writ.v1.Entity
-	(*v1.ShowResponse)(nil),         // 21: writ.v1.ShowResponse
-	(*v1.ReadJournalResponse)(nil),  // 22: writ.v1.ReadJournalResponse
-	(*TenantStorage)(nil),           // 23: writ.node.v1.TenantStorage
-	(*KindStorage)(nil),             // 24: writ.node.v1.KindStorage
+	(*SearchCommands)(nil),          // 18: writ.node.v1.SearchCommands
+	(*CountStoredRequest)(nil),      // 19: writ.node.v1.CountStoredRequest
+	(*v1.Selection)(nil),            // 20: writ.v1.Selection
+	(*v1.Entity)(nil),               // 21: writ.v1.Entity
+	(*v1.ShowResponse)(nil),         // 22: writ.v1.ShowResponse
+	(*v1.ReadJournalResponse)(nil),  // 23: writ.v1.ReadJournalResponse
+	(*CommandsPart)(nil),            // 24: writ.node.v1.CommandsPart
+	(*TenantStorage)(nil),           // 25: writ.node.v1.TenantStorage
+	(*KindStorage)(nil),             // 26: writ.node.v1.KindStorage
 }
 var file_writ_node_v1_catalog_proto_depIdxs = []int32{
 	5,  // 0: writ.node.v1.SearchRequest.list:type_name -> writ.node.v1.SearchList
@@ -1197,32 +1235,34 @@ var file_writ_node_v1_catalog_proto_depIdxs = []int32{
 	3,  // 4: writ.node.v1.SearchRequest.stored:type_name -> writ.node.v1.SearchStored
 	16, // 5: writ.node.v1.SearchRequest.journal:type_name -> writ.v1.ReadJournalRequest
 	17, // 6: writ.node.v1.SearchRequest.projection:type_name -> writ.v1.GetProjectionRequest
-	12, // 7: writ.node.v1.SearchUsage.tenants:type_name -> writ.node.v1.SearchUsage.TenantsEntry
-	1,  // 8: writ.node.v1.SearchUsage.next:type_name -> writ.node.v1.UsagePlace
-	18, // 9: writ.node.v1.SearchStored.request:type_name -> writ.node.v1.CountStoredRequest
-	1,  // 10: writ.node.v1.SearchStored.after:type_name -> writ.node.v1.UsagePlace
-	13, // 11: writ.node.v1.StoredPart.kinds:type_name -> writ.node.v1.StoredPart.KindsEntry
-	1,  // 12: writ.node.v1.StoredPart.next:type_name -> writ.node.v1.UsagePlace
-	19, // 13: writ.node.v1.SearchList.selection:type_name -> writ.v1.Selection
-	6,  // 14: writ.node.v1.SearchList.after:type_name -> writ.node.v1.ListPlace
-	8,  // 15: writ.node.v1.SearchChanges.place:type_name -> writ.node.v1.ChangePlace
-	8,  // 16: writ.node.v1.ChangeCursor.shards:type_name -> writ.node.v1.ChangePlace
-	20, // 17: writ.node.v1.SearchResponse.entities:type_name -> writ.v1.Entity
-	6,  // 18: writ.node.v1.SearchResponse.last:type_name -> writ.node.v1.ListPlace
-	21, // 19: writ.node.v1.SearchResponse.show:type_name -> writ.v1.ShowResponse
-	8,  // 20: writ.node.v1.SearchResponse.place:type_name -> writ.node.v1.ChangePlace
-	2,  // 21: writ.node.v1.SearchResponse.usage:type_name -> writ.node.v1.SearchUsage
-	4,  // 22: writ.node.v1.SearchResponse.stored:type_name -> writ.node.v1.StoredPart
-	22, // 23: writ.node.v1.SearchResponse.journal:type_name -> writ.v1.ReadJournalResponse
-	11, // 24: writ.node.v1.SearchResponse.projection:type_name -> writ.node.v1.ProjectionPart
-	14, // 25: writ.node.v1.ProjectionPart.shown:type_name -> writ.node.v1.ProjectionPart.ShownEntry
-	23, // 26: writ.node.v1.SearchUsage.TenantsEntry.value:type_name -> writ.node.v1.TenantStorage
-	24, // 27: writ.node.v1.StoredPart.KindsEntry.value:type_name -> writ.node.v1.KindStorage
-	28, // [28:28] is the sub-list for method output_type
-	28, // [28:28] is the sub-list for method input_type
-	28, // [28:28] is the sub-list for extension type_name
-	28, // [28:28] is the sub-list for extension extendee
-	0,  // [0:28] is the sub-list for field type_name
+	18, // 7: writ.node.v1.SearchRequest.commands:type_name -> writ.node.v1.SearchCommands
+	12, // 8: writ.node.v1.SearchUsage.tenants:type_name -> writ.node.v1.SearchUsage.TenantsEntry
+	1,  // 9: writ.node.v1.SearchUsage.next:type_name -> writ.node.v1.UsagePlace
+	19, // 10: writ.node.v1.SearchStored.request:type_name -> writ.node.v1.CountStoredRequest
+	1,  // 11: writ.node.v1.SearchStored.after:type_name -> writ.node.v1.UsagePlace
+	13, // 12: writ.node.v1.StoredPart.kinds:type_name -> writ.node.v1.StoredPart.KindsEntry
+	1,  // 13: writ.node.v1.StoredPart.next:type_name -> writ.node.v1.UsagePlace
+	20, // 14: writ.node.v1.SearchList.selection:type_name -> writ.v1.Selection
+	6,  // 15: writ.node.v1.SearchList.after:type_name -> writ.node.v1.ListPlace
+	8,  // 16: writ.node.v1.SearchChanges.place:type_name -> writ.node.v1.ChangePlace
+	8,  // 17: writ.node.v1.ChangeCursor.shards:type_name -> writ.node.v1.ChangePlace
+	21, // 18: writ.node.v1.SearchResponse.entities:type_name -> writ.v1.Entity
+	6,  // 19: writ.node.v1.SearchResponse.last:type_name -> writ.node.v1.ListPlace
+	22, // 20: writ.node.v1.SearchResponse.show:type_name -> writ.v1.ShowResponse
+	8,  // 21: writ.node.v1.SearchResponse.place:type_name -> writ.node.v1.ChangePlace
+	2,  // 22: writ.node.v1.SearchResponse.usage:type_name -> writ.node.v1.SearchUsage
+	4,  // 23: writ.node.v1.SearchResponse.stored:type_name -> writ.node.v1.StoredPart
+	23, // 24: writ.node.v1.SearchResponse.journal:type_name -> writ.v1.ReadJournalResponse
+	11, // 25: writ.node.v1.SearchResponse.projection:type_name -> writ.node.v1.ProjectionPart
+	24, // 26: writ.node.v1.SearchResponse.commands:type_name -> writ.node.v1.CommandsPart
+	14, // 27: writ.node.v1.ProjectionPart.shown:type_name -> writ.node.v1.ProjectionPart.ShownEntry
+	25, // 28: writ.node.v1.SearchUsage.TenantsEntry.value:type_name -> writ.node.v1.TenantStorage
+	26, // 29: writ.node.v1.StoredPart.KindsEntry.value:type_name -> writ.node.v1.KindStorage
+	30, // [30:30] is the sub-list for method output_type
+	30, // [30:30] is the sub-list for method input_type
+	30, // [30:30] is the sub-list for extension type_name
+	30, // [30:30] is the sub-list for extension extendee
+	0,  // [0:30] is the sub-list for field type_name
 }
 
 func init() { file_writ_node_v1_catalog_proto_init() }
@@ -1230,6 +1270,7 @@ func file_writ_node_v1_catalog_proto_init() {
 	if File_writ_node_v1_catalog_proto != nil {
 		return
 	}
+	file_writ_node_v1_commands_proto_init()
 	file_writ_node_v1_tenants_proto_init()
 	file_writ_node_v1_catalog_proto_msgTypes[0].OneofWrappers = []any{
 		(*SearchRequest_List)(nil),
@@ -1239,6 +1280,7 @@ func file_writ_node_v1_catalog_proto_init() {
 		(*SearchRequest_Stored)(nil),
 		(*SearchRequest_Journal)(nil),
 		(*SearchRequest_Projection)(nil),
+		(*SearchRequest_Commands)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

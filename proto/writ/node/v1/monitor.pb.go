@@ -172,8 +172,12 @@ type NodeActivity struct {
 	// Why the node's answer is missing; empty if it has answered.
 	Error string `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"`
 	// The oldest first.
-	Samples       []*Sample `protobuf:"bytes,3,rep,name=samples,proto3" json:"samples,omitempty"`
-	Links         []*Link   `protobuf:"bytes,4,rep,name=links,proto3" json:"links,omitempty"`
+	Samples []*Sample `protobuf:"bytes,3,rep,name=samples,proto3" json:"samples,omitempty"`
+	Links   []*Link   `protobuf:"bytes,4,rep,name=links,proto3" json:"links,omitempty"`
+	// The free and the total bytes of the fullest disk that the node stores data on. Both are 0 if they are
+	// not known, as with nodes before version 0.4.0.
+	DiskFree      uint64 `protobuf:"varint,140,opt,name=disk_free,json=diskFree,proto3" json:"disk_free,omitempty"`
+	DiskTotal     uint64 `protobuf:"varint,141,opt,name=disk_total,json=diskTotal,proto3" json:"disk_total,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -234,6 +238,20 @@ func (x *NodeActivity) GetLinks() []*Link {
 		return x.Links
 	}
 	return nil
+}
+
+func (x *NodeActivity) GetDiskFree() uint64 {
+	if x != nil {
+		return x.DiskFree
+	}
+	return 0
+}
+
+func (x *NodeActivity) GetDiskTotal() uint64 {
+	if x != nil {
+		return x.DiskTotal
+	}
+	return 0
 }
 
 // Sample describes one interval of a node.
@@ -350,12 +368,15 @@ const file_writ_node_v1_monitor_proto_rawDesc = "" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x1d\n" +
 	"\n" +
-	"links_only\x18\x02 \x01(\bR\tlinksOnly\"\x92\x01\n" +
+	"links_only\x18\x02 \x01(\bR\tlinksOnly\"\xd0\x01\n" +
 	"\fNodeActivity\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\x12.\n" +
 	"\asamples\x18\x03 \x03(\v2\x14.writ.node.v1.SampleR\asamples\x12(\n" +
-	"\x05links\x18\x04 \x03(\v2\x12.writ.node.v1.LinkR\x05links\"\xc2\x01\n" +
+	"\x05links\x18\x04 \x03(\v2\x12.writ.node.v1.LinkR\x05links\x12\x1c\n" +
+	"\tdisk_free\x18\x8c\x01 \x01(\x04R\bdiskFree\x12\x1e\n" +
+	"\n" +
+	"disk_total\x18\x8d\x01 \x01(\x04R\tdiskTotal\"\xc2\x01\n" +
 	"\x06Sample\x12\x10\n" +
 	"\x03age\x18\x01 \x01(\x02R\x03age\x12\x1a\n" +
 	"\bcommands\x18\x02 \x01(\x02R\bcommands\x12\x16\n" +

@@ -99,7 +99,7 @@ func (x Refusal_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Refusal_Kind.Descriptor instead.
 func (Refusal_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{7, 0}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{9, 0}
 }
 
 type Split_Phase int32
@@ -155,7 +155,7 @@ func (x Split_Phase) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Split_Phase.Descriptor instead.
 func (Split_Phase) EnumDescriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{17, 0}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{19, 0}
 }
 
 type NodeEntry_State int32
@@ -210,7 +210,7 @@ func (x NodeEntry_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use NodeEntry_State.Descriptor instead.
 func (NodeEntry_State) EnumDescriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{21, 0}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{23, 0}
 }
 
 type ChangeLaneRequest_Verb int32
@@ -268,7 +268,7 @@ func (x ChangeLaneRequest_Verb) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ChangeLaneRequest_Verb.Descriptor instead.
 func (ChangeLaneRequest_Verb) EnumDescriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{51, 0}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{58, 0}
 }
 
 type ChangeTimerRequest_Action int32
@@ -326,7 +326,7 @@ func (x ChangeTimerRequest_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ChangeTimerRequest_Action.Descriptor instead.
 func (ChangeTimerRequest_Action) EnumDescriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{56, 0}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{63, 0}
 }
 
 // ForwardRequest is one client call, checked by the gateway that accepted it.
@@ -343,6 +343,8 @@ type ForwardRequest struct {
 	// source.
 	Client string `protobuf:"bytes,11,opt,name=client,proto3" json:"client,omitempty"`
 	Source string `protobuf:"bytes,12,opt,name=source,proto3" json:"source,omitempty"`
+	// Set if a batch job sends the submit. It needs format 5.
+	Job *JobCall `protobuf:"bytes,130,opt,name=job,proto3" json:"job,omitempty"`
 	// Types that are valid to be assigned to Call:
 	//
 	//	*ForwardRequest_Submit
@@ -433,6 +435,13 @@ func (x *ForwardRequest) GetSource() string {
 	return ""
 }
 
+func (x *ForwardRequest) GetJob() *JobCall {
+	if x != nil {
+		return x.Job
+	}
+	return nil
+}
+
 func (x *ForwardRequest) GetCall() isForwardRequest_Call {
 	if x != nil {
 		return x.Call
@@ -512,6 +521,7 @@ type ForwardResponse struct {
 	//	*ForwardResponse_Submit
 	//	*ForwardResponse_Read
 	//	*ForwardResponse_Outcome
+	//	*ForwardResponse_Job
 	Answer        isForwardResponse_Answer `protobuf_oneof:"answer"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -581,6 +591,15 @@ func (x *ForwardResponse) GetOutcome() *v1.OutcomeResponse {
 	return nil
 }
 
+func (x *ForwardResponse) GetJob() *JobAnswer {
+	if x != nil {
+		if x, ok := x.Answer.(*ForwardResponse_Job); ok {
+			return x.Job
+		}
+	}
+	return nil
+}
+
 type isForwardResponse_Answer interface {
 	isForwardResponse_Answer()
 }
@@ -597,11 +616,142 @@ type ForwardResponse_Outcome struct {
 	Outcome *v1.OutcomeResponse `protobuf:"bytes,3,opt,name=outcome,proto3,oneof"`
 }
 
+type ForwardResponse_Job struct {
+	Job *JobAnswer `protobuf:"bytes,130,opt,name=job,proto3,oneof"`
+}
+
 func (*ForwardResponse_Submit) isForwardResponse_Answer() {}
 
 func (*ForwardResponse_Read) isForwardResponse_Answer() {}
 
 func (*ForwardResponse_Outcome) isForwardResponse_Answer() {}
+
+func (*ForwardResponse_Job) isForwardResponse_Answer() {}
+
+// JobCall marks a submit of a batch job. Such a call never creates its entity.
+type JobCall struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Name   string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	DryRun bool                   `protobuf:"varint,2,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	// The submit has no command. The entity stores its upgraded state, and some upgraded table entries.
+	Rewrite bool `protobuf:"varint,3,opt,name=rewrite,proto3" json:"rewrite,omitempty"`
+	// The table key at which the rewrite continues.
+	Next          []byte `protobuf:"bytes,4,opt,name=next,proto3" json:"next,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *JobCall) Reset() {
+	*x = JobCall{}
+	mi := &file_writ_node_v1_node_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *JobCall) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*JobCall) ProtoMessage() {}
+
+func (x *JobCall) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_node_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use JobCall.ProtoReflect.Descriptor instead.
+func (*JobCall) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *JobCall) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *JobCall) GetDryRun() bool {
+	if x != nil {
+		return x.DryRun
+	}
+	return false
+}
+
+func (x *JobCall) GetRewrite() bool {
+	if x != nil {
+		return x.Rewrite
+	}
+	return false
+}
+
+func (x *JobCall) GetNext() []byte {
+	if x != nil {
+		return x.Next
+	}
+	return nil
+}
+
+// JobAnswer answers a rewrite, or a job's command to an entity that does not exist.
+type JobAnswer struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Changed bool                   `protobuf:"varint,1,opt,name=changed,proto3" json:"changed,omitempty"`
+	// The table key at which the rewrite continues. It is empty at the end.
+	Next          []byte `protobuf:"bytes,2,opt,name=next,proto3" json:"next,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *JobAnswer) Reset() {
+	*x = JobAnswer{}
+	mi := &file_writ_node_v1_node_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *JobAnswer) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*JobAnswer) ProtoMessage() {}
+
+func (x *JobAnswer) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_node_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use JobAnswer.ProtoReflect.Descriptor instead.
+func (*JobAnswer) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *JobAnswer) GetChanged() bool {
+	if x != nil {
+		return x.Changed
+	}
+	return false
+}
+
+func (x *JobAnswer) GetNext() []byte {
+	if x != nil {
+		return x.Next
+	}
+	return nil
+}
 
 // DeliverRequest carries consecutive events of one lane, in order.
 type DeliverRequest struct {
@@ -622,7 +772,7 @@ type DeliverRequest struct {
 
 func (x *DeliverRequest) Reset() {
 	*x = DeliverRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[2]
+	mi := &file_writ_node_v1_node_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -634,7 +784,7 @@ func (x *DeliverRequest) String() string {
 func (*DeliverRequest) ProtoMessage() {}
 
 func (x *DeliverRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[2]
+	mi := &file_writ_node_v1_node_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -647,7 +797,7 @@ func (x *DeliverRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeliverRequest.ProtoReflect.Descriptor instead.
 func (*DeliverRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{2}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *DeliverRequest) GetClusterId() string {
@@ -712,7 +862,7 @@ type DeliverResponse struct {
 
 func (x *DeliverResponse) Reset() {
 	*x = DeliverResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[3]
+	mi := &file_writ_node_v1_node_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -724,7 +874,7 @@ func (x *DeliverResponse) String() string {
 func (*DeliverResponse) ProtoMessage() {}
 
 func (x *DeliverResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[3]
+	mi := &file_writ_node_v1_node_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -737,7 +887,7 @@ func (x *DeliverResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeliverResponse.ProtoReflect.Descriptor instead.
 func (*DeliverResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{3}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *DeliverResponse) GetApplied() uint64 {
@@ -793,7 +943,7 @@ type DeliverBatchRequest struct {
 
 func (x *DeliverBatchRequest) Reset() {
 	*x = DeliverBatchRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[4]
+	mi := &file_writ_node_v1_node_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -805,7 +955,7 @@ func (x *DeliverBatchRequest) String() string {
 func (*DeliverBatchRequest) ProtoMessage() {}
 
 func (x *DeliverBatchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[4]
+	mi := &file_writ_node_v1_node_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -818,7 +968,7 @@ func (x *DeliverBatchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeliverBatchRequest.ProtoReflect.Descriptor instead.
 func (*DeliverBatchRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{4}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *DeliverBatchRequest) GetClusterId() string {
@@ -866,7 +1016,7 @@ type DeliverBatchResponse struct {
 
 func (x *DeliverBatchResponse) Reset() {
 	*x = DeliverBatchResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[5]
+	mi := &file_writ_node_v1_node_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -878,7 +1028,7 @@ func (x *DeliverBatchResponse) String() string {
 func (*DeliverBatchResponse) ProtoMessage() {}
 
 func (x *DeliverBatchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[5]
+	mi := &file_writ_node_v1_node_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -891,7 +1041,7 @@ func (x *DeliverBatchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeliverBatchResponse.ProtoReflect.Descriptor instead.
 func (*DeliverBatchResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{5}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *DeliverBatchResponse) GetAnswers() []*LaneAnswer {
@@ -920,7 +1070,7 @@ type LaneAnswer struct {
 
 func (x *LaneAnswer) Reset() {
 	*x = LaneAnswer{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[6]
+	mi := &file_writ_node_v1_node_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -932,7 +1082,7 @@ func (x *LaneAnswer) String() string {
 func (*LaneAnswer) ProtoMessage() {}
 
 func (x *LaneAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[6]
+	mi := &file_writ_node_v1_node_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -945,7 +1095,7 @@ func (x *LaneAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneAnswer.ProtoReflect.Descriptor instead.
 func (*LaneAnswer) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{6}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *LaneAnswer) GetLane() uint32 {
@@ -994,7 +1144,7 @@ type Refusal struct {
 
 func (x *Refusal) Reset() {
 	*x = Refusal{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[7]
+	mi := &file_writ_node_v1_node_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1006,7 +1156,7 @@ func (x *Refusal) String() string {
 func (*Refusal) ProtoMessage() {}
 
 func (x *Refusal) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[7]
+	mi := &file_writ_node_v1_node_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1019,7 +1169,7 @@ func (x *Refusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal.ProtoReflect.Descriptor instead.
 func (*Refusal) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{7}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Refusal) GetKind() Refusal_Kind {
@@ -1049,7 +1199,7 @@ type PromiseRequest struct {
 
 func (x *PromiseRequest) Reset() {
 	*x = PromiseRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[8]
+	mi := &file_writ_node_v1_node_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1061,7 +1211,7 @@ func (x *PromiseRequest) String() string {
 func (*PromiseRequest) ProtoMessage() {}
 
 func (x *PromiseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[8]
+	mi := &file_writ_node_v1_node_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1074,7 +1224,7 @@ func (x *PromiseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromiseRequest.ProtoReflect.Descriptor instead.
 func (*PromiseRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{8}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *PromiseRequest) GetClusterId() string {
@@ -1110,7 +1260,7 @@ type PromiseResponse struct {
 
 func (x *PromiseResponse) Reset() {
 	*x = PromiseResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[9]
+	mi := &file_writ_node_v1_node_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1122,7 +1272,7 @@ func (x *PromiseResponse) String() string {
 func (*PromiseResponse) ProtoMessage() {}
 
 func (x *PromiseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[9]
+	mi := &file_writ_node_v1_node_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1135,7 +1285,7 @@ func (x *PromiseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromiseResponse.ProtoReflect.Descriptor instead.
 func (*PromiseResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{9}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *PromiseResponse) GetNode() string {
@@ -1178,7 +1328,7 @@ type RegisterRequest struct {
 
 func (x *RegisterRequest) Reset() {
 	*x = RegisterRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[10]
+	mi := &file_writ_node_v1_node_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1190,7 +1340,7 @@ func (x *RegisterRequest) String() string {
 func (*RegisterRequest) ProtoMessage() {}
 
 func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[10]
+	mi := &file_writ_node_v1_node_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1203,7 +1353,7 @@ func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterRequest.ProtoReflect.Descriptor instead.
 func (*RegisterRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{10}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *RegisterRequest) GetClusterId() string {
@@ -1263,7 +1413,7 @@ type RegisterResponse struct {
 
 func (x *RegisterResponse) Reset() {
 	*x = RegisterResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[11]
+	mi := &file_writ_node_v1_node_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1275,7 +1425,7 @@ func (x *RegisterResponse) String() string {
 func (*RegisterResponse) ProtoMessage() {}
 
 func (x *RegisterResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[11]
+	mi := &file_writ_node_v1_node_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1288,7 +1438,7 @@ func (x *RegisterResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterResponse.ProtoReflect.Descriptor instead.
 func (*RegisterResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{11}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *RegisterResponse) GetClusterId() string {
@@ -1329,7 +1479,7 @@ type ReplicaStatusRequest struct {
 
 func (x *ReplicaStatusRequest) Reset() {
 	*x = ReplicaStatusRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[12]
+	mi := &file_writ_node_v1_node_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1341,7 +1491,7 @@ func (x *ReplicaStatusRequest) String() string {
 func (*ReplicaStatusRequest) ProtoMessage() {}
 
 func (x *ReplicaStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[12]
+	mi := &file_writ_node_v1_node_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1354,7 +1504,7 @@ func (x *ReplicaStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaStatusRequest.ProtoReflect.Descriptor instead.
 func (*ReplicaStatusRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{12}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ReplicaStatusRequest) GetClusterId() string {
@@ -1409,7 +1559,7 @@ type ReplicaStatusResponse struct {
 
 func (x *ReplicaStatusResponse) Reset() {
 	*x = ReplicaStatusResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[13]
+	mi := &file_writ_node_v1_node_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1421,7 +1571,7 @@ func (x *ReplicaStatusResponse) String() string {
 func (*ReplicaStatusResponse) ProtoMessage() {}
 
 func (x *ReplicaStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[13]
+	mi := &file_writ_node_v1_node_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1434,7 +1584,7 @@ func (x *ReplicaStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaStatusResponse.ProtoReflect.Descriptor instead.
 func (*ReplicaStatusResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{13}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ReplicaStatusResponse) GetNode() string {
@@ -1531,7 +1681,7 @@ type ReportRequest struct {
 
 func (x *ReportRequest) Reset() {
 	*x = ReportRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[14]
+	mi := &file_writ_node_v1_node_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1543,7 +1693,7 @@ func (x *ReportRequest) String() string {
 func (*ReportRequest) ProtoMessage() {}
 
 func (x *ReportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[14]
+	mi := &file_writ_node_v1_node_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1556,7 +1706,7 @@ func (x *ReportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportRequest.ProtoReflect.Descriptor instead.
 func (*ReportRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{14}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ReportRequest) GetClusterId() string {
@@ -1577,14 +1727,15 @@ type ReportResponse struct {
 	// The node's links that are not direct.
 	BrokenLinks []*Link `protobuf:"bytes,10,rep,name=broken_links,json=brokenLinks,proto3" json:"broken_links,omitempty"`
 	// CPU cores that the node may use.
-	Cores         uint32 `protobuf:"varint,60,opt,name=cores,proto3" json:"cores,omitempty"`
+	Cores         uint32    `protobuf:"varint,60,opt,name=cores,proto3" json:"cores,omitempty"`
+	Apps          *NodeApps `protobuf:"bytes,150,opt,name=apps,proto3" json:"apps,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReportResponse) Reset() {
 	*x = ReportResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[15]
+	mi := &file_writ_node_v1_node_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1596,7 +1747,7 @@ func (x *ReportResponse) String() string {
 func (*ReportResponse) ProtoMessage() {}
 
 func (x *ReportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[15]
+	mi := &file_writ_node_v1_node_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1609,7 +1760,7 @@ func (x *ReportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportResponse.ProtoReflect.Descriptor instead.
 func (*ReportResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{15}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ReportResponse) GetShards() []*ShardStatus {
@@ -1645,6 +1796,13 @@ func (x *ReportResponse) GetCores() uint32 {
 		return x.Cores
 	}
 	return 0
+}
+
+func (x *ReportResponse) GetApps() *NodeApps {
+	if x != nil {
+		return x.Apps
+	}
+	return nil
 }
 
 // MetaState is the content of the meta group. A field must stay unset until the active format
@@ -1686,14 +1844,18 @@ type MetaState struct {
 	// The number of shards that an operator has requested, or 0 once it has been reached.
 	SplitTarget uint32 `protobuf:"varint,62,opt,name=split_target,json=splitTarget,proto3" json:"split_target,omitempty"`
 	// If it is unset, automatic splits are off and have the default thresholds.
-	AutoSplit     *AutoSplit `protobuf:"bytes,63,opt,name=auto_split,json=autoSplit,proto3" json:"auto_split,omitempty"`
+	AutoSplit *AutoSplit `protobuf:"bytes,63,opt,name=auto_split,json=autoSplit,proto3" json:"auto_split,omitempty"`
+	// The apps by name, since format 5.
+	Apps map[string]*App `protobuf:"bytes,150,rep,name=apps,proto3" json:"apps,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// The schema in which each kind's data is stored. It is empty before format 5, and in a StatusResponse.
+	KindRecords   map[string]*KindRecord `protobuf:"bytes,120,rep,name=kind_records,json=kindRecords,proto3" json:"kind_records,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *MetaState) Reset() {
 	*x = MetaState{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[16]
+	mi := &file_writ_node_v1_node_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1705,7 +1867,7 @@ func (x *MetaState) String() string {
 func (*MetaState) ProtoMessage() {}
 
 func (x *MetaState) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[16]
+	mi := &file_writ_node_v1_node_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1718,7 +1880,7 @@ func (x *MetaState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetaState.ProtoReflect.Descriptor instead.
 func (*MetaState) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{16}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *MetaState) GetClusterId() string {
@@ -1861,6 +2023,20 @@ func (x *MetaState) GetAutoSplit() *AutoSplit {
 	return nil
 }
 
+func (x *MetaState) GetApps() map[string]*App {
+	if x != nil {
+		return x.Apps
+	}
+	return nil
+}
+
+func (x *MetaState) GetKindRecords() map[string]*KindRecord {
+	if x != nil {
+		return x.KindRecords
+	}
+	return nil
+}
+
 // Split is a shard that is being replaced by two. It stays in MetaState.shards until both have leaders.
 type Split struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -1879,7 +2055,7 @@ type Split struct {
 
 func (x *Split) Reset() {
 	*x = Split{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[17]
+	mi := &file_writ_node_v1_node_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1891,7 +2067,7 @@ func (x *Split) String() string {
 func (*Split) ProtoMessage() {}
 
 func (x *Split) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[17]
+	mi := &file_writ_node_v1_node_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1904,7 +2080,7 @@ func (x *Split) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Split.ProtoReflect.Descriptor instead.
 func (*Split) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{17}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Split) GetParent() uint32 {
@@ -1956,7 +2132,7 @@ type CrashCount struct {
 
 func (x *CrashCount) Reset() {
 	*x = CrashCount{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[18]
+	mi := &file_writ_node_v1_node_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1968,7 +2144,7 @@ func (x *CrashCount) String() string {
 func (*CrashCount) ProtoMessage() {}
 
 func (x *CrashCount) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[18]
+	mi := &file_writ_node_v1_node_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1981,7 +2157,7 @@ func (x *CrashCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CrashCount.ProtoReflect.Descriptor instead.
 func (*CrashCount) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{18}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *CrashCount) GetWhat() string {
@@ -2024,7 +2200,7 @@ type BackupTimes struct {
 
 func (x *BackupTimes) Reset() {
 	*x = BackupTimes{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[19]
+	mi := &file_writ_node_v1_node_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2036,7 +2212,7 @@ func (x *BackupTimes) String() string {
 func (*BackupTimes) ProtoMessage() {}
 
 func (x *BackupTimes) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[19]
+	mi := &file_writ_node_v1_node_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2049,7 +2225,7 @@ func (x *BackupTimes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupTimes.ProtoReflect.Descriptor instead.
 func (*BackupTimes) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{19}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *BackupTimes) GetBackup() int64 {
@@ -2079,7 +2255,7 @@ type PausedDestination struct {
 
 func (x *PausedDestination) Reset() {
 	*x = PausedDestination{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[20]
+	mi := &file_writ_node_v1_node_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2091,7 +2267,7 @@ func (x *PausedDestination) String() string {
 func (*PausedDestination) ProtoMessage() {}
 
 func (x *PausedDestination) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[20]
+	mi := &file_writ_node_v1_node_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2104,7 +2280,7 @@ func (x *PausedDestination) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PausedDestination.ProtoReflect.Descriptor instead.
 func (*PausedDestination) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{20}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *PausedDestination) GetTenant() string {
@@ -2149,7 +2325,7 @@ type NodeEntry struct {
 
 func (x *NodeEntry) Reset() {
 	*x = NodeEntry{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[21]
+	mi := &file_writ_node_v1_node_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2161,7 +2337,7 @@ func (x *NodeEntry) String() string {
 func (*NodeEntry) ProtoMessage() {}
 
 func (x *NodeEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[21]
+	mi := &file_writ_node_v1_node_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2174,7 +2350,7 @@ func (x *NodeEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeEntry.ProtoReflect.Descriptor instead.
 func (*NodeEntry) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{21}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *NodeEntry) GetName() string {
@@ -2233,7 +2409,7 @@ type ShardPlacement struct {
 
 func (x *ShardPlacement) Reset() {
 	*x = ShardPlacement{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[22]
+	mi := &file_writ_node_v1_node_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2245,7 +2421,7 @@ func (x *ShardPlacement) String() string {
 func (*ShardPlacement) ProtoMessage() {}
 
 func (x *ShardPlacement) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[22]
+	mi := &file_writ_node_v1_node_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2258,7 +2434,7 @@ func (x *ShardPlacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardPlacement.ProtoReflect.Descriptor instead.
 func (*ShardPlacement) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{22}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ShardPlacement) GetShard() uint32 {
@@ -2336,7 +2512,7 @@ type ReplicaPlacement struct {
 
 func (x *ReplicaPlacement) Reset() {
 	*x = ReplicaPlacement{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[23]
+	mi := &file_writ_node_v1_node_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2348,7 +2524,7 @@ func (x *ReplicaPlacement) String() string {
 func (*ReplicaPlacement) ProtoMessage() {}
 
 func (x *ReplicaPlacement) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[23]
+	mi := &file_writ_node_v1_node_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2361,7 +2537,7 @@ func (x *ReplicaPlacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaPlacement.ProtoReflect.Descriptor instead.
 func (*ReplicaPlacement) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{23}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ReplicaPlacement) GetNode() string {
@@ -2401,7 +2577,7 @@ type Contract struct {
 
 func (x *Contract) Reset() {
 	*x = Contract{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[24]
+	mi := &file_writ_node_v1_node_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2413,7 +2589,7 @@ func (x *Contract) String() string {
 func (*Contract) ProtoMessage() {}
 
 func (x *Contract) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[24]
+	mi := &file_writ_node_v1_node_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2426,7 +2602,7 @@ func (x *Contract) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Contract.ProtoReflect.Descriptor instead.
 func (*Contract) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{24}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Contract) GetWindow() int64 {
@@ -2466,7 +2642,7 @@ type MetaCommand struct {
 
 func (x *MetaCommand) Reset() {
 	*x = MetaCommand{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[25]
+	mi := &file_writ_node_v1_node_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2478,7 +2654,7 @@ func (x *MetaCommand) String() string {
 func (*MetaCommand) ProtoMessage() {}
 
 func (x *MetaCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[25]
+	mi := &file_writ_node_v1_node_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2491,7 +2667,7 @@ func (x *MetaCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetaCommand.ProtoReflect.Descriptor instead.
 func (*MetaCommand) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{25}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *MetaCommand) GetBaseVersion() uint64 {
@@ -2532,7 +2708,7 @@ type Patch struct {
 
 func (x *Patch) Reset() {
 	*x = Patch{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[26]
+	mi := &file_writ_node_v1_node_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2544,7 +2720,7 @@ func (x *Patch) String() string {
 func (*Patch) ProtoMessage() {}
 
 func (x *Patch) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[26]
+	mi := &file_writ_node_v1_node_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2557,7 +2733,7 @@ func (x *Patch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Patch.ProtoReflect.Descriptor instead.
 func (*Patch) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{26}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Patch) GetFields() []*FieldPatch {
@@ -2586,7 +2762,7 @@ type FieldPatch struct {
 
 func (x *FieldPatch) Reset() {
 	*x = FieldPatch{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[27]
+	mi := &file_writ_node_v1_node_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2598,7 +2774,7 @@ func (x *FieldPatch) String() string {
 func (*FieldPatch) ProtoMessage() {}
 
 func (x *FieldPatch) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[27]
+	mi := &file_writ_node_v1_node_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2611,7 +2787,7 @@ func (x *FieldPatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FieldPatch.ProtoReflect.Descriptor instead.
 func (*FieldPatch) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{27}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *FieldPatch) GetNumber() int32 {
@@ -2662,7 +2838,7 @@ type ListRun struct {
 
 func (x *ListRun) Reset() {
 	*x = ListRun{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[28]
+	mi := &file_writ_node_v1_node_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2674,7 +2850,7 @@ func (x *ListRun) String() string {
 func (*ListRun) ProtoMessage() {}
 
 func (x *ListRun) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[28]
+	mi := &file_writ_node_v1_node_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2687,7 +2863,7 @@ func (x *ListRun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRun.ProtoReflect.Descriptor instead.
 func (*ListRun) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{28}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ListRun) GetInserted() uint32 {
@@ -2725,7 +2901,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[29]
+	mi := &file_writ_node_v1_node_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2737,7 +2913,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[29]
+	mi := &file_writ_node_v1_node_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2750,7 +2926,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{29}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *StatusRequest) GetLinks() bool {
@@ -2787,7 +2963,7 @@ type StopCheck struct {
 
 func (x *StopCheck) Reset() {
 	*x = StopCheck{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[30]
+	mi := &file_writ_node_v1_node_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2799,7 +2975,7 @@ func (x *StopCheck) String() string {
 func (*StopCheck) ProtoMessage() {}
 
 func (x *StopCheck) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[30]
+	mi := &file_writ_node_v1_node_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2812,7 +2988,7 @@ func (x *StopCheck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopCheck.ProtoReflect.Descriptor instead.
 func (*StopCheck) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{30}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *StopCheck) GetNode() string {
@@ -2857,7 +3033,7 @@ type KindSchema struct {
 
 func (x *KindSchema) Reset() {
 	*x = KindSchema{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[31]
+	mi := &file_writ_node_v1_node_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2869,7 +3045,7 @@ func (x *KindSchema) String() string {
 func (*KindSchema) ProtoMessage() {}
 
 func (x *KindSchema) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[31]
+	mi := &file_writ_node_v1_node_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2882,7 +3058,7 @@ func (x *KindSchema) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KindSchema.ProtoReflect.Descriptor instead.
 func (*KindSchema) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{31}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *KindSchema) GetState() string {
@@ -2952,14 +3128,16 @@ type KindOptions struct {
 	// stored. It is empty if the command is AtLeastOnce.
 	KeyNames map[string]string `protobuf:"bytes,7,rep,name=key_names,json=keyNames,proto3" json:"key_names,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// The message of each declared table, by the table's name.
-	Tables        map[string]string `protobuf:"bytes,8,rep,name=tables,proto3" json:"tables,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Tables map[string]string `protobuf:"bytes,8,rep,name=tables,proto3" json:"tables,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// The former messages that tables can convert, as "table/message", sorted.
+	TableUpgrades []string `protobuf:"bytes,130,rep,name=table_upgrades,json=tableUpgrades,proto3" json:"table_upgrades,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *KindOptions) Reset() {
 	*x = KindOptions{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[32]
+	mi := &file_writ_node_v1_node_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2971,7 +3149,7 @@ func (x *KindOptions) String() string {
 func (*KindOptions) ProtoMessage() {}
 
 func (x *KindOptions) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[32]
+	mi := &file_writ_node_v1_node_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2984,7 +3162,7 @@ func (x *KindOptions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KindOptions.ProtoReflect.Descriptor instead.
 func (*KindOptions) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{32}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *KindOptions) GetWindow() int64 {
@@ -3043,6 +3221,327 @@ func (x *KindOptions) GetTables() map[string]string {
 	return nil
 }
 
+func (x *KindOptions) GetTableUpgrades() []string {
+	if x != nil {
+		return x.TableUpgrades
+	}
+	return nil
+}
+
+// KindRecord is the schema of a kind's stored data, with which a starting node compares its binary.
+type KindRecord struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Only the fields that decide how stored data is read are set.
+	Schema *KindSchema `protobuf:"bytes,1,opt,name=schema,proto3" json:"schema,omitempty"`
+	// The full names of the messages that the kind can store.
+	Messages []string `protobuf:"bytes,2,rep,name=messages,proto3" json:"messages,omitempty"`
+	// An encoded google.protobuf.FileDescriptorSet that defines them. It is empty if it exceeded the limit.
+	Descriptors []byte `protobuf:"bytes,3,opt,name=descriptors,proto3" json:"descriptors,omitempty"`
+	// A hash of the fields above.
+	Fingerprint uint64 `protobuf:"fixed64,4,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`
+	// The fingerprints of earlier schemas that led to this one by compatible changes, the oldest first.
+	Predecessors []uint64 `protobuf:"fixed64,5,rep,packed,name=predecessors,proto3" json:"predecessors,omitempty"`
+	// The fields and enum values that earlier schemas had, and that stored data may still hold. A key is a
+	// type's full name and a number, and its value is the former name.
+	Removed       map[string]string `protobuf:"bytes,6,rep,name=removed,proto3" json:"removed,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KindRecord) Reset() {
+	*x = KindRecord{}
+	mi := &file_writ_node_v1_node_proto_msgTypes[35]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KindRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KindRecord) ProtoMessage() {}
+
+func (x *KindRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_node_proto_msgTypes[35]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KindRecord.ProtoReflect.Descriptor instead.
+func (*KindRecord) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{35}
+}
+
+func (x *KindRecord) GetSchema() *KindSchema {
+	if x != nil {
+		return x.Schema
+	}
+	return nil
+}
+
+func (x *KindRecord) GetMessages() []string {
+	if x != nil {
+		return x.Messages
+	}
+	return nil
+}
+
+func (x *KindRecord) GetDescriptors() []byte {
+	if x != nil {
+		return x.Descriptors
+	}
+	return nil
+}
+
+func (x *KindRecord) GetFingerprint() uint64 {
+	if x != nil {
+		return x.Fingerprint
+	}
+	return 0
+}
+
+func (x *KindRecord) GetPredecessors() []uint64 {
+	if x != nil {
+		return x.Predecessors
+	}
+	return nil
+}
+
+func (x *KindRecord) GetRemoved() map[string]string {
+	if x != nil {
+		return x.Removed
+	}
+	return nil
+}
+
+// RecordKindsRequest is applied atomically, and is safe to retry.
+type RecordKindsRequest struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	ClusterId string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	Records   map[string]*KindRecord `protobuf:"bytes,2,rep,name=records,proto3" json:"records,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// For each kind, the fingerprint of the record that the node has compared its binary with, or 0.
+	Replaces      map[string]uint64 `protobuf:"bytes,3,rep,name=replaces,proto3" json:"replaces,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"fixed64,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RecordKindsRequest) Reset() {
+	*x = RecordKindsRequest{}
+	mi := &file_writ_node_v1_node_proto_msgTypes[36]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RecordKindsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RecordKindsRequest) ProtoMessage() {}
+
+func (x *RecordKindsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_node_proto_msgTypes[36]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RecordKindsRequest.ProtoReflect.Descriptor instead.
+func (*RecordKindsRequest) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{36}
+}
+
+func (x *RecordKindsRequest) GetClusterId() string {
+	if x != nil {
+		return x.ClusterId
+	}
+	return ""
+}
+
+func (x *RecordKindsRequest) GetRecords() map[string]*KindRecord {
+	if x != nil {
+		return x.Records
+	}
+	return nil
+}
+
+func (x *RecordKindsRequest) GetReplaces() map[string]uint64 {
+	if x != nil {
+		return x.Replaces
+	}
+	return nil
+}
+
+type RecordKindsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A version of the meta state that includes the change.
+	Version uint64 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
+	// The kinds that were not recorded completely, because the records have reached their limit.
+	Incomplete    []string `protobuf:"bytes,2,rep,name=incomplete,proto3" json:"incomplete,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RecordKindsResponse) Reset() {
+	*x = RecordKindsResponse{}
+	mi := &file_writ_node_v1_node_proto_msgTypes[37]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RecordKindsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RecordKindsResponse) ProtoMessage() {}
+
+func (x *RecordKindsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_node_proto_msgTypes[37]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RecordKindsResponse.ProtoReflect.Descriptor instead.
+func (*RecordKindsResponse) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{37}
+}
+
+func (x *RecordKindsResponse) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *RecordKindsResponse) GetIncomplete() []string {
+	if x != nil {
+		return x.Incomplete
+	}
+	return nil
+}
+
+type AcceptKindsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Node  string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	// The changes to accept, as an earlier response listed them. If it is empty, nothing is changed.
+	Changes       []string `protobuf:"bytes,2,rep,name=changes,proto3" json:"changes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AcceptKindsRequest) Reset() {
+	*x = AcceptKindsRequest{}
+	mi := &file_writ_node_v1_node_proto_msgTypes[38]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AcceptKindsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AcceptKindsRequest) ProtoMessage() {}
+
+func (x *AcceptKindsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_node_proto_msgTypes[38]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AcceptKindsRequest.ProtoReflect.Descriptor instead.
+func (*AcceptKindsRequest) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{38}
+}
+
+func (x *AcceptKindsRequest) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *AcceptKindsRequest) GetChanges() []string {
+	if x != nil {
+		return x.Changes
+	}
+	return nil
+}
+
+type AcceptKindsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The changes because of which the node refuses to serve, or did until this call.
+	Changes       []string `protobuf:"bytes,1,rep,name=changes,proto3" json:"changes,omitempty"`
+	Accepted      bool     `protobuf:"varint,2,opt,name=accepted,proto3" json:"accepted,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AcceptKindsResponse) Reset() {
+	*x = AcceptKindsResponse{}
+	mi := &file_writ_node_v1_node_proto_msgTypes[39]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AcceptKindsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AcceptKindsResponse) ProtoMessage() {}
+
+func (x *AcceptKindsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_node_proto_msgTypes[39]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AcceptKindsResponse.ProtoReflect.Descriptor instead.
+func (*AcceptKindsResponse) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{39}
+}
+
+func (x *AcceptKindsResponse) GetChanges() []string {
+	if x != nil {
+		return x.Changes
+	}
+	return nil
+}
+
+func (x *AcceptKindsResponse) GetAccepted() bool {
+	if x != nil {
+		return x.Accepted
+	}
+	return false
+}
+
 // StatusResponse is one node's view.
 type StatusResponse struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
@@ -3088,7 +3587,7 @@ type StatusResponse struct {
 
 func (x *StatusResponse) Reset() {
 	*x = StatusResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[33]
+	mi := &file_writ_node_v1_node_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3100,7 +3599,7 @@ func (x *StatusResponse) String() string {
 func (*StatusResponse) ProtoMessage() {}
 
 func (x *StatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[33]
+	mi := &file_writ_node_v1_node_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3113,7 +3612,7 @@ func (x *StatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusResponse.ProtoReflect.Descriptor instead.
 func (*StatusResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{33}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *StatusResponse) GetNode() string {
@@ -3303,7 +3802,7 @@ type ShardStatus struct {
 
 func (x *ShardStatus) Reset() {
 	*x = ShardStatus{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[34]
+	mi := &file_writ_node_v1_node_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3315,7 +3814,7 @@ func (x *ShardStatus) String() string {
 func (*ShardStatus) ProtoMessage() {}
 
 func (x *ShardStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[34]
+	mi := &file_writ_node_v1_node_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3328,7 +3827,7 @@ func (x *ShardStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardStatus.ProtoReflect.Descriptor instead.
 func (*ShardStatus) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{34}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ShardStatus) GetShard() uint32 {
@@ -3497,7 +3996,7 @@ type MemberStatus struct {
 
 func (x *MemberStatus) Reset() {
 	*x = MemberStatus{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[35]
+	mi := &file_writ_node_v1_node_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3509,7 +4008,7 @@ func (x *MemberStatus) String() string {
 func (*MemberStatus) ProtoMessage() {}
 
 func (x *MemberStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[35]
+	mi := &file_writ_node_v1_node_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3522,7 +4021,7 @@ func (x *MemberStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberStatus.ProtoReflect.Descriptor instead.
 func (*MemberStatus) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{35}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *MemberStatus) GetName() string {
@@ -3601,7 +4100,7 @@ type AuditShardRequest struct {
 
 func (x *AuditShardRequest) Reset() {
 	*x = AuditShardRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[36]
+	mi := &file_writ_node_v1_node_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3613,7 +4112,7 @@ func (x *AuditShardRequest) String() string {
 func (*AuditShardRequest) ProtoMessage() {}
 
 func (x *AuditShardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[36]
+	mi := &file_writ_node_v1_node_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3626,7 +4125,7 @@ func (x *AuditShardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditShardRequest.ProtoReflect.Descriptor instead.
 func (*AuditShardRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{36}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *AuditShardRequest) GetShard() uint32 {
@@ -3680,7 +4179,7 @@ type AuditShardResponse struct {
 
 func (x *AuditShardResponse) Reset() {
 	*x = AuditShardResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[37]
+	mi := &file_writ_node_v1_node_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3692,7 +4191,7 @@ func (x *AuditShardResponse) String() string {
 func (*AuditShardResponse) ProtoMessage() {}
 
 func (x *AuditShardResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[37]
+	mi := &file_writ_node_v1_node_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3705,7 +4204,7 @@ func (x *AuditShardResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditShardResponse.ProtoReflect.Descriptor instead.
 func (*AuditShardResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{37}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *AuditShardResponse) GetShard() uint32 {
@@ -3834,7 +4333,7 @@ type LaneComparison struct {
 
 func (x *LaneComparison) Reset() {
 	*x = LaneComparison{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[38]
+	mi := &file_writ_node_v1_node_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3846,7 +4345,7 @@ func (x *LaneComparison) String() string {
 func (*LaneComparison) ProtoMessage() {}
 
 func (x *LaneComparison) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[38]
+	mi := &file_writ_node_v1_node_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3859,7 +4358,7 @@ func (x *LaneComparison) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneComparison.ProtoReflect.Descriptor instead.
 func (*LaneComparison) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{38}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *LaneComparison) GetPhantoms() uint64 {
@@ -3925,7 +4424,7 @@ type ReplicaHash struct {
 
 func (x *ReplicaHash) Reset() {
 	*x = ReplicaHash{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[39]
+	mi := &file_writ_node_v1_node_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3937,7 +4436,7 @@ func (x *ReplicaHash) String() string {
 func (*ReplicaHash) ProtoMessage() {}
 
 func (x *ReplicaHash) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[39]
+	mi := &file_writ_node_v1_node_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3950,7 +4449,7 @@ func (x *ReplicaHash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaHash.ProtoReflect.Descriptor instead.
 func (*ReplicaHash) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{39}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ReplicaHash) GetNode() string {
@@ -3993,7 +4492,7 @@ type AuditLanesRequest struct {
 
 func (x *AuditLanesRequest) Reset() {
 	*x = AuditLanesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[40]
+	mi := &file_writ_node_v1_node_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4005,7 +4504,7 @@ func (x *AuditLanesRequest) String() string {
 func (*AuditLanesRequest) ProtoMessage() {}
 
 func (x *AuditLanesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[40]
+	mi := &file_writ_node_v1_node_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4018,7 +4517,7 @@ func (x *AuditLanesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditLanesRequest.ProtoReflect.Descriptor instead.
 func (*AuditLanesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{40}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *AuditLanesRequest) GetShard() uint32 {
@@ -4058,7 +4557,7 @@ type AuditLane struct {
 
 func (x *AuditLane) Reset() {
 	*x = AuditLane{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[41]
+	mi := &file_writ_node_v1_node_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4070,7 +4569,7 @@ func (x *AuditLane) String() string {
 func (*AuditLane) ProtoMessage() {}
 
 func (x *AuditLane) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[41]
+	mi := &file_writ_node_v1_node_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4083,7 +4582,7 @@ func (x *AuditLane) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditLane.ProtoReflect.Descriptor instead.
 func (*AuditLane) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{41}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *AuditLane) GetSource() *v11.Ref {
@@ -4161,7 +4660,7 @@ type DiskProbeRequest struct {
 
 func (x *DiskProbeRequest) Reset() {
 	*x = DiskProbeRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[42]
+	mi := &file_writ_node_v1_node_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4173,7 +4672,7 @@ func (x *DiskProbeRequest) String() string {
 func (*DiskProbeRequest) ProtoMessage() {}
 
 func (x *DiskProbeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[42]
+	mi := &file_writ_node_v1_node_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4186,7 +4685,7 @@ func (x *DiskProbeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskProbeRequest.ProtoReflect.Descriptor instead.
 func (*DiskProbeRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{42}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *DiskProbeRequest) GetSamples() uint32 {
@@ -4204,16 +4703,18 @@ func (x *DiskProbeRequest) GetPause() int64 {
 }
 
 type CompactReplicaRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Shard         uint32                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
-	Node          string                 `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Shard uint32                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
+	Node  string                 `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
+	// If set, the replica first applies all that its leader has applied. The call fails if it cannot.
+	CatchUp       bool `protobuf:"varint,3,opt,name=catch_up,json=catchUp,proto3" json:"catch_up,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CompactReplicaRequest) Reset() {
 	*x = CompactReplicaRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[43]
+	mi := &file_writ_node_v1_node_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4225,7 +4726,7 @@ func (x *CompactReplicaRequest) String() string {
 func (*CompactReplicaRequest) ProtoMessage() {}
 
 func (x *CompactReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[43]
+	mi := &file_writ_node_v1_node_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4238,7 +4739,7 @@ func (x *CompactReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompactReplicaRequest.ProtoReflect.Descriptor instead.
 func (*CompactReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{43}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *CompactReplicaRequest) GetShard() uint32 {
@@ -4255,6 +4756,13 @@ func (x *CompactReplicaRequest) GetNode() string {
 	return ""
 }
 
+func (x *CompactReplicaRequest) GetCatchUp() bool {
+	if x != nil {
+		return x.CatchUp
+	}
+	return false
+}
+
 type CompactReplicaResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Sizes of the shard file.
@@ -4266,7 +4774,7 @@ type CompactReplicaResponse struct {
 
 func (x *CompactReplicaResponse) Reset() {
 	*x = CompactReplicaResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[44]
+	mi := &file_writ_node_v1_node_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4278,7 +4786,7 @@ func (x *CompactReplicaResponse) String() string {
 func (*CompactReplicaResponse) ProtoMessage() {}
 
 func (x *CompactReplicaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[44]
+	mi := &file_writ_node_v1_node_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4291,7 +4799,7 @@ func (x *CompactReplicaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompactReplicaResponse.ProtoReflect.Descriptor instead.
 func (*CompactReplicaResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{44}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *CompactReplicaResponse) GetBytesBefore() int64 {
@@ -4319,7 +4827,7 @@ type DiskProbeResponse struct {
 
 func (x *DiskProbeResponse) Reset() {
 	*x = DiskProbeResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[45]
+	mi := &file_writ_node_v1_node_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4331,7 +4839,7 @@ func (x *DiskProbeResponse) String() string {
 func (*DiskProbeResponse) ProtoMessage() {}
 
 func (x *DiskProbeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[45]
+	mi := &file_writ_node_v1_node_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4344,7 +4852,7 @@ func (x *DiskProbeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskProbeResponse.ProtoReflect.Descriptor instead.
 func (*DiskProbeResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{45}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *DiskProbeResponse) GetFdatasyncP50() int64 {
@@ -4376,7 +4884,7 @@ type ListLanesRequest struct {
 
 func (x *ListLanesRequest) Reset() {
 	*x = ListLanesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[46]
+	mi := &file_writ_node_v1_node_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4388,7 +4896,7 @@ func (x *ListLanesRequest) String() string {
 func (*ListLanesRequest) ProtoMessage() {}
 
 func (x *ListLanesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[46]
+	mi := &file_writ_node_v1_node_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4401,7 +4909,7 @@ func (x *ListLanesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLanesRequest.ProtoReflect.Descriptor instead.
 func (*ListLanesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{46}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *ListLanesRequest) GetShard() uint32 {
@@ -4455,7 +4963,7 @@ type LaneFilter struct {
 
 func (x *LaneFilter) Reset() {
 	*x = LaneFilter{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[47]
+	mi := &file_writ_node_v1_node_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4467,7 +4975,7 @@ func (x *LaneFilter) String() string {
 func (*LaneFilter) ProtoMessage() {}
 
 func (x *LaneFilter) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[47]
+	mi := &file_writ_node_v1_node_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4480,7 +4988,7 @@ func (x *LaneFilter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneFilter.ProtoReflect.Descriptor instead.
 func (*LaneFilter) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{47}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *LaneFilter) GetTenant() string {
@@ -4540,7 +5048,7 @@ type LaneInfo struct {
 
 func (x *LaneInfo) Reset() {
 	*x = LaneInfo{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[48]
+	mi := &file_writ_node_v1_node_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4552,7 +5060,7 @@ func (x *LaneInfo) String() string {
 func (*LaneInfo) ProtoMessage() {}
 
 func (x *LaneInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[48]
+	mi := &file_writ_node_v1_node_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4565,7 +5073,7 @@ func (x *LaneInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneInfo.ProtoReflect.Descriptor instead.
 func (*LaneInfo) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{48}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *LaneInfo) GetSource() *v11.Ref {
@@ -4609,7 +5117,7 @@ type ShowLaneRequest struct {
 
 func (x *ShowLaneRequest) Reset() {
 	*x = ShowLaneRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[49]
+	mi := &file_writ_node_v1_node_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4621,7 +5129,7 @@ func (x *ShowLaneRequest) String() string {
 func (*ShowLaneRequest) ProtoMessage() {}
 
 func (x *ShowLaneRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[49]
+	mi := &file_writ_node_v1_node_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4634,7 +5142,7 @@ func (x *ShowLaneRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowLaneRequest.ProtoReflect.Descriptor instead.
 func (*ShowLaneRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{49}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ShowLaneRequest) GetLane() *LaneName {
@@ -4671,7 +5179,7 @@ type ShowLaneResponse struct {
 
 func (x *ShowLaneResponse) Reset() {
 	*x = ShowLaneResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[50]
+	mi := &file_writ_node_v1_node_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4683,7 +5191,7 @@ func (x *ShowLaneResponse) String() string {
 func (*ShowLaneResponse) ProtoMessage() {}
 
 func (x *ShowLaneResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[50]
+	mi := &file_writ_node_v1_node_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4696,7 +5204,7 @@ func (x *ShowLaneResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowLaneResponse.ProtoReflect.Descriptor instead.
 func (*ShowLaneResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{50}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ShowLaneResponse) GetLane() *LaneInfo {
@@ -4734,7 +5242,7 @@ type ChangeLaneRequest struct {
 
 func (x *ChangeLaneRequest) Reset() {
 	*x = ChangeLaneRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[51]
+	mi := &file_writ_node_v1_node_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4746,7 +5254,7 @@ func (x *ChangeLaneRequest) String() string {
 func (*ChangeLaneRequest) ProtoMessage() {}
 
 func (x *ChangeLaneRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[51]
+	mi := &file_writ_node_v1_node_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4759,7 +5267,7 @@ func (x *ChangeLaneRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeLaneRequest.ProtoReflect.Descriptor instead.
 func (*ChangeLaneRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{51}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *ChangeLaneRequest) GetLane() *LaneName {
@@ -4800,7 +5308,7 @@ type ChangeLaneResponse struct {
 
 func (x *ChangeLaneResponse) Reset() {
 	*x = ChangeLaneResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[52]
+	mi := &file_writ_node_v1_node_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4812,7 +5320,7 @@ func (x *ChangeLaneResponse) String() string {
 func (*ChangeLaneResponse) ProtoMessage() {}
 
 func (x *ChangeLaneResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[52]
+	mi := &file_writ_node_v1_node_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4825,7 +5333,7 @@ func (x *ChangeLaneResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeLaneResponse.ProtoReflect.Descriptor instead.
 func (*ChangeLaneResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{52}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *ChangeLaneResponse) GetLane() *LaneInfo {
@@ -4847,7 +5355,7 @@ type ListOutboxRequest struct {
 
 func (x *ListOutboxRequest) Reset() {
 	*x = ListOutboxRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[53]
+	mi := &file_writ_node_v1_node_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4859,7 +5367,7 @@ func (x *ListOutboxRequest) String() string {
 func (*ListOutboxRequest) ProtoMessage() {}
 
 func (x *ListOutboxRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[53]
+	mi := &file_writ_node_v1_node_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4872,7 +5380,7 @@ func (x *ListOutboxRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOutboxRequest.ProtoReflect.Descriptor instead.
 func (*ListOutboxRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{53}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ListOutboxRequest) GetShard() uint32 {
@@ -4909,7 +5417,7 @@ type OutboxRow struct {
 
 func (x *OutboxRow) Reset() {
 	*x = OutboxRow{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[54]
+	mi := &file_writ_node_v1_node_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4921,7 +5429,7 @@ func (x *OutboxRow) String() string {
 func (*OutboxRow) ProtoMessage() {}
 
 func (x *OutboxRow) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[54]
+	mi := &file_writ_node_v1_node_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4934,7 +5442,7 @@ func (x *OutboxRow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutboxRow.ProtoReflect.Descriptor instead.
 func (*OutboxRow) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{54}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *OutboxRow) GetRow() *v11.Row {
@@ -4978,7 +5486,7 @@ type ListTimersRequest struct {
 
 func (x *ListTimersRequest) Reset() {
 	*x = ListTimersRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[55]
+	mi := &file_writ_node_v1_node_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4990,7 +5498,7 @@ func (x *ListTimersRequest) String() string {
 func (*ListTimersRequest) ProtoMessage() {}
 
 func (x *ListTimersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[55]
+	mi := &file_writ_node_v1_node_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5003,7 +5511,7 @@ func (x *ListTimersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTimersRequest.ProtoReflect.Descriptor instead.
 func (*ListTimersRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{55}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *ListTimersRequest) GetShard() uint32 {
@@ -5076,7 +5584,7 @@ type ChangeTimerRequest struct {
 
 func (x *ChangeTimerRequest) Reset() {
 	*x = ChangeTimerRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[56]
+	mi := &file_writ_node_v1_node_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5088,7 +5596,7 @@ func (x *ChangeTimerRequest) String() string {
 func (*ChangeTimerRequest) ProtoMessage() {}
 
 func (x *ChangeTimerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[56]
+	mi := &file_writ_node_v1_node_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5101,7 +5609,7 @@ func (x *ChangeTimerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeTimerRequest.ProtoReflect.Descriptor instead.
 func (*ChangeTimerRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{56}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *ChangeTimerRequest) GetEntity() *v11.Ref {
@@ -5140,7 +5648,7 @@ type ChangeTimerResponse struct {
 
 func (x *ChangeTimerResponse) Reset() {
 	*x = ChangeTimerResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[57]
+	mi := &file_writ_node_v1_node_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5152,7 +5660,7 @@ func (x *ChangeTimerResponse) String() string {
 func (*ChangeTimerResponse) ProtoMessage() {}
 
 func (x *ChangeTimerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[57]
+	mi := &file_writ_node_v1_node_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5165,7 +5673,7 @@ func (x *ChangeTimerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeTimerResponse.ProtoReflect.Descriptor instead.
 func (*ChangeTimerResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{57}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{64}
 }
 
 type DeleteEntitiesRequest struct {
@@ -5180,7 +5688,7 @@ type DeleteEntitiesRequest struct {
 
 func (x *DeleteEntitiesRequest) Reset() {
 	*x = DeleteEntitiesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[58]
+	mi := &file_writ_node_v1_node_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5192,7 +5700,7 @@ func (x *DeleteEntitiesRequest) String() string {
 func (*DeleteEntitiesRequest) ProtoMessage() {}
 
 func (x *DeleteEntitiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[58]
+	mi := &file_writ_node_v1_node_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5205,7 +5713,7 @@ func (x *DeleteEntitiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteEntitiesRequest.ProtoReflect.Descriptor instead.
 func (*DeleteEntitiesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{58}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *DeleteEntitiesRequest) GetTenant() string {
@@ -5237,7 +5745,7 @@ type DeleteEntitiesResponse struct {
 
 func (x *DeleteEntitiesResponse) Reset() {
 	*x = DeleteEntitiesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[59]
+	mi := &file_writ_node_v1_node_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5249,7 +5757,7 @@ func (x *DeleteEntitiesResponse) String() string {
 func (*DeleteEntitiesResponse) ProtoMessage() {}
 
 func (x *DeleteEntitiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[59]
+	mi := &file_writ_node_v1_node_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5262,7 +5770,7 @@ func (x *DeleteEntitiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteEntitiesResponse.ProtoReflect.Descriptor instead.
 func (*DeleteEntitiesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{59}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{66}
 }
 
 // TimerInfo is a timer with its name.
@@ -5283,7 +5791,7 @@ type TimerInfo struct {
 
 func (x *TimerInfo) Reset() {
 	*x = TimerInfo{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[60]
+	mi := &file_writ_node_v1_node_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5295,7 +5803,7 @@ func (x *TimerInfo) String() string {
 func (*TimerInfo) ProtoMessage() {}
 
 func (x *TimerInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[60]
+	mi := &file_writ_node_v1_node_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5308,7 +5816,7 @@ func (x *TimerInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimerInfo.ProtoReflect.Descriptor instead.
 func (*TimerInfo) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{60}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *TimerInfo) GetEntity() *v11.Ref {
@@ -5363,7 +5871,7 @@ type ListCrashesRequest struct {
 
 func (x *ListCrashesRequest) Reset() {
 	*x = ListCrashesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[61]
+	mi := &file_writ_node_v1_node_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5375,7 +5883,7 @@ func (x *ListCrashesRequest) String() string {
 func (*ListCrashesRequest) ProtoMessage() {}
 
 func (x *ListCrashesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[61]
+	mi := &file_writ_node_v1_node_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5388,7 +5896,7 @@ func (x *ListCrashesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCrashesRequest.ProtoReflect.Descriptor instead.
 func (*ListCrashesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{61}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *ListCrashesRequest) GetNode() string {
@@ -5415,7 +5923,7 @@ type Crash struct {
 
 func (x *Crash) Reset() {
 	*x = Crash{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[62]
+	mi := &file_writ_node_v1_node_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5427,7 +5935,7 @@ func (x *Crash) String() string {
 func (*Crash) ProtoMessage() {}
 
 func (x *Crash) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[62]
+	mi := &file_writ_node_v1_node_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5440,7 +5948,7 @@ func (x *Crash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Crash.ProtoReflect.Descriptor instead.
 func (*Crash) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{62}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Crash) GetWhat() string {
@@ -5488,7 +5996,7 @@ type ListCrashesResponse struct {
 
 func (x *ListCrashesResponse) Reset() {
 	*x = ListCrashesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[63]
+	mi := &file_writ_node_v1_node_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5500,7 +6008,7 @@ func (x *ListCrashesResponse) String() string {
 func (*ListCrashesResponse) ProtoMessage() {}
 
 func (x *ListCrashesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[63]
+	mi := &file_writ_node_v1_node_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5513,7 +6021,7 @@ func (x *ListCrashesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCrashesResponse.ProtoReflect.Descriptor instead.
 func (*ListCrashesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{63}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *ListCrashesResponse) GetNode() string {
@@ -5542,7 +6050,7 @@ type ForgetCrashesRequest struct {
 
 func (x *ForgetCrashesRequest) Reset() {
 	*x = ForgetCrashesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[64]
+	mi := &file_writ_node_v1_node_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5554,7 +6062,7 @@ func (x *ForgetCrashesRequest) String() string {
 func (*ForgetCrashesRequest) ProtoMessage() {}
 
 func (x *ForgetCrashesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[64]
+	mi := &file_writ_node_v1_node_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5567,7 +6075,7 @@ func (x *ForgetCrashesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetCrashesRequest.ProtoReflect.Descriptor instead.
 func (*ForgetCrashesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{64}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *ForgetCrashesRequest) GetNode() string {
@@ -5595,7 +6103,7 @@ type ForgetCrashesResponse struct {
 
 func (x *ForgetCrashesResponse) Reset() {
 	*x = ForgetCrashesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[65]
+	mi := &file_writ_node_v1_node_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5607,7 +6115,7 @@ func (x *ForgetCrashesResponse) String() string {
 func (*ForgetCrashesResponse) ProtoMessage() {}
 
 func (x *ForgetCrashesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[65]
+	mi := &file_writ_node_v1_node_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5620,7 +6128,7 @@ func (x *ForgetCrashesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetCrashesResponse.ProtoReflect.Descriptor instead.
 func (*ForgetCrashesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{65}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *ForgetCrashesResponse) GetNode() string {
@@ -5647,7 +6155,7 @@ type SetNodeStateRequest struct {
 
 func (x *SetNodeStateRequest) Reset() {
 	*x = SetNodeStateRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[66]
+	mi := &file_writ_node_v1_node_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5659,7 +6167,7 @@ func (x *SetNodeStateRequest) String() string {
 func (*SetNodeStateRequest) ProtoMessage() {}
 
 func (x *SetNodeStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[66]
+	mi := &file_writ_node_v1_node_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5672,7 +6180,7 @@ func (x *SetNodeStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNodeStateRequest.ProtoReflect.Descriptor instead.
 func (*SetNodeStateRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{66}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *SetNodeStateRequest) GetNode() string {
@@ -5699,7 +6207,7 @@ type SetNodeStateResponse struct {
 
 func (x *SetNodeStateResponse) Reset() {
 	*x = SetNodeStateResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[67]
+	mi := &file_writ_node_v1_node_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5711,7 +6219,7 @@ func (x *SetNodeStateResponse) String() string {
 func (*SetNodeStateResponse) ProtoMessage() {}
 
 func (x *SetNodeStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[67]
+	mi := &file_writ_node_v1_node_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5724,7 +6232,7 @@ func (x *SetNodeStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNodeStateResponse.ProtoReflect.Descriptor instead.
 func (*SetNodeStateResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{67}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *SetNodeStateResponse) GetVersion() uint64 {
@@ -5747,7 +6255,7 @@ type MoveShardRequest struct {
 
 func (x *MoveShardRequest) Reset() {
 	*x = MoveShardRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[68]
+	mi := &file_writ_node_v1_node_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5759,7 +6267,7 @@ func (x *MoveShardRequest) String() string {
 func (*MoveShardRequest) ProtoMessage() {}
 
 func (x *MoveShardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[68]
+	mi := &file_writ_node_v1_node_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5772,7 +6280,7 @@ func (x *MoveShardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShardRequest.ProtoReflect.Descriptor instead.
 func (*MoveShardRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{68}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *MoveShardRequest) GetShard() uint32 {
@@ -5806,7 +6314,7 @@ type MoveShardResponse struct {
 
 func (x *MoveShardResponse) Reset() {
 	*x = MoveShardResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[69]
+	mi := &file_writ_node_v1_node_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5818,7 +6326,7 @@ func (x *MoveShardResponse) String() string {
 func (*MoveShardResponse) ProtoMessage() {}
 
 func (x *MoveShardResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[69]
+	mi := &file_writ_node_v1_node_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5831,7 +6339,7 @@ func (x *MoveShardResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShardResponse.ProtoReflect.Descriptor instead.
 func (*MoveShardResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{69}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *MoveShardResponse) GetVersion() uint64 {
@@ -5849,7 +6357,7 @@ type UpgradeRequest struct {
 
 func (x *UpgradeRequest) Reset() {
 	*x = UpgradeRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[70]
+	mi := &file_writ_node_v1_node_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5861,7 +6369,7 @@ func (x *UpgradeRequest) String() string {
 func (*UpgradeRequest) ProtoMessage() {}
 
 func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[70]
+	mi := &file_writ_node_v1_node_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5874,7 +6382,7 @@ func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeRequest.ProtoReflect.Descriptor instead.
 func (*UpgradeRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{70}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{77}
 }
 
 // UpgradeResponse tells the active format before and after.
@@ -5888,7 +6396,7 @@ type UpgradeResponse struct {
 
 func (x *UpgradeResponse) Reset() {
 	*x = UpgradeResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[71]
+	mi := &file_writ_node_v1_node_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5900,7 +6408,7 @@ func (x *UpgradeResponse) String() string {
 func (*UpgradeResponse) ProtoMessage() {}
 
 func (x *UpgradeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[71]
+	mi := &file_writ_node_v1_node_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5913,7 +6421,7 @@ func (x *UpgradeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeResponse.ProtoReflect.Descriptor instead.
 func (*UpgradeResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{71}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *UpgradeResponse) GetFrom() uint32 {
@@ -5944,7 +6452,7 @@ type SetContractRequest struct {
 
 func (x *SetContractRequest) Reset() {
 	*x = SetContractRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[72]
+	mi := &file_writ_node_v1_node_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5956,7 +6464,7 @@ func (x *SetContractRequest) String() string {
 func (*SetContractRequest) ProtoMessage() {}
 
 func (x *SetContractRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[72]
+	mi := &file_writ_node_v1_node_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5969,7 +6477,7 @@ func (x *SetContractRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetContractRequest.ProtoReflect.Descriptor instead.
 func (*SetContractRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{72}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *SetContractRequest) GetWindow() int64 {
@@ -6003,7 +6511,7 @@ type SetContractResponse struct {
 
 func (x *SetContractResponse) Reset() {
 	*x = SetContractResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[73]
+	mi := &file_writ_node_v1_node_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6015,7 +6523,7 @@ func (x *SetContractResponse) String() string {
 func (*SetContractResponse) ProtoMessage() {}
 
 func (x *SetContractResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[73]
+	mi := &file_writ_node_v1_node_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6028,7 +6536,7 @@ func (x *SetContractResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetContractResponse.ProtoReflect.Descriptor instead.
 func (*SetContractResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{73}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *SetContractResponse) GetContract() *Contract {
@@ -6049,7 +6557,7 @@ type PauseDestinationRequest struct {
 
 func (x *PauseDestinationRequest) Reset() {
 	*x = PauseDestinationRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[74]
+	mi := &file_writ_node_v1_node_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6061,7 +6569,7 @@ func (x *PauseDestinationRequest) String() string {
 func (*PauseDestinationRequest) ProtoMessage() {}
 
 func (x *PauseDestinationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[74]
+	mi := &file_writ_node_v1_node_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6074,7 +6582,7 @@ func (x *PauseDestinationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseDestinationRequest.ProtoReflect.Descriptor instead.
 func (*PauseDestinationRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{74}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *PauseDestinationRequest) GetDestination() *PausedDestination {
@@ -6101,7 +6609,7 @@ type PauseDestinationResponse struct {
 
 func (x *PauseDestinationResponse) Reset() {
 	*x = PauseDestinationResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[75]
+	mi := &file_writ_node_v1_node_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6113,7 +6621,7 @@ func (x *PauseDestinationResponse) String() string {
 func (*PauseDestinationResponse) ProtoMessage() {}
 
 func (x *PauseDestinationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[75]
+	mi := &file_writ_node_v1_node_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6126,7 +6634,7 @@ func (x *PauseDestinationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseDestinationResponse.ProtoReflect.Descriptor instead.
 func (*PauseDestinationResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{75}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *PauseDestinationResponse) GetPaused() []*PausedDestination {
@@ -6147,7 +6655,7 @@ type LaneName struct {
 
 func (x *LaneName) Reset() {
 	*x = LaneName{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[76]
+	mi := &file_writ_node_v1_node_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6159,7 +6667,7 @@ func (x *LaneName) String() string {
 func (*LaneName) ProtoMessage() {}
 
 func (x *LaneName) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[76]
+	mi := &file_writ_node_v1_node_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6172,7 +6680,7 @@ func (x *LaneName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneName.ProtoReflect.Descriptor instead.
 func (*LaneName) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{76}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *LaneName) GetSource() *v11.Ref {
@@ -6202,7 +6710,7 @@ type LookupLanesRequest struct {
 
 func (x *LookupLanesRequest) Reset() {
 	*x = LookupLanesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[77]
+	mi := &file_writ_node_v1_node_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6214,7 +6722,7 @@ func (x *LookupLanesRequest) String() string {
 func (*LookupLanesRequest) ProtoMessage() {}
 
 func (x *LookupLanesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[77]
+	mi := &file_writ_node_v1_node_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6227,7 +6735,7 @@ func (x *LookupLanesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupLanesRequest.ProtoReflect.Descriptor instead.
 func (*LookupLanesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{77}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *LookupLanesRequest) GetClusterId() string {
@@ -6268,7 +6776,7 @@ type LookupLanesResponse struct {
 
 func (x *LookupLanesResponse) Reset() {
 	*x = LookupLanesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[78]
+	mi := &file_writ_node_v1_node_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6280,7 +6788,7 @@ func (x *LookupLanesResponse) String() string {
 func (*LookupLanesResponse) ProtoMessage() {}
 
 func (x *LookupLanesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[78]
+	mi := &file_writ_node_v1_node_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6293,7 +6801,7 @@ func (x *LookupLanesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupLanesResponse.ProtoReflect.Descriptor instead.
 func (*LookupLanesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{78}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *LookupLanesResponse) GetLanes() []*AuditLane {
@@ -6317,7 +6825,7 @@ type NoteCrashesRequest struct {
 
 func (x *NoteCrashesRequest) Reset() {
 	*x = NoteCrashesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[79]
+	mi := &file_writ_node_v1_node_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6329,7 +6837,7 @@ func (x *NoteCrashesRequest) String() string {
 func (*NoteCrashesRequest) ProtoMessage() {}
 
 func (x *NoteCrashesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[79]
+	mi := &file_writ_node_v1_node_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6342,7 +6850,7 @@ func (x *NoteCrashesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteCrashesRequest.ProtoReflect.Descriptor instead.
 func (*NoteCrashesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{79}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *NoteCrashesRequest) GetClusterId() string {
@@ -6376,7 +6884,7 @@ type NoteCrashesResponse struct {
 
 func (x *NoteCrashesResponse) Reset() {
 	*x = NoteCrashesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[80]
+	mi := &file_writ_node_v1_node_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6388,7 +6896,7 @@ func (x *NoteCrashesResponse) String() string {
 func (*NoteCrashesResponse) ProtoMessage() {}
 
 func (x *NoteCrashesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[80]
+	mi := &file_writ_node_v1_node_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6401,7 +6909,7 @@ func (x *NoteCrashesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteCrashesResponse.ProtoReflect.Descriptor instead.
 func (*NoteCrashesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{80}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *NoteCrashesResponse) GetVersion() uint64 {
@@ -6420,7 +6928,7 @@ type GuaranteeRequest struct {
 
 func (x *GuaranteeRequest) Reset() {
 	*x = GuaranteeRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[81]
+	mi := &file_writ_node_v1_node_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6432,7 +6940,7 @@ func (x *GuaranteeRequest) String() string {
 func (*GuaranteeRequest) ProtoMessage() {}
 
 func (x *GuaranteeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[81]
+	mi := &file_writ_node_v1_node_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6445,7 +6953,7 @@ func (x *GuaranteeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuaranteeRequest.ProtoReflect.Descriptor instead.
 func (*GuaranteeRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{81}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *GuaranteeRequest) GetClusterId() string {
@@ -6465,7 +6973,7 @@ type GuaranteeResponse struct {
 
 func (x *GuaranteeResponse) Reset() {
 	*x = GuaranteeResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[82]
+	mi := &file_writ_node_v1_node_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6477,7 +6985,7 @@ func (x *GuaranteeResponse) String() string {
 func (*GuaranteeResponse) ProtoMessage() {}
 
 func (x *GuaranteeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[82]
+	mi := &file_writ_node_v1_node_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6490,7 +6998,7 @@ func (x *GuaranteeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuaranteeResponse.ProtoReflect.Descriptor instead.
 func (*GuaranteeResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{82}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *GuaranteeResponse) GetGuarantee() *v1.Guarantee {
@@ -6509,7 +7017,7 @@ type AuditFindingsRequest struct {
 
 func (x *AuditFindingsRequest) Reset() {
 	*x = AuditFindingsRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[83]
+	mi := &file_writ_node_v1_node_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6521,7 +7029,7 @@ func (x *AuditFindingsRequest) String() string {
 func (*AuditFindingsRequest) ProtoMessage() {}
 
 func (x *AuditFindingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[83]
+	mi := &file_writ_node_v1_node_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6534,7 +7042,7 @@ func (x *AuditFindingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditFindingsRequest.ProtoReflect.Descriptor instead.
 func (*AuditFindingsRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{83}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *AuditFindingsRequest) GetShard() uint32 {
@@ -6563,7 +7071,7 @@ type AuditFindingsResponse struct {
 
 func (x *AuditFindingsResponse) Reset() {
 	*x = AuditFindingsResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[84]
+	mi := &file_writ_node_v1_node_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6575,7 +7083,7 @@ func (x *AuditFindingsResponse) String() string {
 func (*AuditFindingsResponse) ProtoMessage() {}
 
 func (x *AuditFindingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[84]
+	mi := &file_writ_node_v1_node_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6588,7 +7096,7 @@ func (x *AuditFindingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditFindingsResponse.ProtoReflect.Descriptor instead.
 func (*AuditFindingsResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{84}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *AuditFindingsResponse) GetShard() uint32 {
@@ -6661,7 +7169,7 @@ type InspectRequest struct {
 
 func (x *InspectRequest) Reset() {
 	*x = InspectRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[85]
+	mi := &file_writ_node_v1_node_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6673,7 +7181,7 @@ func (x *InspectRequest) String() string {
 func (*InspectRequest) ProtoMessage() {}
 
 func (x *InspectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[85]
+	mi := &file_writ_node_v1_node_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6686,7 +7194,7 @@ func (x *InspectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectRequest.ProtoReflect.Descriptor instead.
 func (*InspectRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{85}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *InspectRequest) GetEntity() *v11.Ref {
@@ -6754,7 +7262,7 @@ type InspectResponse struct {
 
 func (x *InspectResponse) Reset() {
 	*x = InspectResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[86]
+	mi := &file_writ_node_v1_node_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6766,7 +7274,7 @@ func (x *InspectResponse) String() string {
 func (*InspectResponse) ProtoMessage() {}
 
 func (x *InspectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[86]
+	mi := &file_writ_node_v1_node_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6779,7 +7287,7 @@ func (x *InspectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectResponse.ProtoReflect.Descriptor instead.
 func (*InspectResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{86}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *InspectResponse) GetShard() uint32 {
@@ -6899,7 +7407,7 @@ type InspectedLane struct {
 
 func (x *InspectedLane) Reset() {
 	*x = InspectedLane{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[87]
+	mi := &file_writ_node_v1_node_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6911,7 +7419,7 @@ func (x *InspectedLane) String() string {
 func (*InspectedLane) ProtoMessage() {}
 
 func (x *InspectedLane) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[87]
+	mi := &file_writ_node_v1_node_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6924,7 +7432,7 @@ func (x *InspectedLane) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectedLane.ProtoReflect.Descriptor instead.
 func (*InspectedLane) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{87}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *InspectedLane) GetDestination() *v11.Ref {
@@ -6957,7 +7465,7 @@ type PurgeLogRequest struct {
 
 func (x *PurgeLogRequest) Reset() {
 	*x = PurgeLogRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[88]
+	mi := &file_writ_node_v1_node_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6969,7 +7477,7 @@ func (x *PurgeLogRequest) String() string {
 func (*PurgeLogRequest) ProtoMessage() {}
 
 func (x *PurgeLogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[88]
+	mi := &file_writ_node_v1_node_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6982,7 +7490,7 @@ func (x *PurgeLogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeLogRequest.ProtoReflect.Descriptor instead.
 func (*PurgeLogRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{88}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *PurgeLogRequest) GetNode() string {
@@ -7000,7 +7508,7 @@ type PurgeLogResponse struct {
 
 func (x *PurgeLogResponse) Reset() {
 	*x = PurgeLogResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[89]
+	mi := &file_writ_node_v1_node_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7012,7 +7520,7 @@ func (x *PurgeLogResponse) String() string {
 func (*PurgeLogResponse) ProtoMessage() {}
 
 func (x *PurgeLogResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[89]
+	mi := &file_writ_node_v1_node_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7025,7 +7533,7 @@ func (x *PurgeLogResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeLogResponse.ProtoReflect.Descriptor instead.
 func (*PurgeLogResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{89}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{96}
 }
 
 // Retention limits a journal. 0 means no limit.
@@ -7040,7 +7548,7 @@ type KindOptions_Retention struct {
 
 func (x *KindOptions_Retention) Reset() {
 	*x = KindOptions_Retention{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[100]
+	mi := &file_writ_node_v1_node_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7052,7 +7560,7 @@ func (x *KindOptions_Retention) String() string {
 func (*KindOptions_Retention) ProtoMessage() {}
 
 func (x *KindOptions_Retention) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[100]
+	mi := &file_writ_node_v1_node_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7065,7 +7573,7 @@ func (x *KindOptions_Retention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KindOptions_Retention.ProtoReflect.Descriptor instead.
 func (*KindOptions_Retention) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{32, 3}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{34, 3}
 }
 
 func (x *KindOptions_Retention) GetMaxAge() int64 {
@@ -7086,7 +7594,7 @@ var File_writ_node_v1_node_proto protoreflect.FileDescriptor
 
 const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\n" +
-	"\x17writ/node/v1/node.proto\x12\fwrit.node.v1\x1a\x17google/rpc/status.proto\x1a\x1awrit/node/v1/catalog.proto\x1a\x1ewrit/node/v1/definitions.proto\x1a\x17writ/node/v1/mesh.proto\x1a\x1awrit/node/v1/restore.proto\x1a\x1bwrit/node/v1/security.proto\x1a\x18writ/node/v1/split.proto\x1a\x1bwrit/record/v1/record.proto\x1a\x17writ/sink/v1/sink.proto\x1a\x14writ/v1/entity.proto\x1a\x17writ/v1/guarantee.proto\"\x9e\x03\n" +
+	"\x17writ/node/v1/node.proto\x12\fwrit.node.v1\x1a\x17google/rpc/status.proto\x1a\x17writ/node/v1/apps.proto\x1a\x1awrit/node/v1/catalog.proto\x1a\x1ewrit/node/v1/definitions.proto\x1a\x17writ/node/v1/mesh.proto\x1a\x19writ/node/v1/repair.proto\x1a\x1awrit/node/v1/restore.proto\x1a\x1bwrit/node/v1/security.proto\x1a\x18writ/node/v1/split.proto\x1a\x1bwrit/record/v1/record.proto\x1a\x17writ/sink/v1/sink.proto\x1a\x14writ/v1/entity.proto\x1a\x17writ/v1/guarantee.proto\"\xc8\x03\n" +
 	"\x0eForwardRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x14\n" +
@@ -7095,18 +7603,28 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x06tenant\x18\x05 \x01(\tR\x06tenant\x12\x14\n" +
 	"\x05trace\x18\x06 \x01(\tR\x05trace\x12\x16\n" +
 	"\x06client\x18\v \x01(\tR\x06client\x12\x16\n" +
-	"\x06source\x18\f \x01(\tR\x06source\x120\n" +
+	"\x06source\x18\f \x01(\tR\x06source\x12(\n" +
+	"\x03job\x18\x82\x01 \x01(\v2\x15.writ.node.v1.JobCallR\x03job\x120\n" +
 	"\x06submit\x18\a \x01(\v2\x16.writ.v1.SubmitRequestH\x00R\x06submit\x12*\n" +
 	"\x04read\x18\b \x01(\v2\x14.writ.v1.ReadRequestH\x00R\x04read\x123\n" +
 	"\aoutcome\x18\t \x01(\v2\x17.writ.v1.OutcomeRequestH\x00R\aoutcome\x121\n" +
 	"\x06cancel\x18\n" +
 	" \x01(\v2\x17.writ.v1.OutcomeRequestH\x00R\x06cancelB\x06\n" +
-	"\x04callJ\x04\b\x04\x10\x05R\bdeadline\"\xb1\x01\n" +
+	"\x04callJ\x04\b\x04\x10\x05R\bdeadline\"\xdf\x01\n" +
 	"\x0fForwardResponse\x121\n" +
 	"\x06submit\x18\x01 \x01(\v2\x17.writ.v1.SubmitResponseH\x00R\x06submit\x12+\n" +
 	"\x04read\x18\x02 \x01(\v2\x15.writ.v1.ReadResponseH\x00R\x04read\x124\n" +
-	"\aoutcome\x18\x03 \x01(\v2\x18.writ.v1.OutcomeResponseH\x00R\aoutcomeB\b\n" +
-	"\x06answer\"\xce\x01\n" +
+	"\aoutcome\x18\x03 \x01(\v2\x18.writ.v1.OutcomeResponseH\x00R\aoutcome\x12,\n" +
+	"\x03job\x18\x82\x01 \x01(\v2\x17.writ.node.v1.JobAnswerH\x00R\x03jobB\b\n" +
+	"\x06answer\"d\n" +
+	"\aJobCall\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x17\n" +
+	"\adry_run\x18\x02 \x01(\bR\x06dryRun\x12\x18\n" +
+	"\arewrite\x18\x03 \x01(\bR\arewrite\x12\x12\n" +
+	"\x04next\x18\x04 \x01(\fR\x04next\"9\n" +
+	"\tJobAnswer\x12\x18\n" +
+	"\achanged\x18\x01 \x01(\bR\achanged\x12\x12\n" +
+	"\x04next\x18\x02 \x01(\fR\x04next\"\xce\x01\n" +
 	"\x0eDeliverRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x14\n" +
@@ -7199,7 +7717,7 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"waitingFor\".\n" +
 	"\rReportRequest\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x01 \x01(\tR\tclusterId\"\xd4\x01\n" +
+	"cluster_id\x18\x01 \x01(\tR\tclusterId\"\x81\x02\n" +
 	"\x0eReportResponse\x121\n" +
 	"\x06shards\x18\x01 \x03(\v2\x19.writ.node.v1.ShardStatusR\x06shards\x12\x1f\n" +
 	"\vmeta_leader\x18\x02 \x01(\tR\n" +
@@ -7207,7 +7725,8 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\fmeta_version\x18\x03 \x01(\x04R\vmetaVersion\x125\n" +
 	"\fbroken_links\x18\n" +
 	" \x03(\v2\x12.writ.node.v1.LinkR\vbrokenLinks\x12\x14\n" +
-	"\x05cores\x18< \x01(\rR\x05cores\"\xb9\t\n" +
+	"\x05cores\x18< \x01(\rR\x05cores\x12+\n" +
+	"\x04apps\x18\x96\x01 \x01(\v2\x16.writ.node.v1.NodeAppsR\x04apps\"\xe4\v\n" +
 	"\tMetaState\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x18\n" +
@@ -7231,7 +7750,9 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x06splits\x18= \x03(\v2\x13.writ.node.v1.SplitR\x06splits\x12!\n" +
 	"\fsplit_target\x18> \x01(\rR\vsplitTarget\x126\n" +
 	"\n" +
-	"auto_split\x18? \x01(\v2\x17.writ.node.v1.AutoSplitR\tautoSplit\x1aQ\n" +
+	"auto_split\x18? \x01(\v2\x17.writ.node.v1.AutoSplitR\tautoSplit\x126\n" +
+	"\x04apps\x18\x96\x01 \x03(\v2!.writ.node.v1.MetaState.AppsEntryR\x04apps\x12K\n" +
+	"\fkind_records\x18x \x03(\v2(.writ.node.v1.MetaState.KindRecordsEntryR\vkindRecords\x1aQ\n" +
 	"\n" +
 	"NodesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12-\n" +
@@ -7242,7 +7763,13 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\v2\x18.writ.node.v1.DefinitionR\x05value:\x028\x01\x1aT\n" +
 	"\fSourcesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12.\n" +
-	"\x05value\x18\x02 \x01(\v2\x18.writ.node.v1.DefinitionR\x05value:\x028\x01\"\x80\x02\n" +
+	"\x05value\x18\x02 \x01(\v2\x18.writ.node.v1.DefinitionR\x05value:\x028\x01\x1aJ\n" +
+	"\tAppsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12'\n" +
+	"\x05value\x18\x02 \x01(\v2\x11.writ.node.v1.AppR\x05value:\x028\x01\x1aX\n" +
+	"\x10KindRecordsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12.\n" +
+	"\x05value\x18\x02 \x01(\v2\x18.writ.node.v1.KindRecordR\x05value:\x028\x01\"\x80\x02\n" +
 	"\x05Split\x12\x16\n" +
 	"\x06parent\x18\x01 \x01(\rR\x06parent\x12/\n" +
 	"\x05phase\x18\x02 \x01(\x0e2\x19.writ.node.v1.Split.PhaseR\x05phase\x128\n" +
@@ -7353,7 +7880,7 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a;\n" +
 	"\rJournalsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x92\x05\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xba\x05\n" +
 	"\vKindOptions\x12\x16\n" +
 	"\x06window\x18\x01 \x01(\x03R\x06window\x12\x1f\n" +
 	"\vidle_expiry\x18\x02 \x01(\x03R\n" +
@@ -7365,7 +7892,8 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\brevision\x18\x05 \x01(\rR\brevision\x12\x14\n" +
 	"\x05folds\x18\x06 \x03(\tR\x05folds\x12D\n" +
 	"\tkey_names\x18\a \x03(\v2'.writ.node.v1.KindOptions.KeyNamesEntryR\bkeyNames\x12=\n" +
-	"\x06tables\x18\b \x03(\v2%.writ.node.v1.KindOptions.TablesEntryR\x06tables\x1ab\n" +
+	"\x06tables\x18\b \x03(\v2%.writ.node.v1.KindOptions.TablesEntryR\x06tables\x12&\n" +
+	"\x0etable_upgrades\x18\x82\x01 \x03(\tR\rtableUpgrades\x1ab\n" +
 	"\x0fRetentionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x129\n" +
 	"\x05value\x18\x02 \x01(\v2#.writ.node.v1.KindOptions.RetentionR\x05value:\x028\x01\x1a;\n" +
@@ -7378,7 +7906,40 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\tRetention\x12\x17\n" +
 	"\amax_age\x18\x01 \x01(\x03R\x06maxAge\x12\x1f\n" +
 	"\vmax_entries\x18\x02 \x01(\x04R\n" +
-	"maxEntries\"\x97\a\n" +
+	"maxEntries\"\xbf\x02\n" +
+	"\n" +
+	"KindRecord\x120\n" +
+	"\x06schema\x18\x01 \x01(\v2\x18.writ.node.v1.KindSchemaR\x06schema\x12\x1a\n" +
+	"\bmessages\x18\x02 \x03(\tR\bmessages\x12 \n" +
+	"\vdescriptors\x18\x03 \x01(\fR\vdescriptors\x12 \n" +
+	"\vfingerprint\x18\x04 \x01(\x06R\vfingerprint\x12\"\n" +
+	"\fpredecessors\x18\x05 \x03(\x06R\fpredecessors\x12?\n" +
+	"\aremoved\x18\x06 \x03(\v2%.writ.node.v1.KindRecord.RemovedEntryR\aremoved\x1a:\n" +
+	"\fRemovedEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xdb\x02\n" +
+	"\x12RecordKindsRequest\x12\x1d\n" +
+	"\n" +
+	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12G\n" +
+	"\arecords\x18\x02 \x03(\v2-.writ.node.v1.RecordKindsRequest.RecordsEntryR\arecords\x12J\n" +
+	"\breplaces\x18\x03 \x03(\v2..writ.node.v1.RecordKindsRequest.ReplacesEntryR\breplaces\x1aT\n" +
+	"\fRecordsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12.\n" +
+	"\x05value\x18\x02 \x01(\v2\x18.writ.node.v1.KindRecordR\x05value:\x028\x01\x1a;\n" +
+	"\rReplacesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x06R\x05value:\x028\x01\"O\n" +
+	"\x13RecordKindsResponse\x12\x18\n" +
+	"\aversion\x18\x01 \x01(\x04R\aversion\x12\x1e\n" +
+	"\n" +
+	"incomplete\x18\x02 \x03(\tR\n" +
+	"incomplete\"B\n" +
+	"\x12AcceptKindsRequest\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\tR\x04node\x12\x18\n" +
+	"\achanges\x18\x02 \x03(\tR\achanges\"K\n" +
+	"\x13AcceptKindsResponse\x12\x18\n" +
+	"\achanges\x18\x01 \x03(\tR\achanges\x12\x1a\n" +
+	"\baccepted\x18\x02 \x01(\bR\baccepted\"\x97\a\n" +
 	"\x0eStatusResponse\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x1d\n" +
 	"\n" +
@@ -7502,10 +8063,11 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x04base\x18\t \x01(\x04R\x04base\"B\n" +
 	"\x10DiskProbeRequest\x12\x18\n" +
 	"\asamples\x18\x01 \x01(\rR\asamples\x12\x14\n" +
-	"\x05pause\x18\x02 \x01(\x03R\x05pause\"A\n" +
+	"\x05pause\x18\x02 \x01(\x03R\x05pause\"\\\n" +
 	"\x15CompactReplicaRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x12\n" +
-	"\x04node\x18\x02 \x01(\tR\x04node\"\\\n" +
+	"\x04node\x18\x02 \x01(\tR\x04node\x12\x19\n" +
+	"\bcatch_up\x18\x03 \x01(\bR\acatchUp\"\\\n" +
 	"\x16CompactReplicaResponse\x12!\n" +
 	"\fbytes_before\x18\x01 \x01(\x03R\vbytesBefore\x12\x1f\n" +
 	"\vbytes_after\x18\x02 \x01(\x03R\n" +
@@ -7725,7 +8287,7 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\vLookupLanes\x12 .writ.node.v1.LookupLanesRequest\x1a!.writ.node.v1.LookupLanesResponse\x12R\n" +
 	"\vNoteCrashes\x12 .writ.node.v1.NoteCrashesRequest\x1a!.writ.node.v1.NoteCrashesResponse\x12L\n" +
 	"\tGuarantee\x12\x1e.writ.node.v1.GuaranteeRequest\x1a\x1f.writ.node.v1.GuaranteeResponse\x12C\n" +
-	"\x06Search\x12\x1b.writ.node.v1.SearchRequest\x1a\x1c.writ.node.v1.SearchResponse2\xd2\x12\n" +
+	"\x06Search\x12\x1b.writ.node.v1.SearchRequest\x1a\x1c.writ.node.v1.SearchResponse2\xe1\x15\n" +
 	"\fAdminService\x12C\n" +
 	"\x06Status\x12\x1b.writ.node.v1.StatusRequest\x1a\x1c.writ.node.v1.StatusResponse\x12O\n" +
 	"\n" +
@@ -7750,12 +8312,17 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\n" +
 	"ListTimers\x12\x1f.writ.node.v1.ListTimersRequest\x1a\x17.writ.node.v1.TimerInfo0\x01\x12R\n" +
 	"\vChangeTimer\x12 .writ.node.v1.ChangeTimerRequest\x1a!.writ.node.v1.ChangeTimerResponse\x12[\n" +
-	"\x0eDeleteEntities\x12#.writ.node.v1.DeleteEntitiesRequest\x1a$.writ.node.v1.DeleteEntitiesResponse\x12R\n" +
+	"\x0eDeleteEntities\x12#.writ.node.v1.DeleteEntitiesRequest\x1a$.writ.node.v1.DeleteEntitiesResponse\x12U\n" +
+	"\fRepairEntity\x12!.writ.node.v1.RepairEntityRequest\x1a\".writ.node.v1.RepairEntityResponse\x12R\n" +
+	"\vAcceptKinds\x12 .writ.node.v1.AcceptKindsRequest\x1a!.writ.node.v1.AcceptKindsResponse\x12R\n" +
+	"\vRecordKinds\x12 .writ.node.v1.RecordKindsRequest\x1a!.writ.node.v1.RecordKindsResponse\x12R\n" +
 	"\vListCrashes\x12 .writ.node.v1.ListCrashesRequest\x1a!.writ.node.v1.ListCrashesResponse\x12X\n" +
 	"\rForgetCrashes\x12\".writ.node.v1.ForgetCrashesRequest\x1a#.writ.node.v1.ForgetCrashesResponse\x12H\n" +
 	"\n" +
 	"ListOutbox\x12\x1f.writ.node.v1.ListOutboxRequest\x1a\x17.writ.node.v1.OutboxRow0\x01\x12F\n" +
-	"\aInspect\x12\x1c.writ.node.v1.InspectRequest\x1a\x1d.writ.node.v1.InspectResponse\x12^\n" +
+	"\aInspect\x12\x1c.writ.node.v1.InspectRequest\x1a\x1d.writ.node.v1.InspectResponse\x12C\n" +
+	"\x06Deploy\x12\x1b.writ.node.v1.DeployRequest\x1a\x1c.writ.node.v1.DeployResponse\x12I\n" +
+	"\bListApps\x12\x1d.writ.node.v1.ListAppsRequest\x1a\x1e.writ.node.v1.ListAppsResponse\x12^\n" +
 	"\x0fListDefinitions\x12$.writ.node.v1.ListDefinitionsRequest\x1a%.writ.node.v1.ListDefinitionsResponse\x12d\n" +
 	"\x11ChangeDefinitions\x12&.writ.node.v1.ChangeDefinitionsRequest\x1a'.writ.node.v1.ChangeDefinitionsResponse\x12O\n" +
 	"\n" +
@@ -7777,7 +8344,7 @@ func file_writ_node_v1_node_proto_rawDescGZIP() []byte {
 }
 
 var file_writ_node_v1_node_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_writ_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 105)
+var file_writ_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 117)
 var file_writ_node_v1_node_proto_goTypes = []any{
 	(Refusal_Kind)(0),                 // 0: writ.node.v1.Refusal.Kind
 	(Split_Phase)(0),                  // 1: writ.node.v1.Split.Phase
@@ -7786,344 +8353,386 @@ var file_writ_node_v1_node_proto_goTypes = []any{
 	(ChangeTimerRequest_Action)(0),    // 4: writ.node.v1.ChangeTimerRequest.Action
 	(*ForwardRequest)(nil),            // 5: writ.node.v1.ForwardRequest
 	(*ForwardResponse)(nil),           // 6: writ.node.v1.ForwardResponse
-	(*DeliverRequest)(nil),            // 7: writ.node.v1.DeliverRequest
-	(*DeliverResponse)(nil),           // 8: writ.node.v1.DeliverResponse
-	(*DeliverBatchRequest)(nil),       // 9: writ.node.v1.DeliverBatchRequest
-	(*DeliverBatchResponse)(nil),      // 10: writ.node.v1.DeliverBatchResponse
-	(*LaneAnswer)(nil),                // 11: writ.node.v1.LaneAnswer
-	(*Refusal)(nil),                   // 12: writ.node.v1.Refusal
-	(*PromiseRequest)(nil),            // 13: writ.node.v1.PromiseRequest
-	(*PromiseResponse)(nil),           // 14: writ.node.v1.PromiseResponse
-	(*RegisterRequest)(nil),           // 15: writ.node.v1.RegisterRequest
-	(*RegisterResponse)(nil),          // 16: writ.node.v1.RegisterResponse
-	(*ReplicaStatusRequest)(nil),      // 17: writ.node.v1.ReplicaStatusRequest
-	(*ReplicaStatusResponse)(nil),     // 18: writ.node.v1.ReplicaStatusResponse
-	(*ReportRequest)(nil),             // 19: writ.node.v1.ReportRequest
-	(*ReportResponse)(nil),            // 20: writ.node.v1.ReportResponse
-	(*MetaState)(nil),                 // 21: writ.node.v1.MetaState
-	(*Split)(nil),                     // 22: writ.node.v1.Split
-	(*CrashCount)(nil),                // 23: writ.node.v1.CrashCount
-	(*BackupTimes)(nil),               // 24: writ.node.v1.BackupTimes
-	(*PausedDestination)(nil),         // 25: writ.node.v1.PausedDestination
-	(*NodeEntry)(nil),                 // 26: writ.node.v1.NodeEntry
-	(*ShardPlacement)(nil),            // 27: writ.node.v1.ShardPlacement
-	(*ReplicaPlacement)(nil),          // 28: writ.node.v1.ReplicaPlacement
-	(*Contract)(nil),                  // 29: writ.node.v1.Contract
-	(*MetaCommand)(nil),               // 30: writ.node.v1.MetaCommand
-	(*Patch)(nil),                     // 31: writ.node.v1.Patch
-	(*FieldPatch)(nil),                // 32: writ.node.v1.FieldPatch
-	(*ListRun)(nil),                   // 33: writ.node.v1.ListRun
-	(*StatusRequest)(nil),             // 34: writ.node.v1.StatusRequest
-	(*StopCheck)(nil),                 // 35: writ.node.v1.StopCheck
-	(*KindSchema)(nil),                // 36: writ.node.v1.KindSchema
-	(*KindOptions)(nil),               // 37: writ.node.v1.KindOptions
-	(*StatusResponse)(nil),            // 38: writ.node.v1.StatusResponse
-	(*ShardStatus)(nil),               // 39: writ.node.v1.ShardStatus
-	(*MemberStatus)(nil),              // 40: writ.node.v1.MemberStatus
-	(*AuditShardRequest)(nil),         // 41: writ.node.v1.AuditShardRequest
-	(*AuditShardResponse)(nil),        // 42: writ.node.v1.AuditShardResponse
-	(*LaneComparison)(nil),            // 43: writ.node.v1.LaneComparison
-	(*ReplicaHash)(nil),               // 44: writ.node.v1.ReplicaHash
-	(*AuditLanesRequest)(nil),         // 45: writ.node.v1.AuditLanesRequest
-	(*AuditLane)(nil),                 // 46: writ.node.v1.AuditLane
-	(*DiskProbeRequest)(nil),          // 47: writ.node.v1.DiskProbeRequest
-	(*CompactReplicaRequest)(nil),     // 48: writ.node.v1.CompactReplicaRequest
-	(*CompactReplicaResponse)(nil),    // 49: writ.node.v1.CompactReplicaResponse
-	(*DiskProbeResponse)(nil),         // 50: writ.node.v1.DiskProbeResponse
-	(*ListLanesRequest)(nil),          // 51: writ.node.v1.ListLanesRequest
-	(*LaneFilter)(nil),                // 52: writ.node.v1.LaneFilter
-	(*LaneInfo)(nil),                  // 53: writ.node.v1.LaneInfo
-	(*ShowLaneRequest)(nil),           // 54: writ.node.v1.ShowLaneRequest
-	(*ShowLaneResponse)(nil),          // 55: writ.node.v1.ShowLaneResponse
-	(*ChangeLaneRequest)(nil),         // 56: writ.node.v1.ChangeLaneRequest
-	(*ChangeLaneResponse)(nil),        // 57: writ.node.v1.ChangeLaneResponse
-	(*ListOutboxRequest)(nil),         // 58: writ.node.v1.ListOutboxRequest
-	(*OutboxRow)(nil),                 // 59: writ.node.v1.OutboxRow
-	(*ListTimersRequest)(nil),         // 60: writ.node.v1.ListTimersRequest
-	(*ChangeTimerRequest)(nil),        // 61: writ.node.v1.ChangeTimerRequest
-	(*ChangeTimerResponse)(nil),       // 62: writ.node.v1.ChangeTimerResponse
-	(*DeleteEntitiesRequest)(nil),     // 63: writ.node.v1.DeleteEntitiesRequest
-	(*DeleteEntitiesResponse)(nil),    // 64: writ.node.v1.DeleteEntitiesResponse
-	(*TimerInfo)(nil),                 // 65: writ.node.v1.TimerInfo
-	(*ListCrashesRequest)(nil),        // 66: writ.node.v1.ListCrashesRequest
-	(*Crash)(nil),                     // 67: writ.node.v1.Crash
-	(*ListCrashesResponse)(nil),       // 68: writ.node.v1.ListCrashesResponse
-	(*ForgetCrashesRequest)(nil),      // 69: writ.node.v1.ForgetCrashesRequest
-	(*ForgetCrashesResponse)(nil),     // 70: writ.node.v1.ForgetCrashesResponse
-	(*SetNodeStateRequest)(nil),       // 71: writ.node.v1.SetNodeStateRequest
-	(*SetNodeStateResponse)(nil),      // 72: writ.node.v1.SetNodeStateResponse
-	(*MoveShardRequest)(nil),          // 73: writ.node.v1.MoveShardRequest
-	(*MoveShardResponse)(nil),         // 74: writ.node.v1.MoveShardResponse
-	(*UpgradeRequest)(nil),            // 75: writ.node.v1.UpgradeRequest
-	(*UpgradeResponse)(nil),           // 76: writ.node.v1.UpgradeResponse
-	(*SetContractRequest)(nil),        // 77: writ.node.v1.SetContractRequest
-	(*SetContractResponse)(nil),       // 78: writ.node.v1.SetContractResponse
-	(*PauseDestinationRequest)(nil),   // 79: writ.node.v1.PauseDestinationRequest
-	(*PauseDestinationResponse)(nil),  // 80: writ.node.v1.PauseDestinationResponse
-	(*LaneName)(nil),                  // 81: writ.node.v1.LaneName
-	(*LookupLanesRequest)(nil),        // 82: writ.node.v1.LookupLanesRequest
-	(*LookupLanesResponse)(nil),       // 83: writ.node.v1.LookupLanesResponse
-	(*NoteCrashesRequest)(nil),        // 84: writ.node.v1.NoteCrashesRequest
-	(*NoteCrashesResponse)(nil),       // 85: writ.node.v1.NoteCrashesResponse
-	(*GuaranteeRequest)(nil),          // 86: writ.node.v1.GuaranteeRequest
-	(*GuaranteeResponse)(nil),         // 87: writ.node.v1.GuaranteeResponse
-	(*AuditFindingsRequest)(nil),      // 88: writ.node.v1.AuditFindingsRequest
-	(*AuditFindingsResponse)(nil),     // 89: writ.node.v1.AuditFindingsResponse
-	(*InspectRequest)(nil),            // 90: writ.node.v1.InspectRequest
-	(*InspectResponse)(nil),           // 91: writ.node.v1.InspectResponse
-	(*InspectedLane)(nil),             // 92: writ.node.v1.InspectedLane
-	(*PurgeLogRequest)(nil),           // 93: writ.node.v1.PurgeLogRequest
-	(*PurgeLogResponse)(nil),          // 94: writ.node.v1.PurgeLogResponse
-	nil,                               // 95: writ.node.v1.MetaState.NodesEntry
-	nil,                               // 96: writ.node.v1.MetaState.SinksEntry
-	nil,                               // 97: writ.node.v1.MetaState.SourcesEntry
-	nil,                               // 98: writ.node.v1.Contract.WindowByKindEntry
-	nil,                               // 99: writ.node.v1.KindSchema.CommandsEntry
-	nil,                               // 100: writ.node.v1.KindSchema.QueriesEntry
-	nil,                               // 101: writ.node.v1.KindSchema.JournalsEntry
-	nil,                               // 102: writ.node.v1.KindOptions.RetentionsEntry
-	nil,                               // 103: writ.node.v1.KindOptions.KeyNamesEntry
-	nil,                               // 104: writ.node.v1.KindOptions.TablesEntry
-	(*KindOptions_Retention)(nil),     // 105: writ.node.v1.KindOptions.Retention
-	nil,                               // 106: writ.node.v1.StatusResponse.SchemasEntry
-	nil,                               // 107: writ.node.v1.LaneComparison.MarkedEntry
-	nil,                               // 108: writ.node.v1.LaneComparison.SkippedEntry
-	nil,                               // 109: writ.node.v1.SetContractRequest.WindowByKindEntry
-	(*v1.SubmitRequest)(nil),          // 110: writ.v1.SubmitRequest
-	(*v1.ReadRequest)(nil),            // 111: writ.v1.ReadRequest
-	(*v1.OutcomeRequest)(nil),         // 112: writ.v1.OutcomeRequest
-	(*v1.SubmitResponse)(nil),         // 113: writ.v1.SubmitResponse
-	(*v1.ReadResponse)(nil),           // 114: writ.v1.ReadResponse
-	(*v1.OutcomeResponse)(nil),        // 115: writ.v1.OutcomeResponse
-	(*v11.Row)(nil),                   // 116: writ.record.v1.Row
-	(*v11.Purge)(nil),                 // 117: writ.record.v1.Purge
-	(*status.Status)(nil),             // 118: google.rpc.Status
-	(*Link)(nil),                      // 119: writ.node.v1.Link
-	(*Restore)(nil),                   // 120: writ.node.v1.Restore
-	(*AuditLog)(nil),                  // 121: writ.node.v1.AuditLog
-	(*AutoSplit)(nil),                 // 122: writ.node.v1.AutoSplit
-	(*v1.Precondition)(nil),           // 123: writ.v1.Precondition
-	(*SplitStatus)(nil),               // 124: writ.node.v1.SplitStatus
-	(*SplitProgress)(nil),             // 125: writ.node.v1.SplitProgress
-	(*v11.Ref)(nil),                   // 126: writ.record.v1.Ref
-	(*v11.Lane)(nil),                  // 127: writ.record.v1.Lane
-	(v11.Lane_Status)(0),              // 128: writ.record.v1.Lane.Status
-	(*v11.Timer)(nil),                 // 129: writ.record.v1.Timer
-	(*v1.Guarantee)(nil),              // 130: writ.v1.Guarantee
-	(*v11.EntityRecord)(nil),          // 131: writ.record.v1.EntityRecord
-	(*v11.KeyRecord)(nil),             // 132: writ.record.v1.KeyRecord
-	(*v12.Ledger)(nil),                // 133: writ.sink.v1.Ledger
-	(*Definition)(nil),                // 134: writ.node.v1.Definition
-	(*SearchRequest)(nil),             // 135: writ.node.v1.SearchRequest
-	(*SplitRequest)(nil),              // 136: writ.node.v1.SplitRequest
-	(*ResumeRequest)(nil),             // 137: writ.node.v1.ResumeRequest
-	(*ListDefinitionsRequest)(nil),    // 138: writ.node.v1.ListDefinitionsRequest
-	(*ChangeDefinitionsRequest)(nil),  // 139: writ.node.v1.ChangeDefinitionsRequest
-	(*SettleCallRequest)(nil),         // 140: writ.node.v1.SettleCallRequest
-	(*CountCallsRequest)(nil),         // 141: writ.node.v1.CountCallsRequest
-	(*EraseCallReasonsRequest)(nil),   // 142: writ.node.v1.EraseCallReasonsRequest
-	(*SearchResponse)(nil),            // 143: writ.node.v1.SearchResponse
-	(*SplitResponse)(nil),             // 144: writ.node.v1.SplitResponse
-	(*ResumeResponse)(nil),            // 145: writ.node.v1.ResumeResponse
-	(*ListDefinitionsResponse)(nil),   // 146: writ.node.v1.ListDefinitionsResponse
-	(*ChangeDefinitionsResponse)(nil), // 147: writ.node.v1.ChangeDefinitionsResponse
-	(*SettleCallResponse)(nil),        // 148: writ.node.v1.SettleCallResponse
-	(*CountCallsResponse)(nil),        // 149: writ.node.v1.CountCallsResponse
-	(*EraseCallReasonsResponse)(nil),  // 150: writ.node.v1.EraseCallReasonsResponse
+	(*JobCall)(nil),                   // 7: writ.node.v1.JobCall
+	(*JobAnswer)(nil),                 // 8: writ.node.v1.JobAnswer
+	(*DeliverRequest)(nil),            // 9: writ.node.v1.DeliverRequest
+	(*DeliverResponse)(nil),           // 10: writ.node.v1.DeliverResponse
+	(*DeliverBatchRequest)(nil),       // 11: writ.node.v1.DeliverBatchRequest
+	(*DeliverBatchResponse)(nil),      // 12: writ.node.v1.DeliverBatchResponse
+	(*LaneAnswer)(nil),                // 13: writ.node.v1.LaneAnswer
+	(*Refusal)(nil),                   // 14: writ.node.v1.Refusal
+	(*PromiseRequest)(nil),            // 15: writ.node.v1.PromiseRequest
+	(*PromiseResponse)(nil),           // 16: writ.node.v1.PromiseResponse
+	(*RegisterRequest)(nil),           // 17: writ.node.v1.RegisterRequest
+	(*RegisterResponse)(nil),          // 18: writ.node.v1.RegisterResponse
+	(*ReplicaStatusRequest)(nil),      // 19: writ.node.v1.ReplicaStatusRequest
+	(*ReplicaStatusResponse)(nil),     // 20: writ.node.v1.ReplicaStatusResponse
+	(*ReportRequest)(nil),             // 21: writ.node.v1.ReportRequest
+	(*ReportResponse)(nil),            // 22: writ.node.v1.ReportResponse
+	(*MetaState)(nil),                 // 23: writ.node.v1.MetaState
+	(*Split)(nil),                     // 24: writ.node.v1.Split
+	(*CrashCount)(nil),                // 25: writ.node.v1.CrashCount
+	(*BackupTimes)(nil),               // 26: writ.node.v1.BackupTimes
+	(*PausedDestination)(nil),         // 27: writ.node.v1.PausedDestination
+	(*NodeEntry)(nil),                 // 28: writ.node.v1.NodeEntry
+	(*ShardPlacement)(nil),            // 29: writ.node.v1.ShardPlacement
+	(*ReplicaPlacement)(nil),          // 30: writ.node.v1.ReplicaPlacement
+	(*Contract)(nil),                  // 31: writ.node.v1.Contract
+	(*MetaCommand)(nil),               // 32: writ.node.v1.MetaCommand
+	(*Patch)(nil),                     // 33: writ.node.v1.Patch
+	(*FieldPatch)(nil),                // 34: writ.node.v1.FieldPatch
+	(*ListRun)(nil),                   // 35: writ.node.v1.ListRun
+	(*StatusRequest)(nil),             // 36: writ.node.v1.StatusRequest
+	(*StopCheck)(nil),                 // 37: writ.node.v1.StopCheck
+	(*KindSchema)(nil),                // 38: writ.node.v1.KindSchema
+	(*KindOptions)(nil),               // 39: writ.node.v1.KindOptions
+	(*KindRecord)(nil),                // 40: writ.node.v1.KindRecord
+	(*RecordKindsRequest)(nil),        // 41: writ.node.v1.RecordKindsRequest
+	(*RecordKindsResponse)(nil),       // 42: writ.node.v1.RecordKindsResponse
+	(*AcceptKindsRequest)(nil),        // 43: writ.node.v1.AcceptKindsRequest
+	(*AcceptKindsResponse)(nil),       // 44: writ.node.v1.AcceptKindsResponse
+	(*StatusResponse)(nil),            // 45: writ.node.v1.StatusResponse
+	(*ShardStatus)(nil),               // 46: writ.node.v1.ShardStatus
+	(*MemberStatus)(nil),              // 47: writ.node.v1.MemberStatus
+	(*AuditShardRequest)(nil),         // 48: writ.node.v1.AuditShardRequest
+	(*AuditShardResponse)(nil),        // 49: writ.node.v1.AuditShardResponse
+	(*LaneComparison)(nil),            // 50: writ.node.v1.LaneComparison
+	(*ReplicaHash)(nil),               // 51: writ.node.v1.ReplicaHash
+	(*AuditLanesRequest)(nil),         // 52: writ.node.v1.AuditLanesRequest
+	(*AuditLane)(nil),                 // 53: writ.node.v1.AuditLane
+	(*DiskProbeRequest)(nil),          // 54: writ.node.v1.DiskProbeRequest
+	(*CompactReplicaRequest)(nil),     // 55: writ.node.v1.CompactReplicaRequest
+	(*CompactReplicaResponse)(nil),    // 56: writ.node.v1.CompactReplicaResponse
+	(*DiskProbeResponse)(nil),         // 57: writ.node.v1.DiskProbeResponse
+	(*ListLanesRequest)(nil),          // 58: writ.node.v1.ListLanesRequest
+	(*LaneFilter)(nil),                // 59: writ.node.v1.LaneFilter
+	(*LaneInfo)(nil),                  // 60: writ.node.v1.LaneInfo
+	(*ShowLaneRequest)(nil),           // 61: writ.node.v1.ShowLaneRequest
+	(*ShowLaneResponse)(nil),          // 62: writ.node.v1.ShowLaneResponse
+	(*ChangeLaneRequest)(nil),         // 63: writ.node.v1.ChangeLaneRequest
+	(*ChangeLaneResponse)(nil),        // 64: writ.node.v1.ChangeLaneResponse
+	(*ListOutboxRequest)(nil),         // 65: writ.node.v1.ListOutboxRequest
+	(*OutboxRow)(nil),                 // 66: writ.node.v1.OutboxRow
+	(*ListTimersRequest)(nil),         // 67: writ.node.v1.ListTimersRequest
+	(*ChangeTimerRequest)(nil),        // 68: writ.node.v1.ChangeTimerRequest
+	(*ChangeTimerResponse)(nil),       // 69: writ.node.v1.ChangeTimerResponse
+	(*DeleteEntitiesRequest)(nil),     // 70: writ.node.v1.DeleteEntitiesRequest
+	(*DeleteEntitiesResponse)(nil),    // 71: writ.node.v1.DeleteEntitiesResponse
+	(*TimerInfo)(nil),                 // 72: writ.node.v1.TimerInfo
+	(*ListCrashesRequest)(nil),        // 73: writ.node.v1.ListCrashesRequest
+	(*Crash)(nil),                     // 74: writ.node.v1.Crash
+	(*ListCrashesResponse)(nil),       // 75: writ.node.v1.ListCrashesResponse
+	(*ForgetCrashesRequest)(nil),      // 76: writ.node.v1.ForgetCrashesRequest
+	(*ForgetCrashesResponse)(nil),     // 77: writ.node.v1.ForgetCrashesResponse
+	(*SetNodeStateRequest)(nil),       // 78: writ.node.v1.SetNodeStateRequest
+	(*SetNodeStateResponse)(nil),      // 79: writ.node.v1.SetNodeStateResponse
+	(*MoveShardRequest)(nil),          // 80: writ.node.v1.MoveShardRequest
+	(*MoveShardResponse)(nil),         // 81: writ.node.v1.MoveShardResponse
+	(*UpgradeRequest)(nil),            // 82: writ.node.v1.UpgradeRequest
+	(*UpgradeResponse)(nil),           // 83: writ.node.v1.UpgradeResponse
+	(*SetContractRequest)(nil),        // 84: writ.node.v1.SetContractRequest
+	(*SetContractResponse)(nil),       // 85: writ.node.v1.SetContractResponse
+	(*PauseDestinationRequest)(nil),   // 86: writ.node.v1.PauseDestinationRequest
+	(*PauseDestinationResponse)(nil),  // 87: writ.node.v1.PauseDestinationResponse
+	(*LaneName)(nil),                  // 88: writ.node.v1.LaneName
+	(*LookupLanesRequest)(nil),        // 89: writ.node.v1.LookupLanesRequest
+	(*LookupLanesResponse)(nil),       // 90: writ.node.v1.LookupLanesResponse
+	(*NoteCrashesRequest)(nil),        // 91: writ.node.v1.NoteCrashesRequest
+	(*NoteCrashesResponse)(nil),       // 92: writ.node.v1.NoteCrashesResponse
+	(*GuaranteeRequest)(nil),          // 93: writ.node.v1.GuaranteeRequest
+	(*GuaranteeResponse)(nil),         // 94: writ.node.v1.GuaranteeResponse
+	(*AuditFindingsRequest)(nil),      // 95: writ.node.v1.AuditFindingsRequest
+	(*AuditFindingsResponse)(nil),     // 96: writ.node.v1.AuditFindingsResponse
+	(*InspectRequest)(nil),            // 97: writ.node.v1.InspectRequest
+	(*InspectResponse)(nil),           // 98: writ.node.v1.InspectResponse
+	(*InspectedLane)(nil),             // 99: writ.node.v1.InspectedLane
+	(*PurgeLogRequest)(nil),           // 100: writ.node.v1.PurgeLogRequest
+	(*PurgeLogResponse)(nil),          // 101: writ.node.v1.PurgeLogResponse
+	nil,                               // 102: writ.node.v1.MetaState.NodesEntry
+	nil,                               // 103: writ.node.v1.MetaState.SinksEntry
+	nil,                               // 104: writ.node.v1.MetaState.SourcesEntry
+	nil,                               // 105: writ.node.v1.MetaState.AppsEntry
+	nil,                               // 106: writ.node.v1.MetaState.KindRecordsEntry
+	nil,                               // 107: writ.node.v1.Contract.WindowByKindEntry
+	nil,                               // 108: writ.node.v1.KindSchema.CommandsEntry
+	nil,                               // 109: writ.node.v1.KindSchema.QueriesEntry
+	nil,                               // 110: writ.node.v1.KindSchema.JournalsEntry
+	nil,                               // 111: writ.node.v1.KindOptions.RetentionsEntry
+	nil,                               // 112: writ.node.v1.KindOptions.KeyNamesEntry
+	nil,                               // 113: writ.node.v1.KindOptions.TablesEntry
+	(*KindOptions_Retention)(nil),     // 114: writ.node.v1.KindOptions.Retention
+	nil,                               // 115: writ.node.v1.KindRecord.RemovedEntry
+	nil,                               // 116: writ.node.v1.RecordKindsRequest.RecordsEntry
+	nil,                               // 117: writ.node.v1.RecordKindsRequest.ReplacesEntry
+	nil,                               // 118: writ.node.v1.StatusResponse.SchemasEntry
+	nil,                               // 119: writ.node.v1.LaneComparison.MarkedEntry
+	nil,                               // 120: writ.node.v1.LaneComparison.SkippedEntry
+	nil,                               // 121: writ.node.v1.SetContractRequest.WindowByKindEntry
+	(*v1.SubmitRequest)(nil),          // 122: writ.v1.SubmitRequest
+	(*v1.ReadRequest)(nil),            // 123: writ.v1.ReadRequest
+	(*v1.OutcomeRequest)(nil),         // 124: writ.v1.OutcomeRequest
+	(*v1.SubmitResponse)(nil),         // 125: writ.v1.SubmitResponse
+	(*v1.ReadResponse)(nil),           // 126: writ.v1.ReadResponse
+	(*v1.OutcomeResponse)(nil),        // 127: writ.v1.OutcomeResponse
+	(*v11.Row)(nil),                   // 128: writ.record.v1.Row
+	(*v11.Purge)(nil),                 // 129: writ.record.v1.Purge
+	(*status.Status)(nil),             // 130: google.rpc.Status
+	(*Link)(nil),                      // 131: writ.node.v1.Link
+	(*NodeApps)(nil),                  // 132: writ.node.v1.NodeApps
+	(*Restore)(nil),                   // 133: writ.node.v1.Restore
+	(*AuditLog)(nil),                  // 134: writ.node.v1.AuditLog
+	(*AutoSplit)(nil),                 // 135: writ.node.v1.AutoSplit
+	(*v1.Precondition)(nil),           // 136: writ.v1.Precondition
+	(*SplitStatus)(nil),               // 137: writ.node.v1.SplitStatus
+	(*SplitProgress)(nil),             // 138: writ.node.v1.SplitProgress
+	(*v11.Ref)(nil),                   // 139: writ.record.v1.Ref
+	(*v11.Lane)(nil),                  // 140: writ.record.v1.Lane
+	(v11.Lane_Status)(0),              // 141: writ.record.v1.Lane.Status
+	(*v11.Timer)(nil),                 // 142: writ.record.v1.Timer
+	(*v1.Guarantee)(nil),              // 143: writ.v1.Guarantee
+	(*v11.EntityRecord)(nil),          // 144: writ.record.v1.EntityRecord
+	(*v11.KeyRecord)(nil),             // 145: writ.record.v1.KeyRecord
+	(*v12.Ledger)(nil),                // 146: writ.sink.v1.Ledger
+	(*Definition)(nil),                // 147: writ.node.v1.Definition
+	(*App)(nil),                       // 148: writ.node.v1.App
+	(*SearchRequest)(nil),             // 149: writ.node.v1.SearchRequest
+	(*SplitRequest)(nil),              // 150: writ.node.v1.SplitRequest
+	(*ResumeRequest)(nil),             // 151: writ.node.v1.ResumeRequest
+	(*RepairEntityRequest)(nil),       // 152: writ.node.v1.RepairEntityRequest
+	(*DeployRequest)(nil),             // 153: writ.node.v1.DeployRequest
+	(*ListAppsRequest)(nil),           // 154: writ.node.v1.ListAppsRequest
+	(*ListDefinitionsRequest)(nil),    // 155: writ.node.v1.ListDefinitionsRequest
+	(*ChangeDefinitionsRequest)(nil),  // 156: writ.node.v1.ChangeDefinitionsRequest
+	(*SettleCallRequest)(nil),         // 157: writ.node.v1.SettleCallRequest
+	(*CountCallsRequest)(nil),         // 158: writ.node.v1.CountCallsRequest
+	(*EraseCallReasonsRequest)(nil),   // 159: writ.node.v1.EraseCallReasonsRequest
+	(*SearchResponse)(nil),            // 160: writ.node.v1.SearchResponse
+	(*SplitResponse)(nil),             // 161: writ.node.v1.SplitResponse
+	(*ResumeResponse)(nil),            // 162: writ.node.v1.ResumeResponse
+	(*RepairEntityResponse)(nil),      // 163: writ.node.v1.RepairEntityResponse
+	(*DeployResponse)(nil),            // 164: writ.node.v1.DeployResponse
+	(*ListAppsResponse)(nil),          // 165: writ.node.v1.ListAppsResponse
+	(*ListDefinitionsResponse)(nil),   // 166: writ.node.v1.ListDefinitionsResponse
+	(*ChangeDefinitionsResponse)(nil), // 167: writ.node.v1.ChangeDefinitionsResponse
+	(*SettleCallResponse)(nil),        // 168: writ.node.v1.SettleCallResponse
+	(*CountCallsResponse)(nil),        // 169: writ.node.v1.CountCallsResponse
+	(*EraseCallReasonsResponse)(nil),  // 170: writ.node.v1.EraseCallReasonsResponse
 }
 var file_writ_node_v1_node_proto_depIdxs = []int32{
-	110, // 0: writ.node.v1.ForwardRequest.submit:type_name -> writ.v1.SubmitRequest
-	111, // 1: writ.node.v1.ForwardRequest.read:type_name -> writ.v1.ReadRequest
-	112, // 2: writ.node.v1.ForwardRequest.outcome:type_name -> writ.v1.OutcomeRequest
-	112, // 3: writ.node.v1.ForwardRequest.cancel:type_name -> writ.v1.OutcomeRequest
-	113, // 4: writ.node.v1.ForwardResponse.submit:type_name -> writ.v1.SubmitResponse
-	114, // 5: writ.node.v1.ForwardResponse.read:type_name -> writ.v1.ReadResponse
-	115, // 6: writ.node.v1.ForwardResponse.outcome:type_name -> writ.v1.OutcomeResponse
-	116, // 7: writ.node.v1.DeliverRequest.rows:type_name -> writ.record.v1.Row
-	117, // 8: writ.node.v1.DeliverRequest.purge:type_name -> writ.record.v1.Purge
-	12,  // 9: writ.node.v1.DeliverResponse.refusal:type_name -> writ.node.v1.Refusal
-	117, // 10: writ.node.v1.DeliverResponse.purge:type_name -> writ.record.v1.Purge
-	7,   // 11: writ.node.v1.DeliverBatchRequest.lanes:type_name -> writ.node.v1.DeliverRequest
-	9,   // 12: writ.node.v1.DeliverBatchRequest.bundle:type_name -> writ.node.v1.DeliverBatchRequest
-	11,  // 13: writ.node.v1.DeliverBatchResponse.answers:type_name -> writ.node.v1.LaneAnswer
-	8,   // 14: writ.node.v1.LaneAnswer.answer:type_name -> writ.node.v1.DeliverResponse
-	118, // 15: writ.node.v1.LaneAnswer.trouble:type_name -> google.rpc.Status
-	0,   // 16: writ.node.v1.Refusal.kind:type_name -> writ.node.v1.Refusal.Kind
-	39,  // 17: writ.node.v1.ReportResponse.shards:type_name -> writ.node.v1.ShardStatus
-	119, // 18: writ.node.v1.ReportResponse.broken_links:type_name -> writ.node.v1.Link
-	95,  // 19: writ.node.v1.MetaState.nodes:type_name -> writ.node.v1.MetaState.NodesEntry
-	27,  // 20: writ.node.v1.MetaState.shards:type_name -> writ.node.v1.ShardPlacement
-	29,  // 21: writ.node.v1.MetaState.contract:type_name -> writ.node.v1.Contract
-	25,  // 22: writ.node.v1.MetaState.paused:type_name -> writ.node.v1.PausedDestination
-	24,  // 23: writ.node.v1.MetaState.backups:type_name -> writ.node.v1.BackupTimes
-	120, // 24: writ.node.v1.MetaState.restores:type_name -> writ.node.v1.Restore
-	96,  // 25: writ.node.v1.MetaState.sinks:type_name -> writ.node.v1.MetaState.SinksEntry
-	97,  // 26: writ.node.v1.MetaState.sources:type_name -> writ.node.v1.MetaState.SourcesEntry
-	23,  // 27: writ.node.v1.MetaState.crashes:type_name -> writ.node.v1.CrashCount
-	121, // 28: writ.node.v1.MetaState.audit_log:type_name -> writ.node.v1.AuditLog
-	22,  // 29: writ.node.v1.MetaState.splits:type_name -> writ.node.v1.Split
-	122, // 30: writ.node.v1.MetaState.auto_split:type_name -> writ.node.v1.AutoSplit
-	1,   // 31: writ.node.v1.Split.phase:type_name -> writ.node.v1.Split.Phase
-	27,  // 32: writ.node.v1.Split.children:type_name -> writ.node.v1.ShardPlacement
-	2,   // 33: writ.node.v1.NodeEntry.state:type_name -> writ.node.v1.NodeEntry.State
-	28,  // 34: writ.node.v1.ShardPlacement.replicas:type_name -> writ.node.v1.ReplicaPlacement
-	98,  // 35: writ.node.v1.Contract.window_by_kind:type_name -> writ.node.v1.Contract.WindowByKindEntry
-	21,  // 36: writ.node.v1.MetaCommand.next:type_name -> writ.node.v1.MetaState
-	31,  // 37: writ.node.v1.MetaCommand.patch:type_name -> writ.node.v1.Patch
-	32,  // 38: writ.node.v1.Patch.fields:type_name -> writ.node.v1.FieldPatch
-	33,  // 39: writ.node.v1.FieldPatch.runs:type_name -> writ.node.v1.ListRun
-	31,  // 40: writ.node.v1.FieldPatch.patch:type_name -> writ.node.v1.Patch
-	99,  // 41: writ.node.v1.KindSchema.commands:type_name -> writ.node.v1.KindSchema.CommandsEntry
-	100, // 42: writ.node.v1.KindSchema.queries:type_name -> writ.node.v1.KindSchema.QueriesEntry
-	101, // 43: writ.node.v1.KindSchema.journals:type_name -> writ.node.v1.KindSchema.JournalsEntry
-	37,  // 44: writ.node.v1.KindSchema.options:type_name -> writ.node.v1.KindOptions
-	102, // 45: writ.node.v1.KindOptions.retentions:type_name -> writ.node.v1.KindOptions.RetentionsEntry
-	103, // 46: writ.node.v1.KindOptions.key_names:type_name -> writ.node.v1.KindOptions.KeyNamesEntry
-	104, // 47: writ.node.v1.KindOptions.tables:type_name -> writ.node.v1.KindOptions.TablesEntry
-	21,  // 48: writ.node.v1.StatusResponse.meta:type_name -> writ.node.v1.MetaState
-	39,  // 49: writ.node.v1.StatusResponse.shards:type_name -> writ.node.v1.ShardStatus
-	40,  // 50: writ.node.v1.StatusResponse.members:type_name -> writ.node.v1.MemberStatus
-	123, // 51: writ.node.v1.StatusResponse.warnings:type_name -> writ.v1.Precondition
-	35,  // 52: writ.node.v1.StatusResponse.stop_check:type_name -> writ.node.v1.StopCheck
-	124, // 53: writ.node.v1.StatusResponse.splits:type_name -> writ.node.v1.SplitStatus
-	39,  // 54: writ.node.v1.StatusResponse.children:type_name -> writ.node.v1.ShardStatus
-	106, // 55: writ.node.v1.StatusResponse.schemas:type_name -> writ.node.v1.StatusResponse.SchemasEntry
-	125, // 56: writ.node.v1.ShardStatus.split:type_name -> writ.node.v1.SplitProgress
-	44,  // 57: writ.node.v1.AuditShardResponse.replicas:type_name -> writ.node.v1.ReplicaHash
-	43,  // 58: writ.node.v1.AuditShardResponse.lanes:type_name -> writ.node.v1.LaneComparison
-	107, // 59: writ.node.v1.LaneComparison.marked:type_name -> writ.node.v1.LaneComparison.MarkedEntry
-	108, // 60: writ.node.v1.LaneComparison.skipped:type_name -> writ.node.v1.LaneComparison.SkippedEntry
-	126, // 61: writ.node.v1.AuditLane.source:type_name -> writ.record.v1.Ref
-	126, // 62: writ.node.v1.AuditLane.destination:type_name -> writ.record.v1.Ref
-	52,  // 63: writ.node.v1.ListLanesRequest.filter:type_name -> writ.node.v1.LaneFilter
-	81,  // 64: writ.node.v1.ListLanesRequest.after:type_name -> writ.node.v1.LaneName
-	126, // 65: writ.node.v1.LaneInfo.source:type_name -> writ.record.v1.Ref
-	126, // 66: writ.node.v1.LaneInfo.destination:type_name -> writ.record.v1.Ref
-	127, // 67: writ.node.v1.LaneInfo.lane:type_name -> writ.record.v1.Lane
-	81,  // 68: writ.node.v1.ShowLaneRequest.lane:type_name -> writ.node.v1.LaneName
-	53,  // 69: writ.node.v1.ShowLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
-	116, // 70: writ.node.v1.ShowLaneResponse.rows:type_name -> writ.record.v1.Row
-	81,  // 71: writ.node.v1.ChangeLaneRequest.lane:type_name -> writ.node.v1.LaneName
-	3,   // 72: writ.node.v1.ChangeLaneRequest.verb:type_name -> writ.node.v1.ChangeLaneRequest.Verb
-	53,  // 73: writ.node.v1.ChangeLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
-	52,  // 74: writ.node.v1.ListOutboxRequest.filter:type_name -> writ.node.v1.LaneFilter
-	116, // 75: writ.node.v1.OutboxRow.row:type_name -> writ.record.v1.Row
-	128, // 76: writ.node.v1.OutboxRow.status:type_name -> writ.record.v1.Lane.Status
-	126, // 77: writ.node.v1.ChangeTimerRequest.entity:type_name -> writ.record.v1.Ref
-	4,   // 78: writ.node.v1.ChangeTimerRequest.action:type_name -> writ.node.v1.ChangeTimerRequest.Action
-	126, // 79: writ.node.v1.TimerInfo.entity:type_name -> writ.record.v1.Ref
-	129, // 80: writ.node.v1.TimerInfo.timer:type_name -> writ.record.v1.Timer
-	67,  // 81: writ.node.v1.ListCrashesResponse.crashes:type_name -> writ.node.v1.Crash
-	2,   // 82: writ.node.v1.SetNodeStateRequest.state:type_name -> writ.node.v1.NodeEntry.State
-	109, // 83: writ.node.v1.SetContractRequest.window_by_kind:type_name -> writ.node.v1.SetContractRequest.WindowByKindEntry
-	29,  // 84: writ.node.v1.SetContractResponse.contract:type_name -> writ.node.v1.Contract
-	25,  // 85: writ.node.v1.PauseDestinationRequest.destination:type_name -> writ.node.v1.PausedDestination
-	25,  // 86: writ.node.v1.PauseDestinationResponse.paused:type_name -> writ.node.v1.PausedDestination
-	126, // 87: writ.node.v1.LaneName.source:type_name -> writ.record.v1.Ref
-	126, // 88: writ.node.v1.LaneName.destination:type_name -> writ.record.v1.Ref
-	81,  // 89: writ.node.v1.LookupLanesRequest.lanes:type_name -> writ.node.v1.LaneName
-	46,  // 90: writ.node.v1.LookupLanesResponse.lanes:type_name -> writ.node.v1.AuditLane
-	23,  // 91: writ.node.v1.NoteCrashesRequest.counts:type_name -> writ.node.v1.CrashCount
-	130, // 92: writ.node.v1.GuaranteeResponse.guarantee:type_name -> writ.v1.Guarantee
-	126, // 93: writ.node.v1.InspectRequest.entity:type_name -> writ.record.v1.Ref
-	126, // 94: writ.node.v1.InspectRequest.source:type_name -> writ.record.v1.Ref
-	131, // 95: writ.node.v1.InspectResponse.entity:type_name -> writ.record.v1.EntityRecord
-	132, // 96: writ.node.v1.InspectResponse.key:type_name -> writ.record.v1.KeyRecord
-	92,  // 97: writ.node.v1.InspectResponse.outgoing:type_name -> writ.node.v1.InspectedLane
-	46,  // 98: writ.node.v1.InspectResponse.incoming:type_name -> writ.node.v1.AuditLane
-	133, // 99: writ.node.v1.InspectResponse.ledger:type_name -> writ.sink.v1.Ledger
-	129, // 100: writ.node.v1.InspectResponse.pending:type_name -> writ.record.v1.Timer
-	126, // 101: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
-	127, // 102: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
-	116, // 103: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
-	26,  // 104: writ.node.v1.MetaState.NodesEntry.value:type_name -> writ.node.v1.NodeEntry
-	134, // 105: writ.node.v1.MetaState.SinksEntry.value:type_name -> writ.node.v1.Definition
-	134, // 106: writ.node.v1.MetaState.SourcesEntry.value:type_name -> writ.node.v1.Definition
-	105, // 107: writ.node.v1.KindOptions.RetentionsEntry.value:type_name -> writ.node.v1.KindOptions.Retention
-	36,  // 108: writ.node.v1.StatusResponse.SchemasEntry.value:type_name -> writ.node.v1.KindSchema
-	5,   // 109: writ.node.v1.NodeService.Forward:input_type -> writ.node.v1.ForwardRequest
-	9,   // 110: writ.node.v1.NodeService.DeliverBatch:input_type -> writ.node.v1.DeliverBatchRequest
-	13,  // 111: writ.node.v1.NodeService.Promise:input_type -> writ.node.v1.PromiseRequest
-	15,  // 112: writ.node.v1.NodeService.Register:input_type -> writ.node.v1.RegisterRequest
-	17,  // 113: writ.node.v1.NodeService.ReplicaStatus:input_type -> writ.node.v1.ReplicaStatusRequest
-	19,  // 114: writ.node.v1.NodeService.Report:input_type -> writ.node.v1.ReportRequest
-	82,  // 115: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
-	84,  // 116: writ.node.v1.NodeService.NoteCrashes:input_type -> writ.node.v1.NoteCrashesRequest
-	86,  // 117: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
-	135, // 118: writ.node.v1.NodeService.Search:input_type -> writ.node.v1.SearchRequest
-	34,  // 119: writ.node.v1.AdminService.Status:input_type -> writ.node.v1.StatusRequest
-	41,  // 120: writ.node.v1.AdminService.AuditShard:input_type -> writ.node.v1.AuditShardRequest
-	45,  // 121: writ.node.v1.AdminService.AuditLanes:input_type -> writ.node.v1.AuditLanesRequest
-	47,  // 122: writ.node.v1.AdminService.DiskProbe:input_type -> writ.node.v1.DiskProbeRequest
-	51,  // 123: writ.node.v1.AdminService.ListLanes:input_type -> writ.node.v1.ListLanesRequest
-	71,  // 124: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
-	73,  // 125: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
-	136, // 126: writ.node.v1.AdminService.Split:input_type -> writ.node.v1.SplitRequest
-	48,  // 127: writ.node.v1.AdminService.CompactReplica:input_type -> writ.node.v1.CompactReplicaRequest
-	93,  // 128: writ.node.v1.AdminService.PurgeLog:input_type -> writ.node.v1.PurgeLogRequest
-	75,  // 129: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
-	137, // 130: writ.node.v1.AdminService.Resume:input_type -> writ.node.v1.ResumeRequest
-	77,  // 131: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
-	88,  // 132: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
-	54,  // 133: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
-	56,  // 134: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
-	79,  // 135: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
-	60,  // 136: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
-	61,  // 137: writ.node.v1.AdminService.ChangeTimer:input_type -> writ.node.v1.ChangeTimerRequest
-	63,  // 138: writ.node.v1.AdminService.DeleteEntities:input_type -> writ.node.v1.DeleteEntitiesRequest
-	66,  // 139: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
-	69,  // 140: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
-	58,  // 141: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
-	90,  // 142: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
-	138, // 143: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
-	139, // 144: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
-	140, // 145: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
-	141, // 146: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
-	142, // 147: writ.node.v1.AdminService.EraseCallReasons:input_type -> writ.node.v1.EraseCallReasonsRequest
-	6,   // 148: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
-	10,  // 149: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
-	14,  // 150: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
-	16,  // 151: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
-	18,  // 152: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
-	20,  // 153: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
-	83,  // 154: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
-	85,  // 155: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
-	87,  // 156: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
-	143, // 157: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
-	38,  // 158: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
-	42,  // 159: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
-	46,  // 160: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
-	50,  // 161: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
-	53,  // 162: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
-	72,  // 163: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
-	74,  // 164: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
-	144, // 165: writ.node.v1.AdminService.Split:output_type -> writ.node.v1.SplitResponse
-	49,  // 166: writ.node.v1.AdminService.CompactReplica:output_type -> writ.node.v1.CompactReplicaResponse
-	94,  // 167: writ.node.v1.AdminService.PurgeLog:output_type -> writ.node.v1.PurgeLogResponse
-	76,  // 168: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
-	145, // 169: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
-	78,  // 170: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
-	89,  // 171: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
-	55,  // 172: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
-	57,  // 173: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
-	80,  // 174: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
-	65,  // 175: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
-	62,  // 176: writ.node.v1.AdminService.ChangeTimer:output_type -> writ.node.v1.ChangeTimerResponse
-	64,  // 177: writ.node.v1.AdminService.DeleteEntities:output_type -> writ.node.v1.DeleteEntitiesResponse
-	68,  // 178: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
-	70,  // 179: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
-	59,  // 180: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
-	91,  // 181: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
-	146, // 182: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
-	147, // 183: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
-	148, // 184: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
-	149, // 185: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
-	150, // 186: writ.node.v1.AdminService.EraseCallReasons:output_type -> writ.node.v1.EraseCallReasonsResponse
-	148, // [148:187] is the sub-list for method output_type
-	109, // [109:148] is the sub-list for method input_type
-	109, // [109:109] is the sub-list for extension type_name
-	109, // [109:109] is the sub-list for extension extendee
-	0,   // [0:109] is the sub-list for field type_name
+	7,   // 0: writ.node.v1.ForwardRequest.job:type_name -> writ.node.v1.JobCall
+	122, // 1: writ.node.v1.ForwardRequest.submit:type_name -> writ.v1.SubmitRequest
+	123, // 2: writ.node.v1.ForwardRequest.read:type_name -> writ.v1.ReadRequest
+	124, // 3: writ.node.v1.ForwardRequest.outcome:type_name -> writ.v1.OutcomeRequest
+	124, // 4: writ.node.v1.ForwardRequest.cancel:type_name -> writ.v1.OutcomeRequest
+	125, // 5: writ.node.v1.ForwardResponse.submit:type_name -> writ.v1.SubmitResponse
+	126, // 6: writ.node.v1.ForwardResponse.read:type_name -> writ.v1.ReadResponse
+	127, // 7: writ.node.v1.ForwardResponse.outcome:type_name -> writ.v1.OutcomeResponse
+	8,   // 8: writ.node.v1.ForwardResponse.job:type_name -> writ.node.v1.JobAnswer
+	128, // 9: writ.node.v1.DeliverRequest.rows:type_name -> writ.record.v1.Row
+	129, // 10: writ.node.v1.DeliverRequest.purge:type_name -> writ.record.v1.Purge
+	14,  // 11: writ.node.v1.DeliverResponse.refusal:type_name -> writ.node.v1.Refusal
+	129, // 12: writ.node.v1.DeliverResponse.purge:type_name -> writ.record.v1.Purge
+	9,   // 13: writ.node.v1.DeliverBatchRequest.lanes:type_name -> writ.node.v1.DeliverRequest
+	11,  // 14: writ.node.v1.DeliverBatchRequest.bundle:type_name -> writ.node.v1.DeliverBatchRequest
+	13,  // 15: writ.node.v1.DeliverBatchResponse.answers:type_name -> writ.node.v1.LaneAnswer
+	10,  // 16: writ.node.v1.LaneAnswer.answer:type_name -> writ.node.v1.DeliverResponse
+	130, // 17: writ.node.v1.LaneAnswer.trouble:type_name -> google.rpc.Status
+	0,   // 18: writ.node.v1.Refusal.kind:type_name -> writ.node.v1.Refusal.Kind
+	46,  // 19: writ.node.v1.ReportResponse.shards:type_name -> writ.node.v1.ShardStatus
+	131, // 20: writ.node.v1.ReportResponse.broken_links:type_name -> writ.node.v1.Link
+	132, // 21: writ.node.v1.ReportResponse.apps:type_name -> writ.node.v1.NodeApps
+	102, // 22: writ.node.v1.MetaState.nodes:type_name -> writ.node.v1.MetaState.NodesEntry
+	29,  // 23: writ.node.v1.MetaState.shards:type_name -> writ.node.v1.ShardPlacement
+	31,  // 24: writ.node.v1.MetaState.contract:type_name -> writ.node.v1.Contract
+	27,  // 25: writ.node.v1.MetaState.paused:type_name -> writ.node.v1.PausedDestination
+	26,  // 26: writ.node.v1.MetaState.backups:type_name -> writ.node.v1.BackupTimes
+	133, // 27: writ.node.v1.MetaState.restores:type_name -> writ.node.v1.Restore
+	103, // 28: writ.node.v1.MetaState.sinks:type_name -> writ.node.v1.MetaState.SinksEntry
+	104, // 29: writ.node.v1.MetaState.sources:type_name -> writ.node.v1.MetaState.SourcesEntry
+	25,  // 30: writ.node.v1.MetaState.crashes:type_name -> writ.node.v1.CrashCount
+	134, // 31: writ.node.v1.MetaState.audit_log:type_name -> writ.node.v1.AuditLog
+	24,  // 32: writ.node.v1.MetaState.splits:type_name -> writ.node.v1.Split
+	135, // 33: writ.node.v1.MetaState.auto_split:type_name -> writ.node.v1.AutoSplit
+	105, // 34: writ.node.v1.MetaState.apps:type_name -> writ.node.v1.MetaState.AppsEntry
+	106, // 35: writ.node.v1.MetaState.kind_records:type_name -> writ.node.v1.MetaState.KindRecordsEntry
+	1,   // 36: writ.node.v1.Split.phase:type_name -> writ.node.v1.Split.Phase
+	29,  // 37: writ.node.v1.Split.children:type_name -> writ.node.v1.ShardPlacement
+	2,   // 38: writ.node.v1.NodeEntry.state:type_name -> writ.node.v1.NodeEntry.State
+	30,  // 39: writ.node.v1.ShardPlacement.replicas:type_name -> writ.node.v1.ReplicaPlacement
+	107, // 40: writ.node.v1.Contract.window_by_kind:type_name -> writ.node.v1.Contract.WindowByKindEntry
+	23,  // 41: writ.node.v1.MetaCommand.next:type_name -> writ.node.v1.MetaState
+	33,  // 42: writ.node.v1.MetaCommand.patch:type_name -> writ.node.v1.Patch
+	34,  // 43: writ.node.v1.Patch.fields:type_name -> writ.node.v1.FieldPatch
+	35,  // 44: writ.node.v1.FieldPatch.runs:type_name -> writ.node.v1.ListRun
+	33,  // 45: writ.node.v1.FieldPatch.patch:type_name -> writ.node.v1.Patch
+	108, // 46: writ.node.v1.KindSchema.commands:type_name -> writ.node.v1.KindSchema.CommandsEntry
+	109, // 47: writ.node.v1.KindSchema.queries:type_name -> writ.node.v1.KindSchema.QueriesEntry
+	110, // 48: writ.node.v1.KindSchema.journals:type_name -> writ.node.v1.KindSchema.JournalsEntry
+	39,  // 49: writ.node.v1.KindSchema.options:type_name -> writ.node.v1.KindOptions
+	111, // 50: writ.node.v1.KindOptions.retentions:type_name -> writ.node.v1.KindOptions.RetentionsEntry
+	112, // 51: writ.node.v1.KindOptions.key_names:type_name -> writ.node.v1.KindOptions.KeyNamesEntry
+	113, // 52: writ.node.v1.KindOptions.tables:type_name -> writ.node.v1.KindOptions.TablesEntry
+	38,  // 53: writ.node.v1.KindRecord.schema:type_name -> writ.node.v1.KindSchema
+	115, // 54: writ.node.v1.KindRecord.removed:type_name -> writ.node.v1.KindRecord.RemovedEntry
+	116, // 55: writ.node.v1.RecordKindsRequest.records:type_name -> writ.node.v1.RecordKindsRequest.RecordsEntry
+	117, // 56: writ.node.v1.RecordKindsRequest.replaces:type_name -> writ.node.v1.RecordKindsRequest.ReplacesEntry
+	23,  // 57: writ.node.v1.StatusResponse.meta:type_name -> writ.node.v1.MetaState
+	46,  // 58: writ.node.v1.StatusResponse.shards:type_name -> writ.node.v1.ShardStatus
+	47,  // 59: writ.node.v1.StatusResponse.members:type_name -> writ.node.v1.MemberStatus
+	136, // 60: writ.node.v1.StatusResponse.warnings:type_name -> writ.v1.Precondition
+	37,  // 61: writ.node.v1.StatusResponse.stop_check:type_name -> writ.node.v1.StopCheck
+	137, // 62: writ.node.v1.StatusResponse.splits:type_name -> writ.node.v1.SplitStatus
+	46,  // 63: writ.node.v1.StatusResponse.children:type_name -> writ.node.v1.ShardStatus
+	118, // 64: writ.node.v1.StatusResponse.schemas:type_name -> writ.node.v1.StatusResponse.SchemasEntry
+	138, // 65: writ.node.v1.ShardStatus.split:type_name -> writ.node.v1.SplitProgress
+	51,  // 66: writ.node.v1.AuditShardResponse.replicas:type_name -> writ.node.v1.ReplicaHash
+	50,  // 67: writ.node.v1.AuditShardResponse.lanes:type_name -> writ.node.v1.LaneComparison
+	119, // 68: writ.node.v1.LaneComparison.marked:type_name -> writ.node.v1.LaneComparison.MarkedEntry
+	120, // 69: writ.node.v1.LaneComparison.skipped:type_name -> writ.node.v1.LaneComparison.SkippedEntry
+	139, // 70: writ.node.v1.AuditLane.source:type_name -> writ.record.v1.Ref
+	139, // 71: writ.node.v1.AuditLane.destination:type_name -> writ.record.v1.Ref
+	59,  // 72: writ.node.v1.ListLanesRequest.filter:type_name -> writ.node.v1.LaneFilter
+	88,  // 73: writ.node.v1.ListLanesRequest.after:type_name -> writ.node.v1.LaneName
+	139, // 74: writ.node.v1.LaneInfo.source:type_name -> writ.record.v1.Ref
+	139, // 75: writ.node.v1.LaneInfo.destination:type_name -> writ.record.v1.Ref
+	140, // 76: writ.node.v1.LaneInfo.lane:type_name -> writ.record.v1.Lane
+	88,  // 77: writ.node.v1.ShowLaneRequest.lane:type_name -> writ.node.v1.LaneName
+	60,  // 78: writ.node.v1.ShowLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
+	128, // 79: writ.node.v1.ShowLaneResponse.rows:type_name -> writ.record.v1.Row
+	88,  // 80: writ.node.v1.ChangeLaneRequest.lane:type_name -> writ.node.v1.LaneName
+	3,   // 81: writ.node.v1.ChangeLaneRequest.verb:type_name -> writ.node.v1.ChangeLaneRequest.Verb
+	60,  // 82: writ.node.v1.ChangeLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
+	59,  // 83: writ.node.v1.ListOutboxRequest.filter:type_name -> writ.node.v1.LaneFilter
+	128, // 84: writ.node.v1.OutboxRow.row:type_name -> writ.record.v1.Row
+	141, // 85: writ.node.v1.OutboxRow.status:type_name -> writ.record.v1.Lane.Status
+	139, // 86: writ.node.v1.ChangeTimerRequest.entity:type_name -> writ.record.v1.Ref
+	4,   // 87: writ.node.v1.ChangeTimerRequest.action:type_name -> writ.node.v1.ChangeTimerRequest.Action
+	139, // 88: writ.node.v1.TimerInfo.entity:type_name -> writ.record.v1.Ref
+	142, // 89: writ.node.v1.TimerInfo.timer:type_name -> writ.record.v1.Timer
+	74,  // 90: writ.node.v1.ListCrashesResponse.crashes:type_name -> writ.node.v1.Crash
+	2,   // 91: writ.node.v1.SetNodeStateRequest.state:type_name -> writ.node.v1.NodeEntry.State
+	121, // 92: writ.node.v1.SetContractRequest.window_by_kind:type_name -> writ.node.v1.SetContractRequest.WindowByKindEntry
+	31,  // 93: writ.node.v1.SetContractResponse.contract:type_name -> writ.node.v1.Contract
+	27,  // 94: writ.node.v1.PauseDestinationRequest.destination:type_name -> writ.node.v1.PausedDestination
+	27,  // 95: writ.node.v1.PauseDestinationResponse.paused:type_name -> writ.node.v1.PausedDestination
+	139, // 96: writ.node.v1.LaneName.source:type_name -> writ.record.v1.Ref
+	139, // 97: writ.node.v1.LaneName.destination:type_name -> writ.record.v1.Ref
+	88,  // 98: writ.node.v1.LookupLanesRequest.lanes:type_name -> writ.node.v1.LaneName
+	53,  // 99: writ.node.v1.LookupLanesResponse.lanes:type_name -> writ.node.v1.AuditLane
+	25,  // 100: writ.node.v1.NoteCrashesRequest.counts:type_name -> writ.node.v1.CrashCount
+	143, // 101: writ.node.v1.GuaranteeResponse.guarantee:type_name -> writ.v1.Guarantee
+	139, // 102: writ.node.v1.InspectRequest.entity:type_name -> writ.record.v1.Ref
+	139, // 103: writ.node.v1.InspectRequest.source:type_name -> writ.record.v1.Ref
+	144, // 104: writ.node.v1.InspectResponse.entity:type_name -> writ.record.v1.EntityRecord
+	145, // 105: writ.node.v1.InspectResponse.key:type_name -> writ.record.v1.KeyRecord
+	99,  // 106: writ.node.v1.InspectResponse.outgoing:type_name -> writ.node.v1.InspectedLane
+	53,  // 107: writ.node.v1.InspectResponse.incoming:type_name -> writ.node.v1.AuditLane
+	146, // 108: writ.node.v1.InspectResponse.ledger:type_name -> writ.sink.v1.Ledger
+	142, // 109: writ.node.v1.InspectResponse.pending:type_name -> writ.record.v1.Timer
+	139, // 110: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
+	140, // 111: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
+	128, // 112: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
+	28,  // 113: writ.node.v1.MetaState.NodesEntry.value:type_name -> writ.node.v1.NodeEntry
+	147, // 114: writ.node.v1.MetaState.SinksEntry.value:type_name -> writ.node.v1.Definition
+	147, // 115: writ.node.v1.MetaState.SourcesEntry.value:type_name -> writ.node.v1.Definition
+	148, // 116: writ.node.v1.MetaState.AppsEntry.value:type_name -> writ.node.v1.App
+	40,  // 117: writ.node.v1.MetaState.KindRecordsEntry.value:type_name -> writ.node.v1.KindRecord
+	114, // 118: writ.node.v1.KindOptions.RetentionsEntry.value:type_name -> writ.node.v1.KindOptions.Retention
+	40,  // 119: writ.node.v1.RecordKindsRequest.RecordsEntry.value:type_name -> writ.node.v1.KindRecord
+	38,  // 120: writ.node.v1.StatusResponse.SchemasEntry.value:type_name -> writ.node.v1.KindSchema
+	5,   // 121: writ.node.v1.NodeService.Forward:input_type -> writ.node.v1.ForwardRequest
+	11,  // 122: writ.node.v1.NodeService.DeliverBatch:input_type -> writ.node.v1.DeliverBatchRequest
+	15,  // 123: writ.node.v1.NodeService.Promise:input_type -> writ.node.v1.PromiseRequest
+	17,  // 124: writ.node.v1.NodeService.Register:input_type -> writ.node.v1.RegisterRequest
+	19,  // 125: writ.node.v1.NodeService.ReplicaStatus:input_type -> writ.node.v1.ReplicaStatusRequest
+	21,  // 126: writ.node.v1.NodeService.Report:input_type -> writ.node.v1.ReportRequest
+	89,  // 127: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
+	91,  // 128: writ.node.v1.NodeService.NoteCrashes:input_type -> writ.node.v1.NoteCrashesRequest
+	93,  // 129: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
+	149, // 130: writ.node.v1.NodeService.Search:input_type -> writ.node.v1.SearchRequest
+	36,  // 131: writ.node.v1.AdminService.Status:input_type -> writ.node.v1.StatusRequest
+	48,  // 132: writ.node.v1.AdminService.AuditShard:input_type -> writ.node.v1.AuditShardRequest
+	52,  // 133: writ.node.v1.AdminService.AuditLanes:input_type -> writ.node.v1.AuditLanesRequest
+	54,  // 134: writ.node.v1.AdminService.DiskProbe:input_type -> writ.node.v1.DiskProbeRequest
+	58,  // 135: writ.node.v1.AdminService.ListLanes:input_type -> writ.node.v1.ListLanesRequest
+	78,  // 136: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
+	80,  // 137: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
+	150, // 138: writ.node.v1.AdminService.Split:input_type -> writ.node.v1.SplitRequest
+	55,  // 139: writ.node.v1.AdminService.CompactReplica:input_type -> writ.node.v1.CompactReplicaRequest
+	100, // 140: writ.node.v1.AdminService.PurgeLog:input_type -> writ.node.v1.PurgeLogRequest
+	82,  // 141: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
+	151, // 142: writ.node.v1.AdminService.Resume:input_type -> writ.node.v1.ResumeRequest
+	84,  // 143: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
+	95,  // 144: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
+	61,  // 145: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
+	63,  // 146: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
+	86,  // 147: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
+	67,  // 148: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
+	68,  // 149: writ.node.v1.AdminService.ChangeTimer:input_type -> writ.node.v1.ChangeTimerRequest
+	70,  // 150: writ.node.v1.AdminService.DeleteEntities:input_type -> writ.node.v1.DeleteEntitiesRequest
+	152, // 151: writ.node.v1.AdminService.RepairEntity:input_type -> writ.node.v1.RepairEntityRequest
+	43,  // 152: writ.node.v1.AdminService.AcceptKinds:input_type -> writ.node.v1.AcceptKindsRequest
+	41,  // 153: writ.node.v1.AdminService.RecordKinds:input_type -> writ.node.v1.RecordKindsRequest
+	73,  // 154: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
+	76,  // 155: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
+	65,  // 156: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
+	97,  // 157: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
+	153, // 158: writ.node.v1.AdminService.Deploy:input_type -> writ.node.v1.DeployRequest
+	154, // 159: writ.node.v1.AdminService.ListApps:input_type -> writ.node.v1.ListAppsRequest
+	155, // 160: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
+	156, // 161: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
+	157, // 162: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
+	158, // 163: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
+	159, // 164: writ.node.v1.AdminService.EraseCallReasons:input_type -> writ.node.v1.EraseCallReasonsRequest
+	6,   // 165: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
+	12,  // 166: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
+	16,  // 167: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
+	18,  // 168: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
+	20,  // 169: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
+	22,  // 170: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
+	90,  // 171: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
+	92,  // 172: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
+	94,  // 173: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
+	160, // 174: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
+	45,  // 175: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
+	49,  // 176: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
+	53,  // 177: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
+	57,  // 178: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
+	60,  // 179: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
+	79,  // 180: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
+	81,  // 181: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
+	161, // 182: writ.node.v1.AdminService.Split:output_type -> writ.node.v1.SplitResponse
+	56,  // 183: writ.node.v1.AdminService.CompactReplica:output_type -> writ.node.v1.CompactReplicaResponse
+	101, // 184: writ.node.v1.AdminService.PurgeLog:output_type -> writ.node.v1.PurgeLogResponse
+	83,  // 185: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
+	162, // 186: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
+	85,  // 187: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
+	96,  // 188: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
+	62,  // 189: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
+	64,  // 190: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
+	87,  // 191: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
+	72,  // 192: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
+	69,  // 193: writ.node.v1.AdminService.ChangeTimer:output_type -> writ.node.v1.ChangeTimerResponse
+	71,  // 194: writ.node.v1.AdminService.DeleteEntities:output_type -> writ.node.v1.DeleteEntitiesResponse
+	163, // 195: writ.node.v1.AdminService.RepairEntity:output_type -> writ.node.v1.RepairEntityResponse
+	44,  // 196: writ.node.v1.AdminService.AcceptKinds:output_type -> writ.node.v1.AcceptKindsResponse
+	42,  // 197: writ.node.v1.AdminService.RecordKinds:output_type -> writ.node.v1.RecordKindsResponse
+	75,  // 198: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
+	77,  // 199: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
+	66,  // 200: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
+	98,  // 201: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
+	164, // 202: writ.node.v1.AdminService.Deploy:output_type -> writ.node.v1.DeployResponse
+	165, // 203: writ.node.v1.AdminService.ListApps:output_type -> writ.node.v1.ListAppsResponse
+	166, // 204: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
+	167, // 205: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
+	168, // 206: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
+	169, // 207: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
+	170, // 208: writ.node.v1.AdminService.EraseCallReasons:output_type -> writ.node.v1.EraseCallReasonsResponse
+	165, // [165:209] is the sub-list for method output_type
+	121, // [121:165] is the sub-list for method input_type
+	121, // [121:121] is the sub-list for extension type_name
+	121, // [121:121] is the sub-list for extension extendee
+	0,   // [0:121] is the sub-list for field type_name
 }
 
 func init() { file_writ_node_v1_node_proto_init() }
@@ -8131,9 +8740,11 @@ func file_writ_node_v1_node_proto_init() {
 	if File_writ_node_v1_node_proto != nil {
 		return
 	}
+	file_writ_node_v1_apps_proto_init()
 	file_writ_node_v1_catalog_proto_init()
 	file_writ_node_v1_definitions_proto_init()
 	file_writ_node_v1_mesh_proto_init()
+	file_writ_node_v1_repair_proto_init()
 	file_writ_node_v1_restore_proto_init()
 	file_writ_node_v1_security_proto_init()
 	file_writ_node_v1_split_proto_init()
@@ -8147,18 +8758,19 @@ func file_writ_node_v1_node_proto_init() {
 		(*ForwardResponse_Submit)(nil),
 		(*ForwardResponse_Read)(nil),
 		(*ForwardResponse_Outcome)(nil),
+		(*ForwardResponse_Job)(nil),
 	}
-	file_writ_node_v1_node_proto_msgTypes[12].OneofWrappers = []any{}
-	file_writ_node_v1_node_proto_msgTypes[35].OneofWrappers = []any{}
-	file_writ_node_v1_node_proto_msgTypes[50].OneofWrappers = []any{}
-	file_writ_node_v1_node_proto_msgTypes[72].OneofWrappers = []any{}
+	file_writ_node_v1_node_proto_msgTypes[14].OneofWrappers = []any{}
+	file_writ_node_v1_node_proto_msgTypes[42].OneofWrappers = []any{}
+	file_writ_node_v1_node_proto_msgTypes[57].OneofWrappers = []any{}
+	file_writ_node_v1_node_proto_msgTypes[79].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_node_v1_node_proto_rawDesc), len(file_writ_node_v1_node_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   105,
+			NumMessages:   117,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

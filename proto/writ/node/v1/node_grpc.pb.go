@@ -522,10 +522,15 @@ const (
 	AdminService_ListTimers_FullMethodName        = "/writ.node.v1.AdminService/ListTimers"
 	AdminService_ChangeTimer_FullMethodName       = "/writ.node.v1.AdminService/ChangeTimer"
 	AdminService_DeleteEntities_FullMethodName    = "/writ.node.v1.AdminService/DeleteEntities"
+	AdminService_RepairEntity_FullMethodName      = "/writ.node.v1.AdminService/RepairEntity"
+	AdminService_AcceptKinds_FullMethodName       = "/writ.node.v1.AdminService/AcceptKinds"
+	AdminService_RecordKinds_FullMethodName       = "/writ.node.v1.AdminService/RecordKinds"
 	AdminService_ListCrashes_FullMethodName       = "/writ.node.v1.AdminService/ListCrashes"
 	AdminService_ForgetCrashes_FullMethodName     = "/writ.node.v1.AdminService/ForgetCrashes"
 	AdminService_ListOutbox_FullMethodName        = "/writ.node.v1.AdminService/ListOutbox"
 	AdminService_Inspect_FullMethodName           = "/writ.node.v1.AdminService/Inspect"
+	AdminService_Deploy_FullMethodName            = "/writ.node.v1.AdminService/Deploy"
+	AdminService_ListApps_FullMethodName          = "/writ.node.v1.AdminService/ListApps"
 	AdminService_ListDefinitions_FullMethodName   = "/writ.node.v1.AdminService/ListDefinitions"
 	AdminService_ChangeDefinitions_FullMethodName = "/writ.node.v1.AdminService/ChangeDefinitions"
 	AdminService_SettleCall_FullMethodName        = "/writ.node.v1.AdminService/SettleCall"
@@ -585,6 +590,12 @@ type AdminServiceClient interface {
 	// DeleteEntities deletes entities without running a handler. It answers when all
 	// deletions are committed, and repeating it does no harm.
 	DeleteEntities(ctx context.Context, in *DeleteEntitiesRequest, opts ...grpc.CallOption) (*DeleteEntitiesResponse, error)
+	// RepairEntity replaces an entity's state without running a handler, or shows what that would change.
+	RepairEntity(ctx context.Context, in *RepairEntityRequest, opts ...grpc.CallOption) (*RepairEntityResponse, error)
+	// AcceptKinds lets a node serve although its binary would misread stored data, or lists the reasons.
+	AcceptKinds(ctx context.Context, in *AcceptKindsRequest, opts ...grpc.CallOption) (*AcceptKindsResponse, error)
+	// RecordKinds is for nodes only. It asks the leader of the meta group to store the schemas of kinds.
+	RecordKinds(ctx context.Context, in *RecordKindsRequest, opts ...grpc.CallOption) (*RecordKindsResponse, error)
 	// ListCrashes lists the messages that one node was handling when its process crashed.
 	ListCrashes(ctx context.Context, in *ListCrashesRequest, opts ...grpc.CallOption) (*ListCrashesResponse, error)
 	// ForgetCrashes clears crash counts, so that one node handles the blocked messages again. It answers
@@ -594,6 +605,10 @@ type AdminServiceClient interface {
 	ListOutbox(ctx context.Context, in *ListOutboxRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[OutboxRow], error)
 	// Inspect returns everything that is stored about one entity, for display.
 	Inspect(ctx context.Context, in *InspectRequest, opts ...grpc.CallOption) (*InspectResponse, error)
+	// Deploy stores a version of an app, or removes the app.
+	Deploy(ctx context.Context, in *DeployRequest, opts ...grpc.CallOption) (*DeployResponse, error)
+	// ListApps describes the apps and counts their workers.
+	ListApps(ctx context.Context, in *ListAppsRequest, opts ...grpc.CallOption) (*ListAppsResponse, error)
 	// ListDefinitions describes sinks or sources as one node sees them.
 	ListDefinitions(ctx context.Context, in *ListDefinitionsRequest, opts ...grpc.CallOption) (*ListDefinitionsResponse, error)
 	// ChangeDefinitions sets, removes, pauses or resumes sinks or sources. It answers when
@@ -844,6 +859,36 @@ func (c *adminServiceClient) DeleteEntities(ctx context.Context, in *DeleteEntit
 	return out, nil
 }
 
+func (c *adminServiceClient) RepairEntity(ctx context.Context, in *RepairEntityRequest, opts ...grpc.CallOption) (*RepairEntityResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RepairEntityResponse)
+	err := c.cc.Invoke(ctx, AdminService_RepairEntity_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminServiceClient) AcceptKinds(ctx context.Context, in *AcceptKindsRequest, opts ...grpc.CallOption) (*AcceptKindsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(AcceptKindsResponse)
+	err := c.cc.Invoke(ctx, AdminService_AcceptKinds_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminServiceClient) RecordKinds(ctx context.Context, in *RecordKindsRequest, opts ...grpc.CallOption) (*RecordKindsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RecordKindsResponse)
+	err := c.cc.Invoke(ctx, AdminService_RecordKinds_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *adminServiceClient) ListCrashes(ctx context.Context, in *ListCrashesRequest, opts ...grpc.CallOption) (*ListCrashesResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ListCrashesResponse)
@@ -887,6 +932,26 @@ func (c *adminServiceClient) Inspect(ctx context.Context, in *InspectRequest, op
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(InspectResponse)
 	err := c.cc.Invoke(ctx, AdminService_Inspect_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminServiceClient) Deploy(ctx context.Context, in *DeployRequest, opts ...grpc.CallOption) (*DeployResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(DeployResponse)
+	err := c.cc.Invoke(ctx, AdminService_Deploy_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminServiceClient) ListApps(ctx context.Context, in *ListAppsRequest, opts ...grpc.CallOption) (*ListAppsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListAppsResponse)
+	err := c.cc.Invoke(ctx, AdminService_ListApps_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -995,6 +1060,12 @@ type AdminServiceServer interface {
 	// DeleteEntities deletes entities without running a handler. It answers when all
 	// deletions are committed, and repeating it does no harm.
 	DeleteEntities(context.Context, *DeleteEntitiesRequest) (*DeleteEntitiesResponse, error)
+	// RepairEntity replaces an entity's state without running a handler, or shows what that would change.
+	RepairEntity(context.Context, *RepairEntityRequest) (*RepairEntityResponse, error)
+	// AcceptKinds lets a node serve although its binary would misread stored data, or lists the reasons.
+	AcceptKinds(context.Context, *AcceptKindsRequest) (*AcceptKindsResponse, error)
+	// RecordKinds is for nodes only. It asks the leader of the meta group to store the schemas of kinds.
+	RecordKinds(context.Context, *RecordKindsRequest) (*RecordKindsResponse, error)
 	// ListCrashes lists the messages that one node was handling when its process crashed.
 	ListCrashes(context.Context, *ListCrashesRequest) (*ListCrashesResponse, error)
 	// ForgetCrashes clears crash counts, so that one node handles the blocked messages again. It answers
@@ -1004,6 +1075,10 @@ type AdminServiceServer interface {
 	ListOutbox(*ListOutboxRequest, grpc.ServerStreamingServer[OutboxRow]) error
 	// Inspect returns everything that is stored about one entity, for display.
 	Inspect(context.Context, *InspectRequest) (*InspectResponse, error)
+	// Deploy stores a version of an app, or removes the app.
+	Deploy(context.Context, *DeployRequest) (*DeployResponse, error)
+	// ListApps describes the apps and counts their workers.
+	ListApps(context.Context, *ListAppsRequest) (*ListAppsResponse, error)
 	// ListDefinitions describes sinks or sources as one node sees them.
 	ListDefinitions(context.Context, *ListDefinitionsRequest) (*ListDefinitionsResponse, error)
 	// ChangeDefinitions sets, removes, pauses or resumes sinks or sources. It answers when
@@ -1087,6 +1162,15 @@ func (UnimplementedAdminServiceServer) ChangeTimer(context.Context, *ChangeTimer
 func (UnimplementedAdminServiceServer) DeleteEntities(context.Context, *DeleteEntitiesRequest) (*DeleteEntitiesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method DeleteEntities not implemented")
 }
+func (UnimplementedAdminServiceServer) RepairEntity(context.Context, *RepairEntityRequest) (*RepairEntityResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method RepairEntity not implemented")
+}
+func (UnimplementedAdminServiceServer) AcceptKinds(context.Context, *AcceptKindsRequest) (*AcceptKindsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method AcceptKinds not implemented")
+}
+func (UnimplementedAdminServiceServer) RecordKinds(context.Context, *RecordKindsRequest) (*RecordKindsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method RecordKinds not implemented")
+}
 func (UnimplementedAdminServiceServer) ListCrashes(context.Context, *ListCrashesRequest) (*ListCrashesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListCrashes not implemented")
 }
@@ -1098,6 +1182,12 @@ func (UnimplementedAdminServiceServer) ListOutbox(*ListOutboxRequest, grpc.Serve
 }
 func (UnimplementedAdminServiceServer) Inspect(context.Context, *InspectRequest) (*InspectResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Inspect not implemented")
+}
+func (UnimplementedAdminServiceServer) Deploy(context.Context, *DeployRequest) (*DeployResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Deploy not implemented")
+}
+func (UnimplementedAdminServiceServer) ListApps(context.Context, *ListAppsRequest) (*ListAppsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListApps not implemented")
 }
 func (UnimplementedAdminServiceServer) ListDefinitions(context.Context, *ListDefinitionsRequest) (*ListDefinitionsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListDefinitions not implemented")
@@ -1474,6 +1564,60 @@ func _AdminService_DeleteEntities_Handler(srv interface{}, ctx context.Context, 
 	return interceptor(ctx, in, info, handler)
 }
 
+func _AdminService_RepairEntity_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RepairEntityRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServiceServer).RepairEntity(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AdminService_RepairEntity_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServiceServer).RepairEntity(ctx, req.(*RepairEntityRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _AdminService_AcceptKinds_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(AcceptKindsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServiceServer).AcceptKinds(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AdminService_AcceptKinds_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServiceServer).AcceptKinds(ctx, req.(*AcceptKindsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _AdminService_RecordKinds_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RecordKindsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServiceServer).RecordKinds(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AdminService_RecordKinds_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServiceServer).RecordKinds(ctx, req.(*RecordKindsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _AdminService_ListCrashes_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ListCrashesRequest)
 	if err := dec(in); err != nil {
@@ -1535,6 +1679,42 @@ func _AdminService_Inspect_Handler(srv interface{}, ctx context.Context, dec fun
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(AdminServiceServer).Inspect(ctx, req.(*InspectRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _AdminService_Deploy_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DeployRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServiceServer).Deploy(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AdminService_Deploy_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServiceServer).Deploy(ctx, req.(*DeployRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _AdminService_ListApps_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListAppsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServiceServer).ListApps(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AdminService_ListApps_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServiceServer).ListApps(ctx, req.(*ListAppsRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -1705,6 +1885,18 @@ var AdminService_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _AdminService_DeleteEntities_Handler,
 		},
 		{
+			MethodName: "RepairEntity",
+			Handler:    _AdminService_RepairEntity_Handler,
+		},
+		{
+			MethodName: "AcceptKinds",
+			Handler:    _AdminService_AcceptKinds_Handler,
+		},
+		{
+			MethodName: "RecordKinds",
+			Handler:    _AdminService_RecordKinds_Handler,
+		},
+		{
 			MethodName: "ListCrashes",
 			Handler:    _AdminService_ListCrashes_Handler,
 		},
@@ -1715,6 +1907,14 @@ var AdminService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Inspect",
 			Handler:    _AdminService_Inspect_Handler,
+		},
+		{
+			MethodName: "Deploy",
+			Handler:    _AdminService_Deploy_Handler,
+		},
+		{
+			MethodName: "ListApps",
+			Handler:    _AdminService_ListApps_Handler,
 		},
 		{
 			MethodName: "ListDefinitions",

@@ -777,7 +777,7 @@ var File_writ_node_v1_tenants_proto protoreflect.FileDescriptor
 
 const file_writ_node_v1_tenants_proto_rawDesc = "" +
 	"\n" +
-	"\x1awrit/node/v1/tenants.proto\x12\fwrit.node.v1\"G\n" +
+	"\x1awrit/node/v1/tenants.proto\x12\fwrit.node.v1\x1a\x1bwrit/node/v1/commands.proto\"G\n" +
 	"\x12ListTenantsRequest\x12\x14\n" +
 	"\x05limit\x18\x01 \x01(\rR\x05limit\x12\x1b\n" +
 	"\tload_only\x18\x02 \x01(\bR\bloadOnly\"t\n" +
@@ -848,11 +848,12 @@ const file_writ_node_v1_tenants_proto_rawDesc = "" +
 	"\aremoved\x18\x02 \x01(\x04R\aremoved\x1a:\n" +
 	"\fEntriesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x012\x82\x02\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x012\xd9\x02\n" +
 	"\rTenantService\x12R\n" +
 	"\vListTenants\x12 .writ.node.v1.ListTenantsRequest\x1a!.writ.node.v1.ListTenantsResponse\x12I\n" +
 	"\bNodeLoad\x12\x1d.writ.node.v1.NodeLoadRequest\x1a\x1e.writ.node.v1.NodeLoadResponse\x12R\n" +
-	"\vCountStored\x12 .writ.node.v1.CountStoredRequest\x1a!.writ.node.v1.CountStoredResponseB Z\x1ewrit/proto/writ/node/v1;nodev1b\x06proto3"
+	"\vCountStored\x12 .writ.node.v1.CountStoredRequest\x1a!.writ.node.v1.CountStoredResponse\x12U\n" +
+	"\fFindCommands\x12!.writ.node.v1.FindCommandsRequest\x1a\".writ.node.v1.FindCommandsResponseB Z\x1ewrit/proto/writ/node/v1;nodev1b\x06proto3"
 
 var (
 	file_writ_node_v1_tenants_proto_rawDescOnce sync.Once
@@ -868,26 +869,28 @@ func file_writ_node_v1_tenants_proto_rawDescGZIP() []byte {
 
 var file_writ_node_v1_tenants_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
 var file_writ_node_v1_tenants_proto_goTypes = []any{
-	(*ListTenantsRequest)(nil),  // 0: writ.node.v1.ListTenantsRequest
-	(*ListTenantsResponse)(nil), // 1: writ.node.v1.ListTenantsResponse
-	(*TenantUse)(nil),           // 2: writ.node.v1.TenantUse
-	(*TenantStorage)(nil),       // 3: writ.node.v1.TenantStorage
-	(*TenantLoad)(nil),          // 4: writ.node.v1.TenantLoad
-	(*TenantLimits)(nil),        // 5: writ.node.v1.TenantLimits
-	(*NodeLoadRequest)(nil),     // 6: writ.node.v1.NodeLoadRequest
-	(*NodeLoadResponse)(nil),    // 7: writ.node.v1.NodeLoadResponse
-	(*CountStoredRequest)(nil),  // 8: writ.node.v1.CountStoredRequest
-	(*CountStoredResponse)(nil), // 9: writ.node.v1.CountStoredResponse
-	(*KindStorage)(nil),         // 10: writ.node.v1.KindStorage
-	nil,                         // 11: writ.node.v1.NodeLoadResponse.TenantsEntry
-	nil,                         // 12: writ.node.v1.CountStoredResponse.KindsEntry
-	nil,                         // 13: writ.node.v1.KindStorage.StatesEntry
-	nil,                         // 14: writ.node.v1.KindStorage.TablesEntry
-	nil,                         // 15: writ.node.v1.KindStorage.JournalsEntry
-	(*KindStorage_Table)(nil),   // 16: writ.node.v1.KindStorage.Table
-	(*KindStorage_Journal)(nil), // 17: writ.node.v1.KindStorage.Journal
-	nil,                         // 18: writ.node.v1.KindStorage.Table.EntitiesEntry
-	nil,                         // 19: writ.node.v1.KindStorage.Journal.EntriesEntry
+	(*ListTenantsRequest)(nil),   // 0: writ.node.v1.ListTenantsRequest
+	(*ListTenantsResponse)(nil),  // 1: writ.node.v1.ListTenantsResponse
+	(*TenantUse)(nil),            // 2: writ.node.v1.TenantUse
+	(*TenantStorage)(nil),        // 3: writ.node.v1.TenantStorage
+	(*TenantLoad)(nil),           // 4: writ.node.v1.TenantLoad
+	(*TenantLimits)(nil),         // 5: writ.node.v1.TenantLimits
+	(*NodeLoadRequest)(nil),      // 6: writ.node.v1.NodeLoadRequest
+	(*NodeLoadResponse)(nil),     // 7: writ.node.v1.NodeLoadResponse
+	(*CountStoredRequest)(nil),   // 8: writ.node.v1.CountStoredRequest
+	(*CountStoredResponse)(nil),  // 9: writ.node.v1.CountStoredResponse
+	(*KindStorage)(nil),          // 10: writ.node.v1.KindStorage
+	nil,                          // 11: writ.node.v1.NodeLoadResponse.TenantsEntry
+	nil,                          // 12: writ.node.v1.CountStoredResponse.KindsEntry
+	nil,                          // 13: writ.node.v1.KindStorage.StatesEntry
+	nil,                          // 14: writ.node.v1.KindStorage.TablesEntry
+	nil,                          // 15: writ.node.v1.KindStorage.JournalsEntry
+	(*KindStorage_Table)(nil),    // 16: writ.node.v1.KindStorage.Table
+	(*KindStorage_Journal)(nil),  // 17: writ.node.v1.KindStorage.Journal
+	nil,                          // 18: writ.node.v1.KindStorage.Table.EntitiesEntry
+	nil,                          // 19: writ.node.v1.KindStorage.Journal.EntriesEntry
+	(*FindCommandsRequest)(nil),  // 20: writ.node.v1.FindCommandsRequest
+	(*FindCommandsResponse)(nil), // 21: writ.node.v1.FindCommandsResponse
 }
 var file_writ_node_v1_tenants_proto_depIdxs = []int32{
 	2,  // 0: writ.node.v1.ListTenantsResponse.tenants:type_name -> writ.node.v1.TenantUse
@@ -908,11 +911,13 @@ var file_writ_node_v1_tenants_proto_depIdxs = []int32{
 	0,  // 15: writ.node.v1.TenantService.ListTenants:input_type -> writ.node.v1.ListTenantsRequest
 	6,  // 16: writ.node.v1.TenantService.NodeLoad:input_type -> writ.node.v1.NodeLoadRequest
 	8,  // 17: writ.node.v1.TenantService.CountStored:input_type -> writ.node.v1.CountStoredRequest
-	1,  // 18: writ.node.v1.TenantService.ListTenants:output_type -> writ.node.v1.ListTenantsResponse
-	7,  // 19: writ.node.v1.TenantService.NodeLoad:output_type -> writ.node.v1.NodeLoadResponse
-	9,  // 20: writ.node.v1.TenantService.CountStored:output_type -> writ.node.v1.CountStoredResponse
-	18, // [18:21] is the sub-list for method output_type
-	15, // [15:18] is the sub-list for method input_type
+	20, // 18: writ.node.v1.TenantService.FindCommands:input_type -> writ.node.v1.FindCommandsRequest
+	1,  // 19: writ.node.v1.TenantService.ListTenants:output_type -> writ.node.v1.ListTenantsResponse
+	7,  // 20: writ.node.v1.TenantService.NodeLoad:output_type -> writ.node.v1.NodeLoadResponse
+	9,  // 21: writ.node.v1.TenantService.CountStored:output_type -> writ.node.v1.CountStoredResponse
+	21, // 22: writ.node.v1.TenantService.FindCommands:output_type -> writ.node.v1.FindCommandsResponse
+	19, // [19:23] is the sub-list for method output_type
+	15, // [15:19] is the sub-list for method input_type
 	15, // [15:15] is the sub-list for extension type_name
 	15, // [15:15] is the sub-list for extension extendee
 	0,  // [0:15] is the sub-list for field type_name
@@ -923,6 +928,7 @@ func file_writ_node_v1_tenants_proto_init() {
 	if File_writ_node_v1_tenants_proto != nil {
 		return
 	}
+	file_writ_node_v1_commands_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -21,9 +21,10 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	TenantService_ListTenants_FullMethodName = "/writ.node.v1.TenantService/ListTenants"
-	TenantService_NodeLoad_FullMethodName    = "/writ.node.v1.TenantService/NodeLoad"
-	TenantService_CountStored_FullMethodName = "/writ.node.v1.TenantService/CountStored"
+	TenantService_ListTenants_FullMethodName  = "/writ.node.v1.TenantService/ListTenants"
+	TenantService_NodeLoad_FullMethodName     = "/writ.node.v1.TenantService/NodeLoad"
+	TenantService_CountStored_FullMethodName  = "/writ.node.v1.TenantService/CountStored"
+	TenantService_FindCommands_FullMethodName = "/writ.node.v1.TenantService/FindCommands"
 )
 
 // TenantServiceClient is the client API for TenantService service.
@@ -40,6 +41,8 @@ type TenantServiceClient interface {
 	// CountStored counts the stored data of all tenants by kind and message type.
 	// It reads every entity, at a reduced pace on a busy cluster.
 	CountStored(ctx context.Context, in *CountStoredRequest, opts ...grpc.CallOption) (*CountStoredResponse, error)
+	// FindCommands performs one bounded step of a search for a kind's remembered commands. It needs format 5.
+	FindCommands(ctx context.Context, in *FindCommandsRequest, opts ...grpc.CallOption) (*FindCommandsResponse, error)
 }
 
 type tenantServiceClient struct {
@@ -80,6 +83,16 @@ func (c *tenantServiceClient) CountStored(ctx context.Context, in *CountStoredRe
 	return out, nil
 }
 
+func (c *tenantServiceClient) FindCommands(ctx context.Context, in *FindCommandsRequest, opts ...grpc.CallOption) (*FindCommandsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(FindCommandsResponse)
+	err := c.cc.Invoke(ctx, TenantService_FindCommands_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // TenantServiceServer is the server API for TenantService service.
 // All implementations must embed UnimplementedTenantServiceServer
 // for forward compatibility.
@@ -94,6 +107,8 @@ type TenantServiceServer interface {
 	// CountStored counts the stored data of all tenants by kind and message type.
 	// It reads every entity, at a reduced pace on a busy cluster.
 	CountStored(context.Context, *CountStoredRequest) (*CountStoredResponse, error)
+	// FindCommands performs one bounded step of a search for a kind's remembered commands. It needs format 5.
+	FindCommands(context.Context, *FindCommandsRequest) (*FindCommandsResponse, error)
 	mustEmbedUnimplementedTenantServiceServer()
 }
 
@@ -112,6 +127,9 @@ func (UnimplementedTenantServiceServer) NodeLoad(context.Context, *NodeLoadReque
 }
 func (UnimplementedTenantServiceServer) CountStored(context.Context, *CountStoredRequest) (*CountStoredResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method CountStored not implemented")
+}
+func (UnimplementedTenantServiceServer) FindCommands(context.Context, *FindCommandsRequest) (*FindCommandsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method FindCommands not implemented")
 }
 func (UnimplementedTenantServiceServer) mustEmbedUnimplementedTenantServiceServer() {}
 func (UnimplementedTenantServiceServer) testEmbeddedByValue()                       {}
@@ -188,6 +206,24 @@ func _TenantService_CountStored_Handler(srv interface{}, ctx context.Context, de
 	return interceptor(ctx, in, info, handler)
 }
 
+func _TenantService_FindCommands_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(FindCommandsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(TenantServiceServer).FindCommands(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: TenantService_FindCommands_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(TenantServiceServer).FindCommands(ctx, req.(*FindCommandsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // TenantService_ServiceDesc is the grpc.ServiceDesc for TenantService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -206,6 +242,10 @@ var TenantService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "CountStored",
 			Handler:    _TenantService_CountStored_Handler,
+		},
+		{
+			MethodName: "FindCommands",
+			Handler:    _TenantService_FindCommands_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -180,21 +180,24 @@ const (
 	// From format 5 on: removes the mark of each of lanes that is still at its position, and raises
 	// the fence.
 	Purge_REMOVE_IDLE_MARKS Purge_Step = 9
+	// From format 5 on: removes the next table entries that are left from the deletion of entity.
+	Purge_REMOVE_ENTRIES Purge_Step = 110
 )
 
 // Enum value maps for Purge_Step.
 var (
 	Purge_Step_name = map[int32]string{
-		0: "STEP_UNSPECIFIED",
-		1: "QUEUE_LANE",
-		2: "CLOSE_LANE",
-		3: "REMOVE_MARK",
-		4: "REMOVE_LANE",
-		5: "REMOVE_ENTITY",
-		6: "RESCHEDULE",
-		7: "REMOVE_IDLE_LANES",
-		8: "FIND_REMOVED_LANES",
-		9: "REMOVE_IDLE_MARKS",
+		0:   "STEP_UNSPECIFIED",
+		1:   "QUEUE_LANE",
+		2:   "CLOSE_LANE",
+		3:   "REMOVE_MARK",
+		4:   "REMOVE_LANE",
+		5:   "REMOVE_ENTITY",
+		6:   "RESCHEDULE",
+		7:   "REMOVE_IDLE_LANES",
+		8:   "FIND_REMOVED_LANES",
+		9:   "REMOVE_IDLE_MARKS",
+		110: "REMOVE_ENTRIES",
 	}
 	Purge_Step_value = map[string]int32{
 		"STEP_UNSPECIFIED":   0,
@@ -207,6 +210,7 @@ var (
 		"REMOVE_IDLE_LANES":  7,
 		"FIND_REMOVED_LANES": 8,
 		"REMOVE_IDLE_MARKS":  9,
+		"REMOVE_ENTRIES":     110,
 	}
 )
 
@@ -3069,7 +3073,7 @@ type Timer struct {
 	Reply *DeferredReply `protobuf:"bytes,40,opt,name=reply,proto3" json:"reply,omitempty"`
 	// As in Row.
 	Awaited *Awaited `protobuf:"bytes,41,opt,name=awaited,proto3" json:"awaited,omitempty"`
-	// Of a repeating timer: the latest reading of the wall clock by which due was computed, Unix
+	// Of a timer that repeats or has a delay: the latest reading of the wall clock by which due was computed, Unix
 	// nanoseconds. A time in the future reveals that this clock was ahead. Version 0.3.0 ignores it.
 	SetAt         int64 `protobuf:"varint,42,opt,name=set_at,json=setAt,proto3" json:"set_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -4276,7 +4280,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\aReindex\x12+\n" +
 	"\x06entity\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06entity\x12\x18\n" +
 	"\achanged\x18\x02 \x01(\x04R\achanged\x12\x18\n" +
-	"\aindexed\x18\x03 \x01(\fR\aindexed\"\xbc\x04\n" +
+	"\aindexed\x18\x03 \x01(\fR\aindexed\"\xd0\x04\n" +
 	"\x05Purge\x12.\n" +
 	"\x04step\x18\x01 \x01(\x0e2\x1a.writ.record.v1.Purge.StepR\x04step\x12+\n" +
 	"\x06entity\x18\x02 \x01(\v2\x13.writ.record.v1.RefR\x06entity\x12)\n" +
@@ -4288,7 +4292,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\vsource_last\x183 \x01(\x04R\n" +
 	"sourceLast\x12.\n" +
 	"\x05lanes\x18\b \x03(\v2\x18.writ.record.v1.IdleLaneR\x05lanes\x12'\n" +
-	"\x0fremoved_through\x18\t \x01(\x03R\x0eremovedThrough\"\xc7\x01\n" +
+	"\x0fremoved_through\x18\t \x01(\x03R\x0eremovedThrough\"\xdb\x01\n" +
 	"\x04Step\x12\x14\n" +
 	"\x10STEP_UNSPECIFIED\x10\x00\x12\x0e\n" +
 	"\n" +
@@ -4302,7 +4306,8 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"RESCHEDULE\x10\x06\x12\x15\n" +
 	"\x11REMOVE_IDLE_LANES\x10\a\x12\x16\n" +
 	"\x12FIND_REMOVED_LANES\x10\b\x12\x15\n" +
-	"\x11REMOVE_IDLE_MARKS\x10\tJ\x04\b\a\x10\b\"\x8a\x01\n" +
+	"\x11REMOVE_IDLE_MARKS\x10\t\x12\x12\n" +
+	"\x0eREMOVE_ENTRIES\x10nJ\x04\b\a\x10\b\"\x8a\x01\n" +
 	"\bIdleLane\x12+\n" +
 	"\x06source\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06source\x125\n" +
 	"\vdestination\x18\x02 \x01(\v2\x13.writ.record.v1.RefR\vdestination\x12\x1a\n" +

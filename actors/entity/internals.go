@@ -1,0 +1,34 @@
+package entity
+
+import (
+	"time"
+
+	"writ/internal/entityext"
+)
+
+// internals is the view of a Context through which package remote applies a worker's results.
+type internals Context
+
+//nolint:gochecknoinits // the function must not be an exported name of this package
+func init() { entityext.Internals = func(c any) any { return (*internals)(c.(*Context)) } }
+
+// Tables returns the stored table entries, or nil.
+func (c *internals) Tables() Entries { return c.tables }
+
+// StoredReplies returns the pending replies, or nil if there are none.
+func (c *internals) StoredReplies() StoredReplies { return c.stored }
+
+// SetTime changes the value that [Context.Time] returns.
+func (c *internals) SetTime(now time.Time) { c.now = now }
+
+// AddReply defers or completes a reply.
+func (c *internals) AddReply(change ReplyChange) {
+	rare := (*Context)(c).writeRare()
+	rare.replies = append(rare.replies, change)
+}
+
+// AddJournal appends to a journal or clears it.
+func (c *internals) AddJournal(change JournalChange) {
+	rare := (*Context)(c).writeRare()
+	rare.journaled = append(rare.journaled, change)
+}

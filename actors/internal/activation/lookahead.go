@@ -1,0 +1,88 @@
+package activation
+
+import (
+	"google.golang.org/protobuf/proto"
+
+	"writ/actors/internal/actorsystem"
+	"writ/actors/internal/admission"
+	"writ/internal/entityext"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// lookahead shows a handler that runs in a worker which messages wait for the entity. See entityext.Lookahead.
+type lookahead struct {
+	mailbox actorsystem.Waiting
+	// events and calls are the rest of the delivery, and of the batch of deliveries, that is being handled.
+	events   []*recordv1.Row
+	calls    []*admission.Call
+	prepared any
+}
+
+// SetMailbox implements actorsystem.Peeker.
+func (a *activation) SetMailbox(m actorsystem.Waiting) { a.ahead.mailbox = m }
+
+// endMessage releases what was kept for the message that the activation has just handled.
+func (l *lookahead) endMessage() {
+	l.events, l.calls = nil, nil
+	if l.prepared != nil && l.mailbox.UserMessageCount() == 0 {
+		l.prepared = nil
+	}
+}
+
+// Prepared implements entityext.Lookahead.
+func (t currentTables) Prepared() *any { return &t.a.ahead.prepared }
+
+// Upcoming implements entityext.Lookahead. It leaves out retries, whose handlers will not run.
+func (t currentTables) Upcoming(limit int) (list []entityext.Upcoming) {
+	a := t.a
+	addEvents := func(events []*recordv1.Row) {
+		for _, event := range events[:min(len(events), limit-len(list))] {
+			if h := a.def.Event(event.GetEvent().GetType()); h != nil {
+				if m := h.Type.New().Interface(); proto.Unmarshal(event.GetEvent().GetData(), m) == nil {
+					list = append(list, entityext.Upcoming{Message: m, EmitterKind: event.GetSource().GetKind(), EmitterID: event.GetSource().GetId()})
+				}
+			}
+		}
+	}
+	addCalls := func(calls ...*admission.Call) {
+		for _, c := range calls {
+			switch work := c.Work.(type) {
+			case *Delivery:
+				addEvents(work.events)
+			case *submit:
+				if len(list) < limit && !a.commands.isRetry(work) {
+					list = append(list, entityext.Upcoming{Message: work.command, Client: work.caller.Client, Source: work.caller.Source})
+				}
+			}
+		}
+	}
+	addEvents(a.ahead.events)
+	addCalls(a.ahead.calls...)
+	for _, message := range a.ahead.mailbox.Peek(4 * limit) { // results of commits lie between the calls
+		switch m := message.(type) {
+		case *admission.Call:
+			addCalls(m)
+		case *Deliveries:
+			addCalls(m.Calls...)
+		}
+	}
+	return list
+}
+
+// isRetry reports whether a command's key is in flight or stored.
+func (cmds *commands) isRetry(s *submit) bool {
+	if s.handler.AtLeastOnce {
+		return false
+	}
+	stored, _ := cmds.a.shard.Store.Key(cmds.a.ref, s.id.commandType, []byte(s.id.key)) // an error comes up again in submit
+	return stored != nil || cmds.keys.Get(s.id) != nil
+}
+
+// listInFlight lists a message in the in-flight journal until leave is called. It skips a message that a
+// worker handles, which cannot crash this process and would occupy a slot while it waits.
+func (n *Node) listInFlight(id string, state proto.Message) (leave func()) {
+	if _, remote := state.(entityext.RemoteState); remote {
+		return func() {}
+	}
+	return n.cfg.Hands.Take(id)
+}

@@ -1,0 +1,198 @@
+package activation
+
+import (
+	"bytes"
+	"maps"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	"writ/actors/entity"
+	"writ/actors/internal/admission"
+	"writ/actors/internal/config"
+	"writ/internal/entityext"
+	"writ/internal/journal"
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+	writv1 "writ/proto/writ/v1"
+)
+
+// These constants limit the changes to tables that the response to a repair lists.
+const (
+	listedChanges = 100
+	listedBytes   = 256 << 10
+)
+
+// repair is the Work of an admission.Call with which an operator replaces an entity's data.
+type repair struct {
+	ifVersion *uint64 // nil if the difference is only to be shown
+	state     proto.Message
+	entries   map[string]*entity.Entry // by key; nil if the tables are kept
+}
+
+// OpenRepair validates and decodes a repair, and makes it the work of c.
+func (n *Node) OpenRepair(c *admission.Call, req *nodev1.RepairEntityRequest) error {
+	name := req.GetEntity()
+	ref, def, err := n.CheckRef(name.GetTenant(), &writv1.EntityRef{Kind: name.GetKind(), Id: name.GetId()})
+	switch {
+	case err != nil:
+		return err
+	case def.Internal():
+		return entity.Errorf(entity.Invalid, "kind %s is a part of Writ, and cannot be repaired", ref.Kind)
+	case journal.Newest(def) != nil:
+		return entity.Errorf(entity.Invalid, "kind %s is a read model, which is computed from journals: raise its revision to rebuild it", ref.Kind)
+	case !req.GetReplaceTables() && len(req.GetEntries()) > 0:
+		return entity.Errorf(entity.Invalid, "the request has table entries, but does not set replace_tables")
+	}
+	r := &repair{ifVersion: req.IfVersion}
+	if r.state, err = def.DecodeState(req.GetState().GetType(), req.GetState().GetData()); err != nil {
+		return entity.Errorf(entity.Invalid, "kind %s cannot read the new state: %v", ref.Kind, err)
+	}
+	if req.GetReplaceTables() {
+		r.entries = map[string]*entity.Entry{}
+	}
+	for _, e := range req.GetEntries() {
+		if u, ok := entityext.Of(def).TableUpgrades[e.GetTable()][e.GetValue().GetType()]; ok {
+			data, err := u.Apply(e.GetValue().GetData())
+			if err != nil {
+				return entity.Errorf(entity.Invalid, "an entry of table %q cannot be converted: %v", e.GetTable(), err)
+			}
+			e = &nodev1.TableEntry{Table: e.GetTable(), Key: e.GetKey(), Value: &recordv1.Payload{Type: string(u.To.Descriptor().FullName()), Data: data}}
+		}
+		if err := checkRepairedEntry(def, e); err != nil {
+			return err
+		}
+		key := e.GetTable() + "\x00" + string(e.GetKey())
+		r.entries[key] = &entity.Entry{Key: key, Type: e.GetValue().GetType(), Data: e.GetValue().GetData()}
+	}
+	c.Ref, c.Work, c.Size = ref, r, int64(proto.Size(req))
+	return nil
+}
+
+// checkRepairedEntry refuses an entry that no handler of the kind could have written.
+func checkRepairedEntry(def *entity.Definition, e *nodev1.TableEntry) error {
+	table, value := e.GetTable(), e.GetValue()
+	if table == "" || table >= journal.Hidden || strings.Contains(table, "\x00") || value.GetType() == "" || len(table)+len(e.GetKey()) > maxRepairedKey {
+		return entity.Errorf(entity.Invalid, "an entry of table %.64q has an invalid table name or key, or no value", table)
+	}
+	declared := entityext.Of(def).Tables[table]
+	if declared == nil {
+		return nil
+	}
+	if want := string(declared.Descriptor().FullName()); value.GetType() != want {
+		return entity.Errorf(entity.Invalid, "table %q holds %s, but the new entries are %.128s", table, want, value.GetType())
+	}
+	if err := proto.Unmarshal(value.GetData(), declared.New().Interface()); err != nil {
+		return entity.Errorf(entity.Invalid, "an entry of table %q cannot be read: %v", table, err)
+	}
+	return nil
+}
+
+// maxRepairedKey bounds a table's name and a key together. It is above what a handler can write, and keeps a
+// malformed request from reaching the shard file.
+const maxRepairedKey = 2048
+
+// run commits the repair, or only computes its difference.
+func (r *repair) run(a *activation, c *admission.Call) {
+	p, res, err := r.plan(a)
+	if err != nil || r.ifVersion == nil {
+		// Wait for the commits in flight, because the answer depends on them.
+		a.barrier(func(failed error) {
+			if failed != nil {
+				err = asNotExecuted(failed)
+			}
+			c.Answer(res, err)
+		})
+		return
+	}
+	res.Repaired, res.Version = true, p.after.version
+	p.then = append(p.then, func(err error) { c.Answer(res, err) })
+	a.advance(p)
+}
+
+// plan builds the repair's commit without changing the activation.
+func (r *repair) plan(a *activation) (*proposal, *nodev1.RepairEntityResponse, error) {
+	if r.ifVersion != nil && *r.ifVersion != a.current.version {
+		return nil, nil, entity.Errorf(entity.VersionMismatch, "the entity is at version %d, not %d: review the difference again", a.current.version, *r.ifVersion)
+	}
+	if err := a.checkCapacity(); err != nil {
+		return nil, nil, err
+	}
+	res := &nodev1.RepairEntityResponse{Version: a.current.version}
+	changed, err := r.changedEntries(a, res)
+	if err == nil && !a.purging.stateless {
+		res.StateBefore, err = a.encode(a.current.state)
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	// Run a handler that only sets the state, so that indexes and journals are maintained as for a command.
+	d, work := &decision{}, &nodev1.RepairEntityRequest{}
+	err = a.run(d, entity.NewHandler(func(_ *entity.Context, state proto.Message, _ *nodev1.RepairEntityRequest) error {
+		proto.Reset(state)
+		proto.Merge(state, r.state)
+		return nil
+	}), entity.NewContext(a.ref, entity.Ref{}, a.cfg.Clock().UTC()), work, commandEntry(a.ref, string(proto.MessageName(work)), ""))
+	if err != nil {
+		return nil, nil, err
+	}
+	d.entries = append(changed, d.entries...)
+	commit, err := a.compose(d, origin{acceptedAt: d.now.UnixNano(), hops: 1})
+	if err != nil {
+		return nil, nil, err
+	}
+	if size := proto.Size(commit); size > a.cfg.Limits.Record {
+		return nil, nil, config.TooLarge("record", "Record", size, a.cfg.Limits.Record)
+	}
+	res.StateAfter = commit.GetMutations()[0].GetValue()
+	return &proposal{commit: commit, after: snapshot{a.current.version + 1, d.state}, timers: d.changes}, res, nil
+}
+
+// changedEntries returns the writes that turn the entity's tables into those of the repair, and lists the
+// first of them in res. It leaves out the hidden tables, which hold the journals.
+func (r *repair) changedEntries(a *activation, res *nodev1.RepairEntityResponse) (changed []*entity.Entry, err error) {
+	if r.entries == nil {
+		return nil, nil
+	}
+	listed := 0
+	change := func(before, after *entity.Entry) {
+		changed = append(changed, after)
+		listed += len(before.Data) + len(after.Data)
+		if len(changed) <= listedChanges && listed <= listedBytes {
+			table, key, _ := strings.Cut(after.Key, "\x00")
+			res.Entries = append(res.Entries, &nodev1.EntryChange{Table: table, Key: []byte(key), Before: entryPayload(before), After: entryPayload(after)})
+		}
+	}
+	missing := maps.Clone(r.entries)
+	for from := ""; len(changed) <= a.cfg.Limits.Entries; {
+		stored, err := currentTables{a}.First(from, journal.Hidden)
+		if err != nil {
+			return nil, err
+		}
+		if stored == nil {
+			for _, key := range slices.Sorted(maps.Keys(missing)) {
+				change(&entity.Entry{}, missing[key])
+			}
+			break
+		}
+		switch wanted := missing[stored.Key]; {
+		case wanted == nil:
+			change(stored, &entity.Entry{Key: stored.Key})
+		case wanted.Type != stored.Type || !bytes.Equal(wanted.Data, stored.Data):
+			change(stored, wanted)
+		}
+		delete(missing, stored.Key)
+		from = stored.Key + "\x00"
+	}
+	res.ChangedEntries = uint64(len(changed))
+	return changed, nil
+}
+
+// entryPayload returns the value of an entry, or nil if the entry stands for a deletion.
+func entryPayload(e *entity.Entry) *recordv1.Payload {
+	if e.Type == "" {
+		return nil
+	}
+	return &recordv1.Payload{Type: e.Type, Data: e.Data}
+}

@@ -1,0 +1,165 @@
+package activation
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	"writ/actors/entity"
+	"writ/actors/internal/admission"
+	"writ/actors/internal/config"
+	"writ/internal/entityext"
+	"writ/internal/journal"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// One step of a rewrite reads up to rewriteEntries table entries, and ends once it has written rewriteBytes.
+const (
+	rewriteEntries = 256
+	rewriteBytes   = 256 << 10
+)
+
+// upgrading returns a view of the tables in which every entry has its table's current type.
+func upgrading(def *entity.Definition, tables entity.Entries) entity.Entries {
+	if len(entityext.Of(def).TableUpgrades) == 0 {
+		return tables
+	}
+	return journal.Reader(func(from, to string) (*entity.Entry, error) {
+		e, err := tables.First(from, to)
+		if e == nil || err != nil {
+			return nil, err
+		}
+		return upgraded(def, e)
+	})
+}
+
+// upgraded converts an entry of a former type. It returns any other entry itself.
+func upgraded(def *entity.Definition, e *entity.Entry) (*entity.Entry, error) {
+	table, _, _ := strings.Cut(e.Key, "\x00")
+	u, former := entityext.Of(def).TableUpgrades[table][e.Type]
+	if !former {
+		return e, nil
+	}
+	data, err := u.Apply(e.Data)
+	if err != nil {
+		return nil, fmt.Errorf("table %s: %w", table, err)
+	}
+	return &entity.Entry{Key: e.Key, Type: string(u.To.Descriptor().FullName()), Data: data}, nil
+}
+
+// answerJob answers a batch job's call that stores nothing, once the state that it saw is known to be current.
+func answerJob(a *activation, c *admission.Call, answer *nodev1.JobAnswer) {
+	a.barrier(func(err error) { c.Answer(forwardJob(answer), asNotExecuted(err)) })
+}
+
+func forwardJob(answer *nodev1.JobAnswer) *nodev1.ForwardResponse {
+	return &nodev1.ForwardResponse{Answer: &nodev1.ForwardResponse_Job{Job: answer}}
+}
+
+// rewrite does one step of a rewrite. It stores the state if that has a former type, and the next table
+// entries that have one. It needs no idempotency key, because repeating it changes nothing.
+func (t *tables) rewrite(c *admission.Call, job *nodev1.JobCall) {
+	a, answer := t.a, &nodev1.JobAnswer{}
+	if a.purging.stateless {
+		answerJob(a, c, answer)
+		return
+	}
+	if err := a.checkCapacity(); err != nil {
+		c.Refuse(err)
+		return
+	}
+	stored, err := a.shard.Store.Entity(a.ref)
+	if err != nil {
+		c.Refuse(a.errRead("entity", err))
+		return
+	}
+	inFlightID := commandEntry(a.ref, string(proto.MessageName(job)), "")
+	if n := a.cfg.Hands.Crashes(inFlightID); n >= a.cfg.MaxCrashes {
+		c.Refuse(entity.Errorf(entity.HandlerPanic, "nodes have crashed %d times while rewriting the entity (see writ crashes list)", n))
+		return
+	}
+	d := &decision{}
+	if err := a.run(d, entity.NewHandler(func(ctx *entity.Context, _ proto.Message, job *nodev1.JobCall) error {
+		next, err := t.upgradeEntries(ctx, string(job.GetNext()))
+		answer.Next = []byte(next)
+		if err != nil {
+			ctx.Abort(err)
+		}
+		return nil
+	}), entity.NewContext(a.ref, entity.Ref{}, a.cfg.Clock().UTC()), job, inFlightID); err != nil {
+		a.commands.undecided(c, err, nil)
+		return
+	}
+	answer.Changed = len(d.entries) > 0 || stored.GetState().GetType() != string(proto.MessageName(d.state))
+	if !answer.GetChanged() {
+		answerJob(a, c, answer)
+		return
+	}
+	commit, err := a.compose(d, origin{acceptedAt: d.now.UnixNano(), hops: 1})
+	if size := proto.Size(commit); err == nil && size > a.cfg.Limits.Record {
+		err = config.TooLarge("record", "Record", size, a.cfg.Limits.Record)
+	}
+	if err == nil {
+		err = a.commands.checkDiskCap(d)
+	}
+	switch {
+	case err != nil:
+		a.commands.undecided(c, err, nil)
+	case job.GetDryRun():
+		answerJob(a, c, answer)
+	default:
+		a.advance(&proposal{commit: commit, after: snapshot{a.current.version + 1, d.state}, then: []func(error){
+			func(err error) { c.Answer(forwardJob(answer), err) },
+		}})
+	}
+}
+
+// upgradeEntries puts the converted forms of the next entries, beginning at the key from. It returns the key
+// at which to continue, or "" at the end.
+func (t *tables) upgradeEntries(ctx *entity.Context, from string) (next string, err error) {
+	a := t.a
+	entries, bytes := min(rewriteEntries, a.cfg.Limits.Entries), rewriteBytes
+	for _, table := range slices.Sorted(maps.Keys(entityext.Of(a.def).TableUpgrades)) {
+		for from = max(from, table+"\x00"); from < table+"\x01"; entries-- {
+			if entries == 0 || bytes <= 0 {
+				return from, nil
+			}
+			e, err := currentTables{a}.First(from, table+"\x01")
+			if err != nil {
+				return "", err
+			}
+			if e == nil {
+				break
+			}
+			converted, err := upgraded(a.def, e)
+			if err != nil {
+				return "", err
+			}
+			if converted != e {
+				ctx.SetEntry(converted)
+				bytes -= len(converted.Key) + len(converted.Data)
+			}
+			from = e.Key + "\x00"
+		}
+	}
+	return "", nil
+}
+
+// errDecode marks the failure to load an entity whose record was read.
+var errDecode = errors.New("read its state")
+
+// errLoad returns the answer to a call whose entity could not be loaded. It tells a batch job if the cause is
+// the entity's own state, so that the job can report the entity instead of waiting for it.
+func (a *activation) errLoad(c *admission.Call) error {
+	err := a.node.errUnread(a.loadErr)
+	s, submits := c.Work.(*submit)
+	_, rewrites := c.Work.(*nodev1.JobCall)
+	if _, other := errors.AsType[*entity.OtherStateError](a.loadErr); errors.Is(a.loadErr, errDecode) && !other && (rewrites || submits && s.dryRun) {
+		return err.With(entityext.Unconvertible, "true")
+	}
+	return err
+}

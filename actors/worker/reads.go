@@ -1,0 +1,106 @@
+package worker
+
+import (
+	"errors"
+	"slices"
+	"strings"
+
+	"writ/actors/entity"
+	"writ/internal/workerproto"
+)
+
+// missingError aborts a handler that needs a table's key, or the pending replies, which the node has not sent.
+type missingError struct {
+	pending    bool
+	table, key string
+}
+
+func (*missingError) Error() string { return "the node has not sent what the handler reads" }
+
+// tables shows an entity's tables as the earlier steps of a task have left them.
+type tables struct {
+	changes changes
+	pages   pages
+}
+
+func (t *tables) First(from, to string) (*entity.Entry, error) {
+	return entity.FirstOver(&t.changes, t.pages, from, to)
+}
+
+// changes holds put and deleted entries, sorted by key.
+type changes []*entity.Entry
+
+func (l *changes) find(key string) (int, bool) {
+	return slices.BinarySearchFunc(*l, key, func(e *entity.Entry, key string) int { return strings.Compare(e.Key, key) })
+}
+
+func (l *changes) set(e *entity.Entry) {
+	if i, found := l.find(e.Key); found {
+		(*l)[i] = e
+	} else {
+		*l = slices.Insert(*l, i, e)
+	}
+}
+
+func (l *changes) First(from, to string) (*entity.Entry, error) {
+	if i, _ := l.find(from); i < len(*l) && (*l)[i].Key < to {
+		return (*l)[i], nil
+	}
+	return nil, nil
+}
+
+// pages reads the pages of a task.
+type pages struct{ run *taskRun }
+
+// First implements entity.Entries for a range within one table.
+func (p pages) First(from, to string) (*entity.Entry, error) {
+	table, key, _ := strings.Cut(from, "\x00")
+	r, prefix := p.run, table+"\x00"
+	for prefix+key < to {
+		at := slices.IndexFunc(r.task.Pages, func(page workerproto.Page) bool {
+			return page.Table == table && string(r.bytes(page.From)) <= key && (page.To == nil || key < string(r.bytes(*page.To)))
+		})
+		if at < 0 {
+			return nil, &missingError{table: table, key: key}
+		}
+		page := r.task.Pages[at]
+		i, _ := slices.BinarySearchFunc(page.Entries, key, func(e workerproto.Entry, key string) int {
+			return strings.Compare(string(r.bytes(e.Key)), key)
+		})
+		if i < len(page.Entries) {
+			if e := page.Entries[i]; prefix+string(r.bytes(e.Key)) < to {
+				return &entity.Entry{Key: prefix + string(r.bytes(e.Key)), Type: e.Value.Type, Data: r.bytes(e.Value.Data)}, nil
+			}
+			break
+		}
+		if page.To == nil {
+			break
+		}
+		key = string(r.bytes(*page.To))
+	}
+	return nil, nil
+}
+
+// replies reads the pending replies of a step.
+type replies struct {
+	run  *taskRun
+	step *workerproto.Step
+}
+
+// Find implements entity.StoredReplies.
+func (r replies) Find(all bool) (found []entity.StoredReply, _ error) {
+	list := r.step.Pending
+	if all {
+		list = r.step.AllPending
+	}
+	switch {
+	case r.step.Handler == workerproto.Query:
+		return nil, errors.New("only command and event handlers can look for pending replies")
+	case list == nil:
+		return nil, &missingError{pending: true}
+	}
+	for _, p := range list {
+		found = append(found, entity.StoredReply{Name: p.Name, Type: p.Command.Type, Data: r.run.bytes(p.Command.Data)})
+	}
+	return found, nil
+}

@@ -1,0 +1,143 @@
+package worker
+
+import (
+	"errors"
+	"fmt"
+	"runtime/debug"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/anypb"
+
+	"writ/actors/entity"
+	"writ/internal/entityext"
+	"writ/internal/workerproto"
+	sinkv1 "writ/proto/writ/sink/v1"
+)
+
+// maxTaskBytes is the size of a task's results after which its remaining steps are left to the node.
+const maxTaskBytes = 1 << 20
+
+// taskRun holds an entity's state and tables as the steps of a task change them.
+type taskRun struct {
+	task    *workerproto.Task
+	in, out *workerproto.Frame
+	def     *entity.Definition
+	state   []byte
+	exists  bool
+	tables  tables
+}
+
+// runTask runs the steps of a task, and adds their payloads to out.
+func runTask(registry *entity.Registry, in *workerproto.Frame, task *workerproto.Task, out *workerproto.Frame) (results []workerproto.Result) {
+	r := &taskRun{task: task, in: in, out: out, def: registry.Kind(task.Kind), exists: task.Exists}
+	r.state, r.tables.pages = r.bytes(task.State), pages{r}
+	for i, before := 0, len(out.Data); i < len(task.Steps) && len(out.Data)-before < maxTaskBytes; i++ {
+		results = append(results, r.step(&task.Steps[i]))
+		if results[i].EndsTask() {
+			break
+		}
+	}
+	return results
+}
+
+// bytes returns a payload of the node's frame. A node sends no span outside its frame.
+func (r *taskRun) bytes(s workerproto.Span) []byte {
+	data, _ := r.in.Bytes(s)
+	return data
+}
+
+func (r *taskRun) step(s *workerproto.Step) (result workerproto.Result) {
+	self, source := entity.Ref{Tenant: r.task.Tenant, Kind: r.task.Kind, ID: r.task.ID}, entity.Ref{}
+	if s.Source.Kind != "" {
+		source = entity.Ref{Tenant: self.Tenant, Kind: s.Source.Kind, ID: s.Source.ID}
+	}
+	c := entity.NewContext(self, source, time.UnixMicro(r.task.Time).UTC())
+	c.SetCaller(new(entity.Caller(s.Caller)))
+	c.SetTables(&r.tables)
+	c.SetReplies(replies{r, s})
+	if s.Due != 0 {
+		c.SetDue(time.UnixMicro(s.Due).UTC())
+	}
+	if s.Handler != workerproto.Query {
+		*entityext.Of(c) = entityext.Absent
+		if r.exists {
+			*entityext.Of(c) = entityext.Present
+		}
+	}
+	defer func() {
+		p := recover()
+		if missing, ok := errors.AsType[*missingError](c.Failure()); ok {
+			result = workerproto.Result{Need: &workerproto.Need{Pending: missing.pending, Table: missing.table, From: r.out.Add([]byte(missing.key))}}
+		} else if c.Failure() != nil {
+			result = failed(c.Failure())
+		} else if p != nil {
+			result = failed(fmt.Errorf("%v\n%s", p, debug.Stack()))
+		}
+	}()
+	h, message, err := r.open(s)
+	state := r.def.NewState()
+	if err = errors.Join(err, proto.Unmarshal(r.state, state)); err != nil {
+		return failed(err)
+	}
+	reply, err := h.Call(c, state, message)
+	if err != nil {
+		return refused(c, s.Handler, err)
+	}
+	if result, err = r.succeeded(c, s.Handler, state, reply); err != nil {
+		return failed(err)
+	}
+	return result
+}
+
+// open returns the handler of a step, and its decoded message.
+func (r *taskRun) open(s *workerproto.Step) (h *entity.Handler, message proto.Message, err error) {
+	name, data := s.Message.Type, r.bytes(s.Message.Data)
+	switch s.Handler {
+	case workerproto.Command:
+		h = r.def.Command(name)
+	case workerproto.Event:
+		h = r.def.Event(name)
+	case workerproto.Query:
+		h = r.def.Query(name)
+	case workerproto.Deadline:
+		h = entityext.Of(r.def.Command(name)).Deadline
+	case workerproto.Answer:
+		a := s.Answer
+		raw := &sinkv1.Answer{
+			EventId: a.ID, Event: &anypb.Any{TypeUrl: "type.googleapis.com/" + name, Value: data}, Taken: a.Declined == "",
+			Status: a.Status, Headers: a.Headers, Body: r.bytes(a.Body), Settled: a.Settled,
+		}
+		return r.def.Event(string(proto.MessageName(raw))), raw, nil
+	}
+	if h == nil {
+		return nil, nil, fmt.Errorf("kind %q has no %s handler for %s", r.task.Kind, s.Handler, name)
+	}
+	message = h.Type.New().Interface()
+	return h, message, proto.Unmarshal(data, message)
+}
+
+func failed(err error) workerproto.Result { return workerproto.Result{Error: new(err.Error())} }
+
+// refused returns the result for the error that a handler has returned.
+func refused(c *entity.Context, role workerproto.Role, err error) (result workerproto.Result) {
+	notYet, _ := errors.AsType[*entity.Error](err)
+	rejected, _ := errors.AsType[*entity.Rejection](err)
+	for _, f := range entity.Fields(err) {
+		result.Invalid = append(result.Invalid, workerproto.FieldError(*f))
+	}
+	switch {
+	case errors.Is(err, entityext.ErrIgnored):
+		return workerproto.Result{Ignore: true, Logs: logLines(c)}
+	case result.Invalid != nil:
+	case notYet != nil && notYet.Reason == entity.NotYet:
+		result.NotYet = notYetOf(notYet)
+	case role == workerproto.Query:
+		result.Reject = &workerproto.Rejection{Message: err.Error()}
+	case rejected != nil:
+		result.Reject = rejection(rejected)
+	default:
+		return failed(fmt.Errorf("the handler returned an error that is not a rejection: %w", err))
+	}
+	return result
+}

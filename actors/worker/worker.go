@@ -1,0 +1,116 @@
+// Package worker runs kinds that are written in Go outside the nodes, so that they can be deployed without
+// restarting the cluster:
+//
+//	func main() { worker.Main(worker.App{Name: "shop.v1", Kinds: shop.Kinds()}) }
+//
+// The kinds are the same definitions that can be compiled into a node. A worker cannot run entity.Upgrade,
+// projections or entity.Index; use entity.IndexField instead of the last.
+package worker
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"os/signal"
+	"strings"
+	"syscall"
+
+	"google.golang.org/protobuf/proto"
+
+	"writ/actors/entity"
+	"writ/internal/apps/manifest"
+)
+
+// App is a set of kinds that are deployed together.
+type App struct {
+	// Name identifies the app in the cluster. It is usually the protobuf package of its messages.
+	Name  string
+	Kinds []entity.Definer
+	// EmitsTo lists the destinations of events other than the app's own kinds and declared sinks.
+	EmitsTo []string
+	// Messages has one message of each proto file that the handlers use, but that no declaration of the kinds
+	// mentions. An example is an event for another app.
+	Messages []proto.Message
+}
+
+// Manifest returns the description of the app that "writ deploy" stores, as one line of JSON.
+func (a App) Manifest() ([]byte, error) {
+	return manifest.Describe(a.Name, a.Kinds, a.EmitsTo, a.Messages...)
+}
+
+// Config says how a worker reaches the cluster.
+type Config struct {
+	// URLs are addresses of the HTTP API, such as "http://10.0.0.1:7401". The worker learns of the other nodes
+	// from these.
+	URLs []string
+	// Token must have the permission "work", if the cluster has tokens.
+	Token string
+	// TLS is used for https. If it is nil, the system's certificate authorities are trusted.
+	TLS *tls.Config
+	// Name identifies the worker to operators. The default is the host's name and the process id.
+	Name string
+	// Logger defaults to slog.Default().
+	Logger *slog.Logger
+}
+
+// ErrStuck is returned by [Run] if a handler does not return. Its goroutine cannot be stopped, so the process
+// should exit.
+var ErrStuck = errors.New("a handler has not returned within five seconds")
+
+// Run connects to all nodes and handles their tasks. It reconnects after every failure. When ctx ends, it
+// finishes the tasks that it has been given, and returns nil.
+func Run(ctx context.Context, cfg Config, app App) error {
+	line, err := app.Manifest()
+	if err != nil {
+		return err
+	}
+	registry, err := entity.NewRegistry(app.Kinds...)
+	if err != nil {
+		return err
+	}
+	host, _ := os.Hostname() // the process id alone is a valid name
+	cfg.Name, cfg.Logger = cmp.Or(cfg.Name, fmt.Sprintf("%s-%d", host, os.Getpid())), cmp.Or(cfg.Logger, slog.Default())
+	w := &worker{cfg: cfg, app: app.Name, hash: manifest.Hash(line), registry: registry}
+	return w.run(ctx)
+}
+
+// Main is the main function of a worker. Under "writ deploy", it prints the app's manifest. Otherwise it runs
+// until SIGINT or SIGTERM, with the settings in WRIT_URL (separated by commas), WRIT_TOKEN and WRIT_CA.
+func Main(app App) {
+	if err := runMain(app); err != nil {
+		fmt.Fprintln(os.Stderr, "worker:", err)
+		os.Exit(1)
+	}
+}
+
+func runMain(app App) error {
+	if os.Getenv(manifest.PrintEnv) != "" {
+		line, err := app.Manifest()
+		if err == nil {
+			_, err = os.Stdout.Write(append(line, '\n'))
+		}
+		return err
+	}
+	cfg := Config{URLs: strings.Split(cmp.Or(os.Getenv("WRIT_URL"), defaultURL), ","), Token: os.Getenv("WRIT_TOKEN")}
+	if file := os.Getenv("WRIT_CA"); file != "" {
+		pem, err := os.ReadFile(file)
+		if err != nil {
+			return fmt.Errorf("WRIT_CA: %w", err)
+		}
+		cfg.TLS = &tls.Config{RootCAs: x509.NewCertPool(), MinVersion: tls.VersionTLS12}
+		if !cfg.TLS.RootCAs.AppendCertsFromPEM(pem) {
+			return fmt.Errorf("WRIT_CA: %s has no certificate in PEM format", file)
+		}
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	return Run(ctx, cfg, app)
+}
+
+// defaultURL is the HTTP API of the first node of "writ dev".
+const defaultURL = "http://127.0.0.1:7401"

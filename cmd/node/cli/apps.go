@@ -1,0 +1,93 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	adminclient "writ/internal/admin/client"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// appsCommand manages the apps that "writ deploy" has stored.
+type appsCommand struct {
+	List   appsListCommand   `cmd:"" help:"List the apps with their versions, kinds and workers."`
+	Remove appsRemoveCommand `cmd:"" help:"Remove an app. Its entities stay stored, but take no commands or events."`
+}
+
+type appsListCommand struct {
+	target `embed:""`
+	JSON   bool `name:"json" help:"Print one JSON object with all apps."`
+}
+
+// appJSON is an app in the output of --json. The workers are counted by node.
+type appJSON struct {
+	Kinds       []string          `json:"kinds"`
+	Current     string            `json:"current"`
+	Previous    string            `json:"previous,omitempty"`
+	Next        string            `json:"next,omitempty"`
+	MinWorkers  uint32            `json:"min_workers,omitempty"`
+	Workers     map[string]uint32 `json:"workers"`
+	NextWorkers map[string]uint32 `json:"next_workers,omitempty"`
+	Problems    map[string]string `json:"problems,omitempty"`
+}
+
+// Run implements the subcommand.
+func (c *appsListCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
+	infos, err := listApps(ctx, cluster, false)
+	if err != nil {
+		return err
+	}
+	all := map[string]appJSON{}
+	for name, info := range infos {
+		app := info.GetApp()
+		all[name] = appJSON{
+			info.GetKinds(), app.GetCurrent().GetHash(), app.GetPrevious().GetHash(), app.GetNext().GetHash(), app.GetMinWorkers(),
+			info.GetCurrentWorkers(), info.GetNextWorkers(), info.GetProblems(),
+		}
+	}
+	if c.JSON {
+		return printJSON(std.out, all)
+	}
+	if len(all) == 0 {
+		fmt.Fprintln(std.out, "No app is deployed.")
+	}
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		app := all[name]
+		fmt.Fprintf(std.out, "%s\n  kinds     %s\n  current   %.12s  workers: %s\n", name, strings.Join(app.Kinds, ", "), app.Current, workersText(app.Workers))
+		if app.Next != "" {
+			fmt.Fprintf(std.out, "  next      %.12s  workers: %s; each node needs %d\n", app.Next, workersText(app.NextWorkers), app.MinWorkers)
+		}
+		if app.Previous != "" {
+			fmt.Fprintf(std.out, "  previous  %.12s\n", app.Previous)
+		}
+		for _, node := range slices.Sorted(maps.Keys(app.Problems)) {
+			fmt.Fprintf(std.out, "  PROBLEM   %s: %s\n", oneLine(node), oneLine(app.Problems[node]))
+		}
+	}
+	return nil
+}
+
+type appsRemoveCommand struct {
+	target `embed:""`
+	App    string `arg:"" help:"The app's name."`
+	Yes    bool   `help:"Remove it. Without this flag, only say what would happen."`
+}
+
+// Run implements the subcommand.
+func (c *appsRemoveCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
+	app, err := findApp(ctx, cluster, c.App)
+	if err != nil {
+		return err
+	}
+	if !c.Yes {
+		return fmt.Errorf("without app %s, commands to its kinds are refused and events to them are parked; its entities stay stored: add --yes to remove it", c.App)
+	}
+	if err := changeApp(ctx, cluster, std, &nodev1.DeployRequest{App: c.App, Change: &nodev1.DeployRequest_Remove{Remove: true}, Replaces: app.GetCurrent().GetHash()}); err != nil {
+		return err
+	}
+	_, err = fmt.Fprintf(std.out, "App %s is removed.\n", c.App)
+	return err
+}

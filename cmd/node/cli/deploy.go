@@ -1,0 +1,244 @@
+package cli
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"writ/actors/entity"
+	"writ/actors/source"
+	adminclient "writ/internal/admin/client"
+	"writ/internal/admin/deploycheck"
+	"writ/internal/apps"
+	"writ/internal/apps/manifest"
+	"writ/internal/exitcode"
+	"writ/internal/util/pause"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// deployCommand stores the manifest of an app in a cluster.
+type deployCommand struct {
+	target  `embed:""`
+	Options deployOptions `embed:""`
+	File    string        `placeholder:"FILE" help:"Read the manifest from this file instead of running a command."`
+	Back    string        `placeholder:"APP" help:"Return to the previous version of this app. If a deploy of it is waiting for workers, cancel that instead."`
+	Command commandLine   `arg:"" optional:"" help:"The command that starts the app's worker, after \"--\". It is run to print the manifest."`
+}
+
+// commandLine is a program with its arguments. It has a type of its own because the parser gives a []string only
+// one argument at a time.
+type commandLine []string
+
+// deployOptions holds the flags of a deploy.
+type deployOptions struct {
+	MinWorkers uint32        `default:"1" help:"Switch when every live node has this many workers of the new version. With 0, switch at once."`
+	Wait       time.Duration `placeholder:"DURATION" help:"Wait this long for the switch, and exit with 1 if it has not happened."`
+	Force      bool          `help:"Deploy even if the check finds breaking changes."`
+	DryRun     bool          `help:"Only run the check."`
+	SkipCount  bool          `help:"Do not count the stored states, tables and journals, which takes a scan of all entities. Their types are then not checked."`
+}
+
+// Run implements the subcommand.
+func (c *deployCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) (err error) {
+	var line []byte
+	switch {
+	case len(slices.DeleteFunc([]bool{c.File != "", c.Back != "", len(c.Command) > 0}, func(given bool) bool { return !given })) != 1:
+		return &exitcode.UsageError{Err: errors.New(`give one of "-- COMMAND", --file and --back, as in: writ deploy -- python3 bank.py`)}
+	case c.Back != "":
+		return c.back(ctx, std, cluster)
+	case c.File != "":
+		if line, err = os.ReadFile(c.File); err == nil {
+			line, err = manifestLine(line, c.File)
+		}
+	default:
+		line, err = manifestOf(ctx, std, c.Command)
+	}
+	if err != nil {
+		return err
+	}
+	return deployApp(ctx, cluster, std, line, c.Options)
+}
+
+func (c *deployCommand) back(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
+	app, err := findApp(ctx, cluster, c.Back)
+	if err != nil {
+		return err
+	}
+	to := app.GetPrevious()
+	if app.GetNext() != nil {
+		to = app.GetCurrent()
+	} else if to == nil {
+		return fmt.Errorf("app %s has no previous version", c.Back)
+	}
+	return deployVersion(ctx, cluster, std, app, to, c.Options)
+}
+
+// manifestOf runs an application so that it prints its manifest, and returns that line.
+func manifestOf(ctx context.Context, std streams, argv []string) ([]byte, error) {
+	const patience = 5 * time.Minute // "go run" may have to compile first
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
+	cmd.Env, cmd.Stderr, cmd.WaitDelay = append(os.Environ(), manifest.PrintEnv+"=1"), std.err, time.Second
+	out, err := cmd.Output()
+	if err != nil {
+		return nil, fmt.Errorf("%s must print its manifest and exit when %s is set: %w", argv[0], manifest.PrintEnv, cmp.Or(ctx.Err(), err))
+	}
+	return manifestLine(out, "the output of "+argv[0])
+}
+
+// manifestLine returns the last line that looks like a JSON object, because an application may print other things
+// while it loads.
+func manifestLine(text []byte, where string) ([]byte, error) {
+	for _, line := range slices.Backward(bytes.Split(text, []byte("\n"))) {
+		line = bytes.TrimSuffix(line, []byte("\r"))
+		if bytes.HasPrefix(line, []byte(`{"`)) {
+			return line, nil
+		}
+	}
+	return nil, fmt.Errorf("%s has no manifest, which is one line of JSON that a worker prints when %s is set", where, manifest.PrintEnv)
+}
+
+// deployApp checks a manifest against the cluster, and stores it.
+func deployApp(ctx context.Context, cluster *adminclient.Cluster, std streams, line []byte, o deployOptions) error {
+	app, err := manifest.Parse(line)
+	if err != nil {
+		return err
+	}
+	version, err := apps.Stored(app)
+	if err != nil {
+		return err
+	}
+	all, err := listApps(ctx, cluster, true)
+	if err != nil {
+		return err
+	}
+	return deployVersion(ctx, cluster, std, all[app.Name].GetApp(), version, o)
+}
+
+func deployVersion(ctx context.Context, cluster *adminclient.Cluster, std streams, deployed *nodev1.App, version *nodev1.AppVersion, o deployOptions) error {
+	next, err := apps.Load(version, nil)
+	if err != nil {
+		return err
+	}
+	replaces := deployed.GetCurrent().GetHash()
+	if replaces != next.Hash {
+		report, err := checkApp(ctx, cluster, deployed.GetCurrent(), next, o.SkipCount)
+		if err != nil {
+			return err
+		}
+		if printChanges(std, report) > 0 && !o.Force {
+			return errors.New("nothing was deployed: undo the breaking changes, or accept them with --force")
+		}
+	}
+	if o.DryRun {
+		return nil
+	}
+	if err := changeApp(ctx, cluster, std, &nodev1.DeployRequest{
+		App: next.Name, Change: &nodev1.DeployRequest_Version{Version: version}, MinWorkers: o.MinWorkers, Replaces: replaces,
+	}); err != nil {
+		return err
+	}
+	return awaitSwitch(ctx, cluster, std, next, o)
+}
+
+// checkApp compares the next version of an app with the current one, which may be nil, and with the stored data.
+func checkApp(ctx context.Context, cluster *adminclient.Cluster, current *nodev1.AppVersion, next *apps.Version, skipCount bool) (*deploycheck.Report, error) {
+	builder, all := apps.Builder{NewRegistry: source.NewRegistry}, map[string]*nodev1.App{}
+	if current != nil {
+		all[next.Name] = &nodev1.App{Current: current}
+	}
+	before, err := builder.BuildCurrent(all)
+	if err != nil {
+		return nil, err
+	}
+	after, err := builder.Build(next)
+	if err != nil {
+		return nil, err
+	}
+	deployed, err := readCluster(ctx, cluster, skipCount)
+	if adminclient.ReasonOf(status.Convert(err)) == string(entity.Denied) {
+		deployed, err = &deploycheck.Cluster{Uncounted: `the token lacks the permission "view", so timers and waiting events were not checked either`}, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	return deployed.OfApp(before, after).Compare(after)
+}
+
+func changeApp(ctx context.Context, cluster *adminclient.Cluster, std streams, req *nodev1.DeployRequest) error {
+	res, err := appsAdmin(cluster).Deploy(ctx, req)
+	if len(res.GetBehind()) > 0 {
+		fmt.Fprintf(std.err, "WARNING: these nodes have not confirmed the change yet: %s\n", strings.Join(res.GetBehind(), ", "))
+	}
+	return err
+}
+
+// awaitSwitch reports whether a version is current, after waiting for that if the options say so.
+func awaitSwitch(ctx context.Context, cluster *adminclient.Cluster, std streams, v *apps.Version, o deployOptions) error {
+	const poll = 250 * time.Millisecond
+	for end := time.Now().Add(o.Wait); ; {
+		all, err := listApps(ctx, cluster, false)
+		if err != nil {
+			return err
+		}
+		switch info := all[v.Name]; {
+		case info.GetApp().GetCurrent().GetHash() == v.Hash:
+			fmt.Fprintf(std.out, "App %s is at version %.12s. Workers: %s.\n", v.Name, v.Hash, workersText(info.GetCurrentWorkers()))
+			return nil
+		case info.GetApp().GetNext().GetHash() != v.Hash:
+			return fmt.Errorf(`version %.12s of app %s was replaced before it became current: see "writ apps list"`, v.Hash, v.Name)
+		case !time.Now().Before(end):
+			fmt.Fprintf(std.out, "App %s switches to version %.12s when every live node has %s of it. Now: %s. Keep the old workers until then.\n",
+				v.Name, v.Hash, count(int(o.MinWorkers), "worker"), workersText(info.GetNextWorkers()))
+			if o.Wait > 0 {
+				return errSilent
+			}
+			return nil
+		}
+		if !pause.For(ctx, poll) {
+			return ctx.Err()
+		}
+	}
+}
+
+func workersText(byNode map[string]uint32) string {
+	var parts []string
+	for _, node := range slices.Sorted(maps.Keys(byNode)) {
+		parts = append(parts, fmt.Sprintf("%d on %s", byNode[node], oneLine(node)))
+	}
+	return strings.Join(parts, ", ")
+}
+
+// appsAdmin returns a client whose choice of a node needs no permission, because a deploy token may lack "view".
+func appsAdmin(cluster *adminclient.Cluster) nodev1.AdminServiceClient {
+	return nodev1.NewAdminServiceClient(cluster.Conn(adminclient.AnswersReflection))
+}
+
+// listApps returns a cluster's apps by name. A cluster of version 0.3.0 or older has none.
+func listApps(ctx context.Context, cluster *adminclient.Cluster, manifests bool) (map[string]*nodev1.AppInfo, error) {
+	res, err := appsAdmin(cluster).ListApps(ctx, &nodev1.ListAppsRequest{Manifests: manifests})
+	if status.Code(err) == codes.Unimplemented {
+		return nil, nil
+	}
+	return res.GetApps(), err
+}
+
+func findApp(ctx context.Context, cluster *adminclient.Cluster, name string) (*nodev1.App, error) {
+	all, err := listApps(ctx, cluster, true)
+	if err == nil && all[name] == nil {
+		err = fmt.Errorf("app %.64q is not deployed; deployed: %s", name, cmp.Or(strings.Join(slices.Sorted(maps.Keys(all)), ", "), "none"))
+	}
+	return all[name].GetApp(), err
+}

@@ -1,0 +1,263 @@
+package cli
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+
+	"writ/actors/account"
+	"writ/actors/client"
+	"writ/actors/entity"
+	"writ/actors/worker"
+	"writ/cmd/node/internal/testnode"
+	"writ/cmd/node/node"
+	"writ/cmd/node/nodetest"
+	adminclient "writ/internal/admin/client"
+	"writ/internal/util/wait"
+	v1 "writ/proto/writ/combined/v1"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+const visitsKind entity.Name[*v1.Session] = "visits"
+
+// visitsApp returns one of two versions of an app. The second adds a command, an index, a journal and a schedule.
+func visitsApp(second bool) worker.App {
+	k, history := visitsKind.Kind(), entity.NewJournal[*v1.Posting](visitsKind, "history")
+	entity.Handle(k, func(c *entity.Context, s *v1.Session, cmd *v1.Open) (*v1.Session, error) {
+		s.Cause, s.Reminders = cmd.GetCause(), s.GetReminders()+1
+		return s, nil
+	})
+	if second {
+		history.Keep(k)
+		entity.Handle(k, func(c *entity.Context, s *v1.Session, _ *v1.Remind) (*v1.Session, error) {
+			history.Append(c, &v1.Posting{Cause: "reminded"})
+			s.Reminders++
+			return s, nil
+		})
+		entity.IndexField(k, "cause", "cause")
+		entity.Singleton(k, "clock", "tick", entity.Timer{Every: 200 * time.Millisecond, Command: &v1.Remind{}})
+	}
+	return worker.App{Name: "visits.v1", Kinds: []entity.Definer{k}}
+}
+
+func manifestFile(t *testing.T, line string) string {
+	t.Helper()
+	file := filepath.Join(t.TempDir(), "manifest.json")
+	if err := os.WriteFile(file, []byte("loading\n"+line+"\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return file
+}
+
+func manifestFileOf(t *testing.T, app worker.App) string {
+	t.Helper()
+	line, err := app.Manifest()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return manifestFile(t, string(line))
+}
+
+func expectOutput(t *testing.T, r result, status int, text string) {
+	t.Helper()
+	if r.status != status || !strings.Contains(r.out+r.err, text) {
+		t.Fatalf("want exit %d and %q, got %v", status, text, r)
+	}
+}
+
+func withAPI(cfg *node.Config) { cfg.Web.API = "on" }
+
+// TestRollingDeployOfWorkers replaces workers under load, with and without a new manifest, and goes back.
+func TestRollingDeployOfWorkers(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it runs three nodes under load")
+	}
+	t.Parallel()
+	c := nodetest.Start(t, 3, account.Kinds, withAPI)
+	writ := towards("--addr", c.Addresses("n2").GRPC)
+	start := func(second bool) (stop func()) {
+		ctx, cancel := context.WithCancel(t.Context())
+		done := make(chan error, 1)
+		go func() {
+			done <- worker.Run(ctx, worker.Config{URLs: []string{"http://" + c.Addresses("n1").HTTP}, Logger: testnode.Logger(t, "worker")}, visitsApp(second))
+		}()
+		stop = sync.OnceFunc(func() {
+			cancel()
+			if err := <-done; err != nil {
+				t.Error(err)
+			}
+		})
+		t.Cleanup(stop)
+		return stop
+	}
+	awaitWorkers := func(n uint32) {
+		eventually(t, func() bool {
+			var all map[string]appJSON
+			_ = json.Unmarshal([]byte(writ(t, "apps", "list", "--json").out), &all) // checked below
+			workers := all["visits.v1"].Workers
+			return workers["n1"] == n && workers["n2"] == n && workers["n3"] == n
+		})
+	}
+	stopOld := start(false)
+	expectOutput(t, writ(t, "deploy", "--file", manifestFileOf(t, visitsApp(false))), 0, "is at version")
+	awaitWorkers(1)
+	termsBefore := settledTerms(t, c)
+
+	const entities = 4
+	var executed [entities]atomic.Int64
+	load, stopLoad := context.WithCancel(t.Context())
+	var clients sync.WaitGroup
+	defer clients.Wait()
+	defer stopLoad()
+	for i := range 2 * entities {
+		clients.Go(func() {
+			for load.Err() == nil {
+				if _, err := c.Client().Submit(t.Context(), "visits", fmt.Sprint(i%entities), client.NewKey(), &v1.Open{Cause: "load"}, client.SubmitOptions{}); err != nil {
+					t.Error(err)
+					return
+				}
+				executed[i%entities].Add(1)
+			}
+		})
+	}
+	awaitProgress := func() {
+		for i := range executed {
+			before := executed[i].Load()
+			eventually(t, func() bool { return executed[i].Load() > before+4 })
+		}
+	}
+	awaitProgress()
+
+	stopSame := start(false)
+	awaitWorkers(2)
+	stopOld()
+	awaitProgress()
+
+	second := manifestFileOf(t, visitsApp(true))
+	expectOutput(t, writ(t, "deploy", "--file", second), 0, "switches to version")
+	awaitProgress()
+	stopSecond := start(true)
+	expectOutput(t, writ(t, "deploy", "--file", second, "--wait", "50s"), 0, "is at version")
+	stopSame()
+	awaitProgress()
+	eventually(t, func() bool {
+		return strings.Contains(writ(t, "entities", "count", "--kind", "visits", "--index", "cause", "--value", "load").out, fmt.Sprint(entities))
+	})
+	eventually(t, func() bool {
+		page, err := client.ReadJournalPage(t.Context(), c.Client(), entity.NewJournal[*v1.Posting](visitsKind, "history"), "clock")
+		return err == nil && len(page.Entries) > 0
+	})
+	expectOutput(t, writ(t, "check"), 0, "0 breaking changes, 0 warnings")
+
+	start(false)
+	expectOutput(t, writ(t, "deploy", "--back", "visits.v1", "--force", "--wait", "50s"), 0, "is at version")
+	stopSecond()
+	awaitProgress()
+	stopLoad()
+	clients.Wait()
+	for i := range executed {
+		state, _, err := client.Get(t.Context(), c.Client(), visitsKind, fmt.Sprint(i))
+		if err != nil || state.GetReminders() != executed[i].Load() {
+			t.Errorf("entity %d: %v, %v after %d commands", i, state, err, executed[i].Load())
+		}
+	}
+	// On an overloaded machine, elections happen without a deploy too.
+	if terms := settledTerms(t, c); wait.Timed() && !maps.Equal(terms, termsBefore) {
+		t.Errorf("there were elections: the shards' terms went from %v to %v", termsBefore, terms)
+	}
+	awaitText(t, func() string { return writ(t, "security", "log").out }, "switched") // the meta leader may store it later
+	c.Audit()
+}
+
+// settledTerms waits until each shard is led by its preferred node, and returns the Raft term of each.
+func settledTerms(t *testing.T, c *nodetest.Cluster) map[uint32]uint64 {
+	t.Helper()
+	conn, err := grpc.NewClient(c.Addresses("n1").GRPC, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = conn.Close() }()
+	var status *nodev1.StatusResponse
+	eventually(t, func() bool {
+		status, err = nodev1.NewAdminServiceClient(conn).Status(t.Context(), &nodev1.StatusRequest{})
+		return err == nil && adminclient.LeadersSettled(status)
+	})
+	terms := map[uint32]uint64{}
+	for _, s := range status.GetShards() {
+		terms[s.GetShard()] = s.GetTerm()
+	}
+	return terms
+}
+
+func bankManifest(kind, balance string) string {
+	source, _ := json.Marshal(`syntax = "proto3"; package bank.v1; message Deposit { int64 cents = 1; } message Balance { ` + balance + ` }`) // a string encodes
+	return `{"app":"bank.v1","protos":{"bank.proto":` + string(source) + `},"kinds":[{"name":"` + kind +
+		`","state":"bank.v1.Balance","commands":[{"message":"bank.v1.Deposit","reply":"bank.v1.Balance"}]}]}`
+}
+
+// TestDeployOfUnlinkedMessages deploys an app whose messages neither the node nor the command line links.
+func TestDeployOfUnlinkedMessages(t *testing.T) {
+	t.Parallel()
+	c := nodetest.Start(t, 1, account.Kinds, withAPI)
+	writ := func(args ...string) result {
+		return call(t, append([]string{args[0], "--addr", c.Addresses("n1").GRPC}, args[1:]...)...)
+	}
+	get := func(path string) string {
+		res, err := http.Get("http://" + c.Addresses("n1").HTTP + "/v1/" + path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer res.Body.Close()
+		body, _ := io.ReadAll(res.Body) // the callers check it
+		return string(body)
+	}
+	first := manifestFile(t, bankManifest("piggy", "int64 cents = 1;"))
+	expectOutput(t, writ("deploy", "--", "cat", "-u", first), 0, "is at version")
+	expectOutput(t, writ("deploy", "--", "true"), 1, "has no manifest")
+	expectOutput(t, writ("deploy", "--file", manifestFile(t, bankManifest("piggy", "string cents = 1;"))), 1, "BREAKS")
+	expectOutput(t, writ("deploy", "--file", manifestFile(t, bankManifest("account", "int64 cents = 1;"))), 1, "compiled into the nodes")
+	expectOutput(t, writ("deploy", "--file", manifestFile(t, bankManifest("piggy", "int64 cents = 1; string owner = 2;")), "--min-workers", "0"), 0, "is at version")
+
+	// A node that knows the kind only from its meta state must start although the contract names it.
+	expectOutput(t, call(t, "contract", "set", "--addr", c.Addresses("n1").GRPC, "--kind", "piggy=48h"), 0, "")
+	c.Kill("n1")
+	c.Restart("n1")
+	expectOutput(t, writ("read", "--kind", "piggy", "--id", "ann"), 0, "owner")
+	if state, described := get("piggy/ann"), get("openapi.json"); !strings.Contains(state, `"owner"`) || !strings.Contains(described, "/v1/piggy/") {
+		t.Errorf("the state is %s, or the OpenAPI document lacks the kind", state)
+	}
+	expectOutput(t, call(t, "apps", "remove", "--addr", c.Addresses("n1").GRPC, "bank.v1", "--yes"), 1, "the contract has a window")
+}
+
+func TestDeployTokenIsLimitedToItsKinds(t *testing.T) {
+	t.Parallel()
+	n := startNode(t, withTokens(t, `{
+		"the-token-of-the-bank": {"tenant": "default", "may": ["deploy"], "kinds": ["piggy"]},
+		"the-token-of-a-worker": {"tenant": "default", "may": ["work"], "kinds": ["piggy"]}}`))
+	writ := towards("--addr", n.Addresses().GRPC, "--token", "the-token-of-the-bank")
+	own := bankManifest("piggy", "int64 cents = 1;")
+	expectOutput(t, writ(t, "deploy", "--file", manifestFile(t, own)), 0, `lacks the permission "view"`)
+	for _, line := range []string{bankManifest("other", "int64 cents = 1;"), `{"emits_to":["account"],` + own[1:]} {
+		if r := writ(t, "deploy", "--file", manifestFile(t, line)); r.status == 0 || !strings.Contains(r.err, "may not call the kind") {
+			t.Errorf("%s: %v", line, r)
+		}
+	}
+	if r := writ(t, "deploy", "--file", manifestFile(t, own), "--token", "the-token-of-a-worker"); r.status == 0 {
+		t.Errorf("a worker's token deploys: %v", r)
+	}
+	expectOutput(t, writ(t, "apps", "remove", "bank.v1", "--yes"), 0, "is removed")
+	expectOutput(t, writ(t, "apps", "list"), 0, "No app")
+}

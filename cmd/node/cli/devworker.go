@@ -1,0 +1,120 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	adminclient "writ/internal/admin/client"
+	"writ/internal/util/pause"
+)
+
+// workerCommand is a program with its arguments. The parser would give a plain []string only one word.
+type workerCommand []string
+
+// devWorker runs the worker of "writ dev", and replaces it when a source file changes.
+type devWorker struct {
+	argv    []string
+	dataDir string
+	nodes   []readyNode
+	std     streams
+
+	cancel  context.CancelFunc // nil before start
+	running sync.WaitGroup
+	end     func() // stops the current process, and waits for it
+}
+
+// start deploys the app and starts its worker. It does nothing if there is no command.
+func (w *devWorker) start(ctx context.Context) error {
+	if len(w.argv) == 0 {
+		return nil
+	}
+	ctx, w.cancel = context.WithCancel(ctx)
+	w.end = func() {}
+	seen := w.sources()
+	if err := w.reload(ctx); err != nil {
+		return err
+	}
+	w.running.Go(func() {
+		for last := seen; pause.For(ctx, 300*time.Millisecond); {
+			now := w.sources()
+			if now != seen && now == last { // wait until an editor or compiler has finished writing
+				seen = now
+				fmt.Fprintln(w.std.err, "a source file has changed: reloading the worker")
+				if err := w.reload(ctx); err != nil && ctx.Err() == nil {
+					fmt.Fprintf(w.std.err, "the worker was not reloaded: %v\n", err)
+				}
+			}
+			last = now
+		}
+	})
+	return nil
+}
+
+func (w *devWorker) stop() {
+	if w.cancel != nil {
+		w.cancel()
+		w.running.Wait()
+	}
+}
+
+// reload deploys the app and replaces the process. If the deploy fails, the old process goes on.
+func (w *devWorker) reload(ctx context.Context) error {
+	line, err := manifestOf(ctx, w.std, w.argv)
+	if err != nil {
+		return err
+	}
+	cluster := adminclient.NewCluster(adminclient.Config{Addresses: []string{w.nodes[0].GRPC}, Token: os.Getenv("WRIT_TOKEN")})
+	defer cluster.Close()
+	if err := deployApp(ctx, cluster, w.std, line, deployOptions{}); err != nil {
+		return fmt.Errorf("%w (--force is a flag of \"writ deploy\"; to start without the old data, give another --dir)", adminclient.Readable(err))
+	}
+	w.end()
+	ctx, cancel := context.WithCancel(ctx)
+	ended := make(chan struct{})
+	w.end = func() { cancel(); <-ended }
+	w.running.Go(func() {
+		defer close(ended)
+		w.supervise(ctx)
+	})
+	return nil
+}
+
+// supervise runs the worker, and restarts it whenever it exits.
+func (w *devWorker) supervise(ctx context.Context) {
+	for pause.For(ctx, time.Millisecond) {
+		cmd := exec.CommandContext(ctx, w.argv[0], w.argv[1:]...)
+		cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), "WRIT_URL=http://"+w.nodes[0].HTTP), w.std.out, w.std.err
+		cmd.WaitDelay = 5 * time.Second
+		err := runGroup(ctx, cmd)
+		if pause.For(ctx, time.Second) {
+			fmt.Fprintf(w.std.err, "the worker has exited (%v): restarting it\n", err)
+		}
+	}
+}
+
+// sources describes the source files below the current directory, so that any change gives another text.
+func (w *devWorker) sources() string {
+	var text strings.Builder
+	root, _ := os.Getwd() // if this fails, the walk finds nothing
+	_ = filepath.WalkDir(root, func(path string, e fs.DirEntry, err error) error {
+		switch {
+		case err != nil || path == root: // files come and go during the walk
+		case e.IsDir() && (path == w.dataDir || e.Name()[0] == '.' || slices.Contains([]string{"node_modules", "venv"}, e.Name())):
+			return fs.SkipDir
+		case slices.Contains([]string{".py", ".ts", ".mts", ".js", ".mjs", ".cjs", ".go"}, filepath.Ext(path)):
+			if info, err := e.Info(); err == nil {
+				fmt.Fprintln(&text, path, info.Size(), info.ModTime())
+			}
+		}
+		return nil
+	})
+	return text.String()
+}

@@ -1,0 +1,44 @@
+//go:build unix
+
+package cli
+
+import (
+	"context"
+	"os/exec"
+	"syscall"
+	"time"
+
+	"writ/internal/util/pause"
+)
+
+// runGroup runs cmd in a new process group, because a wrapper such as "go run" or npm does not pass signals on.
+// The group gets SIGTERM when ctx ends or cmd exits. What is left of it cmd.WaitDelay after that exit is killed.
+func runGroup(ctx context.Context, cmd *exec.Cmd) error {
+	// The group's leader sends the signal when its input is closed. That also happens if this process is killed
+	// or loses its terminal, whose signals no longer reach the worker.
+	ctx = context.WithoutCancel(ctx)
+	leader := exec.CommandContext(ctx, "/bin/sh", "-c", "read -r line; kill -TERM 0")
+	leader.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	input, err := leader.StdinPipe()
+	if err != nil {
+		return err
+	}
+	if leader.Start() != nil { // an image without a shell
+		cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
+		return cmd.Run()
+	}
+	group := leader.Process.Pid
+	cmd.SysProcAttr, cmd.Cancel = &syscall.SysProcAttr{Setpgid: true, Pgid: group}, input.Close
+	err = cmd.Run()
+	_, _ = input.Close(), leader.Wait() // the leader dies of its own signal
+
+	ctx, cancel := context.WithTimeout(ctx, cmd.WaitDelay)
+	defer cancel()
+	for syscall.Kill(-group, 0) == nil {
+		if !pause.For(ctx, 10*time.Millisecond) {
+			_ = syscall.Kill(-group, syscall.SIGKILL) // fails only if the group has just ended
+			break
+		}
+	}
+	return err
+}

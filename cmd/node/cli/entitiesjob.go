@@ -1,0 +1,96 @@
+package cli
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"strings"
+
+	"writ/actors/client"
+	adminclient "writ/internal/admin/client"
+	"writ/internal/exitcode"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// jobFlags are the flags of the subcommands that start a batch job.
+type jobFlags struct {
+	tenantTarget `embed:""`
+
+	Kind   string  `required:"" help:"Kind of the entities, e.g. account."`
+	Prefix *string `help:"Only entities whose ID starts with this prefix."`
+	Index  *string `and:"index" help:"With --value: only entities that have that value in this index."`
+	Value  *string `and:"index" help:"The value in --index."`
+	Name   *string `help:"Name of the job. Repeating the command with the same name follows the existing job instead of starting another. Default: a random name."`
+	Rate   uint32  `help:"Maximum number of entities per second. Default: about a tenth of the cluster's other work while it is busy, and no limit otherwise."`
+	DryRun bool    `help:"Run the handlers or conversions and report their outcomes, but store nothing."`
+	Detach bool    `help:"Return at once instead of following the job."`
+	JSON   bool    `name:"json" help:"Print the job as one JSON object."`
+}
+
+// Validate refuses empty values, so that an unset shell variable does not select all entities.
+func (f *jobFlags) Validate() error {
+	for _, value := range []*string{f.Prefix, f.Index, f.Value, f.Name} {
+		if value != nil && *value == "" {
+			return errors.New("--prefix, --index, --value and --name cannot be empty: give a value, or leave the flag out")
+		}
+	}
+	return nil
+}
+
+// start completes the specification from the flags, starts the job, and follows it.
+func (f *jobFlags) start(ctx context.Context, std streams, cluster *adminclient.Cluster, spec *nodev1.JobSpec) error {
+	text := func(flag *string) string {
+		if flag == nil {
+			return ""
+		}
+		return *flag
+	}
+	spec.Tenant, spec.Kind, spec.DryRun = cluster.Tenant, f.Kind, f.DryRun
+	spec.Prefix, spec.Index, spec.Value = text(f.Prefix), text(f.Index), text(f.Value)
+	spec.Name = or(text(f.Name), "job-"+strings.ToLower(rand.Text()[:10]))
+	fmt.Fprintf(std.err, "starting job %s; to repeat this command without starting another, give --name %[1]s\n", shellWord(spec.GetName()))
+	jobs := cluster.Jobs()
+	job, err := jobs.Start(ctx, &nodev1.StartJobRequest{Spec: spec, Rate: f.Rate})
+	if errors.Is(err, adminclient.ErrJobMayExist) {
+		return &exitcode.StatusError{Status: exitcode.Unknown, Err: err}
+	}
+	if err != nil {
+		return err
+	}
+	if f.Detach {
+		return printJob(std, job, f.JSON)
+	}
+	return followJob(ctx, std, jobs, job, f.JSON)
+}
+
+// entitiesSendCommand starts a job that sends one command to many entities.
+type entitiesSendCommand struct {
+	jobFlags `embed:""`
+
+	Command string `required:"" placeholder:"TYPE" help:"Name of the command's message, e.g. Deposit. The command may be private."`
+	Data    string `default:"{}" placeholder:"{...}" help:"The command's fields as JSON."`
+}
+
+// Run implements the subcommand.
+func (c *entitiesSendCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster, cl *client.Client, types *adminclient.Types) error {
+	if strings.TrimSpace(c.Data) == "" {
+		return usage("--data is empty: give the command's fields, or '{}' for none")
+	}
+	one := submitCommand{Kind: c.Kind, ID: "any", Key: "any", Command: c.Command, Data: &c.Data, JSON: jsonFlag{body: c.Data}}
+	command, err := one.resolve(ctx, std, cl, types)
+	if err != nil {
+		return err
+	}
+	return c.start(ctx, std, cluster, &nodev1.JobSpec{Command: command})
+}
+
+// entitiesRewriteCommand starts a job that stores upgraded states and table entries.
+type entitiesRewriteCommand struct {
+	jobFlags `embed:""`
+}
+
+// Run implements the subcommand.
+func (c *entitiesRewriteCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
+	return c.start(ctx, std, cluster, &nodev1.JobSpec{Rewrite: true})
+}

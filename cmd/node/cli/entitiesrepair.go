@@ -1,0 +1,164 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/dynamicpb"
+
+	adminclient "writ/internal/admin/client"
+	"writ/internal/backup"
+	"writ/internal/catalogjson"
+	"writ/internal/export"
+	"writ/internal/util/protoref"
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// maxRepairBytes limits the data that a repair takes from a backup, so that it fits into one request.
+const maxRepairBytes = 3 << 20
+
+// entitiesRepairCommand replaces the state of one entity, or its state and tables.
+type entitiesRepairCommand struct {
+	tenantTarget `embed:""`
+	entityFlags  `embed:""`
+
+	State     string  `xor:"source" placeholder:"JSON" help:"The whole new state. Fields that it leaves out are cleared. The tables are kept."`
+	From      string  `xor:"source" placeholder:"PLACE" help:"Take the state and the tables from a backup: a directory, or s3://BUCKET/PREFIX."`
+	Backup    *string `xor:"point" placeholder:"ID" help:"With --from: ID of a backup, from \"writ backup list\". Default: the latest state, including the archived log."`
+	At        *string `xor:"point" placeholder:"TIME" help:"With --from: use the latest restore point that contains nothing after this time, e.g. 2026-03-01T14:30:00Z."`
+	KeyFile   string  `env:"WRIT_BACKUP_KEY_FILE" placeholder:"FILE" help:"With --from: file with the secret key, if the backup is encrypted."`
+	Scratch   string  `placeholder:"DIR" help:"With --from: directory in which the shards are temporarily unpacked, unencrypted. Default: the system's temporary directory."`
+	IfVersion *uint64 `placeholder:"N" help:"Commit the repair if the entity is at this version. Without it, the difference is shown and nothing is changed."`
+	JSON      bool    `name:"json" help:"Print one JSON object."`
+}
+
+// Validate refuses flags that would be ignored.
+func (c *entitiesRepairCommand) Validate() error {
+	switch {
+	case c.State == "" && c.From == "":
+		return errors.New("give the new state with --state, or a backup with --from")
+	case c.From == "" && (c.Backup != nil || c.At != nil || c.Scratch != ""):
+		return errors.New("--backup, --at and --scratch require --from")
+	case c.From != "" && c.IfVersion != nil && c.Backup == nil && c.At == nil:
+		return errors.New("give --backup or --at, and review that difference: the backup's latest state may change between the review and the repair")
+	}
+	return nil
+}
+
+// Run implements the subcommand.
+func (c *entitiesRepairCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster, admin nodev1.AdminServiceClient, types *adminclient.Types) (err error) {
+	req := &nodev1.RepairEntityRequest{Entity: &recordv1.Ref{Tenant: cluster.Tenant, Kind: c.Kind, Id: c.ID}, IfVersion: c.IfVersion}
+	if cluster.Tenant == "" {
+		id, err := askSecurity(ctx, cluster, &nodev1.WhoAmIRequest{}, nodev1.SecurityServiceClient.WhoAmI)
+		if err != nil {
+			return err
+		}
+		req.Entity.Tenant = id.GetTenant()
+	}
+	if c.From != "" {
+		err = c.readBackup(ctx, std, req)
+	} else {
+		req.State, err = c.parseState(ctx, admin, types)
+	}
+	if err != nil {
+		return err
+	}
+	res, err := admin.RepairEntity(ctx, req)
+	switch {
+	case err != nil:
+		return err
+	case c.JSON:
+		return printMessage(std.out, res)
+	}
+	printDifference(std.out, types, res)
+	if res.GetRepaired() {
+		_, err = fmt.Fprintf(std.out, "repaired: the entity is at version %d\n", res.GetVersion())
+	} else {
+		_, err = fmt.Fprintf(std.out, "nothing was changed: to repair the entity, add --if-version %d\n", res.GetVersion())
+	}
+	return err
+}
+
+// parseState encodes --state as the message that the deployed kind stores.
+func (c *entitiesRepairCommand) parseState(ctx context.Context, admin nodev1.AdminServiceClient, types *adminclient.Types) (*recordv1.Payload, error) {
+	status, err := admin.Status(ctx, &nodev1.StatusRequest{Schemas: true})
+	if err != nil {
+		return nil, err
+	}
+	name := status.GetSchemas()[c.Kind].GetState()
+	if name == "" {
+		return nil, usage("the cluster has no kind %q", c.Kind)
+	}
+	deployed, err := types.Deployed(protoreflect.FullName(name))
+	if err != nil || deployed == nil {
+		return nil, errors.Join(fmt.Errorf("the cluster does not describe the message %s", name), err)
+	}
+	state := dynamicpb.NewMessage(deployed)
+	if err := (protojson.UnmarshalOptions{Resolver: types}).Unmarshal([]byte(c.State), state); err != nil {
+		return nil, usage("--state is not a %s: %v", name, err)
+	}
+	data, err := proto.Marshal(state)
+	return &recordv1.Payload{Type: name, Data: data}, err
+}
+
+// readBackup adds the entity's state and tables from the backup to the request.
+func (c *entitiesRepairCommand) readBackup(ctx context.Context, std streams, req *nodev1.RepairEntityRequest) error {
+	return unpackBackup(ctx, std, &backupPoint{backupPlace{c.From}, c.KeyFile, c.Backup, c.At}, c.Scratch, func(cut *backup.Cut, files []string) (err error) {
+		req.Origin, req.ReplaceTables = fmt.Sprintf("backup %s, cut at %s", cut.ID, cut.Until.Format(backup.TimeLayout)), true
+		req.State, req.Entries, err = export.ReadEntity(files, protoref.Entity(req.GetEntity()), maxRepairBytes)
+		return err
+	})
+}
+
+// unpackBackup unpacks a backup into a temporary directory, and passes its shard files to read.
+func unpackBackup(ctx context.Context, std streams, from *backupPoint, scratch string, read func(cut *backup.Cut, files []string) error) (err error) {
+	archive, point, err := from.open(ctx)
+	if err != nil {
+		return err
+	}
+	dir, err := os.MkdirTemp(scratch, "writ-export-")
+	if err != nil {
+		return fmt.Errorf("--scratch must name a directory with enough free space for all shards: %w", err)
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	cut, err := archive.Materialise(ctx, point, dir, backupProgress(std.err, isTerminal(std.err)))
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(std.err, "reading backup %s, cut at %s\n", cut.ID, cut.Until.Format(backup.TimeLayout))
+	var files []string
+	for _, s := range cut.Shards {
+		files = append(files, backup.ShardPath(dir, s.Shard))
+	}
+	return read(cut, files)
+}
+
+// printDifference prints each old value with "-", and each new one with "+".
+func printDifference(w io.Writer, types *adminclient.Types, res *nodev1.RepairEntityResponse) {
+	pair := func(what string, before, after *recordv1.Payload) {
+		if before != nil {
+			fmt.Fprintf(w, "- %s %s\n", what, types.Payload(before))
+		}
+		if after != nil {
+			fmt.Fprintf(w, "+ %s %s\n", what, types.Payload(after))
+		}
+	}
+	if proto.Equal(res.GetStateBefore(), res.GetStateAfter()) {
+		fmt.Fprintln(w, "  the state is the same")
+	} else {
+		pair("state", res.GetStateBefore(), res.GetStateAfter())
+	}
+	for _, e := range res.GetEntries() {
+		pair(oneLine(e.GetTable()+"/"+catalogjson.KeyText(e.GetKey())), e.GetBefore(), e.GetAfter())
+	}
+	if more := res.GetChangedEntries() - uint64(len(res.GetEntries())); more > 0 {
+		fmt.Fprintf(w, "  and %d more changes to tables\n", more)
+	}
+}

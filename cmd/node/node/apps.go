@@ -1,0 +1,24 @@
+package node
+
+import (
+	"writ/actors/entity"
+	"writ/actors/sink"
+	"writ/actors/source"
+	"writ/internal/apps"
+	"writ/internal/entityext"
+)
+
+// newRegistry validates kinds, with the sinks and sources that they declare.
+func (c Config) newRegistry(kinds ...entity.Definer) (*entity.Registry, error) {
+	registry, err := source.NewRegistry(kinds...)
+	if err != nil {
+		return nil, err
+	}
+	return registry, sink.CheckDeclarations(registry, c.connectors())
+}
+
+// openApps lets deploys change the node's registry.
+func (n *Node) openApps() {
+	n.apps = apps.NewSet(apps.Builder{Compiled: n.cfg.Kinds, NewRegistry: n.cfg.newRegistry}, n.local.Registry, apps.Runner{Pool: n.workers})
+	entityext.Of(n.local.Registry).CatchUp = n.admin.CatchUpApps
+}

@@ -1,0 +1,32 @@
+package node
+
+import (
+	"writ/actors/entity"
+	"writ/internal/api/gateway"
+	"writ/internal/jobs"
+	"writ/internal/telemetry"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+func (n *Node) openJobs() {
+	n.jobs = jobs.New(jobs.Config{
+		Find: n.local.Registry.Find, Catalog: n.catalog, Forward: n.router.Route, Led: n.ledState,
+		Meta: n.local.CurrentMeta, Format: n.local.ActiveFormat, Logger: n.log,
+	})
+	nodev1.RegisterJobServiceServer(n.server.Registrar(), gateway.NewJobService(n.entities, n.jobs))
+	n.metrics.Registry.MustRegister(telemetry.NewJobs(n.jobs.Gauges))
+}
+
+// ledState returns the stored state of an entity if this node leads its shard, and nil otherwise. It does not
+// activate the entity.
+func (n *Node) ledState(ref entity.Ref) []byte {
+	if !n.local.Leads(ref) {
+		return nil
+	}
+	store := n.local.Searchable(n.local.Table.Map().Locate(ref)).Store
+	if store == nil {
+		return nil
+	}
+	rec, _ := store.Entity(ref) // a store that cannot be read is closing, or reports its own failure
+	return rec.GetState().GetData()
+}

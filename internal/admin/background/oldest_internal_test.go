@@ -1,0 +1,59 @@
+package background
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// slowOutbox takes a fixed virtual time to search.
+type slowOutbox struct {
+	pending  uint64
+	cost     time.Duration
+	searches int
+}
+
+func (o *slowOutbox) Meta() *recordv1.ShardMeta {
+	return &recordv1.ShardMeta{Counters: &recordv1.Counters{RowsPending: o.pending}}
+}
+
+func (o *slowOutbox) OldestEvent(context.Context) (int64, error) {
+	o.searches++
+	<-time.After(o.cost)
+	return 7, nil
+}
+
+func TestSearchForTheOldestEventIsPacedByItsCost(t *testing.T) {
+	t.Parallel()
+	for cost, period := range map[time.Duration]time.Duration{
+		0: watchEvery, time.Second: 21 * time.Second, 2 * time.Minute: 3 * time.Minute,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			search, store := &oldestSearch{}, &slowOutbox{pending: 1, cost: cost}
+			for end := time.Now().Add(10 * period); time.Now().Before(end); <-time.After(watchEvery) {
+				if at := search.run(t.Context(), map[uint32]outbox{1: store})[1]; at.UnixNano() != 7 {
+					t.Fatalf("the oldest event is from %v", at)
+				}
+			}
+			if store.searches != 10 {
+				t.Errorf("a search that takes %v has run %d times in %v", cost, store.searches, 10*period)
+			}
+		})
+	}
+}
+
+func TestPausedSearchNoticesDrainedAndNewShards(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		search, drained := &oldestSearch{}, &slowOutbox{pending: 1, cost: time.Second}
+		search.run(t.Context(), map[uint32]outbox{1: drained, 2: drained})
+		drained.pending = 0
+		got := search.run(t.Context(), map[uint32]outbox{1: drained, 3: &slowOutbox{pending: 1}})
+		if len(got) != 2 || !got[1].IsZero() || got[3].UnixNano() != 7 {
+			t.Errorf("the oldest events are %v", got)
+		}
+	})
+}

@@ -1,0 +1,66 @@
+package console
+
+import (
+	"context"
+	"net/url"
+	"slices"
+	"strconv"
+	"time"
+
+	adminclient "writ/internal/admin/client"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+const (
+	commandsShown = 100
+	// searchFor is how long one request of the page keeps starting further steps of a search.
+	searchFor = 2 * time.Second
+)
+
+// commands searches a kind's remembered commands until it has a page of them, or its time is up.
+func (c *console) commands(ctx context.Context, q url.Values) (_ any, err error) {
+	began := time.Now()
+	req := &nodev1.FindCommandsRequest{
+		Tenant: q.Get("tenant"), Kind: q.Get("kind"), Prefix: q.Get("prefix"), Key: []byte(q.Get("key")), Outcome: q.Get("outcome"), PageToken: q.Get("page"),
+	}
+	if req.Since, err = adminclient.ParseMoment(q.Get("since"), began); err != nil {
+		return nil, invalid("since: %v", err)
+	}
+	if req.Until, err = adminclient.ParseMoment(q.Get("until"), began); err != nil {
+		return nil, invalid("until: %v", err)
+	}
+	all, notes := &nodev1.FindCommandsResponse{}, []string{}
+	for more := true; more; more = req.GetPageToken() != "" && len(all.GetCommands()) < commandsShown && time.Since(began) < searchFor {
+		req.PageSize = uint32(commandsShown - len(all.GetCommands()))
+		res, err := nodev1.NewTenantServiceClient(c.Conn).FindCommands(ctx, req)
+		if err != nil {
+			return nil, err
+		}
+		for _, id := range res.GetIncomplete() {
+			notes = append(notes, adminclient.IncompleteSearch(req.GetKind(), id))
+		}
+		all.Commands, all.Reached, req.PageToken = append(all.Commands, res.GetCommands()...), res.GetReached(), res.GetNextPageToken()
+	}
+	// The link that continues has absolute times, because a page token is valid only for the same period.
+	next := object{"page": req.GetPageToken(), "since": exactTime(req.GetSince()), "until": exactTime(req.GetUntil())}
+	return object{"found": message{all}, "notes": slices.Compact(notes), "next": next}, nil
+}
+
+func exactTime(nanos int64) string {
+	if nanos == 0 {
+		return ""
+	}
+	return time.Unix(0, nanos).UTC().Format(time.RFC3339Nano)
+}
+
+// numberOf returns a parameter that is a whole number, or 0 if it is absent.
+func numberOf(q url.Values, name string) (uint64, error) {
+	if !q.Has(name) {
+		return 0, nil
+	}
+	n, err := strconv.ParseUint(q.Get(name), 10, 64)
+	if err != nil {
+		return 0, invalid("%s: %.64q is not a whole number", name, q.Get(name))
+	}
+	return n, nil
+}

@@ -1,0 +1,265 @@
+// Package schemaguard keeps a node from serving if its binary would misread stored data.
+//
+// The meta state holds a record of each kind's schema. A starting node compares its kinds with those records,
+// stores its own schemas if they are compatible, and is then admitted. An admitted node stays admitted until
+// it stops, so that accepting a change does not take down the nodes that have not been restarted yet.
+package schemaguard
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"writ/actors/entity"
+	"writ/internal/admin/deploycheck"
+	"writ/internal/format"
+	"writ/internal/util/pause"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// Config holds what a [Guard] needs.
+type Config struct {
+	Node     string
+	Registry *entity.Registry
+	// AcceptAll makes the node accept every change by itself, and log it. It is for development.
+	AcceptAll bool
+	// State returns the local meta state, which may be nil, and whether it has caught up since the node started.
+	State func() (state *nodev1.MetaState, current bool)
+	// Store applies a request on the meta group's leader, and returns when the local state includes it.
+	Store func(context.Context, *nodev1.RecordKindsRequest) (*nodev1.RecordKindsResponse, error)
+	// Count counts a kind's data in this node's replicas. It fails until they have caught up.
+	Count func(ctx context.Context, kind string) (*nodev1.KindStorage, error)
+	// Changed is called when the node is admitted, and when it begins to refuse.
+	Changed func()
+	Logger  *slog.Logger
+}
+
+// Guard decides whether one node may serve. It is safe for concurrent use.
+type Guard struct {
+	cfg      Config
+	own      map[string]*nodev1.KindRecord
+	admitted atomic.Bool
+
+	mu       sync.Mutex
+	compared map[string]comparison          // by kind
+	stored   map[string]*nodev1.KindStorage // by kind; counted only if a kind seems to be misread
+}
+
+// comparison is the cached result of comparing a kind with the record that has the given fingerprint.
+type comparison struct {
+	fingerprint uint64
+	misreads    []string
+}
+
+// New returns a guard that has not admitted its node yet.
+func New(cfg Config) (*Guard, error) {
+	g := &Guard{cfg: cfg, own: map[string]*nodev1.KindRecord{}, compared: map[string]comparison{}, stored: map[string]*nodev1.KindStorage{}}
+	for _, kind := range cfg.Registry.Kinds() {
+		record, err := deploycheck.Record(cfg.Registry.Kind(kind))
+		if err != nil {
+			return nil, fmt.Errorf("describe kind %s: %w", kind, err)
+		}
+		g.own[kind] = record
+	}
+	return g, nil
+}
+
+// Admitted reports whether the node may run handlers and background work.
+func (g *Guard) Admitted() bool { return g.admitted.Load() }
+
+// misreads returns the reasons why this binary would misread a kind's data.
+func (g *Guard) misreads(state *nodev1.MetaState, kind string) []string {
+	record, own := state.GetKindRecords()[kind], g.own[kind]
+	if record == nil || own == nil || knows(record, own) {
+		return nil
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if c, ok := g.compared[kind]; ok && c.fingerprint == record.GetFingerprint() {
+		return c.misreads
+	}
+	changes, err := deploycheck.Misreads(record, g.cfg.Registry, kind, g.stored[kind])
+	var texts []string
+	if err != nil {
+		texts = append(texts, err.Error())
+	}
+	for _, change := range changes {
+		texts = append(texts, fmt.Sprintf("kind %s: %s", kind, strings.TrimPrefix(change.Subject+": ", "kind "+kind+": ")+change.Text))
+	}
+	g.compared[kind] = comparison{record.GetFingerprint(), texts}
+	return texts
+}
+
+// knows reports whether a binary's schema is the recorded one or one of its predecessors, as in a rollback.
+func knows(record, own *nodev1.KindRecord) bool {
+	return record.GetFingerprint() == own.GetFingerprint() || slices.Contains(record.GetPredecessors(), own.GetFingerprint())
+}
+
+func (g *Guard) allMisreads(state *nodev1.MetaState) (all []string) {
+	for _, kind := range slices.Sorted(maps.Keys(g.own)) {
+		all = append(all, g.misreads(state, kind)...)
+	}
+	return all
+}
+
+// count counts the data of the kinds that seem to be misread, and reports whether all of them are counted.
+// That tells whether a removed upgrade is still needed. Meanwhile the node refuses, so other nodes lead.
+func (g *Guard) count(ctx context.Context, state *nodev1.MetaState) bool {
+	for kind := range g.own {
+		if g.stored[kind] != nil || len(g.misreads(state, kind)) == 0 { // only this goroutine writes g.stored
+			continue
+		}
+		stored, err := g.cfg.Count(ctx, kind)
+		if err != nil {
+			g.cfg.Logger.Debug("cannot count the stored data yet", slog.String("kind", kind), slog.Any("error", err))
+			return false
+		}
+		g.mu.Lock()
+		g.stored[kind] = cmp.Or(stored, &nodev1.KindStorage{})
+		delete(g.compared, kind)
+		g.mu.Unlock()
+	}
+	return true
+}
+
+// Changes returns the changes because of which the node refuses to serve.
+func (g *Guard) Changes() []string {
+	if g.Admitted() || g.cfg.AcceptAll {
+		return nil
+	}
+	state, _ := g.cfg.State()
+	return g.allMisreads(state)
+}
+
+// Reason says why the node refuses to serve and what to do about it, or returns "".
+func (g *Guard) Reason() string { return g.explain(g.Changes()) }
+
+func (g *Guard) explain(changes []string) string {
+	if len(changes) == 0 {
+		return ""
+	}
+	first := changes[0]
+	if len(changes) > 1 {
+		first += fmt.Sprintf("; and %d more", len(changes)-1)
+	}
+	return fmt.Sprintf(`the binary of node %s would misread stored data (%s): roll the node back, or see "writ cluster accept %[1]s"`, g.cfg.Node, first)
+}
+
+// Check returns NOT_EXECUTED if this node must not encode or decode the messages of a kind.
+func (g *Guard) Check(kind string) error {
+	if g.Admitted() || g.cfg.AcceptAll {
+		return nil
+	}
+	state, _ := g.cfg.State()
+	if reason := g.explain(g.misreads(state, kind)); reason != "" {
+		return entity.Errorf(entity.NotExecuted, "%s", reason)
+	}
+	return nil
+}
+
+const (
+	// startPause is short, because the node's shards wait for the first decision.
+	startPause = 10 * time.Millisecond
+	retryPause = 200 * time.Millisecond
+	// formatPause is the interval at which an admitted node checks whether the format allows records by now.
+	formatPause  = time.Second
+	storeTimeout = 5 * time.Second
+)
+
+// Run admits the node as soon as that is safe. It returns when the node's schemas are recorded too, or when
+// the context ends.
+func (g *Guard) Run(ctx context.Context) {
+	for logged := ""; ; {
+		state, current := g.cfg.State()
+		counted := current && (g.Admitted() || g.cfg.AcceptAll || g.count(ctx, state))
+		next, changes := retryPause, g.allMisreads(state)
+		switch {
+		case !current || len(state.GetShards()) == 0:
+			next = startPause
+		case state.GetActiveFormat() < format.KindRecords:
+			g.admit()
+			next = formatPause
+		case len(changes) > 0 && g.Admitted(): // an operator has accepted a change, or another binary was recorded first
+			return
+		case !counted:
+		case len(changes) > 0 && !g.cfg.AcceptAll:
+			if reason := g.explain(changes); reason != logged {
+				logged = reason
+				g.cfg.Logger.Error("this node does not serve", slog.String("reason", reason), slog.Any("changes", changes))
+				g.cfg.Changed()
+			}
+		default:
+			err := g.record(ctx, state, changes)
+			if err == nil {
+				return
+			}
+			g.cfg.Logger.Debug("cannot record the schemas of the kinds; will retry", slog.Any("error", err))
+		}
+		if !pause.For(ctx, next) {
+			return
+		}
+	}
+}
+
+func (g *Guard) admit() {
+	if !g.admitted.Swap(true) {
+		g.cfg.Changed()
+	}
+}
+
+// record stores the schemas that the state does not know yet, and admits the node. The request fails if a
+// record has changed since that state.
+func (g *Guard) record(ctx context.Context, state *nodev1.MetaState, accepted []string) error {
+	req := &nodev1.RecordKindsRequest{ClusterId: state.GetClusterId(), Records: map[string]*nodev1.KindRecord{}, Replaces: map[string]uint64{}}
+	for kind, own := range g.own {
+		if old := state.GetKindRecords()[kind]; old == nil || !knows(old, own) {
+			req.Records[kind], req.Replaces[kind] = successor(old, own, len(g.misreads(state, kind)) == 0), old.GetFingerprint()
+			req.Records[kind].Removed = deploycheck.Removed(old, g.cfg.Registry.Kind(kind))
+		}
+	}
+	if len(req.GetRecords()) > 0 {
+		fit(req)
+		ctx, cancel := context.WithTimeout(ctx, storeTimeout)
+		defer cancel()
+		res, err := g.cfg.Store(ctx, req)
+		if err != nil {
+			return err
+		}
+		if len(res.GetIncomplete()) > 0 {
+			g.cfg.Logger.Warn(`the schemas of some kinds are too large to record, so only "writ check" compares their fields`, slog.Any("kinds", res.GetIncomplete()))
+		}
+	}
+	if len(accepted) > 0 {
+		g.cfg.Logger.Warn("breaking changes were accepted; stored data may now be misread", slog.Any("changes", accepted))
+	}
+	g.admit()
+	return nil
+}
+
+// Accept lists the changes because of which the node refuses to serve. If the request names exactly those
+// changes, Accept records the node's schemas and admits the node.
+func (g *Guard) Accept(ctx context.Context, req *nodev1.AcceptKindsRequest) (*nodev1.AcceptKindsResponse, error) {
+	if g.Admitted() {
+		return &nodev1.AcceptKindsResponse{}, nil
+	}
+	state, current := g.cfg.State()
+	if !current {
+		return nil, entity.Errorf(entity.NotExecuted, "node %s has not caught up with the meta group yet: retry", g.cfg.Node)
+	}
+	res := &nodev1.AcceptKindsResponse{Changes: g.allMisreads(state)}
+	if len(req.GetChanges()) == 0 || len(res.GetChanges()) == 0 {
+		return res, nil
+	}
+	if !slices.Equal(req.GetChanges(), res.GetChanges()) {
+		return nil, entity.Errorf(entity.Invalid, "node %s now refuses for other reasons than those that were accepted: review them again", g.cfg.Node)
+	}
+	res.Accepted = true
+	return res, g.record(ctx, state, res.GetChanges())
+}

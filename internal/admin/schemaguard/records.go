@@ -1,0 +1,81 @@
+package schemaguard
+
+import (
+	"maps"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	"writ/actors/entity"
+	"writ/internal/format"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// These limits keep the records small, because they are part of the meta state that every node holds.
+const (
+	maxRecordBytes  = 512 << 10 // of all records together
+	maxPredecessors = 32
+)
+
+// successor returns the record that replaces old, which may be nil. After a change that is not compatible it
+// has no predecessors, because the earlier binaries would misread what the new one stores.
+func successor(old, own *nodev1.KindRecord, compatible bool) *nodev1.KindRecord {
+	next := proto.CloneOf(own)
+	if old != nil && compatible {
+		all := append(slices.Clone(old.GetPredecessors()), old.GetFingerprint())
+		next.Predecessors = all[max(0, len(all)-maxPredecessors):]
+	}
+	return next
+}
+
+// fit removes the descriptors that could never be stored, so that the request fits into a message.
+func fit(req *nodev1.RecordKindsRequest) {
+	size := 0
+	for _, kind := range slices.Sorted(maps.Keys(req.GetRecords())) {
+		r := req.GetRecords()[kind]
+		if size+proto.Size(r) > maxRecordBytes {
+			r.Descriptors = nil
+		}
+		size += proto.Size(r)
+	}
+}
+
+// Apply stores a request's records in the meta state. At the size limit, it first drops the records of kinds
+// that the registry lacks, then a new record's descriptors, and then the new record. It returns the kinds that
+// are affected by the last two.
+func Apply(state *nodev1.MetaState, req *nodev1.RecordKindsRequest, registry *entity.Registry) (incomplete []string, err error) {
+	if req.GetClusterId() != state.GetClusterId() || state.GetActiveFormat() < format.KindRecords {
+		return nil, entity.Errorf(entity.NotExecuted, "schemas are recorded only by nodes of this cluster, from format %d on", format.KindRecords)
+	}
+	if state.KindRecords == nil {
+		state.KindRecords = map[string]*nodev1.KindRecord{}
+	}
+	records := state.GetKindRecords()
+	full := func() bool { return proto.Size(&nodev1.MetaState{KindRecords: records}) > maxRecordBytes }
+	for _, kind := range slices.Sorted(maps.Keys(req.GetRecords())) {
+		next := proto.CloneOf(req.GetRecords()[kind])
+		switch records[kind].GetFingerprint() {
+		case next.GetFingerprint():
+			continue
+		case req.GetReplaces()[kind]:
+		default:
+			return nil, entity.Errorf(entity.NotExecuted, "another node has just recorded a different schema of kind %s: retry", kind)
+		}
+		records[kind] = next
+		if full() {
+			maps.DeleteFunc(records, func(name string, _ *nodev1.KindRecord) bool {
+				return registry.Kind(name) == nil && req.GetRecords()[name] == nil
+			})
+		}
+		if full() {
+			next.Descriptors, next.Removed = nil, nil
+		}
+		if full() {
+			delete(records, kind)
+		}
+		if len(next.GetDescriptors()) == 0 {
+			incomplete = append(incomplete, kind)
+		}
+	}
+	return incomplete, nil
+}

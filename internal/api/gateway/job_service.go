@@ -1,0 +1,99 @@
+package gateway
+
+import (
+	"cmp"
+	"context"
+
+	"writ/actors/entity"
+	"writ/internal/api/auth"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// Jobs starts, changes and shows batch jobs. It returns an *[entity.Error] or a context's error.
+type Jobs interface {
+	Start(ctx context.Context, who string, req *nodev1.StartJobRequest) (*nodev1.Job, error)
+	Change(ctx context.Context, req *nodev1.ChangeJobRequest) (*nodev1.Job, error)
+	Get(ctx context.Context, req *nodev1.GetJobRequest) (*nodev1.Job, error)
+	List(ctx context.Context) (*nodev1.ListJobsResponse, error)
+}
+
+// JobService is the operators' entry point to [Jobs]. The server checks each method's permission, and the
+// service checks the tenant and the kind. It is safe for concurrent use.
+type JobService struct {
+	nodev1.UnimplementedJobServiceServer
+	api  *EntityService
+	jobs Jobs
+}
+
+// NewJobService returns a service that uses the credentials of api.
+func NewJobService(api *EntityService, jobs Jobs) *JobService {
+	return &JobService{api: api, jobs: jobs}
+}
+
+// caller returns the caller in the given tenant. If that is empty, it sets it to the caller's tenant.
+func (s *JobService) caller(ctx context.Context, tenant *string) (auth.Identity, error) {
+	id, err := s.api.credentials.Authenticate(ctx)
+	if err != nil {
+		return id, err
+	}
+	*tenant = cmp.Or(*tenant, id.Tenant)
+	return id.InTenant(*tenant)
+}
+
+// StartJob implements JobService. The caller must be allowed to send commands to the selected entities.
+func (s *JobService) StartJob(ctx context.Context, req *nodev1.StartJobRequest) (*nodev1.StartJobResponse, error) {
+	if req.GetSpec() == nil {
+		return nil, s.api.status(entity.Errorf(entity.Invalid, "the request has no spec"))
+	}
+	id, err := s.caller(ctx, &req.Spec.Tenant)
+	if err = cmp.Or(err, id.Allow(auth.Write, req.GetSpec().GetKind()), s.api.checkKind(req.GetSpec().GetKind()), rejectUnknownFields(req, req.GetSpec())); err != nil {
+		return nil, s.api.status(err)
+	}
+	if s.api.checkKind != nil {
+		if err := s.api.checkKind(req.GetSpec().GetKind()); err != nil {
+			return nil, s.api.status(err)
+		}
+	}
+	job, err := s.jobs.Start(ctx, id.Name, req)
+	if err != nil {
+		return nil, s.api.status(err)
+	}
+	return &nodev1.StartJobResponse{Job: job}, nil
+}
+
+// ChangeJob implements JobService. The caller must be allowed to start the job.
+func (s *JobService) ChangeJob(ctx context.Context, req *nodev1.ChangeJobRequest) (*nodev1.ChangeJobResponse, error) {
+	id, err := s.caller(ctx, &req.Tenant)
+	if err = cmp.Or(err, rejectUnknownFields(req)); err != nil {
+		return nil, s.api.status(err)
+	}
+	job, err := s.jobs.Get(ctx, &nodev1.GetJobRequest{Tenant: req.GetTenant(), Name: req.GetName()})
+	if err = cmp.Or(err, id.Allow(auth.Write, job.GetSpec().GetKind())); err == nil {
+		job, err = s.jobs.Change(ctx, req)
+	}
+	if err != nil {
+		return nil, s.api.status(err)
+	}
+	return &nodev1.ChangeJobResponse{Job: job}, nil
+}
+
+// GetJob implements JobService.
+func (s *JobService) GetJob(ctx context.Context, req *nodev1.GetJobRequest) (*nodev1.GetJobResponse, error) {
+	if _, err := s.caller(ctx, &req.Tenant); err != nil {
+		return nil, s.api.status(err)
+	}
+	job, err := s.jobs.Get(ctx, req)
+	if err != nil {
+		return nil, s.api.status(err)
+	}
+	return &nodev1.GetJobResponse{Job: job}, nil
+}
+
+// ListJobs implements JobService.
+func (s *JobService) ListJobs(ctx context.Context, _ *nodev1.ListJobsRequest) (*nodev1.ListJobsResponse, error) {
+	res, err := s.jobs.List(ctx)
+	if err != nil {
+		return nil, s.api.status(err)
+	}
+	return res, nil
+}

@@ -1,0 +1,63 @@
+package httpapi
+
+import (
+	"io"
+	"net/http"
+	"strings"
+
+	"writ/internal/api/gateway"
+	"writ/internal/remote"
+	"writ/internal/workerproto"
+)
+
+// worker authorizes a worker, and hands its connection to the pool until it ends. It is not a call that Drain
+// waits for, because the calls in progress need the workers.
+func (a *API) worker(w http.ResponseWriter, r *http.Request, p Port) {
+	r = r.WithContext(gateway.WithPeer(r.Context(), r.RemoteAddr))
+	peer, err := a.admitWorker(w, r, p)
+	if err != nil {
+		a.fail(w, r, err)
+		return
+	}
+	conn, buffered, err := http.NewResponseController(w).Hijack()
+	if err != nil {
+		a.fail(w, r, invalid(http.StatusBadRequest, "a worker must connect with HTTP/1.1"))
+		return
+	}
+	// A failed write also fails the first frame, which ends the connection.
+	_, _ = io.WriteString(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: "+workerproto.Upgrade+"\r\n\r\n")
+	a.cfg.Workers.Serve(conn, buffered, peer)
+}
+
+func (a *API) admitWorker(w http.ResponseWriter, r *http.Request, p Port) (peer remote.Peer, err error) {
+	if !p.Commands {
+		return peer, invalid(http.StatusNotFound, "this port does not serve workers: start the node with --http-api on, or use the address given there")
+	}
+	if err := a.cfg.Browsers.admit(w, r); err != nil {
+		return peer, err
+	}
+	if _, _, err := a.authenticate(w, r); err != nil {
+		return peer, err
+	}
+	query := r.URL.Query()
+	peer = remote.Peer{App: query.Get("app"), Manifest: query.Get("manifest"), Name: query.Get("name")}
+	peer.Recheck = func() (func(string) bool, error) {
+		_, id, err := a.cfg.Service.Authenticate(r.Context(), r.Header.Values)
+		if err == nil {
+			err = id.AllowWork()
+		}
+		return id.MayKind, err
+	}
+	if peer.MayKind, err = peer.Recheck(); err != nil {
+		return peer, err
+	}
+	if r.Method != http.MethodGet || r.Header.Get("Upgrade") != workerproto.Upgrade {
+		return peer, invalid(http.StatusBadRequest, "this path is for workers, which send GET with the header Upgrade: %s", workerproto.Upgrade)
+	}
+	for _, value := range []string{peer.App, peer.Manifest, peer.Name} {
+		if value == "" || len(value) > 255 || strings.ContainsFunc(value, func(c rune) bool { return c < ' ' || c > '~' }) {
+			return peer, invalid(http.StatusBadRequest, "the parameters app, manifest and name must each have 1 to 255 printable ASCII characters")
+		}
+	}
+	return peer, nil
+}

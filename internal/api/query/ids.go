@@ -1,0 +1,47 @@
+package query
+
+import (
+	"context"
+
+	"writ/actors/entity"
+	nodev1 "writ/proto/writ/node/v1"
+	writv1 "writ/proto/writ/v1"
+)
+
+// IDs returns up to limit ids that follow the id after in a list, and whether more may follow. The selection
+// must not have a range of index values, because an id alone is no position in such a list.
+func (s *Service) IDs(ctx context.Context, tenant string, sel *writv1.Selection, after string, limit int) (ids []string, more bool, err error) {
+	at := &nodev1.ListPlace{Id: after}
+	if after != "" && sel.Value != nil {
+		at.Value = entity.IndexValue(sel.GetValue())
+	}
+	for at != nil && len(ids) == 0 {
+		shards, err := s.shards()
+		if err != nil {
+			return nil, false, err
+		}
+		list := &nodev1.SearchList{Selection: sel, After: at, Limit: uint32(min(limit, maxPage)), Bytes: uint32(s.bytes)}
+		parts, _, err := s.gather(ctx, tenant, shards, writv1.Consistency_LINEARIZABLE, list)
+		if err != nil {
+			return nil, false, err
+		}
+		var page []*writv1.Entity
+		page, at = merge(parts, int(list.GetLimit()), s.bytes)
+		for _, e := range page {
+			ids = append(ids, e.GetId())
+		}
+	}
+	return ids, at != nil, nil
+}
+
+// Changes estimates how many changes the whole cluster has applied, from the shards that this node leads. Only
+// the difference between two calls has a meaning, and only while those shards stay the same.
+func (s *Service) Changes() (changes uint64) {
+	shards, led := s.cfg.Map(), uint64(0)
+	for _, shard := range shards.Shards() {
+		if r := s.cfg.Replica(shard); r.Store != nil && r.Leadership != nil {
+			changes, led = changes+r.Store.ChangeNumber(), led+1
+		}
+	}
+	return changes * uint64(shards.Len()) / max(led, 1)
+}

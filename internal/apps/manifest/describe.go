@@ -1,0 +1,59 @@
+package manifest
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
+
+	"writ/actors/entity"
+	appv1 "writ/proto/writ/app/v1"
+)
+
+// Describe returns the manifest of kinds that are written in Go, as a line of JSON without its newline. The
+// manifest has the files of all messages that the kinds declare, and those of the given messages.
+func Describe(app string, kinds []entity.Definer, emitsTo []string, messages ...proto.Message) ([]byte, error) {
+	if _, err := entity.NewRegistry(kinds...); err != nil {
+		return nil, err
+	}
+	m := &appv1.Manifest{App: app, EmitsTo: emitsTo}
+	var files []protoreflect.FileDescriptor
+	var errs []error
+	for _, k := range kinds {
+		kind, err := portableOf(k).Describe()
+		if err != nil {
+			errs = append(errs, fmt.Errorf("kind %q: %w", k.Definition().Name(), err))
+		}
+		m.Kinds = append(m.Kinds, kind)
+		for _, name := range usedMessages(kind) {
+			d, err := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(name))
+			if err != nil {
+				return nil, fmt.Errorf("message %s: %w", name, err)
+			}
+			files = append(files, d.ParentFile())
+		}
+	}
+	for _, message := range messages {
+		files = append(files, message.ProtoReflect().Descriptor().ParentFile())
+	}
+	var err error
+	if m.Descriptors, err = encodeFiles(files); errors.Join(append(errs, err)...) != nil {
+		return nil, errors.Join(append(errs, err)...)
+	}
+	text, err := protojson.MarshalOptions{UseProtoNames: true}.Marshal(m)
+	if err != nil {
+		return nil, err
+	}
+	// Remove the white space, which protojson varies between builds and which would change the hash.
+	var line bytes.Buffer
+	if err := json.Compact(&line, text); err != nil {
+		return nil, err
+	}
+	_, err = Parse(line.Bytes())
+	return line.Bytes(), err
+}

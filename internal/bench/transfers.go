@@ -1,0 +1,68 @@
+package bench
+
+import (
+	"context"
+	mrand "math/rand/v2"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	adminclient "writ/internal/admin/client"
+	accountv1 "writ/proto/writ/account/v1"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+func (l *load) transfers() bool { return l.config.Load == "transfers" || l.config.Load == "events" }
+
+// command returns the load's command for the account with the given number.
+func (l *load) command(account int, key, text string) proto.Message {
+	transfer := &accountv1.Transfer{AmountMinor: 1, Currency: "EUR", Reference: text}
+	switch n := l.config.Entities; l.config.Load {
+	case "transfers":
+		transfer.To = l.account((account + 1 + mrand.IntN(n-1)) % n)
+	case "events":
+		transfer.To = l.newAccount(key)
+	default:
+		return &accountv1.Deposit{AmountMinor: 1, Currency: "EUR", Reference: text}
+	}
+	return transfer
+}
+
+// newAccount names the receiver of a transfer in the load "events". Nothing else changes that account, so
+// its first version shows that the transfer's event has been applied.
+func (l *load) newAccount(key string) string { return "bench-" + l.run + "-" + key }
+
+// eventsPerCommand is how many events a command causes in the example kinds. A transfer causes an offer, its
+// acceptance, and a posting at each end.
+func (l *load) eventsPerCommand() float64 {
+	if l.transfers() {
+		return 4
+	}
+	return 1
+}
+
+// Backlog holds the numbers of unacknowledged events when the measurement began and when it ended.
+type Backlog struct {
+	Before uint64 `json:"before"`
+	After  uint64 `json:"after"`
+	// Grew means that the cluster accepted commands faster than it applied their events, so it could not
+	// sustain the measured throughput.
+	Grew bool `json:"grew"`
+}
+
+// newBacklog tolerates a growth of one second's events, because acknowledgements are batched for over half a
+// second.
+func newBacklog(before, after uint64, eventsPerSecond float64) *Backlog {
+	return &Backlog{Before: before, After: after, Grew: float64(after) > float64(before)+max(eventsPerSecond, 100)}
+}
+
+// pending returns the current backlog, if the load has one and it can be counted quickly.
+func (l *load) pending(ctx context.Context, admin nodev1.AdminServiceClient) (events uint64, known bool) {
+	if ReadsOnly(l.config.Load) {
+		return 0, false
+	}
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	events, err := adminclient.PendingEvents(ctx, admin)
+	return events, err == nil
+}

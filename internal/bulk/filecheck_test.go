@@ -1,0 +1,26 @@
+package bulk
+
+import (
+	"testing"
+
+	"writ/actors/client"
+)
+
+func TestAtLeastOnceIsRecognizedByItsDetail(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		message string
+		details map[string]string
+		want    bool
+	}{
+		{"any wording", map[string]string{"at_least_once": "true"}, true},
+		{"a.B is at least once: no key and no outcome of it is kept", nil, true}, // from version 0.3.0
+		{`the key "is at least once" is too long`, nil, false},
+	} {
+		e := new(client.Error)
+		e.Reason, e.Message, e.Details = client.ReasonInvalid, c.message, c.details
+		if got := keepsNoOutcome(e); got != c.want {
+			t.Errorf("%q: got %t", c.message, got)
+		}
+	}
+}

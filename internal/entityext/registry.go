@@ -1,0 +1,69 @@
+package entityext
+
+import (
+	"strings"
+	"sync/atomic"
+
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
+)
+
+// Registry holds the internal fields of an entity.Registry. D is *entity.Definition, which this package
+// cannot import. A deploy replaces the snapshot, so the snapshot's address tells whether the kinds have changed.
+type Registry[D any] struct {
+	atomic.Pointer[Snapshot[D]]
+	// CatchUp waits until the registry has every deploy that was finished before the call. It is nil if kinds
+	// cannot be deployed. Set it before the registry is used.
+	CatchUp func() error
+}
+
+// Snapshot is the content of a registry between two deploys. It is immutable once it is in use.
+type Snapshot[D any] struct {
+	Kinds map[string]D
+	// Sinks and Sources hold the declared settings, as JSON objects by name.
+	Sinks, Sources map[string]string
+	// Messages holds the message types of the deployed apps.
+	Messages map[protoreflect.FullName]protoreflect.MessageType
+}
+
+// FindMessageByName looks for a message type among those of the deployed apps, and then among those that are
+// linked into the binary.
+func (r *Registry[D]) FindMessageByName(name protoreflect.FullName) (protoreflect.MessageType, error) {
+	if t := r.Load().Messages[name]; t != nil {
+		return t, nil
+	}
+	return protoregistry.GlobalTypes.FindMessageByName(name)
+}
+
+// FindMessageByURL implements protoregistry.MessageTypeResolver.
+func (r *Registry[D]) FindMessageByURL(url string) (protoreflect.MessageType, error) {
+	return r.FindMessageByName(protoreflect.FullName(url[strings.LastIndexByte(url, '/')+1:]))
+}
+
+// FindExtensionByName implements protoregistry.ExtensionTypeResolver. Apps have no extensions.
+func (*Registry[D]) FindExtensionByName(name protoreflect.FullName) (protoreflect.ExtensionType, error) {
+	return protoregistry.GlobalTypes.FindExtensionByName(name)
+}
+
+// FindExtensionByNumber implements protoregistry.ExtensionTypeResolver.
+func (*Registry[D]) FindExtensionByNumber(message protoreflect.FullName, field protoreflect.FieldNumber) (protoreflect.ExtensionType, error) {
+	return protoregistry.GlobalTypes.FindExtensionByNumber(message, field)
+}
+
+// FindDescriptorByName implements protodesc.Resolver, for gRPC server reflection.
+func (r *Registry[D]) FindDescriptorByName(name protoreflect.FullName) (protoreflect.Descriptor, error) {
+	if t := r.Load().Messages[name]; t != nil {
+		return t.Descriptor(), nil
+	}
+	return protoregistry.GlobalFiles.FindDescriptorByName(name)
+}
+
+// FindFileByPath implements protodesc.Resolver.
+func (r *Registry[D]) FindFileByPath(path string) (protoreflect.FileDescriptor, error) {
+	for _, t := range r.Load().Messages {
+		if file := t.Descriptor().ParentFile(); file.Path() == path {
+			return file, nil
+		}
+	}
+	return protoregistry.GlobalFiles.FindFileByPath(path)
+}

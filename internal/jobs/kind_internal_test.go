@@ -1,0 +1,95 @@
+package jobs
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"writ/actors/entity"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// store runs the handlers on one context, which keeps the table between them.
+type store struct {
+	t   *testing.T
+	c   *entity.Context
+	all *nodev1.JobList
+}
+
+func newStore(t *testing.T) store {
+	t.Helper()
+	return store{t, entity.NewContext(Ref(), entity.Ref{}, time.Unix(1000, 0)), &nodev1.JobList{}}
+}
+
+func (s store) start(name string) (*nodev1.StoredJob, error) {
+	return start(s.c, s.all, &nodev1.StoredJob{Job: &nodev1.Job{Spec: &nodev1.JobSpec{Tenant: "t", Name: name}}})
+}
+
+func (s store) must(job *nodev1.StoredJob, err error) *nodev1.StoredJob {
+	s.t.Helper()
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	return job
+}
+
+func (s store) advance(after *nodev1.StoredJob, step *nodev1.JobStep) *nodev1.StoredJob {
+	s.t.Helper()
+	job := after.GetJob()
+	step.Key, step.StartedAt, step.AfterSteps = keyOf("t", job.GetSpec().GetName()), job.GetStartedAt(), after.GetSteps()
+	return s.must(advance(s.c, s.all, step))
+}
+
+func TestAStepCountsOnce(t *testing.T) {
+	s := newStore(t)
+	job := s.must(s.start("a"))
+	for range 2 {
+		got := s.advance(job, &nodev1.JobStep{Counts: &nodev1.JobCounts{Executed: 3}, Page: &nodev1.JobPage{Ids: []string{"x"}}})
+		if got.GetJob().GetCounts().GetExecuted() != 3 || len(got.GetTargets()) != 1 {
+			t.Fatalf("after a step, or its repetition: %v", got)
+		}
+	}
+}
+
+func TestAPausedJobTakesNoPage(t *testing.T) {
+	s := newStore(t)
+	job := s.must(s.start("a"))
+	s.must(change(s.c, s.all, &nodev1.ChangeJobRequest{Tenant: "t", Name: "a", Action: nodev1.ChangeJobRequest_PAUSE}))
+	got := s.advance(job, &nodev1.JobStep{Page: &nodev1.JobPage{Ids: []string{"x"}, Last: true}})
+	if len(got.GetTargets()) != 0 || got.GetAfter() != "" || got.GetJob().GetState() != nodev1.Job_PAUSED {
+		t.Fatal(got)
+	}
+}
+
+func TestARestoreInterruptsAJob(t *testing.T) {
+	s := newStore(t)
+	rejections := make([]*nodev1.JobProblem, 2*maxProblems)
+	for i := range rejections {
+		rejections[i] = &nodev1.JobProblem{Outcome: outcomeRejected}
+	}
+	job := s.advance(s.must(s.start("a")), &nodev1.JobStep{Problems: rejections, Page: &nodev1.JobPage{Ids: []string{"x"}}})
+	got := s.advance(job, &nodev1.JobStep{Epoch: 1, Targets: job.GetTargets()}).GetJob()
+	if got.GetState() != nodev1.Job_INTERRUPTED || got.GetCounts().GetUnknown() != 1 || len(got.GetProblems()) != maxProblems || got.GetProblems()[0].GetId() != "x" {
+		t.Fatal(got)
+	}
+	if _, err := change(s.c, s.all, &nodev1.ChangeJobRequest{Tenant: "t", Name: "a", Action: nodev1.ChangeJobRequest_RESUME}); err == nil {
+		t.Fatal("an interrupted job was resumed")
+	}
+}
+
+func TestTheListOfJobsIsBounded(t *testing.T) {
+	s := newStore(t)
+	for i := range maxFinished + 5 {
+		s.advance(s.must(s.start(fmt.Sprint("done", i))), &nodev1.JobStep{Page: &nodev1.JobPage{Last: true}})
+	}
+	for i := range maxUnfinished {
+		s.must(s.start(fmt.Sprint("running", i)))
+	}
+	if _, err := s.start("more"); err == nil {
+		t.Error("a job beyond the limit was started")
+	}
+	s.must(s.start("running0")) // a retry is no further job
+	if res, err := list(s.c, s.all, nil); err != nil || len(res.GetJobs()) != maxFinished+maxUnfinished {
+		t.Errorf("%d jobs are listed: %v", len(res.GetJobs()), err)
+	}
+}

@@ -1,0 +1,233 @@
+package jobs
+
+import (
+	"context"
+	"log/slog"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"writ/internal/lineage"
+	"writ/internal/util/pause"
+	"writ/internal/util/truncate"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+const (
+	// poll is how often a node looks for new jobs, and how long a job waits while it cannot advance.
+	poll = time.Second
+	// callTimeout limits a call for a list, or to the entity that stores the jobs.
+	callTimeout = 15 * time.Second
+	// maxListed is the number of ids that a job lists at once. A list asks every shard, so it is too expensive
+	// to do for each step.
+	maxListed = 10_000
+
+	// A job without a rate measures the cluster's load for the duration of a probe after each step. From
+	// busyRate changes per second on, it handles one entity for every busyShare changes, but at least minRate
+	// entities per second.
+	probe     = 100 * time.Millisecond
+	busyRate  = 500
+	busyShare = 10
+	minRate   = 200
+)
+
+// runner runs one job.
+type runner struct {
+	*Service
+	key    string
+	cancel context.CancelFunc
+	// ahead holds ids that are listed and not taken yet. They follow the id aheadOf. If more is not set, the
+	// list ends with them.
+	ahead   []string
+	aheadOf string
+	more    bool
+
+	// Service.mu guards these.
+	state      nodev1.Job_State
+	progressed time.Time
+}
+
+// Run runs the unfinished jobs whenever this node leads the entity that stores them, until the context ends.
+func (s *Service) Run(ctx context.Context) {
+	var running sync.WaitGroup
+	defer running.Wait()
+	for pause.For(ctx, poll) {
+		all := &nodev1.JobList{}
+		if err := proto.Unmarshal(s.cfg.Led(Ref()), all); err != nil {
+			s.cfg.Logger.Error("cannot read the list of jobs", slog.Any("error", err))
+		}
+		s.mu.Lock()
+		for key, r := range s.runners {
+			if !slices.Contains(all.GetUnfinished(), key) {
+				r.cancel()
+			}
+		}
+		for _, key := range all.GetUnfinished() {
+			if s.runners[key] == nil {
+				ctx, cancel := context.WithCancel(ctx)
+				r := &runner{Service: s, key: key, cancel: cancel, state: nodev1.Job_RUNNING, progressed: time.Now()}
+				s.runners[key] = r
+				running.Go(func() { r.run(ctx) })
+			}
+		}
+		s.mu.Unlock()
+	}
+}
+
+// Gauges describes the jobs that a node runs.
+type Gauges struct {
+	Running, Paused int
+	// Stalled is the longest time for which a job that is not paused has made no progress.
+	Stalled time.Duration
+	// Outcomes counts the entities that the node's jobs have handled since it started.
+	Outcomes map[string]uint64
+}
+
+// Gauges returns the node's current measurements.
+func (s *Service) Gauges() Gauges {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	g := Gauges{Outcomes: map[string]uint64{outcomeExecuted: 0, outcomeSkipped: 0, outcomeRejected: 0, outcomeFailed: 0, outcomeUnknown: 0}}
+	maps.Copy(g.Outcomes, s.outcomes)
+	for _, r := range s.runners {
+		if r.state == nodev1.Job_PAUSED {
+			g.Paused++
+		} else {
+			g.Running, g.Stalled = g.Running+1, max(g.Stalled, time.Since(r.progressed))
+		}
+	}
+	return g
+}
+
+func (r *runner) run(ctx context.Context) {
+	defer func() {
+		r.cancel()
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		delete(r.runners, r.key)
+	}()
+	for s := r.load(ctx); s.GetJob() != nil && ctx.Err() == nil; {
+		job, meta := s.GetJob(), r.cfg.Meta()
+		r.mu.Lock()
+		if r.state != job.GetState() {
+			r.state, r.progressed = job.GetState(), time.Now()
+		}
+		r.mu.Unlock()
+		epoch := lineage.Of(meta).Epoch
+		switch {
+		case Finished(job):
+			r.cfg.Logger.Info("a job has ended", slog.String("job", r.key), slog.String("state", job.GetState().String()), slog.String("counts", job.GetCounts().String()))
+			return
+		case meta == nil, job.GetState() == nodev1.Job_PAUSED && len(s.GetTargets()) == 0 && epoch == s.GetEpoch():
+			r.ahead = nil // they would be out of date after a pause
+			pause.For(ctx, poll)
+			s = r.load(ctx)
+		default:
+			step := r.step(ctx, s, epoch)
+			s = r.persist(ctx, func(ctx context.Context) (*nodev1.StoredJob, error) { return r.submit(ctx, step) })
+		}
+	}
+}
+
+func (r *runner) load(ctx context.Context) *nodev1.StoredJob {
+	slash := strings.LastIndexByte(r.key, '/')
+	return r.persist(ctx, func(ctx context.Context) (*nodev1.StoredJob, error) {
+		s := &nodev1.StoredJob{}
+		return s, r.read(ctx, &nodev1.GetJobRequest{Tenant: r.key[:slash], Name: r.key[slash+1:]}, s)
+	})
+}
+
+// persist repeats a call to the entity that stores the jobs until it succeeds. It returns nil if the context
+// ends first.
+func (r *runner) persist(ctx context.Context, call func(context.Context) (*nodev1.StoredJob, error)) *nodev1.StoredJob {
+	for failures := 1; ctx.Err() == nil; failures++ {
+		attempt, cancel := context.WithTimeout(ctx, callTimeout)
+		s, err := call(attempt)
+		cancel()
+		if err == nil {
+			return s
+		}
+		if failures%60 == 10 {
+			r.cfg.Logger.Warn("a job cannot record its progress", slog.String("job", r.key), slog.Any("error", err))
+		}
+		pause.For(ctx, poll)
+	}
+	return nil
+}
+
+// step makes one attempt for each entity in progress, waits as the job's rate requires, and chooses the next
+// entities.
+func (r *runner) step(ctx context.Context, s *nodev1.StoredJob, epoch uint64) *nodev1.JobStep {
+	job, began := s.GetJob(), time.Now()
+	step := &nodev1.JobStep{
+		Key: r.key, StartedAt: job.GetStartedAt(), AfterSteps: s.GetSteps(), Epoch: epoch,
+		Counts: &nodev1.JobCounts{}, Last: job.GetState() == nodev1.Job_CANCELLING,
+	}
+	if epoch != s.GetEpoch() { // the restored entities may be ahead of the job's position, or behind it
+		step.Targets = s.GetTargets()
+		return step
+	}
+	commits := r.attemptAll(ctx, s, step)
+	switch rate := job.GetRate(); {
+	case step.GetLast():
+	case !step.GetProgressed() && len(step.GetTargets()) > 0:
+		pause.For(ctx, poll)
+	case rate > 0:
+		pause.For(ctx, time.Duration(commits)*time.Second/time.Duration(rate)-time.Since(began))
+	default:
+		r.yield(ctx, commits)
+	}
+	if job.GetState() == nodev1.Job_RUNNING && !s.GetListed() && len(step.GetTargets()) < maxTargets {
+		var err error
+		if step.Page, err = r.nextPage(ctx, s, maxTargets-len(step.GetTargets())); err != nil {
+			step.WaitingFor = truncate.UTF8("the list of entities: "+err.Error(), maxText)
+			pause.For(ctx, poll)
+		}
+	}
+	return step
+}
+
+// yield waits until the rest of the cluster's work has had its share, after a step that made the given number
+// of calls.
+func (r *runner) yield(ctx context.Context, calls int) {
+	for owed := float64(calls); owed > 0; {
+		before := r.cfg.Catalog.Changes()
+		if !pause.For(ctx, probe) {
+			return
+		}
+		changes := float64(max(r.cfg.Catalog.Changes(), before) - before)
+		if changes < busyRate*probe.Seconds() {
+			return
+		}
+		owed -= max(changes/busyShare, minRate*probe.Seconds())
+	}
+}
+
+// nextPage returns up to size ids that follow the job's position.
+func (r *runner) nextPage(ctx context.Context, s *nodev1.StoredJob, size int) (_ *nodev1.JobPage, err error) {
+	spec, listed := s.GetJob().GetSpec(), maxListed
+	if rate := int(min(s.GetJob().GetRate(), maxListed)); rate > 0 { // two steps per second, and a list every ten seconds
+		size, listed = min(size, (rate+1)/2), min(listed, 10*rate)
+	}
+	if len(r.ahead) == 0 || r.aheadOf != s.GetAfter() {
+		ctx, cancel := context.WithTimeout(ctx, callTimeout)
+		defer cancel()
+		if r.ahead, r.more, err = r.cfg.Catalog.IDs(ctx, spec.GetTenant(), selection(spec), s.GetAfter(), listed); err != nil {
+			return nil, err
+		}
+	}
+	page := &nodev1.JobPage{}
+	for bytes := 0; len(r.ahead) > 0 && len(page.GetIds()) < size && bytes < pageBytes; r.ahead = r.ahead[1:] {
+		r.aheadOf = r.ahead[0]
+		page.Ids, bytes = append(page.Ids, r.aheadOf), bytes+len(r.aheadOf)
+	}
+	page.Last = len(r.ahead) == 0 && !r.more
+	return page, nil
+}
+
+// pageBytes limits the ids that one step adds to the stored job.
+const pageBytes = 64 << 10

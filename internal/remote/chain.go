@@ -1,0 +1,118 @@
+package remote
+
+import (
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"writ/actors/entity"
+	"writ/internal/entityext"
+	"writ/internal/workerproto"
+)
+
+const (
+	// chainBytes limits a task's messages, plus one state for each of them.
+	chainBytes = 256 << 10
+	// maxKeptFrame is the size of the largest frame of results that chains keep in memory.
+	maxKeptFrame = 1 << 20
+	// chainTime is how long a prepared result stays usable. It commits with the time that the worker saw.
+	chainTime = time.Second
+)
+
+// chain holds the results that a worker has prepared for the messages that wait for an entity. Without chains,
+// an entity would handle one message per round trip.
+//
+// Each message still takes the usual path through deduplication and limits. Its result is used only if the
+// entity has the very state that the result was computed from, so a wrong guess only wastes the worker's time.
+type chain struct {
+	kind     *Kind
+	now      time.Time
+	frame    *received
+	messages []entityext.Upcoming
+	results  []workerproto.Result
+	// base is the stamp of the state from which the first result was computed.
+	base uint64
+	// limit is the number of messages to add to the entity's next task. It is lower after a worker has stopped
+	// early.
+	limit int
+}
+
+// newChain keeps the results after a task's first. before and after are the stamps of the state before the
+// first step, and after it if it succeeded.
+func newChain(t *task, upcoming []entityext.Upcoming, before, after uint64) *chain {
+	c := &chain{kind: t.kind, now: t.now, frame: t.frame, messages: upcoming, results: t.results, base: before, limit: workerproto.MaxSteps - 1}
+	if len(t.results) < t.offered {
+		c.limit = len(t.results)
+	}
+	if len(t.frame.Data) > maxKeptFrame {
+		c.results, c.limit = c.results[:1], len(c.results)/2
+	}
+	c.advance(after)
+	return c
+}
+
+// advance drops the first result. stamp is the stamp of the state that it produces if it has succeeded.
+func (c *chain) advance(stamp uint64) {
+	if c.results[0].Succeeded() {
+		c.base = stamp
+	}
+	if c.results[0].EndsTask() || len(c.results) == 1 {
+		c.results, c.messages, c.frame = nil, nil, nil
+	} else {
+		c.results = c.results[1:]
+	}
+}
+
+// takePrepared returns the prepared result of the handler's message, and the stamp for its state. If there is
+// none, it returns the number of messages to add to the task.
+func (h *call) takePrepared(ahead entityext.Lookahead) (result *workerproto.Result, stamp uint64, limit int) {
+	if ahead == nil {
+		return nil, 0, 0
+	}
+	c, _ := (*ahead.Prepared()).(*chain)
+	if c == nil {
+		return nil, 0, workerproto.MaxSteps - 1
+	}
+	if age := h.c.Time().Sub(c.now); len(c.results) == 0 || c.results[0].Need != nil || c.kind != h.kind ||
+		c.base != h.state.stamp || age < 0 || age > chainTime || !h.is(c.messages[0]) {
+		*ahead.Prepared() = nil
+		return nil, 0, c.limit
+	}
+	result, stamp, h.frame, c.messages = &c.results[0], stamps.Add(1), c.frame, c.messages[1:]
+	c.advance(stamp)
+	h.inner.SetTime(c.now)
+	return result, stamp, 0
+}
+
+// is reports whether the handler's message is u, or so like it that a worker cannot tell them apart.
+func (h *call) is(u entityext.Upcoming) bool {
+	s := upcomingStep(h.c.Tenant(), u)
+	return s.role == h.role && s.caller == h.c.Caller() && s.source == h.c.Source() && h.c.Due().IsZero() &&
+		(u.Message == h.message || proto.Equal(u.Message, h.message))
+}
+
+func upcomingStep(tenant string, u entityext.Upcoming) step {
+	if u.EmitterKind != "" {
+		return step{role: Event, source: entity.Ref{Tenant: tenant, Kind: u.EmitterKind, ID: u.EmitterID}}
+	}
+	return step{role: Command, caller: entity.Caller{Client: u.Client, Source: u.Source}}
+}
+
+// extend adds at most limit waiting messages to a task, and returns them.
+func (h *call) extend(t *task, ahead entityext.Lookahead, limit int) []entityext.Upcoming {
+	limit = min(limit, chainBytes/(len(t.state)+1))
+	if limit == 0 {
+		return nil
+	}
+	upcoming, size := ahead.Upcoming(limit), 0
+	for i, u := range upcoming {
+		s := upcomingStep(t.ref.Tenant, u)
+		data, err := bytesOf(u.Message)
+		s.name, s.data, size = string(proto.MessageName(u.Message)), data, size+len(data)+len(t.state)
+		if _, suspect := h.pool.suspects.find(t, &s); suspect || err != nil || size > chainBytes {
+			return upcoming[:i]
+		}
+		t.steps = append(t.steps, s)
+	}
+	return upcoming
+}

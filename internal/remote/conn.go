@@ -1,0 +1,332 @@
+package remote
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"runtime"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"writ/internal/workerproto"
+)
+
+const (
+	// maxFrames is the number of frames under way to one worker. With two, the worker has the next one at hand
+	// when it finishes one.
+	maxFrames = 2
+	// frameBytes is the size at which a frame takes no further task.
+	frameBytes = 1 << 20
+	// maxQueued is how long a task may wait for a frame. Together with workerproto.AnswerTimeout, it stays
+	// below the ten seconds after which senders give up and a handler counts as hung.
+	maxQueued = 3 * time.Second
+	// A frame has at most conn.window steps. The window doubles after a full frame that took less than
+	// quickFrame and is halved after one that took twice as long, so that slow handlers do not add up to a
+	// timeout.
+	firstWindow, maxWindow = 8, 512
+	quickFrame             = 250 * time.Millisecond
+	// controlBytes limits a frame from a worker that has no task to answer.
+	controlBytes = 4 << 10
+)
+
+// Peer is a worker that has been authenticated.
+type Peer struct {
+	App, Manifest, Name string
+	// MayKind reports whether the worker's token allows a kind.
+	MayKind func(kind string) bool
+	// Recheck authenticates the worker again, and returns the new MayKind. It is called before each ping, so
+	// that a revoked token ends the connection. It may be nil.
+	Recheck func() (func(kind string) bool, error)
+}
+
+// conn is the connection of one worker. The pool's mutex protects its mutable fields.
+type conn struct {
+	Worker
+	pool    *Pool
+	socket  net.Conn
+	wake    chan struct{}
+	mayKind func(kind string) bool
+
+	queue  []*task
+	sent   []*sentFrame // oldest first
+	window int
+	err    error // why the connection has ended
+}
+
+type sentFrame struct {
+	tasks []*task
+	full  bool
+	at    time.Time
+}
+
+// received is a frame of results.
+type received struct {
+	*workerproto.Frame
+	// used counts the bytes of the spans that have been read. Without it, a small frame could make the node
+	// copy the same bytes any number of times.
+	used atomic.Int64
+}
+
+// Serve speaks the protocol on an upgraded connection until it ends, and then closes it. It reads from in,
+// which may hold buffered bytes of the connection.
+func (p *Pool) Serve(socket net.Conn, in io.Reader, peer Peer) {
+	c := &conn{
+		Worker: Worker{App: peer.App, Manifest: peer.Manifest, Name: peer.Name, Address: socket.RemoteAddr().String(), Since: time.Now()},
+		pool:   p, socket: socket, wake: make(chan struct{}, 1), mayKind: peer.MayKind, window: firstWindow,
+	}
+	if err := p.add(c); err != nil {
+		c.sayBye(err)
+		return
+	}
+	defer p.served.Done()
+	log := p.cfg.Logger.With(slog.String("app", peer.App), slog.String("worker", peer.Name), slog.String("manifest", peer.Manifest))
+	log.Info("a worker has connected")
+	_ = socket.SetDeadline(time.Time{})
+	var reader sync.WaitGroup
+	reader.Go(func() { _ = c.close(c.read(bufio.NewReader(in))) })
+	err := c.close(c.write(peer))
+	c.sayBye(err)
+	reader.Wait() // it may still hold the worker's last frame
+	c.failTasks()
+	if errors.Is(err, errLeft) || errors.Is(err, errStopping) {
+		log.Info("a worker has disconnected")
+	} else {
+		log.Warn("a worker was lost", slog.Any("error", err))
+	}
+}
+
+func (p *Pool) add(c *conn) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	switch {
+	case p.closed:
+		return errStopping
+	case len(p.conns) >= MaxWorkers:
+		return fmt.Errorf("the node has %d workers, which is the limit", MaxWorkers)
+	}
+	p.conns = append(p.conns, c)
+	p.served.Add(1)
+	return nil
+}
+
+func (c *conn) serves(app, manifest string) bool {
+	return c.App == app && c.Manifest == manifest && !c.Leaving
+}
+
+func (c *conn) signal() {
+	select {
+	case c.wake <- struct{}{}:
+	default:
+	}
+}
+
+// close stops giving tasks to the worker and makes the writer return. It returns the first reason given.
+func (c *conn) close(why error) error {
+	c.pool.mu.Lock()
+	defer c.pool.mu.Unlock()
+	if c.err == nil {
+		c.err = why
+		c.pool.conns = slices.DeleteFunc(c.pool.conns, func(other *conn) bool { return other == c })
+		c.signal()
+	}
+	return c.err
+}
+
+func (c *conn) sayBye(why error) {
+	_ = c.socket.SetWriteDeadline(time.Now().Add(100 * time.Millisecond))
+	_ = (&workerproto.Frame{Header: workerproto.Header{Type: workerproto.Bye, Reason: why.Error()}}).Write(c.socket)
+	_ = c.socket.Close()
+}
+
+// failTasks returns the unanswered tasks to their callers. It runs after the writer has returned, which reads
+// the tasks without a lock.
+func (c *conn) failTasks() {
+	c.pool.mu.Lock()
+	defer c.pool.mu.Unlock()
+	for _, f := range c.sent {
+		for _, t := range f.tasks {
+			t.done <- errLost
+		}
+	}
+	for _, t := range c.queue {
+		t.done <- errUnsent
+	}
+	c.sent, c.queue = nil, nil
+}
+
+// write sends pings and tasks until the connection ends.
+func (c *conn) write(peer Peer) error {
+	tick := time.NewTicker(workerproto.PingInterval)
+	defer tick.Stop()
+	err := c.ping(peer)
+	for err == nil {
+		select {
+		case <-tick.C:
+			err = c.ping(peer)
+		case <-c.wake:
+			runtime.Gosched() // let the entities that are ready to run add their tasks
+			err = c.sendTasks()
+		}
+	}
+	return err
+}
+
+func (c *conn) send(f *workerproto.Frame) error {
+	_ = c.socket.SetWriteDeadline(time.Now().Add(workerproto.AnswerTimeout))
+	return f.Write(c.socket)
+}
+
+func (c *conn) ping(peer Peer) error {
+	cfg := &c.pool.cfg
+	if peer.Recheck != nil {
+		mayKind, err := peer.Recheck()
+		if err != nil {
+			return err
+		}
+		c.pool.mu.Lock()
+		c.mayKind = mayKind
+		c.pool.mu.Unlock()
+	}
+	ping := workerproto.Header{Type: workerproto.Ping, Node: cfg.Node, Current: c.pool.IsCurrent(peer.App, peer.Manifest)}
+	if cfg.Nodes != nil {
+		ping.Nodes = cfg.Nodes()
+	}
+	return c.send(&workerproto.Frame{Header: ping})
+}
+
+func (c *conn) sendTasks() error {
+	for {
+		f, err := c.nextFrame()
+		if f == nil {
+			return err
+		}
+		if err := c.send(f); err != nil {
+			return err
+		}
+	}
+}
+
+// nextFrame moves queued tasks into a frame. It returns nil if there is nothing to send now.
+func (c *conn) nextFrame() (*workerproto.Frame, error) {
+	c.pool.mu.Lock()
+	defer c.pool.mu.Unlock()
+	now := time.Now()
+	for len(c.queue) > 0 && now.Sub(c.queue[0].queued) > maxQueued {
+		c.queue[0].done <- errOverloaded
+		c.queue[0], c.queue, c.Waiting = nil, c.queue[1:], c.Waiting-1
+	}
+	switch {
+	case c.err != nil:
+		return nil, c.err
+	case c.Leaving && c.Waiting == 0:
+		return nil, errLeft
+	case len(c.queue) == 0 || len(c.sent) == maxFrames:
+		return nil, nil
+	}
+	f := &workerproto.Frame{Header: workerproto.Header{Type: workerproto.Tasks, Announce: c.queue[0].suspect}}
+	n, steps, size := 0, 0, 0
+	for _, t := range c.queue {
+		if n > 0 && (f.Announce || t.suspect || steps+len(t.steps) > c.window || size+t.size() > frameBytes) {
+			break
+		}
+		t.offered = min(len(t.steps), c.window)
+		n, steps, size = n+1, steps+len(t.steps), size+t.size()
+	}
+	sent := &sentFrame{tasks: slices.Clone(c.queue[:n]), full: n < len(c.queue) || steps >= c.window, at: now}
+	c.queue = slices.Delete(c.queue, 0, n)
+	f.Data, f.Tasks = make([]byte, 0, size), make([]workerproto.Task, n)
+	for i, t := range sent.tasks {
+		f.Tasks[i] = t.encode(f)
+	}
+	c.sent = append(c.sent, sent)
+	c.setReadDeadline()
+	return f, nil
+}
+
+// setReadDeadline sets the time by which the worker must answer the oldest frame, or else a ping. The caller
+// holds the pool's mutex.
+func (c *conn) setReadDeadline() {
+	from := time.Now().Add(workerproto.PingInterval)
+	if len(c.sent) > 0 {
+		from = c.sent[0].at
+	}
+	_ = c.socket.SetReadDeadline(from.Add(workerproto.AnswerTimeout))
+}
+
+// read handles the worker's frames until the connection ends.
+func (c *conn) read(in *bufio.Reader) error {
+	limit := func() int {
+		c.pool.mu.Lock()
+		defer c.pool.mu.Unlock()
+		if len(c.sent) == 0 {
+			return controlBytes
+		}
+		return workerproto.MaxFrame
+	}
+	for f := (&workerproto.Frame{}); ; { // the empty frame sets the first deadline
+		err := c.handle(f)
+		if err == nil {
+			size := workerproto.PeekSize(in) // after a failure, Read fails too
+			c.pool.bytes.Add(size)
+			f, err = workerproto.Read(in, limit)
+			c.pool.bytes.Add(-size)
+		}
+		if timeout, ok := errors.AsType[net.Error](err); ok && timeout.Timeout() {
+			return fmt.Errorf("the worker did not answer within %v", workerproto.AnswerTimeout)
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+func (c *conn) handle(f *workerproto.Frame) error {
+	c.pool.mu.Lock()
+	defer c.pool.mu.Unlock()
+	defer c.setReadDeadline()
+	switch f.Type {
+	case workerproto.Leave:
+		c.Leaving = true
+		c.signal()
+	case workerproto.Started:
+		if len(c.sent) > 0 {
+			c.sent[0].tasks[0].started = true
+		}
+	case workerproto.Results:
+		return c.deliver(f)
+	case workerproto.Pong, workerproto.Ping, workerproto.Tasks, workerproto.Bye: // these only show that the worker is alive
+	}
+	return nil
+}
+
+// deliver hands the results to the tasks of the oldest frame. The caller holds the pool's mutex.
+func (c *conn) deliver(f *workerproto.Frame) error {
+	if len(c.sent) == 0 || len(f.Results) != len(c.sent[0].tasks) {
+		return errors.New("the worker's results do not match the tasks that it got")
+	}
+	sent := c.sent[0]
+	for i, t := range sent.tasks {
+		if n := len(f.Results[i]); n == 0 || n > t.offered {
+			return fmt.Errorf("the worker sent %d results for a task of %d steps", n, t.offered)
+		}
+	}
+	c.sent, c.Waiting = slices.Delete(c.sent, 0, 1), c.Waiting-len(sent.tasks)
+	frame := &received{Frame: f}
+	for i, t := range sent.tasks {
+		c.Steps += uint64(len(f.Results[i]))
+		t.frame, t.results = frame, f.Results[i]
+		t.done <- nil
+	}
+	if took := time.Since(sent.at); took > 2*quickFrame {
+		c.window = max(1, c.window/2)
+	} else if took < quickFrame && sent.full {
+		c.window = min(maxWindow, c.window*2)
+	}
+	c.signal()
+	return nil
+}

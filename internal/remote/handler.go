@@ -1,0 +1,254 @@
+package remote
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"writ/actors/entity"
+	"writ/internal/entityext"
+	"writ/internal/util/truncate"
+	"writ/internal/workerproto"
+	sinkv1 "writ/proto/writ/sink/v1"
+)
+
+// Role says which of a kind's handlers a message is for.
+type Role = workerproto.Role
+
+// These are the roles of handlers. The message of Answer is a *sinkv1.Answer.
+const (
+	Command  = workerproto.Command
+	Event    = workerproto.Event
+	Query    = workerproto.Query
+	Deadline = workerproto.Deadline
+	Answer   = workerproto.Answer
+)
+
+// Types finds the message types of an app.
+type Types interface {
+	FindMessageByName(name protoreflect.FullName) (protoreflect.MessageType, error)
+}
+
+// Kind holds what a manifest allows the workers of one kind to do. It is immutable. The kind's state must have
+// a [BytesType].
+type Kind struct {
+	// App, Manifest and Name are the app's name, the hash of its manifest and the kind's name.
+	App, Manifest, Name string
+	Types               Types
+	// Replies has the reply's type for each command and query.
+	Replies map[protoreflect.FullName]protoreflect.MessageDescriptor
+	// Tables and Journals have the message name of each declared table and journal.
+	Tables, Journals map[string]protoreflect.FullName
+	// Emits lists the kinds and sinks to which the kind may emit any of the app's messages. "*" means all.
+	Emits []string
+	Sinks []Sink
+}
+
+// Sink is one type of request that a kind sends to a sink.
+type Sink struct {
+	Name           string
+	Request, Reply protoreflect.MessageType
+	Answered       bool
+}
+
+// internals is the view of an entity.Context that entityext.Internals returns.
+type internals interface {
+	Tables() entity.Entries
+	StoredReplies() entity.StoredReplies
+	SetTime(now time.Time)
+	AddReply(change entity.ReplyChange)
+	AddJournal(change entity.JournalChange)
+}
+
+const (
+	// WaitsForWorker is the detail "waits_for" of a NOT_YET error that is due to the workers.
+	WaitsForWorker = "WORKER"
+	retryPause     = 250 * time.Millisecond
+	// resendTime is how long after a message's first attempt the node still tries another worker itself.
+	resendTime = time.Second
+	// readTime limits the round trips in which a handler reads tables.
+	readTime = 2 * time.Second
+	// maxErrorText limits the text of a handler's failure, in bytes.
+	maxErrorText = 16 << 10
+)
+
+// Handler returns the function of a kind's entity.Handler, which runs the message in a worker.
+func (p *Pool) Handler(k *Kind, role Role) func(c *entity.Context, state, message proto.Message) (proto.Message, error) {
+	p.initFailures(k.App)
+	return func(c *entity.Context, state, message proto.Message) (proto.Message, error) {
+		h := call{pool: p, kind: k, c: c, inner: entityext.Internals(c).(internals), state: state.(*encoded), message: message, role: role}
+		return h.run()
+	}
+}
+
+// call is one run of a handler.
+type call struct {
+	pool    *Pool
+	kind    *Kind
+	c       *entity.Context
+	inner   internals
+	state   *encoded
+	message proto.Message
+	role    Role
+	frame   *received            // holds the payloads of the result
+	found   []entity.StoredReply // the pending replies that have been looked up
+}
+
+func (h *call) run() (proto.Message, error) {
+	ahead, _ := h.inner.Tables().(entityext.Lookahead)
+	result, stamp, chainLimit := h.takePrepared(ahead)
+	if result == nil {
+		first, err := h.step()
+		if err != nil {
+			return nil, err
+		}
+		t, upcoming, err := h.newTask(first, ahead, chainLimit)
+		if err == nil {
+			err = h.exchange(t)
+		}
+		if err != nil {
+			return nil, h.abort(err)
+		}
+		h.frame, result, stamp = t.frame, &t.results[0], stamps.Add(1)
+		if len(upcoming) > 0 {
+			*ahead.Prepared() = newChain(t, upcoming, h.state.stamp, stamp)
+		}
+	}
+	if !result.Succeeded() {
+		return nil, h.refusal(result)
+	}
+	reply, err := h.apply(result)
+	if err != nil {
+		h.pool.count(h.kind.App, Malformed)
+		return nil, h.abort(err)
+	}
+	h.state.stamp = stamp
+	return reply, nil
+}
+
+// abort fails the handler. A handler that merely returned an error such as NOT_EXECUTED would count as broken.
+func (h *call) abort(err error) error {
+	h.c.Abort(err)
+	return err
+}
+
+// step returns the handler's message as a step.
+func (h *call) step() (s step, err error) {
+	s = step{role: h.role, name: string(proto.MessageName(h.message)), caller: h.c.Caller(), source: h.c.Source(), due: h.c.Due()}
+	if raw, ok := h.message.(*sinkv1.Answer); ok && h.role == Answer {
+		return h.answerStep(s, raw)
+	}
+	s.data, err = bytesOf(h.message)
+	return s, err
+}
+
+func (h *call) newTask(first step, ahead entityext.Lookahead, chainLimit int) (*task, []entityext.Upcoming, error) {
+	state, err := bytesOf(h.state)
+	if err != nil {
+		return nil, nil, err
+	}
+	t := &task{
+		kind: h.kind, ref: h.c.Self(), now: h.c.Time(), exists: *entityext.Of(h.c) == entityext.Present, state: state,
+		steps: []step{first}, done: make(chan error, 1),
+	}
+	t.addSmallTables(h.inner.Tables())
+	if h.role != Query {
+		if err := t.addPending(h.inner.StoredReplies(), false); err != nil {
+			return nil, nil, err
+		}
+	}
+	if h.role == Deadline && len(t.pending) > 0 {
+		t.steps[0].data = t.pending[0].Data
+	}
+	return t, h.extend(t, ahead, chainLimit), t.checkRead()
+}
+
+// exchange sends a task to workers until its first step has a result other than "need".
+func (h *call) exchange(t *task) error {
+	p, began := h.pool, time.Now()
+	for {
+		var kills int
+		kills, t.suspect = p.suspects.find(t, &t.steps[0])
+		if kills >= maxKills {
+			p.count(t.kind.App, Poison)
+			return fmt.Errorf("%d workers died or hung while running the message: it is not run again for up to %v", kills, suspectTime)
+		}
+		if t.suspect {
+			t.steps = t.steps[:1]
+		}
+		err := p.run(t)
+		if errors.Is(err, errLost) {
+			p.count(t.kind.App, Lost)
+			p.suspects.add(t)
+		}
+		switch {
+		case (errors.Is(err, errLost) || errors.Is(err, errUnsent)) && time.Since(began) < resendTime:
+			continue
+		case err != nil:
+			return h.unavailable(err)
+		case t.results[0].Need == nil:
+			if t.suspect {
+				p.suspects.clear(t)
+			}
+			return nil
+		case time.Since(began) > readTime && len(t.pages) > len(t.kind.Tables)+maxSlowReads:
+			return entity.Errorf(entity.TooLarge, "the handler has read tables for more than %v: read fewer entries for one message", readTime)
+		case time.Since(began) > workerproto.AnswerTimeout:
+			return h.unavailable(errOverloaded)
+		}
+		if err := t.supply(h.inner, t.results[0].Need); err != nil {
+			return err
+		}
+	}
+}
+
+// maxSlowReads is the number of misses up to which a slow message is blamed on the workers' load, and retried.
+const maxSlowReads = 64
+
+// unavailable returns the error for a message that no worker has decided. It is NOT_YET, because a router
+// would repeat NOT_EXECUTED on other nodes. A timer gets NOT_EXECUTED, because NOT_YET would cost it a commit.
+func (h *call) unavailable(why error) error {
+	if errors.Is(why, errNoWorker) {
+		h.pool.count(h.kind.App, NoWorker)
+	} else if errors.Is(why, errOverloaded) {
+		h.pool.count(h.kind.App, Overloaded)
+	}
+	reason := entity.NotYet
+	if h.c.Caller().Timer != "" {
+		reason = entity.NotExecuted
+	}
+	return entity.Errorf(reason, "node %s cannot run kind %q of app %s: %v", h.pool.cfg.Node, h.kind.Name, h.kind.App, why).
+		With(entity.WaitsFor, WaitsForWorker).Retry(retryPause)
+}
+
+// refusal returns the error of a result that did not succeed.
+func (h *call) refusal(r *workerproto.Result) error {
+	switch {
+	case r.Error != nil:
+		h.pool.count(h.kind.App, Exception)
+		panic("in a worker: " + truncate.UTF8(*r.Error, maxErrorText)) // the runtime treats it like a compiled handler's panic
+	case r.Reject != nil && h.role == Query && r.Reject.Reason == "":
+		return errors.New(r.Reject.Message)
+	case r.Reject != nil:
+		return rejection(r.Reject)
+	case r.NotYet != nil:
+		return h.c.NotYet(duration(r.NotYet.Pause), r.NotYet.Reason, "%s", r.NotYet.Message)
+	case r.Ignore:
+		h.log(r.Logs)
+		return h.c.Ignore()
+	case len(r.Invalid) == 0:
+		return h.abort(errors.New("the worker found the message invalid, but named no field"))
+	}
+	var fields []error
+	for _, f := range r.Invalid {
+		fields = append(fields, &entity.FieldError{Field: f.Field, Problem: f.Problem})
+	}
+	return errors.Join(fields...)
+}
+
+func rejection(r *workerproto.Rejection) *entity.Rejection {
+	return (&entity.Rejection{Code: entity.Code(r.Code), Reason: r.Reason, Message: r.Message}).With(r.Details)
+}

@@ -1,0 +1,94 @@
+package remote
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"maps"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	// maxKills is the number of workers that may be lost while running a message before it is refused.
+	maxKills = 3
+	// suspectTime is how long a suspect is remembered. A fix that changes only code keeps the manifest's hash,
+	// so a refused message has to get another chance.
+	suspectTime = 10 * time.Minute
+	maxSuspects = 16_384
+)
+
+// suspects remembers the messages that a worker had when it was lost. Each of them is next sent alone, so that
+// the one that kills workers can be told from the others.
+type suspects struct {
+	until atomic.Int64 // when the last suspect expires, in nanoseconds; spares the usual call from hashing
+
+	mu    sync.Mutex
+	known map[suspectID]suspect
+}
+
+type suspectID [sha256.Size]byte
+
+type suspect struct {
+	kills   int
+	expires time.Time
+}
+
+func idOf(t *task, s *step) suspectID {
+	return sha256.Sum256(append(fmt.Appendf(nil, "%q %q %q ", t.kind.Manifest, t.ref, s.name), s.data...))
+}
+
+// find returns how many workers the step has killed, and whether it is a suspect.
+func (all *suspects) find(t *task, s *step) (kills int, found bool) {
+	if all.until.Load() == 0 {
+		return 0, false
+	}
+	id, now := idOf(t, s), time.Now()
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	if now.UnixNano() > all.until.Load() {
+		all.known = nil
+		all.until.Store(0)
+	}
+	if one, ok := all.known[id]; ok && now.Before(one.expires) {
+		return one.kills, true
+	}
+	return 0, false
+}
+
+// add marks the steps of a lost task.
+func (all *suspects) add(t *task) {
+	now := time.Now()
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	if len(all.known) >= maxSuspects {
+		maps.DeleteFunc(all.known, func(_ suspectID, s suspect) bool { return s.kills == 0 || now.After(s.expires) })
+	}
+	if all.known == nil || len(all.known) >= maxSuspects {
+		all.known = map[suspectID]suspect{}
+	}
+	for i := range t.offered {
+		id := idOf(t, &t.steps[i])
+		one := all.known[id]
+		if now.After(one.expires) {
+			one.kills = 0
+		}
+		if t.suspect && t.started {
+			one.kills++
+		}
+		one.expires = now.Add(suspectTime)
+		all.known[id] = one
+	}
+	all.until.Store(now.Add(suspectTime).UnixNano())
+}
+
+// clear forgets the first step of a task that a worker has answered.
+func (all *suspects) clear(t *task) {
+	id := idOf(t, &t.steps[0])
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	delete(all.known, id)
+	if len(all.known) == 0 {
+		all.until.Store(0)
+	}
+}

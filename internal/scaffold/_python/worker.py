@@ -1,0 +1,5 @@
+"""Runs the handlers for a cluster."""
+
+from tickets import app
+
+app.run()

@@ -1,0 +1,42 @@
+# Two workers, and three nodes on the ports of "dev". They ask for no token, so only loopback reaches them.
+x-node: &node
+  image: ${WRIT_IMAGE:-writ:dev}
+  restart: unless-stopped
+  stop_grace_period: 15s
+  environment:
+    WRIT_CLUSTER: "PROJECT"
+    WRIT_HTTP_API: "on"
+    WRIT_INITIAL_NODES: n1,n2,n3
+    WRIT_JOIN: n1:7402,n2:7402,n3:7402
+
+services:
+  n1:
+    <<: *node
+    command: serve --id n1
+    ports: ["127.0.0.1:7400:7400", "127.0.0.1:7401:7401"]
+    volumes: ["n1:/data"]
+  n2:
+    <<: *node
+    command: serve --id n2
+    ports: ["127.0.0.1:7410:7400", "127.0.0.1:7411:7401"]
+    volumes: ["n2:/data"]
+  n3:
+    <<: *node
+    command: serve --id n3
+    ports: ["127.0.0.1:7420:7400", "127.0.0.1:7421:7401"]
+    volumes: ["n3:/data"]
+  worker:
+    image: node:22-slim
+    command: node dist/worker.js
+    working_dir: /app
+    volumes: [".:/app:ro"]
+    init: true # the watchdog cannot kill process 1
+    restart: unless-stopped
+    deploy: {replicas: 2}
+    environment:
+      WRIT_URL: http://n1:7401,http://n2:7401,http://n3:7401
+
+volumes:
+  n1:
+  n2:
+  n3:

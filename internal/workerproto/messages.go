@@ -1,0 +1,252 @@
+// Package workerproto defines the frames that nodes and workers exchange. docs/reference/worker-protocol.md
+// specifies them.
+package workerproto
+
+import "time"
+
+const (
+	// Path is the HTTP path at which a worker connects.
+	Path = "/worker"
+	// Upgrade is the protocol's name in the HTTP header Upgrade.
+	Upgrade = "writ-worker/1"
+	// PingInterval is the time between two pings from a node.
+	PingInterval = 2 * time.Second
+	// AnswerTimeout is how long a worker may take to answer a frame.
+	AnswerTimeout = 5 * time.Second
+	// SilenceTimeout is how long a worker waits for the next frame from a node.
+	SilenceTimeout = 15 * time.Second
+	// MaxSteps is the maximum number of steps in a task.
+	MaxSteps = 64
+)
+
+// FrameType says what a frame is for.
+type FrameType string
+
+// These are the types of frames.
+const (
+	Ping    FrameType = "ping"
+	Pong    FrameType = "pong"
+	Tasks   FrameType = "tasks"
+	Started FrameType = "started"
+	Results FrameType = "results"
+	Leave   FrameType = "leave"
+	Bye     FrameType = "bye"
+)
+
+// Role says which of a kind's handlers a step is for.
+type Role string
+
+// These are the roles of handlers.
+const (
+	Command  Role = "command"
+	Event    Role = "event"
+	Query    Role = "query"
+	Deadline Role = "deadline"
+	Answer   Role = "answer"
+)
+
+// Header is the JSON part of a frame.
+type Header struct {
+	Type     FrameType  `json:"type"`
+	Node     string     `json:"node,omitempty"`
+	Nodes    []Node     `json:"nodes,omitempty"`
+	Current  bool       `json:"current,omitempty"`
+	Tasks    []Task     `json:"tasks,omitempty"`
+	Announce bool       `json:"announce,omitempty"`
+	Results  [][]Result `json:"results,omitempty"`
+	Reason   string     `json:"reason,omitempty"`
+}
+
+// Node is a node to which workers should connect.
+type Node struct {
+	ID      string `json:"id"`
+	Address string `json:"address"`
+}
+
+// Span is the offset and the length of a payload in a frame's data.
+type Span [2]uint32
+
+// Message is an encoded protobuf message with its full name.
+type Message struct {
+	Type string `json:"type"`
+	Data Span   `json:"data"`
+}
+
+// Address names an entity within a tenant.
+type Address struct {
+	Kind string `json:"kind"`
+	ID   string `json:"id"`
+}
+
+// Task holds an entity's state and the messages to handle.
+type Task struct {
+	Tenant string `json:"tenant"`
+	Kind   string `json:"kind"`
+	ID     string `json:"id"`
+	Time   int64  `json:"time"`
+	Exists bool   `json:"exists,omitempty"`
+	State  Span   `json:"state"`
+	Pages  []Page `json:"pages,omitempty"`
+	Steps  []Step `json:"steps"`
+}
+
+// Page lists all entries of a table with From ≤ key < To. If To is nil, it reaches to the table's end.
+type Page struct {
+	Table   string  `json:"table"`
+	From    Span    `json:"from"`
+	To      *Span   `json:"to,omitempty"`
+	Entries []Entry `json:"entries,omitempty"`
+}
+
+// Entry is an entry of a page, or a change of a table. Only a change has Table, and may lack Value.
+type Entry struct {
+	Table string   `json:"table,omitempty"`
+	Key   Span     `json:"key"`
+	Value *Message `json:"value,omitempty"`
+}
+
+// Step is one message to handle. Pending and AllPending are nil if the node has not sent them.
+type Step struct {
+	Handler    Role        `json:"handler"`
+	Message    Message     `json:"message"`
+	Caller     Caller      `json:"caller,omitzero"`
+	Source     Address     `json:"source,omitzero"`
+	Due        int64       `json:"due,omitempty"`
+	Pending    []Pending   `json:"pending,omitzero"`
+	AllPending []Pending   `json:"all_pending,omitzero"`
+	Answer     *SinkAnswer `json:"answer,omitempty"`
+}
+
+// Caller is the sender of a command.
+type Caller struct {
+	Client string `json:"client,omitempty"`
+	Source string `json:"source,omitempty"`
+	Timer  string `json:"timer,omitempty"`
+	Job    string `json:"job,omitempty"`
+}
+
+// Pending is a command whose reply is deferred.
+type Pending struct {
+	Name    string  `json:"name"`
+	Command Message `json:"command"`
+}
+
+// SinkAnswer is the outcome of a request to a sink.
+type SinkAnswer struct {
+	Reply    Message           `json:"reply"`
+	Declined string            `json:"declined,omitempty"`
+	Settled  bool              `json:"settled,omitempty"`
+	ID       string            `json:"id,omitempty"`
+	Status   uint32            `json:"status,omitempty"`
+	Headers  map[string]string `json:"headers,omitempty"`
+	Body     Span              `json:"body"`
+}
+
+// Result is a handler's decision on one step.
+type Result struct {
+	Reject  *Rejection   `json:"reject,omitempty"`
+	Invalid []FieldError `json:"invalid,omitempty"`
+	NotYet  *NotYet      `json:"not_yet,omitempty"`
+	Ignore  bool         `json:"ignore,omitempty"`
+	Error   *string      `json:"error,omitempty"`
+	Need    *Need        `json:"need,omitempty"`
+
+	State       *Span           `json:"state,omitempty"`
+	Reply       *Span           `json:"reply,omitempty"`
+	Delete      bool            `json:"delete,omitempty"`
+	Events      []Emission      `json:"events,omitempty"`
+	Timers      []TimerChange   `json:"timers,omitempty"`
+	Entries     []Entry         `json:"entries,omitempty"`
+	Journal     []JournalChange `json:"journal,omitempty"`
+	ReplyLater  *int64          `json:"reply_later,omitempty"`
+	Completions []Completion    `json:"completions,omitempty"`
+	Logs        []LogLine       `json:"logs,omitempty"`
+}
+
+// Succeeded reports whether the step's changes take effect.
+func (r *Result) Succeeded() bool {
+	return r.Reject == nil && r.Invalid == nil && r.NotYet == nil && !r.Ignore && r.Error == nil && r.Need == nil
+}
+
+// EndsTask reports whether the steps that follow must not run.
+func (r *Result) EndsTask() bool { return r.Delete || r.Error != nil || r.Need != nil }
+
+// Rejection is the wire form of entity.Rejection.
+type Rejection struct {
+	Code    uint32            `json:"code,omitempty"`
+	Reason  string            `json:"reason,omitempty"`
+	Message string            `json:"message,omitempty"`
+	Details map[string]string `json:"details,omitempty"`
+}
+
+// FieldError is the wire form of entity.FieldError.
+type FieldError struct {
+	Field   string `json:"field"`
+	Problem string `json:"problem"`
+}
+
+// NotYet asks for the message to be retried after a pause.
+type NotYet struct {
+	Pause   int64  `json:"pause"`
+	Reason  string `json:"reason"`
+	Message string `json:"message"`
+}
+
+// Need asks for the pending replies, or for a page of a table that covers the key From.
+type Need struct {
+	Pending bool   `json:"pending,omitempty"`
+	Table   string `json:"table,omitempty"`
+	From    Span   `json:"from"`
+}
+
+// Emission is an emitted event.
+type Emission struct {
+	To      Address `json:"to"`
+	Message Message `json:"message"`
+	Key     *string `json:"key,omitempty"`
+}
+
+// TimerChange sets, moves or cancels a timer.
+type TimerChange struct {
+	Name   string `json:"name"`
+	Set    *Timer `json:"set,omitempty"`
+	MoveTo *int64 `json:"move_to,omitempty"`
+}
+
+// Timer is the wire form of entity.Timer.
+type Timer struct {
+	At      *int64   `json:"at,omitempty"`
+	After   int64    `json:"after,omitempty"`
+	Command *Message `json:"command,omitempty"`
+	Event   *Message `json:"event,omitempty"`
+	To      Address  `json:"to,omitzero"`
+	Every   int64    `json:"every,omitempty"`
+	Cron    string   `json:"cron,omitempty"`
+	Months  int      `json:"months,omitempty"`
+	Anchor  *int64   `json:"anchor,omitempty"`
+	Zone    string   `json:"zone,omitempty"`
+	CatchUp string   `json:"catch_up,omitempty"`
+}
+
+// CatchUps returns the names of the values of entity.CatchUp, in their order.
+func CatchUps() []string { return []string{"once", "skip", "all"} }
+
+// JournalChange appends to a journal, or clears it if Event is nil.
+type JournalChange struct {
+	Journal string   `json:"journal"`
+	Event   *Message `json:"event,omitempty"`
+}
+
+// Completion completes a pending reply.
+type Completion struct {
+	Name   string     `json:"name"`
+	Reply  *Span      `json:"reply,omitempty"`
+	Reject *Rejection `json:"reject,omitempty"`
+}
+
+// LogLine is a line for the node's log.
+type LogLine struct {
+	Level   string            `json:"level"`
+	Message string            `json:"message"`
+	Attrs   map[string]string `json:"attrs,omitempty"`
+}

@@ -1,0 +1,99 @@
+package machine
+
+import (
+	"math"
+	"slices"
+
+	"writ/internal/format"
+	"writ/persistence/internal/codec"
+	"writ/persistence/internal/logentry"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// From format 5 on, the deletion of an entity removes only the first of its table entries. If more are left,
+// it marks the tables as dropped, which hides them from all readers, and the leader removes the rest with
+// REMOVE_ENTRIES steps. A new entry must not be hidden, so a commit that changes a dropped table first
+// removes all that is left of it.
+
+// dropStep is the number of table entries that one record removes. It also bounds the bytes that the record
+// reads, because large values are in chunks, which a deletion does not read.
+const dropStep = 512
+
+// Drop describes table entries that the decoded entry may remove.
+type Drop struct {
+	// Name is the encoded name of their entity, and Entries is their largest number.
+	Name    string
+	Entries int
+	// IfDropped is true if they are removed only in case the entity's tables are marked as dropped.
+	IfDropped bool
+}
+
+// Drops yields the table entries that the decoded entry may remove, so that the caller can read their pages
+// beforehand. Like Decode, it needs no lock.
+func (sm *Machine) Drops(yield func(Drop) bool) {
+	for i := range sm.entry.Records {
+		r := &sm.entry.Records[i]
+		name, drop := r.Commit.Entity, Drop{Entries: dropLimit(sm.entry.Format)}
+		switch {
+		case r.Body == logentry.BodyPurge && r.Purge.Step == recordv1.Purge_REMOVE_ENTRIES:
+			name = r.Purge.Entity
+		case r.Body != logentry.BodyCommit:
+			continue
+		case r.Commit.Tombstone:
+		case changesTables(&r.Commit):
+			drop = Drop{Entries: math.MaxInt, IfDropped: true}
+		default:
+			continue
+		}
+		drop.Name = string(codec.AppendName(sm.key[:0], name))
+		if !yield(drop) {
+			return
+		}
+	}
+}
+
+// dropLimit returns how many table entries the deletion of an entity removes at once in a format.
+func dropLimit(f uint32) int {
+	if f < format.DroppedTables {
+		return math.MaxInt // the leader refuses to delete an entity with too many
+	}
+	return dropStep
+}
+
+func changesTables(c *logentry.Commit) bool {
+	return slices.ContainsFunc(c.Mutations, func(m logentry.Mutation) bool { return m.Bucket == codec.TablesBucket })
+}
+
+// continueDrop removes up to limit table entries of the entity in sm.plan, if its tables are marked as dropped.
+func (sm *Machine) continueDrop(limit int) {
+	if name := string(sm.plan.name); sm.view.TablesDropped(sm.Header, name) && !sm.removeEntries(name, limit) {
+		sm.setPurge(codec.PurgeTables+name, nil)
+	}
+}
+
+// dropTables removes the table entries of the entity in sm.plan, or hides those that exceed one step.
+func (sm *Machine) dropTables() {
+	name := string(sm.plan.name)
+	switch {
+	case sm.view.TablesDropped(sm.Header, name):
+	case sm.removeEntries(name, dropLimit(sm.Header.Format)):
+		sm.setPurge(codec.PurgeTables+name, []byte(codec.Present))
+	}
+}
+
+// removeEntries deletes an entity's first table entries, up to limit, and reports whether more are left.
+func (sm *Machine) removeEntries(name string, limit int) (more bool) {
+	v := sm.view
+	var keys []string // collected first, because a write invalidates the cursor
+	c := v.Cursor(codec.TablesBucket, name)
+	for more = c.First(); more && len(keys) < limit; more = c.Next() {
+		keys = append(keys, c.Key())
+	}
+	for _, key := range keys {
+		sm.delete(codec.TablesBucket, key, v.Probe(codec.TablesBucket, key))
+	}
+	if len(keys) > 0 {
+		v.NoteGap(name, keys[0])
+	}
+	return more
+}

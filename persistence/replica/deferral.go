@@ -1,0 +1,142 @@
+package replica
+
+import (
+	"slices"
+	"time"
+
+	"writ/persistence/consensus"
+	"writ/persistence/replica/internal/transport"
+	"writ/sharding"
+)
+
+const (
+	// deferInterval is the time between two batches of deferred work. The batch leaves in the loop's first
+	// iteration after that time, so that it can share a packet and a sync.
+	deferInterval = 20 * time.Millisecond
+	// maxDeferral is the longest that work is held if the loop is idle. It is also the longest that a
+	// commit waits if the fastest follower stalls.
+	maxDeferral = 30 * time.Millisecond
+	// deferBytes and deferEntries limit what one group holds back for a follower. They are well below the limits
+	// of the Raft core on data in flight, so that holding entries does not stop replication.
+	deferBytes   = 256 << 10
+	deferEntries = 64
+)
+
+// deferral holds back the work that no commit waits for, and releases it for all groups together:
+//
+//   - A leader sends an entry at once only to the fastest followers that it needs for a majority. The others
+//     get many entries in one message, and sync them together.
+//   - A follower of a busy leader applies many entries together.
+//
+// The first work after a quiet interval is not held. To Raft, deferral is only a slow network or state
+// machine, so safety does not depend on it. Only the loop's goroutine uses it.
+type deferral struct {
+	peers    roundTrips
+	groups   []*group    // the groups that may hold work
+	released time.Time   // when work was last released
+	timer    *time.Timer // wakes an idle loop, so that it releases the work
+
+	ready []transport.Envelope // the messages to send at the end of this iteration
+}
+
+// heldWork is the deferred work of one group.
+type heldWork struct {
+	appends []consensus.Message // at most one for each follower
+	entries []consensus.Committed
+	bytes   int  // the size of entries
+	listed  bool // set while the group is in deferral.groups
+}
+
+func newDeferral() deferral {
+	return deferral{peers: roundTrips{}, timer: time.NewTimer(0)}
+}
+
+// send passes a message on at the end of this iteration, or holds it if no commit waits for it.
+func (d *deferral) send(g *group, m consensus.Message, now time.Time) {
+	if !m.Appends() {
+		d.emit(g, m, now)
+		return
+	}
+	if i := slices.IndexFunc(g.held.appends, func(held consensus.Message) bool { return held.To == m.To }); i >= 0 {
+		if merged, ok := g.held.appends[i].Merge(m); ok {
+			m = merged
+		} else {
+			d.emit(g, g.held.appends[i], now)
+		}
+		g.held.appends = slices.Delete(g.held.appends, i, i+1)
+	}
+	if m.Len() == 0 || g.key.Shard == metaShard {
+		d.emit(g, m, now)
+		return
+	}
+	spare := g.core.Spare(m.To, func(s sharding.Server) bool { return d.peers.faster(s.Node, m.To.Node, now) })
+	d.peers.setSpare(m.To.Node, spare)
+	if !spare || m.Size() >= deferBytes || m.Len() >= deferEntries {
+		d.emit(g, m, now)
+		return
+	}
+	g.held.appends = append(g.held.appends, m)
+	d.list(g)
+}
+
+// emit adds a message to those of this iteration. It drops the messages of a group that has announced its
+// exit, because they would make followers wait for it again.
+func (d *deferral) emit(g *group, m consensus.Message, now time.Time) {
+	if g.ctx.Err() == nil && !g.suspended.Load() {
+		d.peers.sent(g.key.Shard, m, now)
+		d.ready = append(d.ready, transport.Envelope{Shard: g.key.Shard, Epoch: g.key.Epoch, Message: m})
+	}
+}
+
+// apply passes a task to the group's applier, after the entries that are held. It holds the task's entries too
+// if more will follow soon.
+func (d *deferral) apply(g *group, task applyTask) {
+	for _, e := range task.entries {
+		g.held.bytes += len(e.Data)
+	}
+	if len(g.held.entries) > 0 {
+		task.entries = append(g.held.entries, task.entries...)
+	}
+	g.held.entries = task.entries
+	switch {
+	case task.install != nil || g.held.bytes >= deferBytes || !g.core.Trails():
+		g.releaseEntries(task.install)
+	case len(task.entries) > 0:
+		d.list(g)
+	}
+}
+
+func (g *group) releaseEntries(install *received) {
+	if install != nil || len(g.held.entries) > 0 {
+		g.committed.Put(applyTask{g.held.entries, install})
+	}
+	g.held.entries, g.held.bytes = nil, 0
+}
+
+func (d *deferral) list(g *group) {
+	if g.held.listed {
+		return
+	}
+	if len(d.groups) == 0 {
+		d.timer.Reset(time.Until(d.released.Add(maxDeferral)))
+	}
+	g.held.listed, d.groups = true, append(d.groups, g)
+}
+
+// finishTurn releases the held work if that is due, and returns the messages to send.
+func (d *deferral) finishTurn(now time.Time) (messages []transport.Envelope) {
+	if len(d.groups) > 0 && now.Sub(d.released) >= deferInterval {
+		for _, g := range d.groups {
+			for _, m := range g.held.appends {
+				d.emit(g, m, now)
+			}
+			g.releaseEntries(nil)
+			g.held = heldWork{}
+		}
+		d.groups, d.released = nil, now
+		d.timer.Stop()
+		d.peers.prune(now)
+	}
+	messages, d.ready = d.ready, nil
+	return messages
+}

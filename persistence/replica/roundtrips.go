@@ -1,0 +1,98 @@
+package replica
+
+import (
+	"cmp"
+	"maps"
+	"time"
+
+	"writ/persistence/consensus"
+)
+
+const (
+	// sampleTimeout is how long a sample waits for its acknowledgement before another entry replaces it.
+	sampleTimeout = 100 * time.Millisecond
+	// forgetPeer is how long the round trip of a node is kept after the last sample.
+	forgetPeer = time.Minute
+)
+
+// roundTrips measures, for each node, the time from sending it an entry until it has acknowledged that entry.
+// That includes the node's distance, disk and load.
+type roundTrips map[string]*roundTrip
+
+// roundTrip is the measurement of one node. It times one entry at a time.
+type roundTrip struct {
+	average time.Duration
+	spare   bool // set if the latest entry for the node was not needed for a majority
+	sent    time.Time
+	shard   uint32
+	index   uint64 // 0 if no entry is being timed
+}
+
+// sent starts to time a message, if it has entries and no other message to its node is being timed.
+func (r roundTrips) sent(shard uint32, m consensus.Message, now time.Time) {
+	if m.LastIndex() == 0 {
+		return
+	}
+	t := r[m.To.Node]
+	if t == nil {
+		t = &roundTrip{}
+		r[m.To.Node] = t
+	}
+	if t.index != 0 {
+		if now.Sub(t.sent) < max(sampleTimeout, 4*t.average) {
+			return
+		}
+		t.observe(now) // the entry or its acknowledgement may be lost
+	}
+	t.sent, t.shard, t.index = now, shard, m.LastIndex()
+}
+
+// received completes a sample if the message acknowledges its entry.
+func (r roundTrips) received(shard uint32, m consensus.Message) {
+	if t := r[m.From.Node]; t != nil && t.index != 0 && t.shard == shard && m.Acknowledged() >= t.index {
+		t.observe(time.Now())
+	}
+}
+
+func (t *roundTrip) observe(now time.Time) {
+	const smoothing = 8
+	took := min(now.Sub(t.sent), time.Second)
+	t.average = cmp.Or(t.average, took)
+	t.average += (took - t.average) / smoothing
+	t.index = 0
+}
+
+// faster reports whether node a ranks before node b as a member of the majority. It is false if either has not
+// been measured.
+func (r roundTrips) faster(a, b string, now time.Time) bool {
+	if r[a] == nil || r[b] == nil {
+		return false
+	}
+	return cmp.Or(cmp.Compare(r[a].cost(now), r[b].cost(now)), cmp.Compare(a, b)) < 0
+}
+
+// cost is the node's round trip, adjusted so that jitter does not change the ranking, because each change sends
+// all held entries. A spare node must be a third faster to take over. An unanswered entry counts with half of
+// its age, so a node that has stalled loses its rank after about three round trips.
+func (t *roundTrip) cost(now time.Time) time.Duration {
+	cost := t.average
+	if t.index != 0 {
+		cost = max(cost, now.Sub(t.sent)/2)
+	}
+	if t.spare {
+		cost += cost / 2
+	}
+	return cost
+}
+
+// setSpare records whether the entries for a node are held.
+func (r roundTrips) setSpare(node string, spare bool) {
+	if t := r[node]; t != nil {
+		t.spare = spare
+	}
+}
+
+// prune forgets the nodes that no longer get entries.
+func (r roundTrips) prune(now time.Time) {
+	maps.DeleteFunc(r, func(_ string, t *roundTrip) bool { return now.Sub(t.sent) > forgetPeer })
+}

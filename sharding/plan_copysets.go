@@ -1,0 +1,244 @@
+package sharding
+
+import (
+	"cmp"
+	"encoding/binary"
+	"slices"
+)
+
+// These constants bound a node's peers where the nodes cannot form disjoint copysets.
+const (
+	// A host that is in overlapMax copysets gets the rest of its replicas from the next one.
+	overlapMax = 3
+	// openMax limits how many copysets may have hosts that still need replicas. The limit falls to overlapMax
+	// towards the end of a layout, because the last hosts become peers of all those hosts.
+	openMax = 8
+)
+
+// copyset is a set of hosts that hold the same shards.
+type copyset struct {
+	hosts  []*host
+	shards int64 // how many shards without a home are on exactly these hosts
+}
+
+// layout derives copysets from the current placement, and gives each shard one of them as its home. It picks
+// one copyset after another, each time the one that already holds the most shards, and fills it until one of
+// its hosts has as many replicas as it has now. Hosts with equal numbers of replicas therefore form disjoint
+// copysets. The last hosts, which are too few for two copysets, share the remaining shards.
+//
+// A move that brings a replica home, and takes none from its home, either changes no choice or improves the
+// first choice that it changes. Such moves therefore come to an end, although each plan derives a new layout.
+type layout struct {
+	*planner
+	existing []*copyset // in the order of their hosts
+	current  map[*shard]*copyset
+	waiting  []*host // the hosts that need more replicas, sorted by name
+	open     []*host // those of them that are in a copyset already
+	homeless int64   // the number of shards without a home
+	uniform  bool    // all shards have the same weight
+	// If the hosts' numbers of replicas differ by at most one, the layout is "level": each host is due
+	// "base" replicas, and the "spare" ones go to whole copysets.
+	level       bool
+	base, spare int64
+}
+
+func newLayout(p *planner) *layout {
+	l := &layout{planner: p, waiting: slices.Clone(p.usable), homeless: int64(len(p.shards))}
+	byCount := func(a, b *host) int { return cmp.Compare(a.replicas.count, b.replicas.count) }
+	l.base = slices.MinFunc(p.usable, byCount).replicas.count
+	l.level = slices.MaxFunc(p.usable, byCount).replicas.count <= l.base+1
+	for i, h := range p.usable {
+		h.rank, h.due, h.copysets = i, h.replicas.count, 0
+		if l.level {
+			l.spare += h.due - l.base
+			h.due = l.base
+		}
+	}
+	l.uniform = !slices.ContainsFunc(p.shards, func(s *shard) bool { return s.weight != p.shards[0].weight })
+	l.survey()
+	for l.homeless > 0 && len(l.waiting) >= 2*p.Replication {
+		hosts, shards := l.choose()
+		if shards == 0 {
+			break
+		}
+		l.fill(hosts, shards)
+	}
+	for _, s := range p.shards {
+		if s.home == nil {
+			s.home = l.waiting
+		}
+	}
+	return l
+}
+
+func byRank(a, b *host) int { return cmp.Compare(a.rank, b.rank) }
+
+// survey finds the copysets of the current placement.
+func (l *layout) survey() {
+	l.current = make(map[*shard]*copyset, len(l.shards))
+	known, hosts, key := map[string]*copyset{}, []*host{}, []byte{}
+	for _, s := range l.shards {
+		s.home, hosts, key = nil, hosts[:0], key[:0]
+		for _, m := range s.members {
+			hosts = append(hosts, m.host)
+		}
+		slices.SortFunc(hosts, byRank)
+		for _, h := range hosts {
+			key = binary.AppendUvarint(key, uint64(h.rank))
+		}
+		c := known[string(key)]
+		if c == nil {
+			c = &copyset{hosts: slices.Clone(hosts)}
+			known[string(key)], l.existing = c, append(l.existing, c)
+		}
+		c.shards++
+		l.current[s] = c
+	}
+	slices.SortFunc(l.existing, func(a, b *copyset) int { return slices.CompareFunc(a.hosts, b.hosts, byRank) })
+}
+
+// need returns the number of replicas that a host can still get, including a spare one.
+func (l *layout) need(h *host) int64 {
+	if h.copysets == 0 && l.spare >= int64(l.Replication) {
+		return h.due + 1
+	}
+	return h.due
+}
+
+// choose returns the next copyset and its number of shards, which is zero if no copyset fits.
+func (l *layout) choose() (best []*host, shards int64) {
+	var must *host
+	openLimit := (l.Replication - 1) * min(openMax, overlapMax+(len(l.waiting)-len(l.open))/(2*l.Replication))
+	crowded := slices.IndexFunc(l.open, func(h *host) bool { return h.copysets >= overlapMax })
+	if crowded >= 0 {
+		must = l.open[crowded]
+	} else if len(l.open) > openLimit {
+		must = slices.MinFunc(l.open, func(a, b *host) int { return cmp.Compare(a.due, b.due) })
+	}
+	zones, held := l.zoneNeeds(), int64(0)
+	for _, c := range l.existing {
+		if c.shards <= held || must != nil && !slices.Contains(c.hosts, must) {
+			continue
+		}
+		n := l.capacity(c.hosts, zones)
+		fills := func(h *host) bool { return n == l.need(h) && (crowded < 0 || h == must) }
+		if min(n, c.shards) > held && slices.ContainsFunc(c.hosts, fills) {
+			best, shards, held = c.hosts, n, min(n, c.shards)
+		}
+	}
+	if best == nil {
+		best = l.invent(must, crowded >= 0, zones)
+		shards = l.capacity(best, zones)
+	}
+	return best, shards
+}
+
+// invent returns a new copyset that spans the zones, and includes the host "must" unless that is nil. It
+// prefers hosts that are in a copyset already and need few more replicas, or, if "large" is true, those that
+// need the most.
+func (l *layout) invent(must *host, large bool, zones []zoneNeed) (hosts []*host) {
+	if must != nil {
+		hosts = append(hosts, must)
+	}
+	size := func(h *host) int64 {
+		if large || h.copysets == 0 {
+			return -h.due
+		}
+		return h.due
+	}
+	for len(hosts) < l.Replication {
+		hosts = append(hosts, slices.MinFunc(l.waiting, func(a, b *host) int {
+			return cmp.Or(
+				compareBool(slices.Contains(hosts, a), slices.Contains(hosts, b)),
+				cmp.Compare(hostsInZone(hosts, a.zone), hostsInZone(hosts, b.zone)),
+				cmp.Compare(zones[b.zone].least, zones[a.zone].least),
+				compareBool(!large && a.copysets == 0, !large && b.copysets == 0),
+				cmp.Compare(size(a), size(b)),
+			)
+		}))
+	}
+	return hosts
+}
+
+// zoneNeed is the number of replicas that the hosts of a zone still get, without and with spare ones.
+type zoneNeed struct{ least, most int64 }
+
+func (l *layout) zoneNeeds() []zoneNeed {
+	zones := make([]zoneNeed, slices.Max(l.zones)+1)
+	for _, h := range l.waiting {
+		zones[h.zone].least += h.due
+		zones[h.zone].most += l.need(h)
+	}
+	return zones
+}
+
+// capacity returns how many shards a copyset can take, so that the remaining shards can still be spread
+// evenly over the zones.
+func (l *layout) capacity(hosts []*host, zones []zoneNeed) int64 {
+	n := l.homeless
+	for _, h := range hosts {
+		n = min(n, l.need(h))
+	}
+	// A shard has between "few" and "many" replicas in each zone.
+	few, many := int64(l.Replication/len(l.zones)), int64((l.Replication-1)/len(l.zones)+1)
+	for _, zone := range l.zones {
+		here := hostsInZone(hosts, zone)
+		if slack := many*l.homeless - zones[zone].least; here < many && slack >= 0 {
+			n = min(n, slack/(many-here))
+		}
+		if slack := zones[zone].most - few*l.homeless; here > few && slack >= 0 {
+			n = min(n, slack/(here-few))
+		}
+	}
+	return n
+}
+
+// fill makes a copyset the home of the n shards that have the most replicas on it.
+func (l *layout) fill(hosts []*host, n int64) {
+	left := n
+	for overlap := len(hosts); overlap >= 0 && left > 0; overlap-- {
+		candidates := l.shards
+		if overlap == len(hosts) {
+			candidates = hosts[0].shards
+		}
+		for _, s := range candidates {
+			if left > 0 && s.home == nil && s.heldBy(hosts) == overlap {
+				s.home = hosts
+				l.current[s].shards--
+				left--
+			}
+		}
+	}
+	l.homeless -= n
+	spare := l.spare
+	for _, h := range hosts {
+		spare -= l.need(h) - h.due
+		h.due = l.need(h) - n
+		if h.copysets == 0 {
+			l.open = append(l.open, h)
+		}
+		h.copysets++
+	}
+	l.spare = spare
+	full := func(h *host) bool { return h.copysets > 0 && h.due == 0 }
+	l.open, l.waiting = slices.DeleteFunc(l.open, full), slices.DeleteFunc(l.waiting, full)
+}
+
+// heldBy returns how many of the hosts have a replica of the shard.
+func (s *shard) heldBy(hosts []*host) (n int) {
+	for _, h := range hosts {
+		if holds(s.members, h) {
+			n++
+		}
+	}
+	return n
+}
+
+func hostsInZone(hosts []*host, zone int) (n int64) {
+	for _, h := range hosts {
+		if h.zone == zone {
+			n++
+		}
+	}
+	return n
+}
