@@ -20,6 +20,7 @@ import (
 	"writ/actors/entity"
 	"writ/cmd/node/node"
 	"writ/cmd/node/nodetest"
+	adminclient "writ/internal/admin/client"
 	testingv1 "writ/proto/writ/testing/v1"
 	"writ/test/certs"
 )
@@ -104,7 +105,7 @@ func commands(d driver) {
 	id := d.name + " a/b?c#d%2F é"
 	first := d.ok(deposit(id, "k", large))
 	d.equal("reply", first.Value.Amount, "4611686018427387905")
-	d.equal("first call replayed", first.Replayed, false)
+	d.equal("first call replayed", first.Replayed && first.Attempts == 1, false) // a second attempt may find what the first one has done
 	d.equal("second call replayed", d.ok(deposit(id, "k", large)).Replayed, true)
 	d.want(deposit(id, "k", 1), "NotExecutedError", "KEY_REUSED")
 
@@ -275,7 +276,10 @@ func watch(d driver) {
 	d.want(call{Op: "watch", Kind: "account", Cursor: "nonsense"}, "WritError", "INVALID")
 }
 
-type secureNode struct{ url, ca string }
+type secureNode struct {
+	url, ca string
+	admin   adminclient.Config
+}
 
 func startSecureNode(t *testing.T) secureNode {
 	t.Helper()
@@ -294,7 +298,8 @@ func startSecureNode(t *testing.T) secureNode {
 		GRPC: anyPort, HTTP: anyPort, Gossip: anyPort, Raft: anyPort, Logger: slog.New(slog.DiscardHandler),
 		TLS:       node.TLSConfig{Cert: write("cert", own.Cert), Key: write("key", own.Key), CA: write("ca", authority.Cert)},
 		GossipKey: "MDEyMzQ1Njc4OWFiY2RlZg==",
-		Tokens:    write("tokens", `{"token-of-the-shop": "shop é", "token-of-an-operator": {"tenant": "ops", "admin": true}}`),
+		Tokens: write("tokens", `{"token-of-the-shop": "shop é", "token-of-an-operator": {"tenant": "ops", "admin": true},
+			"token-of-a-worker": {"tenant": "ops", "may": ["work"], "kinds": ["meter"]}}`),
 	}
 	n, err := node.Start(t.Context(), config)
 	if err != nil {
@@ -304,7 +309,8 @@ func startSecureNode(t *testing.T) secureNode {
 	if err := n.AwaitReady(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	return secureNode{"https://" + n.Addresses().HTTP, config.TLS.CA}
+	admin := adminclient.Config{Addresses: []string{n.Addresses().GRPC}, Token: "token-of-an-operator", TLS: certs.Trusting(authority)}
+	return secureNode{"https://" + n.Addresses().HTTP, config.TLS.CA, admin}
 }
 
 func (s secureNode) test(d driver) {

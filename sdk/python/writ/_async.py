@@ -8,10 +8,14 @@ from datetime import datetime
 from typing import TypeVar
 
 from . import _requests as requests
+from ._json import decode
+from ._kind import Command, Kind, Query
 from ._results import Changes, Entity, KeyOutcome, Outcome, Reply, Selection
 from ._retry import MAX_SILENCE, Call, Cluster, Request, Response, TransportError
 from ._streams import Connection, Pool, within
 
+S = TypeVar("S")
+C = TypeVar("C")
 T = TypeVar("T")
 
 
@@ -59,6 +63,29 @@ class AsyncClient:
     ) -> Outcome:
         """Sends a command until its outcome is known. See Client.submit."""
         return await self._run(requests.submit(kind, id, command, fields, key, issued_at, if_version), timeout)
+
+    async def call(
+        self,
+        command: Command[S, C, T],
+        id: str,
+        message: C,
+        *,
+        key: str | None = None,
+        issued_at: datetime | None = None,
+        if_version: int | None = None,
+        timeout: float | None = None,
+    ) -> T:
+        """Is like submit for a command that an App declares, and returns its typed reply."""
+        request = requests.submit(command.kind.name, id, message, None, key, issued_at, if_version)
+        return decode(command.reply, (await self._run(request, timeout)).reply)
+
+    async def ask(self, query: Query[S, C, T], id: str, message: C, *, stale: bool = False) -> T:
+        """Runs a query that an App declares, and returns its typed reply."""
+        return decode(query.reply, (await self.query(query.kind.name, id, message, stale=stale)).value)
+
+    async def get(self, kind: Kind[S], id: str, *, stale: bool = False) -> S:
+        """Returns the typed state of an entity whose kind an App declares."""
+        return decode(kind.state, (await self.read(kind.name, id, stale=stale)).value)
 
     async def outcome(
         self, kind: str, id: str, command: str, key: str, *, issued_at: datetime | None = None

@@ -91,6 +91,8 @@ def _decode_scalar(cls: type, value: Json) -> object:
         return value
     if cls is float and type(value) is int:
         return float(value)
+    if issubclass(cls, enum.IntEnum) and type(value) is int:  # a member that only a newer version declares
+        return value
     if isinstance(value, str):
         if cls in (int, float):
             return cls(value)

@@ -30,7 +30,7 @@ def _message(message: object, fields: object) -> tuple[str, bytes]:
     if isinstance(message, str):
         return message, encode(fields)
     if fields is None and dataclasses.is_dataclass(message) and not isinstance(message, type):
-        return type(message).__name__, encode(message)
+        return vars(type(message)).get("proto_name", type(message).__name__), encode(message)
     raise TypeError("give the message as a dataclass instance, or as its name followed by its fields")
 
 

@@ -10,9 +10,13 @@ from datetime import datetime
 from typing import TypeVar
 
 from . import _requests as requests
+from ._json import decode
+from ._kind import Command, Kind, Query
 from ._results import Changes, Entity, KeyOutcome, Outcome, Reply, Selection
 from ._retry import MAX_IDLE, MAX_SILENCE, Call, Cluster, Node, Request, Response, TransportError
 
+S = TypeVar("S")
+C = TypeVar("C")
 T = TypeVar("T")
 _IO_ERRORS = (OSError, http.client.HTTPException)
 
@@ -69,6 +73,29 @@ class Client:
         It raises RejectedError, NotExecutedError or OutcomeUnknownError.
         """
         return self._run(requests.submit(kind, id, command, fields, key, issued_at, if_version), timeout)
+
+    def call(
+        self,
+        command: Command[S, C, T],
+        id: str,
+        message: C,
+        *,
+        key: str | None = None,
+        issued_at: datetime | None = None,
+        if_version: int | None = None,
+        timeout: float | None = None,
+    ) -> T:
+        """Is like submit for a command that an App declares, and returns its typed reply."""
+        request = requests.submit(command.kind.name, id, message, None, key, issued_at, if_version)
+        return decode(command.reply, self._run(request, timeout).reply)
+
+    def ask(self, query: Query[S, C, T], id: str, message: C, *, stale: bool = False) -> T:
+        """Runs a query that an App declares, and returns its typed reply."""
+        return decode(query.reply, self.query(query.kind.name, id, message, stale=stale).value)
+
+    def get(self, kind: Kind[S], id: str, *, stale: bool = False) -> S:
+        """Returns the typed state of an entity whose kind an App declares."""
+        return decode(kind.state, self.read(kind.name, id, stale=stale).value)
 
     def outcome(self, kind: str, id: str, command: str, key: str, *, issued_at: datetime | None = None) -> KeyOutcome:
         """Looks up what happened to a key, without sending its command."""

@@ -1,7 +1,8 @@
 import { Call, storedError } from "./call.js";
 import { Cluster, printable } from "./cluster.js";
 import { MAX_SILENCE_MS, events } from "./events.js";
-import { Json, JsonObject, encode, isObject, parseObject } from "./json.js";
+import { Json, JsonObject, decode, encode, isObject, parseObject } from "./json.js";
+import type { Command, Kind, Query } from "./kind.js";
 import type * as T from "./types.js";
 
 /**
@@ -27,14 +28,29 @@ export class Client {
     return outcomeOf<R>(body, key, call.attempts);
   }
 
+  /** Is like submit for a command that an App declares, and returns its typed reply. */
+  async call<S, C extends object, R extends object>(command: Command<S, C, R>, id: string, fields: Partial<C>, options: T.SubmitOptions = {}): Promise<R> {
+    return decode(command.reply, (await this.submit(command.kind, id, command.message.name, fields, options)).reply);
+  }
+
+  /** Runs a query that an App declares, and returns its typed reply. */
+  async ask<Q extends object, R extends object>(query: Query<Q, R>, id: string, fields: Partial<Q>, options: T.ReadOptions = {}): Promise<R> {
+    return decode(query.reply, (await this.query(query.kind, id, query.query.name, fields, options)).value);
+  }
+
+  /** Returns the typed state of an entity whose kind an App declares. */
+  async get<S extends object>(kind: Kind<S>, id: string, options: T.ReadOptions = {}): Promise<S> {
+    return decode(kind.state, (await this.read(kind.name, id, options)).value);
+  }
+
   /** Looks up what happened to a key, without sending its command. */
   outcome<R = Json>(kind: string, id: string, command: string, key: string, options: T.KeyOptions = {}): Promise<T.KeyOutcome<R>> {
-    return this.ask("GET", [kind, id, command, "outcome"], key, options);
+    return this.lookUp("GET", [kind, id, command, "outcome"], key, options);
   }
 
   /** Prevents a key from being executed. If it already was, the result has its outcome. */
   cancel<R = Json>(kind: string, id: string, command: string, key: string, options: T.KeyOptions = {}): Promise<T.KeyOutcome<R>> {
-    return this.ask("POST", [kind, id, command, "cancel"], key, options);
+    return this.lookUp("POST", [kind, id, command, "cancel"], key, options);
   }
 
   /** Returns an entity's state. */
@@ -109,7 +125,7 @@ export class Client {
     }
   }
 
-  private async ask<R>(method: "GET" | "POST", segments: string[], key: string, options: T.KeyOptions): Promise<T.KeyOutcome<R>> {
+  private async lookUp<R>(method: "GET" | "POST", segments: string[], key: string, options: T.KeyOptions): Promise<T.KeyOutcome<R>> {
     const path = pathOf(segments) + search({ issued_at: options.issuedAt?.toISOString() });
     const call = new Call(this.cluster, { method, path, headers: keyHeader(key) }, options);
     const body = await call.run("state");

@@ -1,3 +1,5 @@
+import type { Message, ValueType } from "./schema.js";
+
 /** A JSON value. In a message from Writ, a 64-bit integer is a string; BigInt() converts it. */
 export type Json = null | boolean | number | string | Json[] | JsonObject;
 
@@ -35,5 +37,32 @@ export function parseObject(text: string): JsonObject | undefined {
     return isObject(value) ? value : undefined;
   } catch {
     return undefined;
+  }
+}
+
+/** Converts the JSON of a state or a reply to a value of its declared message. */
+export function decode<T extends object>(type: Message<T>, json: Json | undefined): T {
+  const value: Record<string, unknown> = {};
+  for (const [name, field] of type.fields.values()) {
+    const given = isObject(json) ? json[name] : undefined;
+    const { key } = field;
+    if (given === undefined || given === null) continue;
+    value[name] = key && isObject(given) ? new Map(Object.entries(given).map(([k, v]) => [decodeValue(key, k), decodeValue(field.type, v)]))
+      : Array.isArray(given) ? given.map((item) => decodeValue(field.type, item)) : decodeValue(field.type, given);
+  }
+  return type.create(value as Partial<T>);
+}
+
+function decodeValue(type: ValueType, json: Json | undefined): unknown {
+  switch (type.name) {
+    case "message": return decode(type.of(), json);
+    case "enum": case "string": case "bool": return json;
+    case "bytes": return Uint8Array.from(atob(String(json)), (c) => c.charCodeAt(0));
+    case "timestamp": return new Date(String(json));
+    case "float": case "double": return Number(json);
+    default:
+      if (type.exact) return BigInt(String(json));
+      if (!Number.isSafeInteger(Number(json))) throw new RangeError(`a number cannot hold ${String(json)} exactly: declare the field with bigint()`);
+      return Number(json);
   }
 }

@@ -1,0 +1,328 @@
+"""What a handler can do: the context, refusals, tables, journals, sinks and pending replies."""
+
+import enum
+from bisect import bisect_left, insort
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+from typing import Generic, Literal, NamedTuple, NoReturn, Protocol, TypeVar
+
+from . import _protocol as wire
+from ._codec import marshal, unmarshal
+from ._schema import full_name
+
+C = TypeVar("C")
+R = TypeVar("R")
+V = TypeVar("V")
+CatchUp = Literal["once", "skip", "all"]
+
+
+class Code(enum.IntEnum):
+    """The status code of a rejection."""
+
+    NOT_FOUND = 5
+    ALREADY_EXISTS = 6
+    PERMISSION_DENIED = 7
+    FAILED_PRECONDITION = 9
+    OUT_OF_RANGE = 11
+
+
+class Refusal(Exception):
+    """A handler's deliberate decision that a message has no effect."""
+
+    result: wire.Result
+
+
+class Reject(Refusal):
+    """Rejects a command. The rejection is stored, and every retry with the same key gets it."""
+
+    def __init__(
+        self,
+        reason: str,
+        message: str = "",
+        *,
+        code: Code = Code.FAILED_PRECONDITION,
+        details: Mapping[str, str] | None = None,
+    ) -> None:
+        super().__init__(reason, message)
+        texts = {str(name): str(value) for name, value in (details or {}).items()}
+        self.result = {"reject": {"code": int(code), "reason": str(reason), "message": str(message), "details": texts}}
+
+
+class Invalid(Refusal):
+    """Refuses a malformed message, and stores nothing. Use Reject for checks that depend on state or time."""
+
+    def __init__(self, field: str, problem: str) -> None:
+        super().__init__(field, problem)
+        self.result = {"invalid": [{"field": str(field), "problem": str(problem)}]}
+
+
+class NotYet(Refusal):
+    """Asks for the message to be retried after a pause. Nothing is stored."""
+
+    def __init__(self, pause: timedelta, reason: str, message: str = "") -> None:
+        super().__init__(reason, message)
+        self.result = {"not_yet": {"pause": wire.micros(pause), "reason": str(reason), "message": str(message)}}
+
+
+class Ignore(Refusal):
+    """Accepts an event without any effect, and without creating the entity."""
+
+    result: wire.Result = {"ignore": True}
+
+
+class Missing(BaseException):
+    """Aborts a handler that needs data that the node has not sent."""
+
+
+class Address(NamedTuple):
+    kind: str
+    id: str
+
+
+class Caller(NamedTuple):
+    """The sender of a command: a client's token, a source or a timer. At most one field is set."""
+
+    client: str
+    source: str
+    timer: str
+
+
+class Named(Protocol):
+    name: str
+
+
+Changes = dict[tuple[str, bytes], wire.Packed | None]
+
+
+def pack(message: object, package: str) -> wire.Packed:
+    return {"data": marshal(message), "type": full_name(type(message), package)}
+
+
+def encode_as(cls: type, message: object) -> bytes:
+    if type(message) is not cls:
+        raise TypeError(f"expected a {cls.__name__}, but got a {type(message).__name__}")
+    return marshal(message)
+
+
+def _address(kind: Named | str, id: str) -> wire.Address:
+    return {"kind": kind if isinstance(kind, str) else kind.name, "id": _text("the id", id)}
+
+
+def _text(what: str, value: str) -> str:
+    if not isinstance(value, str):
+        raise TypeError(f"{what} is a {type(value).__name__}: convert it with str()")
+    value.encode()  # refuses surrogates, which the node would replace
+    return value
+
+
+class Context:
+    """One call of a handler. Its changes commit together with the state, or not at all."""
+
+    def __init__(self, package: str, task: wire.Task, step: wire.Step, exists: bool, earlier: Changes) -> None:
+        self.tenant, self.kind, self.id = task.get("tenant", ""), task["kind"], task["id"]
+        self.exists = exists
+        """Whether the entity had a state before this message. It has no meaning in a query."""
+        self._package, self._task, self._step = package, task, step
+        self._changes = dict(earlier)
+        self._order: list[tuple[str, bytes]] | None = None  # the sorted keys of _changes, once a range needs them
+        self._completed: set[str] = set()
+        self._result: wire.Result = {}
+        self._need: dict[str, object] | None = None
+
+    @property
+    def time(self) -> datetime:
+        """The leader's clock. Use it in place of datetime.now()."""
+        return wire.moment(self._task.get("time", 0))
+
+    @property
+    def due(self) -> datetime | None:
+        """The time at which the timer was due, if a timer sent the message."""
+        return wire.moment(self._step["due"]) if self._step.get("due") else None
+
+    @property
+    def source(self) -> Address:
+        """The emitter of the event. Its fields are empty in a command."""
+        return Address(**self._step.get("source", {"kind": "", "id": ""}))
+
+    @property
+    def caller(self) -> Caller:
+        return Caller(*(self._step.get("caller", {}).get(name, "") for name in Caller._fields))
+
+    def emit(self, kind: Named | str, id: str, event: object, *, key: str | None = None) -> None:
+        """Sends an event to an entity or a sink. A key names the external effect that the event stands for."""
+        emission: wire.Emission = {"to": _address(kind, id), "message": pack(event, self._package)}
+        if key is not None:
+            emission["key"] = _text("the key", key)
+        self._result.setdefault("events", []).append(emission)
+
+    def set_timer(
+        self,
+        name: str,
+        message: object,
+        *,
+        at: datetime | None = None,
+        after: timedelta = timedelta(),
+        to: tuple[Named | str, str] | None = None,
+        every: timedelta = timedelta(),
+        cron: str = "",
+        months: int = 0,
+        anchor: datetime | None = None,
+        zone: str = "",
+        catch_up: CatchUp = "once",
+    ) -> None:
+        """Sets or replaces a timer. The message is a command to this entity, or an event to the kind and id in to."""
+        timer: wire.Timer = {"after": wire.micros(after), "every": wire.micros(every), "catch_up": catch_up}
+        timer["cron"], timer["months"], timer["zone"] = str(cron), int(months), str(zone)
+        if at:
+            timer["at"] = wire.micros(at)
+        if anchor:
+            timer["anchor"] = wire.micros(anchor)
+        if to:
+            timer["to"], timer["event"] = _address(*to), pack(message, self._package)
+        else:
+            timer["command"] = pack(message, self._package)
+        self._result.setdefault("timers", []).append({"name": _text("the name", name), "set": timer})
+
+    def move_timer(self, name: str, at: datetime) -> None:
+        self._result.setdefault("timers", []).append({"name": _text("the name", name), "move_to": wire.micros(at)})
+
+    def cancel_timer(self, name: str) -> None:
+        self._result.setdefault("timers", []).append({"name": _text("the name", name)})
+
+    def reply_later(self, within: timedelta) -> None:
+        """Defers the command's reply. What the handler returns is the fallback at the deadline, and may be None."""
+        self._result["reply_later"] = wire.micros(within)
+
+    def delete(self) -> None:
+        """Deletes the entity, with its tables, journals and timers."""
+        self._result["delete"] = True
+
+    def log(self, message: str, level: Literal["debug", "info", "warn", "error"] = "info", **attrs: object) -> None:
+        """Writes a line to the node's log when the handler's changes commit."""
+        texts = {name: str(value) for name, value in attrs.items()}
+        self._result.setdefault("logs", []).append({"level": level, "message": str(message), "attrs": texts})
+
+    def _abort(self, need: dict[str, object]) -> NoReturn:
+        self._need = self._need or need
+        raise Missing
+
+    def _first(self, table: str, start: bytes, end: bytes | None) -> tuple[bytes, wire.Packed] | None:
+        """Returns the first entry with start <= key < end."""
+        while end is None or start < end:
+            if (table, start) in self._changes:
+                if value := self._changes[table, start]:
+                    return start, value
+                start += b"\0"
+                continue
+            page = self._page(table, start)
+            entries = page.get("entries", [])
+            index = bisect_left(entries, start, key=lambda entry: entry.get("key", b""))
+            following = entries[index].get("key", b"") if index < len(entries) else page.get("to")
+            if following == start:
+                return start, entries[index]["value"]
+            if end == start + b"\0":
+                break
+            if self._order is None:
+                self._order = sorted(self._changes)
+            at = bisect_left(self._order, (table, start))
+            changed = [self._order[at][1]] if at < len(self._order) and self._order[at][0] == table else []
+            if following is None and not changed:
+                break
+            start = min(changed if following is None else [following, *changed])
+        return None
+
+    def _page(self, table: str, key: bytes) -> wire.Page:
+        for page in self._task.get("pages", []):
+            if page["table"] == table and page.get("from", b"") <= key and ("to" not in page or key < page["to"]):
+                return page
+        self._abort({"table": table, "from": key})
+
+    def _write(self, table: str, key: bytes, value: wire.Packed | None) -> None:
+        if self._order is not None and (table, key) not in self._changes:
+            insort(self._order, (table, key))
+        self._changes[table, key] = value
+        entry: wire.Entry = {"table": table, "key": key}
+        if value:
+            entry["value"] = value
+        self._result.setdefault("entries", []).append(entry)
+
+    def _waiting(self, which: Literal["pending", "all_pending"]) -> list[wire.Waiting]:
+        if which not in self._step:
+            self._abort({"pending": True})
+        return [waiting for waiting in self._step[which] if waiting["name"] not in self._completed]
+
+
+@dataclass(frozen=True)
+class Table(Generic[V]):
+    """Entries that each entity keeps beside its state, ordered by the UTF-8 bytes of their keys."""
+
+    name: str
+    value: type[V]
+
+    def get(self, c: Context, key: str) -> V | None:
+        found = c._first(self.name, key.encode(), key.encode() + b"\0")
+        return unmarshal(self.value, found[1].get("data", b"")) if found else None
+
+    def put(self, c: Context, key: str, value: V) -> None:
+        c._write(self.name, key.encode(), pack(value, c._package))
+
+    def delete(self, c: Context, key: str) -> None:
+        c._write(self.name, key.encode(), None)
+
+    def range(self, c: Context, start: str = "", end: str = "") -> Iterator[tuple[str, V]]:
+        """Yields the entries with start <= key < end. An empty end means no upper bound."""
+        at = start.encode()
+        while found := c._first(self.name, at, end.encode() or None):
+            yield found[0].decode(), unmarshal(self.value, found[1].get("data", b""))
+            at = found[0] + b"\0"
+
+
+@dataclass(frozen=True)
+class Journal(Generic[V]):
+    """A history of events that each entity keeps."""
+
+    name: str
+    event: type[V]
+
+    def append(self, c: Context, event: V) -> None:
+        c._result.setdefault("journal", []).append({"journal": self.name, "event": pack(event, c._package)})
+
+    def clear(self, c: Context) -> None:
+        c._result.setdefault("journal", []).append({"journal": self.name})
+
+
+@dataclass(frozen=True)
+class Answer(Generic[C, R]):
+    """The outcome of one request to a sink."""
+
+    request: C
+    reply: R
+    declined: str | None
+    """Why the receiver declined the request, or None if it accepted."""
+    settled: bool
+    """True if the reply was lost, and an operator decided the outcome."""
+    id: str
+    status: int
+    headers: dict[str, str]
+    body: bytes
+
+
+class Pending(Generic[C, R]):
+    """A command whose reply is deferred. Only its first completion counts."""
+
+    def __init__(self, c: Context, name: str, command: C, reply: type[R]) -> None:
+        self.command = command
+        self._c, self._name, self._reply = c, name, reply
+
+    def reply(self, reply: R) -> None:
+        self._complete({"name": self._name, "reply": encode_as(self._reply, reply)})
+
+    def reject(self, rejection: Reject) -> None:
+        """Completes the command with a rejection. It undoes nothing that the command has done."""
+        self._complete({"name": self._name, "reject": rejection.result["reject"]})
+
+    def _complete(self, completion: wire.Completion) -> None:
+        if self._name not in self._c._completed:
+            self._c._completed.add(self._name)
+            self._c._result.setdefault("completions", []).append(completion)

@@ -1,0 +1,247 @@
+"""Declares a kind: its state, its handlers and its options."""
+
+import base64
+import inspect
+import json
+import typing
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from datetime import timedelta
+from typing import Generic, Literal, NamedTuple, TypeVar, cast
+
+from ._codec import marshal, unmarshal
+from ._context import Answer, CatchUp, Context, Journal, Pending, Table, encode_as
+from ._schema import fields, full_name, without_none
+
+S = TypeVar("S")
+C = TypeVar("C")
+R = TypeVar("R")
+Run = Callable[[Context, S, bytes], bytes | None]
+
+
+def seconds(duration: timedelta | None) -> str:
+    return f"{(duration or timedelta()).total_seconds():.6f}s"
+
+
+def _settings(settings: Mapping[str, object] | None) -> str:
+    return json.dumps(settings) if settings else ""
+
+
+class Source(NamedTuple):
+    """An external system that sends commands. settings is the part of its definition that all clusters share."""
+
+    name: str
+    settings: Mapping[str, object] | None = None
+
+    def route(self, record_type: str, route: Mapping[str, object] | None = None) -> dict[str, str]:
+        """Turns the records of one type into a command. Pass the result to Kind.command_with."""
+        shared = _settings(self.settings)
+        return {"source": self.name, "settings": shared, "type": record_type, "route": _settings(route)}
+
+
+def _signature(handler: Callable[[Context, S, C], object]) -> tuple[type[C], object]:
+    names, hints = list(inspect.signature(handler).parameters), typing.get_type_hints(handler)
+    if len(names) != 3 or names[2] not in hints or "return" not in hints:
+        raise TypeError(f"annotate {handler.__name__} as (c: Context, state: State, message: Message) -> Reply")
+    return hints[names[2]], without_none(hints["return"]) or hints["return"]
+
+
+class Kind(Generic[S]):
+    """A type of entity whose state is S. Create it with App.kind."""
+
+    def __init__(self, package: str, name: str, state: type[S], options: dict[str, object]) -> None:
+        self.name, self.state = name, state
+        self._package = package
+        self._messages: set[type] = set()
+        self._handlers: dict[tuple[str, str], Run[S]] = {}
+        self._tables: dict[str, str] = {}
+        self._lists: dict[str, list[object]] = {}
+        self._options: dict[str, object] = {"name": name, "state": self._use(state), "tables": self._tables, **options}
+
+    def command(self, handler: Callable[[Context, S, C], R | None]) -> "Command[S, C, R]":
+        """Declares a command from its handler's annotations. The handler changes the state in place."""
+        return self._command(handler, {})
+
+    def command_with(
+        self,
+        *,
+        private: bool = False,
+        sources: Sequence[str] = (),
+        routes: Sequence[dict[str, str]] = (),
+        at_least_once: bool = False,
+        former_names: Sequence[str] = (),
+    ) -> "_CommandDecorator[S]":
+        """Is like command, with options. Only timers, sources and routes can send a private command."""
+        options = {"private": private, "sources": sources, "routes": routes, "at_least_once": at_least_once}
+        return _CommandDecorator(self, {**options, "former_names": former_names})
+
+    def event(self, handler: Callable[[Context, S, C], None]) -> Callable[[Context, S, C], None]:
+        """Declares an event from its handler's annotations."""
+        message, _ = _signature(handler)
+
+        def run(c: Context, state: S, data: bytes) -> None:
+            handler(c, state, unmarshal(message, data))
+
+        self._add("events", self._handle("event", self._use(message), handler, run))
+        return handler
+
+    def query(self, handler: Callable[[Context, S, C], R]) -> "Query[S, C, R]":
+        """Declares a query from its handler's annotations. The handler must change nothing."""
+        message, hint = _signature(handler)
+        reply = cast(type[R], hint)
+
+        def run(c: Context, state: S, data: bytes) -> bytes:
+            return encode_as(reply, handler(c, state, unmarshal(message, data)))
+
+        name = self._handle("query", self._use(message), handler, run)
+        self._add("queries", {"message": name, "reply": self._use(reply)})
+        return Query(self, message, reply)
+
+    def table(self, name: str, value: type[C]) -> Table[C]:
+        if name in self._tables:
+            raise ValueError(f"the kind {self.name} already has a table {name}")
+        self._tables[name] = self._use(value)
+        return Table(name, value)
+
+    def journal(
+        self, name: str, event: type[C], *, retain_for: timedelta | None = None, retain_last: int = 0
+    ) -> Journal[C]:
+        retention = {"retain_for": seconds(retain_for)} if retain_for else {}
+        self._add("journals", {"name": name, "message": self._use(event), "retain_last": retain_last, **retention})
+        return Journal(name, event)
+
+    def index(self, name: str, field: str = "") -> None:
+        """Lets clients find entities by a str field of the state. By default, the field has the index's name."""
+        self._add("indexes", {"name": name, "field": field or name})
+
+    def schedule(
+        self,
+        id: str,
+        name: str,
+        command: object,
+        *,
+        cron: str = "",
+        zone: str = "",
+        every: timedelta | None = None,
+        after: timedelta | None = None,
+        catch_up: CatchUp = "once",
+        tenants: Sequence[str] = (),
+    ) -> None:
+        """Gives one entity a repeating timer that exists without any command having been sent."""
+        times = {"cron": cron, "zone": zone, **{k: seconds(v) for k, v in (("every", every), ("after", after)) if v}}
+        sent = {"command": self._use(type(command)), "data": base64.b64encode(marshal(command)).decode()}
+        self._add("schedules", dict(name=name, id=id, tenants=tenants, catch_up=catch_up.upper(), **times, **sent))
+
+    def sink(
+        self, name: str, request: type[C], reply: type[R], settings: Mapping[str, object] | None = None
+    ) -> "Sink[S, C, R]":
+        """Declares an external system. settings is the part of its definition that all clusters share."""
+        entry: dict[str, object] = {"request": self._use(request), "reply": self._use(reply)}
+        entry.update(name=name, settings=_settings(settings))
+        self._add("sinks", entry)
+        return Sink(self, name, request, reply, entry)
+
+    def _command(self, handler: Callable[[Context, S, C], R | None], options: dict[str, object]) -> "Command[S, C, R]":
+        message, hint = _signature(handler)
+        reply = cast(type[R], hint)
+
+        def run(c: Context, state: S, data: bytes) -> bytes | None:
+            value = handler(c, state, unmarshal(message, data))
+            return None if value is None and "reply_later" in c._result else encode_as(reply, value)
+
+        entry: dict[str, object] = {"reply": self._use(reply), **options}
+        entry["message"] = self._handle("command", self._use(message), handler, run)
+        self._add("commands", entry)
+        return Command(self, message, reply, entry)
+
+    def _handle(self, role: str, name: str, handler: object, run: Run[S]) -> str:
+        lazy = inspect.CO_COROUTINE | inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR
+        if inspect.isfunction(handler) and handler.__code__.co_flags & lazy:
+            raise TypeError(f"the handler of {name} must be a plain function: call other systems through a sink")
+        if self._handlers.setdefault((role, name), run) is not run:
+            raise ValueError(f"the kind {self.name} already has a handler for the {role} {name}")
+        return name
+
+    def _use(self, message: type) -> str:
+        fields(message)
+        self._messages.add(message)
+        return full_name(message, self._package)
+
+    def _add(self, section: str, entry: object) -> None:
+        self._lists.setdefault(section, []).append(entry)
+
+
+@dataclass(frozen=True)
+class _CommandDecorator(Generic[S]):
+    kind: Kind[S]
+    options: dict[str, object]
+
+    def __call__(self, handler: Callable[[Context, S, C], R | None]) -> "Command[S, C, R]":
+        return self.kind._command(handler, self.options)
+
+
+@dataclass(frozen=True)
+class Query(Generic[S, C, R]):
+    """A declared query. Clients send it with ask."""
+
+    kind: Kind[S]
+    message: type[C]
+    reply: type[R]
+
+
+@dataclass(frozen=True)
+class Command(Generic[S, C, R]):
+    """A declared command. Clients send it with call."""
+
+    kind: Kind[S]
+    message: type[C]
+    reply: type[R]
+    _entry: dict[str, object]
+
+    def pending(self, c: Context) -> Pending[C, R] | None:
+        """Returns the deferred command that led to the message being handled, if its reply is still pending."""
+        return next(iter(self._find(c, "pending")), None)
+
+    def all_pending(self, c: Context) -> list[Pending[C, R]]:
+        """Returns the entity's deferred commands of this type, oldest first."""
+        return self._find(c, "all_pending")
+
+    def on_deadline(self, handler: Callable[[Context, S, Pending[C, R]], None]) -> None:
+        """Declares the handler that runs when a deferred reply reaches its deadline."""
+
+        def run(c: Context, state: S, _: bytes) -> None:
+            handler(c, state, self._find(c, "pending")[0])
+
+        self.kind._handle("deadline", self.kind._use(self.message), handler, run)
+        self._entry["on_deadline"] = True
+
+    def _find(self, c: Context, which: Literal["pending", "all_pending"]) -> list[Pending[C, R]]:
+        own = (w for w in c._waiting(which) if w["command"]["type"] == self._entry["message"])
+        return [Pending(c, w["name"], unmarshal(self.message, w["command"].get("data", b"")), self.reply) for w in own]
+
+
+@dataclass(frozen=True)
+class Sink(Generic[S, C, R]):
+    """An external system to which a kind sends requests C, and which replies with R."""
+
+    kind: Kind[S]
+    name: str
+    request: type[C]
+    reply: type[R]
+    _entry: dict[str, object]
+
+    def emit(self, c: Context, id: str, request: C, *, key: str | None = None) -> None:
+        """Sends a request. Requests with the same id are sent in order."""
+        c.emit(self.name, id, request, key=key)
+
+    def on_answer(self, handler: Callable[[Context, S, Answer[C, R]], None]) -> None:
+        """Declares the handler that gets one answer for each request. Without it, a declined request parks."""
+
+        def run(c: Context, state: S, data: bytes) -> None:
+            a = c._step.get("answer", {})
+            request, reply = unmarshal(self.request, data), unmarshal(self.reply, a.get("reply", {}).get("data", b""))
+            raw = a.get("id", ""), a.get("status", 0), a.get("headers", {}), a.get("body", b"")
+            handler(c, state, Answer(request, reply, a.get("declined"), a.get("settled", False), *raw))
+
+        self.kind._handle("answer", f"{self.name} {self._entry['request']}", handler, run)
+        self._entry["answered"] = True

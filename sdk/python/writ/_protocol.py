@@ -1,0 +1,145 @@
+"""The tasks and results of the worker protocol. Here payloads are bytes; _link converts them to and from spans."""
+
+from datetime import datetime, timedelta, timezone
+from typing import TypedDict
+
+_EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
+
+
+def micros(value: datetime | timedelta) -> int:
+    if isinstance(value, datetime) and value.utcoffset() is None:
+        raise ValueError(f"{value} has no time zone: set tzinfo")
+    return (value - _EPOCH if isinstance(value, datetime) else value) // timedelta(microseconds=1)
+
+
+def moment(value: int) -> datetime:
+    return _EPOCH + timedelta(microseconds=value)
+
+
+class Packed(TypedDict, total=False):
+    type: str
+    data: bytes
+
+
+class Address(TypedDict):
+    kind: str
+    id: str
+
+
+class Entry(TypedDict, total=False):
+    table: str
+    key: bytes
+    value: Packed
+
+
+Page = TypedDict("Page", {"table": str, "from": bytes, "to": bytes, "entries": list[Entry]}, total=False)
+
+
+class Waiting(TypedDict):
+    name: str
+    command: Packed
+
+
+class RawAnswer(TypedDict, total=False):
+    reply: Packed
+    declined: str
+    settled: bool
+    id: str
+    status: int
+    headers: dict[str, str]
+    body: bytes
+
+
+class Step(TypedDict, total=False):
+    handler: str
+    message: Packed
+    caller: dict[str, str]
+    source: Address
+    due: int
+    pending: list[Waiting]
+    all_pending: list[Waiting]
+    answer: RawAnswer
+
+
+class Task(TypedDict, total=False):
+    tenant: str
+    kind: str
+    id: str
+    time: int
+    exists: bool
+    state: bytes
+    pages: list[Page]
+    steps: list[Step]
+
+
+class Rejection(TypedDict):
+    code: int
+    reason: str
+    message: str
+    details: dict[str, str]
+
+
+class Emission(TypedDict, total=False):
+    to: Address
+    message: Packed
+    key: str
+
+
+class Timer(TypedDict, total=False):
+    at: int
+    anchor: int
+    after: int
+    every: int
+    command: Packed
+    event: Packed
+    to: Address
+    cron: str
+    months: int
+    zone: str
+    catch_up: str
+
+
+class TimerChange(TypedDict, total=False):
+    name: str
+    set: Timer
+    move_to: int
+
+
+class JournalChange(TypedDict, total=False):
+    journal: str
+    event: Packed
+
+
+class Completion(TypedDict, total=False):
+    name: str
+    reply: bytes
+    reject: Rejection
+
+
+class Postponement(TypedDict):
+    pause: int
+    reason: str
+    message: str
+
+
+class Result(TypedDict, total=False):
+    reject: Rejection
+    invalid: list[dict[str, str]]
+    not_yet: Postponement
+    ignore: bool
+    error: str
+    need: dict[str, object]
+    state: bytes
+    reply: bytes
+    delete: bool
+    events: list[Emission]
+    timers: list[TimerChange]
+    entries: list[Entry]
+    journal: list[JournalChange]
+    reply_later: int
+    completions: list[Completion]
+    logs: list[dict[str, object]]
+
+
+def succeeded(result: Result) -> bool:
+    return result.keys().isdisjoint(("reject", "invalid", "not_yet", "ignore", "error", "need"))

@@ -1,0 +1,244 @@
+"""Runs an app's handlers in memory and in virtual time, without a node."""
+
+from collections import deque
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from datetime import datetime, timedelta, timezone
+from typing import TypeVar
+
+from . import _protocol as wire
+from ._app import App
+from ._codec import unmarshal
+from ._context import Journal, Reject, pack
+from ._errors import NotExecutedError, OutcomeUnknownError, RejectedError
+from ._kind import Command, Kind, Query, Sink
+from ._schema import full_name
+
+S = TypeVar("S")
+C = TypeVar("C")
+R = TypeVar("R")
+
+_MAX_MESSAGES = 100_000
+
+
+@dataclass
+class _Message:
+    kind: str
+    id: str
+    step: wire.Step
+    cause: str = ""
+    """The name of the command that led to this message."""
+
+
+@dataclass
+class _Entity:
+    state: bytes | None = None
+    tables: dict[str, dict[bytes, wire.Packed]] = field(default_factory=dict)
+    journals: dict[str, list[bytes]] = field(default_factory=dict)
+    timers: dict[str, tuple[int, wire.Timer, str]] = field(default_factory=dict)  # due, timer, cause
+    pending: dict[str, tuple[int, wire.Packed, bytes | None]] = field(default_factory=dict)  # due, command, fallback
+
+
+class World:
+    """Runs every handler twice, and fails if the results differ, which exposes side effects and clocks.
+
+    It does not run schedules, calendar timers, sources, indexes or expiry, and checks no limits.
+    """
+
+    def __init__(self, app: App, now: datetime = datetime(2030, 1, 1, tzinfo=timezone.utc)) -> None:
+        app.manifest()
+        self._app, self._now = app, wire.micros(now)
+        self._entities: dict[tuple[str, str], _Entity] = {}
+        self._queue: deque[_Message] = deque()
+        self._commands: dict[str, wire.Packed] = {}
+        self._outcomes: dict[str, bytes | wire.Rejection | OutcomeUnknownError] = {}
+        self._sinks: dict[tuple[str, str], Callable[[bytes], wire.RawAnswer]] = {}
+        self._sent: list[wire.Emission] = []
+
+    def call(self, command: Command[S, C, R], id: str, message: C, *, key: str | None = None) -> R:
+        """Sends a command, and raises what Client.call would. For a deferred reply, it lets time pass."""
+        packed = pack(message, self._app.name)
+        name = repr((command.kind.name, id, packed["type"], len(self._commands) if key is None else key))
+        if command._entry.get("private"):
+            raise NotExecutedError("DENIED", f"{packed['type']} is private")
+        if self._commands.get(name, packed) != packed:
+            raise NotExecutedError("KEY_REUSED", f"the key {key} was used with other fields")
+        if name not in self._commands:
+            step: wire.Step = {"handler": "command", "message": packed, "caller": {"client": "anybody"}}
+            result = _answered(self._run(_Message(command.kind.name, id, step, name)))
+            self._commands[name] = packed
+            if "reply_later" not in result:
+                self._outcomes[name] = result.get("reject") or result["reply"]
+        if name not in self._outcomes:
+            self.quiesce()
+        while name not in self._outcomes:
+            self._fire(2**63)
+        return _reply(command.reply, self._outcomes[name])
+
+    def ask(self, query: Query[S, C, R], id: str, message: C) -> R:
+        step: wire.Step = {"handler": "query", "message": pack(message, self._app.name)}
+        result = _answered(self._run(_Message(query.kind.name, id, step)))
+        return _reply(query.reply, result.get("reject") or result["reply"])
+
+    def get(self, kind: Kind[S], id: str) -> S:
+        return unmarshal(kind.state, self._entity(kind.name, id).state or b"")
+
+    def journal(self, kind: Kind[S], id: str, journal: Journal[C]) -> list[C]:
+        return [unmarshal(journal.event, data) for data in self._entity(kind.name, id).journals.get(journal.name, [])]
+
+    def sent(self, to: str, message: type[C]) -> list[C]:
+        """Returns the events of one type that were delivered to a sink, or to a kind outside the app."""
+        name = full_name(message, self._app.name)
+        own = (e["message"] for e in self._sent if e["to"]["kind"] == to)
+        return [unmarshal(message, packed["data"]) for packed in own if packed["type"] == name]
+
+    def answer(self, sink: Sink[S, C, R], receiver: Callable[[C], R]) -> None:
+        """Plays the external system behind a sink. The receiver declines a request by raising Reject."""
+
+        def respond(data: bytes) -> wire.RawAnswer:
+            try:
+                return {"status": 200, "reply": pack(receiver(unmarshal(sink.request, data)), self._app.name)}
+            except Reject as rejection:
+                return {"status": 402, "declined": rejection.result["reject"]["reason"]}
+
+        self._sinks[sink.name, full_name(sink.request, self._app.name)] = respond
+
+    def quiesce(self) -> None:
+        """Delivers all events, and those that they cause."""
+        for _ in range(_MAX_MESSAGES):
+            if not self._queue:
+                return
+            message = self._queue.popleft()
+            result = self._run(message)
+            timed = message.step["handler"] == "command" and "reject" in result
+            if not (wire.succeeded(result) or "ignore" in result or timed):
+                raise AssertionError(f"{message.kind}/{message.id} refused {message.step['message']['type']}: {result}")
+        raise AssertionError("the entities never stop sending events")
+
+    def advance(self, duration: timedelta) -> None:
+        """Lets time pass, and fires the timers and deadlines that become due."""
+        end = self._now + wire.micros(duration)
+        self.quiesce()
+        while self._fire(end):
+            pass
+        self._now = end
+
+    def _entity(self, kind: str, id: str) -> _Entity:
+        return self._entities.setdefault((kind, id), _Entity())
+
+    def _fire(self, end: int) -> bool:
+        times = [(t[0], at, n) for at, e in self._entities.items() for n, t in (*e.timers.items(), *e.pending.items())]
+        if not times or min(times)[0] > end:
+            return False
+        due, (kind, id), name = min(times)
+        entity, self._now = self._entity(kind, id), max(self._now, due)
+        if name in entity.pending:
+            _, command, _ = entity.pending[name]
+            if ("deadline", command["type"]) in self._app._kinds[kind]._handlers:
+                self._queue.append(_Message(kind, id, {"handler": "deadline", "message": command, "due": due}, name))
+                self.quiesce()
+            self._give_up(entity, name, "REPLY_TIMEOUT")
+        else:
+            _, timer, cause = entity.timers.pop(name)
+            if timer["every"]:
+                entity.timers[name] = (due + timer["every"], timer, "")
+            if "event" in timer:
+                self._emit(_Message(kind, id, {}, cause), {"to": timer["to"], "message": timer["event"]})
+            else:
+                step: wire.Step = {"handler": "command", "message": timer["command"], "caller": {"timer": name}}
+                step["due"] = due
+                self._queue.append(_Message(kind, id, step, cause))
+        self.quiesce()
+        return True
+
+    def _give_up(self, entity: _Entity, name: str, reason: str) -> None:
+        if name in entity.pending:
+            fallback = entity.pending.pop(name)[2]
+            self._outcomes[name] = OutcomeUnknownError(reason) if fallback is None else fallback
+
+    def _run(self, m: _Message) -> wire.Result:
+        entity, step = self._entity(m.kind, m.id), m.step
+        role, name = step["handler"], step["message"]["type"]
+        if role != "answer" and (role, name) not in self._app._kinds[m.kind]._handlers:
+            raise AssertionError(f"the kind {m.kind} has no handler for the {role} {name}")
+        step["all_pending"] = [{"name": n, "command": command} for n, (_, command, _) in entity.pending.items()]
+        step["pending"] = [waiting for waiting in step["all_pending"] if waiting["name"] == m.cause]
+        task: wire.Task = {"tenant": "default", "kind": m.kind, "id": m.id, "time": self._now, "steps": [step]}
+        task["exists"], task["state"] = entity.state is not None, entity.state or b""
+        task["pages"] = [
+            {
+                "table": table,
+                "entries": [{"key": k, "value": v} for k, v in sorted(entity.tables.get(table, {}).items())],
+            }
+            for table in self._app._kinds[m.kind]._tables
+        ]
+        (result,), (again,) = self._app._run_task(task), self._app._run_task(task)
+        if "error" in result or "need" in result:
+            raise AssertionError(f"the handler of {name} failed: {result.get('error', 'it uses a foreign table')}")
+        if result != again:
+            raise AssertionError(f"the handler of {name} depends on more than its arguments: {result}, then {again}")
+        if wire.succeeded(result) and role != "query":
+            self._commit(m, entity, result)
+        return result
+
+    def _commit(self, m: _Message, entity: _Entity, result: wire.Result) -> None:
+        entity.state = result.get("state", entity.state or b"")
+        for entry in result.get("entries", []):
+            entity.tables.setdefault(entry["table"], {}).pop(entry["key"], None)
+            if "value" in entry:
+                entity.tables[entry["table"]][entry["key"]] = entry["value"]
+        for line in result.get("journal", []):
+            kept = entity.journals.setdefault(line["journal"], [])
+            if "event" in line:
+                kept.append(line["event"]["data"])
+            else:
+                kept.clear()
+        for change in result.get("timers", []):
+            old = entity.timers.pop(change["name"], None)
+            if timer := change.get("set"):
+                due = timer.get("at") or self._now + timer["after"]
+                if not (timer["cron"] or timer["months"]):
+                    entity.timers[change["name"]] = (due, timer, m.cause)
+            elif old and "move_to" in change:
+                entity.timers[change["name"]] = (change["move_to"], old[1], old[2])
+        for done in result.get("completions", []):
+            del entity.pending[done["name"]]
+            self._outcomes[done["name"]] = done.get("reject") or done["reply"]
+        if "reply_later" in result:
+            entity.pending[m.cause] = (self._now + result["reply_later"], m.step["message"], result.get("reply"))
+        for emission in result.get("events", []):
+            self._emit(m, emission)
+        if "delete" in result:
+            for name in list(entity.pending):
+                self._give_up(entity, name, "REPLY_ABANDONED")
+            del self._entities[m.kind, m.id]
+
+    def _emit(self, m: _Message, emission: wire.Emission) -> None:
+        to, event = emission["to"], emission["message"]
+        if to["kind"] in self._app._kinds:
+            step: wire.Step = {"handler": "event", "message": event, "source": {"kind": m.kind, "id": m.id}}
+            self._queue.append(_Message(to["kind"], to["id"], step, m.cause))
+            return
+        self._sent.append(emission)
+        respond = self._sinks.get((to["kind"], event["type"]))
+        if respond and ("answer", f"{to['kind']} {event['type']}") in self._app._kinds[m.kind]._handlers:
+            step = {"handler": "answer", "message": event, "source": to, "answer": respond(event["data"])}
+            self._queue.append(_Message(m.kind, m.id, step, m.cause))
+
+
+def _answered(result: wire.Result) -> wire.Result:
+    if "invalid" in result:
+        raise NotExecutedError("INVALID", "; ".join(f"{p['field']} {p['problem']}" for p in result["invalid"]))
+    if "not_yet" in result:
+        raise NotExecutedError("NOT_YET", result["not_yet"]["message"], {"waits_for": result["not_yet"]["reason"]})
+    if "ignore" in result:
+        raise AssertionError("only the handler of an event can raise Ignore")
+    return result
+
+
+def _reply(cls: type[R], outcome: bytes | wire.Rejection | OutcomeUnknownError) -> R:
+    if isinstance(outcome, bytes):
+        return unmarshal(cls, outcome)
+    if isinstance(outcome, OutcomeUnknownError):
+        raise outcome
+    raise RejectedError(outcome["reason"], outcome["message"], outcome["details"])

@@ -1,0 +1,38 @@
+/** Changes to tables, in the order of their keys. */
+import { EMPTY, Entry, Packed, compare } from "./protocol.js";
+
+/** A change to a table. Without a value, the entry is deleted. */
+export interface Change { table: string; key: Uint8Array; value?: Packed }
+
+/** Returns the index of the first entry whose key is not below key. The entries must be sorted. */
+export function search(entries: readonly Entry[], key: Uint8Array): number {
+  let low = 0;
+  for (let high = entries.length; low < high; ) {
+    const middle = (low + high) >>> 1;
+    if (compare(entries[middle]?.key ?? EMPTY, key) < 0) low = middle + 1;
+    else high = middle;
+  }
+  return low;
+}
+
+/** The latest change to each key. */
+export class Changes {
+  private readonly tables = new Map<string, Change[]>();
+
+  add(change: Change): void {
+    const changes = this.tables.get(change.table) ?? [];
+    const at = search(changes, change.key), old = changes[at];
+    changes.splice(at, old && compare(old.key, change.key) === 0 ? 1 : 0, change);
+    this.tables.set(change.table, changes);
+  }
+
+  of(table: string): readonly Change[] {
+    return this.tables.get(table) ?? [];
+  }
+
+  /** Returns the first change whose key is not below from. */
+  first(table: string, from: Uint8Array): Change | undefined {
+    const changes = this.of(table);
+    return changes[search(changes, from)];
+  }
+}

@@ -1,0 +1,269 @@
+/** Converts messages to and from the protobuf wire format. Unknown fields survive the round trip. */
+import { Field, Message, ValueType, zero } from "./schema.js";
+
+const MAX_DEPTH = 100;
+const VARINT = 0, FIXED64 = 1, LENGTH = 2, FIXED32 = 5;
+const ZERO = BigInt(0), ONE = BigInt(1), SEVEN = BigInt(7);
+
+// The key of a value's unknown fields. A spread copies it, and JSON leaves it out.
+const UNKNOWN = Symbol("unknown fields");
+type Values = Record<string, unknown> & { [UNKNOWN]?: Uint8Array };
+
+const encoder = new TextEncoder();
+const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
+const scratch = new DataView(new ArrayBuffer(8));
+const scratchBytes = new Uint8Array(scratch.buffer);
+
+function wireOf({ name }: ValueType): number {
+  switch (name) {
+    case "string": case "bytes": case "message": case "timestamp": return LENGTH;
+    case "double": case "fixed64": case "sfixed64": return FIXED64;
+    case "float": case "fixed32": case "sfixed32": return FIXED32;
+    default: return VARINT;
+  }
+}
+
+/** Reduces an integer to the range of a protobuf type. */
+function wrap(name: string, value: bigint): bigint {
+  const bits = name.endsWith("64") ? 64 : 32;
+  return name[0] === "u" || name[0] === "f" ? BigInt.asUintN(bits, value) : BigInt.asIntN(bits, value);
+}
+
+class Writer {
+  private buffer = new Uint8Array(64);
+  private size = 0;
+
+  bytes(): Uint8Array {
+    return this.buffer.subarray(0, this.size);
+  }
+
+  raw(data: Uint8Array): void {
+    this.reserve(data.length);
+    this.buffer.set(data, this.size);
+    this.size += data.length;
+  }
+
+  delimited(data: Uint8Array): void {
+    this.varint(data.length);
+    this.raw(data);
+  }
+
+  varint(value: number | bigint): void {
+    this.reserve(10);
+    if (value < 0 || value > Number.MAX_SAFE_INTEGER) {
+      for (value = BigInt.asUintN(64, BigInt(value)); value > 0x7f; value >>= SEVEN) this.buffer[this.size++] = Number(BigInt.asUintN(7, value)) | 0x80;
+    }
+    let rest = Number(value);
+    for (; rest > 0x7f; rest = Math.floor(rest / 128)) this.buffer[this.size++] = rest % 128 | 0x80;
+    this.buffer[this.size++] = rest;
+  }
+
+  private reserve(more: number): void {
+    if (this.size + more <= this.buffer.length) return;
+    const larger = new Uint8Array(2 * (this.size + more));
+    larger.set(this.bytes());
+    this.buffer = larger;
+  }
+}
+
+/** Encodes a message. A value that does not fit its field throws a TypeError, which names the field. */
+export function marshal<T extends object>(type: Message<T>, message: Partial<T>, depth = 0): Uint8Array {
+  if (depth > MAX_DEPTH) throw new TypeError(`the message is nested more than ${MAX_DEPTH} deep`);
+  if (typeof message !== "object" || message === null || message instanceof Promise) throw new TypeError(`${String(message)} is not a ${type.name}`);
+  const stray = Object.keys(message).find((name) => !type.names.has(name));
+  if (stray !== undefined) throw new TypeError(`${type.name} has no field ${stray}`);
+  const values = message as Values;
+  const out = new Writer();
+  for (const [name, field] of type.fields.values()) {
+    try {
+      if (Object.prototype.hasOwnProperty.call(values, name) && values[name] !== undefined) putField(out, field, values[name], depth);
+    } catch (error) {
+      throw new TypeError(`${type.name}.${name}: ${error instanceof Error ? error.message : String(error)}`);
+    }
+  }
+  const unknown = values[UNKNOWN];
+  if (unknown) out.raw(unknown);
+  return out.bytes();
+}
+
+function putField(out: Writer, { number, type, shape, key }: Field<unknown>, value: unknown, depth: number): void {
+  if (shape === "plain" || shape === "optional") {
+    const empty = type.name === "bytes" ? value instanceof Uint8Array && value.length === 0
+      : type.name === "float" || type.name === "double" ? Object.is(value, 0) : value === zero(type) || (type.name === "enum" && value === 0);
+    if (shape === "optional" || !empty) put(out, number, type, value, depth);
+  } else if (key) {
+    if (!(value instanceof Map)) throw new TypeError("it is not a Map");
+    for (const [k, v] of [...(value as Map<string | number, unknown>)].sort((a, b) => (a[0] < b[0] ? -1 : 1))) {
+      const entry = new Writer();
+      put(entry, 1, key, k, depth);
+      put(entry, 2, type, v, depth);
+      out.varint(number * 8 + LENGTH);
+      out.delimited(entry.bytes());
+    }
+  } else if (!Array.isArray(value)) {
+    throw new TypeError("it is not an array");
+  } else if (wireOf(type) === LENGTH) {
+    for (const item of value as unknown[]) put(out, number, type, item, depth);
+  } else if (value.length > 0) {
+    const packed = new Writer();
+    for (const item of value as unknown[]) putValue(packed, type, item, depth);
+    out.varint(number * 8 + LENGTH);
+    out.delimited(packed.bytes());
+  }
+}
+
+function put(out: Writer, number: number, type: ValueType, value: unknown, depth: number): void {
+  out.varint(number * 8 + wireOf(type));
+  putValue(out, type, value, depth);
+}
+
+function putValue(out: Writer, type: ValueType, value: unknown, depth: number): void {
+  const { name } = type;
+  if (type.name === "message") {
+    out.delimited(marshal(type.of(), value as object, depth + 1));
+  } else if (type.name === "enum") {
+    const number = typeof value === "string" ? type.of.numbers.get(value) : value;
+    if (typeof number !== "number" || number !== (number | 0)) throw new TypeError(`${String(value)} is not a member of ${type.of.name}`);
+    out.varint(number);
+  } else if (name === "string" && typeof value === "string") {
+    if (/\p{Surrogate}/u.test(value)) throw new TypeError("it has half of a surrogate pair, which UTF-8 cannot store");
+    out.delimited(encoder.encode(value));
+  } else if (name === "bytes" && value instanceof Uint8Array) {
+    out.delimited(value);
+  } else if (name === "bool" && typeof value === "boolean") {
+    out.varint(Number(value));
+  } else if (name === "timestamp" && value instanceof Date && value.getUTCFullYear() >= 1 && value.getUTCFullYear() <= 9999) {
+    const seconds = Math.floor(value.getTime() / 1000), nanos = (value.getTime() - seconds * 1000) * 1e6;
+    const stamp = new Writer();
+    if (seconds) put(stamp, 1, { name: "int64" }, seconds, depth);
+    if (nanos) put(stamp, 2, { name: "int32" }, nanos, depth);
+    out.delimited(stamp.bytes());
+  } else if ((name === "double" || name === "float") && typeof value === "number") {
+    if (name === "float" && Number.isFinite(value) && !Number.isFinite(Math.fround(value))) throw new TypeError(`${value} is outside the range of float`);
+    scratch[name === "float" ? "setFloat32" : "setFloat64"](0, value, true);
+    out.raw(scratchBytes.subarray(0, name === "float" ? 4 : 8));
+  } else if (/32|64/.test(name) && (type.exact ? typeof value === "bigint" : Number.isSafeInteger(value))) {
+    const exact = BigInt(value as number | bigint);
+    if (wrap(name, exact) !== exact) throw new TypeError(`${exact} is outside the range of ${name}`);
+    if (wireOf(type) === VARINT) {
+      out.varint(name[0] !== "s" ? exact : exact < ZERO ? ~(exact << ONE) : exact << ONE);
+    } else {
+      scratch.setBigInt64(0, exact, true);
+      out.raw(scratchBytes.subarray(0, wireOf(type) === FIXED32 ? 4 : 8));
+    }
+  } else {
+    throw new TypeError(`the ${typeof value} ${String(value).slice(0, 40)} does not fit ${type.exact ? "a bigint" : name}`);
+  }
+}
+
+class Reader {
+  at = 0;
+
+  constructor(readonly data: Uint8Array) {}
+
+  more(): boolean {
+    return this.at < this.data.length;
+  }
+
+  /** Reads a field's number and wire type. */
+  tag(): [number, number] {
+    const tag = Number(this.varint());
+    if (tag < 8 || tag >= 2 ** 32) throw new RangeError("the message has an invalid field number");
+    return [tag >>> 3, tag & 7];
+  }
+
+  raw(wire: number): bigint | Uint8Array {
+    if (wire === VARINT) return this.varint();
+    if (wire !== LENGTH && wire !== FIXED32 && wire !== FIXED64) throw new RangeError(`the message has the unsupported wire type ${wire}`);
+    const size = wire === LENGTH ? Number(this.varint()) : wire === FIXED32 ? 4 : 8;
+    if (this.at + size > this.data.length) throw new RangeError("the message is truncated");
+    return this.data.subarray(this.at, (this.at += size));
+  }
+
+  private varint(): bigint {
+    for (let value = ZERO, shift = 0; shift < 70; shift += 7) {
+      const byte = this.data[this.at++];
+      if (byte === undefined || (shift === 63 && byte > 1)) break;
+      value |= BigInt(byte & 0x7f) << BigInt(shift);
+      if (byte < 0x80) return value;
+    }
+    throw new RangeError("the message has a truncated or oversized number");
+  }
+}
+
+/** Decodes a message. Malformed data throws a RangeError or a TypeError. */
+export function unmarshal<T extends object>(type: Message<T>, data: Uint8Array): T {
+  return merge(type, type.create() as Values, data, 0) as T;
+}
+
+function merge(message: Message<object>, values: Values, data: Uint8Array, depth: number): Values {
+  if (depth > MAX_DEPTH) throw new RangeError(`the message is nested more than ${MAX_DEPTH} deep`);
+  let unknown: Writer | undefined;
+  for (const reader = new Reader(data); reader.more(); ) {
+    const start = reader.at;
+    const [number, wire] = reader.tag();
+    const raw = reader.raw(wire);
+    const [name = "", field] = message.fields.get(number) ?? [];
+    if (field?.key && wire === LENGTH) {
+      let key = zero(field.key), item = zero(field.type);
+      for (const entry = new Reader(raw as Uint8Array); entry.more(); ) {
+        const [part, partWire] = entry.tag();
+        const partRaw = entry.raw(partWire);
+        if (part === 1 && partWire === wireOf(field.key)) key = valueOf(field.key, partRaw, undefined, depth);
+        if (part === 2 && partWire === wireOf(field.type)) item = valueOf(field.type, partRaw, item, depth);
+      }
+      (values[name] as Map<unknown, unknown>).set(key, item);
+    } else if (field && !field.key && wire === wireOf(field.type)) {
+      if (field.shape === "repeated") (values[name] as unknown[]).push(valueOf(field.type, raw, undefined, depth));
+      else values[name] = valueOf(field.type, raw, values[name], depth);
+    } else if (field?.shape === "repeated" && wire === LENGTH) {
+      for (const packed = new Reader(raw as Uint8Array); packed.more(); ) {
+        (values[name] as unknown[]).push(valueOf(field.type, packed.raw(wireOf(field.type)), undefined, depth));
+      }
+    } else {
+      if (!unknown) (unknown = new Writer()).raw(values[UNKNOWN] ?? new Uint8Array());
+      unknown.raw(data.subarray(start, reader.at));
+    }
+  }
+  if (unknown) values[UNKNOWN] = unknown.bytes();
+  return values;
+}
+
+/** Converts one value. A message that occurs twice is merged into the earlier one. */
+function valueOf(type: ValueType, raw: bigint | Uint8Array, earlier: unknown, depth: number): unknown {
+  if (type.name === "message") return merge(type.of(), (earlier ?? type.of().create()) as Values, raw as Uint8Array, depth + 1);
+  if (type.name === "enum") {
+    const number = Number(wrap("int32", raw as bigint));
+    return type.of.names.get(number) ?? number;
+  }
+  const { name } = type;
+  if (typeof raw !== "bigint") {
+    if (name === "string") return decoder.decode(raw);
+    if (name === "bytes") return new Uint8Array(raw);
+    if (name === "timestamp") return dateOf(raw);
+    scratchBytes.set(raw);
+    if (name === "float" || name === "double") return scratch[name === "float" ? "getFloat32" : "getFloat64"](0, true);
+    raw = scratch.getBigUint64(0, true);
+  } else if (name === "bool") {
+    return raw !== ZERO;
+  } else if (name[0] === "s") {
+    raw = BigInt.asUintN(name === "sint32" ? 32 : 64, raw);
+    raw = (raw >> ONE) ^ -(raw & ONE);
+  }
+  const exact = wrap(name, raw);
+  if (type.exact) return exact;
+  if (!Number.isSafeInteger(Number(exact))) throw new RangeError(`a number cannot hold ${exact} exactly: declare the field with bigint()`);
+  return Number(exact);
+}
+
+function dateOf(data: Uint8Array): Date {
+  const parts = new Map<number, number>();
+  for (const reader = new Reader(data); reader.more(); ) {
+    const [number, wire] = reader.tag();
+    const raw = reader.raw(wire);
+    if (typeof raw === "bigint") parts.set(number, Number(wrap("int64", raw)));
+  }
+  const date = new Date((parts.get(1) ?? 0) * 1000 + Math.floor((parts.get(2) ?? 0) / 1e6));
+  if (!(date.getUTCFullYear() >= 1 && date.getUTCFullYear() <= 9999)) throw new RangeError("a timestamp is outside the years 1 to 9999");
+  return date;
+}

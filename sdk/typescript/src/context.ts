@@ -1,0 +1,242 @@
+/** What a handler can do: the context, refusals, tables and journals. */
+import { Change, Changes, search } from "./changes.js";
+import { marshal, unmarshal } from "./codec.js";
+import { Address, Caller, EMPTY, Packed, Rejection, Result, Step, Task, Waiting, compare, micros } from "./protocol.js";
+import type { Message } from "./schema.js";
+
+const CODES = { NOT_FOUND: 5, ALREADY_EXISTS: 6, PERMISSION_DENIED: 7, FAILED_PRECONDITION: 9, OUT_OF_RANGE: 11 };
+
+function texts(values: Record<string, unknown>): Record<string, string> {
+  return Object.fromEntries(Object.entries(values).map(([name, value]) => [name, String(value)]));
+}
+
+/** A handler's deliberate decision that a message has no effect. */
+export class Refusal extends Error {
+  constructor(message: string, readonly result: Result) {
+    super(message);
+  }
+}
+
+/** Rejects a command. The rejection is stored, and every retry with the same key gets it. */
+export class Reject extends Refusal {
+  readonly rejection: Rejection;
+
+  constructor(reason: string, message = "", options: { code?: keyof typeof CODES; details?: Record<string, string> } = {}) {
+    super(reason, {});
+    const code = CODES[options.code ?? "FAILED_PRECONDITION"];
+    this.rejection = this.result.reject = { code, reason: String(reason), message: String(message), details: texts(options.details ?? {}) };
+  }
+}
+
+/** Refuses a malformed message, and stores nothing. Use Reject for checks that depend on state or time. */
+export class Invalid extends Refusal {
+  constructor(field: string, problem: string) {
+    super(`${field} ${problem}`, { invalid: [{ field: String(field), problem: String(problem) }] });
+  }
+}
+
+/** Asks for the message to be retried after a pause. Nothing is stored. */
+export class NotYet extends Refusal {
+  constructor(pauseMs: number, reason: string, message = "") {
+    super(reason, { not_yet: { pause: micros(pauseMs), reason: String(reason), message: String(message) } });
+  }
+}
+
+/** Accepts an event without any effect, and without creating the entity. */
+export class Ignore extends Refusal {
+  constructor() {
+    super("the event is ignored", { ignore: true });
+  }
+}
+
+/** A kind or a sink, or its name. */
+export type Destination = string | { readonly name: string };
+
+export interface TimerOptions {
+  at?: Date;
+  afterMs?: number;
+  /** Makes the message an event to this kind and id. Otherwise it is a command to the entity itself. */
+  to?: readonly [Destination, string];
+  everyMs?: number;
+  cron?: string;
+  months?: number;
+  anchor?: Date;
+  zone?: string;
+  catchUp?: "once" | "skip" | "all";
+}
+
+export function pack<T extends object>(type: Message<T>, value: Partial<T>): Packed {
+  return { type: type.name, data: marshal(type, value) };
+}
+
+// The node would replace half of a surrogate pair, so that two ids could become one.
+function text(what: string, value: string): string {
+  if (typeof value !== "string" || /\p{Surrogate}/u.test(value)) throw new TypeError(`${what} must be a well-formed string`);
+  return value;
+}
+
+function address(to: Destination, id: string): Address {
+  return { kind: typeof to === "string" ? to : to.name, id: text("the id", id) };
+}
+
+const encoder = new TextEncoder(), decoder = new TextDecoder("utf-8", { ignoreBOM: true });
+const keyOf = (key: string) => encoder.encode(text("the key", key));
+
+function following(key: Uint8Array): Uint8Array {
+  const next = new Uint8Array(key.length + 1);
+  next.set(key);
+  return next;
+}
+
+/** The library's side of one call of a handler. */
+export class Turn {
+  readonly result: Result = {};
+  /** The handler's changes, in the order in which it made them. */
+  readonly changes: Change[] = [];
+  /** The names of the pending replies that the handler has completed. */
+  readonly completed = new Set<string>();
+  need: Result["need"];
+  private readonly own = new Changes();
+
+  constructor(readonly task: Task, readonly step: Step, readonly exists: boolean, private readonly earlier: Changes) {}
+
+  write(change: Change): void {
+    this.changes.push(change);
+    this.own.add(change);
+  }
+
+  /** Returns the first entry with from ≤ key < to. */
+  first(table: string, start: Uint8Array, to?: Uint8Array): { key: Uint8Array; value: Packed } | undefined {
+    let from: Uint8Array | undefined = start;
+    while (from && (!to || compare(from, to) < 0)) {
+      const key: Uint8Array = from;
+      const own = this.own.first(table, key), earlier = this.earlier.first(table, key);
+      const changed = own && (!earlier || compare(own.key, earlier.key) <= 0) ? own : earlier;
+      if (changed && compare(changed.key, key) === 0) {
+        if (changed.value) return { key, value: changed.value };
+        from = following(key);
+        continue;
+      }
+      const page = this.task.pages?.find((p) => p.table === table && compare(p.from ?? EMPTY, key) <= 0 && (!p.to || compare(key, p.to) < 0));
+      const { entries = [], to: end } = page ?? this.abort({ table, from: key });
+      const stored = entries[search(entries, key)];
+      if (stored?.value && compare(stored.key ?? EMPTY, key) === 0) return { key, value: stored.value };
+      const next = stored ? stored.key : end;
+      from = changed && (!next || compare(changed.key, next) < 0) ? changed.key : next;
+    }
+    return undefined;
+  }
+
+  waiting(which: "pending" | "all_pending"): Waiting[] {
+    const list = this.step[which] ?? this.abort({ pending: true });
+    return list.filter(({ name }) => !this.completed.has(name));
+  }
+
+  private abort(need: Result["need"]): never {
+    this.need ??= need;
+    throw new Error("the handler needs data that the node has not sent, and will run again");
+  }
+}
+
+/** One call of a handler. Its changes commit together with the state, or not at all. */
+export class Context {
+  readonly tenant: string;
+  readonly kind: string;
+  readonly id: string;
+  /** Whether the entity had a state before this message. It has no meaning in a query. */
+  readonly exists: boolean;
+  /** The leader's clock. Use it in place of new Date(). */
+  readonly time: Date;
+  /** The time at which the timer was due, if a timer sent the message. */
+  readonly due?: Date;
+  /** The emitter of the event. Its fields are empty in a command. */
+  readonly source: Address;
+  readonly caller: Caller;
+
+  /** Only the library uses turn. */
+  constructor(readonly turn: Turn) {
+    const { task, step } = turn;
+    [this.tenant, this.kind, this.id, this.exists] = [task.tenant ?? "", task.kind, task.id, turn.exists];
+    this.time = new Date((task.time ?? 0) / 1000);
+    this.due = step.due ? new Date(step.due / 1000) : undefined;
+    this.source = step.source ?? { kind: "", id: "" };
+    this.caller = step.caller ?? {};
+  }
+
+  /** Sends an event to an entity or a sink. A key names the external effect that the event stands for. */
+  emit<E extends object>(to: Destination, id: string, type: Message<E>, event: Partial<E>, key?: string): void {
+    const emission = { to: address(to, id), message: pack(type, event), key: key === undefined ? key : text("the key", key) };
+    (this.turn.result.events ??= []).push(emission);
+  }
+
+  /** Sets a timer, or replaces the one with the same name. */
+  setTimer<M extends object>(name: string, type: Message<M>, message: Partial<M>, options: TimerOptions): void {
+    const { at, anchor, afterMs = 0, everyMs = 0, to, cron, months, zone, catchUp } = options;
+    const sent = to ? { to: address(...to), event: pack(type, message) } : { command: pack(type, message) };
+    const times = { at: at && micros(at), anchor: anchor && micros(anchor), after: micros(afterMs), every: micros(everyMs) };
+    (this.turn.result.timers ??= []).push({ name: text("the name", name), set: { ...sent, ...times, cron, months, zone, catch_up: catchUp } });
+  }
+
+  moveTimer(name: string, at: Date): void {
+    (this.turn.result.timers ??= []).push({ name: text("the name", name), move_to: micros(at) });
+  }
+
+  cancelTimer(name: string): void {
+    (this.turn.result.timers ??= []).push({ name: text("the name", name) });
+  }
+
+  /** Defers the command's reply. What the handler returns is the fallback at the deadline, and may be undefined. */
+  replyLater(withinMs: number): undefined {
+    this.turn.result.reply_later = micros(withinMs);
+    return undefined;
+  }
+
+  /** Deletes the entity, with its tables, journals and timers. */
+  delete(): void {
+    this.turn.result.delete = true;
+  }
+
+  /** Writes a line to the node's log when the handler's changes commit. */
+  log(message: string, attrs: Record<string, unknown> = {}, level: "debug" | "info" | "warn" | "error" = "info"): void {
+    (this.turn.result.logs ??= []).push({ level, message: String(message), attrs: texts(attrs) });
+  }
+}
+
+/** Entries that each entity keeps beside its state, ordered by the UTF-8 bytes of their keys. */
+export class Table<V extends object> {
+  constructor(readonly name: string, readonly value: Message<V>) {}
+
+  get(c: Context, key: string): V | undefined {
+    const from = keyOf(key), found = c.turn.first(this.name, from, following(from));
+    return found && unmarshal(this.value, found.value.data ?? EMPTY);
+  }
+
+  put(c: Context, key: string, value: Partial<V>): void {
+    c.turn.write({ table: this.name, key: keyOf(key), value: pack(this.value, value) });
+  }
+
+  delete(c: Context, key: string): void {
+    c.turn.write({ table: this.name, key: keyOf(key) });
+  }
+
+  /** Yields the entries with from ≤ key < to. An empty to means no upper bound. */
+  *range(c: Context, from = "", to = ""): Generator<[string, V], void> {
+    const end = to ? keyOf(to) : undefined;
+    for (let at = c.turn.first(this.name, keyOf(from), end); at; at = c.turn.first(this.name, following(at.key), end)) {
+      yield [decoder.decode(at.key), unmarshal(this.value, at.value.data ?? EMPTY)];
+    }
+  }
+}
+
+/** A history of events that each entity keeps. */
+export class Journal<E extends object> {
+  constructor(readonly name: string, readonly event: Message<E>) {}
+
+  append(c: Context, event: Partial<E>): void {
+    (c.turn.result.journal ??= []).push({ journal: this.name, event: pack(this.event, event) });
+  }
+
+  clear(c: Context): void {
+    (c.turn.result.journal ??= []).push({ journal: this.name });
+  }
+}

@@ -1,0 +1,232 @@
+/** Declares a kind: its state, its handlers and its options. */
+import { marshal, unmarshal } from "./codec.js";
+import { Context, Journal, Reject, Table } from "./context.js";
+import { EMPTY, RawAnswer } from "./protocol.js";
+import type { Message } from "./schema.js";
+
+export interface KindOptions {
+  /** The least time for which the kind's idempotency keys are remembered. */
+  windowMs?: number;
+  purgeDeleted?: boolean;
+  expireIdleMs?: number;
+  schema?: number;
+}
+
+export interface CommandOptions {
+  /** Only timers, and the sources in sources and routes, can send the command. */
+  private?: boolean;
+  sources?: readonly string[];
+  routes?: readonly ReturnType<Source["route"]>[];
+  atLeastOnce?: boolean;
+  formerNames?: readonly string[];
+}
+
+export interface ScheduleOptions {
+  cron?: string;
+  zone?: string;
+  everyMs?: number;
+  afterMs?: number;
+  catchUp?: "once" | "skip" | "all";
+  tenants?: readonly string[];
+}
+
+/** A declared query. Clients send it with ask. */
+export interface Query<Q extends object, R extends object> {
+  readonly kind: string;
+  readonly query: Message<Q>;
+  readonly reply: Message<R>;
+}
+
+/** The outcome of one request to a sink. declined says why the receiver declined, and is undefined if it accepted. */
+export interface Answer<Q, R> extends Required<Omit<RawAnswer, "reply" | "declined">> {
+  request: Q;
+  reply: R;
+  declined?: string;
+}
+
+/** A command whose reply is deferred. Only its first completion counts. */
+export interface Pending<C, R> {
+  readonly command: C;
+  reply(reply: Partial<R>): void;
+  /** Completes the command with a rejection. It undoes nothing that the command has done. */
+  reject(rejection: Reject): void;
+}
+
+type Handler<S, M, R = void> = (c: Context, state: S, message: M) => R;
+type Entry = Record<string, unknown>;
+
+const seconds = (ms?: number) => (ms === undefined ? undefined : `${(ms / 1000).toFixed(6)}s`);
+const settingsText = (settings?: object) => (settings ? JSON.stringify(settings) : "");
+
+/** An external system that sends commands. settings is the part of its definition that all clusters share. */
+export class Source {
+  constructor(readonly name: string, private readonly settings?: object) {}
+
+  /** Turns the records of one type into a command. Pass the result in the command's routes. */
+  route(type: string, route?: object): { source: string; settings: string; type: string; route: string } {
+    return { source: this.name, settings: settingsText(this.settings), type, route: settingsText(route) };
+  }
+}
+
+/** A kind without its types. Only the library uses it. */
+export class Definition {
+  readonly messages = new Set<Message<object>>();
+  readonly handlers = new Map<string, Handler<object, Uint8Array, Uint8Array | void>>();
+  readonly tables = new Map<string, string>();
+  private readonly lists: Record<string, unknown[]> = {};
+
+  constructor(readonly name: string, readonly state: Message<object>, private readonly options: KindOptions) {
+    this.use(state);
+  }
+
+  use(message: Message<object>): string {
+    this.messages.add(message);
+    return message.name;
+  }
+
+  add<E>(section: string, entry: E): E {
+    (this.lists[section] ??= []).push(entry);
+    return entry;
+  }
+
+  /** Registers a handler under its role and message. argument makes its last parameter from the payload. */
+  handle<S, M, R>(key: string, handler: Handler<S, M, R>, argument: (data: Uint8Array, c: Context) => M, reply?: Message<object>): void {
+    const lazy = new TypeError(`the handler of the ${key} must be a plain function: call other systems through a sink`);
+    if (/Async|Generator/.test(handler.constructor.name)) throw lazy;
+    if (this.handlers.has(key)) throw new TypeError(`the kind ${this.name} already has a handler for the ${key}`);
+    this.handlers.set(key, (c, state, data) => {
+      const value: unknown = handler(c, state as S, argument(data, c));
+      if (value instanceof Promise) {
+        value.catch(() => undefined); // an unhandled rejection would end the process
+        throw lazy;
+      }
+      return !reply || (value === undefined && c.turn.result.reply_later !== undefined) ? undefined : marshal(reply, value as object);
+    });
+  }
+
+  manifest(): Entry {
+    const { windowMs, purgeDeleted, expireIdleMs, schema } = this.options;
+    const options = { window: seconds(windowMs), purge_deleted: purgeDeleted, expire_idle: seconds(expireIdleMs), schema };
+    return { name: this.name, state: this.state.name, tables: Object.fromEntries(this.tables), ...options, ...this.lists };
+  }
+}
+
+/** A type of entity whose state is S. Create it with App.kind. */
+export class Kind<S extends object> {
+  constructor(readonly name: string, readonly state: Message<S>, private readonly definition: Definition) {}
+
+  /** Declares a command. The handler changes the state in place, and returns the reply. */
+  command<C extends object, R extends object>(
+    message: Message<C>, reply: Message<R>, handler: Handler<S, C, Partial<R> | undefined>, options: CommandOptions = {},
+  ): Command<S, C, R> {
+    const d = this.definition;
+    d.handle(`command ${message.name}`, handler, (data) => unmarshal(message, data), reply);
+    const { sources, routes, atLeastOnce, formerNames } = options;
+    const settings = { private: options.private, sources, routes, at_least_once: atLeastOnce, former_names: formerNames };
+    return new Command(d, message, reply, d.add("commands", { message: d.use(message), reply: d.use(reply), ...settings }));
+  }
+
+  event<E extends object>(message: Message<E>, handler: Handler<S, E>): void {
+    this.definition.handle(`event ${message.name}`, handler, (data) => unmarshal(message, data));
+    this.definition.add("events", this.definition.use(message));
+  }
+
+  /** Declares a query. The handler must change nothing. */
+  query<Q extends object, R extends object>(query: Message<Q>, reply: Message<R>, handler: Handler<S, Q, Partial<R>>): Query<Q, R> {
+    const d = this.definition;
+    d.handle(`query ${query.name}`, handler, (data) => unmarshal(query, data), reply);
+    d.add("queries", { message: d.use(query), reply: d.use(reply) });
+    return { kind: this.name, query, reply };
+  }
+
+  table<V extends object>(name: string, value: Message<V>): Table<V> {
+    if (this.definition.tables.has(name)) throw new TypeError(`the kind ${this.name} already has a table ${name}`);
+    this.definition.tables.set(name, this.definition.use(value));
+    return new Table(name, value);
+  }
+
+  journal<E extends object>(name: string, event: Message<E>, retain: { forMs?: number; last?: number } = {}): Journal<E> {
+    this.definition.add("journals", { name, message: this.definition.use(event), retain_for: seconds(retain.forMs), retain_last: retain.last });
+    return new Journal(name, event);
+  }
+
+  /** Lets clients find entities by a string field of the state. */
+  index(name: string, field = name): void {
+    this.definition.add("indexes", { name, field });
+  }
+
+  /** Gives one entity a repeating timer that exists without any command having been sent. */
+  schedule<C extends object>(id: string, name: string, type: Message<C>, command: Partial<C>, options: ScheduleOptions): void {
+    const { cron, zone, everyMs, afterMs, catchUp, tenants } = options;
+    const data = btoa(Array.from(marshal(type, command), (b) => String.fromCharCode(b)).join(""));
+    const times = { cron, zone, every: seconds(everyMs), after: seconds(afterMs), catch_up: catchUp?.toUpperCase() };
+    this.definition.add("schedules", { name, id, tenants, command: this.definition.use(type), data, ...times });
+  }
+
+  /** Declares an external system. settings is the part of its definition that all clusters share. */
+  sink<Q extends object, R extends object>(name: string, request: Message<Q>, reply: Message<R>, settings?: object): Sink<S, Q, R> {
+    const d = this.definition;
+    return new Sink(d, name, request, reply, d.add("sinks", { name, settings: settingsText(settings), request: d.use(request), reply: d.use(reply) }));
+  }
+}
+
+/** A declared command. Clients send it with call. */
+export class Command<S, C extends object, R extends object> {
+  readonly kind: string;
+  readonly private: boolean;
+
+  constructor(private readonly definition: Definition, readonly message: Message<C>, readonly reply: Message<R>, private readonly entry: Entry) {
+    [this.kind, this.private] = [definition.name, entry.private === true];
+  }
+
+  /** Returns the deferred command that led to the message being handled, if its reply is still pending. */
+  pending(c: Context): Pending<C, R> | undefined {
+    return this.find(c, "pending")[0];
+  }
+
+  /** Returns the entity's deferred commands of this type, oldest first. */
+  allPending(c: Context): Pending<C, R>[] {
+    return this.find(c, "all_pending");
+  }
+
+  /** Declares the handler that runs when a deferred reply reaches its deadline. */
+  onDeadline(handler: Handler<S, Pending<C, R>>): void {
+    this.definition.handle(`deadline ${this.message.name}`, handler, (_, c) => this.pending(c) as Pending<C, R>);
+    this.entry.on_deadline = true;
+  }
+
+  private find({ turn }: Context, which: "pending" | "all_pending"): Pending<C, R>[] {
+    return turn.waiting(which).filter(({ command }) => command.type === this.message.name).map(({ name, command }) => {
+      const complete = (outcome: { reply: Uint8Array } | { reject: Reject["rejection"] }) => {
+        if (!turn.completed.has(name)) (turn.result.completions ??= []).push({ name, ...outcome });
+        turn.completed.add(name);
+      };
+      return {
+        command: unmarshal(this.message, command.data ?? EMPTY),
+        reply: (reply) => complete({ reply: marshal(this.reply, reply) }),
+        reject: ({ rejection }) => complete({ reject: rejection }),
+      };
+    });
+  }
+}
+
+/** An external system to which a kind sends requests Q, and which replies with R. */
+export class Sink<S, Q extends object, R extends object> {
+  constructor(
+    private readonly definition: Definition, readonly name: string, readonly request: Message<Q>, readonly reply: Message<R>, private readonly entry: Entry,
+  ) {}
+
+  /** Sends a request. Requests with the same id are sent in order. */
+  emit(c: Context, id: string, request: Partial<Q>, key?: string): void {
+    c.emit(this.name, id, this.request, request, key);
+  }
+
+  /** Declares the handler that gets one answer for each request. Without it, a declined request parks. */
+  onAnswer(handler: Handler<S, Answer<Q, R>>): void {
+    this.definition.handle(`answer ${this.name} ${this.request.name}`, handler, (data, c) => {
+      const { reply, declined, settled = false, id = "", status = 0, headers = {}, body = EMPTY } = c.turn.step.answer ?? {};
+      return { request: unmarshal(this.request, data), reply: unmarshal(this.reply, reply?.data ?? EMPTY), declined, settled, id, status, headers, body };
+    });
+    this.entry.answered = true;
+  }
+}

@@ -1,0 +1,97 @@
+/** The tasks and results of the worker protocol. Here payloads are bytes; worker.ts converts them to and from spans. */
+
+export interface Packed { type: string; data?: Uint8Array }
+export interface Address { kind: string; id: string }
+export interface Entry { table?: string; key?: Uint8Array; value?: Packed }
+export interface Page { table: string; from?: Uint8Array; to?: Uint8Array; entries?: Entry[] }
+export interface Waiting { name: string; command: Packed }
+export interface Rejection { code: number; reason: string; message: string; details: Record<string, string> }
+export interface Emission { to: Address; message: Packed; key?: string }
+
+/** The sender of a command: a client's token, a source or a timer. At most one field is set. */
+export interface Caller { client?: string; source?: string; timer?: string }
+
+export interface RawAnswer {
+  reply?: Packed;
+  declined?: string;
+  settled?: boolean;
+  id?: string;
+  status?: number;
+  headers?: Record<string, string>;
+  body?: Uint8Array;
+}
+
+export interface Step {
+  handler: string;
+  message: Packed;
+  caller?: Caller;
+  source?: Address;
+  due?: number;
+  pending?: Waiting[];
+  all_pending?: Waiting[];
+  answer?: RawAnswer;
+}
+
+export interface Task {
+  tenant?: string;
+  kind: string;
+  id: string;
+  time?: number;
+  exists?: boolean;
+  state?: Uint8Array;
+  pages?: Page[];
+  steps: Step[];
+}
+
+export interface Timer {
+  at?: number;
+  anchor?: number;
+  after?: number;
+  every?: number;
+  command?: Packed;
+  event?: Packed;
+  to?: Address;
+  cron?: string;
+  months?: number;
+  zone?: string;
+  catch_up?: string;
+}
+
+export interface Result {
+  reject?: Rejection;
+  invalid?: { field: string; problem: string }[];
+  not_yet?: { pause: number; reason: string; message: string };
+  ignore?: boolean;
+  error?: string;
+  need?: { table: string; from: Uint8Array } | { pending: true };
+  state?: Uint8Array;
+  reply?: Uint8Array;
+  delete?: boolean;
+  events?: Emission[];
+  timers?: { name: string; set?: Timer; move_to?: number }[];
+  entries?: Entry[];
+  journal?: { journal: string; event?: Packed }[];
+  reply_later?: number;
+  completions?: { name: string; reply?: Uint8Array; reject?: Rejection }[];
+  logs?: { level: string; message: string; attrs: Record<string, string> }[];
+}
+
+export const EMPTY = new Uint8Array();
+
+export function succeeded(r: Result): boolean {
+  return !(r.reject || r.invalid || r.not_yet || r.ignore || r.error || r.need);
+}
+
+/** Converts a time, or a duration in milliseconds. */
+export function micros(value: Date | number): number {
+  const result = Math.round(Number(value) * 1000);
+  if (!(Math.abs(result) < 2 ** 63)) throw new RangeError(`${String(value)} is not a valid time or duration`);
+  return result;
+}
+
+export function compare(a: Uint8Array, b: Uint8Array): number {
+  for (let i = 0; i < a.length && i < b.length; i++) {
+    if (a[i] !== b[i]) return (a[i] ?? 0) - (b[i] ?? 0);
+  }
+  return a.length - b.length;
+}

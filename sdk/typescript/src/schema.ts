@@ -1,0 +1,189 @@
+/** Declares protobuf messages. The TypeScript type of a message follows from its fields. */
+
+export type Scalar =
+  | "int32" | "sint32" | "sfixed32" | "uint32" | "fixed32"
+  | "int64" | "sint64" | "sfixed64" | "uint64" | "fixed64"
+  | "double" | "float" | "bool" | "string" | "bytes";
+
+/** The type of one value. Exact integers are bigints. */
+export type ValueType =
+  | { readonly name: Scalar | "timestamp"; readonly exact?: boolean }
+  | { readonly name: "enum"; readonly of: Enum<string> }
+  | { readonly name: "message"; readonly of: () => Message<object> };
+
+/** A field whose value has the type T. */
+export class Field<T> {
+  declare readonly value: T;
+
+  constructor(
+    readonly number: number,
+    readonly type: ValueType,
+    readonly shape: "plain" | "optional" | "repeated" | "map" = "plain",
+    readonly key?: ValueType,
+  ) {
+    if (!Number.isInteger(number) || number < 1 || number >= 2 ** 29 || (number >= 19000 && number <= 19999)) {
+      throw new RangeError(`${number} is not a protobuf field number: count from 1`);
+    }
+  }
+
+  /** Tells an absent value from zero. */
+  optional(): Field<T | undefined> {
+    return this.reshaped("optional");
+  }
+
+  repeated(): Field<NonNullable<T>[]> {
+    return this.reshaped("repeated");
+  }
+
+  /** Makes the field a map from strings to its values. */
+  byString(): Field<Map<string, NonNullable<T>>> {
+    return this.reshaped("map", { name: "string" });
+  }
+
+  /** Makes the field a map from integers to its values. */
+  byInt(): Field<Map<number, NonNullable<T>>> {
+    return this.reshaped("map", { name: "int64" });
+  }
+
+  private reshaped<U>(shape: Field<U>["shape"], key?: ValueType): Field<U> {
+    if (this.shape === "repeated" || this.shape === "map") {
+      throw new TypeError(`field ${this.number} is already a list or a map: wrap it in a message`);
+    }
+    return new Field(this.number, this.type, shape, key);
+  }
+}
+
+type Integer = Exclude<Scalar, "double" | "float" | "bool" | "string" | "bytes">;
+
+/** An integer that a number holds exactly. A value beyond 2⁵³ is an error; use bigint for those. */
+export const int = (number: number, name: Integer = "int64") => new Field<number>(number, { name });
+export const bigint = (number: number, name: Extract<Integer, `${string}64`> = "int64") => new Field<bigint>(number, { name, exact: true });
+export const float = (number: number, name: "double" | "float" = "double") => new Field<number>(number, { name });
+export const bool = (number: number) => new Field<boolean>(number, { name: "bool" });
+export const str = (number: number) => new Field<string>(number, { name: "string" });
+export const bytes = (number: number) => new Field<Uint8Array>(number, { name: "bytes" });
+/** A google.protobuf.Timestamp, to the millisecond. */
+export const time = (number: number) => new Field<Date | undefined>(number, { name: "timestamp" }, "optional");
+
+/** A nested message. Pass a function if the message is declared later, or contains itself. */
+export function nested<T extends object>(number: number, of: Message<T> | (() => Message<T>)): Field<T | undefined> {
+  return new Field(number, { name: "message", of: typeof of === "function" ? of : () => of }, "optional");
+}
+
+/** An enum. Its value is a member's name, or the number of a member that only a newer version declares. */
+export function choice<N extends string>(number: number, of: Enum<N>): Field<N | number> {
+  return new Field(number, { name: "enum", of });
+}
+
+function checkName(name: string, pattern = /^[A-Za-z_]\w*(\.[A-Za-z_]\w*)+$/): void {
+  if (!pattern.test(name) || name === "__proto__") throw new TypeError(`"${name}" is not a valid protobuf name`);
+}
+
+const SHORT_NAME = /^[A-Za-z_]\w*$/;
+
+export class Enum<N extends string> {
+  readonly names = new Map<number, N>();
+  readonly numbers: ReadonlyMap<string, number>;
+
+  constructor(readonly name: string, members: Record<N, number>) {
+    checkName(name);
+    this.numbers = new Map(Object.entries<number>(members));
+    for (const [member, number] of this.numbers) {
+      checkName(member, SHORT_NAME);
+      if (number !== (number | 0) || this.names.has(number)) throw new RangeError(`${name}.${member} needs a 32-bit number of its own`);
+      this.names.set(number, member as N);
+    }
+    if (!this.names.has(0)) throw new TypeError(`the enum ${name} needs a member with the value 0, which is the default`);
+  }
+}
+
+export type Fields<T> = { readonly [N in keyof T]: Field<T[N]> };
+
+/** The type of a message's values, as in Infer<typeof Deposit>. */
+export type Infer<M> = M extends Message<infer T> ? T : never;
+
+/** A message type with its full protobuf name, such as "bank.v1.Deposit". */
+export class Message<T extends object> {
+  declare readonly value: T;
+  /** The fields with their names, in the order of their numbers. */
+  readonly fields = new Map<number, readonly [string, Field<unknown>]>();
+  readonly names: ReadonlySet<string>;
+
+  constructor(readonly name: string, fields: Fields<T>) {
+    checkName(name);
+    this.names = new Set(Object.keys(fields));
+    for (const entry of Object.entries<Field<unknown>>(fields).sort((a, b) => a[1].number - b[1].number)) {
+      const [own, { number }] = entry;
+      checkName(own, SHORT_NAME);
+      if (this.fields.has(number)) throw new TypeError(`${name}.${own}: its number ${number} also belongs to ${this.fields.get(number)?.[0]}`);
+      this.fields.set(number, entry);
+    }
+  }
+
+  /** Returns a value in which the fields that are not given are empty. */
+  create(given: Partial<T> = {}): T {
+    const value: Record<string, unknown> = { ...given };
+    for (const [name, { shape, type }] of this.fields.values()) {
+      if (Object.prototype.hasOwnProperty.call(value, name) && value[name] !== undefined) continue;
+      value[name] = shape === "plain" ? zero(type) : shape === "repeated" ? [] : shape === "map" ? new Map() : undefined;
+    }
+    return value as T;
+  }
+}
+
+export function zero(type: ValueType): unknown {
+  switch (type.name) {
+    case "message": return type.of().create();
+    case "enum": return type.of.names.get(0);
+    case "timestamp": return new Date(0);
+    case "string": return "";
+    case "bytes": return new Uint8Array();
+    case "bool": return false;
+    default: return type.exact ? BigInt(0) : 0;
+  }
+}
+
+const TIMESTAMP = "google.protobuf.Timestamp";
+const SINK_FILE = "writ/sink/v1/sink.proto";
+
+function fileOf(name: string): string {
+  if (name.startsWith("google.protobuf.")) return `${name.toLowerCase().split(".").join("/")}.proto`;
+  return name.startsWith("writ.sink.v1.") ? SINK_FILE : `${name.split(".").slice(0, -1).join("/")}/app.proto`;
+}
+
+/** Returns the .proto files, by path, that declare the messages and all that their fields refer to. */
+export function protoFiles(roots: Iterable<Message<object>>): Record<string, string> {
+  const types = new Map<string, Message<object> | Enum<string>>();
+  const waiting: (Message<object> | Enum<string>)[] = [...roots];
+  for (const next of waiting) {
+    if (types.get(next.name) === next) continue;
+    if (types.has(next.name)) throw new TypeError(`two declarations are named ${next.name}: rename one of them`);
+    types.set(next.name, next);
+    for (const [, { type }] of next instanceof Message ? next.fields.values() : []) {
+      if ("of" in type) waiting.push(type.name === "enum" ? type.of : type.of());
+    }
+  }
+  const files = new Map<string, { home: string; imports: Set<string>; body: string }>();
+  for (const [name, type] of [...types].sort((a, b) => (a[0] < b[0] ? -1 : 1))) {
+    if (!fileOf(name).endsWith("/app.proto")) continue; // the node has these files
+    const dot = name.lastIndexOf(".");
+    const file = files.get(fileOf(name)) ?? { home: name.slice(0, dot), imports: new Set<string>(), body: "" };
+    files.set(fileOf(name), file);
+    const lines = type instanceof Enum
+      ? [...type.names].sort(([a], [b]) => Number(a !== 0) - Number(b !== 0) || a - b).map(([number, member]) => `${member} = ${number}`)
+      : [...type.fields].map(([number, [own, field]]) => `${typeText(field, file.imports)} ${own} = ${number}`);
+    file.body += `\n${type instanceof Enum ? "enum" : "message"} ${name.slice(dot + 1)} {\n${lines.map((l) => `  ${l};\n`).join("")}}\n`;
+  }
+  return Object.fromEntries([...files].map(([path, { home, imports, body }]) => {
+    const lines = [...imports].filter((other) => other !== path).sort().map((other) => `import "${other}";\n`);
+    return [path, `syntax = "proto3";\n\npackage ${home};\n${lines.join("")}${body}`];
+  }));
+}
+
+function typeText({ type, shape, key }: Field<unknown>, imports: Set<string>): string {
+  const target = type.name === "enum" ? type.of.name : type.name === "message" ? type.of().name : type.name === "timestamp" ? TIMESTAMP : "";
+  if (target) imports.add(fileOf(target));
+  const text = target ? `.${target}` : type.name;
+  if (key) return `map<${key.name}, ${text}>`;
+  return shape === "repeated" || (shape === "optional" && (!target || type.name === "enum")) ? `${shape} ${text}` : text;
+}

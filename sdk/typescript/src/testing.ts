@@ -1,0 +1,211 @@
+/** Runs an app's handlers in memory and in virtual time, without a node. */
+import type { App } from "./app.js";
+import { Changes } from "./changes.js";
+import { unmarshal } from "./codec.js";
+import { Journal, Reject, pack } from "./context.js";
+import { NotExecutedError, OutcomeUnknownError, RejectedError } from "./errors.js";
+import type { Command, Kind, Query, Sink } from "./kind.js";
+import { Address, EMPTY, Emission, Packed, RawAnswer, Rejection, Result, Step, Timer, compare, micros, succeeded } from "./protocol.js";
+import type { Message } from "./schema.js";
+
+const MAX_MESSAGES = 100_000;
+
+/** cause names the command that led to the message. */
+interface Delivery { to: Address; step: Step; cause: string }
+type Outcome = Uint8Array | Rejection | OutcomeUnknownError;
+
+class Entity {
+  state?: Uint8Array;
+  readonly tables = new Changes();
+  readonly journals = new Map<string, Packed[]>();
+  readonly timers = new Map<string, { due: number; timer: Timer; cause: string }>();
+  readonly pending = new Map<string, { due: number; command: Packed; fallback?: Uint8Array }>();
+
+  constructor(readonly address: Address) {}
+}
+
+/**
+ * Runs every handler twice, and fails if the results differ, which exposes side effects and clocks. It does not run
+ * schedules, calendar timers, sources, indexes or expiry, and checks no limits.
+ */
+export class World {
+  private now: number;
+  private readonly entities = new Map<string, Entity>();
+  private readonly queue: Delivery[] = [];
+  private readonly commands = new Map<string, Uint8Array>();
+  private readonly outcomes = new Map<string, Outcome>();
+  private readonly sinks = new Map<string, (data: Uint8Array) => RawAnswer>();
+  private readonly emitted: Emission[] = [];
+
+  constructor(private readonly app: App, now = new Date("2030-01-01T00:00:00Z")) {
+    app.manifest();
+    this.now = micros(now);
+  }
+
+  /** Sends a command, and throws what Client.call would. For a deferred reply, it lets time pass. */
+  call<S, C extends object, R extends object>(command: Command<S, C, R>, id: string, fields: Partial<C>, options: { key?: string } = {}): R {
+    const message = pack(command.message, fields), data = message.data ?? EMPTY;
+    const name = JSON.stringify([command.kind, id, message.type, options.key ?? this.commands.size]);
+    if (command.private) throw new NotExecutedError({ reason: "DENIED", detail: `${message.type} is private` });
+    if (compare(this.commands.get(name) ?? data, data) !== 0) throw new NotExecutedError({ reason: "KEY_REUSED", detail: "the key was used with other fields" });
+    if (!this.commands.has(name)) {
+      const result = answered(this.run({ to: { kind: command.kind, id }, step: { handler: "command", message, caller: { client: "anybody" } }, cause: name }));
+      this.commands.set(name, data);
+      if (result.reply_later === undefined) this.outcomes.set(name, result.reject ?? result.reply ?? EMPTY);
+    }
+    if (!this.outcomes.has(name)) this.quiesce();
+    while (!this.outcomes.has(name)) this.fire(Infinity);
+    return replyOf(command.reply, this.outcomes.get(name));
+  }
+
+  ask<Q extends object, R extends object>(query: Query<Q, R>, id: string, fields: Partial<Q>): R {
+    const result = answered(this.run({ to: { kind: query.kind, id }, step: { handler: "query", message: pack(query.query, fields) }, cause: "" }));
+    return replyOf(query.reply, result.reject ?? result.reply);
+  }
+
+  get<S extends object>(kind: Kind<S>, id: string): S {
+    return unmarshal(kind.state, this.entity({ kind: kind.name, id }).state ?? EMPTY);
+  }
+
+  journal<S extends object, E extends object>(kind: Kind<S>, id: string, journal: Journal<E>): E[] {
+    return (this.entity({ kind: kind.name, id }).journals.get(journal.name) ?? []).map(({ data = EMPTY }) => unmarshal(journal.event, data));
+  }
+
+  /** Returns the events of one type that were delivered to a sink, or to a kind outside the app. */
+  sent<E extends object>(to: string, type: Message<E>): E[] {
+    return this.emitted.filter((e) => e.to.kind === to && e.message.type === type.name).map((e) => unmarshal(type, e.message.data ?? EMPTY));
+  }
+
+  /** Plays the external system behind a sink. The receiver declines a request by throwing Reject. */
+  answer<S, Q extends object, R extends object>(sink: Sink<S, Q, R>, receiver: (request: Q) => Partial<R>): void {
+    this.sinks.set(`answer ${sink.name} ${sink.request.name}`, (data) => {
+      try {
+        return { status: 200, reply: pack(sink.reply, receiver(unmarshal(sink.request, data))) };
+      } catch (error) {
+        if (error instanceof Reject) return { status: 402, declined: error.rejection.reason };
+        throw error;
+      }
+    });
+  }
+
+  /** Delivers all events, and those that they cause. */
+  quiesce(): void {
+    for (let count = 0, next = this.queue.shift(); next; next = this.queue.shift()) {
+      if (++count > MAX_MESSAGES) throw new Error("the entities never stop sending events");
+      const result = this.run(next);
+      if (!(succeeded(result) || result.ignore || (result.reject && next.step.handler === "command"))) {
+        throw new Error(`${next.to.kind}/${next.to.id} refused ${next.step.message.type}: ${JSON.stringify(result)}`);
+      }
+    }
+  }
+
+  /** Lets time pass, and fires the timers and deadlines that become due. */
+  advance(ms: number): void {
+    const end = this.now + micros(ms);
+    this.quiesce();
+    while (this.fire(end));
+    this.now = end;
+  }
+
+  private entity(address: Address): Entity {
+    const key = JSON.stringify([address.kind, address.id]);
+    const entity = this.entities.get(key) ?? new Entity(address);
+    this.entities.set(key, entity);
+    return entity;
+  }
+
+  private handles(kind: string, handler: string): boolean {
+    return this.app.definitions.get(kind)?.handlers.has(handler) === true;
+  }
+
+  private fire(end: number): boolean {
+    const times = [...this.entities.values()].flatMap((entity) => [...entity.timers, ...entity.pending].map(([name, what]) => ({ entity, name, what })));
+    const [first] = times.sort((a, b) => a.what.due - b.what.due);
+    if (!first || first.what.due > end) return false;
+    const { entity, name, what, what: { due } } = first, to = entity.address;
+    this.now = Math.max(this.now, due);
+    if ("command" in what) {
+      if (this.handles(to.kind, `deadline ${what.command.type}`)) this.queue.push({ to, step: { handler: "deadline", message: what.command, due }, cause: name });
+      this.quiesce();
+      this.giveUp(entity, name, "REPLY_TIMEOUT");
+    } else {
+      const { timer, cause } = what;
+      entity.timers.delete(name);
+      if (timer.every) entity.timers.set(name, { due: due + timer.every, timer, cause: "" });
+      if (timer.to && timer.event) this.emit(to, cause, { to: timer.to, message: timer.event });
+      if (timer.command) this.queue.push({ to, step: { handler: "command", message: timer.command, caller: { timer: name }, due }, cause });
+    }
+    this.quiesce();
+    return true;
+  }
+
+  private giveUp(entity: Entity, name: string, reason: string): void {
+    const pending = entity.pending.get(name);
+    if (pending) this.outcomes.set(name, pending.fallback ?? new OutcomeUnknownError({ reason, detail: "the reply was not completed" }));
+    entity.pending.delete(name);
+  }
+
+  private run(delivery: Delivery): Result {
+    const { to, step, cause } = delivery, entity = this.entity(to);
+    step.all_pending = [...entity.pending].map(([name, { command }]) => ({ name, command }));
+    step.pending = step.all_pending.filter(({ name }) => name === cause);
+    const pages = [...(this.app.definitions.get(to.kind)?.tables.keys() ?? [])].map((table) => ({ table, entries: entity.tables.of(table).filter((e) => e.value) }));
+    const task = { tenant: "default", ...to, time: this.now, exists: entity.state !== undefined, state: entity.state, pages, steps: [step] };
+    const [result = {}] = this.app.runTask(task), [again] = this.app.runTask(task);
+    if (result.error || result.need) throw new Error(`the handler of ${step.message.type} failed: ${result.error ?? "it uses a foreign table"}`);
+    if (JSON.stringify(result) !== JSON.stringify(again)) throw new Error(`the handler of ${step.message.type} depends on more than its arguments`);
+    if (succeeded(result) && step.handler !== "query") this.commit(delivery, entity, result);
+    return result;
+  }
+
+  private commit({ to, step, cause }: Delivery, entity: Entity, result: Result): void {
+    entity.state = result.state ?? entity.state ?? EMPTY;
+    for (const { table = "", key = EMPTY, value } of result.entries ?? []) entity.tables.add({ table, key, value });
+    for (const { journal, event } of result.journal ?? []) {
+      const events = entity.journals.get(journal) ?? [];
+      if (event) events.push(event);
+      entity.journals.set(journal, event ? events : []);
+    }
+    for (const { name, set, move_to } of result.timers ?? []) {
+      const old = entity.timers.get(name);
+      entity.timers.delete(name);
+      if (set && !set.cron && !set.months) entity.timers.set(name, { due: set.at ?? this.now + (set.after ?? 0), timer: set, cause });
+      if (old && move_to !== undefined) entity.timers.set(name, { ...old, due: move_to });
+    }
+    for (const { name, reply, reject } of result.completions ?? []) {
+      entity.pending.delete(name);
+      this.outcomes.set(name, reject ?? reply ?? EMPTY);
+    }
+    if (result.reply_later !== undefined) entity.pending.set(cause, { due: this.now + result.reply_later, command: step.message, fallback: result.reply });
+    for (const emission of result.events ?? []) this.emit(to, cause, emission);
+    if (result.delete) {
+      for (const name of entity.pending.keys()) this.giveUp(entity, name, "REPLY_ABANDONED");
+      this.entities.delete(JSON.stringify([to.kind, to.id]));
+    }
+  }
+
+  private emit(from: Address, cause: string, emission: Emission): void {
+    const { to, message } = emission;
+    if (this.app.definitions.has(to.kind)) {
+      this.queue.push({ to, step: { handler: "event", message, source: from }, cause });
+      return;
+    }
+    this.emitted.push(emission);
+    const key = `answer ${to.kind} ${message.type}`, respond = this.sinks.get(key);
+    if (respond && this.handles(from.kind, key)) this.queue.push({ to: from, step: { handler: "answer", message, source: to, answer: respond(message.data ?? EMPTY) }, cause });
+  }
+}
+
+function answered(result: Result): Result {
+  const { invalid, not_yet: later } = result;
+  if (invalid) throw new NotExecutedError({ reason: "INVALID", detail: invalid.map(({ field, problem }) => `${field} ${problem}`).join("; ") });
+  if (later) throw new NotExecutedError({ reason: "NOT_YET", detail: later.message, metadata: { waits_for: later.reason } });
+  if (result.ignore) throw new Error("only the handler of an event can throw Ignore");
+  return result;
+}
+
+function replyOf<R extends object>(type: Message<R>, outcome: Outcome = EMPTY): R {
+  if (outcome instanceof Uint8Array) return unmarshal(type, outcome);
+  if (outcome instanceof OutcomeUnknownError) throw outcome;
+  throw new RejectedError({ reason: outcome.reason, detail: outcome.message, metadata: outcome.details }, false, 0);
+}

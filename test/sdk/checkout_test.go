@@ -1,0 +1,152 @@
+package sdk
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"writ/actors/entity"
+	"writ/cmd/node/node"
+	"writ/cmd/node/nodetest"
+	adminclient "writ/internal/admin/client"
+	"writ/internal/apps"
+	"writ/internal/apps/manifest"
+	"writ/internal/util/wait"
+	nodev1 "writ/proto/writ/node/v1"
+	"writ/test/conformance"
+)
+
+// processor moves money once per idempotency key, and loses its first response to each request.
+type processor struct {
+	mu       sync.Mutex
+	keys     map[string]bool
+	payments map[string]int // by order and direction
+	moved    chan struct{}
+}
+
+func (p *processor) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	var payment struct {
+		Order  string
+		Refund bool
+	}
+	if err := json.NewDecoder(r.Body).Decode(&payment); err != nil {
+		panic(http.ErrAbortHandler)
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if key := r.Header.Get("Idempotency-Key"); !p.keys[key] {
+		p.keys[key] = true
+		p.payments[fmt.Sprint(payment.Order, " refund=", payment.Refund)]++
+		p.moved <- struct{}{}
+		panic(http.ErrAbortHandler)
+	}
+	_, _ = io.WriteString(w, `{"status": "succeeded"}`)
+}
+
+// checkout runs the shop of examples/checkout, and kills the worker and a node while cards are being charged.
+func checkout(t *testing.T, program, script string) {
+	t.Helper()
+	const orders, inStock = 12, 8
+	cluster := nodetest.Start(t, 3, func() []entity.Definer { return nil }, func(c *node.Config) { c.Web.API = "on" })
+	url := "http://" + cluster.Addresses("n1").HTTP
+	deploy(t, adminclient.Config{Addresses: []string{cluster.Addresses("n1").GRPC}}, conformance.Command(program, script).Manifest(t))
+	cards := &processor{keys: map[string]bool{}, payments: map[string]int{}, moved: make(chan struct{}, 1000)}
+	server := httptest.NewServer(cards)
+	defer server.Close()
+	cluster.DefineSinks(fmt.Sprintf(`{"payments": {"http": {"url": %q}}}`, server.URL))
+	start := func() (kill func()) {
+		cmd := exec.CommandContext(t.Context(), program, script)
+		cmd.Env, cmd.Stderr = append(os.Environ(), "WRIT_URL="+url), t.Output()
+		if err := cmd.Start(); err != nil {
+			t.Fatal(err)
+		}
+		return func() { _, _ = cmd.Process.Kill(), cmd.Wait() }
+	}
+	kill := start()
+	defer func() { kill() }()
+	// until repeats a request, always with the same key, until its response has one of the texts.
+	until := func(method, path, body string, texts ...string) (found string) {
+		for end := time.Now().Add(2 * time.Minute); time.Now().Before(end); <-time.After(100 * time.Millisecond) {
+			req, _ := http.NewRequestWithContext(t.Context(), method, url+"/v1/"+path, strings.NewReader(body))
+			req.Header.Set("Idempotency-Key", "k")
+			if res, err := http.DefaultClient.Do(req); err == nil {
+				answer, _ := io.ReadAll(res.Body)
+				_, found = res.Body.Close(), string(answer)
+				for _, text := range texts {
+					if strings.Contains(found, text) {
+						return text
+					}
+				}
+			}
+		}
+		t.Errorf("%s: %s", path, found)
+		return ""
+	}
+	until("POST", "stock/teapot/Restock", fmt.Sprintf(`{"count": %d}`, inStock), `"yes"`)
+
+	var customers sync.WaitGroup
+	defer customers.Wait()
+	for n := range orders {
+		customers.Go(func() {
+			until("POST", fmt.Sprintf("order/%d/Place", n), `{"item": "teapot", "amount_minor": 2500}`, `"yes"`)
+		})
+	}
+	for _, victim := range []string{"n2", "n3"} {
+		select {
+		case <-cards.moved:
+		case <-time.After(time.Minute):
+			t.Fatal("no card was charged")
+		}
+		kill()
+		cluster.Kill(victim)
+		kill = start()
+		cluster.Restart(victim)
+	}
+	want := map[string]int{}
+	for n := range orders {
+		want[fmt.Sprint(n, " refund=false")] = 1
+		if until("GET", fmt.Sprint("order/", n), "", "CONFIRMED", "REFUNDED") == "REFUNDED" {
+			want[fmt.Sprint(n, " refund=true")] = 1
+		}
+	}
+	cluster.Audit()
+	cards.mu.Lock()
+	defer cards.mu.Unlock()
+	if len(want) != 2*orders-inStock || !maps.Equal(cards.payments, want) {
+		t.Errorf("the processor has %v, and the orders have %v", cards.payments, want)
+	}
+}
+
+func deploy(t *testing.T, to adminclient.Config, line []byte) {
+	t.Helper()
+	app, err := manifest.Parse(line)
+	if err != nil {
+		t.Fatal(err)
+	}
+	version, err := apps.Stored(app)
+	if err != nil {
+		t.Fatal(err)
+	}
+	admin := adminclient.NewCluster(to)
+	defer admin.Close()
+	wait.For(t, func(ctx context.Context) (*nodev1.DeployResponse, error) { // it is refused during an election
+		res, err := admin.Admin().Deploy(ctx, &nodev1.DeployRequest{App: app.Name, Change: &nodev1.DeployRequest_Version{Version: version}})
+		if status.Code(err) == codes.InvalidArgument {
+			err = &wait.FinalError{Err: err}
+		}
+		return res, err
+	})
+}

@@ -1,0 +1,98 @@
+// The application of test/conformance.
+import { App, Ignore, Invalid, NotYet, Reject, Source, bigint, bool, int, nested, str } from "writ";
+
+const app = new App("writ.conformance.v1");
+const Box = app.message("Box", { total: bigint(1), label: str(2), notes: str(3).repeated() });
+const Added = app.message("Added", { n: bigint(1) });
+const Item = app.message("Item", { key: str(1), n: int(2) });
+const Total = app.message("Total", { count: int(1), sum: int(2) });
+const Ring = app.message("Ring", {});
+const Echo = app.message("Echo", {});
+const Charge = app.message("Charge", { n: int(1) });
+
+const box = app.kind("box", Box);
+const items = box.table("items", Item);
+const history = box.journal("history", Added);
+box.index("label");
+const processor = box.sink("processor", Charge, app.message("Receipt", { id: str(1) }), { http: { key_window: "24h", declined: [402] } });
+const hooks = new Source("hooks", { webhook: { retry_horizon: "1h" } });
+
+// command declares a command that replies with the state.
+const command = (message, handler, options) => box.command(message, Box, (c, b, cmd) => (handler(c, b, cmd), b), options);
+
+command(app.message("Add", { n: bigint(1), forward_to: str(2) }), (c, b, { n, forward_to }) => {
+  b.total += n;
+  if (n < 0n) throw new Invalid("n", "must not be negative");
+  if (n === 0n || n === 13n) throw new Reject("UNLUCKY", "not this number", { code: "OUT_OF_RANGE", details: { box: c.id } });
+  history.append(c, { n });
+  if (forward_to) c.emit(box, forward_to, Added, { n });
+  if (c.caller.source) b.notes.push(`source ${c.caller.source}`);
+  c.log("added", { n }, "debug");
+}, { routes: [hooks.route("added", { id: "/box", fields: "/data" })] });
+
+box.event(Added, (c, b, { n }) => {
+  if (!c.exists) throw new Ignore();
+  b.total += n;
+  b.label = `from ${c.source.kind}/${c.source.id}`;
+});
+
+command(app.message("Label", { label: str(1) }), (c, b, { label }) => (b.label = label));
+
+box.command(app.message("Put", { items: nested(1, Item).repeated() }), Total, (c, b, cmd) => {
+  const total = Total.create();
+  for (const item of cmd.items) {
+    const old = items.get(c, item.key);
+    if (old) [total.count, item.n] = [total.count + 1, item.n + old.n];
+    total.sum += item.n;
+    if (item.n) items.put(c, item.key, item);
+    else items.delete(c, item.key);
+  }
+  return total;
+});
+
+box.query(app.message("Sum", { start: str(1), end: str(2) }), Total, (c, b, { start, end }) => {
+  const found = [...items.range(c, start, end)];
+  return { count: found.length, sum: found.reduce((sum, [, { n }]) => sum + n, 0) };
+});
+
+command(app.message("Remind", { name: str(1), after_ms: int(2) }), (c, b, { name, after_ms }) => {
+  if (after_ms) c.setTimer(name, Ring, {}, { afterMs: after_ms });
+  else c.cancelTimer(name);
+});
+
+command(Ring, (c, b) => c.due <= c.time && b.notes.push(`timer ${c.caller.timer}`), { private: true });
+
+const wait = box.command(app.message("Wait", { within_ms: int(1), echo: bool(2) }), Box, (c, b, cmd) => {
+  b.notes.push("waiting");
+  if (cmd.echo) c.emit(box, c.id, Echo, {});
+  return c.replyLater(cmd.within_ms);
+});
+
+wait.onDeadline((c, b, pending) => {
+  b.notes.push(`deadline ${pending.command.within_ms}`);
+  pending.reject(new Reject("LATE", "nobody came"));
+});
+
+box.event(Echo, (c) => wait.pending(c) && wait.pending(c).reply({ label: "echo" }));
+
+command(app.message("Release", {}), (c, b) => {
+  for (const pending of wait.allPending(c)) {
+    b.total++;
+    pending.reply({ label: "released", total: BigInt(pending.command.within_ms) });
+  }
+});
+
+command(Charge, (c, b, cmd) => processor.emit(c, c.id, cmd, `charge-${cmd.n}`));
+
+processor.onAnswer((c, b, a) => b.notes.push(a.declined ? `declined ${a.request.n} ${a.status}` : `paid ${a.request.n} ${a.reply.id}`));
+
+command(app.message("Misbehave", { how: str(1) }), (c, b, { how }) => {
+  b.total++;
+  if (how === "not_yet") throw new NotYet(60000, "CLOSED", "come back later");
+  if (how !== "stray") throw new Error("on purpose");
+  c.emit("stranger", "1", Added, { n: 1n });
+});
+
+command(app.message("Remove", {}), (c) => c.delete());
+
+app.run();

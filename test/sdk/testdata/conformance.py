@@ -1,0 +1,238 @@
+"""The application of test/conformance."""
+
+from dataclasses import dataclass, field
+from datetime import timedelta
+from typing import Annotated
+
+import writ
+from writ import Context
+
+
+@dataclass
+class Box:
+    total: Annotated[int, 1] = 0
+    label: Annotated[str, 2] = ""
+    notes: Annotated[list[str], 3] = field(default_factory=list)
+
+
+@dataclass
+class Add:
+    n: Annotated[int, 1]
+    forward_to: Annotated[str, 2]
+
+
+@dataclass
+class Added:
+    n: Annotated[int, 1]
+
+
+@dataclass
+class Label:
+    label: Annotated[str, 1]
+
+
+@dataclass
+class Item:
+    key: Annotated[str, 1]
+    n: Annotated[int, 2]
+
+
+@dataclass
+class Put:
+    items: Annotated[list[Item], 1]
+
+
+@dataclass
+class Sum:
+    start: Annotated[str, 1]
+    end: Annotated[str, 2]
+
+
+@dataclass
+class Total:
+    count: Annotated[int, 1]
+    sum: Annotated[int, 2]
+
+
+@dataclass
+class Remind:
+    name: Annotated[str, 1]
+    after_ms: Annotated[int, 2]
+
+
+@dataclass
+class Ring:
+    pass
+
+
+@dataclass
+class Wait:
+    within_ms: Annotated[int, 1]
+    echo: Annotated[bool, 2]
+
+
+@dataclass
+class Echo:
+    pass
+
+
+@dataclass
+class Release:
+    pass
+
+
+@dataclass
+class Charge:
+    n: Annotated[int, 1]
+
+
+@dataclass
+class Receipt:
+    id: Annotated[str, 1]
+
+
+@dataclass
+class Misbehave:
+    how: Annotated[str, 1]
+
+
+@dataclass
+class Remove:
+    pass
+
+
+app = writ.App("writ.conformance.v1")
+box = app.kind("box", Box)
+items = box.table("items", Item)
+history = box.journal("history", Added)
+box.index("label")
+processor = box.sink("processor", Charge, Receipt, {"http": {"key_window": "24h", "declined": [402]}})
+hooks = writ.Source("hooks", {"webhook": {"retry_horizon": "1h"}})
+
+
+@box.command_with(routes=[hooks.route("added", {"id": "/box", "fields": "/data"})])
+def add(c: Context, b: Box, cmd: Add) -> Box:
+    b.total += cmd.n
+    if cmd.n < 0:
+        raise writ.Invalid("n", "must not be negative")
+    if cmd.n in (0, 13):
+        raise writ.Reject("UNLUCKY", "not this number", code=writ.Code.OUT_OF_RANGE, details={"box": c.id})
+    history.append(c, Added(cmd.n))
+    if cmd.forward_to:
+        c.emit(box, cmd.forward_to, Added(cmd.n))
+    if c.caller.source:
+        b.notes.append(f"source {c.caller.source}")
+    c.log("added", "debug", n=cmd.n)
+    return b
+
+
+@box.event
+def added(c: Context, b: Box, event: Added) -> None:
+    if not c.exists:
+        raise writ.Ignore
+    b.total += event.n
+    b.label = f"from {c.source.kind}/{c.source.id}"
+
+
+@box.command
+def label(c: Context, b: Box, cmd: Label) -> Box:
+    b.label = cmd.label
+    return b
+
+
+@box.command
+def put(c: Context, b: Box, cmd: Put) -> Total:
+    total = Total(0, 0)
+    for item in cmd.items:
+        if old := items.get(c, item.key):
+            total.count += 1
+            item.n += old.n
+        total.sum += item.n
+        if item.n:
+            items.put(c, item.key, item)
+        else:
+            items.delete(c, item.key)
+    return total
+
+
+@box.query
+def summed(c: Context, b: Box, query: Sum) -> Total:
+    found = [item.n for _, item in items.range(c, query.start, query.end)]
+    return Total(len(found), sum(found))
+
+
+@box.command
+def remind(c: Context, b: Box, cmd: Remind) -> Box:
+    if cmd.after_ms:
+        c.set_timer(cmd.name, Ring(), after=timedelta(milliseconds=cmd.after_ms))
+    else:
+        c.cancel_timer(cmd.name)
+    return b
+
+
+@box.command_with(private=True)
+def ring(c: Context, b: Box, cmd: Ring) -> Box:
+    if c.due and c.due <= c.time:
+        b.notes.append(f"timer {c.caller.timer}")
+    return b
+
+
+@box.command
+def wait(c: Context, b: Box, cmd: Wait) -> Box | None:
+    b.notes.append("waiting")
+    if cmd.echo:
+        c.emit(box, c.id, Echo())
+    c.reply_later(timedelta(milliseconds=cmd.within_ms))
+    return None
+
+
+@wait.on_deadline
+def late(c: Context, b: Box, pending: writ.Pending[Wait, Box]) -> None:
+    b.notes.append(f"deadline {pending.command.within_ms}")
+    pending.reject(writ.Reject("LATE", "nobody came"))
+
+
+@box.event
+def echo(c: Context, b: Box, event: Echo) -> None:
+    if pending := wait.pending(c):
+        pending.reply(Box(label="echo"))
+
+
+@box.command
+def release(c: Context, b: Box, cmd: Release) -> Box:
+    for pending in wait.all_pending(c):
+        b.total += 1
+        pending.reply(Box(pending.command.within_ms, "released"))
+    return b
+
+
+@box.command
+def charge(c: Context, b: Box, cmd: Charge) -> Box:
+    processor.emit(c, c.id, cmd, key=f"charge-{cmd.n}")
+    return b
+
+
+@processor.on_answer
+def answered(c: Context, b: Box, a: writ.Answer[Charge, Receipt]) -> None:
+    b.notes.append(f"declined {a.request.n} {a.status}" if a.declined else f"paid {a.request.n} {a.reply.id}")
+
+
+@box.command
+def misbehave(c: Context, b: Box, cmd: Misbehave) -> Box:
+    b.total += 1
+    if cmd.how == "not_yet":
+        raise writ.NotYet(timedelta(minutes=1), "CLOSED", "come back later")
+    if cmd.how != "stray":
+        raise RuntimeError("on purpose")
+    c.emit("stranger", "1", Added(1))
+    return b
+
+
+@box.command
+def remove(c: Context, b: Box, cmd: Remove) -> Box:
+    c.delete()
+    return b
+
+
+if __name__ == "__main__":
+    app.run()

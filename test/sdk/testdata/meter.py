@@ -1,0 +1,111 @@
+"""A worker with a schedule and a handler that never returns. With the argument "client", it calls that worker."""
+
+import asyncio
+import enum
+import os
+import ssl
+import sys
+import time
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import datetime, timedelta, timezone
+from typing import Annotated
+
+import writ
+
+
+class Unit(enum.IntEnum):
+    NONE = 0
+    WATT = 1
+
+
+@dataclass
+class Reading:
+    large_number: Annotated[int, 1]
+    unit: Annotated[Unit, 2]
+    raw: Annotated[bytes, 3]
+    at: Annotated[datetime | None, 4]
+    parts: Annotated[dict[str, int], 5]
+    limit: Annotated[int | None, 6]
+
+
+@dataclass
+class Meter:
+    last: Annotated[Reading | None, 1]
+    ticked: Annotated[str, 2]
+
+
+@dataclass
+class Tick:
+    text: Annotated[str, 1]
+
+
+@dataclass
+class Last:
+    pass
+
+
+@dataclass
+class Spin:
+    pass
+
+
+app = writ.App("meter.v1")
+meter = app.kind("meter", Meter)
+meter.schedule("clock", "often", Tick("tick"), every=timedelta(seconds=1), tenants=["shop é"])
+meter.schedule("clock", "yearly", Tick("tick"), cron="0 3 1 1 *", zone="Europe/Berlin", catch_up="skip")
+
+
+@meter.command
+def record(c: writ.Context, s: Meter, cmd: Reading) -> Meter:
+    s.last = cmd
+    return s
+
+
+@meter.query
+def last(c: writ.Context, s: Meter, query: Last) -> Reading:
+    return s.last
+
+
+@meter.command_with(private=True)
+def tick(c: writ.Context, s: Meter, cmd: Tick) -> writ.Empty:
+    s.ticked = f"{cmd.text} {c.caller.timer}"
+    return writ.Empty()
+
+
+@meter.command
+def spin(c: writ.Context, s: Meter, cmd: Spin) -> writ.Empty:
+    while True:
+        time.sleep(1)
+
+
+def equal(got, want):
+    assert got == want, f"got {got}, want {want}"
+
+
+async def check():
+    nodes, tls = [os.environ["WRIT_URL"]], ssl.create_default_context(cafile=os.environ["WRIT_CA"])
+    full = Reading(2**62 + 1, Unit.WATT, b"\xff\xfe", datetime(2030, 1, 2, tzinfo=timezone.utc), {"a": -1}, 0)
+    empty = Reading(0, Unit.NONE, b"", None, {}, None)
+    async with writ.AsyncClient(nodes, token=os.environ["WRIT_TOKEN"], tls=tls) as client:
+        for reading in (full, empty):
+            equal(await client.call(record, "async", reading), Meter(reading, ""))
+            equal(await client.ask(last, "async", Last()), reading)
+            equal(await client.get(meter, "async"), Meter(reading, ""))
+    with writ.Client(nodes, token=os.environ["WRIT_TOKEN"], tls=tls) as client:
+        equal(client.get(meter, "sync"), Meter(None, ""))
+        equal(client.call(record, "sync", full), Meter(full, ""))
+        equal(client.ask(last, "sync", Last()), full)
+        version = 0
+        while not client.get(meter, "clock").ticked:  # storing a schedule makes a version too
+            version += 1
+            client.read("meter", "clock", min_version=version)
+        equal(client.get(meter, "clock"), Meter(None, "tick writ.schedule/often"))
+        with suppress(writ.WritError):
+            client.call(spin, "stuck", Spin(), timeout=3)
+
+
+if sys.argv[1:] == ["client"]:
+    asyncio.run(check())
+else:
+    app.run()

@@ -1,0 +1,141 @@
+package sdk
+
+import (
+	"encoding/hex"
+	"math"
+	"math/rand/v2"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"writ/internal/apps/manifest"
+	"writ/test/conformance"
+)
+
+func TestWorkers(t *testing.T) {
+	if testing.Short() {
+		t.Skip("SKIP: slow, and needs Python and Node.js")
+	}
+	dir := install(t)
+	if out, err := exec.CommandContext(t.Context(), "bash", "-euc", `
+		cp ../../examples/checkout/*/shop.* "$0"
+		cd "$0"
+		mv shop.ts shop.mts
+		tsc --strict --target es2020 --module node16 --skipLibCheck shop.mts
+		./python offline_test.py
+		node offline_test.mjs`, dir).CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	for language, run := range map[string][2]string{"python": {filepath.Join(dir, "python"), ".py"}, "typescript": {"node", ".mjs"}} {
+		t.Run(language, func(t *testing.T) {
+			t.Parallel()
+			t.Run("codec", func(t *testing.T) { compareCodec(t, run[0], filepath.Join(dir, "codec"+run[1])) })
+			t.Run("secure", func(t *testing.T) { secureWorker(t, run[0], filepath.Join(dir, "meter"+run[1])) })
+			t.Run("checkout", func(t *testing.T) { checkout(t, run[0], filepath.Join(dir, "shop"+run[1])) })
+			t.Run("conformance", func(t *testing.T) {
+				conformance.Run(t, conformance.Command(run[0], filepath.Join(dir, "conformance"+run[1])))
+			})
+		})
+	}
+}
+
+// compareCodec has a library re-encode generated messages, and damaged copies of them.
+func compareCodec(t *testing.T, program, script string) {
+	t.Helper()
+	run := func(input string) []string {
+		cmd := exec.CommandContext(t.Context(), program, script)
+		cmd.Stdin, cmd.Stderr = strings.NewReader(input), t.Output()
+		out, err := cmd.Output()
+		if err != nil {
+			t.Fatal(err)
+		}
+		return strings.Split(string(out), "\n")
+	}
+	app, err := manifest.Parse([]byte(run("")[0]))
+	if err != nil {
+		t.Fatal(err)
+	}
+	const seed, pairs = 1, 300
+	t.Log("seed", seed)
+	r, all := rand.New(rand.NewPCG(seed, 0)), app.Message("codec.v1.All")
+	var inputs []string
+	for range pairs {
+		m := all.New()
+		fill(r, m, 2)
+		data, err := proto.MarshalOptions{Deterministic: true}.Marshal(m.Interface())
+		if err != nil {
+			t.Fatal(err)
+		}
+		inputs = append(inputs, hex.EncodeToString(data))
+		data = append(data, 0)
+		data[r.IntN(len(data))] = byte(r.Uint32())
+		inputs = append(inputs, hex.EncodeToString(data[:len(data)-1]))
+	}
+	decode := func(text string) (proto.Message, bool) {
+		m := all.New().Interface()
+		data, err := hex.DecodeString(text)
+		return m, err == nil && proto.Unmarshal(data, m) == nil
+	}
+	outputs := run(strings.Join(inputs, "\n") + "\n")[1:]
+	for i, input := range inputs {
+		known, unknown := outputs[2*i], outputs[2*i+1]
+		want, valid := decode(input)
+		if got, ok := decode(known); i%2 == 0 && (!ok || !proto.Equal(got, want) || unknown != input) || !valid && known != "refused" {
+			t.Fatalf("%s\nbecame %s\nand, with unknown fields, %s", input, known, unknown)
+		}
+	}
+}
+
+func fill(r *rand.Rand, m protoreflect.Message, depth int) {
+	value := func(f protoreflect.FieldDescriptor, v protoreflect.Value) protoreflect.Value {
+		n := r.Int64() >> r.IntN(64) * int64(1-2*r.IntN(2))
+		switch v.Interface().(type) {
+		case int32:
+			return protoreflect.ValueOf(int32(n))
+		case uint32:
+			return protoreflect.ValueOf(uint32(n))
+		case int64:
+			return protoreflect.ValueOf(n)
+		case uint64:
+			return protoreflect.ValueOf(uint64(n))
+		case float32:
+			return protoreflect.ValueOf(float32(n) / 3)
+		case float64:
+			return protoreflect.ValueOf(math.Float64frombits(r.Uint64()))
+		case bool:
+			return protoreflect.ValueOf(n > 0)
+		case string:
+			return protoreflect.ValueOf(strings.Repeat("\ufeffé\x00😀", r.IntN(20)))
+		case []byte:
+			return protoreflect.ValueOf([]byte{byte(n), 0xff})
+		case protoreflect.EnumNumber:
+			return protoreflect.ValueOf(protoreflect.EnumNumber(n % 4))
+		}
+		if f.Name() == "at" {
+			data, _ := proto.Marshal(&timestamppb.Timestamp{Seconds: n % 1e10, Nanos: r.Int32N(1000) * 1e6})
+			_ = proto.Unmarshal(data, v.Message().Interface())
+		} else if depth > 0 {
+			fill(r, v.Message(), depth-1)
+		}
+		return v
+	}
+	for fields, i := m.Descriptor().Fields(), 0; i < fields.Len(); i++ {
+		for f := fields.Get(i); r.IntN(5) < 2; {
+			switch {
+			case f.IsList():
+				list := m.Mutable(f).List()
+				list.Append(value(f, list.NewElement()))
+			case f.IsMap():
+				entries := m.Mutable(f).Map()
+				entries.Set(value(f, protoreflect.ValueOf("")).MapKey(), value(f, entries.NewValue()))
+			default:
+				m.Set(f, value(f, m.NewField(f)))
+			}
+		}
+	}
+}
