@@ -47,12 +47,16 @@ func TestProcessFullDisk(t *testing.T) {
 	fill(t, dir, lowDisk)
 	r.awaitLeads(within(t, 45*time.Second), node, false)
 	t.Logf("at the watermark: %s leads nothing after %v", node, time.Since(begin).Round(time.Millisecond))
-	if ready, text := r.readiness(ctx, node); ready || !strings.Contains(text, "free some space") {
-		t.Errorf("%s: ready %v: %s", node, ready, text)
-	}
-	if _, err := os.Stat(ballast); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("the ballast is still there: %v", err)
-	}
+	// Elections may have taken its leaderships before it has looked at its disk.
+	must(t, eventually(within(t, 45*time.Second), "the watermark", func(ctx context.Context) error {
+		if ready, text := Ready(ctx, r.cluster, node); ready || !strings.Contains(text, "free some space") {
+			return errors.New(text)
+		}
+		if _, err := os.Stat(ballast); !errors.Is(err, os.ErrNotExist) {
+			return errors.Join(errors.New("the ballast is still there"), err)
+		}
+		return nil
+	}))
 	r.deposits(ctx, "low-", 16)
 	must(t, emptyDisk(dir))
 	must(t, AwaitReady(within(t, time.Minute), r.cluster, nodes...))

@@ -12,8 +12,6 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	nodev1 "writ/proto/writ/node/v1"
 )
 
 // One node of three is left, killed with commands that only its log has.
@@ -145,7 +143,12 @@ func TestProcessOlderCopyOfADirectory(t *testing.T) {
 	copyDirectory(t, r.process.Dir("n2"), copied)
 	must(t, r.cluster.Resume("n2"))
 	r.kill("n3")
-	for i, began := 2, time.Now(); i < 5 || time.Since(began) < 500*time.Millisecond; i++ {
+	// The first deposit after the stamp interval gives n2 a stamp that the copy lacks. n1 stores that stamp with
+	// a later deposit.
+	for i, late, began := 2, 0, time.Now(); late < 3; i++ {
+		if time.Since(began) >= 500*time.Millisecond {
+			late++
+		}
 		r.deposit(ctx, "x", fmt.Sprint(i), 1)
 	}
 	r.kill("n1", "n2")
@@ -170,9 +173,9 @@ func TestProcessRecoveryOfAnUncommittedEntry(t *testing.T) {
 	old.awaitPreferred(ctx)
 	shard := old.deposits(ctx, "x", 1)["x0"]
 	old.audit()
-	status, err := old.links.Admin("old-0").Status(ctx, &nodev1.StatusRequest{})
+	leaders, err := old.links.Leaders(ctx, old.cluster.Nodes())
 	must(t, err)
-	leader := status.GetShards()[shard].GetLeader()
+	leader := leaders[shard]
 	others := slices.DeleteFunc(slices.Clone(old.cluster.Nodes()), func(name string) bool { return name == leader })
 	for _, name := range others {
 		must(t, old.cluster.Pause(name))

@@ -188,7 +188,10 @@ func (r *rotation) change(all ...secrets) {
 			_, _, err := r.process.signal(node, syscall.SIGHUP)
 			must(r.t, err)
 		case "n2":
-			r.says(1, "half changed: nodes differ in their gossip keys: n1, n2 against n3", "security", "status")
+			r.await("the status says that n1 and n2 differ from n3", func() bool { // it leaves out a node that answers late
+				res := r.writ("security", "status")
+				return res.Code == 1 && strings.Contains(string(res.Stdout), "half changed: nodes differ in their gossip keys: n1, n2 against n3")
+			})
 			r.awaitMetric("n1", "writ_security_half_changed 1")
 			r.says(0, "security: half changed", "cluster", "status")
 		}

@@ -61,8 +61,7 @@ func TestProcessTimers(t *testing.T) {
 		t.Errorf("a timer was late by %v", most)
 	}
 	for _, node := range r.running() {
-		_, text := get(ctx, r.cluster.Addrs(node).HTTP, "/metrics")
-		if !strings.Contains(text, "writ_timer_lateness_seconds_bucket") {
+		if !strings.Contains(r.web(node, "GET", "/metrics", "", nil), "writ_timer_lateness_seconds_bucket") {
 			t.Errorf("%s does not publish how late timers are", node)
 		}
 	}

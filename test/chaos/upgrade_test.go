@@ -59,6 +59,7 @@ func TestProcessUpgrade(t *testing.T) {
 			}
 			r.process.SetBinary(node, binary)
 			r.up(node)
+			r.awaitRegistered(ctx, node, map[string]uint32{old: from, next: to}[binary])
 		}
 	}
 	action := func(action, words string, code int) error {
@@ -159,6 +160,26 @@ func TestProcessUpgrade(t *testing.T) {
 		t.Errorf("the content has changed:\n%s", diff)
 	}
 	t.Logf("audit: keys %d, effects %d, applied %d, replicas equal %v", report.Keys, report.Effects, report.Applied, report.ReplicasEqual)
+}
+
+// awaitRegistered waits until all nodes know the newest format that a node reads. A node can be ready before
+// it has registered that.
+func (r *rig) awaitRegistered(ctx context.Context, node string, want uint32) {
+	r.t.Helper()
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	must(r.t, eventually(ctx, "the registration of "+node, func(ctx context.Context) error {
+		for _, asked := range r.running() {
+			status, err := r.links.Status(ctx, asked)
+			if err != nil {
+				return err
+			}
+			if got := status.GetMeta().GetNodes()[node].GetFormatMax(); got != want {
+				return fmt.Errorf("%s says that it reads format %d, want %d", asked, got, want)
+			}
+		}
+		return nil
+	}))
 }
 
 // wantFormats wants every replica of every node to have applied entries up to one

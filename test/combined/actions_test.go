@@ -30,12 +30,17 @@ func allActions() []action {
 		{"step a clock", 2, 1, stepClock},
 		{"deploy", 5, 1, deployChange},
 		{"roll back", 1, 1, rollBack},
+		{"deploy a breaking change", 1, 1, deployBreaking},
+		{"repair an entity", 1, 1, repairNote},
+		{"deploy an app", 2, 1, deployApp},
+		{"kill the workers", 1, 1, killWorkers},
 		{"change the contract", 1, 1, changeContract},
 		{"split a shard", 2, 1, split},
 		{"move a shard", 1, 3, move},
 		{"compact", 1, 1, compact},
 		{"drain a node", 1, 3, drain},
 		{"pause delivery", 1, 1, pauseDelivery},
+		{"run a job", 2, 1, runJob},
 		{"back up", 1, 1, backUp},
 		{"restore", 1, 1, restore},
 		{"force a recovery", 1, 3, forceRecovery},
@@ -55,18 +60,9 @@ func (w *world) takeDown(duration time.Duration, machines ...*machine) {
 			continue
 		}
 		w.describe("%s is down for %v", m.name, duration)
-		w.inject(w.outageKind(), duration, func() { w.startNode(m) })
+		w.inject(faulty, duration, func() { w.startNode(m) })
 		w.killNode(m)
 	}
-}
-
-// outageKind classifies a fault that is about to take another node away. Nodes keep their log for a
-// backup only in memory, so one node that stays up must be left to keep it.
-func (w *world) outageKind() periodKind {
-	if len(w.nodes) == 1 || len(w.running()) < len(w.nodes) {
-		return faulty | logDiscarded
-	}
-	return faulty
 }
 
 func killOne(w *world, r *rand.Rand) { w.takeDown(faultDuration(r), pick(r, w.nodes...)) }
@@ -116,7 +112,7 @@ func stepClock(w *world, r *rand.Rand) {
 	m, duration := pick(r, w.nodes...), faultDuration(r)
 	step := pick(r, 3*time.Second, 10*time.Minute, 24*time.Hour, 365*24*time.Hour) * pick[time.Duration](r, 1, 1, -1)
 	w.describe("the clock of %s is off by %v for %v", m.name, step, duration)
-	overlaps := w.was(clockWrong, time.Now().Add(-clockStepHold), time.Now())
+	overlaps := w.was(clockWrong|clockHeld, time.Now().Add(-clockStepHold), time.Now())
 	m.clockError.Add(int64(step))
 	if overlaps { // together, the steps can last long enough to be accepted
 		w.noteWrongClocks()
@@ -124,8 +120,8 @@ func stepClock(w *world, r *rand.Rand) {
 	began := time.Now()
 	w.inject(faulty|clockWrong, duration, func() {
 		m.clockError.Add(-int64(step))
-		if w.was(clockBelieved, began, time.Now()) { // the correction then looks like a jump
-			time.AfterFunc(clockStepHold, w.begin(faulty|clockWrong))
+		if w.was(clockBelieved|clockHeld, began, time.Now()) { // the correction then looks like a jump
+			time.AfterFunc(clockStepHold, w.begin(faulty|clockHeld))
 		}
 	})
 }
@@ -171,6 +167,11 @@ func (w *world) deploy(r *rand.Rand, next release) {
 		w.describe("the deploy is called off: %v", out)
 		return
 	}
+	w.rollOut(r, next)
+}
+
+// rollOut restarts one node after the other with a release.
+func (w *world) rollOut(r *rand.Rand, next release) {
 	w.mu.Lock()
 	previous := w.timeline.deploys[len(w.timeline.deploys)-1]
 	w.timeline.deploys = append(w.timeline.deploys, &deploy{release: next, from: time.Now()})
@@ -178,7 +179,7 @@ func (w *world) deploy(r *rand.Rand, next release) {
 	for _, i := range r.Perm(len(w.nodes)) {
 		m, end := w.nodes[i], func() {}
 		if len(w.nodes) == 1 {
-			end = w.begin(w.outageKind())
+			end = w.begin(faulty)
 		}
 		if len(w.nodes) > 1 {
 			w.awaitSafeStop(m)
@@ -249,7 +250,7 @@ func changeContract(w *world, r *rand.Rand) {
 func split(w *world, r *rand.Rand) {
 	const maxShards = 8 // each shard costs CPU time for the rest of the run
 	if shards := w.shards(); len(shards) > 0 && len(shards) < maxShards {
-		w.operateAs(splitting, "cluster", "split", "--to", fmt.Sprint(len(shards)+1+r.IntN(2)), "--wait", "4m")
+		w.operate("cluster", "split", "--to", fmt.Sprint(len(shards)+1+r.IntN(2)), "--wait", "4m")
 	}
 }
 

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"maps"
 	"math/rand/v2"
 	"os"
 	"slices"
@@ -68,7 +67,7 @@ func (w *world) startArchive() {
 		for last := time.Now(); backups.Decode(new(json.RawMessage)) == nil; last = time.Now() {
 			w.count("gaps")
 			since := later(last.Add(-time.Minute), time.Now().Add(-3*time.Minute))
-			if !w.was(logDiscarded, since, time.Now()) && !w.restartedAroundSplit() {
+			if !w.was(logDiscarded, since, time.Now()) {
 				w.report(violated("the archived log has no gap while a replica has the entries", "%q", a.lastRemarks()))
 			}
 		}
@@ -76,19 +75,6 @@ func (w *world) startArchive() {
 	<-first
 	a.stop = func() { cancel(); running.Wait() }
 	w.archive = a
-}
-
-// restartedAroundSplit reports whether all replicas of a shard may just have restarted while it split.
-// The manual says that no replica has the end of the old shard's log after that.
-func (w *world) restartedAroundSplit() bool {
-	const replicas = 3
-	since := time.Now().Add(-3 * archiveInterval)
-	w.mu.Lock()
-	restarted := slices.DeleteFunc(slices.Collect(maps.Values(w.timeline.starts)), func(start time.Time) bool {
-		return start.Before(since) || start.Equal(w.start)
-	})
-	w.mu.Unlock()
-	return len(restarted) >= replicas && w.was(splitting, since, time.Now())
 }
 
 func later(a, b time.Time) time.Time {
@@ -104,6 +90,8 @@ func backUp(w *world, _ *rand.Rand) { w.operate("backup", "create", "--to", w.ba
 type restoreReport struct {
 	Cut   time.Time
 	Lanes []reportedLane
+	// PossiblyApplied holds the lanes that stay parked until an operator has checked their destinations.
+	PossiblyApplied []reportedLane `json:"possibly_applied"`
 }
 
 // reportedLane is a lane whose ends a forced recovery has taken from different moments.
@@ -114,6 +102,13 @@ func (w *world) reportedLanes() []reportedLane {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.timeline.lanes
+}
+
+// parkedByRecovery reports whether a forced recovery has parked a lane, and named it in its report.
+func (w *world) parkedByRecovery(lane *nodev1.LaneInfo) bool {
+	from, to := lane.GetSource(), lane.GetDestination()
+	name := reportedLane{from.GetTenant(), from.GetKind() + "/" + from.GetId(), to.GetKind() + "/" + to.GetId()}
+	return strings.HasPrefix(lane.GetLane().GetReason(), "POSSIBLY_APPLIED") && slices.Contains(w.reportedLanes(), name)
 }
 
 // restore replaces the cluster by one from a backup or from the archived log.
@@ -155,7 +150,7 @@ func (w *world) replaceCluster(first *machine, args []string, loss func(restoreR
 	}
 	defer w.beginAt(loss(report))()
 	w.mu.Lock()
-	w.timeline.lanes = append(w.timeline.lanes, report.Lanes...)
+	w.timeline.lanes = slices.Concat(w.timeline.lanes, report.Lanes, report.PossiblyApplied)
 	w.mu.Unlock()
 	for _, dir := range formerDirs {
 		w.must(os.RemoveAll(dir))

@@ -107,15 +107,12 @@ func (w *world) startAll() {
 
 func (w *world) startNode(m *machine) {
 	w.noteWrongClocks() // a new process cannot know that its clock has jumped
-	w.mu.Lock()
-	w.timeline.starts[m.name] = time.Now()
-	w.mu.Unlock()
 	config := node.Config{
 		ID: m.name, Dir: m.dir, Cluster: "combined", Shards: 2, Join: w.addresses(gossipPortNumber),
 		GRPC: m.address(grpcPort), HTTP: m.address(httpPort), Gossip: m.address(gossipPortNumber), Raft: m.address(raftPort),
 		Tokens: w.path("tokens.json"), GossipKey: "dGhlLWtleS1vZi1nb3NzaQ==", Secrets: w.path("secrets"),
 		Window: 2 * time.Minute, RetryHorizon: retryHorizon, Kinds: w.kinds(m.release), Limits: node.DefaultLimits(),
-		Clock: func() time.Time { return time.Now().Add(time.Duration(m.clockError.Load())).Round(0) },
+		Clock: func() time.Time { return time.Now().Add(time.Duration(m.clockError.Load())).Round(0) }, ClockStepHold: clockStepHold,
 	}
 	config.Limits.Entities.Entries = maxTableWrites
 	if len(w.nodes) == 4 {
@@ -171,6 +168,7 @@ func (w *world) awaitReady(machines ...*machine) {
 				return violated("nodes become ready", "%s is down", m.name)
 			}
 			if r := m.node.Readiness(); !r.Ready {
+				w.acceptAfterRestore(m)
 				return violated("nodes become ready", "%+v", r)
 			}
 		}

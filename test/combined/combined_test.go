@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"writ/internal/platform/system"
+	"writ/test/mutants"
 )
 
 const (
@@ -126,7 +127,8 @@ func execute(t *testing.T, p plan) result {
 	dir := dataDirectory(t)
 	defer func() { _ = os.RemoveAll(dir) }()
 	child := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestCombined$")
-	child.Env = append(slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "WRIT_") }),
+	setting := func(v string) bool { return strings.HasPrefix(v, "WRIT_") && !strings.HasPrefix(v, mutants.Variable) }
+	child.Env = append(slices.DeleteFunc(os.Environ(), setting),
 		childVariable+"="+dir, fmt.Sprint(seedsVariable, "=", p.seed), stepsVariable+"="+p.list(), "TMPDIR="+dir)
 	output, err := child.CombinedOutput()
 	res := result{p, string(output), linesWith(violationMark, string(output))}

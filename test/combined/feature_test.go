@@ -18,7 +18,11 @@ func allFeatures() []feature {
 		newPayments(),       // sinks, sources, deferred replies that wait for a sink
 		newApprovals(),      // deferred replies that wait for a command, a tenant's limits
 		newSessions(),       // short windows, timers, expiry, purging, conditional commands
+		&notes{},            // moved commands, repairs, refused deploys
+		scratchpads{},       // large tables of deleted entities
 		newMeters(),         // repeating timers and schedules
+		&tallies{},          // an app that runs in workers
+		newBatches(),        // batch jobs, private commands
 	}
 }
 

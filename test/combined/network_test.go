@@ -26,6 +26,7 @@ type network struct {
 	nodeAt    map[netip.Addr]string
 	listeners map[string]*listener
 	gossips   map[string]*gossipPort
+	web       []*conn       // the callers' ends of connections to HTTP ports
 	cuts      map[link]int  // the number of faults that cut each link
 	changed   chan struct{} // closed and replaced when a link is healed
 }
@@ -55,6 +56,17 @@ func (n *network) cut(links ...link) (heal func()) {
 	}
 	add(1)
 	return func() { add(-1) }
+}
+
+// resetHTTP closes all connections to HTTP ports, as the death of their callers would.
+func (n *network) resetHTTP() {
+	n.mu.Lock()
+	web := n.web
+	n.web = nil
+	n.mu.Unlock()
+	for _, c := range web {
+		_ = c.Close()
+	}
 }
 
 func tcpAddress(address string) *net.TCPAddr {
@@ -107,6 +119,9 @@ func (n *network) Dial(ctx context.Context, origin, address string) (net.Conn, e
 	near := &conn{network: n, incoming: back, local: tcpAddress("127.0.0.1:1"), wake: make(chan struct{}, 1)}
 	far := &conn{network: n, incoming: out, local: tcpAddress(address), wake: make(chan struct{}, 1), peer: near}
 	near.peer = far
+	if tcpAddress(address).Port == httpPort {
+		n.web = append(n.web, near)
+	}
 	l.backlog <- far
 	return near, nil
 }

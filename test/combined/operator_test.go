@@ -104,11 +104,12 @@ func (w *world) shards() []*nodev1.ShardPlacement {
 	return status.GetMeta().GetShards()
 }
 
-// checkLanes requires that every lane is empty, or is stuck for a reason that a feature confirms.
+// checkLanes requires that every lane is empty, or is stuck for a reason that a feature or a
+// recovery's report confirms.
 func (w *world) checkLanes() error {
 	lanes, err := list[nodev1.LaneInfo](w, "lanes", "list")
 	for _, lane := range lanes {
-		if !slices.ContainsFunc(w.features, func(f feature) bool { return f.explains(w, lane) }) {
+		if !w.parkedByRecovery(lane) && !slices.ContainsFunc(w.features, func(f feature) bool { return f.explains(w, lane) }) {
 			return violated("whatever is stuck is listed with its true reason", "nothing explains the lane %v", lane)
 		}
 	}

@@ -1,11 +1,13 @@
 package combined
 
 import (
+	"slices"
 	"time"
 
 	"writ/actors/client"
 	"writ/actors/entity"
 	v1 "writ/proto/writ/combined/v1"
+	nodev1 "writ/proto/writ/node/v1"
 	"writ/test/check"
 )
 
@@ -140,13 +142,21 @@ func (s *sessions) checkState(w *world, o *sessionOwner, state *v1.Session, read
 		w.report(violated("a read reflects the executed commands", "after %v, the state is {%v}", q, state))
 	case state.GetReminders() > 1:
 		w.report(violated("a timer fires once", "after %v, the state is {%v}", q, state))
-	case overdue && w.was(clockWrong, q.issuedAt, q.decidedAt): // its due time is by that clock
-		o.ref.ID = ""
 	case overdue && w.healthySince(readAt.Add(-callTimeout)):
-		timers := w.writ("timers", "list", "--tenant", q.Tenant, "--entity", q.Kind+"/"+q.ID)
-		w.report(violated("a timer fires", "%v after %v: %s", readAt.Sub(q.decidedAt), q, timers.stdout))
+		timers, err := list[nodev1.TimerInfo](w, "timers", "list", "--tenant", q.Tenant, "--entity", q.Kind+"/"+q.ID)
+		if !w.was(clockWrong|clockHeld, q.issuedAt, q.decidedAt) {
+			w.report(violated("a timer fires", "%v after %v: %v %v", readAt.Sub(q.decidedAt), q, timers, err))
+		} else if slices.ContainsFunc(timers, hidesWrongClock) {
+			w.report(violated("whatever is stuck is listed with its true reason", "after %v: %v", q, timers))
+		}
 		o.ref.ID = ""
 	}
+}
+
+// hidesWrongClock reports whether a reminder was set by a clock that was more than a minute ahead, and is not
+// listed as such.
+func hidesWrongClock(t *nodev1.TimerInfo) bool {
+	return t.GetProblem() != "ahead" && time.Until(time.Unix(0, t.GetTimer().GetDue())) > time.Minute+reminderDelay+clockTolerance
 }
 
 func (s *sessions) check(w *world) error {

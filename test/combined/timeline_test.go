@@ -10,7 +10,6 @@ import (
 type timeline struct {
 	periods []*period
 	deploys []*deploy
-	starts  map[string]time.Time // the latest start of each node
 	lanes   []reportedLane
 }
 
@@ -24,12 +23,12 @@ const (
 	clockWrong
 	// clockBelieved means that the nodes had no way to tell that a clock was wrong.
 	clockBelieved
+	// clockHeld means that a node has believed a wrong clock, and does not trust the corrected one yet.
+	clockHeld
 	// logDiscarded means that Raft log entries may be gone from all replicas.
 	logDiscarded
 	// paused means that an operator had paused a sink, a source or lanes.
 	paused
-	// splitting means that a split was requested and had not finished.
-	splitting
 	// rolledBack covers the time from a restore's cut to its resume. Commands of that time may be lost.
 	rolledBack
 	// unrelatedCuts is rolledBack for a forced recovery, whose shards can be from different moments.

@@ -64,7 +64,7 @@ type fault struct {
 func run(ctx context.Context, p plan, dir string) {
 	w := &world{
 		ctx: ctx, seed: p.seed, dir: dir, start: time.Now(), verbose: os.Getenv(verboseVariable) != "",
-		network: newNetwork(), features: allFeatures(), timeline: timeline{starts: map[string]time.Time{}},
+		network: newNetwork(), features: allFeatures(),
 		reported: map[string]bool{}, counts: map[string]int{},
 	}
 	socket.Replace(w.network)

@@ -36,18 +36,24 @@ func newTab(t *testing.T, n node) *tab {
 	b := &tab{t, browser.MustPage().MustSetViewport(1280, 800, 1, false), "http://" + n.http}
 	b.page.MustEvalOnNewDocument(`window.faults = [];
 		for (const type of ["error", "unhandledrejection", "securitypolicyviolation"])
-			addEventListener(type, (e) => faults.push(type + ": " + (e.message ?? e.reason ?? e.violatedDirective)))`)
+			addEventListener(type, (e) => faults.push(type + ": " + (e.message ?? e.reason ?? e.violatedDirective)));
+		window.shownHash = location.hash;
+		addEventListener("hashchange", () => { shownHash = location.hash })`)
 	b.page.MustNavigate(b.base).MustWaitLoad()
 	return b
 }
 
 func (b *tab) open(link string) {
-	b.page.MustEval(`(link) => location.hash === link || new Promise((done) => { addEventListener("hashchange", () => done(), {once: true}); location.hash = link })`, "#/"+link)
+	b.t.Helper()
+	b.page.MustEval(`(link) => { location.hash = link }`, "#/"+link)
+	b.await(`() => true`)
 }
 
-// await asks the page, and has it ask the node, until a script is content.
+// await refreshes the view until a script returns true. The address changes before the view does, so the
+// script only runs once the page has handled the change. It would otherwise find the previous view.
 func (b *tab) await(script string, args ...any) {
 	b.t.Helper()
+	script = `(...args) => shownHash === location.hash && (` + script + `)(...args)`
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
 	for over, round := time.Now().Add(waitLimit), 1; !b.page.MustEval(script, args...).Bool(); round++ {

@@ -22,6 +22,9 @@ const (
 	waitLimit = time.Minute
 	tokens    = `{"operator-token": {"name": "on-call", "tenant": "default", "admin": true},
 	"viewer-token": {"name": "support", "tenant": "default", "may": ["view"]},
+	"worker-token": {"name": "jars", "tenant": "default", "may": ["work"]},
+	"operate-token": {"name": "platform", "tenant": "ops", "may": ["operate"]},
+	"hostile-token": {"name": "other", "tenant": "<b>bold"},
 	"client-token": {"name": "shop", "tenant": "acme"}}`
 )
 

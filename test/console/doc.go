@@ -1,4 +1,5 @@
 // Package console tests the console in chromium, against nodes that are processes of the
-// program WRIT_NODE. It is a module of its own, so that Writ does not depend on a driver
+// program WRIT_NODE, which is test/consolenode.
+// It is a module of its own, so that Writ does not depend on a driver
 // for browsers. CONSOLE_PICTURES names a directory that gets a picture of every view.
 package console

@@ -18,6 +18,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/fault"
+	"writ/internal/util/wait"
 	"writ/sharding"
 	"writ/test/chaos"
 	"writ/test/faults"
@@ -157,19 +158,44 @@ func (w *town) awaitYield(victim, account string, away ...string) string {
 
 func (w *town) arm(node string, point fault.Name, action fault.Action) {
 	w.t.Helper()
-	form := url.Values{"point": {string(point)}, "action": {string(action)}}
-	res, err := http.PostForm("http://"+w.nodes.Addrs(node).HTTP+"/debug/fault", form)
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	defer res.Body.Close()
-	if res.StatusCode != http.StatusOK {
-		w.t.Fatalf("arm %s on %s: %s", point, node, res.Status)
+	w.armUnless(func() bool { return false }, node, point, action)
+}
+
+// armUnless arms a point, and waits for the node's answer unless struck reports that the point has acted.
+// Background work reaches some points, so a node can die or freeze there before it has answered.
+func (w *town) armUnless(struck func() bool, node string, point fault.Name, action fault.Action) {
+	w.t.Helper()
+	address, answered := "http://"+w.nodes.Addrs(node).HTTP+"/debug/fault", make(chan error, 1)
+	go func() {
+		res, err := http.PostForm(address, url.Values{"point": {string(point)}, "action": {string(action)}})
+		if err == nil {
+			_ = res.Body.Close()
+			if res.StatusCode != http.StatusOK {
+				err = errors.New(res.Status)
+			}
+		}
+		answered <- err
+	}()
+	var err error
+	wait.Until(w.t, "the answer of "+node, func() bool {
+		select {
+		case err = <-answered:
+			return true
+		default:
+			return struck()
+		}
+	})
+	if err != nil && !struck() {
+		w.t.Fatalf("arm %s on %s: %v", point, node, err)
 	}
 }
 
 // submitted is what `writ submit --json` prints.
-type submitted struct{ Executed, Replayed, Rejected, Failed int }
+type submitted struct {
+	Executed, Replayed, Rejected, Failed int
+	// stderr says why commands have failed.
+	stderr string
+}
 
 func (w *town) submit(lines ...string) submitted {
 	w.t.Helper()
@@ -194,6 +220,7 @@ func (w *town) trySubmit(lines ...string) (s submitted, err error) {
 	if err := json.Unmarshal(res.Stdout, &s); err != nil {
 		return s, fmt.Errorf("submit: %w: %s %s", err, res.Stdout, res.Stderr)
 	}
+	s.stderr = string(res.Stderr)
 	return s, nil
 }
 
@@ -305,9 +332,7 @@ func (w *town) outlast(victim, account string, point fault.Name, action fault.Ac
 	case faults.Fails:
 		w.arm(victim, point, fault.None)
 		ended()
-		if !strings.Contains(w.nodes.Since(victim), "store has failed") {
-			w.t.Errorf("no store of %s has failed", victim)
-		}
+		wait.Until(w.t, "a store of "+victim+" to fail", func() bool { return strings.Contains(w.nodes.Since(victim), "store has failed") })
 		if err := w.nodes.Kill(victim); err != nil {
 			w.t.Fatal(err)
 		}
@@ -457,13 +482,14 @@ func (w *town) strike(c faults.Case, action fault.Action, led string, lines []st
 	t := w.t
 	victim = w.leader(led)
 	before := w.acted(victim, c.Point, action)
-	w.arm(victim, c.Point, action)
+	struck := func() bool { return w.acted(victim, c.Point, action) > before }
+	w.armUnless(struck, victim, c.Point, action)
 	var moved move
 	watched := led
 	switch c.Victim { //nolint:exhaustive // the others need no order
 	case faults.Drained:
 		// The drain leads to the fault, which can strike the victim before it has answered.
-		if err := w.drain(victim, false); err != nil && w.acted(victim, c.Point, action) == before {
+		if err := w.drain(victim, false); err != nil && !struck() {
 			t.Fatal(err)
 		}
 		watched = "" // it is to lose the leadership
@@ -477,10 +503,13 @@ func (w *town) strike(c faults.Case, action fault.Action, led string, lines []st
 		done, err = w.trySubmit(lines...)
 	}()
 	hit = w.awaitAction(victim, watched, c.Point, action, before)
+	if !hit {
+		w.armUnless(struck, victim, c.Point, fault.None)
+		hit = struck() // a follower reaches some points too
+	}
 	if hit {
 		w.outlast(victim, led, c.Point, action, c.Outcomes[action], load)
 	} else {
-		w.arm(victim, c.Point, fault.None)
 		<-load
 	}
 	if err != nil {
@@ -516,12 +545,23 @@ func (w *town) drain(node string, undo bool) error {
 func TestPointsWhileKeysExpire(t *testing.T) {
 	t.Parallel()
 	w := newTown(t, "--window", "2s", "--retry-horizon", "1s")
-	deposits := 0
+	var keys, deposits int64
 	one := func() {
-		w.submit(command("a", fmt.Sprint("k", deposits), `Deposit","amountMinor":1`))
-		deposits++
-		if amount, _ := w.balance("a"); amount != int64(deposits) {
-			t.Fatalf("%d deposits make %d", deposits, amount)
+		ctx, cancel := w.within()
+		defer cancel()
+		for executed := false; !executed; {
+			keys++
+			got := w.submit(command("a", fmt.Sprint("k", keys), `Deposit","amountMinor":1`))
+			amount, _ := w.balance("a")
+			// A failover can outlast the window. The retry is then refused as too old, whether or not an earlier
+			// attempt was executed.
+			executed = amount != deposits || !strings.Contains(got.stderr, "EXPIRED")
+			if executed {
+				deposits++
+			}
+			if amount != deposits || ctx.Err() != nil {
+				t.Fatalf("%d deposits make %d: %+v", deposits, amount, got)
+			}
 		}
 	}
 	for _, c := range casesOf(faults.Idle) {
@@ -531,8 +571,9 @@ func TestPointsWhileKeysExpire(t *testing.T) {
 				one()
 				victim := w.leader("a")
 				before := w.acted(victim, c.Point, action)
-				w.arm(victim, c.Point, action)
-				for i := 0; w.acted(victim, c.Point, action) <= before; i++ {
+				struck := func() bool { return w.acted(victim, c.Point, action) > before }
+				w.armUnless(struck, victim, c.Point, action)
+				for i := 0; !struck(); i++ {
 					if i == 200 {
 						t.Fatal("no key was forgotten")
 					}

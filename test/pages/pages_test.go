@@ -19,7 +19,7 @@ var (
 // A page that maps a promise to a test that is not there proves nothing: every name
 // of a test on the pages is one in the tree, or with "…" the beginning of one.
 func TestPagesNameTestsThatExist(t *testing.T) {
-	tests := map[string]bool{}
+	tests := map[string]bool{"TestCase": true} // a class of Python's unittest
 	walk(t, root, "_test.go", func(_, text string) {
 		for _, m := range testFunc.FindAllStringSubmatch(text, -1) {
 			tests[m[1]] = true

@@ -117,13 +117,15 @@ func (r *reader) prepare(t *testing.T, blocks []pages.Block) {
 	case slices.ContainsFunc(blocks, func(b pages.Block) bool { return b.Machine != "" }):
 		r.hosts(t, blocks)
 		switch r.page {
-		case "docs/operate/restore.md":
+		case "docs/operate/restore.md", "docs/operate/region.md":
 			r.block(t, pages.Block{Text: beforeRestore})
 		case "docs/operate/nodes.md", "docs/operate/upgrade.md", "docs/operate/recover.md":
 			r.startCluster(t)
 		}
 	case r.page == tutorial: // it begins with nothing
 		r.clone(t, place{alone: true})
+	case r.page == "docs/start/python.md" || r.page == "docs/start/typescript.md": // they start their own cluster
+		r.clone(t, place{alone: true, path: "/pages"})
 	default:
 		r.clone(t, place{alone: true, path: "/pages"})
 		r.block(t, pages.Block{Text: "writ dev --dir /data\n"})
@@ -219,6 +221,11 @@ func (r *reader) block(t *testing.T, b pages.Block) {
 		s := server{machine: m, health: healthFlags(b.Text), output: output}
 		if !m.do(fmt.Sprintf("pages_serve /pages/%s /pages/%s; pages_answers --path /healthz %s", r.page, output, s.health)) {
 			t.Fatalf("%s:%d: on %s\n%s%s\n%s", r.page, b.Line, name, b.Text, m.read(output), m.read("health"))
+		}
+		// The nodes of "writ dev -- COMMAND" are ready before the app is deployed.
+		const announced = `timeout 120 sh -c 'until grep -q " all shards. In another terminal" /pages/%s; do sleep 0.1; done'`
+		if strings.Contains(b.Text, " -- ") && !m.do(fmt.Sprintf(announced, output)) {
+			t.Fatalf("%s:%d: the app was not deployed\n%s%s", r.page, b.Line, b.Text, m.read(output))
 		}
 		r.servers = append(r.servers, s)
 	} else {

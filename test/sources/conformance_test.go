@@ -159,6 +159,7 @@ func (s *suite) killedLeader() {
 	}
 	s.Restart(leader)
 	s.running = append(s.running, leader)
+	s.awaitPreferredLeaders()
 	for i := range 5 {
 		s.expectBalance(fmt.Sprint("k", i), int64(pairs/5))
 	}

@@ -48,7 +48,14 @@ func newRig(t *testing.T, size int) *rig {
 		cfg.Limits.Entities.Rows = 10 // small batches, so that a kill comes between two of them
 	})
 	r.connect()
-	// A webhook that meets a change of leader is sent or reported again, and then counts twice.
+	r.awaitPreferredLeaders()
+	return r
+}
+
+// awaitPreferredLeaders waits until no leadership is about to move. A webhook that meets a change of leader
+// is refused, or is sent or reported again and then counts twice.
+func (r *rig) awaitPreferredLeaders() {
+	r.t.Helper()
 	r.await(func(ctx context.Context) error {
 		status, err := r.admin.Status(ctx, &nodev1.StatusRequest{})
 		if err == nil && !adminclient.LeadersSettled(status) {
@@ -56,7 +63,6 @@ func newRig(t *testing.T, size int) *rig {
 		}
 		return err
 	})
-	return r
 }
 
 // in is the same rig for a subtest.
