@@ -137,6 +137,39 @@ func TestSimulationCatchesMutants(t *testing.T) {
 	}
 }
 
+// The combined test has no case for any particular bug, but its generated plans find many. Each seed takes
+// seconds, so this needs WRIT_LONG=1 too.
+func TestCombinedTestCatchesMutants(t *testing.T) {
+	if os.Getenv("WRIT_LONG") == "" {
+		t.Skip("SKIP: runs with WRIT_LONG=1 only")
+	}
+	all, overlay := selected(t)
+	binary := build(t, overlay, "test/combined")
+	combined := func(mutant string, seed int) (string, error) {
+		cmd := command(t.Context(), binary, "test/combined", mutant, "-test.run", "^TestCombined$")
+		cmd.Env = append(cmd.Env, fmt.Sprint("COMBINED_SEEDS=", seed), "COMBINED_SHORTEN=0", "COMBINED_DURATION=")
+		output, err := cmd.CombinedOutput()
+		return string(output), err
+	}
+	for _, m := range slices.DeleteFunc(all, func(m Mutant) bool { return m.CombinedSeeds == 0 }) {
+		t.Run(m.Name, func(t *testing.T) {
+			t.Parallel()
+			for seed := 1; seed <= m.CombinedSeeds; seed++ {
+				found, err := combined(m.Name, seed)
+				if err == nil {
+					continue
+				}
+				if output, err := combined("", seed); err != nil {
+					t.Fatalf("the seed must pass without a mutant: %v\n%s", err, output)
+				}
+				t.Logf("%.400s", regexp.MustCompile(`seed \d+:\s+.*`).FindString(found))
+				return
+			}
+			t.Errorf("%d seeds pass with the mutant", m.CombinedSeeds)
+		})
+	}
+}
+
 // simulate runs seeds until one fails.
 func simulate(t *testing.T, binary, mutant string, env ...string) (string, error) {
 	t.Helper()

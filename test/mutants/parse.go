@@ -15,7 +15,9 @@ type Mutant struct {
 	Name   string
 	Checks []Check
 	Seeds  int // the number of seeds among which the simulation finds the bug, or 0
-	hunks  []hunk
+	// CombinedSeeds is the number of seeds among which the combined test finds the bug, or 0.
+	CombinedSeeds int
+	hunks         []hunk
 }
 
 // A Check names the tests that must fail while a mutant is enabled, and how they must fail.
@@ -109,6 +111,8 @@ func (m *Mutant) parseHeader(line string) (err error) {
 		m.Checks[len(m.Checks)-1].Failure, err = regexp.Compile(value)
 	case "simulation":
 		m.Seeds, err = strconv.Atoi(value)
+	case "combined":
+		m.CombinedSeeds, err = strconv.Atoi(value)
 	default:
 		return fmt.Errorf("unknown header %q", key)
 	}
