@@ -101,11 +101,7 @@ func compare(ctx context.Context, o options, rows []row, w io.Writer) error {
 			all[r.name] = append(all[r.name], f)
 		}
 	}
-	targets := all.shortTargets()
-	if o.long {
-		targets = all.longTargets()
-	}
-	verdicts, missed := judge(targets)
+	verdicts, missed := judge(all.targets(o))
 	if missed && o.strict {
 		errs = append(errs, errors.New("a target is missed"))
 	}
@@ -162,15 +158,41 @@ type target struct {
 	target float64
 }
 
+// targets returns the targets of the comparison that the options select.
+func (r results) targets(o options) []target {
+	switch {
+	case o.workers:
+		return r.workerTargets()
+	case o.transfers:
+		return r.transferTargets(o.delay)
+	case o.rate > 0:
+		return nil
+	case o.delay > 0:
+		return r.clusterTargets(2)
+	case o.long:
+		return r.longTargets()
+	}
+	return r.shortTargets()
+}
+
+func (r results) ratio(a, b string, figure int) float64 {
+	return r.median(a, figure) / r.median(b, figure)
+}
+
 func (r results) longTargets() []target {
-	ratio := func(a, b string, figure int) float64 { return r.median(a, figure) / r.median(b, figure) }
+	return append([]target{
+		{"one node ÷ PostgreSQL", r.ratio(writOne, onPostgres, perSecond), "≥", 2.7},
+		{"one node ÷ PostgreSQL: p99", r.ratio(writOne, onPostgres, p99), "≤", 0.5},
+		{"three nodes ÷ one node: CPU per command", r.ratio(writThree, writOne, processor), "≤", 2.7},
+	}, r.clusterTargets(2.2)...)
+}
+
+func (r results) clusterTargets(timesJetStream float64) []target {
 	return []target{
-		{"one node ÷ PostgreSQL", ratio(writOne, onPostgres, perSecond), "≥", 2.7},
-		{"one node ÷ PostgreSQL: p99", ratio(writOne, onPostgres, p99), "≤", 0.5},
-		{"three nodes ÷ etcd", ratio(writThree, onEtcd, perSecond), "≥", 2},
-		{"three nodes ÷ etcd: p99", ratio(writThree, onEtcd, p99), "≤", 1},
-		{"three nodes ÷ JetStream", ratio(writThree, onJetStream, perSecond), "≥", 2},
-		{"three nodes ÷ JetStream: p99", ratio(writThree, onJetStream, p99), "≤", 1},
+		{"three nodes ÷ etcd", r.ratio(writThree, onEtcd, perSecond), "≥", 2},
+		{"three nodes ÷ etcd: p99", r.ratio(writThree, onEtcd, p99), "≤", 1},
+		{"three nodes ÷ JetStream", r.ratio(writThree, onJetStream, perSecond), "≥", timesJetStream},
+		{"three nodes ÷ JetStream: p99", r.ratio(writThree, onJetStream, p99), "≤", 1},
 	}
 }
 

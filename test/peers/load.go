@@ -12,6 +12,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -26,7 +27,7 @@ func peer(name string, start func(*run) (endpoints []string, err error)) func(co
 			return figures{}, err
 		}
 		address := r.address()
-		if err := r.startChild(append([]string{"service", name, address}, endpoints...)...); err != nil {
+		if err := r.startChild(besideClients, append([]string{"service", name, address}, endpoints...)...); err != nil {
 			return figures{}, err
 		}
 		if err := awaitPort(ctx, address); err != nil {
@@ -56,8 +57,9 @@ func load(ctx context.Context, r *run, address string) (figures, error) {
 	before, from := r.processorSeconds(), time.Now().Add(r.warmup)
 	var all [clients]client
 	var wg sync.WaitGroup
+	next := pacer(r.rate)
 	for i := range all {
-		wg.Go(func() { all[i].err = all[i].run(ctx, conn, from, from.Add(r.duration)) })
+		wg.Go(func() { all[i].err = all[i].run(ctx, conn, next, from, from.Add(r.duration)) })
 	}
 	wg.Wait()
 	used := r.processorSeconds() - before // in the peer's favour: its relay may be behind
@@ -89,6 +91,21 @@ func check(ctx context.Context, conn *grpc.ClientConn, done tally) error {
 	return nil
 }
 
+// pacer returns a function that waits until the next command is due, and returns that time. Without a rate, a
+// command is due as soon as a client is free.
+func pacer(rate int) func() time.Time {
+	if rate == 0 {
+		return time.Now
+	}
+	var taken atomic.Int64
+	begin := time.Now()
+	return func() time.Time {
+		due := begin.Add(time.Duration(taken.Add(1)) * time.Second / time.Duration(rate))
+		<-time.After(time.Until(due))
+		return due
+	}
+}
+
 // client sends its next command when the last one is answered.
 type client struct {
 	done tally
@@ -96,9 +113,9 @@ type client struct {
 	err  error
 }
 
-func (c *client) run(ctx context.Context, conn *grpc.ClientConn, from, to time.Time) error {
+func (c *client) run(ctx context.Context, conn *grpc.ClientConn, next func() time.Time, from, to time.Time) error {
 	cmd := command(bytes.Repeat([]byte("x"), commandHead+payload))
-	for began := time.Now(); began.Before(to); began = time.Now() {
+	for began := next(); time.Now().Before(to); began = next() {
 		rand.Read(cmd[:commandHead])
 		answer, err := invoke(ctx, conn, "/peers/Execute", cmd)
 		if err != nil {

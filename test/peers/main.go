@@ -37,7 +37,13 @@ type options struct {
 	rounds, port     int
 	entities         int
 	long, strict     bool
+	workers          bool
+	transfers        bool
+	wallet           string
+	rate             int
 	warmup, duration time.Duration
+	delay            time.Duration
+	network          *network // nil without a delay
 }
 
 func main() {
@@ -58,6 +64,11 @@ func main() {
 	flag.IntVar(&o.entities, "entities", entities, "accounts that the load chooses from")
 	flag.BoolVar(&o.long, "long", false, "the steady state: changes the defaults to -entities 1000000 -warmup 45s -duration 45s -rounds 1")
 	flag.BoolVar(&o.strict, "strict", false, "exit with status 1 if a target is missed")
+	flag.BoolVar(&o.workers, "workers", false, "compare kinds in workers with compiled ones; -writ must name test/workerbench")
+	flag.DurationVar(&o.delay, "delay", 0, "round trip between the members of a cluster; needs root")
+	flag.IntVar(&o.rate, "rate", 0, "send this many commands per second, and count latency from when each was due")
+	flag.BoolVar(&o.transfers, "transfers", false, "measure transfers between random entities, in turns with the last release")
+	flag.StringVar(&o.wallet, "wallet", "dist/wallet", "the binary of test/wallet; that of the last release has the suffix -release")
 	flag.Parse()
 	rows := comparison()
 	if o.long {
@@ -69,12 +80,33 @@ func main() {
 	if *loads {
 		rows = otherLoads()
 	}
+	if o.transfers {
+		rows = transferRows()
+	}
+	if o.workers {
+		rows = workerRows(o.writ)
+	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	err := compare(ctx, o, rows, os.Stdout)
+	err := compareOnNetwork(ctx, o, rows)
 	stop()
 	if err != nil {
 		log.Fatal(err)
 	}
+}
+
+// compareOnNetwork sets up the emulated hosts, if there is a delay, and runs the comparison.
+func compareOnNetwork(ctx context.Context, o options, rows []row) (err error) {
+	switch {
+	case o.delay < 0 || o.rate < 0:
+		return errors.New("-delay and -rate must not be negative")
+	case o.delay > 0 && os.Getenv(isolatedEnv) == "":
+		return isolate(ctx)
+	case o.delay > 0:
+		if o.network, err = newNetwork(o.delay); err != nil {
+			return err
+		}
+	}
+	return compare(ctx, o, rows, os.Stdout)
 }
 
 // child is a server that a run has started. It returns only if it fails.

@@ -17,12 +17,13 @@ import (
 // run is one measurement, with new processes and an empty directory.
 type run struct {
 	options
+	server    string   // the binary of Writ's nodes
 	output    *os.File // of all servers
 	processes []*exec.Cmd
 }
 
 func runOnce(ctx context.Context, o options, row row) (f figures, err error) {
-	r := &run{options: o}
+	r := &run{options: o, server: o.writ}
 	if r.dir, err = os.MkdirTemp(o.dir, "writ-peers-"); err != nil {
 		return f, err
 	}
@@ -59,8 +60,9 @@ func (r *run) start(cmd *exec.Cmd) error {
 	return nil
 }
 
-func (r *run) startChild(args ...string) error {
-	cmd := exec.Command("/proc/self/exe", append([]string{"child"}, args...)...)
+// startChild runs one of this program's own servers, with a command that newCommand creates.
+func (r *run) startChild(newCommand func(args ...string) *exec.Cmd, args ...string) error {
+	cmd := newCommand(append([]string{fmt.Sprintf("/proc/%d/exe", os.Getpid()), "child"}, args...)...)
 	cmd.Env = append(os.Environ(), entitiesEnv+"="+strconv.Itoa(r.entities))
 	return r.start(cmd)
 }
@@ -68,10 +70,10 @@ func (r *run) startChild(args ...string) error {
 // startThree starts a cluster of a server that is linked in.
 func startThree(role string) func(*run) ([]string, error) {
 	return func(r *run) (endpoints []string, err error) {
-		members := []string{r.address(), r.address(), r.address()}
+		members := []string{r.addressOn(0), r.addressOn(1), r.addressOn(2)}
 		for i, member := range members {
-			endpoints = append(endpoints, r.address())
-			err = errors.Join(err, r.startChild(append([]string{role, filepath.Join(r.dir, fmt.Sprint("n", i)), endpoints[i], member}, members...)...))
+			endpoints = append(endpoints, r.addressOn(i))
+			err = errors.Join(err, r.startChild(r.on(i), append([]string{role, filepath.Join(r.dir, fmt.Sprint("n", i)), endpoints[i], member}, members...)...))
 		}
 		return endpoints, err
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -17,41 +18,59 @@ func writ(nodes int, flags ...string) func(context.Context, *run) (figures, erro
 		if err != nil {
 			return figures{}, err
 		}
-		bench := exec.CommandContext(ctx, r.writ, append([]string{
-			"bench", "--json", "--addr", strings.Join(addresses, ","), "--warmup", r.warmup.String(), "--duration", r.duration.String(),
-			"--entities", strconv.Itoa(r.entities),
-		}, flags...)...)
-		bench.Stderr = r.output
-		out, err := bench.Output() // fails unless its audit passes
-		if err != nil {
-			return figures{}, fmt.Errorf("writ bench: %w: %s", err, out)
-		}
-		var report struct {
-			PerSecond float64                    `json:"acked_per_s"`
-			Latency   struct{ P50, P99 float64 } `json:"latency_ms"`
-			Processor float64                    `json:"processor_s_per_1000"`
-			Sync      struct {
-				MS    float64 `json:"p50_ms"`
-				Ratio float64 `json:"answer_ratio"`
-			} `json:"lone_fdatasync"`
-		}
-		err = json.Unmarshal(out, &report)
-		return figures{
-			perSecond: report.PerSecond, p50: report.Latency.P50, p99: report.Latency.P99,
-			processor: report.Processor, syncMS: report.Sync.MS, p50InSyncs: report.Sync.Ratio,
-		}, err
+		return bench(ctx, r, nil, addresses, flags)
 	}
+}
+
+// bench runs "writ bench". prefix holds the arguments that come before the subcommand.
+func bench(ctx context.Context, r *run, prefix, addresses, flags []string) (figures, error) {
+	flags = slices.Clone(flags)
+	if !slices.Contains(flags, "--entities=1") {
+		flags = append(flags, "--entities", strconv.Itoa(r.entities))
+	}
+	if r.rate > 0 {
+		flags = append(flags, "--open", "--rate", strconv.Itoa(r.rate))
+	}
+	cmd := exec.CommandContext(ctx, r.writ, slices.Concat(prefix, []string{
+		"bench", "--json", "--addr", strings.Join(addresses, ","), "--warmup", r.warmup.String(), "--duration", r.duration.String(),
+	}, flags)...)
+	cmd.Stderr = r.output
+	out, err := cmd.Output() // fails unless its audit passes
+	if err != nil {
+		return figures{}, fmt.Errorf("writ bench: %w: %s", err, out)
+	}
+	var report struct {
+		PerSecond float64                    `json:"acked_per_s"`
+		Latency   struct{ P50, P99 float64 } `json:"latency_ms"`
+		Processor float64                    `json:"processor_s_per_1000"`
+		Backlog   struct {
+			Before, After int
+			Grew          bool
+		}
+		Sync struct {
+			MS    float64 `json:"p50_ms"`
+			Ratio float64 `json:"answer_ratio"`
+		} `json:"lone_fdatasync"`
+	}
+	err = json.Unmarshal(out, &report)
+	if b := report.Backlog; b.Grew {
+		return figures{}, fmt.Errorf("the run does not count, because its backlog grew from %d to %d events", b.Before, b.After)
+	}
+	return figures{
+		perSecond: report.PerSecond, p50: report.Latency.P50, p99: report.Latency.P99,
+		processor: report.Processor, syncMS: report.Sync.MS, p50InSyncs: report.Sync.Ratio,
+	}, err
 }
 
 func startWrit(ctx context.Context, r *run, nodes int) (addresses []string, err error) {
 	var names, gossip, http []string
 	for i := range nodes {
-		names, addresses = append(names, fmt.Sprint("n", i+1)), append(addresses, r.address())
-		gossip, http = append(gossip, r.address()), append(http, r.address())
+		names, addresses = append(names, fmt.Sprint("n", i+1)), append(addresses, r.addressOn(i))
+		gossip, http = append(gossip, r.addressOn(i)), append(http, r.addressOn(i))
 	}
 	for i, name := range names {
-		if err := r.start(exec.Command(r.writ, "serve", "--cluster", "peers", "--id", name, "--dir", filepath.Join(r.dir, name),
-			"--grpc", addresses[i], "--http", http[i], "--gossip", gossip[i], "--raft", r.address(),
+		if err := r.start(r.on(i)(r.server, "serve", "--cluster", "peers", "--id", name, "--dir", filepath.Join(r.dir, name),
+			"--grpc", addresses[i], "--http", http[i], "--gossip", gossip[i], "--raft", r.addressOn(i),
 			"--initial-nodes", strings.Join(names, ","), "--join", strings.Join(gossip, ","))); err != nil {
 			return nil, err
 		}

@@ -2,24 +2,27 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log"
 	"os"
 	"time"
 
-	"golang.org/x/sync/errgroup"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
-	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/cmd/node/cli"
 )
 
-// churnNodeEnv makes this binary a node with the kinds of the rows churn and transfers.
+// churnNodeEnv makes this binary a node with the kinds of the rows churn and mixed.
 const churnNodeEnv = "WRIT_SOAK_NODE"
 
 const churnWindow = 10 * time.Second
+
+// shortWindow returns the flags of a node that soon forgets keys and idle lanes.
+func shortWindow() []string {
+	return []string{"--window", churnWindow.String(), "--retry-horizon", (churnWindow / 2).String()}
+}
 
 type count = wrapperspb.Int64Value
 
@@ -35,7 +38,7 @@ func serveChurn() {
 		total.Value += n.GetValue()
 		return nil
 	})
-	cli.Main(order, ledger, walletKind())
+	cli.Main(order, ledger, docKind(), documentKind())
 }
 
 // churn checks that deleted entities leave nothing behind.
@@ -45,7 +48,7 @@ func churn(ctx context.Context, o options) (_ []result, err error) {
 	}
 	o.memoryMB = 0
 	return withNode(ctx, o, func(n *node) ([]result, error) {
-		n.env, n.flags = []string{churnNodeEnv + "=1"}, []string{"--window", churnWindow.String(), "--retry-horizon", (churnWindow / 2).String()}
+		n.env, n.flags = []string{churnNodeEnv + "=1"}, shortWindow()
 		if _, err := n.start(ctx); err != nil {
 			return nil, err
 		}
@@ -66,31 +69,24 @@ func churn(ctx context.Context, o options) (_ []result, err error) {
 }
 
 // churnRound returns the node's metrics once the window has passed.
-func (n *node) churnRound(ctx context.Context, round int) (_ map[string]float64, err error) {
-	cl, err := n.client()
+func (n *node) churnRound(ctx context.Context, round int) (map[string]float64, error) {
+	if err := n.submitAll(ctx, "order", n.churn, func(i int) (string, proto.Message) {
+		return fmt.Sprint(round, "-", i), &count{Value: 1}
+	}); err != nil {
+		return nil, err
+	}
+	m, err := n.settled(ctx)
 	if err != nil {
 		return nil, err
 	}
-	defer func() { err = errors.Join(err, cl.Close()) }()
-	const clients = 64
-	work, workCtx := errgroup.WithContext(ctx)
-	for first := range clients {
-		work.Go(func() (err error) {
-			for i := first; i < n.churn && err == nil; i += clients {
-				_, err = cl.Submit(workCtx, "order", fmt.Sprint(round, "-", i), client.NewKey(), &count{Value: 1}, client.SubmitOptions{})
-			}
-			return err
-		})
+	if applied := m["writ_events_applied_total"]; applied != float64(n.churn) {
+		return nil, fmt.Errorf("%.0f events were applied, want %d", applied, n.churn)
 	}
-	if err := work.Wait(); err != nil {
-		return nil, err
-	}
-	return n.settled(ctx, n.churn)
+	return n.flushed(ctx)
 }
 
-// settled waits until the window has passed and the node is idle, and returns its metrics. It fails unless
-// the node has applied the given number of events since its start.
-func (n *node) settled(ctx context.Context, events int) (map[string]float64, error) {
+// settled waits until the window has passed and the node is idle, audits it, and returns its metrics.
+func (n *node) settled(ctx context.Context) (map[string]float64, error) {
 	// Nothing is left to do when no key is remembered and a whole window changes no shard.
 	var m map[string]float64
 	if err := n.await(ctx, churnWindow, func() bool {
@@ -100,8 +96,5 @@ func (n *node) settled(ctx context.Context, events int) (map[string]float64, err
 	}); err != nil {
 		return nil, fmt.Errorf("wait for keys and entities to be forgotten: %w", err)
 	}
-	if applied := m["writ_events_applied_total"]; applied != float64(events) {
-		return nil, fmt.Errorf("%.0f events were applied, want %d", applied, events)
-	}
-	return n.flushed(ctx)
+	return m, n.audit(ctx)
 }

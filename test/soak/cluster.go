@@ -23,13 +23,25 @@ const clusterNodes = 3
 // withCluster runs an experiment on three new nodes outside containers, once every shard is led by
 // the node that should lead it.
 func withCluster(ctx context.Context, o options, shards int, experiment func([]*node) ([]result, error)) ([]result, error) {
+	return withNodes(ctx, o, func(nodes []*node) ([]result, error) {
+		if err := startCluster(ctx, nodes, shards); err != nil {
+			return nil, err
+		}
+		return experiment(nodes)
+	})
+}
+
+// withNodes runs an experiment on three new nodes outside containers, which it has to start.
+func withNodes(ctx context.Context, o options, experiment func([]*node) ([]result, error)) ([]result, error) {
 	o.memoryMB = 0
+	return withManyNodes(ctx, o, clusterNodes, experiment)
+}
+
+// withManyNodes runs an experiment on any number of new nodes, which it has to start.
+func withManyNodes(ctx context.Context, o options, size int, experiment func([]*node) ([]result, error)) ([]result, error) {
 	var add func(nodes []*node) ([]result, error)
 	add = func(nodes []*node) ([]result, error) {
-		if len(nodes) == clusterNodes {
-			if err := startCluster(ctx, nodes, shards); err != nil {
-				return nil, err
-			}
+		if len(nodes) == size {
 			return experiment(nodes)
 		}
 		own := o
@@ -89,8 +101,22 @@ func manyShards(ctx context.Context, o options) ([]result, error) {
 	}, nil
 }
 
-// idle measures the CPU time of three nodes with 256 shards and no clients.
+// idle compares the CPU time of an idle cluster with that of the last release.
 func idle(ctx context.Context, o options) ([]result, error) {
+	now, err := idleCluster(ctx, o)
+	if err != nil {
+		return nil, err
+	}
+	o.writ = o.release
+	release, err := idleCluster(ctx, o)
+	if err != nil {
+		return now, err
+	}
+	return append(now, result{"CPU time ÷ that of the last release", now[0].value / release[0].value, "≤", 0.4, true}), nil
+}
+
+// idleCluster measures the CPU time of three nodes with 256 shards and no clients.
+func idleCluster(ctx context.Context, o options) ([]result, error) {
 	// By then the first scrub and audit are over, and the control loops have slowed down.
 	const calm = 20 * time.Second
 	return withCluster(ctx, o, 256, func(nodes []*node) ([]result, error) {

@@ -57,49 +57,61 @@ func (o *oldKeys) age(i int) time.Duration {
 	return time.Duration(float64(window-2*time.Hour) * float64(o.perShard-i) / float64(o.perShard))
 }
 
-// fill forms the cluster, stops it, applies the records of so many commands to its shard files, and
-// seeds a new Raft log behind them, as a restore does.
-func (n *node) fill(ctx context.Context, keys int) (*oldKeys, error) {
+// fill gives the node so many remembered keys.
+func (n *node) fill(ctx context.Context, keys int) (old *oldKeys, err error) {
+	err = n.fillWith(ctx, func(shards int) shardWriter {
+		old = newOldKeys(keys, shards)
+		return old.write
+	})
+	return old, err
+}
+
+// shardWriter adds data to the closed file of a shard.
+type shardWriter func(ctx context.Context, shard int, path string) error
+
+// fillWith forms the cluster, stops it, has its shard files written, and seeds a new Raft log behind
+// them, as a restore does.
+func (n *node) fillWith(ctx context.Context, writer func(shards int) shardWriter) error {
 	if _, err := n.start(ctx); err != nil {
-		return nil, err
+		return err
 	}
 	meta, err := n.meta(ctx)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	n.stop(ctx, syscall.SIGTERM)
 	shards, aside := len(meta.GetShards()), filepath.Join(n.root, "filled")
 	if err := errors.Join(os.Rename(filepath.Join(n.dataDir(), "shards"), aside),
 		os.RemoveAll(filepath.Join(n.dataDir(), "log")), os.RemoveAll(filepath.Join(n.dataDir(), "meta"))); err != nil {
-		return nil, err
+		return err
 	}
 	files, _ := filepath.Glob(filepath.Join(aside, "shard-*.db"))
 	if len(files) != shards {
-		return nil, fmt.Errorf("%d files for %d shards", len(files), shards)
+		return fmt.Errorf("%d files for %d shards", len(files), shards)
 	}
-	old := newOldKeys(keys, shards)
+	write, began := writer(shards), time.Now()
 	work, workCtx := errgroup.WithContext(ctx)
 	work.SetLimit(runtime.NumCPU())
 	for shard, path := range files {
-		work.Go(func() error { return old.write(workCtx, shard, path) })
+		work.Go(func() error { return write(workCtx, shard, path) })
 	}
 	if err := work.Wait(); err != nil {
-		return nil, err
+		return err
 	}
 	for _, shard := range meta.GetShards() {
 		shard.Epoch++ // a new log is a new epoch
 	}
 	self := meta.GetShards()[0].GetReplicas()[0]
 	if err := replica.Seed(n.dataDir(), replica.Server{Node: self.GetNode(), Incarnation: self.GetIncarnation(), Generation: cluster.MetaGeneration}, meta, files); err != nil {
-		return nil, err
+		return err
 	}
-	log.Printf("filled %.0f MB with %d keys in %v", n.diskBytes()/1e6, shards*old.perShard, time.Since(old.now).Round(time.Second))
+	log.Printf("filled %.0f MB in %v", n.diskBytes()/1e6, time.Since(began).Round(time.Second))
 	// Pages that this process has cached would not count against the container's limit.
 	files, _ = filepath.Glob(filepath.Join(n.dataDir(), "shards", "*"))
 	for _, path := range files {
 		err = errors.Join(err, uncache(path))
 	}
-	return old, err
+	return err
 }
 
 func (n *node) meta(ctx context.Context) (*nodev1.MetaState, error) {
@@ -130,7 +142,15 @@ func (o *oldKeys) owner(shard, i int) (entity.Ref, uint64) {
 	return accounts[i%len(accounts)], uint64(i/len(accounts) + 1)
 }
 
-func (o *oldKeys) write(ctx context.Context, shard int, path string) (err error) {
+func (o *oldKeys) write(ctx context.Context, shard int, path string) error {
+	fingerprint := entity.Fingerprints(o.deposit)
+	return applyCommits(ctx, path, o.perShard, func(i int, logTime int64) (*recordv1.Commit, error) {
+		return o.commit(shard, i, logTime, fingerprint)
+	})
+}
+
+// applyCommits applies so many records to a closed shard file.
+func applyCommits(ctx context.Context, path string, records int, record func(i int, logTime int64) (*recordv1.Commit, error)) (err error) {
 	head, err := persistence.Peek(path)
 	if err != nil {
 		return err
@@ -144,11 +164,11 @@ func (o *oldKeys) write(ctx context.Context, shard int, path string) (err error)
 		return err
 	}
 	defer func() { err = errors.Join(err, store.Close()) }()
-	index, fingerprint := head.GetIndex(), entity.Fingerprints(o.deposit)
-	for from := 0; from < o.perShard && ctx.Err() == nil; from += entryRecords {
+	index := head.GetIndex()
+	for from := 0; from < records && ctx.Err() == nil; from += entryRecords {
 		entry := &recordv1.Entry{Format: head.GetFormat(), LogTime: head.GetLogTime()}
-		for i := from; i < min(from+entryRecords, o.perShard); i++ {
-			commit, err := o.commit(shard, i, head.GetLogTime(), fingerprint)
+		for i := from; i < min(from+entryRecords, records); i++ {
+			commit, err := record(i, head.GetLogTime())
 			if err != nil {
 				return err
 			}

@@ -18,6 +18,7 @@ type trace struct {
 	Label     string
 	PerSecond float64 `json:"acked_per_s"`
 	Latency   struct {
+		P50 float64 `json:"p50"`
 		P99 float64 `json:"p99"`
 	} `json:"latency_ms"`
 	CPU       float64    `json:"processor_s_per_1000"`

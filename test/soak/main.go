@@ -1,6 +1,6 @@
 // Command soak measures Writ in the steady state: under minutes of load, with a million entities,
 // tens of millions of remembered keys and a memory limit. It prints each figure beside its target,
-// exits with status 1 if one is missed, and draws the plot of docs/reference/performance.md.
+// exits with status 1 if one is missed, and draws the plots of docs/reference/performance.md.
 //
 // Run it with "make soak" on a quiet Linux machine with Docker. SOAK=-h lists the options.
 package main
@@ -23,10 +23,14 @@ import (
 // options are the flags.
 type options struct {
 	writ, peers, dir, out string
+	wallet                string
 	port, memoryMB        int
 	entities, keys, churn int
-	transfers             int
+	transfers, expiring   int
+	release               string
+	mixed                 time.Duration
 	duration, brief       time.Duration
+	restore               restoreOptions
 	// survival: judge only what does not depend on the machine's speed.
 	survival bool
 }
@@ -44,9 +48,17 @@ func rows() []row {
 		{"restart", "2,000,000 remembered keys, -brief of load, SIGKILL and a restart", restart},
 		{"disk", "disk space per remembered command, after -brief of load on 1,000 entities", disk},
 		{"churn", "three rounds in which -churn new entities emit an event and are deleted", churn},
-		{"transfers", "four rounds of -transfers random transfers among 20,000 entities that live forever", transfers},
+		{"transfers", "four rounds of -transfers random transfers among 20,000 entities that live forever, in turns with the last release", transfers},
+		{"mixed", "-mixed of values from 10 B to 1 MB in states and tables, in a container of at most 512 MiB, with nine kills", mixed},
+		{"expiry", "major faults per flush while -expiring uncached keys with 2 kB replies expire in one store, under load", expiry},
+		{"table-query", "CPU time of a table query with 20,000 unflushed commands and with none, in one store", tableQuery},
+		{"queue-pop", "CPU time of the eighth thousand pops from a table and of the first, in one store", queuePop},
+		{"jobs", "a batch job and an export over -entities accounts, each beside a third of -brief of load", batchJob},
 		{"shards", "three nodes with 8 and with 64 shards, twice in turns, each under a sixth of -brief of load", manyShards},
-		{"idle", "CPU time of three nodes with 256 shards and no clients, over a third of -brief", idle},
+		{"scaling", "three, six and nine nodes, each with the same CPU limit, shards and clients, under a quarter of -brief of load", scaling},
+		{"latency", "three nodes at six fixed rates of transfers, each for a sixth of -brief, and the same on the last release", latency},
+		{"idle", "CPU time of three nodes with 256 shards and no clients, over a third of -brief, and the same on -release", idle},
+		{"restore", "a restore of a tenth of -restore-mb and of all of it, until three nodes have every shard", restoreTimes},
 		{"one-node", "the long run of make peers: one node and PostgreSQL", peers("-long", "-only", "one node|PostgreSQL")},
 		{"three-nodes", "the long run of make peers: three nodes, etcd and JetStream", peers("-long", "-only", "three")},
 		{"short", "the 3-second run of make peers: one node and a bare log", peers("-duration", "3s", "-only", "one node$|bare log")},
@@ -61,18 +73,23 @@ func main() {
 	}
 	var o options
 	flag.StringVar(&o.writ, "writ", "dist/writ", "the binary to measure; it must be static")
+	flag.StringVar(&o.release, "release", "dist/writ-release", "the binary of the last release, which the row idle compares with")
+	flag.StringVar(&o.wallet, "wallet", "dist/wallet", "the binary of test/wallet, for the rows transfers, scaling and latency; that of the last release has the suffix -release")
 	flag.StringVar(&o.peers, "peers", "dist/peers", "the binary of test/peers")
 	flag.StringVar(&o.dir, "dir", "/var/tmp", "a directory on the disk to measure")
-	flag.StringVar(&o.out, "out", "dist/soak-results", "directory for soak.svg and the samples behind it")
-	flag.IntVar(&o.port, "port", 22200, "the first of 12 free ports on loopback")
+	flag.StringVar(&o.out, "out", "dist/soak-results", "directory for the plots and the samples behind them")
+	flag.IntVar(&o.port, "port", 22200, "the first of 36 free ports on loopback")
 	flag.IntVar(&o.memoryMB, "memory-mb", 1024, "memory limit of the container; 0 runs the node without Docker")
 	flag.IntVar(&o.entities, "entities", 1_000_000, "accounts that the load chooses from")
 	flag.IntVar(&o.keys, "keys", 50_000_000, "remembered keys that the row keys starts with")
 	flag.IntVar(&o.churn, "churn", 300_000, "entities in each round of the row churn")
 	flag.IntVar(&o.transfers, "transfers", 400_000, "transfers in each round of the row transfers")
+	flag.IntVar(&o.expiring, "expiring", 450_000, "keys that expire in the row expiry")
+	flag.DurationVar(&o.mixed, "mixed", 10*time.Minute, "load of the row mixed")
 	flag.DurationVar(&o.duration, "duration", 20*time.Minute, "load of the rows steady and keys")
 	flag.DurationVar(&o.brief, "brief", time.Minute, "load of the rows restart and disk")
 	flag.BoolVar(&o.survival, "survival", false, "fail only on kills, refusals and wrong results, not on speed")
+	o.restore.declare()
 	var about strings.Builder
 	about.WriteString("comma-separated rows to run (default all):")
 	for _, r := range rows() {
@@ -80,6 +97,9 @@ func main() {
 	}
 	names := flag.String("rows", "", about.String())
 	flag.Parse()
+	if flag.NArg() > 0 {
+		log.Fatalf("unexpected argument %q: choose rows with -rows", flag.Arg(0))
+	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	err := run(ctx, o, *names, os.Stdout)
 	stop()
@@ -108,8 +128,8 @@ func run(ctx context.Context, o options, names string, w io.Writer) error {
 	if err != nil {
 		return err
 	}
-	if min(o.duration, o.brief) < 4*time.Second || min(o.entities, o.keys, o.churn, o.transfers) < 1 || o.memoryMB < 0 {
-		return errors.New("-duration and -brief must be at least 4s, and -entities, -keys, -churn and -transfers at least 1")
+	if min(o.duration, o.brief, o.mixed) < 4*time.Second || min(o.entities, o.keys, o.churn, o.transfers, o.expiring) < 1 || o.memoryMB < 0 {
+		return errors.New("-duration, -brief and -mixed must be at least 4s, and -entities, -keys, -churn, -transfers and -expiring at least 1")
 	}
 	if err := os.MkdirAll(o.out, 0o755); err != nil {
 		return err
@@ -119,7 +139,9 @@ func run(ctx context.Context, o options, names string, w io.Writer) error {
 	table.WriteString("\n| row | figure | measured | target | met |\n|---|---|---|---|---|\n")
 	for _, r := range chosen {
 		log.Printf("%s: %s", r.name, r.about)
+		began := time.Now()
 		results, err := r.run(ctx, o)
+		log.Printf("%s took %v", r.name, time.Since(began).Round(time.Second))
 		if err != nil {
 			errs = append(errs, fmt.Errorf("%s: %w", r.name, err))
 			fmt.Fprintf(&table, "| %s | failed | | | no |\n", r.name)

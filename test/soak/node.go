@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"net"
 	"net/http"
 	"os"
 	"os/exec"
@@ -21,7 +22,7 @@ import (
 type node struct {
 	options
 	root    string   // holds the data directory and the log
-	env     []string // added to the node's environment; not in a container
+	env     []string // added to the node's environment
 	flags   []string
 	id      string
 	cluster []*node // all of its nodes
@@ -39,7 +40,7 @@ func withNode(ctx context.Context, o options, experiment func(*node) ([]result, 
 		return nil, err
 	}
 	if _, err := exec.LookPath(n.writ); err != nil { // Docker would create a directory of that name
-		return nil, fmt.Errorf("%w: run \"make build\", or name the binary with -writ", err)
+		return nil, fmt.Errorf("%w: run \"make soak\", or name the binary with -writ or -release", err)
 	}
 	if n.root, err = os.MkdirTemp(o.dir, "writ-soak-"); err != nil {
 		return nil, err
@@ -104,16 +105,26 @@ func list(nodes []*node, of func(*node) string) string {
 
 // start returns when the node is ready, and says how long that took.
 func (n *node) start(ctx context.Context) (time.Duration, error) {
+	// If another node had the port, it would answer in place of this one, and would get the load.
+	free, err := net.Listen("tcp", n.address(httpPort))
+	if err != nil {
+		return 0, fmt.Errorf("%w: choose other ports with -port", err)
+	}
+	_ = free.Close()
 	args := append([]string{
 		n.writ, "serve", "--cluster", "soak", "--id", n.id, "--initial-nodes", list(n.cluster, func(n *node) string { return n.id }), "--dir", n.dataDir(),
 		"--grpc", n.address(grpcPort), "--http", n.address(httpPort), "--gossip", n.address(gossipPort), "--raft", n.address(raftPort),
 	}, n.flags...)
 	if n.contained() {
 		limit := strconv.Itoa(n.memoryMB) + "m"
-		args = append([]string{
+		run := []string{
 			"docker", "run", "--name", n.name(), "--memory", limit, "--memory-swap", limit, "--network", "host",
-			"--user", fmt.Sprint(os.Getuid(), ":", os.Getgid()), "-v", n.root + ":" + n.root, "-v", n.writ + ":" + n.writ + ":ro", n.name(),
-		}, args...)
+			"--user", fmt.Sprint(os.Getuid(), ":", os.Getgid()), "-v", n.root + ":" + n.root, "-v", n.writ + ":" + n.writ + ":ro",
+		}
+		for _, variable := range n.env {
+			run = append(run, "--env", variable)
+		}
+		args = append(append(run, n.name()), args...)
 	}
 	output, err := os.OpenFile(n.logPath(), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
@@ -184,6 +195,12 @@ func (n *node) stop(ctx context.Context, signal syscall.Signal) {
 		<-n.exited
 	}
 	n.cmd, n.exited = nil, nil
+}
+
+// audit fails unless "writ audit" finds the node's data consistent.
+func (n *node) audit(ctx context.Context) error {
+	_, err := n.command(ctx, "audit", "--addr", n.address(grpcPort), "--wait", "2m")
+	return err
 }
 
 func (n *node) get(ctx context.Context, path string) (string, error) {

@@ -41,12 +41,16 @@ func drawSaved(dir string) error {
 	if len(traces) == 0 {
 		return nil
 	}
-	path := filepath.Join(dir, "soak.svg")
-	log.Print("the plot is ", path)
-	return os.WriteFile(path, []byte(plot(traces)), 0o644)
+	return savePlot(dir, "soak.svg", plotTraces(traces))
 }
 
-type point struct{ minutes, value float64 }
+func savePlot(dir, name, image string) error {
+	path := filepath.Join(dir, name)
+	log.Print("the plot is ", path)
+	return os.WriteFile(path, []byte(image), 0o644)
+}
+
+type point struct{ x, y float64 }
 
 func ofIntervals(value func(interval) float64) func(*trace) []point {
 	return func(t *trace) (points []point) {
@@ -75,55 +79,69 @@ const (
 
 func color(series int) string { return []string{"#0072b2", "#d55e00"}[series] }
 
-// plot draws four panels with one line for each trace.
-func plot(traces []*trace) string {
-	var b strings.Builder
-	fmt.Fprintf(&b, `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %d %d" font-family="sans-serif" font-size="12" fill="#333">`+"\n", 2*cellWidth, 2*cellHeight+top/2)
-	b.WriteString(`<rect width="100%" height="100%" fill="white"/>` + "\n")
-	for i, t := range traces {
-		fmt.Fprintf(&b, `<text x="%d" y="20" fill="%s" font-weight="bold">— %s</text>`+"\n", left+i*160, color(i), html.EscapeString(t.Label))
+// chart is one panel of a plot. It has one line for each of the plot's labels.
+type chart struct {
+	title, unit string // the unit is that of the x axis
+	lines       [][]point
+}
+
+// plotTraces draws four panels with one line for each trace.
+func plotTraces(traces []*trace) string {
+	var labels []string
+	for _, t := range traces {
+		labels = append(labels, t.Label)
 	}
-	for i, p := range []struct {
-		title  string
-		points func(*trace) []point
-	}{
-		{"Commands per second", ofIntervals(func(in interval) float64 { return in.PerSecond })},
-		{"p99 latency, ms", ofIntervals(func(in interval) float64 { return in.P99 })},
-		{"Anonymous memory, MB", ofUsage(func(u usage) float64 { return u.Anonymous / 1e6 })},
-		{"Data directory, MB", ofUsage(func(u usage) float64 { return u.Disk / 1e6 })},
-	} {
-		var lines [][]point
+	of := func(title string, points func(*trace) []point) chart {
+		c := chart{title: title, unit: " min"}
 		for _, t := range traces {
-			lines = append(lines, p.points(t))
+			c.lines = append(c.lines, points(t))
 		}
-		fmt.Fprintf(&b, `<g transform="translate(%d %d)"><text y="-12" font-weight="bold">%s</text>`+"\n", left+i%2*cellWidth, top+i/2*cellHeight, p.title)
-		panel(&b, lines)
+		return c
+	}
+	return plot(labels,
+		of("Commands per second", ofIntervals(func(in interval) float64 { return in.PerSecond })),
+		of("p99 latency, ms", ofIntervals(func(in interval) float64 { return in.P99 })),
+		of("Anonymous memory, MB", ofUsage(func(u usage) float64 { return u.Anonymous / 1e6 })),
+		of("Data directory, MB", ofUsage(func(u usage) float64 { return u.Disk / 1e6 })))
+}
+
+// plot returns an SVG image with two charts in each row.
+func plot(labels []string, charts ...chart) string {
+	var b strings.Builder
+	fmt.Fprintf(&b, `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %d %d" font-family="sans-serif" font-size="12" fill="#333">`+"\n", 2*cellWidth, (len(charts)+1)/2*cellHeight+top/2)
+	b.WriteString(`<rect width="100%" height="100%" fill="white"/>` + "\n")
+	for i, label := range labels {
+		fmt.Fprintf(&b, `<text x="%d" y="20" fill="%s" font-weight="bold">— %s</text>`+"\n", left+i*160, color(i), html.EscapeString(label))
+	}
+	for i, c := range charts {
+		fmt.Fprintf(&b, `<g transform="translate(%d %d)"><text y="-12" font-weight="bold">%s</text>`+"\n", left+i%2*cellWidth, top+i/2*cellHeight, c.title)
+		c.draw(&b)
 		b.WriteString("</g>\n")
 	}
 	return b.String() + "</svg>\n"
 }
 
-func panel(b *strings.Builder, lines [][]point) {
-	var most point
-	for _, line := range lines {
+func (c chart) draw(b *strings.Builder) {
+	var highest point
+	for _, line := range c.lines {
 		for _, p := range line {
-			most = point{max(most.minutes, p.minutes), max(most.value, p.value)}
+			highest = point{max(highest.x, p.x), max(highest.y, p.y)}
 		}
 	}
-	xStep, yStep := step(most.minutes), step(most.value)
-	ySteps := max(1, math.Ceil(most.value/yStep))
-	x := func(minutes float64) float64 { return panelWidth * minutes / max(most.minutes, xStep) }
+	xStep, yStep := step(highest.x), step(highest.y)
+	ySteps := max(1, math.Ceil(highest.y/yStep))
+	x := func(value float64) float64 { return panelWidth * value / max(highest.x, xStep) }
 	y := func(value float64) float64 { return panelHeight * (1 - value/(ySteps*yStep)) }
 	for i := 0.0; i <= ySteps; i++ {
 		fmt.Fprintf(b, `<path d="M0 %.1fh%d" stroke="#ddd"/><text x="-6" y="%.1[1]f" dy="4" text-anchor="end">%.6[3]g</text>`+"\n", y(i*yStep), panelWidth, i*yStep)
 	}
-	for i := 0.0; i*xStep <= most.minutes; i++ {
-		fmt.Fprintf(b, `<text x="%.1f" y="%d" text-anchor="middle">%.6g min</text>`+"\n", x(i*xStep), panelHeight+16, i*xStep)
+	for i := 0.0; i*xStep <= highest.x; i++ {
+		fmt.Fprintf(b, `<text x="%.1f" y="%d" text-anchor="middle">%.6g%s</text>`+"\n", x(i*xStep), panelHeight+16, i*xStep, c.unit)
 	}
-	for i, line := range lines {
+	for i, line := range c.lines {
 		fmt.Fprintf(b, `<polyline fill="none" stroke="%s" stroke-width="1.5" points="`, color(i))
 		for _, p := range line {
-			fmt.Fprintf(b, "%.1f,%.1f ", x(p.minutes), y(p.value))
+			fmt.Fprintf(b, "%.1f,%.1f ", x(p.x), y(p.y))
 		}
 		b.WriteString("\"/>\n")
 	}
