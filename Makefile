@@ -198,8 +198,9 @@ fuzz: ## Every fuzz test with FUZZ=50000 inputs, heavy ones with a 500th of that
 	done
 
 .PHONY: console
-console: build ## The console in chromium; CONSOLE_PICTURES=/a/directory keeps a picture of each view
-	WRIT_NODE='$(CURDIR)/dist/writ' go test -C test/console -v -vet=off -count=1 -timeout=15m . | grep -a --line-buffered -vE '^=== '
+console: ## The console in chromium; CONSOLE_PICTURES=/a/directory keeps a picture of each view
+	go build -o dist/ ./test/consolenode
+	WRIT_NODE='$(CURDIR)/dist/consolenode' go test -C test/console -v -vet=off -count=1 -timeout=15m . | grep -a --line-buffered -vE '^=== '
 
 .PHONY: lint-sdk
 lint-sdk: ## Lint and type-check the clients for Python and TypeScript
@@ -261,7 +262,7 @@ faults: ## Kill processes at every named boundary, lose messages and commit resu
 
 .PHONY: mutants
 mutants: ## Switch off one safeguard at a time: a test must notice
-	go test -tags mutants -vet=off -count=1 -parallel 8 -timeout=30m -v ./test/mutants | grep -a --line-buffered -vE '^=== '
+	go test -tags mutants -vet=off -count=1 -parallel 8 -timeout=$(if $(WRIT_LONG),2h,30m) -v ./test/mutants | grep -a --line-buffered -vE '^=== '
 
 .PHONY: model
 model: ## Check the model of the protocol, docs/model, where spin is installed
@@ -279,14 +280,36 @@ bench-compare: ## Go benchmarks against REF=, fails if allocations grow by more 
 	@scripts/bench-compare '$(REF)' '$(BENCH)' '$(COUNT)' '$(GROWTH)'
 
 .PHONY: peers
-peers: build ## Writ in turns with PostgreSQL, Redis, etcd and JetStream, on a quiet machine; PEERS=-long for the steady state, PEERS=-h lists options
+peers: build wallets ## Writ in turns with PostgreSQL, Redis, etcd and JetStream, on a quiet machine; PEERS=-long for the steady state, PEERS=-h lists options
 	go build -C test/peers -o ../../dist/peers .
 	@dist/peers $(PEERS)
 
+.PHONY: peers-workers
+peers-workers: ## Kinds in Go, Python and Node.js workers in turns with compiled ones and PostgreSQL, on a quiet machine
+	go build -o dist/workerbench ./test/workerbench
+	go build -C test/peers -o ../../dist/peers .
+	tsc -p sdk/typescript
+	@PYTHONPATH=sdk/python PYTHONDONTWRITEBYTECODE=1 dist/peers -workers -writ dist/workerbench $(PEERS)
+
+# The binaries of the last release, which the benchmarks compare with.
+dist/writ-$(RELEASE) dist/wallet-$(RELEASE) &: test/wallet/main.go
+	@git cat-file -e '$(RELEASE)^{commit}' || { echo 'this clone lacks the last release: run "git fetch --unshallow"'; exit 1; }
+	@release=$$(mktemp -d); trap 'rm -rf "$$release"' EXIT; \
+	git archive $(RELEASE) | tar -x -C "$$release"; \
+	cp -r test/wallet "$$release/test/"; \
+	go build -C "$$release" -o '$(CURDIR)/dist/writ-$(RELEASE)' ./cmd/node; \
+	go build -C "$$release" -o '$(CURDIR)/dist/wallet-$(RELEASE)' ./test/wallet
+
+.PHONY: wallets
+wallets: dist/wallet-$(RELEASE)
+	go build -o dist/wallet ./test/wallet
+	@ln -f dist/wallet-$(RELEASE) dist/wallet-release
+
 .PHONY: soak
-soak: build ## The steady state against its targets, over an hour on a quiet machine with Docker; SOAK='-rows steady', SOAK=-h lists options
+soak: build wallets ## The steady state against its targets, over an hour on a quiet machine with Docker; SOAK='-rows steady', SOAK=-h lists options
 	go build -C test/peers -o ../../dist/peers .
 	go build -o dist/soak ./test/soak
+	@ln -f dist/writ-$(RELEASE) dist/writ-release
 	@dist/soak $(SOAK)
 
 .PHONY: soak-short
@@ -299,7 +322,7 @@ soak-short: build ## Three minutes of load on a million entities in a 512 MiB co
 #   little CPU time to keep its leaders.
 # - pages runs commands with their default timeouts.
 # - console: Chromium cancels its requests whenever Docker adds or removes a network interface.
-CI := chaos-beside lint -lint-sdk test-next -sim -combined -model -check-generate -compat +test-slow faults mutants +pages +console +race
+CI := chaos-beside lint -lint-sdk test-next +test-slow faults -sim -combined -model -check-generate -compat +pages +console +race
 
 .PHONY: ci
 ci: tools build ## Everything that must pass for each change
@@ -312,7 +335,7 @@ ci-rest: tools build ## "make ci" without "make test", after that has just run
 # The nightly run repeats tests at full size and with new random inputs, and judges wall-clock time:
 # - chaos-beside: more rounds, longer faults, and the cases in containers; they need both cores
 # - faults: all actions, and 100,000 events for each connector
-# - mutants: also checks that the simulation detects each mutant
+# - mutants: runs them, also against the simulation and the combined test; "make test" only checks that they apply
 # - sim, combined, fuzz: new seeds and inputs
 # - ship: manifests, packages, a whole release, and a new project in containers
 # - portable: the code paths of macOS
