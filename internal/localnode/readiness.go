@@ -108,6 +108,8 @@ func (n *Node) unready() Readiness {
 	}
 	if ok, reason := p.Meta.Ready(); !ok {
 		r.Reasons["meta"] = reason
+	} else if voters, learners := p.Meta.Members(); awaitsVote(n.ID, ServerNodes(voters), ServerNodes(learners)) {
+		r.Reasons["meta"] = "learner: it has caught up and has no vote yet"
 	}
 	if reason := p.Agent.Refused(); reason != "" {
 		r.Reasons["registry"] = reason
@@ -128,6 +130,14 @@ func (n *Node) unready() Readiness {
 		}
 	}
 	return r
+}
+
+// awaitsVote reports whether a node is a learner in a meta group that needs its vote to survive the loss of a
+// voter. Such a node is not ready, because an operator who replaces disks would go on to the next one. Other
+// learners are ready: in a large cluster, most nodes never get a vote.
+func awaitsVote(node string, voters, learners []string) bool {
+	const tolerateOneFailure = 3
+	return len(voters) < tolerateOneFailure && slices.Contains(learners, node)
 }
 
 // needed returns the nodes whose addresses this node must learn from gossip to be ready: all leaders, and the
