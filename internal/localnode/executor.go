@@ -1,6 +1,7 @@
 package localnode
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -64,7 +65,13 @@ func (h Executor) Execute(ctx context.Context, req *nodev1.ForwardRequest) (*nod
 		}
 		return &nodev1.ForwardResponse{Answer: &nodev1.ForwardResponse_Read{Read: res}}, nil
 	}
+	admitted := h.node.Schemas.Admitted()
 	res, err := p.Runtime.Forward(ctx, req)
+	// The runtime checks a call against this binary's kinds before it checks who leads the shard. Until the
+	// node is admitted, those may not be the cluster's kinds, so its verdict must not be final.
+	if !admitted && err != nil && entity.ReasonOf(err) == entity.Invalid {
+		err = entity.Errorf(entity.NotExecuted, "%s", cmp.Or(h.node.Schemas.Reason(), "node "+h.node.ID+" does not serve yet: retry"))
+	}
 	return res, h.redirected(req.GetShard(), err)
 }
 

@@ -7,14 +7,20 @@ import (
 	"strings"
 	"testing"
 
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/entity"
 	"writ/cmd/node/internal/testnode"
 	"writ/cmd/node/node"
 	"writ/cmd/node/nodetest"
+	adminclient "writ/internal/admin/client"
 	"writ/internal/util/wait"
+	nodev1 "writ/proto/writ/node/v1"
 	testingv1 "writ/proto/writ/testing/v1"
+	writv1 "writ/proto/writ/v1"
 )
 
 // tillKinds returns the kind "till", with an index, a table, a journal, a read model and a private command.
@@ -172,6 +178,8 @@ func TestNodeRefusesToMisread(t *testing.T) {
 	awaitText(t, func() string { // the timeout may end before the node's first answer
 		return tillShell{t: t, addr: broken.Addresses().GRPC}.want(false, "read --kind till --id a --stale --timeout 1s")
 	}, "would misread")
+	// A peer with an outdated routing table forwards a command that only the cluster's binary knows.
+	awaitText(t, func() string { return fmt.Sprint(forward(t, broken, "till", &testingv1.Order{})) }, "would misread")
 	for i := range 20 {
 		old.want(true, strings.Replace(tillOrder("k2", "EUR", 1), "--id a", fmt.Sprint("--id e", i), 1), "executed")
 	}
@@ -230,6 +238,35 @@ func withState[S proto.Message](name string) *entity.Kind[S] {
 	k := entity.NewKind[S](name)
 	entity.Handle(k, func(_ *entity.Context, _ S, cmd *testingv1.Touch) (*testingv1.Touch, error) { return cmd, nil })
 	return k
+}
+
+// forward sends a command to a node as another node would, if it took that one for the leader.
+func forward(t *testing.T, to *node.Node, kind string, command proto.Message) error {
+	t.Helper()
+	conn, err := grpc.NewClient(to.Addresses().GRPC, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	if err != nil {
+		return err
+	}
+	defer func() { _ = conn.Close() }()
+	admin := nodev1.NewAdminServiceClient(conn)
+	status, err := admin.Status(t.Context(), &nodev1.StatusRequest{})
+	if err != nil {
+		return err
+	}
+	shards, err := adminclient.ShardMap(t.Context(), admin)
+	if err != nil {
+		return err
+	}
+	packed, err := anypb.New(command)
+	if err != nil {
+		return err
+	}
+	submit := &writv1.SubmitRequest{Entity: &writv1.EntityRef{Kind: kind, Id: "a"}, IdempotencyKey: "forwarded", Command: packed}
+	_, err = nodev1.NewNodeServiceClient(conn).Forward(t.Context(), &nodev1.ForwardRequest{
+		ClusterId: status.GetClusterId(), Shard: shards.Locate(entity.Ref{Tenant: "default", Kind: kind, ID: "a"}),
+		Tenant: "default", Call: &nodev1.ForwardRequest_Submit{Submit: submit},
+	})
+	return err
 }
 
 // startUntilCleanup starts a node, and kills it before the test's directories are removed.
