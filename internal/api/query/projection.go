@@ -41,13 +41,33 @@ func (s *Service) GetProjection(ctx context.Context, tenant string, req *writv1.
 	if err != nil {
 		return nil, err
 	}
+	return reportedStatus(def, ledger, parts), nil
+}
+
+// reportedStatus is the status that users see. It differs from [projectionStatus], which decides when to
+// switch, in that it describes what reads return.
+func reportedStatus(def *entity.Definition, ledger *journalv1.Ledger, parts []*nodev1.ProjectionPart) *writv1.Projection {
 	p := projectionStatus(def, ledger, parts)
 	// A tenant without entities has nothing to rebuild. No shard holds it, so no leader switches its revision
 	// until it gets its first entity.
 	if canSwitch(p) && p.GetEntities() == 0 {
 		p.State = writv1.Projection_CURRENT
 	}
-	return p, nil
+	// Report the revision that reads return, even if a forced recovery has lost the ledger's record of it.
+	p.ServingRevision = max(p.GetServingRevision(), highestShown(parts))
+	return p
+}
+
+// highestShown returns the highest revision that an entity of a read model has switched to.
+func highestShown(parts []*nodev1.ProjectionPart) (highest uint32) {
+	for _, part := range parts {
+		for revision, count := range part.GetShown() {
+			if count > 0 {
+				highest = max(highest, revision)
+			}
+		}
+	}
+	return highest
 }
 
 func (s *Service) census(ctx context.Context, m journal.Model) ([]*nodev1.ProjectionPart, error) {
@@ -146,12 +166,8 @@ func projectionStatus(def *entity.Definition, ledger *journalv1.Ledger, parts []
 	newest, serving := journal.Newest(def), ledger.GetServing()[def.Name()]
 	// A forced recovery can take the ledger from before a switch that entities have already made. They never
 	// return to a lower revision, so this binary's revision must not be switched to.
-	for _, part := range parts {
-		for revision, count := range part.GetShown() {
-			if count > 0 && revision > newest.Revision {
-				serving = max(serving, revision)
-			}
-		}
+	if shown := highestShown(parts); shown > newest.Revision {
+		serving = max(serving, shown)
 	}
 	p := &writv1.Projection{
 		Kind: def.Name(), ServingRevision: serving, Revision: newest.Revision,

@@ -55,6 +55,10 @@ func TestStatusWithALedgerThatLostASwitch(t *testing.T) {
 	if p.GetState() != writv1.Projection_STUCK || p.GetServingRevision() != 3 || !strings.Contains(p.GetReason(), "as revision 4") {
 		t.Errorf("with entities that show revision 3, the status is {%v}", p)
 	}
+	shown := []*nodev1.ProjectionPart{{Revision: 1, Entities: 2, Shown: map[uint32]uint64{1: 2}}}
+	if p = reportedStatus(digest, ledger, shown); p.GetServingRevision() != 1 || !canSwitch(projectionStatus(digest, ledger, shown)) {
+		t.Errorf("with entities that show revision 1, the status is {%v}, or the switch is not repeated", p)
+	}
 	journal.AddMismatches(ledger, "digest", 3, 5)
 	p = projectionStatus(digest, ledger, []*nodev1.ProjectionPart{{Revision: 1, Entities: 2}})
 	if p.GetState() != writv1.Projection_INCOMPLETE || !strings.Contains(p.GetReason(), "as revision 4") {
