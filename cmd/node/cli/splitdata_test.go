@@ -433,14 +433,17 @@ func TestReadersWhileShardsSplit(t *testing.T) {
 	} {
 		readers.Go(func() {
 			for ctx.Err() == nil {
+				began := time.Now()
 				res := call(t, append(args, "--addr", c.Addresses("n2").GRPC)...)
 				// Leaderships move after a split, and an admin operation does not wait for that.
 				if res.status != 0 && !strings.Contains(res.err, "leader") || args[0] == "entities" && strings.TrimSpace(res.out) != fmt.Sprint(splitAccounts) {
 					t.Errorf("%v: %v", args, res)
 					return
 				}
+				// The nodes share this process. Without a pause that grows on a slow machine, the readers
+				// would starve them until they lose their leaders.
 				select {
-				case <-time.After(50 * time.Millisecond):
+				case <-time.After(min(50*time.Millisecond+4*time.Since(began), 3*time.Second)):
 				case <-ctx.Done():
 				}
 			}
