@@ -63,17 +63,14 @@ func TestArchivedLogIsReadFromAReplicaThatHasIt(t *testing.T) {
 	c := operate(t, 4, account.Kinds, twoShards)
 	c.depositRound()
 	c.writ("cluster", "compact", "--purge-log") // a new replica then needs a snapshot
-	var held sync.RWMutex
 	var askedFollower atomic.Bool
-	archive, _ := archiveLog(t, c.backupOptions(func(req any) {
+	o := c.backupOptions(func(req any) {
 		if read, ok := req.(*nodev1.ReadLogRequest); ok && read.GetNode() != "" {
 			askedFollower.Store(true)
 		}
-		if _, note := req.(*nodev1.NoteIndexRequest); note {
-			held.RLock()
-			defer held.RUnlock()
-		}
-	}))
+	})
+	held := pauseNotes(&o)
+	archive, _ := archiveLog(t, o)
 	s, err := nodev1.NewAdminServiceClient(c.conn()).Status(t.Context(), &nodev1.StatusRequest{})
 	noError(t, err)
 	replicas, spare := s.GetMeta().GetShards()[0].GetReplicas(), []string{"n1", "n2", "n3", "n4"}

@@ -97,6 +97,25 @@ func (o operated) backupOptions(before func(req any)) backup.Options {
 	return backup.Options{Cluster: nodev1.NewBackupServiceClient(conn), Share: 100}
 }
 
+// pausedNotes keeps a backup process from learning of new log entries while it is locked. Lock waits for
+// the calls that are under way, because their answers could include entries that the test writes next.
+type pausedNotes struct {
+	nodev1.BackupServiceClient
+	sync.RWMutex
+}
+
+func pauseNotes(o *backup.Options) sync.Locker {
+	p := &pausedNotes{BackupServiceClient: o.Cluster}
+	o.Cluster = p
+	return p
+}
+
+func (p *pausedNotes) NoteIndex(ctx context.Context, req *nodev1.NoteIndexRequest, opts ...grpc.CallOption) (*nodev1.NoteIndexResponse, error) {
+	p.RLock()
+	defer p.RUnlock()
+	return p.BackupServiceClient.NoteIndex(ctx, req, opts...)
+}
+
 func openArchive(t *testing.T) (archive *backup.Archive, place string) {
 	t.Helper()
 	place = t.TempDir()
@@ -128,14 +147,9 @@ func TestPointsBeforeBetweenAndAfterSplits(t *testing.T) {
 	skipIfShort(t)
 	c := operate(t, 3, account.Kinds, twoShards)
 	archive, place := openArchive(t)
-	var held sync.RWMutex
 	var made atomic.Int32
-	o := c.backupOptions(func(req any) {
-		if _, note := req.(*nodev1.NoteIndexRequest); note {
-			held.RLock()
-			defer held.RUnlock()
-		}
-	})
+	o := c.backupOptions(func(any) {})
+	held := pauseNotes(&o)
 	o.Remark = func(text string) {
 		if strings.Contains(text, "gap") {
 			t.Error(text)
