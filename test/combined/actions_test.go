@@ -250,7 +250,7 @@ func changeContract(w *world, r *rand.Rand) {
 func split(w *world, r *rand.Rand) {
 	const maxShards = 8 // each shard costs CPU time for the rest of the run
 	if shards := w.shards(); len(shards) > 0 && len(shards) < maxShards {
-		w.operate("cluster", "split", "--to", fmt.Sprint(len(shards)+1+r.IntN(2)), "--wait", "4m")
+		w.operateAs(splitting, "cluster", "split", "--to", fmt.Sprint(len(shards)+1+r.IntN(2)), "--wait", "4m")
 	}
 }
 

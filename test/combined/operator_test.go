@@ -75,6 +75,9 @@ func (w *world) operateAs(kind periodKind, args ...string) {
 	w.operations.Go(func() {
 		defer end()
 		out := w.writ(args...)
+		if kind == splitting && w.countPeriods(splitting, began, time.Now()) > 1 && strings.Contains(out.stderr, "replaced by another order") {
+			return // the latest target applies, and a command that waits for a higher one says so
+		}
 		if out.status != 0 && w.healthySince(began) && len(w.deploysSince(began.Add(-recoveryTime))) == 1 {
 			w.report(violated("an operation succeeds in a healthy cluster", "%v", out))
 		}

@@ -33,6 +33,8 @@ const (
 	rolledBack
 	// unrelatedCuts is rolledBack for a forced recovery, whose shards can be from different moments.
 	unrelatedCuts
+	// splitting means that "writ cluster split" is waiting for the shards that it has ordered.
+	splitting
 )
 
 type period struct {
@@ -63,11 +65,19 @@ func (w *world) beginAt(kind periodKind, from time.Time) (end func()) {
 
 // was reports whether a period of one of the kinds overlaps the time between from and to.
 func (w *world) was(kinds periodKind, from, to time.Time) bool {
+	return w.countPeriods(kinds, from, to) > 0
+}
+
+// countPeriods counts the periods of the given kinds that overlap the time between from and to.
+func (w *world) countPeriods(kinds periodKind, from, to time.Time) (n int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return slices.ContainsFunc(w.timeline.periods, func(p *period) bool {
-		return p.kind&kinds != 0 && !p.from.After(to) && (p.to.IsZero() || !p.to.Before(from))
-	})
+	for _, p := range w.timeline.periods {
+		if p.kind&kinds != 0 && !p.from.After(to) && (p.to.IsZero() || !p.to.Before(from)) {
+			n++
+		}
+	}
+	return n
 }
 
 // ever reports whether there has been a period of one of the kinds.
