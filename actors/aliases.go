@@ -3,6 +3,7 @@ package actors
 import (
 	"writ/actors/internal/activation"
 	"writ/actors/internal/config"
+	"writ/actors/internal/inflight"
 	"writ/actors/internal/ports"
 	"writ/actors/internal/timerqueue"
 	recordv1 "writ/proto/writ/record/v1"
@@ -102,7 +103,7 @@ func TimerProblem(timer *recordv1.Timer, now int64) string { return timerqueue.P
 // ClientsCall reports whether an entry of the InFlightJournal describes a client's command or query. Such a
 // call is refused once it has crashed the process too often. For an event or a timer's command, the lane or
 // the timer is parked instead.
-func ClientsCall(what string) bool { return activation.ClientsCall(what) }
+func ClientsCall(what string) bool { return inflight.ClientsCall(what) }
 
 // Lease is the former name of [Leadership].
 //

@@ -2,23 +2,20 @@ package activation
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"log/slog"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
-	"google.golang.org/genproto/googleapis/rpc/errdetails"
-	spb "google.golang.org/genproto/googleapis/rpc/status"
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"writ/actors/entity"
 	"writ/actors/internal/admission"
+	"writ/actors/internal/clientmsg"
 	"writ/actors/internal/config"
+	"writ/actors/internal/inflight"
 	"writ/actors/internal/nanos"
 	"writ/actors/internal/ports"
 	"writ/actors/internal/small"
@@ -72,9 +69,6 @@ func (s *submit) issuedAt() time.Time {
 // keyID identifies an idempotency key within one entity.
 type keyID struct{ commandType, key string }
 
-// domain is the domain in the ErrorInfo of a rejection.
-const domain = "writ"
-
 // OpenSubmit validates and decodes a command, computes its fingerprint, and stores the result in c. It runs
 // in the caller's goroutine, so that this work does not delay the entity's other messages.
 func (n *Node) OpenSubmit(c *admission.Call, req *nodev1.ForwardRequest, body *writv1.SubmitRequest) error {
@@ -86,14 +80,14 @@ func (n *Node) OpenSubmit(c *admission.Call, req *nodev1.ForwardRequest, body *w
 		c.Ref, c.Work = ref, req.GetJob()
 		return nil
 	}
-	name := typeName(body.GetCommand())
+	name := clientmsg.TypeName(body.GetCommand())
 	h := def.Command(name)
 	if h == nil {
 		return n.unlessOutdated(def, entity.Errorf(entity.Invalid, "kind %q has no command %q", def.Name(), truncate.UTF8(name, 256)))
 	}
 	s := &submit{
-		id: keyID{entityext.Of(h).KeyName, requestKey(body)}, def: def, handler: h, size: len(body.GetCommand().GetValue()),
-		ifVersion: body.IfVersion, noWait: body.GetNoWait(), tag: body.GetTag(), trace: traceparent(req.GetTrace()),
+		id: keyID{entityext.Of(h).KeyName, clientmsg.Key(body)}, def: def, handler: h, size: len(body.GetCommand().GetValue()),
+		ifVersion: body.IfVersion, noWait: body.GetNoWait(), tag: body.GetTag(), trace: clientmsg.Traceparent(req.GetTrace()),
 	}
 	s.caller = entity.Caller{Client: req.GetClient(), Source: req.GetSource()}
 	s.caller.Job, s.dryRun = req.GetJob().GetName(), req.GetJob().GetDryRun()
@@ -107,10 +101,10 @@ func (n *Node) OpenSubmit(c *admission.Call, req *nodev1.ForwardRequest, body *w
 		return n.badKey(s.id.key)
 	}
 	s.issued = body.GetIssuedAt()
-	if _, err := issuedAt(s.issued); err != nil {
+	if _, err := clientmsg.IssuedAt(s.issued); err != nil {
 		return err
 	}
-	if s.command, err = decodePayload("command", h, body.GetCommand().GetValue()); err != nil {
+	if s.command, err = clientmsg.DecodePayload("command", h, body.GetCommand().GetValue()); err != nil {
 		return n.unlessOutdated(def, err)
 	}
 	if n.cfg.Format() >= format.Fingerprints {
@@ -122,43 +116,9 @@ func (n *Node) OpenSubmit(c *admission.Call, req *nodev1.ForwardRequest, body *w
 	return nil
 }
 
-// issuedAt returns the time at which the client says it first sent a command, or zero if it gave none.
-func issuedAt(at *timestamppb.Timestamp) (time.Time, error) {
-	if at == nil {
-		return time.Time{}, nil
-	}
-	if err := at.CheckValid(); err != nil {
-		return time.Time{}, entity.Errorf(entity.Invalid, "issued_at is not a valid time")
-	}
-	if at.GetSeconds() < 0 {
-		return time.Time{}, entity.Errorf(entity.Invalid, "issued_at lies before 1970")
-	}
-	return at.AsTime(), nil
-}
-
 func errExpired() *entity.Error {
 	return entity.Errorf(entity.Expired,
 		"the command was issued so long ago that its key may have been forgotten: whether it executed is not known")
-}
-
-// keyed is a request with an idempotency key.
-type keyed interface {
-	GetIdempotencyKey() string
-	GetIdempotencyKeyBytes() []byte
-}
-
-// requestKey returns a request's idempotency key, whether it was given as text or as bytes.
-func requestKey(req keyed) string {
-	return cmp.Or(req.GetIdempotencyKey(), string(req.GetIdempotencyKeyBytes()))
-}
-
-// traceparent returns a W3C traceparent header, or "" if the header is too long or not printable.
-func traceparent(header string) string {
-	const limit = 128
-	if len(header) > limit || strings.ContainsFunc(header, func(r rune) bool { return r < ' ' || r > '~' }) {
-		return ""
-	}
-	return header
 }
 
 // submit executes one command. It checks for a duplicate idempotency key before anything else, so that a
@@ -224,7 +184,7 @@ func (cmds *commands) join(c *admission.Call, s *submit, p *proposal) {
 			c.Refuse(errCancelled())
 		case err == nil && same:
 			cmds.a.cfg.Metrics.Add(ports.Attached, "", 1)
-			c.Answer(forwardSubmit(submitResponse(key, result, s.tag, true)), nil)
+			c.Answer(clientmsg.ForwardSubmit(clientmsg.SubmitResponse(key, result, s.tag, true)), nil)
 		case err == nil:
 			c.Refuse(errKeyReused())
 		case same:
@@ -251,7 +211,7 @@ func (cmds *commands) recall(c *admission.Call, s *submit, stored *recordv1.KeyR
 		c.Refuse(errKeyReused())
 	default:
 		cmds.a.cfg.Metrics.Add(ports.Replayed, "", 1)
-		c.Answer(forwardSubmit(submitResponse(key, result, s.tag, true)), nil)
+		c.Answer(clientmsg.ForwardSubmit(clientmsg.SubmitResponse(key, result, s.tag, true)), nil)
 	}
 }
 
@@ -383,10 +343,10 @@ func (cmds *commands) decide(c *admission.Call, s *submit) {
 	if !s.handler.AtLeastOnce && !s.issuedAt().IsZero() {
 		accepted = cmds.accepted(accepted, nanos.Of(s.issuedAt()))
 	}
-	inFlightID := commandEntry(a.ref, s.id.commandType, s.id.key)
+	inFlightID := inflight.Command(a.ref, s.id.commandType, s.id.key)
 	if s.handler.AtLeastOnce {
 		// The command has no idempotency key, so identify it by its content when counting crashes.
-		inFlightID = callEntry(commandPrefix, a.ref, s.id.commandType, s.fingerprint)
+		inFlightID = inflight.Call(inflight.CommandPrefix, a.ref, s.id.commandType, s.fingerprint)
 	}
 	if n := a.cfg.Hands.Crashes(inFlightID); n >= a.cfg.MaxCrashes {
 		a.refuseFinally(c,
@@ -405,7 +365,7 @@ func (cmds *commands) decide(c *admission.Call, s *submit) {
 	}
 	if s.dryRun {
 		endSpan(span, nil)
-		c.Answer(forwardSubmit(submitResponse(nil, result, s.tag, false)), nil)
+		c.Answer(clientmsg.ForwardSubmit(clientmsg.SubmitResponse(nil, result, s.tag, false)), nil)
 		return
 	}
 	if err := cmds.checkDiskCap(d); err != nil {
@@ -492,7 +452,7 @@ func (cmds *commands) finish(c *admission.Call, s *submit, key *recordv1.Key, re
 	} else {
 		cmds.a.cfg.Metrics.Add(ports.Executed, "", 1)
 	}
-	c.Answer(forwardSubmit(submitResponse(key, result, s.tag, false)), nil)
+	c.Answer(clientmsg.ForwardSubmit(clientmsg.SubmitResponse(key, result, s.tag, false)), nil)
 }
 
 // undecided answers a command that produced no record, because its handler refused it, failed, or exceeded a
@@ -533,36 +493,6 @@ func (cmds *commands) settled(p *proposal) {
 	if cmds.keys.Get(p.key) == p {
 		cmds.keys.Delete(p.key)
 	}
-}
-
-// submitResponse builds the response from a key and its outcome. The first caller and all later ones get the
-// same response, except for the Replayed flag and the tag.
-func submitResponse(key *recordv1.Key, result *recordv1.Outcome, tag uint64, replayed bool) *writv1.SubmitResponse {
-	answer := &writv1.SubmitResponse{
-		Reply:      toAny(result.GetReply()),
-		Replayed:   replayed,
-		AcceptedAt: timestamppb.New(time.Unix(0, key.GetAcceptedAt())),
-		Version:    result.GetVersion(),
-		Tag:        tag,
-	}
-	if result.GetDecision() == recordv1.Outcome_REJECTED {
-		answer.Rejection = rejectionStatus(result)
-	}
-	return answer
-}
-
-func rejectionStatus(result *recordv1.Outcome) *spb.Status {
-	st := &spb.Status{Code: int32(result.GetCode()), Message: result.GetMessage()}
-	info, err := anypb.New(&errdetails.ErrorInfo{Reason: result.GetReason(), Domain: domain, Metadata: detailsOf(result.GetDetails())})
-	// Encoding fails only for invalid UTF-8, and a stored record cannot contain that.
-	if err == nil {
-		st.Details = append(st.Details, info)
-	}
-	return st
-}
-
-func forwardSubmit(s *writv1.SubmitResponse) *nodev1.ForwardResponse {
-	return &nodev1.ForwardResponse{Answer: &nodev1.ForwardResponse_Submit{Submit: s}}
 }
 
 // lostInRestore returns EXPIRED if the cluster was restored and the original cluster may have executed a

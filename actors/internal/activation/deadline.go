@@ -8,6 +8,7 @@ import (
 	"writ/actors/entity"
 	"writ/actors/internal/admission"
 	"writ/actors/internal/config"
+	"writ/actors/internal/inflight"
 	"writ/internal/entityext"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -29,7 +30,7 @@ func (a *activation) deadlineHandler(timer *recordv1.Timer) *entity.Handler {
 // other. Completing the reply anyway would mean that the handler's compensating actions never happen.
 func (t *timers) fireDeadline(c *admission.Call, h *entity.Handler, fired *firedTimer, now time.Time, late int64) {
 	a := t.a
-	inFlightID := commandEntry(a.ref, timerCommands+fired.timer.GetMessage().GetType(), fired.name)
+	inFlightID := inflight.Command(a.ref, inflight.TimerCommands+fired.timer.GetMessage().GetType(), fired.name)
 	if a.cfg.Hands.Count(inFlightID) {
 		fired.crashed = true
 		t.fail(c, fired, now, a.crashReason(), false)

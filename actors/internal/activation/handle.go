@@ -365,3 +365,9 @@ func (a *activation) indexed(state proto.Message) []byte {
 	}
 	return indexed
 }
+
+// crashReason returns the reason that is recorded for an event or a timer whose handler has crashed the
+// process.
+func (a *activation) crashReason() string {
+	return "the process of node " + a.cfg.Node + " ended while the handler ran"
+}

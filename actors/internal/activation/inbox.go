@@ -12,6 +12,7 @@ import (
 	"writ/actors/entity"
 	"writ/actors/internal/admission"
 	"writ/actors/internal/config"
+	"writ/actors/internal/inflight"
 	"writ/actors/internal/ports"
 	"writ/actors/internal/purge"
 	"writ/actors/internal/spanattr"
@@ -271,7 +272,7 @@ func (in *inbox) apply(s *inboundLane, event *recordv1.Row, span trace.Span) (*n
 	commit, state, timers := a.emptyCommit(), a.current.state, (*timerChanges)(nil)
 	d := &decision{}
 	if event.GetEvent() != nil { // an event that an operator has skipped has no payload, and only advances the applied mark
-		inFlightID := eventEntry(a.ref, event)
+		inFlightID := inflight.Event(a.ref, event)
 		h, message, refusal := in.openEvent(event, inFlightID)
 		if refusal != nil {
 			return refusal, nil

@@ -11,6 +11,7 @@ import (
 	"writ/actors/entity"
 	"writ/actors/internal/admission"
 	"writ/actors/internal/config"
+	"writ/actors/internal/inflight"
 	"writ/internal/fault"
 	"writ/internal/format"
 	"writ/internal/journal"
@@ -150,7 +151,7 @@ func (j *journals) delivered(through uint64, kinds ...string) (bool, error) {
 // that says whether it has committed anything, or with an error value that says why the entity is stuck.
 func (j *journals) maintain(c *admission.Call, work *journalv1.Maintenance) {
 	a := j.a
-	inFlightID := commandEntry(a.ref, string(proto.MessageName(work)), work.GetKind())
+	inFlightID := inflight.Command(a.ref, string(proto.MessageName(work)), work.GetKind())
 	if n := a.cfg.Hands.Crashes(inFlightID); n >= a.cfg.MaxCrashes {
 		c.Answer(errors.New("nodes have crashed while running its projection: it is not run again until an operator allows it (writ crashes forget)"), nil)
 		return

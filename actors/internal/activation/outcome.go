@@ -6,10 +6,10 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/internal/admission"
+	"writ/actors/internal/clientmsg"
 	"writ/actors/internal/nanos"
 	"writ/internal/entityext"
 	"writ/internal/util/truncate"
-	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -28,7 +28,7 @@ func (n *Node) OpenOutcome(c *admission.Call, tenant string, body *writv1.Outcom
 	if err != nil {
 		return err
 	}
-	o := &outcome{id: keyID{body.GetCommandType(), requestKey(body)}, cancel: cancel}
+	o := &outcome{id: keyID{body.GetCommandType(), clientmsg.Key(body)}, cancel: cancel}
 	h := def.Command(o.id.commandType)
 	switch {
 	case h == nil:
@@ -40,7 +40,7 @@ func (n *Node) OpenOutcome(c *admission.Call, tenant string, body *writv1.Outcom
 		return n.badKey(o.id.key)
 	}
 	o.id.commandType = entityext.Of(h).KeyName
-	if o.issuedAt, err = issuedAt(body.GetIssuedAt()); err != nil {
+	if o.issuedAt, err = clientmsg.IssuedAt(body.GetIssuedAt()); err != nil {
 		return err
 	}
 	c.Ref, c.Work = ref, o
@@ -53,7 +53,7 @@ func (n *Node) OpenOutcome(c *admission.Call, tenant string, body *writv1.Outcom
 func (cmds *commands) outcome(c *admission.Call, o *outcome) {
 	if p := cmds.keys.Get(o.id); p != nil {
 		if !o.cancel {
-			c.Answer(outcomeState(writv1.OutcomeResponse_IN_FLIGHT), nil)
+			c.Answer(clientmsg.OutcomeState(writv1.OutcomeResponse_IN_FLIGHT), nil)
 			return
 		}
 		p.then = append(p.then, func(err error) { cmds.answerOutcome(c, p, err) })
@@ -85,7 +85,7 @@ func (cmds *commands) answerPending(c *admission.Call, o *outcome) bool {
 	case o.cancel:
 		cmds.a.replies.await(c, r, false)
 	default:
-		c.Answer(outcomeState(writv1.OutcomeResponse_IN_FLIGHT), nil)
+		c.Answer(clientmsg.OutcomeState(writv1.OutcomeResponse_IN_FLIGHT), nil)
 	}
 	return true
 }
@@ -97,7 +97,7 @@ func (cmds *commands) answerStored(c *admission.Call, o *outcome) bool {
 	case err != nil:
 		c.Refuse(cmds.a.errRead("idempotency key", err))
 	case stored != nil:
-		c.Answer(outcomeResponse(stored.GetKey(), stored.GetOutcome()), nil)
+		c.Answer(clientmsg.OutcomeResponse(stored.GetKey(), stored.GetOutcome()), nil)
 	default:
 		return false
 	}
@@ -112,11 +112,11 @@ func (cmds *commands) neverSeen(c *admission.Call, o *outcome, err error) {
 		c.Refuse(asNotExecuted(err))
 	case cmds.answerStored(c, o), cmds.answerPending(c, o):
 	case cmds.keys.Get(o.id) != nil:
-		c.Answer(outcomeState(writv1.OutcomeResponse_IN_FLIGHT), nil)
+		c.Answer(clientmsg.OutcomeState(writv1.OutcomeResponse_IN_FLIGHT), nil)
 	case cmds.mayBeForgotten(o.issuedAt), cmds.lostInRestore(o.issuedAt) != nil:
-		c.Answer(outcomeState(writv1.OutcomeResponse_EXPIRED), nil)
+		c.Answer(clientmsg.OutcomeState(writv1.OutcomeResponse_EXPIRED), nil)
 	default:
-		c.Answer(outcomeState(writv1.OutcomeResponse_NEVER_SEEN), nil)
+		c.Answer(clientmsg.OutcomeState(writv1.OutcomeResponse_NEVER_SEEN), nil)
 	}
 }
 
@@ -150,23 +150,5 @@ func (cmds *commands) answerOutcome(c *admission.Call, p *proposal, err error) {
 		c.Refuse(err)
 		return
 	}
-	c.Answer(outcomeResponse(p.commit.GetKey(), p.commit.GetOutcome()), nil)
-}
-
-func outcomeResponse(key *recordv1.Key, result *recordv1.Outcome) *nodev1.ForwardResponse {
-	body := &writv1.OutcomeResponse{}
-	switch result.GetDecision() {
-	case recordv1.Outcome_CANCELLED:
-		body.State = writv1.OutcomeResponse_CANCELLED
-	case recordv1.Outcome_REJECTED:
-		body.State, body.Outcome = writv1.OutcomeResponse_REJECTED, submitResponse(key, result, 0, true)
-	case recordv1.Outcome_EXECUTED:
-		body.State, body.Outcome = writv1.OutcomeResponse_EXECUTED, submitResponse(key, result, 0, true)
-	case recordv1.Outcome_DECISION_UNSPECIFIED: // a later version has written a decision that this one does not know
-	}
-	return &nodev1.ForwardResponse{Answer: &nodev1.ForwardResponse_Outcome{Outcome: body}}
-}
-
-func outcomeState(s writv1.OutcomeResponse_State) *nodev1.ForwardResponse {
-	return &nodev1.ForwardResponse{Answer: &nodev1.ForwardResponse_Outcome{Outcome: &writv1.OutcomeResponse{State: s}}}
+	c.Answer(clientmsg.OutcomeResponse(p.commit.GetKey(), p.commit.GetOutcome()), nil)
 }

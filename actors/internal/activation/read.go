@@ -14,7 +14,9 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/internal/admission"
+	"writ/actors/internal/clientmsg"
 	"writ/actors/internal/config"
+	"writ/actors/internal/inflight"
 	"writ/actors/internal/ports"
 	"writ/internal/journal"
 	"writ/internal/util/truncate"
@@ -63,7 +65,7 @@ func (n *Node) newQuery(shard uint32, tenant string, body *writv1.ReadRequest) (
 	if body.GetQuery() == nil {
 		return q, nil
 	}
-	name := typeName(body.GetQuery())
+	name := clientmsg.TypeName(body.GetQuery())
 	q.handler = def.Query(name)
 	if q.handler == nil {
 		return nil, n.unlessOutdated(def, entity.Errorf(entity.Invalid, "kind %q has no query %q", def.Name(), truncate.UTF8(name, 256)))
@@ -71,7 +73,7 @@ func (n *Node) newQuery(shard uint32, tenant string, body *writv1.ReadRequest) (
 	if size := len(body.GetQuery().GetValue()); size > n.cfg.Limits.Command {
 		return nil, config.TooLarge("query", "Command", size, n.cfg.Limits.Command)
 	}
-	if q.message, err = decodePayload("query", q.handler, body.GetQuery().GetValue()); err != nil {
+	if q.message, err = clientmsg.DecodePayload("query", q.handler, body.GetQuery().GetValue()); err != nil {
 		return nil, n.unlessOutdated(def, err)
 	}
 	return q, nil
@@ -122,7 +124,7 @@ func (q *Query) respond(s snapshot) (*nodev1.ForwardResponse, error) {
 // could crash one node after another.
 func (q *Query) run(state proto.Message, tables entity.Entries) (result proto.Message, err error) {
 	cfg, name := q.node.cfg, string(q.message.ProtoReflect().Descriptor().FullName())
-	inFlightID := callEntry(queryPrefix, q.ref, name, entity.Fingerprint(q.message))
+	inFlightID := inflight.Call(inflight.QueryPrefix, q.ref, name, entity.Fingerprint(q.message))
 	if n := cfg.Hands.Crashes(inFlightID); n >= cfg.MaxCrashes {
 		return nil, entity.Errorf(entity.HandlerPanic,
 			"nodes have crashed %d times while running the query's handler: it is not run again until an operator allows it (writ crashes forget)", n)

@@ -88,11 +88,3 @@ func (a *activation) storedDetails(details entity.Details) (pairs []string, _ er
 	}
 	return pairs, nil
 }
-
-func detailsOf(pairs []string) entity.Details {
-	details := make(entity.Details, len(pairs)/2)
-	for ; len(pairs) >= 2; pairs = pairs[2:] {
-		details[pairs[0]] = pairs[1]
-	}
-	return details
-}

@@ -15,6 +15,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/internal/admission"
+	"writ/actors/internal/inflight"
 	"writ/actors/internal/nanos"
 	"writ/actors/internal/ports"
 	"writ/actors/internal/timerqueue"
@@ -466,7 +467,7 @@ func (rs *replies) committed(changes *replyChanges) {
 		metrics.Add(ports.ReplyAge, "",
 			int(max(0, a.cfg.Clock().UnixNano()-done.timer.GetReply().GetSince())/int64(time.Millisecond)))
 		switch byTimer, rejected := strings.HasPrefix(key.GetCommandType(),
-			timerCommands), result.GetDecision() == recordv1.Outcome_REJECTED; {
+			inflight.TimerCommands), result.GetDecision() == recordv1.Outcome_REJECTED; {
 		case byTimer && rejected:
 			_, name, _ := strings.Cut(string(key.GetKey()), "/")
 			metrics.Add(ports.TimersRejected, "", 1)

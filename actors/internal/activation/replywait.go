@@ -10,6 +10,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/internal/admission"
+	"writ/actors/internal/clientmsg"
 	"writ/actors/internal/config"
 	"writ/actors/internal/ports"
 	"writ/internal/fault"
@@ -156,12 +157,12 @@ func (rs *replies) answerWaits(done completion) {
 		case injected != nil:
 			w.call.Refuse(entity.Errorf(entity.OutcomeUnknown, "%v", injected))
 		case !submits:
-			w.call.Answer(outcomeResponse(key, result), nil)
+			w.call.Answer(clientmsg.OutcomeResponse(key, result), nil)
 		default:
 			if !w.first {
 				rs.a.cfg.Metrics.Add(ports.Attached, "", 1)
 			}
-			w.call.Answer(forwardSubmit(submitResponse(key, result, s.tag, !w.first)), nil)
+			w.call.Answer(clientmsg.ForwardSubmit(clientmsg.SubmitResponse(key, result, s.tag, !w.first)), nil)
 		}
 	}
 }

@@ -11,7 +11,9 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/internal/admission"
+	"writ/actors/internal/clientmsg"
 	"writ/actors/internal/config"
+	"writ/actors/internal/inflight"
 	"writ/internal/entityext"
 	"writ/internal/journal"
 	nodev1 "writ/proto/writ/node/v1"
@@ -53,11 +55,7 @@ func upgraded(def *entity.Definition, e *entity.Entry) (*entity.Entry, error) {
 
 // answerJob answers a batch job's call that stores nothing, once the state that it saw is known to be current.
 func answerJob(a *activation, c *admission.Call, answer *nodev1.JobAnswer) {
-	a.barrier(func(err error) { c.Answer(forwardJob(answer), asNotExecuted(err)) })
-}
-
-func forwardJob(answer *nodev1.JobAnswer) *nodev1.ForwardResponse {
-	return &nodev1.ForwardResponse{Answer: &nodev1.ForwardResponse_Job{Job: answer}}
+	a.barrier(func(err error) { c.Answer(clientmsg.ForwardJob(answer), asNotExecuted(err)) })
 }
 
 // rewrite does one step of a rewrite. It stores the state if that has a former type, and the next table
@@ -77,7 +75,7 @@ func (t *tables) rewrite(c *admission.Call, job *nodev1.JobCall) {
 		c.Refuse(a.errRead("entity", err))
 		return
 	}
-	inFlightID := commandEntry(a.ref, string(proto.MessageName(job)), "")
+	inFlightID := inflight.Command(a.ref, string(proto.MessageName(job)), "")
 	if n := a.cfg.Hands.Crashes(inFlightID); n >= a.cfg.MaxCrashes {
 		c.Refuse(entity.Errorf(entity.HandlerPanic, "nodes have crashed %d times while rewriting the entity (see writ crashes list)", n))
 		return
@@ -113,7 +111,7 @@ func (t *tables) rewrite(c *admission.Call, job *nodev1.JobCall) {
 		answerJob(a, c, answer)
 	default:
 		a.advance(&proposal{commit: commit, after: snapshot{a.current.version + 1, d.state}, then: []func(error){
-			func(err error) { c.Answer(forwardJob(answer), err) },
+			func(err error) { c.Answer(clientmsg.ForwardJob(answer), err) },
 		}})
 	}
 }

@@ -15,7 +15,9 @@ import (
 	"writ/actors/entity"
 	"writ/actors/internal/admission"
 	"writ/actors/internal/config"
+	"writ/actors/internal/inflight"
 	"writ/actors/internal/nanos"
+	"writ/actors/internal/occurrence"
 	"writ/actors/internal/ports"
 	"writ/actors/internal/timerqueue"
 	"writ/internal/util/protoref"
@@ -27,9 +29,6 @@ import (
 const (
 	// MaxTimerName limits the length of a timer's name, which becomes part of an idempotency key.
 	MaxTimerName = 200
-	// timerCommands is the prefix of the command type in a timer's idempotency key. No message name starts
-	// with it, so a client's key cannot collide with a timer's.
-	timerCommands = "timer "
 	// maxTimers limits the number of timers that deleting an entity may cancel.
 	maxTimers = 100_000
 	// reserveHint is appended to the error text when a stored message has an unknown protobuf field.
@@ -44,9 +43,9 @@ const LogTimerRejected = "a timer's command was rejected"
 // purged entity with the same id has already used that key.
 func timerKey(command, name string, set uint64, reuse int) keyID {
 	if reuse > 0 {
-		return keyID{timerCommands + command, fmt.Sprintf("%d.%d/%s", set, reuse, name)}
+		return keyID{inflight.TimerCommands + command, fmt.Sprintf("%d.%d/%s", set, reuse, name)}
 	}
-	return keyID{timerCommands + command, fmt.Sprintf("%d/%s", set, name)}
+	return keyID{inflight.TimerCommands + command, fmt.Sprintf("%d/%s", set, name)}
 }
 
 // unusedKey returns an idempotency key for a timer's firing that is not in the store yet. The usual key may
@@ -201,7 +200,7 @@ func (t *timers) changed(
 	timer.Due, timer.Attempts, timer.Reason = nanos.Due(change.MoveTo), 0, ""
 	timer.Next = timer.GetDue()
 	timer.SetAt = 0 // the new date of a single timer may be intended, whatever the clock says
-	if repeats(timer) {
+	if occurrence.Repeats(timer) {
 		timer.SetAt = now.UnixNano()
 	}
 	if timer.GetCalendar().GetMonths() > 0 { // the whole series moves, as it does with Every
@@ -245,11 +244,11 @@ func (t *timers) build(set *entity.Timer, now time.Time, from origin) (*recordv1
 		return nil, err
 	}
 	timer := &recordv1.Timer{Due: due, Next: due, Message: payload, Every: int64(set.Every), Calendar: calendar, Trace: from.trace}
-	t.setCause(timer, set.Cron != "" || !set.Anchor.IsZero() || repeats(timer) && !set.At.IsZero(), now, from)
-	if repeats(timer) || set.At.IsZero() && set.Anchor.IsZero() { // its due time comes from the clock
+	t.setCause(timer, set.Cron != "" || !set.Anchor.IsZero() || occurrence.Repeats(timer) && !set.At.IsZero(), now, from)
+	if occurrence.Repeats(timer) || set.At.IsZero() && set.Anchor.IsZero() { // its due time comes from the clock
 		timer.SetAt = now.UnixNano()
 	}
-	if !repeats(timer) && due <= from.awaited.GetDeadline() {
+	if !occurrence.Repeats(timer) && due <= from.awaited.GetDeadline() {
 		timer.Awaited = from.awaited
 	}
 	if set.Event != nil {
@@ -349,10 +348,10 @@ type firedTimer struct {
 // plan computes f.following, the next due time of a repeating timer. If the timer skips missed occurrences,
 // plan also changes f.timer to fire the most recent occurrence instead of the oldest missed one.
 func (f *firedTimer) plan(now int64) error {
-	if !repeats(f.timer) {
+	if !occurrence.Repeats(f.timer) {
 		return nil
 	}
-	after, err := occurrences(f.timer)
+	after, err := occurrence.Finder(f.timer)
 	if err != nil {
 		return err
 	}
@@ -362,7 +361,7 @@ func (f *firedTimer) plan(now int64) error {
 	}
 	if f.timer.GetCatchUp() == recordv1.Timer_SKIP {
 		latest := proto.CloneOf(f.timer)
-		latest.Due = latestOccurrence(after, f.following, now)
+		latest.Due = occurrence.Latest(after, f.following, now)
 		f.timer, f.skipped = latest, now-f.timer.GetDue()
 	}
 	f.following = after(now)
@@ -496,7 +495,7 @@ func (t *timers) fireCommand(c *admission.Call, fired *firedTimer, now time.Time
 		return
 	}
 	fired.key = id
-	inFlightID := commandEntry(a.ref, id.commandType, id.key)
+	inFlightID := inflight.Command(a.ref, id.commandType, id.key)
 	if a.cfg.Hands.Count(inFlightID) {
 		fired.crashed = true
 		t.fail(c, fired, now, a.crashReason(), false)
@@ -516,7 +515,7 @@ func (t *timers) fireCommand(c *admission.Call, fired *firedTimer, now time.Time
 	if result.GetDecision() == recordv1.Outcome_REJECTED {
 		fired.rejection = truncate.UTF8(timerqueue.RejectedPrefix+result.GetReason()+": "+result.GetMessage(),
 			a.cfg.Limits.Text)
-		if h.Private() && !repeats(timer) {
+		if h.Private() && !occurrence.Repeats(timer) {
 			// No client would see this rejection, so park the timer. No outcome is stored, so an operator's
 			// retry runs the handler again.
 			endSpan(fired.span, nil)

@@ -1,4 +1,4 @@
-package activation
+package inflight
 
 import (
 	"encoding/hex"
@@ -10,47 +10,44 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// commandPrefix starts the entry for a command in the in-flight journal, which records the messages being
-// handled.
-const commandPrefix = "command "
-
-// queryPrefix starts the entry for a query in the in-flight journal.
-const queryPrefix = "query "
+const (
+	// CommandPrefix starts the entry for a command.
+	CommandPrefix = "command "
+	// QueryPrefix starts the entry for a query.
+	QueryPrefix = "query "
+	// TimerCommands is the prefix of the command type in a timer's idempotency key. No message name starts
+	// with it, so a client's key cannot collide with a timer's.
+	TimerCommands = "timer "
+)
 
 // ClientsCall reports whether the given entry of the in-flight journal describes a client's command or query.
 // Those are refused after too many crashes. For an event or a timer's command, the lane or the timer is
 // parked instead.
 func ClientsCall(what string) bool {
-	return strings.HasPrefix(what, queryPrefix) ||
-		strings.HasPrefix(what, commandPrefix) && !strings.HasPrefix(what, commandPrefix+timerCommands)
+	return strings.HasPrefix(what, QueryPrefix) ||
+		strings.HasPrefix(what, CommandPrefix) && !strings.HasPrefix(what, CommandPrefix+TimerCommands)
 }
 
-// crashReason returns the reason that is recorded for an event or a timer whose handler has crashed the
-// process.
-func (a *activation) crashReason() string {
-	return "the process of node " + a.cfg.Node + " ended while the handler ran"
-}
-
-// commandEntry returns the text that identifies a command in the in-flight journal. It includes the command's
+// Command returns the text that identifies a command in the in-flight journal. It includes the command's
 // idempotency key.
-func commandEntry(ref entity.Ref, commandType, key string) string {
-	b := append(make([]byte, 0, 256), commandPrefix...)
+func Command(ref entity.Ref, commandType, key string) string {
+	b := append(make([]byte, 0, 256), CommandPrefix...)
 	b = append(b, commandType...)
 	b = append(b, " key "...)
 	b = appendQuoted(b, key)
 	return string(appendEntity(append(b, " of "...), ref))
 }
 
-// callEntry returns the text that identifies a query, or a command without an idempotency key, in the
+// Call returns the text that identifies a query, or a command without an idempotency key, in the
 // in-flight journal. It includes the fingerprint of the payload in place of a key.
-func callEntry(prefix string, ref entity.Ref, name string, fingerprint []byte) string {
+func Call(prefix string, ref entity.Ref, name string, fingerprint []byte) string {
 	b := append(append(make([]byte, 0, 256), prefix...), name...)
 	b = hex.AppendEncode(append(b, ' '), fingerprint)
 	return string(appendEntity(append(b, " of "...), ref))
 }
 
-// eventEntry returns the text that identifies an event in the in-flight journal.
-func eventEntry(ref entity.Ref, event *recordv1.Row) string {
+// Event returns the text that identifies an event in the in-flight journal.
+func Event(ref entity.Ref, event *recordv1.Row) string {
 	b := appendEntity(append(make([]byte, 0, 256), "event "...), protoref.Entity(event.GetSource()))
 	b = strconv.AppendUint(append(b, '#'), event.GetEpoch(), 10)
 	b = strconv.AppendUint(append(b, '.'), event.GetSequence(), 10)

@@ -1,10 +1,11 @@
-package activation
+package clientmsg_test
 
 import (
 	"strings"
 	"testing"
 
 	"writ/actors/entity"
+	"writ/actors/internal/clientmsg"
 	accountv1 "writ/proto/writ/account/v1"
 )
 
@@ -16,7 +17,7 @@ func TestBadPayloadsAreNamed(t *testing.T) {
 		"\x12\x01\xff": "does not decode: string field contains invalid UTF-8",
 		"\x98\x06\x01": "does not know: 99; upgrade the nodes",
 	} {
-		_, err := decodePayload("command", h, []byte(payload))
+		_, err := clientmsg.DecodePayload("command", h, []byte(payload))
 		if entity.ReasonOf(err) != entity.Invalid || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v, want %q", payload, err, want)
 		}

@@ -1,0 +1,2 @@
+// Package occurrence computes the times at which a stored repeating timer is due.
+package occurrence

@@ -1,0 +1,49 @@
+package occurrence
+
+import (
+	"cmp"
+	"errors"
+	"time"
+
+	"writ/actors/entity"
+	"writ/actors/internal/nanos"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// Repeats reports whether a timer has an interval or a calendar.
+func Repeats(timer *recordv1.Timer) bool { return timer.GetEvery() > 0 || timer.GetCalendar() != nil }
+
+// Finder returns a function that finds the first occurrence of a repeating timer after a given
+// time. It fails only if this node does not know the timer's zone or cron syntax.
+func Finder(timer *recordv1.Timer) (after func(int64) int64, err error) {
+	if every := timer.GetEvery(); every > 0 {
+		return func(at int64) int64 {
+			since := (at - timer.GetDue()) % every
+			if since < 0 {
+				return at - since
+			}
+			return nanos.Add(at-since, time.Duration(every))
+		}, nil
+	}
+	stored := timer.GetCalendar()
+	set := entity.Timer{Cron: stored.GetCron(), Months: int(stored.GetMonths()), Zone: stored.GetZone()}
+	calendar, err := set.Calendar(time.Unix(0, stored.GetStart()))
+	if calendar == nil {
+		return nil, cmp.Or(err, errors.New("the timer has a calendar that this node does not know"))
+	}
+	return func(at int64) int64 { return nanos.Due(calendar.After(time.Unix(0, at))) }, nil
+}
+
+// Latest returns the last occurrence that is not after now. The argument named known must be an
+// occurrence that is not after now. A calendar can only be searched forwards, so the function bisects.
+func Latest(after func(int64) int64, known, now int64) int64 {
+	for limit := now; known < limit && after(known) <= now; { // no occurrence lies in (limit, now]
+		middle := known + (limit-known)/2
+		if next := after(middle); next > middle && next <= now {
+			known = next
+		} else {
+			limit = middle
+		}
+	}
+	return known
+}
