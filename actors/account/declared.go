@@ -21,8 +21,8 @@ var (
 	Day      = entity.NewQuery[*accountv1.DayQuery, *accountv1.DayTotals](Statements)
 )
 
-// These are the events that other kinds may emit too. The answer to an offer goes to the entity that made it,
-// whatever its kind.
+// These declare the events that other kinds may emit too. An account answers CreditOffered with an event to
+// its emitter, whatever the emitter's kind.
 //
 //nolint:gochecknoglobals // declarations, never changed
 var (

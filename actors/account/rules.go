@@ -30,7 +30,7 @@ const maxReceiver = 255
 // maxReference is the maximum length of a command's reference, in bytes.
 const maxReference = 4096
 
-// money is the interface that commands and credits share.
+// money is any command or event that has an amount and a currency.
 type money interface {
 	GetAmountMinor() int64
 	GetCurrency() string
@@ -44,8 +44,8 @@ func credit(b *accountv1.Balance, m money) Reason {
 	if b.GetCurrency() != "" && b.GetCurrency() != m.GetCurrency() {
 		return OtherCurrency
 	}
-	// The subtraction cannot overflow, because this check ensures that the balance plus the money in flight
-	// always fits in an int64.
+	// The subtraction cannot overflow, because every earlier credit has passed this same check. The balance
+	// plus the money in flight therefore fits in an int64.
 	if m.GetAmountMinor() > math.MaxInt64-b.GetAmountMinor()-b.GetInFlightMinor() {
 		return Overflow
 	}

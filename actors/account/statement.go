@@ -8,8 +8,8 @@ import (
 	accountv1 "writ/proto/writ/account/v1"
 )
 
-// Statement defines the kind that adds up all accounts of a tenant: a projection
-// fed by their events. It takes no commands.
+// Statement defines the kind that adds up all accounts of a tenant, from their Posted events. It takes no
+// commands.
 func Statement() *entity.Kind[*accountv1.Statement] {
 	k := Statements.Kind()
 	Posted.On(k, posted)

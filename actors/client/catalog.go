@@ -187,8 +187,8 @@ func (c *Client) Show(ctx context.Context, kind, id string, opts ...ShowOptions)
 }
 
 // These are the timeouts of one attempt to list or to count entities. They are long, because an interrupted
-// scan is wasted work and busy nodes throttle scans. One attempt to count may use the whole deadline of its
-// call, so it relies on keepalive pings to detect a dead node.
+// scan is wasted work and busy nodes throttle scans. countTimeout is too long to detect a dead node, so a
+// count relies on keepalive pings for that.
 const (
 	pageTimeout  = 8 * time.Second
 	countTimeout = time.Hour

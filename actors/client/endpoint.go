@@ -18,8 +18,8 @@ const (
 	// have failed.
 	avoidFor = time.Second
 	// silentFor is how long a node may leave all attempts unanswered before new calls prefer other nodes.
-	// This detects a lost machine, which never answers. A node that is merely slow is only skipped for a
-	// while.
+	// This detects a lost machine, which never answers. A node that is merely slow is used again once an
+	// attempt on it ends.
 	silentFor = 500 * time.Millisecond
 
 	pingEvery      = 10 * time.Second

@@ -228,10 +228,10 @@ func classify(a answer, sent bool) retryDecision {
 	}
 }
 
-// IsUnknown reports whether the command may or may not have taken effect. If so, never send it with a new
-// key. A retry with the same key is safe, and usually returns the outcome. The retry returns the same error
-// again in two cases: after the reason EXPIRED, and after an unfinished deferred reply
-// ([RejectedError.Unfinished]). Read the entity to find out what happened then.
+// IsUnknown reports whether err leaves it unknown if the command took effect. In that case, never send the
+// command with a new key. A retry with the same key is safe, and usually returns the outcome. There are two
+// exceptions, in which a retry returns the same error: the reason EXPIRED, and an unfinished deferred reply
+// ([RejectedError.Unfinished]). In those cases, read the entity to find out what happened.
 func IsUnknown(err error) bool {
 	if r, ok := errors.AsType[*RejectedError](err); ok {
 		return r.Unfinished()

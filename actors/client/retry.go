@@ -30,7 +30,8 @@ const failoverDelay = 15 * time.Millisecond
 
 // lastAttempt is the time that must remain before a call's deadline for the client to retry after a NOT_YET
 // response. With less time, the deadline could interrupt the retry, and the caller would get an unknown
-// outcome instead of knowing that the command was not executed.
+// outcome instead of knowing that the command was not executed. If the delay before the retry is shorter than
+// lastAttempt, a margin as long as that delay is enough.
 const lastAttempt = 250 * time.Millisecond
 
 // attempt is one try of a call on one node.
@@ -50,7 +51,7 @@ type call struct {
 	// command and outcome hold the request and the response of a Submit. Other calls leave them nil.
 	command *writv1.SubmitRequest
 	outcome *writv1.SubmitResponse
-	// effect is set if the call can change something, so that its outcome may be unknown.
+	// effect is set if the call can change something. Only such a call can end with an unknown outcome.
 	effect bool
 	// unknown is set if an attempt may have been executed.
 	unknown  bool
@@ -214,9 +215,10 @@ func (k *call) givesUp(a answer, v retryDecision) bool {
 	return k.exhausted >= maxExhausted || k.foreignAnswers >= len(k.client.nodes.all())
 }
 
-// pause waits before the next attempt, and returns false if the call's deadline comes first. The wait is
-// shorter if the node failed and there is another one to try. There is no wait if the failed node was never
-// reachable, and only failoverDelay if it was just lost.
+// pause waits before the next attempt, and returns false if the call's deadline comes first. It normally
+// waits for the backoff delay or the node's retry hint, whichever is longer. If the node has failed and
+// another one is still untried, the wait is shorter: failoverDelay plus jitter if the failed node was
+// reachable earlier, and none otherwise.
 func (k *call) pause(ctx context.Context, v retryDecision, hint time.Duration) bool {
 	if ctx.Err() != nil {
 		return false

@@ -17,18 +17,17 @@ type Stream struct {
 	doneMu sync.Mutex // serializes the calls of the callbacks that were passed to Submit
 }
 
-// Stream returns a stream that keeps up to window commands in progress. The stream ends when ctx ends or
-// Close is called.
+// Stream returns a stream with a limit, given by window, on the number of commands in progress. The stream
+// ends when ctx ends or Close is called.
 func (c *Client) Stream(ctx context.Context, window int) *Stream {
 	ctx, cancel := context.WithCancel(ctx)
 	return &Stream{client: c, ctx: ctx, cancel: cancel, slots: make(chan struct{}, max(window, 1))}
 }
 
-// Submit waits for a free slot in the window, sends a command and returns. If
-// it returns nil, done is called once, from another goroutine, with what
-// [Client.Submit] would return. done must not block, because it delays the
-// stream's other responses. Commands take effect in no particular order, even
-// for the same entity.
+// Submit waits until the stream is below its limit of commands in progress, sends a command and returns. If
+// it returns nil, the callback done is called once, from another goroutine, with what [Client.Submit] would
+// return. The callback must not block, because it delays the stream's other responses. Commands take effect
+// in no particular order, even for the same entity.
 func (s *Stream) Submit(kind, id, key string, command proto.Message, opts SubmitOptions, done func(*Outcome, error)) error {
 	req, err := s.client.request(kind, id, key, command, opts)
 	if err != nil {

@@ -35,8 +35,8 @@ type Changes[S proto.Message] struct {
 	// Cursor resumes after this batch. Store it once the entities are
 	// processed.
 	Cursor string
-	// CaughtUp is set if the cluster had no further changes. Every change
-	// acknowledged before the call has then been delivered.
+	// CaughtUp is set if the cluster had no further changes to send. This batch and the earlier ones then
+	// cover every change that was acknowledged before Watch was called.
 	CaughtUp bool
 }
 

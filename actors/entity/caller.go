@@ -7,10 +7,12 @@ import (
 )
 
 // Private prevents clients from sending a command: the API refuses it, and the OpenAPI document leaves it
-// out. Only the entity's own timers, the named sources, and sources with a [Source.Route] to the command can
-// send it. An operator with the permission "repair" can too, by asking for it: see "writ submit --private".
+// out. The command is accepted only from:
 //
-// A batch job can also send it, with "writ entities send".
+//   - the entity's own timers;
+//   - the sources named in the arguments, and sources with a [Source.Route] to the command;
+//   - batch jobs ("writ entities send");
+//   - an operator who has the permission "repair" and uses "writ submit --private".
 //
 // If the handler rejects the command of a timer that does not repeat, the timer is parked, because no client
 // would see the rejection.

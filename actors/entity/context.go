@@ -132,8 +132,9 @@ func (c *Context) Exists() bool {
 //		return c.Ignore() // a late answer to a deleted entity
 //	}
 //
-// The event counts as applied, so its lane goes on. The handler's changes, events and timers are dropped, and an
-// entity that does not exist is not created. If any other handler returns this error, it fails.
+// The event counts as applied, so its lane continues with the next event. The handler's changes, events and
+// timers are dropped, and an entity that does not exist is not created. Only an event's handler may return
+// this error; any other handler that returns it fails.
 func (c *Context) Ignore() error {
 	if c.source == (Ref{}) {
 		// Only an event can be ignored, and this handler is not handling one. Return a new error with the

@@ -19,8 +19,9 @@ import (
 
 type handlerFunc = func(c *Context, state, message proto.Message) (proto.Message, error)
 
-// portable implements entityext.Portable. It converts between a definition and the kind's entry in the manifest
-// of an app, whose handlers run in workers.
+// portable implements entityext.Portable. It converts between a Definition and the kind's entry in a
+// manifest. A manifest describes the kinds of a deployed app, whose handlers run in worker processes outside
+// the node.
 type portable struct{ *Definition }
 
 // Define implements entityext.Portable.

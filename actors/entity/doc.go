@@ -20,10 +20,10 @@
 // [NewRegistry] checks all kinds of a node at start. The package's example is
 // this kind, complete and run as a test; actors/account is a whole domain.
 //
-// A [Name] with [NewCommand], [NewEvent] and [NewQuery] declares the same with types that
-// callers share. A [Table] holds what is too large for a state, [Upgrade] replaces a state's
-// message, and [Singleton] gives an entity a schedule. [NewSink] and [NewSource] declare the external
-// systems that a kind calls or hears from.
+// To share a kind's types with its callers, declare a [Name] and use [NewCommand], [NewEvent] and [NewQuery].
+// A [Table] holds data that is too large for a state, [Upgrade] converts stored states to a new message type,
+// and [Singleton] gives an entity a schedule. [NewSink] and [NewSource] declare the external systems that a
+// kind calls or receives commands from.
 //
 // A handler works on a copy of the state. Its changes count if it returns nil, and are dropped if it
 // rejects or panics. Command and event handlers run only on the shard's leader; a query handler also

@@ -6,7 +6,8 @@ import (
 	"writ/internal/entityext"
 )
 
-// internals is the view of a Context through which package remote applies a worker's results.
+// internals is a Context with additional methods that must stay out of the public API. Package remote uses
+// them to copy the results of a handler that ran in a worker process into the Context.
 type internals Context
 
 //nolint:gochecknoinits // the function must not be an exported name of this package

@@ -69,8 +69,8 @@ func (d *Definition) keep(kept *KeptJournal, options []JournalOption) {
 // any of them allows its removal.
 type JournalOption func(*KeptJournal) error
 
-// RetainFor removes journal entries that are older than age. They are removed in the background, in batches
-// that each span age/24: one hour for an age of one day.
+// RetainFor removes journal entries that are older than age. They are removed in the background, in batches,
+// so an entry can outlive its retention by about age/24: one hour for an age of one day.
 func RetainFor(age time.Duration) JournalOption {
 	return func(j *KeptJournal) error {
 		j.MaxAge = age

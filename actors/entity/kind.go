@@ -257,9 +257,9 @@ func (d *Definition) wrong(format string, args ...any) {
 	d.problems = append(d.problems, fmt.Errorf(format, args...))
 }
 
-// add validates the handler h and stores it in the given map. The first argument, such as "command" or
-// "event", is used in error messages. The bool argument is true if the user passed a nil function. The last
-// argument is the zero value of the reply's type, or nil if the handler has no reply or chooses the type
+// add validates the handler h and stores it in the map "to". The parameter "what", such as "command" or
+// "event", is used in error messages, and "missing" is true if the user passed a nil function. The parameter
+// "reply" is the zero value of the reply's type, or nil if the handler has no reply or chooses the type
 // itself.
 func (d *Definition) add(what string, to map[protoreflect.FullName]*Handler, h *Handler, missing bool, reply proto.Message) {
 	name := h.name()
@@ -295,7 +295,8 @@ func linked(t protoreflect.MessageType) bool {
 	return err == nil && found == t
 }
 
-// knows reports whether a node can decode a message of one of the kind's types.
+// knows reports whether a node can decode messages of type t. It can if t is linked into the binary, or if
+// the kind belongs to a deployed app, whose manifest describes its types.
 func (d *Definition) knows(t protoreflect.MessageType) bool {
 	return linked(t) || t != nil && entityext.Of(d).App != ""
 }
@@ -361,8 +362,8 @@ func messageType(zero proto.Message) (t protoreflect.MessageType) {
 // Definer is implemented by every [Kind], so that kinds with different state types can be passed in one list.
 type Definer interface{ Definition() *Definition }
 
-// Registry is the validated set of a node's kinds. It is safe for concurrent use. A node's registry changes
-// when an app is deployed; any other is immutable.
+// Registry is the validated set of a node's kinds. It is safe for concurrent use. A running node updates its
+// own registry when an app is deployed; no other registry ever changes.
 type Registry struct {
 	registryPart
 	report func(carrier proto.Message, rejection *Rejection) proto.Message
@@ -409,13 +410,15 @@ func (r *Registry) kinds() map[string]*Definition { return entityext.Of(r).Load(
 func (r *Registry) Kind(name string) *Definition { return r.kinds()[name] }
 
 // Find is like Kind, but returns an INVALID error if the kind is not registered, so that a misspelled name
-// does not look like an empty entity. The error lists the registered kinds. On a node, it first waits
-// for recent deploys, and returns NOT_EXECUTED if it cannot.
+// does not look like an empty entity. The error lists the registered kinds. Before a node reports a kind as
+// unknown, it catches up with the cluster's latest deploys and looks again. If it cannot catch up, Find
+// returns NOT_EXECUTED.
 func (r *Registry) Find(name string) (*Definition, error) {
 	if def := r.kinds()[name]; def != nil {
 		return def, nil
 	}
-	// Another node may already have executed commands of a kind that was deployed a moment ago.
+	// The kind may have been deployed a moment ago, and another node may already have executed its commands.
+	// Catch up before reporting that it does not exist.
 	if catchUp := entityext.Of(r).CatchUp; catchUp != nil {
 		if err := catchUp(); err != nil {
 			return nil, err

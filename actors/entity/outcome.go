@@ -29,8 +29,8 @@ func (c Code) Valid() bool {
 	return false
 }
 
-// Rejection is a handler's decision that a command has no effect. It is stored
-// under the command's key and replayed verbatim. Make it with [Context.Reject].
+// Rejection is a handler's final refusal of a command, which then has no effect. It is stored under the
+// command's key and replayed verbatim. Make it with [Context.Reject].
 //
 //nolint:errname // a rejection is an outcome; it is an error only on its way out of a handler
 type Rejection struct {

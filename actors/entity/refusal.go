@@ -78,10 +78,9 @@ func Fields(err error) (fields []*FieldError) {
 // Nothing is stored, and the idempotency key stays unused. The reason has the
 // same format as a rejection's; callers find it in the detail "waits_for".
 //
-// The Go client retries a command or query until its deadline. A timer is
-// postponed. An event, or a command from a topic or table, waits and blocks its
-// lane, so never wait for something that the same sender sends later. NotYet
-// never causes a timer or lane to be parked, however long the wait.
+// The Go client retries a command or query until its deadline. A timer is postponed. An event, or a command
+// from a Kafka or PostgreSQL source, waits and blocks its lane, so never wait for something that the same
+// sender sends later. NotYet never causes a timer or lane to be parked, however long the wait.
 func (c *Context) NotYet(pause time.Duration, reason, format string, args ...any) error {
 	return Errorf(NotYet, "%s: %s", reason, fmt.Sprintf(format, args...)).
 		With(WaitsFor, reason).Retry(min(max(pause, 10*time.Millisecond), 5*time.Minute))

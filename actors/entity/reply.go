@@ -52,18 +52,19 @@ func (c *Context) ReplyLater(within time.Duration) error {
 	return nil
 }
 
-// Pending is a command whose reply was deferred by [Context.ReplyLater]. It is valid until the
-// handler returns. Only the first completion counts, and it commits with the handler's other
-// changes, or not at all. The methods of a nil Pending do nothing.
+// Pending is a command whose reply was deferred by [Context.ReplyLater]. It is valid until the handler that
+// obtained it returns. Call [Pending.Reply] or [Pending.Reject] to give the command its outcome. Only the
+// first such call counts, and the outcome commits with the handler's other changes, or not at all. The
+// methods of a nil Pending do nothing.
 type Pending[C, R proto.Message] struct {
 	c       *Context
 	name    string
 	command C
 }
 
-// Pending returns the deferred command that led to the message being handled. The two can be linked by any
-// chain of events, sink answers and non-repeating timers. It returns nil if this entity has no such command
-// of this type, or if its reply is no longer pending.
+// Pending returns the deferred command that caused the message being handled, directly or through any chain
+// of events, sink answers and non-repeating timers. It returns nil if this entity has no such command of this
+// type, or if the command's reply is no longer pending.
 func (Command[S, C, R]) Pending(c *Context) *Pending[C, R] {
 	if list := pending[C, R](c, false); len(list) > 0 {
 		return list[0]
@@ -79,8 +80,9 @@ func (Command[S, C, R]) AllPending(c *Context) []*Pending[C, R] { return pending
 // after [Command.Handle]. The handler can change the state, emit events and complete the reply, all in one commit.
 // If it leaves the reply pending, the outcome is the fallback or [ReplyTimeout], as it is without a handler.
 //
-// It does not run if the reply is completed in time, or if the entity is deleted first. If it returns an error,
-// the reply stays pending, and its timer is retried and eventually parked like any other.
+// The handler does not run if the reply is completed in time, or if the entity is deleted first. If the
+// handler returns an error, the reply stays pending. The deadline is a timer, so it is then retried and
+// eventually parked like any other timer that fails.
 func (d Command[S, C, R]) OnDeadline(k *Kind[S], fn func(*Context, S, *Pending[C, R]) error) {
 	var zero C
 	name := proto.MessageName(zero)
@@ -192,8 +194,8 @@ type StoredReply struct {
 //
 // Deprecated: Only Writ's runtime uses this.
 type StoredReplies interface {
-	// Find returns all pending replies, oldest first. If all is false, it returns only the one whose command
-	// caused the current message.
+	// Find returns the pending replies, oldest first. If the parameter "all" is false, it returns only the
+	// one whose command caused the current message.
 	Find(all bool) ([]StoredReply, error)
 }
 
@@ -220,9 +222,9 @@ func (c *Context) deferral() *ReplyChange {
 	return nil
 }
 
-// DeferCarried reports whether the command that [Context.Try] has run deferred its reply. If so, it saves
-// event, which is the event that wrapped the command. When the reply is completed, [Registry.Report] uses the
-// saved event to tell the sender the outcome.
+// DeferCarried reports whether the command that [Context.Try] has just run deferred its reply. The argument
+// is the event that wrapped the command (see [Registry.Carry]). If the reply was deferred, DeferCarried saves
+// that event, so that [Registry.Report] can later tell the command's sender the outcome.
 //
 // Deprecated: Only Writ's runtime uses this.
 func (c *Context) DeferCarried(event proto.Message) bool {

@@ -20,10 +20,9 @@ import (
 // shift the schedule. At only aligns the times; it does not delay the first
 // one.
 //
-// The definition in the binary of the shard's leader applies. A changed
-// schedule replaces the stored one, a removed schedule never fires again, and a
-// parked schedule resumes under the next leader. Handlers cannot change a
-// schedule, and it survives [Context.Delete].
+// If nodes run different binaries, the schedules in the binary of the shard's leader apply. A changed
+// schedule replaces the stored one, a removed schedule never fires again, and a parked schedule resumes when
+// the shard next changes its leader. Handlers cannot change a schedule, and it survives [Context.Delete].
 //
 // Clients can also send the command. To forbid that, make it [Private].
 func Singleton[S proto.Message](k *Kind[S], id, name string, t Timer, tenants ...string) {

@@ -91,8 +91,9 @@ type Answer[Q, A proto.Message] struct {
 	Body    []byte
 }
 
-// OnAnswer defines the handler that gets exactly one answer for each request. It is an event
-// handler. Temporary failures and broken setups do not reach it: the sink retries, or parks the request.
+// OnAnswer defines the handler that gets exactly one answer for each request. It is an event handler. It is
+// not called for a temporary failure or a misconfigured sink: in those cases the sink retries or parks the
+// request.
 //
 // If the receiver accepted a request but the body of its reply cannot be decoded as A, the answer is parked
 // until you deploy a version that can decode it.
@@ -179,7 +180,9 @@ func (d *Definition) WantsAnswer(sink, request string) bool {
 	return d.events[answerEvent] != nil
 }
 
-// answer passes an answer to the handler for its request type, or else to the kind's handler for all answers.
+// answer handles the event in which a sink reports the outcome of a request. It calls the [Sink.OnAnswer]
+// handler for that sink and request type. If there is none, it calls the kind's ordinary event handler for
+// sinkv1.Answer.
 func (d *Definition) answer(c *Context, state, event proto.Message) (proto.Message, error) {
 	raw := event.(*sinkv1.Answer)
 	call := sinkCall{c.source.Kind, raw.GetEvent().MessageName()}

@@ -15,15 +15,15 @@ func NewSource(name, settings string) Source { return Source{declaration{name, s
 // Name is the name under which the operator defines the source.
 func (s Source) Name() string { return s.name }
 
-// Route is a [HandleOption] that turns the source's records of one type into the command. route has the JSON
-// form of a route in a source definition, without "kind" and "command", and may be empty. The source may send
-// the command even if it is [Private].
+// Route returns a [HandleOption] that turns the source's records of one type into the handler's command. The
+// parameter "route" is JSON in the form of a route in a source definition, without "kind" and "command", and
+// may be empty. The source may send the command even if it is [Private].
 //
 //	Refund.Handle(k, refund, entity.Private(),
 //		Hooks.Route("charge.refunded", `{"id": "/customer", "fields": "/data"}`))
 //
-// Several routes can have the same type if all but one have a condition, "when". The conditions should
-// exclude each other; they are tried in the order of the kinds' and commands' names.
+// Several routes can have the same record type if all but one have a "when" condition. The conditions should
+// exclude each other. Routes are tried in the order of their kinds' and commands' names.
 func (s Source) Route(recordType, route string) HandleOption {
 	return func(h *Handler) {
 		h.routes, h.sources = append(h.routes, sourceRoute{s.declaration, recordType, route}), append(h.sources, s.name)

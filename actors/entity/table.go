@@ -10,23 +10,23 @@ import (
 	"writ/internal/entityext"
 )
 
-// Table names entries that each entity keeps beside its state, ordered by the
+// Table names a key-value collection that each entity keeps beside its state. Its entries are ordered by the
 // bytes of their keys:
 //
 //	const lines entity.Table[*shopv1.Line] = "lines"
 //
-// Every message writes the whole state, but reads and writes only the table
-// entries that it uses. Changes commit with the state or are dropped with it,
-// and [Context.Delete] empties all tables. Keep counts and sums in the state.
+// A commit writes the entity's whole state, whereas a table's entries are read and written only when a
+// handler uses them. Changes commit with the state or are dropped with it, and [Context.Delete] empties all
+// tables. Keep counts and sums in the state.
 //
-// A table name has the same format as a kind name. A key is up to 1024
-// arbitrary bytes. A table's fields can change, but a new message type needs
-// [UpgradeTable]; [Table.Keep] lets "writ check" verify that. No method
-// returns an error: if one fails, the handler is aborted and nothing is stored.
+// A table name has the same format as a kind name. A key is up to 1024 arbitrary bytes. The fields of the
+// message V can change, but replacing V with another message type needs [UpgradeTable]. Call [Table.Keep] so
+// that "writ check" can detect a missing upgrade. No method returns an error: if one fails, the handler is
+// aborted and nothing is stored.
 type Table[V proto.Message] string
 
-// Keep declares that a kind uses the table. A table also works without it, but "writ check" can compare only
-// a declared table's message type with the stored entries.
+// Keep declares that a kind uses the table, so that "writ check" can compare the table's message type with
+// the stored entries. Handlers can also use a table that is not declared.
 func (t Table[V]) Keep(k Definer) {
 	d := k.Definition()
 	if d.registered.Load() {

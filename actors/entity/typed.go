@@ -2,8 +2,9 @@ package entity
 
 import "google.golang.org/protobuf/proto"
 
-// Name is the name of a kind whose state is S. Declared once, with the kind's commands,
-// events and queries, it lets the compiler check handlers and callers against each other:
+// Name is the name of a kind whose state is S. Declare it once, together with the kind's commands, events and
+// queries, and use those declarations in both handlers and callers. The compiler then checks that their types
+// agree:
 //
 //	const Orders entity.Name[*shopv1.Order] = "order"
 //	var Pay = entity.NewCommand[*shopv1.Pay, *shopv1.Receipt](Orders)

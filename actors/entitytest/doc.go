@@ -16,20 +16,18 @@
 //
 // # Faults
 //
-// Faults that a node would only log fail the test, with their cause: a handler
-// that panics or produces invalid output, an event that is rejected or has no
-// handler, and a timer that fails. A node tries an event eight times before it
-// parks the lane; a world parks it at once. When the test returns, the world
-// quiesces, delivers everything again and audits its store.
-// After [World.Strict], a timer whose command is rejected is a fault too.
+// Faults that a node would only log fail the test, with their cause: a handler that panics or produces
+// invalid output, an event that is rejected or has no handler, and a timer that fails. A node tries an event
+// eight times before it parks the lane; a world parks it at once. When the test returns, the world delivers
+// the remaining events, resends all events and commands to check that duplicates have no effect, and audits
+// its store. After [World.Strict], a timer whose command is rejected is a fault too.
 //
 // # Time
 //
-// The test runs in a bubble of [testing/synctest], whose clock starts at
-// midnight UTC on 1 January 2000. It moves by [World.Advance], and while the
-// test waits: an event takes some milliseconds, and so does a call in the
-// shuffled runs of [Explore]. As on a cluster, a call returns before its events
-// have arrived. Use [World.Quiesce] or client.Await.
+// The test runs in a bubble of [testing/synctest], whose virtual clock starts at midnight UTC on 1 January
+// 2000. [World.Advance] moves the clock. The clock also moves while the test waits: delivering an event takes
+// some milliseconds, and so does a call in the shuffled runs of [Explore]. As on a cluster, a call returns
+// before the events that it emitted have arrived. To wait for them, use [World.Quiesce] or client.Await.
 //
 // Inside the test's function do not call t.Run, t.Parallel or synctest.Wait,
 // and use no network.

@@ -36,7 +36,7 @@ func (l *leadership) take() (round []*proposal) {
 	return round
 }
 
-// end cancels the leadership, and fails the proposals in round and all queued ones with an unknown outcome.
+// end cancels the leadership, and fails the given proposals and all queued ones with an unknown outcome.
 // Failing a proposal can make an actor propose again, so end repeats this until none is left.
 func (l *leadership) end(round []*proposal) {
 	l.Cancel()

@@ -81,9 +81,9 @@ func (n *network) connect() (*client.Client, error) {
 	})
 }
 
-// reach waits until the scheduler lets the named call arrive, and then runs call on the current node. If the
-// node crashes during the call, reach repeats it. The client would retry too, but its random backoff would
-// make the run unrepeatable.
+// reach waits until the scheduler lets the named call arrive, and then runs the function "call" on the
+// current node. If the node crashes meanwhile, reach repeats the call itself. Leaving the retry to the client
+// would make the run unrepeatable, because the client's backoff is random.
 func reach[R any](ctx context.Context, w *World, name string, call func(*node) (*R, error)) (*R, error) {
 	for {
 		if _, err := w.scheduler.travel(ctx, name, ""); err != nil {

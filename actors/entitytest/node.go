@@ -77,8 +77,8 @@ func (w *World) lead(n node) error {
 	return err
 }
 
-// stop shuts the node down as in a crash. The proposals in round fail with an unknown outcome, even those
-// that were already applied.
+// stop shuts the node down as in a crash. The parameter "round" holds the proposals that the scheduler was
+// committing. They fail with an unknown outcome, even those that were already applied.
 func (w *World) stop(round []*proposal) {
 	n := w.node.Load()
 	if n == nil {

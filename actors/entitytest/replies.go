@@ -19,9 +19,9 @@ type Started[R proto.Message] struct {
 	call func(noWait bool) (R, error)
 }
 
-// Start sends a command with a new key, and returns as soon as the command has deferred its reply
-// or has an outcome. The test can then do what completes the reply, or advance to its deadline.
-// [Call] and [Rejected] also work for such a command: they wait for its reply.
+// Start sends a command with a new key, and returns as soon as the command has deferred its reply or has an
+// outcome. The test can then send the message that completes the reply, or advance the clock to the reply's
+// deadline. [Call] and [Rejected] also work for such a command: they wait for its reply.
 func Start[S, C, R proto.Message](tb testing.TB, c *client.Client, declared entity.Command[S, C, R], id string, command C) *Started[R] {
 	tb.Helper()
 	key, issued := client.NewKey(), time.Now()

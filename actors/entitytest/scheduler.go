@@ -84,8 +84,8 @@ func (s *scheduler) between(task func()) {
 	<-done
 }
 
-// travel blocks until the scheduler lets a call or a delivery arrive. It returns a random number in a
-// shuffled run, and 0 otherwise.
+// travel blocks until the scheduler lets a call or a delivery arrive. In a shuffled run it returns a random
+// number, which a delivery uses to choose how many of its events arrive. Otherwise it returns 0.
 func (s *scheduler) travel(ctx context.Context, name, kind string) (draw uint64, err error) {
 	t := &trip{name: name, kind: kind, lost: ctx.Err, arrived: make(chan uint64, 1)}
 	s.mu.Lock()

@@ -41,8 +41,8 @@ type backupPoint struct {
 	At          *string `xor:"point" placeholder:"TIME" help:"Use the latest restore point that contains nothing after this time, e.g. 2026-03-01T14:30:00Z."`
 }
 
-// open returns the archive and the selected point. It refuses an empty flag, so that an unset shell variable
-// does not select the newest state.
+// open returns the archive and the restore point that --backup or --at selects. It refuses an empty value of
+// either flag, so that an unset shell variable does not select the newest state.
 func (p *backupPoint) open(ctx context.Context) (_ *backup.Archive, point backup.Point, err error) {
 	if p.Backup != nil {
 		point.ID = strings.Trim(*p.Backup, " /")

@@ -72,7 +72,8 @@ func printChanges(std streams, report *deploycheck.Report) int {
 	return breaking
 }
 
-// readCluster gets what a check needs to know about a cluster.
+// readCluster fetches the cluster's kinds and the other facts that a compatibility check compares against. It
+// also counts the stored data by message type, unless skipCount is set.
 func readCluster(ctx context.Context, cluster *adminclient.Cluster, skipCount bool) (*deploycheck.Cluster, error) {
 	deployed, err := deploycheck.Read(ctx, cluster.Admin(), cluster.Types(ctx))
 	if err == nil && !skipCount {
@@ -87,7 +88,8 @@ func (c *checkCommand) compare(ctx context.Context, cluster *adminclient.Cluster
 	if err != nil {
 		return nil, err
 	}
-	// A node of this binary would also serve the cluster's apps.
+	// Include the kinds of the deployed apps in the comparison, because a node that runs this binary would
+	// serve them too.
 	infos, err := listApps(ctx, cluster, true)
 	if err != nil {
 		return nil, err

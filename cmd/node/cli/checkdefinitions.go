@@ -71,7 +71,7 @@ func (c definitionsDeploy) compare(deployed *nodev1.DefinitionInfo) {
 	for _, warning := range info.GetWarnings() {
 		c.add(false, name, warning)
 	}
-	if len(info.GetProblems()) > 0 { // a definition without a type is already invalid, so its problem does not count as a breaking change
+	if len(info.GetProblems()) > 0 { // if the deployed definition has no type, it is already invalid, so this is not a breaking change
 		c.add(deployed.GetType() != "", name, "its definition is not valid for this binary: "+info.GetProblems()[0])
 		return
 	}

@@ -36,8 +36,8 @@ type deployCommand struct {
 	Command commandLine   `arg:"" optional:"" help:"The command that starts the app's worker, after \"--\". It is run to print the manifest."`
 }
 
-// commandLine is a program with its arguments. It has a type of its own because the parser gives a []string only
-// one argument at a time.
+// commandLine is a program with its arguments. It is a named type because the Kong parser would give a plain
+// []string only one argument at a time.
 type commandLine []string
 
 // deployOptions holds the flags of a deploy.
@@ -84,7 +84,8 @@ func (c *deployCommand) back(ctx context.Context, std streams, cluster *admincli
 	return deployVersion(ctx, cluster, std, app, to, c.Options)
 }
 
-// manifestOf runs an application so that it prints its manifest, and returns that line.
+// manifestOf runs the app's program, given by argv, with an environment variable that makes it print its
+// manifest and exit. It returns the manifest, which is one line of JSON.
 func manifestOf(ctx context.Context, std streams, argv []string) ([]byte, error) {
 	const patience = 5 * time.Minute // "go run" may have to compile first
 	ctx, cancel := context.WithTimeout(ctx, patience)
@@ -185,7 +186,9 @@ func changeApp(ctx context.Context, cluster *adminclient.Cluster, std streams, r
 	return err
 }
 
-// awaitSwitch reports whether a version is current, after waiting for that if the options say so.
+// awaitSwitch waits for up to --wait until the cluster has made v the app's current version, and prints the
+// result. If the switch is still pending, it returns an error only if --wait was given. It also returns an
+// error if another deploy has replaced v.
 func awaitSwitch(ctx context.Context, cluster *adminclient.Cluster, std streams, v *apps.Version, o deployOptions) error {
 	const poll = 250 * time.Millisecond
 	for end := time.Now().Add(o.Wait); ; {
@@ -221,7 +224,8 @@ func workersText(byNode map[string]uint32) string {
 	return strings.Join(parts, ", ")
 }
 
-// appsAdmin returns a client whose choice of a node needs no permission, because a deploy token may lack "view".
+// appsAdmin returns the admin client for calls about apps. It finds a live node through gRPC reflection,
+// which needs no permission, because a token for deploys may lack the permission "view".
 func appsAdmin(cluster *adminclient.Cluster) nodev1.AdminServiceClient {
 	return nodev1.NewAdminServiceClient(cluster.Conn(adminclient.AnswersReflection))
 }

@@ -130,8 +130,9 @@ func (c *devCommand) awaitUse(ctx context.Context, nodes []*node.Node, worker *d
 	if err := worker.start(ctx); err != nil {
 		return err
 	}
-	// Skip the call to define if the cluster requires tokens and there is nothing to define. That call also
-	// lists the definitions, and without a token the node would log a refused call.
+	// Skip the function define if the cluster requires tokens and there is nothing to define. That function
+	// also lists the definitions, and if WRIT_TOKEN is not set, the node would refuse that request and log
+	// the refusal.
 	if c.Tokens == "" || c.Definitions != (devDefinitions{}) {
 		if err := define(ctx, std, ready.Nodes[0].GRPC, wanted); err != nil {
 			return err

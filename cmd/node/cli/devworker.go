@@ -65,7 +65,7 @@ func (w *devWorker) stop() {
 	}
 }
 
-// reload deploys the app and replaces the process. If the deploy fails, the old process goes on.
+// reload deploys the app and replaces the worker process. If the deploy fails, the old process keeps running.
 func (w *devWorker) reload(ctx context.Context) error {
 	line, err := manifestOf(ctx, w.std, w.argv)
 	if err != nil {
@@ -100,7 +100,8 @@ func (w *devWorker) supervise(ctx context.Context) {
 	}
 }
 
-// sources describes the source files below the current directory, so that any change gives another text.
+// sources returns the path, size and modification time of each source file below the current directory. The
+// caller compares two results to detect a change.
 func (w *devWorker) sources() string {
 	var text strings.Builder
 	root, _ := os.Getwd() // if this fails, the walk finds nothing

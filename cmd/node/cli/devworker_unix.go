@@ -11,11 +11,13 @@ import (
 	"writ/internal/util/pause"
 )
 
-// runGroup runs cmd in a new process group, because a wrapper such as "go run" or npm does not pass signals on.
-// The group gets SIGTERM when ctx ends or cmd exits. What is left of it cmd.WaitDelay after that exit is killed.
+// runGroup runs cmd in a new process group and signals the whole group, because a wrapper such as "go run" or
+// npm does not pass signals on. The group gets SIGTERM when cmd's context ends or cmd exits. Once cmd has
+// exited, the group's other processes have cmd.WaitDelay to exit too, and are then killed.
 func runGroup(ctx context.Context, cmd *exec.Cmd) error {
-	// The group's leader sends the signal when its input is closed. That also happens if this process is killed
-	// or loses its terminal, whose signals no longer reach the worker.
+	// The group's leader is a shell that sends SIGTERM to the group when its standard input is closed. That
+	// pipe also closes if this process is killed or loses its terminal. The worker then stops too, although
+	// its group gets no signals from the terminal.
 	ctx = context.WithoutCancel(ctx)
 	leader := exec.CommandContext(ctx, "/bin/sh", "-c", "read -r line; kill -TERM 0")
 	leader.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}

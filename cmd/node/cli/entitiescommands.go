@@ -31,7 +31,8 @@ type entitiesCommandsCommand struct {
 	JSON      bool   `name:"json" help:"Print one JSON object per command."`
 }
 
-// Run implements the subcommand. It prints step by step, because a search can take long.
+// Run implements the subcommand. It prints each page of results as it arrives, because a search can take
+// long.
 func (c *entitiesCommandsCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) (err error) {
 	req, now := &nodev1.FindCommandsRequest{Tenant: c.Tenant, Kind: c.Kind, Prefix: c.Prefix, Key: []byte(c.Key), Outcome: c.Outcome, PageToken: c.PageToken}, time.Now()
 	if req.Since, err = adminclient.ParseMoment(c.Since, now); err != nil {
@@ -69,7 +70,8 @@ func (c *entitiesCommandsCommand) Run(ctx context.Context, std streams, cluster 
 	return err
 }
 
-// timeFlag returns a flag with an absolute time, because a page token is valid only for the same period.
+// timeFlag formats --since or --until for the hint on how to continue a search, or returns "" if nanos is 0.
+// It uses an absolute time, because a page token is valid only for the time range of the original search.
 func timeFlag(name string, nanos int64) string {
 	if nanos == 0 {
 		return ""

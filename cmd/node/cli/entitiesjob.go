@@ -38,7 +38,8 @@ func (f *jobFlags) Validate() error {
 	return nil
 }
 
-// start completes the specification from the flags, starts the job, and follows it.
+// start fills in spec from the flags and starts the job. Unless --detach is given, it then shows the job's
+// progress and result.
 func (f *jobFlags) start(ctx context.Context, std streams, cluster *adminclient.Cluster, spec *nodev1.JobSpec) error {
 	text := func(flag *string) string {
 		if flag == nil {

@@ -117,7 +117,8 @@ func (c *entitiesRepairCommand) readBackup(ctx context.Context, std streams, req
 	})
 }
 
-// unpackBackup unpacks a backup into a temporary directory, and passes its shard files to read.
+// unpackBackup unpacks a backup into a temporary directory, and calls the function "read" with the paths of
+// its shard files.
 func unpackBackup(ctx context.Context, std streams, from *backupPoint, scratch string, read func(cut *backup.Cut, files []string) error) (err error) {
 	archive, point, err := from.open(ctx)
 	if err != nil {

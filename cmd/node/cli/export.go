@@ -109,7 +109,8 @@ func (c *exportCommand) fromCluster(ctx context.Context, cluster *adminclient.Cl
 	return export.FromCluster(ctx, export.Cluster{Client: cl, Schemas: status.GetSchemas(), Timeout: c.Timeout}, sel, w)
 }
 
-// fromBackup exports a backup. It fills types, the writer's resolver, with the messages of the backup's apps.
+// fromBackup exports a backup. The writer w looks up message types in the registry "types", so fromBackup
+// first fills that registry with this binary's kinds and those of the apps in the backup.
 func (c *exportCommand) fromBackup(ctx context.Context, std streams, kinds definers, types *entity.Registry, sel export.Selection, w *export.Writer) error {
 	return unpackBackup(ctx, std, &backupPoint{backupPlace{*c.From}, c.KeyFile, c.Backup, c.At}, c.Scratch, func(cut *backup.Cut, files []string) error {
 		registry, err := apps.Builder{Compiled: kinds, NewRegistry: entity.NewRegistry}.BuildCurrent(cut.Meta.GetApps())

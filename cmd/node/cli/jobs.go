@@ -170,7 +170,8 @@ func followJob(ctx context.Context, std streams, client adminclient.Jobs, job *n
 	return nil
 }
 
-// printable removes a job's command if this binary lacks its type, because it then has no JSON form.
+// printable returns job in a form that can be printed as JSON. It removes the job's command if this binary
+// lacks the command's message type, which the JSON encoder needs.
 func printable(job *nodev1.Job) *nodev1.Job {
 	if command := job.GetSpec().GetCommand(); command != nil {
 		if _, err := command.UnmarshalNew(); err != nil {

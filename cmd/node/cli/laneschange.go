@@ -67,9 +67,10 @@ func (c *lanesResumeCommand) Run(ctx context.Context, std streams, admin nodev1.
 	return c.change(ctx, std, admin, "resume", "paused", adminclient.Change{Action: nodev1.ChangeLaneRequest_RESUME})
 }
 
-// destination pauses or resumes all events to a destination, including those in future lanes, if the filter
-// names only a destination. It runs before the existing lanes are changed, so that lanes that appear
-// meanwhile are covered too.
+// destination pauses or resumes a destination as a whole, which also covers the lanes to it that are created
+// later. It acts only with --yes, and only if the filter names just a destination or if --all resumes
+// everything. It runs before the existing lanes are changed, so that no lane that appears meanwhile is
+// missed.
 func (c laneAction) destination(ctx context.Context, std streams, admin nodev1.AdminServiceClient, req *nodev1.PauseDestinationRequest) error {
 	filter, err := c.resolve(ctx, c.cluster)
 	if err != nil {

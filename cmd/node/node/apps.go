@@ -8,7 +8,8 @@ import (
 	"writ/internal/entityext"
 )
 
-// newRegistry validates kinds, with the sinks and sources that they declare.
+// newRegistry builds a registry from kinds. It validates the kinds, and the sinks and sources that they
+// declare.
 func (c Config) newRegistry(kinds ...entity.Definer) (*entity.Registry, error) {
 	registry, err := source.NewRegistry(kinds...)
 	if err != nil {
@@ -17,7 +18,7 @@ func (c Config) newRegistry(kinds ...entity.Definer) (*entity.Registry, error) {
 	return registry, sink.CheckDeclarations(registry, c.connectors())
 }
 
-// openApps lets deploys change the node's registry.
+// openApps creates the set of deployed apps, which updates the node's registry of kinds after each deploy.
 func (n *Node) openApps() {
 	n.apps = apps.NewSet(apps.Builder{Compiled: n.cfg.Kinds, NewRegistry: n.cfg.newRegistry}, n.local.Registry, apps.Runner{Pool: n.workers})
 	entityext.Of(n.local.Registry).CatchUp = n.admin.CatchUpApps

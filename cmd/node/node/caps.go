@@ -8,8 +8,8 @@ import (
 )
 
 // Caps limits the resources that a node uses, in bytes. Zero means no cap. At a cap, the shards that the node
-// leads refuse commands, but still answer reads. The node keeps its leaderships, because as a follower it
-// would have to store whatever another leader accepts.
+// leads refuse commands, but still answer reads. The node does not transfer its leaderships: another leader
+// would accept the commands, and this node would still have to store them as a follower.
 type Caps struct {
 	// Memory is the budget for the Go heap and stacks of the whole process. The node sizes its
 	// caches by it and shrinks them before it refuses anything. "writ serve" and "writ dev"
@@ -31,8 +31,9 @@ func (c Caps) check() error {
 }
 
 // fitMemory lowers the default of Gateway.InFlightBytes to a sixteenth of the memory budget, but not below
-// the size of one message. The margin is needed because a command is copied about eight times on its way to
-// the store. A burst of large commands could exhaust the budget between two measurements of the heap.
+// the size of one message. The fraction is small because a command is copied about eight times on its way to
+// the store. With a higher limit, a burst of large commands could exhaust the budget between two measurements
+// of the heap.
 func (l *Limits) fitMemory(budget uint64, log *slog.Logger) {
 	limit := max(int64(budget/16), int64(l.Gateway.Message))
 	if budget > 0 && l.Gateway.InFlightBytes == DefaultLimits().Gateway.InFlightBytes && limit < l.Gateway.InFlightBytes {

@@ -67,14 +67,14 @@ type Config struct {
 	LogRetention time.Duration
 	// Limits defaults to [DefaultLimits].
 	Limits Limits
-	// Clock is the wall clock. The default is the machine's, which the node checks: while it has just jumped,
-	// or differs by more than two seconds from the clocks of most other nodes, the node neither fires timers
-	// nor deletes expired data. A Clock that you provide is not checked unless you also set ClockStepHold, so
-	// a test can stop it or advance it by hand.
+	// Clock is the wall clock. The default is the machine's clock, which the node distrusts if it has just
+	// jumped, or if it differs by more than two seconds from the clocks of most other nodes. While the node
+	// distrusts its clock, it neither fires timers nor deletes expired data. A Clock that you provide is
+	// checked only if you also set ClockStepHold, so a test can stop it or advance it by hand.
 	Clock func() time.Time
 	// ClockStepHold is how long the node distrusts its clock after a jump of more than two seconds, unless
-	// other nodes confirm the new time. The default is one minute if Clock is nil. A negative value turns all
-	// checks of the clock off, and is the default otherwise.
+	// other nodes confirm the new time. A negative value turns all checks of the clock off. The default is
+	// one minute if Clock is nil, and no checks if Clock is set.
 	ClockStepHold time.Duration
 	// FreeMin is the minimum free space on the data disk, in bytes. Below it, the node refuses commands and
 	// transfers its leaderships. The default is 256 MiB.

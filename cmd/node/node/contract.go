@@ -40,7 +40,7 @@ func (n *Node) checkNewCluster() error {
 
 // checkStart compares this node's settings with the cluster's, once the meta state is up to date. A
 // difference only causes a warning. Exiting instead would take the whole cluster down when somebody edits a
-// configuration that all nodes share.
+// configuration that all nodes share. The node does fail if the contract is invalid for its kinds.
 func (n *Node) checkStart() {
 	p := n.local.Parts()
 	if p == nil {
@@ -56,7 +56,9 @@ func (n *Node) checkStart() {
 		return
 	}
 	n.admin.SyncApps(p)
-	// If an app cannot be loaded, the contract may name its kinds. The node must still serve the others.
+	// Ignore an invalid contract while this node cannot load one of the deployed apps. The contract may name
+	// that app's kinds, which are then missing from the registry, and the node must still serve its other
+	// kinds.
 	if err := guarantee.CheckContract(contract, n.local.Registry); err != nil && n.apps.Lacking() == nil {
 		n.check(fmt.Errorf("contract: %w", err))
 		return

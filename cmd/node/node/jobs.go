@@ -27,6 +27,6 @@ func (n *Node) ledState(ref entity.Ref) []byte {
 	if store == nil {
 		return nil
 	}
-	rec, _ := store.Entity(ref) // a store that cannot be read is closing, or reports its own failure
+	rec, _ := store.Entity(ref) // ignore the error: the store is either closing, or reports the failure itself
 	return rec.GetState().GetData()
 }

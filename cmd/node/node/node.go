@@ -222,8 +222,8 @@ func (n *Node) openGossip() (err error) {
 	}
 	// Announce the cluster id in gossip only if this node is already a member, and not if it has merely
 	// promised to form that cluster. Gossip ignores nodes that announce a different id, so an early
-	// announcement would hide any cluster that already exists. The node could then not report that cluster as
-	// the reason why its own does not form.
+	// announcement would hide an existing cluster from this node. The node has to see that cluster in order
+	// to report it as the reason why the new cluster does not form.
 	clusterID := ""
 	if n.local.Identity.Member() {
 		clusterID = n.local.Identity.ClusterID()

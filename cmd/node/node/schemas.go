@@ -27,8 +27,9 @@ func (n *Node) openSchemaGuard() (err error) {
 	return err
 }
 
-// servingMeta returns the current meta state, or nil until the node is admitted. Sources use it, because they
-// encode commands with this binary's messages.
+// servingMeta returns the current meta state, or nil until the schema guard allows this node to serve.
+// Sources get their definitions from it, so they do not run earlier. They have to wait because they encode
+// commands with this binary's message types, which may be incompatible with the cluster's.
 func (n *Node) servingMeta() *nodev1.MetaState {
 	if !n.local.Schemas.Admitted() {
 		return nil

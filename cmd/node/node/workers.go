@@ -5,7 +5,8 @@ import (
 	"writ/internal/workerproto"
 )
 
-// newWorkers returns the pool for the node's workers. Their tasks may take a sixteenth of the memory budget.
+// newWorkers returns the pool of the worker processes that connect to this node. The handler calls that wait
+// for a worker may use up to a sixteenth of the memory budget.
 func (n *Node) newWorkers() *remote.Pool {
 	return remote.NewPool(remote.Config{
 		Node: n.cfg.ID, Logger: n.log, Nodes: n.workerAddresses, MaxBytes: int64(n.cfg.Caps.Memory / 16),
@@ -13,8 +14,9 @@ func (n *Node) newWorkers() *remote.Pool {
 	})
 }
 
-// workerAddresses returns the live nodes, to all of which a worker should connect. Gossip knows only the HTTP
-// port, so it returns none if the API has a separate address.
+// workerAddresses returns the HTTP addresses of the live nodes. A worker should connect to all of them. It
+// returns none if the API is not served on the HTTP port, because gossip carries the address of that port
+// only.
 func (n *Node) workerAddresses() (nodes []workerproto.Node) {
 	if shared, _ := n.cfg.apiPlace(); !shared {
 		return nil
