@@ -27,8 +27,8 @@ import (
 )
 
 const (
-	// callTimeout limits one call, and retryTimeout all attempts at one step. retryTimeout is long enough for
-	// an election, or for a node to become free for another copy.
+	// callTimeout limits one call, and retryTimeout limits all attempts at one step. retryTimeout is long
+	// enough for an election, or for a node that is busy with other shard copies to accept a new one.
 	callTimeout  = 10 * time.Second
 	retryTimeout = 2 * time.Minute
 	// maxTimeoutResets limits how often retryTimeout restarts for a step that makes progress and then fails
@@ -92,18 +92,19 @@ func (c *client) want() {
 	}
 	tree := c.cut.tree()
 	for _, s := range c.cut.Shards {
-		// Tell the nodes explicitly that the logs of this shard's ancestors are no longer needed (index 0). A
-		// node keeps retaining the log of any shard that the request does not name.
+		// Tell the nodes that the logs of this shard's ancestors are no longer needed, by sending index 0.
+		// Leaving them out would not be enough: a node goes on retaining the log of a shard that the request
+		// omits.
 		for above, ok := tree.Parent(s.Shard); ok; above, ok = tree.Parent(above) {
 			keep(above, 0)
 		}
-		// If the shard is a child of a split and none of its log is archived yet, retain the log from the
-		// next index, which is its first entry.
+		// If a split created this shard and none of its log is archived yet, its log has no entry at s.Index.
+		// Retain the log from its first entry, which has the next index.
 		if s.Parent != nil && s.LogBytes == 0 {
 			s.Index++
 		}
-		// Retain the log even if the shard's file has not been copied yet, because the shard may split right
-		// after the copy.
+		// Retain the log even if the shard's file has not been copied yet (s.Index is 0). If the shard splits
+		// right after the copy, the backup needs its log up to the split.
 		keep(s.Shard, max(s.Index, 1))
 	}
 	c.wanted.Store(w)

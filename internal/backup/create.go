@@ -76,8 +76,8 @@ func (a *Archive) Create(ctx context.Context, o Options) (*Cut, error) {
 	return t.cut, nil
 }
 
-// create makes a backup, and returns a client that is positioned at its cut. The nodes keep their logs from
-// that cut on.
+// create makes a backup, and returns a client that can extend it with recovery points. The nodes keep their
+// logs from the backup's cut on.
 func (a *Archive) create(ctx context.Context, o Options) (_ *client, err error) {
 	meta, err := o.readMeta(ctx, 0)
 	if err != nil {
@@ -169,8 +169,9 @@ func (a *Archive) discard(ctx context.Context, id string) {
 	}
 }
 
-// newest lists the archive, and returns its last cut, or nil if the next backup cannot build on that cut. It
-// fails if the archive belongs to another cluster, or is encrypted while this process has no key.
+// newest returns the archive's listing, and the latest cut of its newest backup. The cut is nil if the next
+// backup cannot build on it. newest fails if the archive belongs to another cluster, or is encrypted while
+// this process has no key.
 func (a *Archive) newest(ctx context.Context, o Options, meta *nodev1.MetaState) (*Listing, *Cut, error) {
 	l, err := a.List(ctx)
 	if err != nil || len(l.Backups) == 0 {

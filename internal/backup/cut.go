@@ -23,10 +23,11 @@ import (
 //
 //	the emitter numbers an event → a sink records it, or an entity applies it → the emitter removes or skips it
 //
-// The backup asks all shards for their log index in four rounds. Each answer is called a note, and is
-// given after a read barrier. A round starts only when the previous one is complete, so the entries up
-// to one note have all their causes at or before the next note. The cut starts at the second notes, and
-// grows until it contains the causes of all its entries.
+// The backup asks all shards for their log index in four rounds. A shard answers after a read barrier, and
+// its answer in round n is called its note n. A round starts only when the previous one is complete. So if an
+// entry is at or before its shard's note n, each of its causes is at or before note n+1 of the shard that
+// holds the cause. The cut starts at note 2 of every shard, and grows until it contains the causes of all its
+// entries.
 //
 //	note 1  Entries up to here need no check, because their causes are in the cut from the start.
 //	note 2  The cut starts here.
@@ -34,8 +35,8 @@ import (
 //	        indexes that all shards had at any one instant between rounds 2 and 3.
 //	note 4  The causes of all entries up to note 3 are at or before this note.
 //
-// The log also has records that Apply refused. They are treated like the others, which can only make the
-// cut larger. If the cut grows past a third note, its consistency is not proven, and the backup tries again.
+// The log also has records that Apply refused. They are treated like the others, which can only make the cut
+// larger. If the cut grows past a shard's note 3, its consistency is not proven, and the backup tries again.
 const (
 	noteSettled = iota
 	noteStart

@@ -22,10 +22,10 @@ type failover struct {
 	conns []grpc.ClientConnInterface
 
 	mu sync.Mutex
-	// current holds the index of the connection in use. Calls that are addressed to a particular node have
-	// their own entry, under that node's name, and all other calls share the entry "". This way, calls to a
-	// node that is down do not make the other calls fail over, and a node that is cut off from the cluster
-	// can still be reached directly.
+	// current maps the target of a call to the index of the connection that such calls use. The target is a
+	// node's name for calls that are addressed to that node, and "" for all other calls. Each target fails
+	// over separately, so calls to a node that is down do not move the other calls to a new connection.
+	// Likewise, calls to a node that is cut off from the cluster can stay on the direct connection to it.
 	current map[string]int
 }
 

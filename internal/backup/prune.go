@@ -30,8 +30,8 @@ type Pruned struct {
 // kept.
 func (r Retention) Expired(l *Listing) []string {
 	expired, complete, reached := []string{}, 0, false
-	// Measure ages from the time of the newest backup, which was checked against the cluster's clock. Then no
-	// backup is removed early if this machine's clock is ahead.
+	// Measure ages from the time of the newest backup, which was checked against the cluster's clock, rather
+	// than from now. Otherwise backups would be removed early if this machine's clock is ahead.
 	now := time.Now()
 	if n := len(l.Backups); n > 0 && l.Backups[n-1].Until.Before(now) {
 		now = l.Backups[n-1].Until

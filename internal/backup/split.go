@@ -139,9 +139,10 @@ func (c *client) readFrame(ctx context.Context, req *nodev1.ReadLogRequest) (*no
 const replicaTimeout = callTimeout / 4
 
 // readAnyReplica asks one node after another for log entries. It asks all nodes, because the placement may be
-// outdated, and a shard that has split has no placement. The last argument is true if some replica is already
-// known to lack the entries. If no node that answers has the entries, readAnyReplica retries the other nodes
-// only for callTimeout, because they may be lost for good.
+// outdated, and a shard that has split has no placement. Nodes that do not answer are retried only for
+// callTimeout, because they may be lost for good. If no node provides the entries, the error is a gapError,
+// provided that some replica is known to lack them. The argument "gone" says that the caller already knows of
+// such a replica.
 func (c *client) readAnyReplica(ctx context.Context, req *nodev1.ReadLogRequest, gone bool) (*nodev1.ReadLogResponse, error) {
 	nodes := c.nodesFor(req.GetOf().GetShard())
 	for began := time.Now(); ; {

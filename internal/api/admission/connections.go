@@ -27,9 +27,9 @@ const (
 	reclaimIdle = time.Second
 	// operatorReserve is the number of connections that operators get beyond the limit.
 	operatorReserve = 16
-	// spareShare and maxSpare limit the number of anonymous connections, which are allowed in addition to the
-	// connection limit. That number is the process's file descriptor limit divided by spareShare, but at most
-	// maxSpare. It has no lower bound, so that anonymous connections cannot exhaust a small descriptor limit.
+	// spareShare and maxSpare set how many anonymous connections are allowed beyond the connection limit: the
+	// process's file descriptor limit divided by spareShare, but at most maxSpare. There is no minimum,
+	// because a minimum could exhaust a small descriptor limit.
 	spareShare, maxSpare = 16, 1024
 	// handshakeBytes is the minimum that a client sends in gRPC's handshake: the HTTP/2 preface and one frame
 	// header.
@@ -66,7 +66,7 @@ type ConnectionStats struct {
 	TimedOut, Displaced, Reclaimed, Refused uint64
 }
 
-// NewConnections returns an empty set that admits connections within the limits.
+// NewConnections returns a [Connections] that has no connections yet, and enforces the given limits.
 func NewConnections(limits apilimits.Limits, credentials *auth.Credentials) *Connections {
 	return &Connections{
 		max: limits.Connections, maxStreams: int64(limits.ConnectionStreams), spare: min(system.OpenFilesMax()/spareShare, maxSpare),
@@ -83,7 +83,7 @@ func (cs *Connections) Stats() ConnectionStats {
 	return stats
 }
 
-// EachLoad calls visit with the number of connections of each tenant. It holds the set's lock meanwhile.
+// EachLoad calls visit with the number of connections of each tenant. It holds cs.mu during the calls.
 func (cs *Connections) EachLoad(visit func(tenant string, load *nodev1.TenantLoad)) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
@@ -94,7 +94,7 @@ func (cs *Connections) EachLoad(visit func(tenant string, load *nodev1.TenantLoa
 	}
 }
 
-// Listen adds the connections of a listener to the set.
+// Listen wraps a listener, so that the connections that it accepts count toward the limits.
 func (cs *Connections) Listen(l net.Listener) net.Listener { return listener{l, cs} }
 
 type listener struct {
@@ -161,9 +161,9 @@ func (cs *Connections) remove(c *Conn) {
 	c.waiting, c.owner = nil, Owner{}
 }
 
-// makeSpace returns an error unless the connection limit and the tenant's fair share allow the given client
-// one more connection. If an idle connection must be closed to admit the new one, makeSpace returns the idle
-// connection, and the caller must close it.
+// makeSpace checks whether the connection limit and the tenant's fair share allow a client one more
+// connection. If they do not, it selects an idle connection for the caller to close. If it finds none, it
+// returns OVERLOADED, except that an operator can still use operatorReserve.
 func (cs *Connections) makeSpace(who Owner) (surplus *Conn, err error) {
 	full := cs.stats.Clients >= cs.max
 	if !full && (!cs.credentials.Shared(who.Tenant) || !overShare(len(cs.tenants[who.Tenant]), cs.max-cs.stats.Clients, fairShare)) {

@@ -62,8 +62,8 @@ type tenantLoad struct {
 }
 
 const (
-	// waitShare limits reads that wait for a version to 1/waitShare of the calls in progress. They may wait
-	// for a version that never comes, and would otherwise lock out commands.
+	// waitShare limits reads that wait for an entity to reach a version: they may use 1/waitShare of the
+	// gate's limit on calls. The version may never come, so such reads could otherwise lock out commands.
 	waitShare = 4
 	// maxTenantBytes limits the total size of one tenant's requests in progress. It is low enough that the
 	// tenant's local and forwarded requests together stay below the default limit for one shard
@@ -97,8 +97,8 @@ func newGate(what string, limits apilimits.Limits, credentials *auth.Credentials
 // ForClients returns a gate for the commands and reads of clients.
 func ForClients(limits apilimits.Limits, credentials *auth.Credentials) *Gate {
 	a := newGate("client calls", limits, credentials)
-	// Choose the factor so that a tenant on an otherwise idle node gets maxTenantBytes, or its fair share if
-	// that is less.
+	// Choose byteShare so that a tenant on an otherwise idle node can use maxTenantBytes, or its fair share
+	// of the bytes if that is less.
 	a.byteShare = min(fairShare, maxTenantBytes/float64(max(1, limits.InFlightBytes-maxTenantBytes)))
 	return a
 }
@@ -145,8 +145,8 @@ type charge struct {
 	noWait string
 }
 
-// Enter admits a tenant's call or refuses it with OVERLOADED. An admitted caller must call leave once.
-// If noWait is not empty, the call must not wait for a deferred reply, because the named limit is nearly reached.
+// Enter admits a tenant's call or refuses it with OVERLOADED. An admitted caller must call leave once. If a
+// limit is nearly reached, Enter returns its name as noWait, and the call must not wait for a deferred reply.
 func (a *Gate) Enter(ctx context.Context, tenant string, request proto.Message) (leave func(), noWait string, err error) {
 	c := charge{tenant: tenant, bytes: int64(proto.Size(request)), alwaysWaits: alwaysWaits(request)}
 	c.noWait, _ = ctx.Value(noWaitKey{}).(string)

@@ -2,9 +2,9 @@ package admission
 
 import "writ/actors/entity"
 
-// fairShare limits how much of a resource one tenant may hold, as a multiple of the amount that is still
-// free. A single tenant can thus get three quarters, several busy tenants converge on equal parts, and some
-// is always left for a newcomer. The rule needs no list of active tenants. Network switches share their
+// fairShare limits how much of a resource one tenant may hold: at most fairShare times the amount that is
+// still free. A single tenant can thus get three quarters, several busy tenants converge on equal parts, and
+// some is always left for a newcomer. The rule needs no list of active tenants. Network switches share their
 // buffers in the same way, which is known as a dynamic threshold.
 const fairShare = 3
 

@@ -8,11 +8,11 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// A call that waits, for a deferred reply or for a version, still counts toward every limit. If waiting calls
-// could fill a limit, they would lock out the command that they are waiting for. The node that accepts a
-// command cannot know whether its reply will be deferred, so it decides in advance: it allows a call to wait
-// only if a part of every limit is still free after the call is admitted. Waiting calls therefore never use
-// up that reserve.
+// A call that waits, for a deferred reply or for an entity to reach a version, still counts toward every
+// limit. If waiting calls could fill a limit, they would lock out the command that they are waiting for. So a
+// part of every limit is reserved for calls that do not wait. A node cannot know in advance whether a
+// command's reply will be deferred. It therefore decides on admission: a call that uses the reserved part of
+// any limit is not allowed to wait.
 
 // NearlyFull reports whether more than three quarters of a limit are in use, so that no further call may wait.
 func NearlyFull(used, limit int) bool { return 4*used > 3*limit }
@@ -32,13 +32,13 @@ func (c *Conn) Context(ctx context.Context) context.Context {
 		return ctx
 	}
 	switch calls, set := c.calls.Load(), c.set; {
-	// The threshold is seven eighths, because change streams alone may use three quarters of a connection's
-	// streams.
+	// Waiting stops at seven eighths of the connection's streams. The usual three quarters would be too low,
+	// because change streams alone may use that many.
 	case 8*calls > 7*set.maxStreams:
 		return WithoutWaiting(ctx, "gateway.ConnectionStreams")
 	case calls == 1 && 2*set.busy.Load() > int64(set.max) && 2*set.Stats().Clients > set.max:
-		// The threshold is half of the connections, because a tenant's fair share may be only three quarters
-		// of them.
+		// Waiting stops at half of the connections. The usual three quarters would leave no reserve, because
+		// a tenant's fair share may end there.
 		return WithoutWaiting(ctx, "gateway.Connections")
 	}
 	return ctx
@@ -73,7 +73,7 @@ func (a *Gate) nearlyFull(t *tenantLoad, c charge) string {
 	return ""
 }
 
-// waitFactor keeps a tenant's waiting calls from using up its whole fair share of a resource. A call may wait
-// only while the tenant stays within a smaller share. For example, the factor for the number of calls is then
-// fairShare/waitFactor instead of fairShare.
+// waitFactor keeps a tenant's waiting calls from using up its whole fair share of a resource. A tenant may
+// have fairShare times as many calls in progress as there are free slots, but its calls may wait only while
+// it has fewer than fairShare/waitFactor times as many. Gate.byteShare is divided in the same way.
 const waitFactor = 3

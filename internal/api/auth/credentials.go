@@ -105,7 +105,7 @@ func (t *tokenTable) summarize() {
 	tenants := map[string]bool{}
 	for hash, id := range t.byHash {
 		permissions := id.Permissions
-		if id.admin { // hash the permissions that "admin" has in version 0.3.0
+		if id.admin { // hash only what "admin" grants in version 0.3.0, so that all versions get the same hash
 			permissions = permissions[:slices.Index(permissions, ManageBackups)+1]
 		}
 		line := fmt.Sprintf("%x %q %q %q %q", hash, id.Tenant, permissions, id.Kinds, id.Tenants)

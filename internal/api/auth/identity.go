@@ -52,7 +52,8 @@ func (id Identity) May(permission Permission) bool {
 	if slices.Contains(id.Permissions, permission) {
 		return true
 	}
-	// An admin token has these two without listing them, so that all versions compute the same hash of a token table.
+	// A token with all admin permissions also has Deploy and Work. They are implied rather than listed, so
+	// that versions of Writ that lack them compute the same hash of the token table.
 	return (permission == Deploy || permission == Work) && !slices.ContainsFunc(adminPermissions(), func(p Permission) bool { return !id.May(p) })
 }
 
@@ -69,7 +70,8 @@ func (id Identity) Allow(permission Permission, kind string) error {
 	return id.require(permission)
 }
 
-// AllowWork returns DENIED unless the caller may connect as a worker. [Identity.MayKind] tells for which kinds.
+// AllowWork returns DENIED unless the caller may connect as a worker. Use [Identity.MayKind] to check which
+// kinds the worker may handle.
 func (id Identity) AllowWork() error { return id.require(Work) }
 
 // require returns DENIED unless the caller has the permission in id.Tenant.

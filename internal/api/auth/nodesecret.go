@@ -30,9 +30,9 @@ func NewNodeSecret(key []byte) (*NodeSecret, error) {
 	return s, s.Use([][]byte{key})
 }
 
-// Use derives the secrets from the gossip keys with HKDF (RFC 5869), so that a leaked secret does not reveal
-// a key. The node sends the first secret and accepts all of them. If one of the keys is nil, nodes without a
-// key are allowed, so Check accepts every caller.
+// Use derives one secret from each gossip key with HKDF (RFC 5869), so that a leaked secret does not reveal
+// the key. The node sends the first secret and accepts all of them. A nil key allows nodes that have no key,
+// and so makes Check accept every caller.
 func (s *NodeSecret) Use(keys [][]byte) error {
 	texts := make([]string, len(keys))
 	for i, key := range keys {

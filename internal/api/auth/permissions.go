@@ -16,9 +16,9 @@ import (
 // Permission is the right to call a group of methods. Its value is its name in the token table.
 type Permission string
 
-// View and the permissions listed after it are for operators. They apply to all tenants and kinds. Each of
-// them also grants View and Read, unless the token has the permission Operate. Every token without Operate
-// has the permission Read.
+// These are the permissions. View and those after it are for operators. Except for Deploy and Work, they
+// apply to all tenants and kinds, and imply View. Every token also gets Read. A token with Operate is
+// different: it has View only if it lists View, and Read only if it lists Read, Write or View.
 const (
 	Anybody Permission = "anybody" // no token is needed
 	Nodes   Permission = "nodes"   // only other nodes, never a token
@@ -34,8 +34,9 @@ const (
 	ManageDefinitions Permission = "definitions"
 	ManageCrashes     Permission = "crashes"
 	ManageBackups     Permission = "backup"
-	// Deploy allows deploying and removing apps. Work allows connecting as a worker, which sees its kinds in all
-	// tenants. Neither grants View, so a token's kinds can limit both.
+	// Deploy allows deploying and removing apps. Work allows connecting as a worker, which handles the
+	// entities of its kinds in all tenants. Neither implies View, so a token's "kinds" list can restrict
+	// both.
 	Deploy Permission = "deploy"
 	Work   Permission = "work"
 	// Repair allows changing stored data in ways that clients cannot: repairing entities, sending private
@@ -57,7 +58,7 @@ func adminPermissions() []Permission {
 
 func (r Permission) operators() bool { return r != Anybody && r != Nodes && r != Read && r != Write }
 
-// grantsView reports whether the permission applies to all kinds and tenants.
+// grantsView reports whether the permission implies View, and so applies to all kinds and tenants.
 func (r Permission) grantsView() bool { return r.operators() && r != Deploy && r != Work }
 
 // Audited reports whether calls that need this permission go into the audit log.
@@ -94,10 +95,9 @@ func (id Identity) AllowMethod(method string, request proto.Message) error {
 	return nil
 }
 
-// allowDeletion returns DENIED unless the token is allowed to delete the entities of a tenant. That is
-// allowed for the tenants in the token's "tenants" list. For the token's own tenant, it is also allowed with
-// the permission Write. Write is required because every token has a tenant of its own, even a token that is
-// meant only to drain nodes.
+// allowDeletion returns DENIED unless the token may delete the entities of a tenant. The tenant must be in
+// the token's "tenants" list, or be the token's own tenant. In the second case the token also needs Write,
+// because every token has a tenant of its own, even one that is meant only to drain nodes.
 func (id Identity) allowDeletion(tenant string) error {
 	if id.lists(tenant) || tenant == id.own && id.May(Write) {
 		return nil

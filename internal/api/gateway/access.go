@@ -34,8 +34,9 @@ func (s *EntityService) allow(ctx context.Context, call Call) (auth.Identity, er
 	return id, s.Authorize(ctx, id, call)
 }
 
-// Authorize refuses a call with DENIED unless the caller may make it, and with NOT_EXECUTED if this node
-// does not serve the kind. It records an operator's commands, and an operator's reads in other tenants, in the audit log.
+// Authorize returns DENIED if the caller may not make the call, and NOT_EXECUTED if this node does not serve
+// the kind. If the caller is an operator, it records commands in the audit log, and also reads outside the
+// operator's own tenant.
 func (s *EntityService) Authorize(ctx context.Context, id auth.Identity, call Call) error {
 	if err := s.permit(id, call.Permission, call.Entity.GetKind()); err != nil {
 		return err

@@ -84,7 +84,7 @@ func NewEntityService(cfg EntityConfig) (*EntityService, error) {
 	}, nil
 }
 
-// NewConnections returns an empty set of connections with the service's credentials and limit.
+// NewConnections returns a new connection limiter that uses the service's credentials and limits.
 func (s *EntityService) NewConnections() *admission.Connections {
 	return admission.NewConnections(s.limits, s.credentials)
 }
@@ -116,8 +116,8 @@ func (s *EntityService) sender(ctx context.Context, req *writv1.SubmitRequest) (
 	id, err := s.credentials.Authenticate(ctx)
 	if err == nil && req.Tenant != nil {
 		id, err = id.InTenant(req.GetTenant())
-		// Clear the field, because the tenant is passed on in the ForwardRequest, where leaders of every
-		// version look for it.
+		// Clear the request's tenant field. The tenant travels in the enclosing ForwardRequest instead, which
+		// is where every version of Writ reads it.
 		req.Tenant = nil
 	}
 	if err == nil && req.GetPrivate() {

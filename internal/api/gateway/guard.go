@@ -31,8 +31,8 @@ const inProcess = "pipe"
 // AuditLog records operators' calls. The parameter "who" is the name of the caller's token, or empty if the
 // caller has no known token. The request may be nil.
 type AuditLog interface {
-	// Allowed records an authorized call of the client API. If the log records the call in detail, it gets
-	// the origin and the request from the given callback.
+	// Allowed records an authorized call of the client API. It calls describe, to get the caller's address
+	// and a summary of the request, only if it records the call in detail.
 	Allowed(who, method string, describe func() (from, request string))
 	Begin(who, from, method string, request proto.Message) (end func(outcome string))
 	Refused(who, from, method string, request proto.Message, reason string)
@@ -74,9 +74,9 @@ func (g guard) caller(ctx context.Context, method string) (admission.Owner, erro
 	return admission.OwnerOf(g.credentials, id), err
 }
 
-// hold returns the call's connection and marks it as in use. The caller must call the connection's End method
-// afterwards. If the connection is anonymous and the call has bad credentials, hold returns nil, and a later
-// check refuses the call.
+// hold assigns the call's connection to its caller, marks it as in use and returns it. Call the connection's
+// End method when the call is over. If the connection is anonymous and the call has bad credentials, hold
+// returns nil and no error, and leaves it to a later check to refuse the call.
 func (g guard) hold(ctx context.Context, method string) (*admission.Conn, error) {
 	conn := admission.ConnOf(ctx)
 	if conn.Anonymous() {
@@ -115,7 +115,7 @@ func (g guard) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, h
 }
 
 // redactor returns a function that removes from a method's response whatever the caller is not allowed to
-// see. It returns nil if the method does its own filtering.
+// see. It returns nil for a method whose responses are never redacted (see [auth.Redacts]).
 func (g guard) redactor(ctx context.Context, method string) func(proto.Message) proto.Message {
 	if !auth.Redacts(method) {
 		return nil
@@ -141,9 +141,9 @@ func (g guard) stream(srv any, stream grpc.ServerStream, info *grpc.StreamServer
 	}
 	defer g.finish(info.FullMethod, end, &err)
 	permission, _ := auth.PermissionOf(info.FullMethod)
-	// Skip watching the token if the stream needs none, or if it is a stream of commands. A stream of
-	// commands checks the token for each command, and ending it would leave the outcomes of its commands
-	// unknown.
+	// Most streams are ended as soon as their token loses its permission (see below). Skip that for streams
+	// that need no token, and for streams of commands. A stream of commands checks the token for each command
+	// instead, because ending the stream would leave the outcomes of its commands unknown.
 	if permission == auth.Anybody || permission == auth.Nodes || permission == auth.Write || !g.credentials.Required() {
 		return handler(srv, stream)
 	}
@@ -184,11 +184,11 @@ func (g guard) admit(ctx context.Context, method string, request proto.Message) 
 		g.audit.Refused(id.Name, origin(ctx), method, request, string(entity.ReasonOf(err)))
 		return nil, err
 	}
-	// Of a backup's calls, audit only CopyShard and the report that the backup has finished. The report is
-	// audited because an incremental backup may never call CopyShard.
+	// A backup reports with NoteBackup that it has finished. That report is audited, because an incremental
+	// backup may never call CopyShard, and would then leave no trace in the audit log.
 	noted, _ := request.(*nodev1.NoteBackupRequest)
 
-	// Do not audit the other calls of a backup, which come every second.
+	// Of a backup's calls, audit only CopyShard and that report. The others come every second.
 	if permission == auth.ManageBackups && method != "CopyShard" && noted.GetTimes().GetBackup() == 0 {
 		return nil, nil
 	}
@@ -198,7 +198,8 @@ func (g guard) admit(ctx context.Context, method string, request proto.Message) 
 // noteRefusal counts and logs a call that failed authentication or authorization. It must be deferred.
 func (g guard) noteRefusal(ctx context.Context, method string, err *error) {
 	if code := status.Code(*err); code == codes.Unauthenticated || code == codes.PermissionDenied {
-		// Pass on the reason, which tells a refusal from a handler's rejection with the same status code.
+		// Pass on the error's reason too, because the status code alone does not distinguish Writ's refusal
+		// from a handler's rejection.
 		st := status.Convert(*err)
 		g.refusals.note(ctx, method, entity.Reason(grpcerr.Info(st.Proto()).GetReason()), st.Message())
 	}

@@ -30,7 +30,8 @@ func NewJobService(api *EntityService, jobs Jobs) *JobService {
 	return &JobService{api: api, jobs: jobs}
 }
 
-// caller returns the caller in the given tenant. If that is empty, it sets it to the caller's tenant.
+// caller authenticates the caller, and returns its identity acting for *tenant. If *tenant is empty, it is
+// first set to the caller's tenant.
 func (s *JobService) caller(ctx context.Context, tenant *string) (auth.Identity, error) {
 	id, err := s.api.credentials.Authenticate(ctx)
 	if err != nil {
@@ -61,7 +62,7 @@ func (s *JobService) StartJob(ctx context.Context, req *nodev1.StartJobRequest) 
 	return &nodev1.StartJobResponse{Job: job}, nil
 }
 
-// ChangeJob implements JobService. The caller must be allowed to start the job.
+// ChangeJob implements JobService. The caller needs the same permission as for starting the job.
 func (s *JobService) ChangeJob(ctx context.Context, req *nodev1.ChangeJobRequest) (*nodev1.ChangeJobResponse, error) {
 	id, err := s.caller(ctx, &req.Tenant)
 	if err = cmp.Or(err, rejectUnknownFields(req)); err != nil {

@@ -116,7 +116,7 @@ func (s *NodeService) NoteCrashes(ctx context.Context, req *nodev1.NoteCrashesRe
 	return inCluster(ctx, s, req, s.cfg.Control.NoteCrashes)
 }
 
-// Guarantee returns this node's own view of the guarantee.
+// Guarantee returns this node's own assessment of whether the conditions of Writ's guarantee hold.
 func (s *NodeService) Guarantee(ctx context.Context, req *nodev1.GuaranteeRequest) (*nodev1.GuaranteeResponse, error) {
 	return inCluster(ctx, s, req, s.cfg.Control.Guarantee)
 }

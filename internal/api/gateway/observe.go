@@ -54,5 +54,6 @@ func (c submitCalls) answered(answer proto.Message, began time.Time) {
 	}
 }
 
-// answered does nothing, because the node that accepted a forwarded command counts it.
+// answered reports nothing to the [Observer]. A forwarded command is counted by the node that received it
+// from the client.
 func (forwardService) answered(proto.Message, time.Time) {}

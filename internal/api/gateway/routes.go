@@ -27,7 +27,7 @@ type routeSource interface {
 
 // routeNotifier decides when to send the routes on a stream. It sends them when they change. It also repeats
 // them after a failed command and at doubling intervals, because the Go client forgets its routes after a
-// failure on any of its streams. It is not safe for concurrent use, except for reporting a failed command.
+// failure on any of its streams. Only its method failed is safe for concurrent use.
 type routeNotifier struct {
 	leaders       []string // the leaders that were sent last
 	stale         <-chan struct{}

@@ -32,7 +32,7 @@ type TenantConfig struct {
 	Stored func(context.Context) (map[string]*nodev1.TenantStorage, error)
 	// CountStored counts the whole cluster's data by kind and message type.
 	CountStored func(context.Context, *nodev1.CountStoredRequest) (*nodev1.CountStoredResponse, error)
-	// FindCommands performs one step of a search for commands.
+	// FindCommands returns one page of a search for commands.
 	FindCommands func(context.Context, *nodev1.FindCommandsRequest) (*nodev1.FindCommandsResponse, error)
 }
 

@@ -44,8 +44,10 @@ func commandsOf(def *entity.Definition) string {
 
 func queriesOf(def *entity.Definition) string { return joinNames(def.Queries()) }
 
-// current runs validate. If it refuses a request to a deployed kind, current runs it again after catching up,
-// because another node may already have executed the request under a newer version of the app.
+// current validates a request against the latest version of its kind. If validate refuses a request to a kind
+// of a deployed app, current waits until this node has all finished deploys, and calls validate again. The
+// first refusal could be wrong: another node may already have executed the request under a newer version of
+// the app.
 func current[T any](f *validator, ref *writv1.EntityRef, validate func() (T, error)) (T, error) {
 	kinds := entityext.Of(f.registry)
 	before := kinds.Load()

@@ -51,7 +51,8 @@ func fitHeader(s string, limit, encodedLimit int) string {
 			end = i + size
 		}
 	}
-	// Add the ellipsis if s was cut above, even though the rest fits now that its invalid bytes are replaced.
+	// The loop found that s fits, because replacing invalid bytes has shortened it. If s was cut above, it
+	// still needs the ellipsis.
 	if long {
 		return s[:end] + ellipsis
 	}

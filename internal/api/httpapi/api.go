@@ -69,8 +69,8 @@ func New(cfg Config) *API {
 	return a
 }
 
-// Connections returns the set that limits the connections of all ports together. Wrap each port's listener
-// with its Listen method.
+// Connections returns the connection limiter that all HTTP ports share. Wrap each port's listener with its
+// Listen method.
 func (a *API) Connections() *admission.Connections { return a.connections }
 
 func connOf(r *http.Request) *admission.Conn {

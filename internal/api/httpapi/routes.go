@@ -131,8 +131,9 @@ func (a *API) kind(name string) (*entity.Definition, error) {
 	return def, err
 }
 
-// deployed reports whether a kind belongs to an app. Before a request to such a kind is refused, the node must
-// catch up, because another node may already have executed the request under a newer version of the app.
+// deployed reports whether a kind belongs to a deployed app. Before it refuses a request to such a kind, the
+// node must wait until it has all finished deploys (catchUp) and check again. Another node may already have
+// executed the request under a newer version of the app.
 func (a *API) deployed(kind string) bool {
 	def := a.cfg.Registry.Kind(kind)
 	return def != nil && entityext.Of(def).App != "" && entityext.Of(a.cfg.Registry).CatchUp != nil

@@ -10,8 +10,9 @@ import (
 	"writ/internal/workerproto"
 )
 
-// worker authorizes a worker, and hands its connection to the pool until it ends. It is not a call that Drain
-// waits for, because the calls in progress need the workers.
+// worker authorizes a worker process, and hands its connection to the worker pool. It returns when the
+// connection ends. Drain does not wait for these connections, which must stay open until the calls in
+// progress have finished.
 func (a *API) worker(w http.ResponseWriter, r *http.Request, p Port) {
 	r = r.WithContext(gateway.WithPeer(r.Context(), r.RemoteAddr))
 	peer, err := a.admitWorker(w, r, p)
@@ -24,7 +25,7 @@ func (a *API) worker(w http.ResponseWriter, r *http.Request, p Port) {
 		a.fail(w, r, invalid(http.StatusBadRequest, "a worker must connect with HTTP/1.1"))
 		return
 	}
-	// A failed write also fails the first frame, which ends the connection.
+	// Ignore a write error. The pool's first frame would fail too, and that ends the connection.
 	_, _ = io.WriteString(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: "+workerproto.Upgrade+"\r\n\r\n")
 	a.cfg.Workers.Serve(conn, buffered, peer)
 }

@@ -107,8 +107,8 @@ func (c *Client[Req, Resp]) replace(s *stream[Req, Resp]) {
 		c.next = time.Time{}
 	}
 	c.mu.Unlock()
-	// Retire the stream only after resetting c.next. An idle stream ends at once, and its goroutine would
-	// otherwise clear c.current before the reset.
+	// Retire the stream last. A retired stream without calls ends at once and clears c.current, so the swap
+	// above could fail and leave c.next unchanged.
 	s.retire()
 }
 

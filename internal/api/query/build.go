@@ -261,10 +261,10 @@ func (w *walk) next(store *persistence.Store, limit int) (records []*recordv1.Re
 	return records, err
 }
 
-// keepStored returns the stored index values of a state that this binary cannot decode. A newer binary may
-// have stored correct values, and marking them as failed would break all index queries during a deploy. If
-// any stored value is absent or already marked as failed, keepStored also returns the caller's decoding
-// error.
+// keepStored returns the index values for a state that this binary cannot decode. It keeps the values that
+// are already stored, because a newer binary may have computed them correctly, and marking them as failed
+// would break all index queries during a deploy. A missing value is marked as failed. If any value is so
+// marked, keepStored also returns the decoding error that it was given.
 func keepStored(def *entity.Definition, stored []byte, unread error) (indexed []byte, failure error) {
 	var had, kept recordv1.Indexed
 	_ = proto.Unmarshal(stored, &had) // the store has validated these bytes

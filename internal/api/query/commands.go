@@ -21,8 +21,9 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// These constants bound one shard's part of a step in a search for commands. The part ends after so many
-// entities, after so many outcomes were read, or with the entity that takes the scanned keys beyond maxKeys.
+// These constants limit the work that one shard does for one call of FindCommands. The shard stops after
+// stepEntities entities, after reading stepOutcomes outcomes, or at the end of an entity once it has scanned
+// maxKeys keys.
 const (
 	stepEntities = 1000
 	stepOutcomes = 5000
@@ -30,8 +31,9 @@ const (
 	lookupCost = 50
 )
 
-// FindCommands performs one step of a search for the remembered commands of a kind. Keys have no index across
-// entities, so it visits the entities in the order of a list. A page token therefore stays valid across splits.
+// FindCommands returns one page of a search for the commands of a kind whose idempotency keys are still
+// stored. There is no index of keys across entities, so it visits the entities one by one, in the same order
+// as List. That order does not depend on the shards, so a page token stays valid across splits.
 func (s *Service) FindCommands(ctx context.Context, req *nodev1.FindCommandsRequest) (*nodev1.FindCommandsResponse, error) {
 	shards, err := s.shards()
 	if err = cmp.Or(err, s.checkCommandSearch(req)); err != nil {
@@ -72,8 +74,9 @@ func (s *Service) checkCommandSearch(req *nodev1.FindCommandsRequest) error {
 	return err
 }
 
-// mergeCommands returns the commands up to the position that every shard has reached, and that position. It
-// is nil if the search has ended.
+// mergeCommands combines the shards' results into one sorted page of at most size commands. The page extends
+// no further than the earliest position at which a shard stopped. The result last is the position after which
+// the next page starts, or nil if the search is complete.
 func mergeCommands(parts []*nodev1.CommandsPart, size int) (res *nodev1.FindCommandsResponse, last *nodev1.CommandPlace) {
 	res = &nodev1.FindCommandsResponse{}
 	for _, p := range parts {
@@ -110,7 +113,7 @@ func placeOfFound(found *nodev1.FoundCommand) *nodev1.CommandPlace {
 	return &nodev1.CommandPlace{Id: found.GetId(), AcceptedAt: c.GetAcceptedAt().AsTime().UnixNano(), Type: c.GetType(), Key: append([]byte(c.GetKey()), c.GetKeyBytes()...)}
 }
 
-// commandScan collects one shard's part of a step.
+// commandScan collects one shard's results for one call of FindCommands.
 type commandScan struct {
 	store          *persistence.Store
 	filter         *nodev1.FindCommandsRequest
@@ -124,7 +127,7 @@ func (s *Service) searchCommands(ctx context.Context, store *persistence.Store, 
 	sel := persistence.Selection{Tenant: tenant, Kind: scan.filter.GetKind(), Prefix: scan.filter.GetPrefix(), Stateless: true}
 	var ids []string
 	if id := scan.after.GetId(); id != "" && scan.after.GetAcceptedAt() != math.MinInt64 {
-		ids = append(ids, id) // the previous step ended among its commands
+		ids = append(ids, id) // the previous page ended partway through this entity's commands
 	}
 	step, looked := persistence.Step{More: true, Last: persistence.Place{ID: scan.after.GetId()}}, 0
 	for step.More && len(ids) < stepEntities && looked < maxScanned {
@@ -152,13 +155,16 @@ func (s *Service) searchCommands(ctx context.Context, store *persistence.Store, 
 	return &nodev1.SearchResponse{Commands: scan.part}, s.throttle(ctx, &partialResult{scanned: looked + scan.keys + lookupCost*scan.outcomes})
 }
 
-// candidate is a key that passes every filter but that of the outcome. Only a pending reply has its command.
+// candidate is an idempotency key that passes all filters of the search, except that its outcome has not been
+// checked yet. If its deferred reply is pending, the field pending describes the command. Otherwise the
+// command still has to be read from the store.
 type candidate struct {
 	place   *nodev1.CommandPlace
 	pending *writv1.ShowResponse_Command
 }
 
-// entity adds the matching commands of one entity. It sets the part's last position if the step must end.
+// entity adds the matching commands of one entity to c.part. If the scan reaches one of its limits, entity
+// sets c.part.Last to the position at which it stopped.
 func (c *commandScan) entity(ref entity.Ref) error {
 	candidates, err := c.candidates(ref)
 	if err != nil {
@@ -191,8 +197,9 @@ func (c *commandScan) entity(ref entity.Ref) error {
 	return nil
 }
 
-// candidates returns an entity's candidates in order. It reads the pending replies first, so that a reply that
-// completes meanwhile is found in one of the two places.
+// candidates returns an entity's candidates, newest first. It reads the pending replies before the stored
+// keys. Completing a reply turns it into a stored key, so the opposite order could miss a command whose reply
+// completes between the two reads.
 func (c *commandScan) candidates(ref entity.Ref) (found []candidate, err error) {
 	add := func(key *recordv1.Key, pending *writv1.ShowResponse_Command) {
 		f, at := c.filter, key.GetAcceptedAt()
@@ -224,8 +231,8 @@ func (c *commandScan) candidates(ref entity.Ref) (found []candidate, err error) 
 	return slices.CompactFunc(found, func(a, b candidate) bool { return comparePlaces(a.place, b.place) == 0 }), errors.Join(err, decodeErr)
 }
 
-// outcomeOf names a command's outcome. A deferred reply that ended without a result is stored as a rejection,
-// but its command may have taken effect.
+// outcomeOf returns the name of a command's outcome. It returns "unknown" for a deferred reply that ended
+// without a result: that is stored as a rejection, but the command may have taken effect.
 func outcomeOf(c *writv1.ShowResponse_Command) string {
 	switch {
 	case c.GetState() == writv1.OutcomeResponse_IN_FLIGHT:

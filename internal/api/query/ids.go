@@ -8,8 +8,9 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// IDs returns up to limit ids that follow the id after in a list, and whether more may follow. The selection
-// must not have a range of index values, because an id alone is no position in such a list.
+// IDs lists the ids of up to limit selected entities, starting behind the id given as "after". It also
+// reports whether more may follow. The selection must not have a range of index values, because such a list
+// is sorted by value, and an id alone does not say where to resume.
 func (s *Service) IDs(ctx context.Context, tenant string, sel *writv1.Selection, after string, limit int) (ids []string, more bool, err error) {
 	at := &nodev1.ListPlace{Id: after}
 	if after != "" && sel.Value != nil {
@@ -34,8 +35,9 @@ func (s *Service) IDs(ctx context.Context, tenant string, sel *writv1.Selection,
 	return ids, at != nil, nil
 }
 
-// Changes estimates how many changes the whole cluster has applied, from the shards that this node leads. Only
-// the difference between two calls has a meaning, and only while those shards stay the same.
+// Changes estimates how many changes the whole cluster has applied, by extrapolating from the shards that
+// this node leads. Use it only to compare the results of two calls, between which the node has led the same
+// shards.
 func (s *Service) Changes() (changes uint64) {
 	shards, led := s.cfg.Map(), uint64(0)
 	for _, shard := range shards.Shards() {

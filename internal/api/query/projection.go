@@ -35,8 +35,9 @@ func (s *Service) GetProjection(ctx context.Context, tenant string, req *writv1.
 	if err != nil {
 		return nil, err
 	}
-	// Read the ledger only after the shards have counted their remaining work. An entity reports its lost
-	// journal entries to the ledger before it counts as done, so this order misses no losses.
+	// Read the ledger only after the shards have counted their remaining work. An entity that has lost
+	// journal entries reports them to the ledger before its work counts as done. The ledger that is read here
+	// therefore includes the losses of every entity that the shards counted as done.
 	ledger, err := s.ledger(ctx, tenant, nil)
 	if err != nil {
 		return nil, err
@@ -44,12 +45,12 @@ func (s *Service) GetProjection(ctx context.Context, tenant string, req *writv1.
 	return reportedStatus(def, ledger, parts), nil
 }
 
-// reportedStatus is the status that users see. It differs from [projectionStatus], which decides when to
-// switch, in that it describes what reads return.
+// reportedStatus returns the status of a read model that users see. It starts from [projectionStatus], which
+// is used to decide when to switch revisions, and adjusts that to match what reads return.
 func reportedStatus(def *entity.Definition, ledger *journalv1.Ledger, parts []*nodev1.ProjectionPart) *writv1.Projection {
 	p := projectionStatus(def, ledger, parts)
-	// A tenant without entities has nothing to rebuild. No shard holds it, so no leader switches its revision
-	// until it gets its first entity.
+	// Report a tenant without entities as CURRENT, because it has nothing to rebuild. It would otherwise stay
+	// REBUILDING: a leader switches revisions only for tenants that have entities in its shards.
 	if canSwitch(p) && p.GetEntities() == 0 {
 		p.State = writv1.Projection_CURRENT
 	}
@@ -120,8 +121,8 @@ func (s *Service) searchProjection(shard uint32, store *persistence.Store, m jou
 	return &nodev1.SearchResponse{Projection: part}, err
 }
 
-// projectionPart counts the work that a read model has left in one shard. It uses the index statistics of the
-// tenant's kinds in that shard, and scans no entities.
+// projectionPart counts the work that remains in one shard to bring a read model up to date. It uses the
+// index statistics of the tenant's kinds in that shard, and scans no entities.
 func (s *Service) projectionPart(shard uint32, store *persistence.Store, m journal.Model, kinds []persistence.IndexStats) (*nodev1.ProjectionPart, error) {
 	newest := journal.Newest(s.cfg.Registry.Kind(m.Kind))
 	if newest == nil || s.journalsActive() != nil {
@@ -164,8 +165,9 @@ func (s *Service) projectionPart(shard uint32, store *persistence.Store, m journ
 // projectionStatus computes a read model's status from its ledger and the counts of some or all shards.
 func projectionStatus(def *entity.Definition, ledger *journalv1.Ledger, parts []*nodev1.ProjectionPart) *writv1.Projection {
 	newest, serving := journal.Newest(def), ledger.GetServing()[def.Name()]
-	// A forced recovery can take the ledger from before a switch that entities have already made. They never
-	// return to a lower revision, so this binary's revision must not be switched to.
+	// After a forced recovery, the ledger may be older than the entities, which may already have switched to
+	// a revision above this binary's. Treat that revision as serving. This prevents a switch to the binary's
+	// lower revision, to which entities never go back.
 	if shown := highestShown(parts); shown > newest.Revision {
 		serving = max(serving, shown)
 	}

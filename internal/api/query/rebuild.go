@@ -18,7 +18,8 @@ import (
 )
 
 const (
-	// While all work is waiting, the pause between rounds doubles from roundPause up to maxRoundPause.
+	// While the remaining work can make no progress, the pause between rounds doubles from roundPause up to
+	// maxRoundPause.
 	roundPause    = 50 * time.Millisecond
 	maxRoundPause = 5 * time.Second
 	// askTimeout limits the time that one round spends on calls to other nodes for one read model.
@@ -100,7 +101,8 @@ func (s *Service) RunJournals(ctx context.Context) {
 		case idle:
 			pause = every
 		}
-		// Always pause briefly, because a stuck entity wakes this loop with each of its commits.
+		// Pause briefly before listening for wake-ups. A stuck entity sends one with each of its commits, and
+		// would otherwise keep this loop spinning.
 		shortest := min(pause, 4*roundPause)
 		select {
 		case <-time.After(shortest):
@@ -271,9 +273,9 @@ func (r *round) model(ctx context.Context, m journal.Model, held []tenantShard) 
 	return err == nil && state != writv1.Projection_DEPLOYING
 }
 
-// advance returns a read model's status, and switches to the newest revision if that is complete. To save
-// calls, it does not ask the other shards if the newest revision already serves, or while the local shards
-// are still rebuilding.
+// advance returns a read model's status, and switches to the newest revision if that is fully rebuilt. To
+// save calls, it asks the other shards only when a switch may be due. It does not ask them if the newest
+// revision already serves, or while the local shards are still rebuilding.
 func (r *round) advance(ctx context.Context, m journal.Model, held []tenantShard) (_ *writv1.Projection, err error) {
 	b, def := &r.rebuilder, r.cfg.Registry.Kind(m.Kind)
 	newest, parts, behind := journal.Newest(def), make([]*nodev1.ProjectionPart, len(held)), uint64(0)

@@ -37,8 +37,8 @@ func (s *Service) search(ctx context.Context, req *nodev1.SearchRequest) (res *n
 		return nil, entity.Errorf(entity.NotExecuted, "the node has no replica of shard %d", req.GetShard())
 	case req.GetLeader() && r.Leadership == nil:
 		return nil, entity.Errorf(entity.NotExecuted, "the node does not lead shard %d", req.GetShard())
-	// Refuse a request for changes if the replica has no leader, because it would wrongly report that there
-	// are none.
+	// Refuse a request for changes if the replica knows no leader. The replica may be out of date, and would
+	// wrongly report that nothing has changed.
 	case changes != nil && r.Leaderless:
 		return nil, entity.Errorf(entity.NotExecuted, `the replica of shard %d hears no leader: see "writ cluster status"`, req.GetShard())
 	case req.GetLeader() && (changes == nil || changes.GetOpening()):
@@ -137,7 +137,7 @@ func (s *Service) searchList(ctx context.Context, store *persistence.Store, tena
 		res.Unindexed, res.Failed = max(res.GetUnindexed(), uint64(step.Unindexed)), uint64(step.Failed)
 		if step.Unindexed > 0 && !asked.GetPartial() {
 			s.Poke()
-			return res, nil // the caller refuses the request, because the index is incomplete
+			return res, nil // the index is incomplete: gather sees res.Unindexed and refuses the request
 		}
 	}
 	if step.More {
@@ -147,10 +147,10 @@ func (s *Service) searchList(ctx context.Context, store *persistence.Store, tena
 	return res, s.throttle(ctx, &p)
 }
 
-// ensureChangeNumbers makes sure that the shard numbers its changes, which change streams require. Numbering
-// starts when the shard applies its first entry in format 3 (format.Catalog) or later. If there is no such
-// entry yet, the leader commits a no-op record. Numbering then continues even under a leader that still
-// writes an older format.
+// ensureChangeNumbers makes sure that the shard assigns sequence numbers to its changes, which change streams
+// require. A shard starts to do so when it applies its first entry in format 3 (format.Catalog) or later. If
+// there is no such entry yet, the leader commits a no-op record. Once started, the numbering continues even
+// under a leader that still writes an older format.
 func (r Replica) ensureChangeNumbers(ctx context.Context) error {
 	if r.Store.Format() < format.Catalog && r.Leadership != nil {
 		nothing := &recordv1.Record{Body: &recordv1.Record_Checkpoint{Checkpoint: &recordv1.Checkpoint{}}}

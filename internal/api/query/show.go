@@ -61,7 +61,8 @@ type history struct {
 	*writv1.ShowResponse
 	store *persistence.Store
 	ref   entity.Ref
-	// visible are the tables that the kind's queries see.
+	// visible reads the entity's tables as the kind's queries see them. For a read model, these are the
+	// tables of the revision that the entity has switched to.
 	visible entity.Entries
 	limit   int
 	scanned int

@@ -16,7 +16,8 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// maxCountedTables limits the tables that are counted per kind, because a handler can compute table names.
+// maxCountedTables limits the tables that are counted per kind. A handler can compute table names at run
+// time, so a kind can have any number of tables.
 const maxCountedTables = 256
 
 // CountStored counts the stored states, tables and journals of all tenants, by kind and message type. It reads
@@ -113,8 +114,9 @@ type storedScan struct {
 	at      entity.Ref // the last entity that was counted
 	scanned int
 	found   storedKinds
-	// upgraded returns the tables of a kind that are read in full. If entry is set, that has not been finished
-	// for the last entity, and seen lists what it has counted.
+	// upgraded returns the names of a kind's tables whose entries must all be read (see upgradedTables). If
+	// the scan stopped inside such a table of the last entity, entry is the key at which to resume, and seen
+	// lists the pairs of table and message type that are already counted.
 	upgraded func(kind string) []string
 	entry    string
 	seen     []string

@@ -17,8 +17,9 @@ func (s *Service) upgradedTables(kind string) []string {
 	return slices.Sorted(maps.Keys(entityext.Of(def).TableUpgrades))
 }
 
-// mixedTables continues to read the upgraded tables of the current entity, and counts each type once per table.
-// If it reaches the limit maxScanned, it leaves its position in s.entry and returns false.
+// mixedTables reads all entries of the current entity's upgraded tables (see upgradedTables), starting at
+// s.entry, and counts each message type once per table. If it reaches the limit maxScanned, it saves its
+// position in s.entry and returns false.
 func (s *storedScan) mixedTables() (done bool, _ error) {
 	for _, table := range s.upgraded(s.at.Kind) {
 		for s.entry = max(s.entry, table+"\x00"); s.entry < table+"\x01"; s.scanned++ {

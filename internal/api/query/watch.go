@@ -171,8 +171,9 @@ func (w *watch) beginNow(ctx context.Context, shards sharding.Map, existing bool
 	return nil
 }
 
-// move stores the nth cursor position. It omits the shard number if that equals the position's index, as it
-// does until a shard splits. This keeps such cursors compatible with earlier versions of Writ.
+// move stores the nth position of the cursor. It leaves out the position's shard number if that equals nth,
+// which is always the case until a shard splits. Earlier versions of Writ can therefore read the cursor as
+// long as no shard has split.
 func (w *watch) move(nth int, to *nodev1.ChangePlace) {
 	to.Shard = 0
 	if w.of.ID == "" && w.placedIn[nth] != uint32(nth) {

@@ -5,7 +5,7 @@
 // follows one redirect.
 //
 // NOT_EXECUTED is returned only if it is certain: the leader said so, or no byte of the call was written to
-// a connection. Any later failure is OUTCOME_UNKNOWN. The router retries after NOT_EXECUTED. It retries a
+// a connection. Any other failure is OUTCOME_UNKNOWN. The router retries after NOT_EXECUTED. It retries a
 // call of unknown outcome only once, and only if the leader stopped responding and another has taken over
 // (decision 0016).
 package route

@@ -49,7 +49,7 @@ func (p *Peers) NoteCrashes(ctx context.Context, node string, req *nodev1.NoteCr
 	return invoke(ctx, p.pool, node, control, req, nodev1.NodeServiceClient.NoteCrashes)
 }
 
-// Guarantee asks a node for its view of the guarantee.
+// Guarantee asks a node whether, in its view, the conditions of Writ's guarantee hold.
 func (p *Peers) Guarantee(ctx context.Context, node string, req *nodev1.GuaranteeRequest) (*nodev1.GuaranteeResponse, error) {
 	return invoke(ctx, p.pool, node, control, req, nodev1.NodeServiceClient.Guarantee)
 }

@@ -62,8 +62,8 @@ const maxTries = 12
 // committed the first entry of its term.
 const firstRetry = 10 * time.Millisecond
 
-// newChildRetry is the pause before retrying a child of a running split. It is short, because the child is
-// about to elect a leader and every command in its range waits for that.
+// newChildRetry is the pause before retrying a shard that an unfinished split has just created. It is short,
+// because that shard is about to elect a leader, and every command in its hash range is waiting.
 const newChildRetry = 5 * time.Millisecond
 
 // RouterConfig holds what a [Router] needs. All fields but the
@@ -130,9 +130,10 @@ func (r *Router) Changed() <-chan struct{} {
 // Route sends a client's call to the leader of its entity's shard, or a stale read to any replica. It retries
 // after NOT_EXECUTED for up to LeaderWait.
 //
-// If the leader stops responding and another node takes over, Route sends the call once more, because the
-// successor knows the keys of all executed commands. If that second attempt fails, the result stays
-// OUTCOME_UNKNOWN, since a refusal says nothing about the first attempt.
+// If the leader stops responding and another node takes over, Route sends the call once more, provided that
+// safeToRepeatLate allows it. The new leader knows the keys of all executed commands, so it cannot execute
+// one twice. If that second attempt fails, the result stays OUTCOME_UNKNOWN, since a refusal says nothing
+// about the first attempt.
 func (r *Router) Route(ctx context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
 	ref, err := CallRef(req)
 	if err != nil {
@@ -397,8 +398,8 @@ func anyReplica[Resp any](ctx context.Context, r *Router, ref entity.Ref, send s
 	return atOwner(r, ref, func(shard uint32) (Resp, error) { return anyReplicaOf(ctx, r, shard, send) })
 }
 
-// anyReplicaOf tries the replicas of one shard. For a child of a running split, it retries for up to
-// LeaderWait.
+// anyReplicaOf tries the replicas of one shard. If an unfinished split has just created the shard, it retries
+// for up to LeaderWait.
 func anyReplicaOf[Resp any](ctx context.Context, r *Router, shard uint32, send sender[Resp]) (Resp, error) {
 	for began := time.Now(); ; {
 		resp, err := eachReplica(ctx, r, shard, send)

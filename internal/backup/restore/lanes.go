@@ -20,9 +20,9 @@ type stores struct {
 	// force is set if the shard files may come from different points in time, as in a forced recovery or a
 	// forced restore.
 	force bool
-	// floors holds each repaired emitter's lane floor from before its first repair, because a repair raises
-	// it. The lane floor is an upper bound on the sequence numbers that the emitter's removed lanes have
-	// used.
+	// floors holds the original lane floor of each emitter that has a repaired lane. The original is saved
+	// because a repair raises the stored floor. An emitter's lane floor is an upper bound on the sequence
+	// numbers that its removed lanes have used.
 	floors map[entity.Ref]uint64
 }
 
@@ -87,10 +87,11 @@ func (all stores) reconcile(ctx context.Context, store persistence.Orphan, r *Re
 const doubtReason = "POSSIBLY_APPLIED: the destination's recovered data is newer than this lane's, and no longer " +
 	"records whether the waiting events were applied: check the destination, then skip or replay each event"
 
-// settleRemovedMark repairs a lane whose destination has no applied mark. The destination may have removed
-// the mark, if its data is newer than the emitter's. In that case, the acknowledged events count as applied.
-// If events are still waiting, the lane is parked, because they may have been applied too. If a removal
-// cannot explain the missing mark, settleRemovedMark changes nothing and returns false.
+// settleRemovedMark repairs a lane whose destination has no applied mark. If the destination's data is newer
+// than the emitter's, the destination may have applied the events and then removed the mark as idle. In that
+// case, settleRemovedMark counts the acknowledged events as applied. If the emitter has unacknowledged
+// events, it also parks the lane, because they may have been applied too. If a removal cannot explain the
+// missing mark, it changes nothing and returns false.
 func (all stores) settleRemovedMark(end *nodev1.AuditLane, r *Report) (settled bool, err error) {
 	name := nameOf(end)
 	source, destination := all.of(name.Source), all.of(name.Destination)

@@ -38,9 +38,9 @@ type Report struct {
 	Lanes     []Lane            `json:"lanes"`
 	// PossiblyApplied lists the lanes that were parked because their waiting events may have been applied.
 	PossiblyApplied []Lane `json:"possibly_applied,omitempty"`
-	// LanesMayBeIncomplete is true if Report.Lanes may omit some inconsistencies. A removed idle lane leaves
-	// no record of its events. So this is set if the shard files come from different points in time and any
-	// shard has removed idle lanes.
+	// LanesMayBeIncomplete is true if Report.Lanes may omit some inconsistencies. It is set if the shard
+	// files may come from different points in time and any shard has removed idle lanes. A removed lane
+	// leaves no record of its events, so its two ends cannot be compared.
 	LanesMayBeIncomplete bool `json:"lanes_may_be_incomplete,omitempty"`
 	// ReadModels lists the read models that no longer match their journals, because they receive entries
 	// through one of the inconsistent lanes in Report.Lanes.
@@ -105,7 +105,7 @@ const (
 	AtDestination = "destination"
 )
 
-// Lane describes a range of events, by lane sequence, that only one end of their lane has recorded.
+// Lane describes a range of a lane's events that only the emitter or only the destination has recorded.
 type Lane struct {
 	Tenant      string `json:"tenant"`
 	Source      string `json:"source"`

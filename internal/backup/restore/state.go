@@ -39,8 +39,8 @@ func successor(m *Material, self cluster.Server, now time.Time) (s *nodev1.MetaS
 		r.Epoch = max(r.GetEpoch(), place.GetEpoch()+1)
 	}
 	active := max(s.GetActiveFormat(), format.Backups)
-	// If any shard has split, store the initial number of shards and raise the format. The recovered meta
-	// state lacks both if it is older than the first split.
+	// If any shard has split, store the initial number of shards, and raise the format to one that supports
+	// splits. A meta state that was recovered from before the first split has neither.
 	if initial := uint32(shardmap.Tree(s)); int(initial) != len(m.Shards) {
 		s.InitialShards, active = initial, max(active, format.Splits)
 	}
