@@ -139,8 +139,8 @@ func (s *stage) post(ctx context.Context, id string) {
 	s.Logf("POST %s returns %s.", path, answer.Reply.Status)
 }
 
-// killCaller kills the node that is calling the payment processor for the order chosen to be interrupted. It
-// then restarts that node.
+// killCaller kills the node that is calling the payment processor for one chosen order, and then restarts that
+// node.
 func (s *stage) killCaller(ctx context.Context) error {
 	victim, err := s.leader(ctx, "payments", unlucky)
 	if err != nil {

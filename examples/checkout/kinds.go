@@ -16,7 +16,7 @@ import (
 
 const ordersKind entity.Name[*checkoutv1.Order] = "order"
 
-// placing is the command that a customer waits for.
+// placing returns the command that places an order. The customer waits for its reply.
 func placing() entity.Command[*checkoutv1.Order, *checkoutv1.Place, *checkoutv1.Order] {
 	return entity.NewCommand[*checkoutv1.Place, *checkoutv1.Order](ordersKind)
 }
@@ -69,8 +69,9 @@ func callProcessor(c *entity.Context, o *checkoutv1.Order, path string, form url
 	})
 }
 
-// answered handles the processor's response. It runs once, however many attempts the call took. Taken means
-// only that the request was accepted; the status in the body says whether the payment succeeded.
+// answered handles the processor's response. It runs once, however many attempts the call took. The answer's
+// Taken field means only that the request was accepted; the status in the body says whether the payment
+// succeeded.
 func answered(c *entity.Context, o *checkoutv1.Order, answer *sinkv1.Answer) error {
 	if c.Source().Kind != "payments" { // ignore the answers of the other sinks
 		return nil
@@ -102,8 +103,8 @@ func paymentUpdated(c *entity.Context, o *checkoutv1.Order, update *checkoutv1.P
 	return o, nil
 }
 
-// advance moves the order to its next status when its charge or refund has ended. The response and a webhook
-// may both report that, in either order.
+// advance moves the order to its next status when its charge or refund has ended. The processor's response and
+// a webhook may both report the end, and either can arrive first.
 func advance(c *entity.Context, o *checkoutv1.Order, refund bool, status string) {
 	if refund && o.GetStatus() != checkoutv1.Order_REFUNDING || !refund && o.GetStatus() != checkoutv1.Order_CHARGING {
 		return

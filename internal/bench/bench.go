@@ -29,7 +29,8 @@ type Config struct {
 	Lines, Clients, Entities, Payload int
 	Duration, Warmup, Every           time.Duration
 	Rate, Duplicates                  float64
-	// Open makes commands due at a fixed Rate, and counts their latency from that time.
+	// Open selects an open loop: commands are scheduled at a fixed Rate, and each one's latency counts from
+	// its scheduled time, even if it is sent later.
 	Open bool
 	// OnInterval is called at the end of each interval of length Every. It is optional.
 	OnInterval func(Interval)
@@ -87,7 +88,8 @@ type Report struct {
 	DuplicatesMismatch int64                    `json:"duplicates_mismatched"`
 	Failed             int64                    `json:"failed"`
 	Audit              *adminclient.AuditReport `json:"audit"`
-	// Backlog is omitted for loads without one, and if the lanes could not be listed in time.
+	// Backlog is omitted if the load only reads or sends a file, or if the unacknowledged events could not be
+	// counted in time.
 	Backlog *Backlog `json:"backlog,omitempty"`
 	// Intervals lists the complete intervals of --every.
 	Intervals []Interval `json:"intervals,omitempty"`
@@ -170,7 +172,8 @@ func milliseconds(h *hdrhistogram.Histogram, q float64) float64 {
 	return float64(h.ValueAtQuantile(q)) / 1e3
 }
 
-// measure sends for the configured time and waits until all events are applied.
+// measure generates the load for the configured time, waits until all events are applied, and returns the
+// results.
 func (l *load) measure(ctx context.Context, admin nodev1.AdminServiceClient) (*Report, error) {
 	cl, err := l.cluster.Client()
 	if err != nil {

@@ -24,7 +24,7 @@ func (l *load) pacer() func(context.Context) time.Time {
 	return func(context.Context) time.Time { return time.Now() }
 }
 
-// rateLimiter paces one client of a closed load. Clients start at random offsets, and one that falls behind
+// rateLimiter paces one client of a closed loop. Clients start at random offsets, and one that falls behind
 // does not catch up.
 func (l *load) rateLimiter() func(context.Context) time.Time {
 	period := time.Duration(min(float64(maxPeriod), float64(time.Second)*float64(l.config.Clients)/l.config.Rate))
@@ -41,8 +41,8 @@ func (l *load) rateLimiter() func(context.Context) time.Time {
 	}
 }
 
-// schedule hands out the times at which the commands of an open load are due. A slow cluster does not move
-// them, so a stall counts against every command that should have been sent during it.
+// schedule hands out the times at which the commands of an open loop are due. The times are fixed even if the
+// cluster is slow, so a stall adds to the latency of every command that was due during the stall.
 type schedule struct {
 	begin time.Time
 	taken atomic.Int64

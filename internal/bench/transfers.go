@@ -28,8 +28,8 @@ func (l *load) command(account int, key, text string) proto.Message {
 	return transfer
 }
 
-// newAccount names the receiver of a transfer in the load "events". Nothing else changes that account, so
-// its first version shows that the transfer's event has been applied.
+// newAccount returns the id of the account that receives a transfer in the load "events". Nothing else changes
+// that account, so once it has a version, the transfer's event has been applied.
 func (l *load) newAccount(key string) string { return "bench-" + l.run + "-" + key }
 
 // eventsPerCommand is how many events a command causes in the example kinds. A transfer causes an offer, its
@@ -50,13 +50,14 @@ type Backlog struct {
 	Grew bool `json:"grew"`
 }
 
-// newBacklog tolerates a growth of one second's events, because acknowledgements are batched for over half a
-// second.
+// newBacklog returns a Backlog for the two counts. It sets Grew only if the backlog rose by more than one
+// second's worth of events (at least 100), because batching delays acknowledgements by over half a second.
 func newBacklog(before, after uint64, eventsPerSecond float64) *Backlog {
 	return &Backlog{Before: before, After: after, Grew: float64(after) > float64(before)+max(eventsPerSecond, 100)}
 }
 
-// pending returns the current backlog, if the load has one and it can be counted quickly.
+// pending returns the number of unacknowledged events. The result known is false if the load only reads, or if
+// the count fails or takes too long.
 func (l *load) pending(ctx context.Context, admin nodev1.AdminServiceClient) (events uint64, known bool) {
 	if ReadsOnly(l.config.Load) {
 		return 0, false

@@ -1,10 +1,10 @@
-// Package clockwatch decides whether a node can trust its wall clock. A node that cannot trust it
-// fires no timers and removes nothing by age.
+// Package clockwatch decides whether a node can trust its wall clock. A node that cannot trust it fires no
+// timers and removes nothing by age.
 //
-// The decision rests on two comparisons. The wall clock is compared with the node's monotonic clock,
-// which reveals a step at once, even on a single node. It is also compared with the wall clocks of the
-// other nodes, which they send with their answers to gossip's probes. Nodes of version 0.3.0 send none,
-// and do not count.
+// The decision rests on two comparisons. The wall clock is compared with the node's monotonic clock, which
+// reveals a step (a sudden jump) at once, even on a single node. It is also compared with the wall clocks of
+// the other nodes, which send a clock reading when they answer a gossip probe. Nodes of version 0.3.0 send no
+// reading, and are left out of the comparison.
 package clockwatch
 
 import (
@@ -34,9 +34,9 @@ const (
 	// readingTTL is how long another node's clock reading stays valid. It is long because gossip probes only
 	// one member per second.
 	readingTTL = 5 * time.Minute
-	// maxAwaited limits how many members that have not answered a probe yet are assumed to disagree with the
-	// local clock. Without a limit, a node of a large cluster would have to wait for many probes after each
-	// start before it could trust its clock.
+	// maxAwaited limits how many members can count against the local clock merely because they have not
+	// answered a probe yet. Such members are assumed to disagree. Without a limit, a node of a large cluster
+	// would have to wait for many probes after each start before it could trust its clock.
 	maxAwaited = 2
 	// cacheFor is how long the result of evaluating the clock is cached. If the clock jumps by more than this
 	// duration, it is evaluated again at once.
@@ -83,8 +83,9 @@ type peer struct {
 type Status struct {
 	// Problem says why the clock is considered wrong. It is empty if the clock is considered correct.
 	Problem string
-	// Offset is how far the local clock is ahead of the other nodes. It is the median, by absolute size, of
-	// the differences from every node's clock. The local clock counts too, with a difference of 0.
+	// Offset is how far the local clock is ahead of the other nodes. It is the middle value when the
+	// differences from all nodes' clocks are sorted by absolute size. The local clock is included, with a
+	// difference of 0.
 	Offset time.Duration
 	// Peers has, for each member that reports its clock, how far that clock is ahead of the local one.
 	Peers map[string]time.Duration
@@ -105,8 +106,8 @@ type verdict struct {
 	unverified bool
 }
 
-// New returns a monitor of clock. A stepHold of 0 means [DefaultStepHold]. If it is negative, the monitor
-// always trusts the clock, and does not report it to other nodes.
+// New returns a monitor for the given wall clock. A stepHold of 0 means [DefaultStepHold]. If stepHold is
+// negative, the monitor always trusts the clock, and sends no readings to other nodes.
 func New(clock func() time.Time, stepHold time.Duration, log *slog.Logger) *Monitor {
 	m := &Monitor{
 		clock: clock, created: time.Now(), stepHold: cmp.Or(stepHold, DefaultStepHold), log: log, peers: map[string]*peer{},
@@ -116,10 +117,12 @@ func New(clock func() time.Time, stepHold time.Duration, log *slog.Logger) *Moni
 	return m
 }
 
-// Untrusted reports whether the node must not act on its wall clock, because the clock has stepped, is far
-// from the majority, or has not been compared with the other nodes yet. It usually takes no lock. Read the
-// time that you will act on first, and call Untrusted afterwards, so that a step before that reading is
-// detected.
+// Untrusted reports whether the node must avoid acting on its wall clock. That is the case if the clock has
+// stepped, is far from the majority, or has not been compared with the other nodes yet. It usually takes no
+// lock.
+//
+// Read the time first, and call Untrusted afterwards. In the opposite order, a step between the two calls
+// would go unnoticed.
 func (m *Monitor) Untrusted() bool {
 	v, _ := m.current()
 	return v.Problem != "" || v.unverified
@@ -131,8 +134,8 @@ func (m *Monitor) Status() Status {
 	return v.Status
 }
 
-// ClusterTime returns the best estimate of the true time: the local clock, corrected by its step or
-// by its offset from the majority if it is wrong.
+// ClusterTime returns the best estimate of the true time. That is normally the local clock. If the local clock
+// is wrong, ClusterTime subtracts the size of its step, or its offset from the majority.
 func (m *Monitor) ClusterTime() time.Time {
 	v, wall := m.current()
 	return wall.Add(-v.excess)
@@ -255,8 +258,9 @@ func (m *Monitor) evaluate(before *verdict) *verdict {
 		m.confirmed = false
 	}
 	m.accepted = origin
-	// Treat the clock as wrong unless more clocks agree with it than disagree. A clock that a majority has
-	// confirmed earlier stays trusted in a tie, which occurs when only two of three nodes are up.
+	// The clock is wrong if at least as many clocks disagree with it as agree. As an exception, a clock that a
+	// majority has confirmed earlier stays trusted in a tie, which can occur when only two of three nodes are
+	// up.
 	if !m.confirmed && agree <= disagree {
 		v.excess = v.Offset
 		v.Problem = fmt.Sprintf("its clock is %s the other nodes, and the limit is %v", describe(v.Offset, "ahead of", "behind"), MaxOffset)

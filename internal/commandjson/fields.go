@@ -30,9 +30,9 @@ type Types interface {
 	protoregistry.ExtensionTypeResolver
 }
 
-// IgnoreUnknown returns a resolver with which [Command] drops the fields that a message does not have. It is
-// meant for records of other systems, which can gain fields at any time. A name that looks like a misspelling
-// of a missing field is still refused.
+// IgnoreUnknown wraps m so that [Command] drops unknown JSON fields instead of refusing them. It is meant for
+// records of other systems, which can gain fields at any time. An unknown name is still refused if it looks
+// like a misspelling of a real field that the JSON does not set.
 func IgnoreUnknown(m Types) Types { return lenient{m} }
 
 type lenient struct{ Types }
@@ -58,8 +58,8 @@ func checkSpelling(v *Value, name string, message protoreflect.MessageDescriptor
 	return nil
 }
 
-// Command creates a command from its fields. Its type is typeName, or the value of "@type" if typeName is
-// empty.
+// Command converts the JSON object v to a command. The command's type is typeName, or the value of "@type" if
+// typeName is empty.
 func Command(m Types, typeName string, v *Value) (*anypb.Any, error) {
 	url := v.Get("@type")
 	_, ignoreUnknown := m.(lenient)

@@ -81,8 +81,8 @@ func ParseAny(text []byte) (*Value, error) {
 	return &v, err
 }
 
-// Embedded returns the object that a string contains as JSON, which is how some serializers write a payload.
-// It returns any other value unchanged.
+// Embedded parses v if it is a string that contains a JSON object, and returns that object. Some serializers
+// write a payload in this way. Embedded returns any other value unchanged.
 func (v *Value) Embedded() *Value {
 	if v.Sort == Text {
 		if inner, err := Parse([]byte(v.Text)); err == nil {
@@ -97,8 +97,8 @@ func (v *Value) Embedded() *Value {
 func Body(body []byte) (*Value, error) {
 	text, marked := bytes.CutPrefix(body, []byte("\ufeff"))
 	if !marked && !utf8.Valid(body) {
-		// The decoder replaces invalid characters. If it did, keep the original bytes, so that Parse refuses
-		// them.
+		// The decoder replaces invalid characters with U+FFFD. If the result contains one, keep the original
+		// bytes, so that Parse refuses them.
 		if decoded, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), body); err == nil && !bytes.ContainsRune(decoded, utf8.RuneError) {
 			text = decoded
 		}

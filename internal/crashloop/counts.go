@@ -98,7 +98,8 @@ func (j *Journal) share(ctx context.Context) error {
 }
 
 // others returns the crash counts in the meta group, summed by message. It leaves out expired and cleared
-// counts, and those that this node also has in j.crashes. The caller holds mu.
+// counts. It also leaves out this node's own count for a message if j.crashes has it, so that it is not
+// counted twice. The caller holds mu.
 func (j *Journal) others() map[string]int {
 	if s := j.meta.State(); s != j.seen {
 		j.seen = s

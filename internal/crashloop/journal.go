@@ -54,13 +54,14 @@ type Journal struct {
 // crashCount records how often the process has crashed while it handled one message.
 type crashCount struct {
 	Crashes int `json:"crashes"`
-	// Counted is the number of these crashes that have been recorded as attempts in a shard's log.
+	// Counted is how many of these crashes have been recorded as failed attempts in a shard's Raft log.
 	Counted int       `json:"counted"`
 	Last    time.Time `json:"last"`
-	// Told is set when the count has been sent to the meta group, and is cleared by the next crash. If Told
-	// is set but the meta group no longer lists the count, another node has since handled the message
-	// successfully. The count then applies only to this node, whose binary or machine may be at fault. The
-	// JSON name dates from version 0.1, which set the field only in that case.
+	// Told is set when the count has been sent to the meta group, and is cleared by the next crash.
+	//
+	// The meta group drops the count when another node handles the message successfully. This node keeps its
+	// own count, because its binary or machine may be at fault, and Told keeps it from sending the count
+	// again. The JSON name describes only that case, but must match the files of version 0.1.
 	Told bool `json:"done_elsewhere,omitempty"`
 }
 

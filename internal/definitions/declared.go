@@ -29,8 +29,9 @@ func declarationsOf(class Class) Declarations {
 	return nil
 }
 
-// Applies reports whether a definition has a declaration that is in effect. Declarations have no effect
-// before [format.Declarations], because older nodes ignore them and need complete definitions.
+// Applies reports whether the named sink or source has a declaration that is in effect. Declarations take
+// effect only once the active format is [format.Declarations] or newer, because older nodes ignore them and
+// need complete definitions.
 func (d Declarations) Applies(s *nodev1.MetaState, name string) bool {
 	return d[name] != "" && s.GetActiveFormat() >= format.Declarations
 }

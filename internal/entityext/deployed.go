@@ -6,18 +6,19 @@ import (
 	appv1 "writ/proto/writ/app/v1"
 )
 
-// Deployed describes a kind whose handlers run in workers. F is the type of a handler's function, which
-// names entity.Context.
+// Deployed describes a kind whose handlers run in workers. F is the type of a handler's function. It is a type
+// parameter because it refers to entity.Context, which this package cannot import.
 type Deployed[F any] struct {
 	Kind  *appv1.Kind
 	State protoreflect.MessageType
 	// Message returns one of the app's message types. Every message that Kind names must exist.
 	Message func(name string) protoreflect.MessageType
-	// Handler returns the function that handles the kind's messages in one role.
+	// Handler returns the function that handles all of the kind's messages of the given [Role].
 	Handler func(Role) F
 }
 
-// Role tells in which way a handler gets its message.
+// Role says what a handler handles: a command, an event, a query, a sink's answer, or the deadline of a
+// deferred reply.
 type Role int
 
 // These are the roles of handlers.
@@ -29,10 +30,11 @@ const (
 	Deadline
 )
 
-// Portable converts between a definition and its entry in a manifest.
+// Portable converts between a kind's entity.Definition and the kind's entry in an app's manifest.
 type Portable[F any] interface {
 	// Define fills an empty definition.
 	Define(Deployed[F])
-	// Describe returns the kind's entry, or an error that lists the features that workers lack.
+	// Describe returns the kind's manifest entry. If the kind uses features that workers do not support, it
+	// returns an error that lists them.
 	Describe() (*appv1.Kind, error)
 }

@@ -22,7 +22,8 @@ func Of[T any](owner interface{ part() *T }) *T { return owner.part() }
 type Kind struct {
 	// App and Hash name the app and the manifest that define the kind. They are empty for a compiled kind.
 	App, Hash string
-	// Portable is a [Portable], whose type parameter this package cannot name.
+	// Portable holds a [Portable]. The field has the type any because the type argument would come from
+	// package entity, which this package cannot import.
 	Portable any
 	// Tables has the message type of each declared table, by the table's name.
 	Tables map[string]protoreflect.MessageType
@@ -42,7 +43,7 @@ type Handler[H any] struct {
 	Deadline H
 }
 
-// Existence is the internal field of an entity.Context. It tells whether the entity has a state.
+// Existence tells whether an entity has a state. It is the type of an entity.Context's internal field.
 type Existence uint8
 
 // These are the values of Existence. In queries and in the folds of read models, the value is Unknown.
@@ -52,7 +53,9 @@ const (
 	Present
 )
 
-// ErrIgnored is the error that Context.Ignore returns in an event's handler.
+// ErrIgnored is the error that Context.Ignore returns in an event's handler. It tells the runtime to drop the
+// handler's changes and count the event as applied. Its text is meant for any other handler that calls Ignore,
+// which fails with a different error that has the same text.
 var ErrIgnored = errors.New("only the handler of an event can call Ignore")
 
 // Renamed returns a read-only view of a message that reports a different full name. A command's fingerprint

@@ -8,8 +8,9 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 )
 
-// Registry holds the internal fields of an entity.Registry. D is *entity.Definition, which this package
-// cannot import. A deploy replaces the snapshot, so the snapshot's address tells whether the kinds have changed.
+// Registry holds the internal fields of an entity.Registry. D is *entity.Definition, which this package cannot
+// import. Each deploy stores a new [Snapshot], so callers can compare snapshot pointers to tell whether the
+// kinds have changed.
 type Registry[D any] struct {
 	atomic.Pointer[Snapshot[D]]
 	// CatchUp waits until the registry has every deploy that was finished before the call. It is nil if kinds

@@ -2,14 +2,15 @@ package entityext
 
 import "google.golang.org/protobuf/proto"
 
-// Internals returns a view of an *entity.Context with the methods that a handler needs if it runs in a
-// worker. Package entity sets it. It is untyped because this package cannot import that one.
+// Internals takes an *entity.Context, and returns a value with the extra methods that package remote needs to
+// run a handler in a worker. Package entity sets this variable. It is untyped because this package cannot
+// import package entity.
 var Internals func(context any) any //nolint:gochecknoglobals // set once, when package entity is initialized
 
 // RemoteState is the state of an entity whose handlers run in a worker.
 type RemoteState interface{ HandledByWorker() }
 
-// Upcoming is a command or event that waits for an entity.
+// Upcoming is a command or event that is queued for an entity and has not been handled yet.
 type Upcoming struct {
 	Message proto.Message
 	// Client and Source name the sender of a command.
@@ -18,12 +19,13 @@ type Upcoming struct {
 	EmitterKind, EmitterID string
 }
 
-// Lookahead lets a handler see which messages will probably follow, so that it can send them to a worker
-// together. The entity.Entries that an activation gives to its handlers implement it.
+// Lookahead lets a handler see which messages will probably follow the current one, so that it can send them
+// all to a worker at once. It is implemented by the entity.Entries value that an activation gives to its
+// handlers.
 type Lookahead interface {
 	// Upcoming returns at most limit waiting messages, in order.
 	Upcoming(limit int) []Upcoming
-	// Prepared returns the place in which the handler keeps the results for those messages. The activation
-	// clears it when no message waits.
+	// Prepared returns a pointer to a variable in which the handler keeps the worker's results for the
+	// upcoming messages. The activation clears the variable when no message is waiting.
 	Prepared() *any
 }

@@ -31,6 +31,6 @@ func (u TableUpgrade) Apply(data []byte) (converted []byte, err error) {
 	return proto.MarshalOptions{Deterministic: true}.Marshal(current)
 }
 
-// Unconvertible is the detail of an error for an entity whose state has a known type, but fails to decode or to
-// upgrade.
+// Unconvertible is a key in an error's details. It marks the error of an entity whose state has a known type,
+// but cannot be decoded or upgraded.
 const Unconvertible = "unconvertible"

@@ -61,7 +61,7 @@ func Of(err error) int {
 type Result struct {
 	// Executed is "yes", "no" or "unknown". After "unknown", only a retry with the same key is safe.
 	Executed string `json:"executed"`
-	// Replayed is set if an earlier call decided the command.
+	// Replayed is set if the result is the stored outcome of an earlier call with the same key.
 	Replayed bool              `json:"replayed"`
 	Reason   string            `json:"reason,omitempty"`
 	Message  string            `json:"message,omitempty"`

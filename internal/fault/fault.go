@@ -7,7 +7,7 @@ type Name string
 
 // These are the fault points, in the order in which a command and then an event pass them.
 const (
-	// BeforePropose is reached when an entry's records are decided, but not yet in the log.
+	// BeforePropose is reached when the records of a log entry are ready, before they are proposed to Raft.
 	BeforePropose Name = "before-propose"
 	// BeforeAppend is reached before a write to this node's log, for any shard or the meta group.
 	BeforeAppend Name = "before-append"
@@ -37,8 +37,8 @@ const (
 	// BeforeSwitch is reached when a read model's new revision is fully rebuilt, but does not serve reads
 	// yet.
 	BeforeSwitch Name = "before-switch"
-	// AfterSwitch is reached when the switch to a read model's new revision has been committed in its ledger,
-	// while the entities still serve the old revision.
+	// AfterSwitch is reached when a read model's ledger has committed the switch to a new revision, while the
+	// read model's entities still serve the old one.
 	AfterSwitch Name = "after-switch"
 	// BeforeSend is reached when a batch of events is ready to be sent.
 	BeforeSend Name = "before-send"
@@ -57,9 +57,10 @@ const (
 	AfterCall Name = "after-call"
 	// ReplyDeferred is reached when a command with a deferred reply is committed, before its events are sent.
 	ReplyDeferred Name = "reply-deferred"
-	// BeforeReply is reached when a handler or a deadline has completed a reply, before that is committed.
+	// BeforeReply is reached when a handler or a deadline has completed a deferred reply, before the commit.
 	BeforeReply Name = "before-reply"
-	// AfterReply is reached when a reply's completion is committed, before the waiting callers are answered.
+	// AfterReply is reached when a completed deferred reply is committed, before the waiting callers are
+	// answered.
 	AfterReply Name = "after-reply"
 	// Snapshot is reached when a shard file has been copied, before the copy is synced.
 	Snapshot Name = "snapshot"

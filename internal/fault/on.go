@@ -40,8 +40,8 @@ type board struct {
 	offset atomic.Int64 // of the wall clock, nanoseconds
 }
 
-// current returns the process's board. The board is global so that it need not be passed to every fault
-// point.
+// current returns the armed points and the clock offset of this process. They are global so that they need not
+// be passed to every fault point.
 var current = sync.OnceValue(func() *board { //nolint:gochecknoglobals // one per process, and only in a build for tests
 	b := &board{armed: map[Name]*armed{}}
 	for part := range strings.SplitSeq(os.Getenv(Variable), ",") {

@@ -22,16 +22,16 @@ const (
 	Orders uint32 = 3
 	// SinkSettings is the first format with sinks' rate limits, certificates, OAuth and AWS roles.
 	SinkSettings uint32 = 4
-	// SafeDefaults is the first format in which the definition of a sink or source records the format that it
-	// was created in. Older definitions keep the old defaults.
+	// SafeDefaults is the first format in which new sinks and sources get safer default settings. Each
+	// definition records the format in which it was created, so that older ones keep the old defaults.
 	SafeDefaults uint32 = 4
 	// Declarations is the first format in which the definition of a sink or source may omit the settings that
 	// a kind declares in code.
 	Declarations uint32 = 4
 	// ShownTables is the first format in which every node supports requests to show an entity's table.
 	ShownTables uint32 = 4
-	// SourceProblems is the first format in which a source uses entity tables to store its idempotency keys
-	// and its problems, together with the input records that caused them.
+	// SourceProblems is the first format in which a source stores its idempotency keys and its problems in
+	// entity tables. Each problem is stored with the input record that caused it.
 	SourceProblems uint32 = 4
 	// MetaPatches is the first format in which a command of the meta group holds only what it changes.
 	MetaPatches uint32 = 4

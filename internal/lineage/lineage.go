@@ -15,15 +15,15 @@ func Latest(s *nodev1.MetaState) *nodev1.Restore {
 	return nil
 }
 
-// FenceTime returns the latest time at which the cluster from before the restore r may still have been
-// running, in Unix nanoseconds, or 0 if r is nil. That is when an operator resumed the restored cluster, or
-// the time of the restore if nobody has resumed it yet.
+// FenceTime returns the latest time at which the old cluster, which the restore r replaced, may still have
+// been running. That is when an operator resumed the restored cluster, or the time of the restore if nobody
+// has resumed it yet. The result is in Unix nanoseconds, or 0 if r is nil.
 func FenceTime(r *nodev1.Restore) int64 {
 	return max(r.GetRestoredAt(), r.GetResumedAt())
 }
 
-// TimersHeld reports whether the timers of a restored cluster must not fire yet. A restore that is still
-// paused also counts, because older releases had no separate flag for timers.
+// TimersHeld reports whether the timers of a restored cluster must not fire yet. It is also true while the
+// restored cluster is paused, because older releases set only the Paused flag.
 func TimersHeld(r *nodev1.Restore) bool { return r.GetPaused() || r.GetTimersHeld() }
 
 // Position is a cluster's place in its lineage. The zero value is unknown.

@@ -9,8 +9,8 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// diff returns the patch from one message to another, or nil if they differ in unknown fields,
-// which a patch cannot name.
+// diff returns the patch that turns one message into another. It returns nil if their unknown protobuf fields
+// differ, because a patch cannot express that.
 func diff(from, to protoreflect.Message) (*nodev1.Patch, error) {
 	if !bytes.Equal(from.GetUnknown(), to.GetUnknown()) {
 		return nil, nil

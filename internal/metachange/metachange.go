@@ -1,6 +1,7 @@
-// Package metachange encodes and applies the commands of the meta group. A command is a compare-and-set on
-// the state's version. Before format.MetaPatches, it holds the whole next state. From that format on, it
-// holds only a patch with the differences. Patches work on any field, by reflection.
+// Package metachange encodes and applies the meta group's Raft commands, which change the meta state. A
+// command is a compare-and-set on the state's version. Before format.MetaPatches, a command holds the whole
+// next state. From that format on, it holds only a patch with the differences. Patches work on any field, by
+// reflection.
 package metachange
 
 import (
@@ -17,8 +18,8 @@ import (
 // current one.
 var ErrOutdated = errors.New("the meta state was changed concurrently")
 
-// Encode sets the version of next to follow that of base, and returns the command that turns base into next.
-// The command is nil if the two states are equal.
+// Encode returns the command that turns the state base into the state next, and sets next.Version to
+// base.Version + 1. If the two states are equal, it returns nil and changes nothing.
 func Encode(base, next *nodev1.MetaState) (_ []byte, err error) {
 	if proto.Equal(base, next) {
 		return nil, nil

@@ -93,9 +93,9 @@ func (p *Project) Write() error {
 	return nil
 }
 
-// RunTidy runs "go mod tidy" in the written project, and writes its output to log. Call it before the .proto
-// file is replaced. Tidy needs the generated code, and the code for a new .proto file can be generated only
-// after tidy has run.
+// RunTidy runs "go mod tidy" in the written project, and writes its output to log. It must run before the user
+// replaces the project's .proto file. "go mod tidy" needs the generated code, but code for a new .proto file
+// cannot be generated until "go mod tidy" has run.
 func (p *Project) RunTidy(ctx context.Context, log io.Writer) error {
 	tidy := exec.CommandContext(ctx, "go", "mod", "tidy")
 	tidy.Dir, tidy.Stdout, tidy.Stderr = p.Dir, log, log

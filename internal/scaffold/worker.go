@@ -34,7 +34,8 @@ func PlanWorker(dir, language string) (*Project, error) {
 	return p, err
 }
 
-// add plans a copy of the directory from as the project's directory to.
+// add adds all files under the directory "from" to the project, under the directory "to". It uses fill to
+// replace the placeholders in their text. It writes nothing to disk.
 func (p *Project) add(files fs.FS, from, to string, fill *strings.Replacer) error {
 	err := fs.WalkDir(files, from, func(name string, e fs.DirEntry, err error) error {
 		if err != nil || e.IsDir() {

@@ -31,13 +31,13 @@ func Of(s *nodev1.MetaState) (sharding.Map, error) {
 	return sharding.NewMap(uint32(Tree(s)), shards)
 }
 
-// HasSplit reports whether the map contains descendants of a shard in place of the shard itself.
+// HasSplit reports whether a shard has split, which means that m lists its descendants instead of the shard.
 func HasSplit(m sharding.Map, shard uint32) bool {
 	if m.Len() == 0 || shard > sharding.MaxNumber {
 		return false
 	}
-	// Compare the numbers: if two shards contain the same hash, the one with the higher number is a
-	// descendant of the other.
+	// Find the shard that now owns the first hash of this shard's range. A higher number means that the owner
+	// is a descendant, because children have higher numbers than their parent.
 	return m.LocateHash(m.Tree().Range(shard).First) > shard
 }
 

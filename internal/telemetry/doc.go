@@ -1,6 +1,7 @@
-// Package telemetry exports a node's Prometheus metrics and OpenTelemetry traces. Other packages
-// report through small interfaces (actors.Metrics, trace.Tracer) or are read at each scrape.
+// Package telemetry exports a node's Prometheus metrics and OpenTelemetry traces. Other packages report
+// through small interfaces (actors.Metrics, trace.Tracer) or are read at each scrape.
 //
-// Label values come from fixed lists or from the registered kinds, never from a request, so the number
-// of series is bounded.
+// The number of series is bounded. Label values come from fixed lists or from the cluster's own names, such as
+// those of kinds, and not from requests. The exception is the tenant label, so only the busiest tenants are
+// exported.
 package telemetry

@@ -61,8 +61,8 @@ func (c guaranteeCollector) Collect(out chan<- prometheus.Metric) {
 		gauge(d.diskTotal, float64(total))
 	}
 	for _, pre := range n.Guarantee().GetPreconditions() {
-		// Export the risk of losing a zone as a separate metric. If it were exported as an unmet
-		// precondition, it would eventually page an operator.
+		// Export zone redundancy as a separate metric, because it is only advisory. As an unmet precondition,
+		// it would eventually page an operator.
 		if pre.GetName() == guarantee.ZonesRedundant {
 			gauge(d.zoneRisk, boolToFloat(!pre.GetMet()))
 		} else {

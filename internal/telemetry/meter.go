@@ -99,8 +99,8 @@ func (l *meteredLeadership) Propose(rec *recordv1.Record, done func(error)) {
 	l.Leadership.Propose(rec, l.measured(rec, done, false))
 }
 
-// ProposeWithin implements actors.Leadership. It does not time acknowledgements of events, because they are
-// delayed on purpose and would make the log look slow.
+// ProposeWithin implements actors.Leadership. It leaves records that acknowledge events out of the commit
+// latency, because they are delayed on purpose and would make the log look slow.
 func (l *meteredLeadership) ProposeWithin(timeout time.Duration, rec *recordv1.Record, done func(error)) {
 	l.Leadership.ProposeWithin(timeout, rec, l.measured(rec, done, true))
 }

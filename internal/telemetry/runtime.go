@@ -15,7 +15,7 @@ type runtimeMetrics struct {
 	plain    map[actors.Counter]prometheus.Counter
 	labelled map[actors.Counter]*prometheus.CounterVec
 	lateness prometheus.Histogram // how late timers fire
-	pending  prometheus.Histogram // shared with the meter, so that it includes deferred replies
+	pending  prometheus.Histogram // meter.pending, to which this type adds the wait of each deferred reply
 }
 
 // counterHelp returns each counter's help text, and the name of its label if it has one.

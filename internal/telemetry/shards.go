@@ -11,9 +11,10 @@ import (
 )
 
 // shardCollector reads the local replicas at each scrape, and labels each series with the shard's number.
-// Counters that only the leader exports are also labeled with the Raft term. Without that label, a node that
-// regains a leadership would continue its old series. The series would jump by the work of the leaders in
-// between, and a rate would count that work twice.
+//
+// Counters that only the leader exports are also labeled with the Raft term, so that each leadership starts a
+// new series. Otherwise a node that became the leader again would continue its old series, which would jump by
+// all that other leaders had counted meanwhile. A rate over the cluster would count that twice.
 type shardCollector struct {
 	node Sources
 }

@@ -22,8 +22,8 @@ const (
 	timerScanPage = 256
 )
 
-// timerCollector counts the timers that need attention, and those that hold pending replies. Parked timers
-// are not indexed, so it scans all timers, spread over several scrapes.
+// timerCollector counts the timers that need attention, and the pending deferred replies, which are stored as
+// timers. Parked timers are not indexed, so the collector scans all timers, spread over several scrapes.
 type timerCollector struct {
 	node                         Sources
 	meter                        *meter

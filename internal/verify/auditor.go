@@ -26,8 +26,8 @@ type Cluster interface {
 	Map() sharding.Map
 	Shards(ctx context.Context, node string) ([]*nodev1.ShardStatus, error)
 	ReplicaStatus(ctx context.Context, node string, req *nodev1.ReplicaStatusRequest) (*nodev1.ReplicaStatusResponse, error)
-	// LookupLanes asks a shard's leader for its ends of some lanes. The leader waits for a read barrier, and
-	// then answers with [Ends].
+	// LookupLanes asks a shard's leader for that shard's end of each requested lane. The leader waits for a
+	// read barrier, and then answers with [Ends].
 	LookupLanes(ctx context.Context, req *nodev1.LookupLanesRequest) (*nodev1.LookupLanesResponse, error)
 }
 
@@ -109,7 +109,8 @@ type laneWalk struct {
 
 func (w *laneWalk) over() bool { return w.sources == nil && w.marks == nil }
 
-// laneEnd is one side of a lane.
+// laneEnd identifies one end of a lane by the class of finding that it can detect: Lost for the emitter's end,
+// and Phantom for the destination's end.
 type laneEnd struct {
 	persistence.LaneName
 	class Class
@@ -184,9 +185,9 @@ func (a *Auditor) Lead() {
 	}
 }
 
-// Round audits every shard that this node leads, and returns the time that it spent reading stores. Waiting
-// for the log or for other nodes does not count. Otherwise frequent leader changes would make the throttle
-// delay the next round for a long time.
+// Round audits every shard that this node leads. It returns the time that it spent reading stores, which
+// determines the pause before the next round (see auditThrottle). Time spent waiting for the log or for other
+// nodes is left out, because frequent leader changes would otherwise cause very long pauses.
 func (a *Auditor) Round(ctx context.Context) (worked time.Duration) {
 	reports := map[string][]*nodev1.ShardStatus{}
 	replicas := a.cluster.Replicas()
@@ -269,8 +270,8 @@ type View struct {
 }
 
 // Views returns the audit results of this node's shards, in no particular order. It omits a shard as soon as
-// its replica has left the node. If only the leadership has moved, Views keeps returning the shard until the
-// next round, because the new leader may not have audited it yet.
+// its replica has left the node. If the node still has the replica but no longer leads it, the shard stays in
+// the result until the next round, because the new leader may not have audited it yet.
 func (a *Auditor) Views() []View {
 	held := map[uint32]bool{}
 	for _, r := range a.cluster.Replicas() {

@@ -164,12 +164,12 @@ func (p *pass) lookUpOwners(ctx context.Context, tree sharding.Tree, shard uint3
 	})
 }
 
-// Claimed returns the position that the other end of a lane must have reached, according to the given end. An
-// emitter expects its acknowledged events to have been applied, and a destination expects its applied events
-// to have been emitted.
+// Claimed takes one end of a lane, and returns the position that the other end must have reached. An emitter
+// expects its acknowledged events to have been applied, and a destination expects its applied events to have
+// been emitted.
 //
-// The second argument is the destination's applied mark, or 0 if it has none. If that mark is missing and the
-// lane is being removed, Claimed returns 0, because the mark is removed before the lane.
+// The second argument is the destination's applied mark, or 0 if it has none. A missing mark is normal for a
+// lane that is being removed, because the mark is removed first, so Claimed returns 0 in that case.
 func Claimed(end *nodev1.AuditLane, applied uint64) uint64 {
 	if end.GetClosing() && applied == 0 {
 		return 0
@@ -289,9 +289,9 @@ func endOf(store *persistence.Store, at persistence.LaneName, asDestination bool
 	return SourceEnd(store, at)
 }
 
-// SourceEnd returns the emitter's end of a lane. If the store has no such lane, it may have been removed
-// while the destination still has an applied mark for it. The result's Numbered field is then an upper bound
-// on the positions that the lane used.
+// SourceEnd returns the emitter's end of a lane. If the store has no such lane, the result's Numbered field is
+// an upper bound on the positions that the lane could have used. The bound is needed because the lane may have
+// been removed while the destination still has an applied mark for it.
 func SourceEnd(store *persistence.Store, at persistence.LaneName) (*nodev1.AuditLane, error) {
 	lane, err := store.Lane(at.Source, at.Destination)
 	end := describe(at, lane, nil)

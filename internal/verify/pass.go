@@ -25,7 +25,7 @@ type pass struct {
 	worked     time.Duration          // the time spent reading the store
 }
 
-// exclusively runs work once no other pass is auditing the same shard.
+// exclusively waits until no other pass is auditing the same shard, and then calls the function work.
 func (p *pass) exclusively(ctx context.Context, work func() error) error {
 	p.store = p.replica.Store()
 	if p.store == nil {
@@ -47,8 +47,8 @@ func (p *pass) background(ctx context.Context, reports map[string][]*nodev1.Shar
 	s := p.known
 	_, hash := p.store.StateHash()
 	switch now := string(hash); {
-	// Recount as long as any replica differs, even if the local hash is unchanged. Repairing that replica
-	// does not change the local hash.
+	// Recount in every round while a replica is known to differ, even if the local hash is unchanged. A repair
+	// of that replica does not change the local hash, so it would otherwise go unnoticed.
 	case now != s.hash || len(s.replicas) > 0 || time.Since(s.finished) >= maxAuditAge || p.otherContent(ctx, reports):
 		if _, err := p.recount(ctx); err != nil {
 			return err

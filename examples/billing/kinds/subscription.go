@@ -79,7 +79,7 @@ func (o Options) subscription() entity.Definer {
 	return k
 }
 
-// quoted completes Subscribe with the plan's answer.
+// quoted handles the plan's Quote event, and completes the deferred reply to Subscribe.
 func (o Options) quoted(c *entity.Context, s *v1.Subscription, q *v1.Quote) error {
 	switch p := Subscribe.Pending(c); {
 	case p == nil: // the reply has already timed out

@@ -34,7 +34,8 @@ type Guard struct {
 	freeMin uint64
 	log     *slog.Logger
 	low     atomic.Bool
-	// directory holds the name of the fullest directory, as a string. It is set before the field low.
+	// directory holds the name of the fullest directory, as a string. It is stored before g.low is set, so it
+	// always has a value while the disk is low on space.
 	directory atomic.Value
 	// onLow is called when the disk becomes low on space. The node should then transfer its leaderships.
 	onLow func()

@@ -18,8 +18,8 @@ const (
 	filterShare    = 5
 )
 
-// These thresholds for the live heap are in percent of the budget. The rest is left for garbage, because the
-// collector would otherwise run constantly.
+// These thresholds for the live heap are in percent of the budget. They stay well below 100 to leave space for
+// garbage, because the collector would otherwise run constantly.
 const (
 	targetPercent    = 60 // above it, the caches shrink
 	exhaustedPercent = 75 // above it, the caches are emptied at once
@@ -27,14 +27,14 @@ const (
 )
 
 const (
-	// full is the number of steps between an empty cache and its full size. After the caches have shrunk,
-	// they grow back by one step per measurement.
+	// full is the scale of the caches at their full size; at a scale of 0 they are empty. After the caches
+	// have shrunk, the scale grows back by 1 per measurement.
 	full = 64
 	// shedTime is the time that evictions and flushes get to free memory before commands are refused.
 	shedTime = 3 * time.Second
-	// staleAfter is how long Measure waits for a garbage collection while the live heap is above
-	// targetPercent. It then forces one, because a process that has stopped allocating does not collect by
-	// itself.
+	// staleAfter is how long the live heap may stay above targetPercent without a garbage collection before
+	// Measure forces one. The live heap is measured only by a collection, and a process that has stopped
+	// allocating does not collect by itself.
 	staleAfter = time.Second
 )
 
@@ -46,7 +46,7 @@ const (
 type Budget struct {
 	bytes  uint64 // 0 if there is no budget
 	log    *slog.Logger
-	shrunk atomic.Int64 // how far the scale of the caches is below the constant full
+	shrunk atomic.Int64 // from 0 (the caches have their full size) to the constant full (they are empty)
 
 	cycle     uint64    // number of the last collection that was acted on
 	collected time.Time // when that collection was noticed
@@ -76,9 +76,9 @@ func (b *Budget) FilterBytes() int64 {
 	return int64(b.bytes / filterShare)
 }
 
-// CacheBytes returns how much page cache the shard files can expect, which is half the size of the budget.
-// The page cache is not part of the budget. By default the budget takes half of the memory, and the shard
-// files share the rest with the Raft log.
+// CacheBytes estimates how much of the operating system's page cache is available to the shard files. The page
+// cache is outside the budget, but by default it is about as large, because the budget takes half of the
+// memory. The shard files share it with the Raft log, so the estimate is half of the budget.
 func (b *Budget) CacheBytes() int64 {
 	if b.bytes == 0 {
 		return math.MaxInt64
@@ -111,8 +111,9 @@ func sample() (live, cycle uint64) {
 	return samples[0].Value.Uint64() + samples[1].Value.Uint64(), samples[2].Value.Uint64()
 }
 
-// Measure adjusts the caches, and returns the usage to compare with the budget. Call it a few times per
-// second.
+// Measure resizes the caches to fit the live heap, and returns the memory usage to compare with the budget.
+// The usage is scaled so that it reaches the budget when the live heap reaches refusePercent. Call Measure a
+// few times per second.
 func (b *Budget) Measure() uint64 {
 	now := time.Now()
 	live, cycle := sample()

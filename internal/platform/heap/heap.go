@@ -22,9 +22,9 @@ const (
 
 var once sync.Once //nolint:gochecknoglobals // a process has one collector
 
-// SetFloor delays garbage collection until the heap reaches floor bytes. It lowers the floor to a quarter of
-// GOMEMLIMIT, of the cgroup's limit, or of the machine's memory, if one of those is smaller. It does nothing
-// if floor is 0 or GOGC is set. Only the first call in a process has an effect.
+// SetFloor delays garbage collection until the heap reaches floor bytes. The floor is capped at a quarter of
+// the smallest of GOMEMLIMIT, the cgroup's limit and the machine's memory. SetFloor does nothing if floor is 0
+// or GOGC is set. Only the first call in a process has an effect.
 func SetFloor(floor uint64) {
 	once.Do(func() {
 		if floor > 0 && os.Getenv("GOGC") == "" {
@@ -58,8 +58,8 @@ func keep(floor uint64) {
 }
 
 // goal returns the heap size at which to collect. That is four times the live heap, but at most maxHeadroom
-// more than the live heap. It also stays a quarter below the memory limit, because near the limit Go keeps
-// returning pages to the system and faulting them in again.
+// more than the live heap. It is also at most three quarters of the memory limit, because near the limit Go
+// keeps returning pages to the system and faulting them in again. It is never less than floor.
 func goal(floor, live, limit uint64) uint64 {
 	return max(floor, min(live+min(3*live, maxHeadroom), limit-limit/4))
 }

@@ -18,8 +18,8 @@ type Limit struct {
 	Source string
 }
 
-// SetLimit derives the memory budget of the process, and sets it as the garbage collector's memory limit.
-// Requested is the operator's setting, or 0. Call SetLimit before [SetFloor].
+// SetLimit derives the memory budget of the process, and sets it as the garbage collector's memory limit. The
+// argument is the budget that the operator has configured, or 0. Call SetLimit before [SetFloor].
 func SetLimit(requested uint64) Limit {
 	now, _ := goLimit()
 	l := derive(requested, now, orNone(memlimit.FromCgroup), orNone(memlimit.FromSystem))

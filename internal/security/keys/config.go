@@ -83,7 +83,7 @@ func (c Config) checkPlainGossip() error {
 	return nil
 }
 
-// none is the text of the line in a list of gossip keys that allows unencrypted gossip. It is used while a
+// none is a special line in the list of gossip keys, which allows unencrypted gossip. It is used while a
 // cluster migrates to its first key.
 const none = "none"
 
@@ -121,8 +121,8 @@ func plainAt(ring [][]byte) int {
 	return min(1, slices.IndexFunc(ring, func(key []byte) bool { return key == nil }))
 }
 
-// checkStep returns an error for a change of the gossip keys that would cut a running node off from the
-// others. A half-written first line would do that, for example.
+// checkStep returns an error if replacing the gossip keys would cut a running node off from the others. For
+// example, a half-written first line would make the node encrypt with a key that no other node has.
 func checkStep(from, to [][]byte) error {
 	switch {
 	case plainAt(from) != plainAt(to):

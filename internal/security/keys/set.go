@@ -28,16 +28,16 @@ type Set struct {
 	ring  [][]byte
 }
 
-// These are the names of the groups of files in messages.
+// These are the names by which logs and errors refer to each group of files.
 const (
 	certificates = "certificates"
 	gossipKeys   = "gossip keys"
 	tokenTable   = "token table"
 )
 
-// Open loads the files. Whenever the gossip keys or the certificates change, the set calls the function
-// renewed with the current gossip keys. The caller can then replace the connections that use the old keys or
-// certificates.
+// Open loads the files that cfg names. When a later reload changes the gossip keys or the certificates, it
+// calls the callback renewed with the current gossip keys. The callback can then replace the connections that
+// use the old keys or certificates.
 func Open(cfg Config, renewed func(ring [][]byte), log *slog.Logger) (*Set, error) {
 	s := &Set{Credentials: auth.OpenCredentials(), cfg: cfg, log: log, renewed: renewed, changed: make(chan struct{}, 1)}
 	var errs []error
@@ -130,7 +130,8 @@ func (s *Set) Reload() error {
 	return errors.Join(errs...)
 }
 
-// Describe returns the fingerprints, warnings and problems of the set.
+// Describe returns the fingerprints of the certificates, gossip keys and tokens in use, along with any
+// warnings and problems.
 func (s *Set) Describe() *nodev1.NodeKeys {
 	s.mu.Lock()
 	defer s.mu.Unlock()

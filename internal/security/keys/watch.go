@@ -27,7 +27,8 @@ type Cluster interface {
 	KeysOf(ctx context.Context, node string) (*nodev1.NodeKeys, error)
 }
 
-// Watch reloads a [Set] and compares it with those of the other nodes. It is safe for concurrent use.
+// Watch reloads this node's certificates, gossip keys and tokens (its [Set]), and compares them with those of
+// the other nodes. It is safe for concurrent use.
 type Watch struct {
 	set     *Set
 	cluster Cluster
@@ -55,14 +56,20 @@ func NewWatch(set *Set, cluster Cluster, metrics prometheus.Registerer) *Watch {
 	return w
 }
 
-// Run reloads the set and compares it periodically, until the context ends.
+// Run keeps this node's certificates, gossip keys and tokens up to date until ctx ends. It reloads their files
+// every pollInterval. Every compareInterval, and after a file has changed, it closes the connections to nodes
+// whose certificate authority is no longer trusted, and calls [Watch.Compare].
+//
+// Run returns at once if the node has neither a gossip key nor TLS. Such a node has no tokens either, because
+// tokens require a gossip key.
 func (w *Watch) Run(ctx context.Context) {
 	if w.set.Secret == nil && w.set.Network == nil {
 		return
 	}
 	var looking sync.WaitGroup
 	defer looking.Wait()
-	// Compare in a separate goroutine, so that a hanging peer cannot delay a reload that removes a token.
+	// Reload in a separate goroutine. The loop below waits for other nodes, and one that hangs must not delay
+	// a reload that revokes a token.
 	looking.Go(func() {
 		for pause(ctx, pollInterval, nil) {
 			_ = w.set.Reload() // Reload logs its errors
@@ -106,15 +113,16 @@ func (w *Watch) Compare(ctx context.Context) *nodev1.KeysResponse {
 	}
 	wg.Wait()
 	res := compare(nodes)
-	// Store the result only if the node has keys or certificates. Otherwise Run makes no further comparisons,
-	// and the result would never be updated.
+	// Store the result only if the node has a gossip key or TLS. On any other node, Run makes no periodic
+	// comparisons, so a stored result would become stale.
 	if ctx.Err() == nil && (w.set.Secret != nil || w.set.Network != nil) {
 		w.last.Store(res)
 	}
 	return res
 }
 
-// Remarks returns the problems and unfinished changes that the last comparison found.
+// Remarks returns the problems and the unfinished rotations of keys, certificates or tokens that the last
+// comparison found.
 func (w *Watch) Remarks() []string {
 	last := w.last.Load()
 	return slices.Concat(last.GetProblems(), last.GetUnfinished())

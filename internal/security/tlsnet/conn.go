@@ -23,8 +23,9 @@ const (
 const (
 	// handshakeRecord is the first byte of a TLS handshake.
 	handshakeRecord = 0x16
-	// goAway is an HTTP/2 GOAWAY frame with the code INADEQUATE_SECURITY. It is sent without a SETTINGS
-	// frame, because a client would send its token after receiving one.
+	// goAway is an HTTP/2 GOAWAY frame with the code INADEQUATE_SECURITY, which refuses a gRPC client that
+	// does not use TLS. No SETTINGS frame precedes it, because the client would answer SETTINGS by sending its
+	// token unencrypted.
 	goAway = "\x00\x00\x17\x07\x00\x00\x00\x00\x00" + "\x00\x00\x00\x00\x00\x00\x00\x0c" + "TLS is required"
 )
 
@@ -110,9 +111,9 @@ func (c *conn) serverConfig(port Port, called string) *tls.Config {
 	case port == Raft, strings.EqualFold(called, certificates.nodeName):
 		config.ClientAuth = tls.RequestClientCert
 		config.VerifyConnection = func(state tls.ConnectionState) error {
-			// Fail the handshake if a node presents a bad certificate, so that it dials again instead of
-			// staying connected as a client. ALPN tells the two apart: a gRPC client always negotiates a
-			// protocol, and a node never does.
+			// Fail the handshake if a node presents a bad certificate, so that the node dials again instead of
+			// staying connected with a client's permissions. ALPN tells nodes from clients: a gRPC client
+			// always negotiates a protocol, and a node never does.
 			if err := c.meet(certificates, state); port == Raft || state.NegotiatedProtocol == "" {
 				return err
 			}

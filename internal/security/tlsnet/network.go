@@ -111,8 +111,9 @@ func (n *Network) Plain() int {
 	return len(slices.DeleteFunc(n.connections(), func(c *conn) bool { return c.issuer != "" }))
 }
 
-// Distrusted returns the connections to nodes whose authority has since been removed. It ignores expired
-// certificates, because closing those connections would stop a cluster that still works.
+// Distrusted returns the connections to nodes whose certificate authority is no longer trusted. A connection
+// is not included merely because its certificate has expired: closing such connections would stop a cluster
+// that still works.
 func (n *Network) Distrusted() (all []io.Closer) {
 	certificates := n.current.Load()
 	for _, c := range n.connections() {

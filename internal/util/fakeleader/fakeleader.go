@@ -37,8 +37,7 @@ type Leadership struct {
 	closed error
 }
 
-// New starts a leadership whose log time starts at logTime. The function queued is called after each
-// proposal.
+// New returns a leadership whose log time starts at logTime. It calls the callback queued after each proposal.
 func New(term uint64, logTime int64, queued func()) *Leadership {
 	ctx, cancel := context.WithCancel(context.Background())
 	return &Leadership{term: term, logTime: logTime, began: time.Now(), queued: queued, ctx: ctx, cancel: cancel}
@@ -110,7 +109,8 @@ func (l *Leadership) Take(hold func(*recordv1.Record) bool) (taken []Proposal) {
 	return taken
 }
 
-// Cancel ends the context. Proposals are still queued.
+// Cancel ends the context that [Leadership.Context] returns. It fails no proposals, and new ones are still
+// queued.
 func (l *Leadership) Cancel() { l.cancel() }
 
 // Close fails the queued proposals with err, in order. Any later proposal fails with err immediately.

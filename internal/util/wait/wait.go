@@ -1,5 +1,5 @@
-// Package wait polls for a condition in tests. Prefer an event or testing/synctest where one is
-// available; this package is for state that announces no change, such as that of a real cluster.
+// Package wait polls for a condition in tests. Prefer waiting for a notification, or testing/synctest, where
+// possible. This package is for state that can only be polled, such as that of a real cluster.
 package wait
 
 import (
@@ -80,7 +80,7 @@ func poll(ctx context.Context, interval time.Duration, check func(context.Contex
 	}
 }
 
-// FinalError is a result that waiting will not change.
+// FinalError wraps an error that a retry cannot fix. If a check returns one, polling stops at once.
 type FinalError struct{ Err error }
 
 func (e *FinalError) Error() string { return e.Err.Error() }
