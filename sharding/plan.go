@@ -45,7 +45,7 @@ const (
 	Settled Phase = iota
 	// Moving means that there is a leader, and that it is changing the configuration.
 	Moving
-	// Leaderless means that there is no quorum, so a new placement would change nothing.
+	// Leaderless means that the group has no quorum, so it could not carry out a change of its placement.
 	Leaderless
 	// Unformed means that there has never been a leader. The replicas bootstrap the group from the placement,
 	// so the placement must not change.
@@ -203,9 +203,9 @@ type host struct {
 	replicas, leads burden
 	moving          int // the number of moving shards with a healthy replica here
 	// These fields belong to the [layout].
-	rank     int   // the index in planner.usable
+	rank     int   // the host's index in planner.usable
 	copysets int   // the number of copysets that the host is in
-	due      int64 // the number of replicas that it still gets
+	due      int64 // the number of replicas that the layout has yet to assign to the host
 }
 
 // burden is the number and total weight of a host's replicas or leaderships.
@@ -225,7 +225,7 @@ type shard struct {
 	weight, leadWeight int64
 	members            []member // one for each replica
 	preferred          *host    // nil if that node cannot lead
-	home               []*host  // the hosts that the [layout] chose for the replicas
+	home               []*host  // the shard's target hosts: those on which the [layout] wants its replicas
 }
 
 // member is a replica on its host.
@@ -332,7 +332,7 @@ func (p *planner) count(s *shard, sign int) {
 	}
 }
 
-// free reports whether a host may take part in one more move.
+// free reports whether a host is below its limit of concurrent moves, MaxMovingPerNode.
 func (p *planner) free(h *host) bool {
 	return h.moving < cmp.Or(max(p.MaxMovingPerNode, 0), math.MaxInt)
 }

@@ -62,7 +62,7 @@ func (p *planner) spreadLoad(yield func(*shard, Change) bool) {
 		from, to := pair.from, pair.to
 		switch free := p.free(from) && p.free(to); {
 		case 2*pair.gap < widest:
-			return // stop, because the moves for the much larger gaps may close this gap too
+			return // stop, because this gap is less than half the widest, and the moves for wider gaps may close it too
 		case pair.gap != from.replicas.weight-to.replicas.weight, widest > 0 && !free:
 			continue
 		}
@@ -137,7 +137,8 @@ func (s *shard) accepts(from, to *host) bool {
 	return from.zone == to.zone || surplus > 0
 }
 
-// relieves reports whether that move is possible, and would improve the balance.
+// relieves reports whether the shard's replica can move from one host to the other (see shard.accepts), and
+// whether that would improve the balance of their weights.
 func (s *shard) relieves(from, to *host) bool {
 	return from.replicas.exceeds(to.replicas, s.weight) && s.accepts(from, to)
 }

@@ -6,38 +6,46 @@ import (
 	"slices"
 )
 
-// These constants bound a node's peers where the nodes cannot form disjoint copysets.
+// These constants limit how many other nodes a node shares shards with, when copysets have to overlap.
 const (
-	// A host that is in overlapMax copysets gets the rest of its replicas from the next one.
+	// overlapMax is the number of copysets after which a host should join only one more. The layout puts such
+	// a host into the next copyset, and tries to assign all its remaining replicas there.
 	overlapMax = 3
-	// openMax limits how many copysets may have hosts that still need replicas. The limit falls to overlapMax
-	// towards the end of a layout, because the last hosts become peers of all those hosts.
+	// openMax limits how many copysets may be open, which means that some of their hosts still need replicas.
+	// The limit falls to overlapMax as the layout runs out of unused hosts. The hosts that are left at the
+	// end share all remaining shards, so there should be few of them.
 	openMax = 8
 )
 
 // copyset is a set of hosts that hold the same shards.
 type copyset struct {
 	hosts  []*host
-	shards int64 // how many shards without a home are on exactly these hosts
+	shards int64 // how many of the shards on exactly these hosts have no target hosts yet
 }
 
-// layout derives copysets from the current placement, and gives each shard one of them as its home. It picks
-// one copyset after another, each time the one that already holds the most shards, and fills it until one of
-// its hosts has as many replicas as it has now. Hosts with equal numbers of replicas therefore form disjoint
-// copysets. The last hosts, which are too few for two copysets, share the remaining shards.
+// layout decides on which hosts each shard's replicas should be, so that the hosts form copysets. It stores
+// these target hosts in shard.home, and moves nothing itself.
 //
-// A move that brings a replica home, and takes none from its home, either changes no choice or improves the
-// first choice that it changes. Such moves therefore come to an end, although each plan derives a new layout.
+// It starts from the current placement, and repeatedly picks the group of hosts that already shares the most
+// shards. It assigns shards to that copyset until one of its hosts has been assigned as many replicas as that
+// host holds today. Hosts with equal numbers of replicas therefore form disjoint copysets. The last hosts,
+// which are too few for two copysets, become the target of all remaining shards.
+//
+// Every plan computes a new layout, but replicas do not move forever. If replicas move to target hosts and
+// none moves away from them, the next layout either picks the same copysets, or picks a better one at the
+// first point where it differs.
 type layout struct {
 	*planner
 	existing []*copyset // in the order of their hosts
 	current  map[*shard]*copyset
 	waiting  []*host // the hosts that need more replicas, sorted by name
-	open     []*host // those of them that are in a copyset already
-	homeless int64   // the number of shards without a home
+	open     []*host // the hosts in "waiting" that already belong to a copyset
+	homeless int64   // the number of shards that have no target hosts yet
 	uniform  bool    // all shards have the same weight
-	// If the hosts' numbers of replicas differ by at most one, the layout is "level": each host is due
-	// "base" replicas, and the "spare" ones go to whole copysets.
+	// level is true if the hosts' numbers of replicas differ by at most one. Each host is then assigned
+	// "base" replicas, which is the lower number, and "spare" counts the replicas that are left over. Those
+	// are handed out a copyset at a time, one to each of its hosts, so that the hosts of a copyset get equal
+	// numbers.
 	level       bool
 	base, spare int64
 }
@@ -97,7 +105,8 @@ func (l *layout) survey() {
 	slices.SortFunc(l.existing, func(a, b *copyset) int { return slices.CompareFunc(a.hosts, b.hosts, byRank) })
 }
 
-// need returns the number of replicas that a host can still get, including a spare one.
+// need returns the number of replicas that can still be assigned to a host. That includes one of the l.spare
+// leftover replicas if the host is in no copyset yet, and enough are left for a whole copyset.
 func (l *layout) need(h *host) int64 {
 	if h.copysets == 0 && l.spare >= int64(l.Replication) {
 		return h.due + 1
@@ -105,7 +114,8 @@ func (l *layout) need(h *host) int64 {
 	return h.due
 }
 
-// choose returns the next copyset and its number of shards, which is zero if no copyset fits.
+// choose returns the hosts of the next copyset, and the number of shards to assign to it. That number is zero
+// if no copyset fits.
 func (l *layout) choose() (best []*host, shards int64) {
 	var must *host
 	openLimit := (l.Replication - 1) * min(openMax, overlapMax+(len(l.waiting)-len(l.open))/(2*l.Replication))
@@ -133,9 +143,9 @@ func (l *layout) choose() (best []*host, shards int64) {
 	return best, shards
 }
 
-// invent returns a new copyset that spans the zones, and includes the host "must" unless that is nil. It
-// prefers hosts that are in a copyset already and need few more replicas, or, if "large" is true, those that
-// need the most.
+// invent picks the hosts for a new copyset, and spreads them over the zones. If the parameter "must" is not
+// nil, that host is included. Normally invent prefers hosts that already belong to a copyset and need few
+// more replicas. If "large" is true, it instead prefers the hosts that need the most replicas.
 func (l *layout) invent(must *host, large bool, zones []zoneNeed) (hosts []*host) {
 	if must != nil {
 		hosts = append(hosts, must)
@@ -160,7 +170,8 @@ func (l *layout) invent(must *host, large bool, zones []zoneNeed) (hosts []*host
 	return hosts
 }
 
-// zoneNeed is the number of replicas that the hosts of a zone still get, without and with spare ones.
+// zoneNeed is the number of replicas that are yet to be assigned to the hosts of a zone. The field "most"
+// includes the leftover replicas that they could get (see layout.need), and "least" does not.
 type zoneNeed struct{ least, most int64 }
 
 func (l *layout) zoneNeeds() []zoneNeed {
@@ -172,8 +183,8 @@ func (l *layout) zoneNeeds() []zoneNeed {
 	return zones
 }
 
-// capacity returns how many shards a copyset can take, so that the remaining shards can still be spread
-// evenly over the zones.
+// capacity returns how many shards can be assigned to a copyset. The number is limited by what each of its
+// hosts still needs, and by the rule that the remaining shards must still spread evenly over the zones.
 func (l *layout) capacity(hosts []*host, zones []zoneNeed) int64 {
 	n := l.homeless
 	for _, h := range hosts {
@@ -193,7 +204,8 @@ func (l *layout) capacity(hosts []*host, zones []zoneNeed) int64 {
 	return n
 }
 
-// fill makes a copyset the home of the n shards that have the most replicas on it.
+// fill assigns n shards to a copyset, by making its hosts their target hosts. Of the shards that are not
+// assigned yet, it picks those that already have the most replicas on these hosts.
 func (l *layout) fill(hosts []*host, n int64) {
 	left := n
 	for overlap := len(hosts); overlap >= 0 && left > 0; overlap-- {

@@ -7,7 +7,7 @@ import (
 )
 
 const (
-	// exchangeMax is the largest number of moves in an exchange.
+	// exchangeMax is the largest number of moves in an exchange (see planner.regroup).
 	exchangeMax = 3
 	// triesMax limits the exchanges that are tested for one replica. It keeps a plan cheap if the shards'
 	// weights rule out most exchanges.
@@ -20,13 +20,16 @@ type move struct {
 	from, to *host
 }
 
-// regroup yields changes that bring replicas to their shards' homes (see [layout]). It yields them as
-// exchanges: up to three moves that start together and keep the balance. If all shards weigh the same, an
-// exchange leaves the hosts' weights as even as they were. Otherwise it must leave nothing to balance. It
-// therefore cannot alternate with the other stages, not even with those of a version without copysets.
+// regroup yields changes that gather replicas in copysets, by moving them to the target hosts that the
+// [layout] chose for their shard. A single move could unbalance the hosts, so it yields exchanges: groups of
+// up to three moves that start together and keep the balance.
 //
-// It waits while any shard is not settled or any node is dead or draining, so the placement is not rearranged
-// around a node that may return.
+// If all shards weigh the same, an exchange leaves the hosts' weights as even as they were. If they do not,
+// an exchange is used only if it leaves spreadZones and spreadLoad nothing to do. Either way those stages
+// have no reason to undo it, not even in a version of Writ without copysets.
+//
+// regroup yields nothing while any shard is not settled or any node is dead or draining, so that the
+// placement is not rearranged around a node that may return.
 func (p *planner) regroup(yield func(*shard, Change) bool) {
 	if p.Replication < 2 || len(p.usable) < 2*p.Replication || len(p.usable) < len(p.Nodes) ||
 		slices.ContainsFunc(p.shards, func(s *shard) bool {
@@ -49,7 +52,10 @@ func (p *planner) moved(m move) Change {
 	return p.swapped(m.shard, m.shard.members[i], m.to, fmt.Sprintf("copysets: from %s to %s", m.from.Name, m.to.Name))
 }
 
-// exchange returns moves that bring one replica of a shard home, or nil if none can start now.
+// exchange returns a group of moves that must start together. The first takes one replica of s to one of the
+// shard's target hosts (s.home). The others, if any, move replicas of other shards to keep the hosts
+// balanced. It returns nil if all replicas of s are on target hosts, or if it finds no group that can start
+// now.
 func (l *layout) exchange(s *shard) []move {
 	for _, m := range s.members {
 		for _, to := range s.home {
@@ -71,16 +77,19 @@ func (l *layout) exchange(s *shard) []move {
 	return nil
 }
 
-// allowed reports whether a move can start now, and takes no replica away from its home.
+// allowed reports whether a move can start now without worsening the spread over zones. A replica that is
+// already on one of its shard's target hosts may move only to another target host.
 func (l *layout) allowed(m move) bool {
 	s := m.shard
 	return (!slices.Contains(s.home, m.from) || slices.Contains(s.home, m.to)) && s.accepts(m.from, m.to) && l.free(m.to) && l.mayMove(s)
 }
 
-// completions yields the exchanges that begin with the given move and keep the hosts' numbers of replicas
-// as even as they are. Those that bring more replicas home with fewer moves come first.
+// completions yields lists of moves that begin with the given move, and that together leave the hosts'
+// numbers of replicas as even as they are now. Roughly, shorter lists come first, and so do lists that move
+// more replicas to their target hosts.
 func (l *layout) completions(first move) iter.Seq[[]move] {
-	// neutral reports whether one host can gain a replica that the other one loses.
+	// neutral reports whether the numbers of replicas stay as even if the first host gains one and the second
+	// loses one. That holds if they are the same host, or if they merely swap their numbers.
 	neutral := func(gains, loses *host) bool {
 		return gains == loses || l.level && gains.replicas.count < loses.replicas.count
 	}
@@ -113,8 +122,9 @@ func (l *layout) completions(first move) iter.Seq[[]move] {
 	}
 }
 
-// departures yields the allowed moves from a host to one of the targets, for all shards but one. If
-// "homeward" is true, it yields only moves that bring a replica home.
+// departures yields the allowed moves of replicas from the host "from" to any host in the given list. It
+// skips the shard "except". If "homeward" is true, it yields only moves that take a replica from outside its
+// shard's target hosts (shard.home) to one of them.
 func (l *layout) departures(from *host, targets []*host, homeward bool, except *shard) iter.Seq[move] {
 	return func(yield func(move) bool) {
 		for _, s := range from.shards {
@@ -130,7 +140,8 @@ func (l *layout) departures(from *host, targets []*host, homeward bool, except *
 	}
 }
 
-// mayStart reports whether the moves fit into the plan, and into the limits on concurrent moves, together.
+// mayStart reports whether all of the moves can start at once, within the plan's remaining number of steps
+// and the limits on concurrent moves.
 func (l *layout) mayStart(moves []move) bool {
 	if len(moves) > min(l.stepsLeft, max(l.MaxMoving, 1)-l.moving) {
 		return false

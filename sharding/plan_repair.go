@@ -98,8 +98,9 @@ func (p *planner) fixLeader(yield func(*shard, Change) bool) {
 	}
 }
 
-// addLeader moves one replica of a shard whose replicas are all on draining nodes. Otherwise
-// one of those nodes would have to lead it, and its drain would never finish.
+// addLeader handles shards whose replicas are all on draining nodes, by moving one replica to a usable node
+// that can then lead. Otherwise a draining node would have to lead the shard, and its drain would never
+// finish.
 func (p *planner) addLeader(yield func(*shard, Change) bool) {
 	for _, s := range p.shards {
 		if len(s.members) == 0 || slices.ContainsFunc(s.members, member.mayLead) || !p.mayMove(s) {

@@ -262,9 +262,10 @@ func (c *Core) NeededByFollowers(limit uint64) uint64 {
 	return first
 }
 
-// Spare reports whether a leader can commit without a follower for now, because enough faster voters form a
-// majority with the leader. Voters that are silent or catching up do not count. No follower is spare while it
-// catches up itself, or while the leadership or the members change.
+// Spare reports whether the leader can commit without the given follower for now. That is the case if the
+// leader and the voters that are faster than the follower form a majority. The function "faster" identifies
+// those voters; any that are silent or catching up do not count. Spare returns false while the follower
+// itself is catching up, while the leadership or the members change, and if Config.Eager is set.
 func (c *Core) Spare(follower sharding.Server, faster func(sharding.Server) bool) bool {
 	if c.eager || c.status.HandsOver || c.committedInTerm() <= c.log.configuration().Index {
 		return false
@@ -281,8 +282,8 @@ func (c *Core) Spare(follower sharding.Server, faster func(sharding.Server) bool
 	return follows && 2*votes > len(c.tracked.Voters)
 }
 
-// Trails reports whether this replica is a follower that has entries which it does not know to be committed.
-// Its leader is then busy, and will report more commits soon.
+// Trails reports whether this replica is a follower whose log extends beyond the commit index that it knows.
+// Its leader is then busy, and will report more commits soon. Trails returns false if Config.Eager is set.
 func (c *Core) Trails() bool {
 	return !c.eager && !c.status.Leads && c.status.Leader.Node != "" && c.status.Commit < c.log.last
 }
@@ -404,8 +405,8 @@ func (c *Core) release(held []*pb.Message) {
 
 func (c *Core) send(m *pb.Message) {
 	if (Message{raft: m}).Size() > probeBytes {
-		// Send a probe without its large entries. Probes are repeated at every heartbeat, and would saturate
-		// a slow link.
+		// Strip large entries from a probe, which is the message with which a leader finds out where a
+		// follower's log ends. Probes are repeated at every heartbeat, and would saturate a slow link.
 		c.raft.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
 			if id == m.GetTo() && p.State == tracker.StateProbe {
 				m.Entries = nil
@@ -418,8 +419,9 @@ func (c *Core) send(m *pb.Message) {
 }
 
 // dropCommitNotices removes from Send[from:] the append messages without entries, which usually only announce
-// a new commit index. It keeps them if Config.Eager is set. If a removed message had another purpose, the
-// next heartbeat makes up for it.
+// a new commit index. If a removed message had another purpose, the next heartbeat makes up for it. Nothing
+// is removed if Config.Eager is set, or until this leader has committed an entry of its own term that follows
+// the latest configuration.
 func (c *Core) dropCommitNotices(from int) {
 	if !c.eager && c.committedInTerm() > c.log.configuration().Index {
 		kept := slices.DeleteFunc(c.out.Send[from:], func(m Message) bool { return m.Appends() && len(m.raft.GetEntries()) == 0 })

@@ -34,8 +34,9 @@ const (
 	maxBackoff = 3
 )
 
-// election is the election timer of a replica that does not lead. It replaces the library's timer, whose
-// randomness cannot be seeded. The library therefore gets ticks only while it leads.
+// election is the election timer of a replica that does not lead. It replaces the Raft library's timer, whose
+// randomness cannot be seeded. To keep that timer from firing, the Core passes ticks to the library only
+// while this replica leads.
 type election struct {
 	dice        *rand.Rand
 	state       raft.StateType
@@ -177,7 +178,7 @@ func (c *Core) observeMessage(m Message) {
 			c.Campaign() // campaign now, because the sender's log is behind and it cannot win
 		} else {
 			c.orphan = false
-			c.campaignIn(retryTicks) // let the sender go first, but only once, because it might never get our answer
+			c.campaignIn(retryTicks) // let the sender try first, but only once, because our answers might never reach it
 		}
 	case current && kind == pb.MsgVoteResp && m.raft.GetReject() && c.state == raft.StateCandidate:
 		c.campaignIn(retryTicks) // the votes may be split

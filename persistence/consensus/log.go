@@ -47,8 +47,8 @@ type Vote struct {
 // Snapshot describes a state machine that has applied the log up to an entry.
 type Snapshot struct {
 	Index, Term uint64
-	// Configuration is a committed configuration. Its index may be above Index, if no command lies between
-	// the two.
+	// Configuration is a committed configuration. It may come from an entry after Index, provided that the
+	// log has no command between Index and that entry.
 	Configuration Configuration
 }
 
@@ -178,9 +178,9 @@ const (
 	minCache     = 2 // the minimum number of cached entries, regardless of size, because this many can be in flight
 )
 
-// storage implements raft.Storage. It includes entries that are not on disk yet. That is safe, because the
-// library keeps each entry in memory until it is written. It reads only older entries from storage, and no
-// pending write changes those.
+// storage implements raft.Storage. Its indexes and terms include entries that are not on disk yet. That is
+// safe, because the library keeps each entry in memory until it is written. The library therefore reads only
+// entries that are already on disk, and no pending write changes those.
 type storage struct {
 	outline
 	initial *pb.HardState
@@ -214,8 +214,8 @@ func (s *storage) FirstIndex() (uint64, error)       { return s.base() + 1, nil 
 func (s *storage) LastIndex() (uint64, error)        { return s.last, nil }
 func (s *storage) Term(index uint64) (uint64, error) { return s.term(index), nil }
 
-// Snapshot describes the oldest snapshot that would let a follower catch up. The driver sends its current
-// one, which may be newer.
+// Snapshot implements raft.Storage. It returns only the index and term of the log's base, which is the oldest
+// snapshot that would let a follower catch up. The driver sends its current snapshot, which may be newer.
 func (s *storage) Snapshot() (*pb.Snapshot, error) {
 	return &pb.Snapshot{Metadata: &pb.SnapshotMetadata{Index: new(s.base()), Term: new(s.terms[0].term)}}, nil
 }

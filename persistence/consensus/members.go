@@ -109,8 +109,9 @@ func DecodeConfiguration(index uint64, data []byte) (c Configuration, err error)
 	return c, nil
 }
 
-// Change proposes new members to replace the configuration at index base. The result is reported in the same
-// way as for Propose.
+// Change proposes the members "next" as the new configuration. The parameter "base" must be the log index of
+// the current configuration, or the change fails with ErrBusy. The result is reported in the same way as for
+// Propose.
 //
 // A change may add or remove only one voter, so that the majorities of the old and the new configuration
 // overlap. The previous configuration must be committed, and so must an entry of the current term. That rules

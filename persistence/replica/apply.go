@@ -14,12 +14,11 @@ import (
 type machine interface {
 	// apply applies a committed entry of any kind. An error fails the replica.
 	apply(e consensus.Entry) (results []error, err error)
-	// persist makes all applied entries durable. The method floor returns the index of the last entry that is
-	// durable in the state machine.
+	// persist makes all applied entries durable.
 	persist() error
+	// floor returns the index of the last entry that is durable in the state machine.
 	floor() uint64
-	// snapshot returns the state for sending to a follower. The snapshot's index is at least the one that the
-	// method floor returns.
+	// snapshot returns the state for sending to a follower. It includes at least the entries up to floor().
 	snapshot() (transport.SnapshotHeader, io.ReadCloser, error)
 	// size returns the approximate size of a snapshot in bytes.
 	size() int64

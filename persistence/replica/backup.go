@@ -9,7 +9,7 @@ import (
 	"writ/persistence/replica/internal/raftlog"
 )
 
-// ErrNotInLog says that an entry was trimmed, or never applied here.
+// ErrNotInLog means that a requested entry was trimmed from the log, or has not been applied on this replica.
 var ErrNotInLog = errors.New("the log does not have this entry")
 
 // Copy returns a verified copy of the shard file and the index of its last entry. The replica must have a

@@ -85,8 +85,8 @@ func newBatcher(l *Leadership, shared *rounds, submit func(term uint64, entry []
 	return b
 }
 
-// add queues a record, or a barrier if rec is nil. If a timeout is given, the record is held for up to that
-// time so that it can share an entry with other records. After the timeout, it gets an entry of its own.
+// add queues a record, or a barrier if rec is nil. With a positive timeout, the record waits to join the next
+// log entry that other records cause. If there is none within the timeout, the record is proposed by itself.
 func (b *batcher) add(rec *recordv1.Record, done func(error), timeout time.Duration) {
 	it := item{done: done}
 	if rec != nil {
@@ -231,7 +231,7 @@ func (b *batcher) encode(next *batch) []byte {
 	return out
 }
 
-// append adds one of the leader's own records to an entry.
+// append adds a record that the batcher itself has created, such as a Note, to the encoded entry in out.
 func (b *batcher) append(out []byte, rec *recordv1.Record) []byte {
 	rec.Epoch, rec.Term = b.leadership.epoch, b.leadership.term
 	encoded, _ := proto.Marshal(rec) // the record has no string that could be invalid UTF-8

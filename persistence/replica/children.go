@@ -23,9 +23,9 @@ import (
 	"writ/sharding"
 )
 
-// After a split, the parent shard's leader requests votes in each child shard every campaignInterval. It must
-// repeat the requests because other nodes drop them until they have created the child. After campaignLimit,
-// the usual election timer takes over.
+// During a split, the node that led the parent shard requests votes in each child shard every
+// campaignInterval. It must repeat the requests because other nodes drop them until they have created the
+// child. After campaignLimit, the usual election timer takes over.
 const (
 	campaignInterval = 5 * time.Millisecond
 	campaignLimit    = time.Second
@@ -35,8 +35,9 @@ const (
 // backup cannot fill the disk.
 const maxRetireDelay = time.Hour
 
-// stableSplitRange names the value in a parent's log that says that this node has created the children. It
-// holds the parent's hash range, which is needed to open the parent after the placement has forgotten it.
+// stableSplitRange is the name of a value that this node stores in a parent shard's log once it has created
+// the children. The value is the parent's hash range, which is needed to reopen the parent after it has been
+// removed from the placement.
 const stableSplitRange = "writ/split-range"
 
 // childFile is a child's finished shard file in the temporary directory, with its index and term.
@@ -122,8 +123,9 @@ func (s *splitter) finish(children [2]persistence.Child) error {
 	return childFiles.Finish(children)
 }
 
-// childConfig returns the configuration of this node's first replica of a child. It returns false if the node
-// is not a member, has already opened the child, or has a later replica of it.
+// childConfig returns the configuration for opening this node's replica of a child shard, with the generation
+// that the split assigned to it. It returns false if the node is not among the child's members, already has
+// the child open, or has a replica of the child with a later generation.
 func (h *Host) childConfig(c Child, epoch uint64) (ShardConfig, bool) {
 	i := slices.IndexFunc(c.Members, func(s Server) bool { return s == h.server(s.Generation) })
 	if i < 0 || h.Replica(c.Shard) != nil || h.Kept(c.Shard, epoch) > c.Members[i].Generation {
@@ -257,8 +259,9 @@ func (h *Host) Retire(shard uint32) (gone bool, err error) {
 	return err == nil, err
 }
 
-// reopenParent opens a shard that has split if a backup was still reading its log when this node stopped.
-// Otherwise a rolling restart just after a split would delete every copy of the end of that log.
+// reopenParent reopens the parent shard of a finished split after a restart, if a backup still needs its log.
+// Otherwise, in a rolling restart just after a split, each node would delete the parent, and the backup could
+// never read the parent's last entries.
 func (h *Host) reopenParent(shard uint32) error {
 	h.mu.Lock()
 	kept := slices.Clone(h.kept)

@@ -22,8 +22,8 @@ type Config struct {
 	// Dir holds the shared log (log), the shard files (shards), the meta group's
 	// snapshots (meta) and temporary files (tmp). It belongs to one host.
 	Dir string
-	// HeldLog is set if Dir has had a log before. NewHost then refuses to start if the log is gone, because
-	// the node would have forgotten its votes and acknowledged entries.
+	// HeldLog is set if a Raft log was created in Dir at an earlier start. NewHost then refuses to start if
+	// the log is gone, because the node would have forgotten its votes and acknowledged entries.
 	HeldLog bool
 	// Listener accepts the connections of all groups. The host closes it.
 	Listener net.Listener
@@ -44,9 +44,10 @@ type Config struct {
 	// that all transfers in progress have yet to write. If it returns an error, the transfer is postponed. If
 	// CheckSpace is nil, space is not checked.
 	CheckSpace func(bytes int64) error
-	// OnLeadership receives each new leadership of a shard, after the previous one has ended and answered all
-	// proposals. OnLeader receives the node that a replica believes to be the leader, or "". The replica's
-	// goroutines call each of them serially, and they must return quickly.
+	// OnLeadership is called each time this node begins to lead a shard. By then, the shard's previous
+	// Leadership has ended and answered all its proposals. OnLeader is called with the node that a replica
+	// believes to be the leader, or "". For one replica, the calls of each function never overlap. Both
+	// functions must return quickly.
 	OnLeadership func(shard uint32, leadership *Leadership)
 	OnLeader     func(shard uint32, node string, epoch, term uint64)
 	// BeforeSeal is called on a leader that is about to seal its shard, and may delay that briefly. The

@@ -21,10 +21,11 @@ const (
 	freshenLimit = 5 * time.Second
 	// copyLife is how long a copy is reused for other followers, or for a retry after a failed transfer.
 	copyLife = 30 * time.Second
-	// The receiver of a copy also needs the log entries that follow it, so those are retained (pinned). Each
-	// chunk that is read pins them for the duration pinWhile, and the last chunk for pinAfter. After that,
-	// the leader knows the receiver's progress, and retains what it needs (see group.trim). A pinned log
-	// keeps growing, so one copy pins it for at most about maxPin.
+	// The receiver of a copy also needs the log entries that follow it, so those are pinned, which protects
+	// them from trimming. Reading a chunk of the copy extends the pin to pinWhile from now. When the transfer
+	// ends, the pin lasts for pinAfter more. By then the leader knows the receiver's progress, and retains
+	// the entries that the receiver needs (see group.trim). A pinned log keeps growing, so a copy that is
+	// older than maxPin no longer extends its pin.
 	pinWhile = 10 * time.Minute
 	pinAfter = 30 * time.Second
 	maxPin   = time.Hour
@@ -75,8 +76,8 @@ func (c *copies) open() (transport.SnapshotHeader, io.ReadCloser, error) {
 	return copied.header, &sentFile{file: file, copies: c, copied: copied}, nil
 }
 
-// recent adds a reader to the latest copy and returns it. It returns nil if that copy is too old, or if the
-// log no longer reaches back to it.
+// recent returns the latest copy, and increments its reader count. It returns nil if there is no copy, if the
+// copy is older than copyLife, or if the log has been trimmed beyond the copy's index.
 func (c *copies) recent() *fileCopy {
 	first, _ := c.replica.log.Bounds()
 	c.mu.Lock()
@@ -183,8 +184,8 @@ func (c *copies) keep(copied *fileCopy) {
 	c.pin(copied.header.Index)
 }
 
-// pin retains the log from an index on, and also the entries that the readers of older copies need. The
-// caller holds mu.
+// pin protects the log entries from the given index on against trimming. If a copy that is still being read
+// needs earlier entries, it protects those too. The caller holds mu.
 func (c *copies) pin(index uint64) {
 	now := time.Now()
 	if c.latest != nil && c.latest.readers > 0 && now.Before(c.latest.until) {

@@ -10,11 +10,13 @@ import (
 )
 
 const (
-	// deferInterval is the time between two batches of deferred work. The batch leaves in the loop's first
-	// iteration after that time, so that it can share a packet and a sync.
+	// deferInterval is the minimum time between two releases of held work. The work is released by the first
+	// iteration of the event loop after that time, so that it can share a packet and a sync with the other
+	// work of that iteration.
 	deferInterval = 20 * time.Millisecond
-	// maxDeferral is the longest that work is held if the loop is idle. It is also the longest that a
-	// commit waits if the fastest follower stalls.
+	// maxDeferral is the longest that work is held if nothing else wakes the event loop. If the fastest
+	// follower stalls, it is therefore also the longest that a commit waits for its entry to be sent to the
+	// other followers.
 	maxDeferral = 30 * time.Millisecond
 	// deferBytes and deferEntries limit what one group holds back for a follower. They are well below the limits
 	// of the Raft core on data in flight, so that holding entries does not stop replication.
@@ -22,21 +24,21 @@ const (
 	deferEntries = 64
 )
 
-// deferral holds back the work that no commit waits for, and releases it for all groups together:
+// deferral delays work that no commit is waiting for, and later releases it for all groups together:
 //
 //   - A leader sends an entry at once only to the fastest followers that it needs for a majority. The others
 //     get many entries in one message, and sync them together.
 //   - A follower of a busy leader applies many entries together.
 //
-// The first work after a quiet interval is not held. To Raft, deferral is only a slow network or state
-// machine, so safety does not depend on it. Only the loop's goroutine uses it.
+// The first work after a quiet interval is not held. To Raft, the delay looks like a slow network or state
+// machine, so safety does not depend on it. Only the event loop's goroutine uses a deferral.
 type deferral struct {
 	peers    roundTrips
 	groups   []*group    // the groups that may hold work
 	released time.Time   // when work was last released
 	timer    *time.Timer // wakes an idle loop, so that it releases the work
 
-	ready []transport.Envelope // the messages to send at the end of this iteration
+	ready []transport.Envelope // the messages to send at the end of the event loop's current iteration
 }
 
 // heldWork is the deferred work of one group.
@@ -51,7 +53,9 @@ func newDeferral() deferral {
 	return deferral{peers: roundTrips{}, timer: time.NewTimer(0)}
 }
 
-// send passes a message on at the end of this iteration, or holds it if no commit waits for it.
+// send queues a Raft message for the end of the event loop's current iteration. If the message carries
+// entries for a follower that the leader does not need for a majority, send instead holds it, to merge it
+// with later messages.
 func (d *deferral) send(g *group, m consensus.Message, now time.Time) {
 	if !m.Appends() {
 		d.emit(g, m, now)
@@ -79,8 +83,9 @@ func (d *deferral) send(g *group, m consensus.Message, now time.Time) {
 	d.list(g)
 }
 
-// emit adds a message to those of this iteration. It drops the messages of a group that has announced its
-// exit, because they would make followers wait for it again.
+// emit queues a message to be sent at the end of the event loop's current iteration. It drops the message if
+// the group has stopped or is suspended. Such a replica tells its peers to stop waiting for it (see
+// group.announceExit), and a later message would make them treat it as their leader again.
 func (d *deferral) emit(g *group, m consensus.Message, now time.Time) {
 	if g.ctx.Err() == nil && !g.suspended.Load() {
 		d.peers.sent(g.key.Shard, m, now)
@@ -88,8 +93,9 @@ func (d *deferral) emit(g *group, m consensus.Message, now time.Time) {
 	}
 }
 
-// apply passes a task to the group's applier, after the entries that are held. It holds the task's entries too
-// if more will follow soon.
+// apply passes committed entries to the group's applier goroutine, together with any that were held earlier.
+// On a follower that expects more commits soon, it instead holds them all, up to deferBytes, so that they are
+// applied in one batch. A task that installs a snapshot is never held.
 func (d *deferral) apply(g *group, task applyTask) {
 	for _, e := range task.entries {
 		g.held.bytes += len(e.Data)

@@ -52,7 +52,7 @@ type group struct {
 
 	suspended  atomic.Bool            // set while the group neither sends nor receives
 	hanging    atomic.Pointer[string] // the hanging write that the watchdog last found
-	ledFlush   bool                   // set by the watchdog if the replica was leader when a flush began to hang; it then stays suspended
+	ledFlush   bool                   // set if the replica has led during the flush that is hanging; it stays suspended until that flush ends
 	flushes    flushWatch
 	leadership atomic.Pointer[Leadership] // the latest leadership; the meta group has none
 
@@ -107,7 +107,7 @@ func (g *group) start(at consensus.Snapshot, bootstrap []Server) error {
 	return nil
 }
 
-// enter counts the calling goroutine in g.busy, unless the group has stopped.
+// enter adds the calling goroutine to g.busy and returns true. If the group has stopped, it returns false.
 func (g *group) enter() bool {
 	g.viewMu.Lock()
 	defer g.viewMu.Unlock()
@@ -135,8 +135,8 @@ func (g *group) do(f func(*consensus.Core)) {
 	l.post(g.ctx, func() { l.step(g, f) })
 }
 
-// request is a proposal or read that was passed to the Raft core. The pointer to the request is the token
-// that the core returns with the answer. A group that stops leaves its requests unanswered.
+// request is a proposal or read that was passed to the Raft core. A pointer to it serves as the token by
+// which the core identifies the request in its answer. A group that stops leaves its requests unanswered.
 type request struct {
 	done    chan struct{}
 	results []error // one for each record of an entry
@@ -250,8 +250,9 @@ func (g *group) caughtUp() (ok bool, reason string) {
 	return true, ""
 }
 
-// announceExit tells the other members that this replica has stopped taking part in the group. Its node stays
-// connected, so without this message its followers would wait for an election timeout.
+// announceExit tells the other members that this replica has stopped taking part in the group. If it was the
+// leader, they can then elect another at once. Without the message they would wait for an election timeout,
+// because the connections to this node stay open.
 func (g *group) announceExit() {
 	var messages []transport.Envelope
 	for _, to := range g.members.Load().Without(g.self).All() {

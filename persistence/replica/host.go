@@ -107,8 +107,8 @@ func NewHost(c Config) (*Host, error) {
 	return h, nil
 }
 
-// clearAdvice is the advice for when the missing part of a data directory cannot be
-// brought back.
+// clearAdvice ends the error messages about a missing part of a data directory. It tells the operator what to
+// do if that part cannot be recovered.
 const clearAdvice = "or clear the whole data directory (never in a cluster of one node) so that the node rejoins and replicates from the others"
 
 // checkHeld returns an error if the data directory has had a log before (Config.HeldLog), but the log is
@@ -183,9 +183,8 @@ func (h *Host) open(c ShardConfig, from *childFile) error {
 	return fmt.Errorf("open shard %d: %w", c.Shard, err)
 }
 
-// Reopenable reports whether a replica has failed and may recover if it is
-// reopened. A failed shared log needs a restart instead, and data from a newer
-// binary needs that binary.
+// Reopenable reports whether a replica has failed and may recover if it is reopened. It returns false if the
+// shared log has failed, which requires a restart, or if the replica's data requires a newer binary.
 func (h *Host) Reopenable(shard uint32) bool {
 	r := h.Replica(shard)
 	if r == nil || h.log == nil || h.log.Err() != nil {

@@ -135,9 +135,9 @@ func (r *Replica) lead(term uint64) {
 	defer l.batcher.close()
 	defer l.end(errLost)
 	deposed := func(now consensus.Role) bool { return !now.Leads || now.Term != term }
-	// Store the leadership before checking the term, so that a later term is never missed. The group's view
-	// shows a later term before the applier gets an entry of that term. Therefore either this check sees the
-	// term, or group.supersede sees the leadership and ends it.
+	// Store the leadership before checking the term, so that a concurrent change of term is never missed. A
+	// new term appears in the group's view before the applier gets any entry of that term. So either the
+	// check below sees the new term, or the applier, in group.supersede, sees this leadership and ends it.
 	r.leadership.Store(l)
 	if deposed(r.view().Role) {
 		return

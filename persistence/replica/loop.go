@@ -33,8 +33,8 @@ type loop struct {
 	groups  map[uint32]*group
 	touched []*group // the groups whose cores were called in this iteration
 	ticks   uint64
-	// The set "active" holds the groups that need every tick. Idle groups get several ticks at once instead,
-	// so that an idle node does not load the state of hundreds of groups into the CPU's caches at each tick.
+	// active holds the groups that need every tick. Idle groups get several ticks at once instead, so that an
+	// idle node does not load the state of hundreds of groups into the CPU's caches at each tick.
 	active   map[*group]struct{}
 	deferral deferral
 }

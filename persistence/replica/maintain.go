@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// quickOpenBytes is the size above which a shard file serves without being fully verified first.
-	// Verifying a smaller file takes only milliseconds.
+	// quickOpenBytes is the size from which a shard file is opened after only a quick check, and fully
+	// verified later. Verifying a smaller file takes only milliseconds.
 	quickOpenBytes = 8 << 20
 	// maintainInterval is the time between two checks for shard files that need maintenance.
 	maintainInterval = 5 * time.Second
@@ -30,8 +30,8 @@ const (
 )
 
 // quickOpen returns the file size from which a replica may open its shard file without a full verification.
-// If the replica is being reopened after a failure, it returns 0, which forces a full verification. Only that
-// can show whether the file is corrupt.
+// For a replica that is being reopened after a failure, it returns 0, which forces a full verification,
+// because the failure may have been caused by corruption that the quick check would miss.
 func (h *Host) quickOpen(key raftlog.Key) int64 {
 	if _, again := h.openedBefore.LoadOrStore(key, true); again {
 		return 0

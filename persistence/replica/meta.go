@@ -127,8 +127,8 @@ func (m *Meta) openDir(dir string) error {
 }
 
 // missing returns the error for a meta replica whose directory is gone, although the log has a record of that
-// replica. If the parent directory is empty too, the error does not count as corruption, because the parent
-// may be a disk that is not mounted.
+// replica. Normally the error reports corruption. If the parent directory is empty or missing too, it is an
+// ordinary error instead, because the parent may be a disk that is not mounted.
 func missing(dir string) error {
 	above := filepath.Dir(dir)
 	beside, err := os.ReadDir(above)
@@ -213,7 +213,7 @@ func (m *Meta) tryUpdate(ctx context.Context, fn func(*nodev1.MetaState) error) 
 		e, _ := answerTo(err)
 		return false, e
 	}
-	return len(r.results) == 0, nil // any result means a conflict: the only possible one is metachange.ErrOutdated
+	return len(r.results) == 0, nil // the only result that an entry can have is metachange.ErrOutdated, which means a conflict
 }
 
 // metaShard is the shard number of the meta group in keys and messages.

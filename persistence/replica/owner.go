@@ -11,9 +11,10 @@ const (
 	// stableOwner is the name of the value in the shared log that records which node, incarnation and cluster
 	// the log belongs to.
 	stableOwner = "writ/owner"
-	// takenOver is appended to the stableOwner value. An old binary that speaks the first replication
-	// protocol then sees an owner other than itself, refuses the directory, and prints this text. The text is
-	// a disk format: if one word changes, the data directories of earlier releases no longer open.
+	// takenOver is a suffix of the stableOwner value that locks out old binaries, which speak the first
+	// replication protocol. Such a binary does not recognize the value as its own, so it refuses the
+	// directory and prints the value, including this advice. The text is a disk format: if one word changes,
+	// the data directories of earlier releases no longer open.
 	takenOver = " under a newer version of the program (replication protocol 2: start that version, or restore the copies of all data folders from before the upgrade)"
 	// takeOverBytes is the free disk space that is required to convert the log of an older version. It is
 	// enough for the first elections after the upgrade.
@@ -24,8 +25,9 @@ const (
 // acknowledgements are not this node's. It returns a function that records this node as the owner, which the
 // caller must call after all other checks have passed.
 //
-// That one write also converts a log of the first replication protocol. The stored entries, votes and
-// snapshots keep their meaning, so for Raft the upgrade is only a restart of all nodes.
+// Recording the owner is also all that is needed to convert a log of the first replication protocol. The
+// stored entries, votes and snapshots keep their meaning, so for Raft the upgrade is only a restart of all
+// nodes.
 func (h *Host) checkOwner(log *raftlog.Store, dir string) (claim func(), err error) {
 	self := fmt.Sprintf("node %s, incarnation %s, of cluster %s", h.config.Node, h.config.Incarnation, h.config.ClusterID)
 	l := log.NodeValues()

@@ -87,7 +87,7 @@ type Replica struct {
 	childFile  *childFile   // the file that a child of a split starts from, or nil
 	checked    atomic.Int64 // see Checked
 	packFailed time.Time    // when packing the shard file last failed; used only by runMaintenance
-	ageSavedAt time.Time    // when the age of the log's age mark was last stored; used only by expireLogs
+	ageSavedAt time.Time    // when the age mark (see Host.expireLogs) was last updated on disk; used only by expireLogs
 	closing    func() error // runs closeNow once
 	closed     atomic.Bool  // set when close has returned, which can be before the group has ended
 

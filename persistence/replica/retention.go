@@ -22,16 +22,19 @@ const (
 	// interval between two restore points.
 	purgeWait = 70 * time.Second
 	purgePoll = 20 * time.Millisecond
-	// ageSaves is how often an age mark's age is stored during its life: every ten minutes by default. A
-	// restart forgets the time since the last save.
+	// ageSaves is how many times a log's age mark (see Host.expireLogs) is updated on disk before it expires.
+	// With the default retention, that is every ten minutes. The time since the last update is lost in a
+	// restart.
 	ageSaves = 144
 )
 
-// expireLogs runs until the host closes, and removes log entries that are older than LogRetention. To track
-// age, each shard stores an age mark: an index, and how long the replica has run since that was its last
-// index. At half of LogRetention, the entries before that index are removed, and a new age mark is stored.
-// Age is measured with the monotonic clock, so that a step of the wall clock removes nothing early.
-// expireLogs also runs the purges that PurgeLog requests.
+// expireLogs runs until the host closes, and removes log entries that are older than LogRetention. It also
+// runs the purges that PurgeLog requests.
+//
+// To track age, each shard's log stores an age mark: the log's last index at some moment, and how long the
+// replica has run since that moment. When that time reaches half of LogRetention, the entries before the
+// index are removed, and a new mark is set. Every entry is therefore removed within two such periods. The
+// time is measured with the monotonic clock, so that a step of the wall clock removes nothing early.
 func (h *Host) expireLogs() {
 	period := h.config.LogRetention / 2
 	tick := time.NewTicker(min(period/4, time.Minute))
@@ -158,9 +161,9 @@ func (h *Host) purge(ctx context.Context) error {
 	return fmt.Errorf("the logs of shards %v keep old entries for a follower or a backup that is behind: try again when it has caught up", held)
 }
 
-// purge discards the latest cached copy of the shard file. Unless an older copy is still being read, it also
-// releases the log entries that were kept for the receivers of copies. At worst, a follower that has just
-// received a copy will need another one.
+// purge discards the latest cached copy of the shard file. If no older copy is still being read, it also
+// allows trimming the log entries that were kept for the receivers of copies. At worst, a follower that has
+// just received a copy will need another one.
 func (c *copies) purge() {
 	c.making.Lock()
 	defer c.making.Unlock()

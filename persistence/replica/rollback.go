@@ -38,9 +38,9 @@ type rollbackDetector struct {
 // own, and the latest of each peer. It is stored as JSON under stableStamps. This is a disk format.
 type stamps struct {
 	Last uint64
-	// Breaks lists the intervals in which this node wrote no stamps because it was restarted. Each is the
-	// last stamp of one process and the first stamp of the next. A stamp inside such an interval was not
-	// written to this copy of the directory.
+	// Breaks lists the gaps in this node's stamps that restarts have caused. Each holds the last stamp before
+	// a restart and the first stamp after it. If a peer remembers a stamp inside a gap, the node must have
+	// written it to another copy of the directory.
 	Breaks [][2]uint64
 	Peers  map[string]peerStamp
 }
@@ -118,8 +118,9 @@ func (w *rollbackDetector) announce(to Server, before *stampsSent) (e transport.
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	now := stampsSent{opened: true}
-	// Send this node's stamp only after checking the one that the peer remembers. Otherwise an older copy of
-	// the directory could overwrite the stamp that would expose it.
+	// Send this node's stamp only after checking the one that the peer remembers of it. Otherwise a node that
+	// runs on an older copy of its directory could replace the peer's remembered stamp with a new one, and
+	// the rollback would go undetected.
 	if w.cleared[to.Node] {
 		now.stamp = w.synced
 	}

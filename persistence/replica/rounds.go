@@ -9,21 +9,27 @@ import (
 const (
 	// roundRecords is the number of records in flight at which a node counts as busy, and starts to propose
 	// the entries of its shards together, in rounds. With fewer records, entries are proposed at once,
-	// because waiting for other shards would only delay a single command. If a commit takes longer than
-	// nearCommit, the number grows in proportion, because the same load then keeps more records in flight.
+	// because waiting for other shards would only delay a single command. If commits take longer than
+	// nearCommit, this threshold is scaled up in proportion, because the same load then keeps more records in
+	// flight.
 	roundRecords = 4
 	nearCommit   = 750 * time.Microsecond
 	// maxRoundWait limits how long a slow shard, or one without a majority, can delay the others.
 	maxRoundWait = 10 * time.Millisecond
-	// nearEntries is the number of a shard's entries that may be in flight. Records that arrive meanwhile are
-	// combined into the next entry, which is much faster than many small entries.
+	// nearEntries is the number of a shard's entries that may be in flight if its replicas are close together
+	// (compare distantEntries). Records that arrive meanwhile are combined into the next entry, which is much
+	// faster than many small entries.
 	nearEntries = 2
 )
 
-// If even the fastest commit takes maxRoundWait, the replicas are distant, and waiting for an answer would
-// leave the CPU and the disk idle. The node then pipelines: a shard may have distantEntries entries in flight,
-// and a busy node begins roundsPerCommit rounds in the time of one commit, at least minRoundWait apart. A shard
-// with more than pacedEntries in flight waits for rounds too, so that it does not use up its entries in a burst.
+// These constants apply when the replicas are far apart, which is assumed if even the fastest commit takes at
+// least maxRoundWait. Waiting for each commit would then leave the CPU and the disk idle, so the node
+// pipelines:
+//
+//   - A shard may have distantEntries entries in flight.
+//   - A busy node begins roundsPerCommit rounds in the time of one commit, at least minRoundWait apart.
+//   - A shard with more than pacedEntries in flight waits for the next round even if the node is not busy,
+//     so that a burst does not use up all of its distantEntries at once.
 const (
 	roundsPerCommit = 12
 	minRoundWait    = 2 * time.Millisecond
@@ -100,9 +106,10 @@ func (r *rounds) answered(b *batch) {
 	}
 }
 
-// observe updates r.fastest with the time of a commit. Only an entry that had the node to itself can raise the
-// estimate. Otherwise an overloaded node would mistake its own queues for distance, and add to its load by
-// proposing smaller entries. The caller holds r.mu.
+// observe updates r.fastest with the duration of a commit. Any commit can lower the estimate, but it can
+// raise it only if the node had no other entry in flight ("alone"). Otherwise an overloaded node would
+// mistake queueing delay for network latency, and add to its load by proposing more and smaller entries. The
+// caller holds r.mu.
 func (r *rounds) observe(took time.Duration, alone bool) {
 	const smoothing = 16
 	switch {

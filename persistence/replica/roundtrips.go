@@ -9,9 +9,10 @@ import (
 )
 
 const (
-	// sampleTimeout is how long a sample waits for its acknowledgement before another entry replaces it.
+	// sampleTimeout is the minimum time to wait for the acknowledgement of the entry that is being timed.
+	// After that, the entry may be presumed lost, and a later one is timed instead.
 	sampleTimeout = 100 * time.Millisecond
-	// forgetPeer is how long the round trip of a node is kept after the last sample.
+	// forgetPeer is how long a node's measurement is kept after the last entry to that node was timed.
 	forgetPeer = time.Minute
 )
 
@@ -47,7 +48,7 @@ func (r roundTrips) sent(shard uint32, m consensus.Message, now time.Time) {
 	t.sent, t.shard, t.index = now, shard, m.LastIndex()
 }
 
-// received completes a sample if the message acknowledges its entry.
+// received records a round trip if the message acknowledges the entry that is being timed for its sender.
 func (r roundTrips) received(shard uint32, m consensus.Message) {
 	if t := r[m.From.Node]; t != nil && t.index != 0 && t.shard == shard && m.Acknowledged() >= t.index {
 		t.observe(time.Now())
@@ -62,8 +63,8 @@ func (t *roundTrip) observe(now time.Time) {
 	t.index = 0
 }
 
-// faster reports whether node a ranks before node b as a member of the majority. It is false if either has not
-// been measured.
+// faster reports whether node a acknowledges entries faster than node b, according to roundTrip.cost. It
+// returns false if either has not been measured.
 func (r roundTrips) faster(a, b string, now time.Time) bool {
 	if r[a] == nil || r[b] == nil {
 		return false
@@ -71,9 +72,13 @@ func (r roundTrips) faster(a, b string, now time.Time) bool {
 	return cmp.Or(cmp.Compare(r[a].cost(now), r[b].cost(now)), cmp.Compare(a, b)) < 0
 }
 
-// cost is the node's round trip, adjusted so that jitter does not change the ranking, because each change sends
-// all held entries. A spare node must be a third faster to take over. An unanswered entry counts with half of
-// its age, so a node that has stalled loses its rank after about three round trips.
+// cost returns the value by which nodes are ranked for speed. It is the average round trip, with two
+// adjustments:
+//
+//   - An unacknowledged entry raises the cost to half of that entry's age, so that a node that has stalled
+//     loses its rank after about three round trips.
+//   - A spare node's cost is raised by half, so that it must be a third faster to overtake another node.
+//     Jitter then does not change the ranking. That matters because each change sends all held entries.
 func (t *roundTrip) cost(now time.Time) time.Duration {
 	cost := t.average
 	if t.index != 0 {
@@ -85,7 +90,8 @@ func (t *roundTrip) cost(now time.Time) time.Duration {
 	return cost
 }
 
-// setSpare records whether the entries for a node are held.
+// setSpare records whether a node is spare: commits do not need it for a majority, so its entries may be
+// delayed.
 func (r roundTrips) setSpare(node string, spare bool) {
 	if t := r[node]; t != nil {
 		t.spare = spare

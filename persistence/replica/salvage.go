@@ -19,8 +19,8 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// End is the term and index of a replica's last log entry. As in a Raft election, of two replicas the one
-// with the later End has all committed entries that the other one has.
+// End is the term and index of a replica's last log entry. Ends are compared as in a Raft election: the
+// replica with the later End has every committed entry that the other replica has.
 type End struct{ Term, Index uint64 }
 
 // After reports whether e is later than another end.

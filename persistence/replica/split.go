@@ -142,7 +142,7 @@ func (h *Host) changes() (n uint64) {
 type splitter struct {
 	replica *Replica
 	wake    chan struct{}
-	// unsealed is a context that ends when the store is sealed or the replica stops.
+	// unsealed is cancelled when the store is sealed or the replica stops.
 	unsealed context.Context //nolint:containedctx // a part of the replica's life
 	sealed   context.CancelFunc
 

@@ -28,8 +28,8 @@ func (h *Host) watchLog() {
 }
 
 // watchGroups checks whether a write to the log or a flush hangs, and suspends or resumes groups accordingly.
-// If the parameter "slept" shows that the watchdog itself woke up far too late, the process was paused and
-// the disk is not at fault. The writes then get a moment to finish first.
+// The parameter "slept" is how long the watchdog slept before this call. If that is far too long, the whole
+// process was paused and the disk is not at fault, so watchGroups first gives the writes a moment to finish.
 func (h *Host) watchGroups(slept time.Duration, appendingFor func() time.Duration) {
 	if stall := h.config.Timing.Stall; slept > stall/2 {
 		h.logger.Warn("the process was paused: it was stopped by a signal, or got no CPU time", slog.Duration("for", slept.Round(time.Millisecond)))
@@ -81,8 +81,8 @@ func (h *Host) failAll(err error) {
 // hung flush suspends only a leader. A follower keeps running, because the entries that it acknowledges are
 // safe in its log, and the majority may depend on that follower.
 //
-// The parameter "stuck" is true if as many flushes hang as the node may run at once. A flush that is waiting
-// to start then counts as hung too.
+// The parameter "log" is how long the current log write has taken. The parameter "stuck" is true if hung
+// flushes occupy all of the node's flush slots. A flush that is waiting for a slot then counts as hung too.
 func (g *group) watch(log time.Duration, stuck bool) {
 	why, leave, suspended := "", false, g.suspended.Load()
 	if log > g.timing.Stall {

@@ -71,8 +71,9 @@ func (c stopCheck) reasons(state *nodev1.MetaState, metaVoters, metaLearners []s
 	if reason := c.checkMeta(state, metaVoters, metaLearners); reason != "" {
 		reasons = append(reasons, "the meta group "+reason)
 	}
-	// Stop a rolling restart at a node that refuses to serve, even if it shares no shard with c.node. That node
-	// itself may stop, to be rolled back.
+	// If another node refuses to serve (see StateRefusing), forbid the stop even if the two share no shard,
+	// so that a rolling upgrade to a bad binary goes no further. A node that refuses to serve may itself
+	// stop, so that it can be rolled back.
 	refusing := func(r *nodev1.ShardStatus) bool { return r.GetState() == StateRefusing }
 	for _, node := range slices.Sorted(maps.Keys(c.later)) {
 		shards := c.later[node].GetShards()

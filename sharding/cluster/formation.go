@@ -147,8 +147,8 @@ func (f *Formation) step(ctx context.Context) (formed Formed, done bool, err err
 	return Formed{ClusterID: r.ClusterID, Bootstrap: r.Bootstrap}, true, nil
 }
 
-// obstacle returns the text of FormationConfig.CannotFound, for appending to a status message, or "" if that
-// error is nil.
+// obstacle returns the reason why this node cannot form a new cluster (FormationConfig.CannotFound), for
+// appending to a status message. It returns "" if there is none.
 func (f *Formation) obstacle() string {
 	if f.config.CannotFound == nil {
 		return ""

@@ -21,8 +21,8 @@ func (p *pass) lead(place *nodev1.ShardPlacement, here *nodev1.ShardStatus) (boo
 	}
 	voters, learners := group.Members()
 	// Check whether the group has a member that this node's meta state does not know yet. If so, the meta
-	// state is stale and must not be used to remove members. The node then waits for a newer state, or
-	// transfers the leadership if it cannot catch up with the meta group.
+	// state is stale and must not be used to remove members. Normally the node just waits for a newer state.
+	// If its meta replica is not ready, it transfers the shard's leadership instead.
 	old := slices.ContainsFunc(slices.Concat(voters, learners), func(s Server) bool { return p.older(s.Generation) })
 	if len(voters) == 0 || old && fit && p.ready {
 		return false, nil
@@ -32,8 +32,9 @@ func (p *pass) lead(place *nodev1.ShardPlacement, here *nodev1.ShardStatus) (boo
 		voters: voters, learners: learners, placed: servers(place), preferred: place.GetPreferred(),
 		draining: func(node string) bool { return p.state.GetNodes()[node].GetState() != nodev1.NodeEntry_ACTIVE },
 		health:   func(s Server) health { return p.health(s, place.GetShard(), here) },
-		// Do not transfer the leadership to a node that knows a newer placement. That node may have just
-		// transferred the leadership to this one because of that placement.
+		// Do not transfer the leadership to a node whose meta state is newer than this node's. The newer
+		// placement may prefer this node, and the other node may have just handed over the leadership for
+		// that reason.
 		steady: func(node string) bool {
 			return p.r.steady(node) && p.report(node).GetMetaVersion() <= p.state.GetVersion()
 		},

@@ -175,8 +175,8 @@ func (id *Identity) ClusterID() string { return id.snapshot().ClusterID }
 // promised to form one.
 func (id *Identity) Member() bool { return id.snapshot().Member }
 
-// HeldData reports whether the node has created a Raft log since it got its current incarnation. If so and
-// the log is missing, the node has forgotten its votes and the entries that it acknowledged.
+// HeldData reports whether the node has created a Raft log since it got its current incarnation. If it
+// returns true but the log is missing, the node has forgotten its votes and the entries that it acknowledged.
 func (id *Identity) HeldData() bool { return id.snapshot().HeldData }
 
 // NoteData permanently records that this incarnation of the node has a Raft log. Call it after creating the

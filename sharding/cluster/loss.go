@@ -24,7 +24,8 @@ type loss struct {
 	Directory string `json:"folder"`
 	// Former is the incarnation that must never vote again.
 	Former string `json:"former"`
-	// Promised is true if the node was not a member yet, so its cluster may never have been formed.
+	// Promised is true if the node had only promised to form a cluster when it lost its log. That cluster may
+	// never have been formed.
 	Promised    bool `json:"promised,omitempty"`
 	Quarantined bool `json:"set_aside,omitempty"`
 }

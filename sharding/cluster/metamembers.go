@@ -183,9 +183,9 @@ func (v memberView) votesInZoneOf(s Server) (n int) {
 	return n
 }
 
-// deadVotersHurt reports whether removing the dead voters would let the group tolerate more failures. For
-// example, it returns false if one of three voters is dead. That node then keeps its vote, because it may
-// return with its data.
+// deadVotersHurt reports whether removing the dead voters would lower the quorum, so that the group could
+// tolerate more failures. With one of three voters dead, for example, the quorum is two either way, and the
+// result is false. The dead node then keeps its vote, because it may return with its data.
 func (v memberView) deadVotersHurt() bool {
 	living := 0
 	for _, s := range v.voters {

@@ -146,8 +146,9 @@ func allNodes(state *nodev1.MetaState) []sharding.Node {
 	return nodes
 }
 
-// since returns how long ago the node identified by key was last seen. If the parameter "now" is true, or if
-// this is the first call for the node, it records the node as seen and returns 0.
+// since returns how long ago the node identified by key was last seen. The parameter "now" is true if the
+// node is being seen at this moment. In that case, and on the first call for a node, since records the
+// current time and returns 0.
 func (o *observer) since(key string, now bool) time.Duration {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -261,13 +262,13 @@ func (seen *observation) phase(p *nodev1.ShardPlacement) sharding.Phase {
 		if !slices.Contains(leader.GetVoters(), r.GetNode()) {
 			return sharding.Moving
 		}
-		// Check the node's own report too, because the leader lists voters by node name only. A group has at
-		// most one voter per node. If the node's replica has the generation that the placement names, and
-		// knows the leader, it must therefore be that voter. A node that does not answer is assumed to be
-		// unchanged.
+		// The leader lists voters by node name only, so the voter may still be an older replica on that node.
+		// Check the node's own report to rule that out. A group has at most one voter per node. So if the
+		// node's replica has the generation in the placement and knows the leader, it is that voter. A node
+		// that does not answer is assumed to have the right replica.
 		//
-		// A failed replica cannot know the leader, but its shard does not count as moving. Otherwise that
-		// shard would block all other moves until the node is repaired.
+		// A failed replica never knows the leader, so it is exempt from that part of the check. Otherwise its
+		// shard would count as moving, and block other moves, until the node is repaired.
 		own := seen.report(r.GetNode(), p.GetShard())
 		deaf := own.GetLeader() == "" && own.GetState() != stateFailed
 		if own != nil && (own.GetReplicaGeneration() != r.GetGeneration() || deaf) {

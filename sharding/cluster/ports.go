@@ -106,9 +106,8 @@ type Replicas interface {
 	// Reopen opens a failed replica again, if that can help, and reports whether it
 	// did.
 	Reopen(c ReplicaConfig) (opened bool, err error)
-	// Kept returns the newest generation of a shard's replica in the given epoch. It considers only replicas
-	// that were on disk when the node started and have not been dropped since, and returns 0 if there is
-	// none.
+	// Kept returns the generation of the newest replica of a shard and epoch that was on disk when the node
+	// started and has not been dropped since. It returns 0 if there is none.
 	Kept(shard uint32, epoch uint64) uint64
 	// Drop shuts down this node's replica of a shard and deletes its data.
 	Drop(shard uint32) error

@@ -50,7 +50,7 @@ func (f *Formation) checkPromise(r identityRecord, req *nodev1.PromiseRequest) e
 	case r.ClusterID != "" && r.ClusterID != req.GetClusterId():
 		return f.refuse(r, "it belongs to cluster %s", r.ClusterID)
 	case req.GetClusterId() == "":
-		return nil // the caller only asked whether this node is bound, and it is not
+		return nil // the caller only asked whether this node has joined or promised a cluster, and it has not
 	case !sameList || !f.first(req.GetFrom()) || !f.listed(r.Name):
 		return f.refuse(r, "it was started with another list of initial nodes")
 	case r.ClusterID == "":

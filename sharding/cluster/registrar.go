@@ -64,9 +64,9 @@ func (r *Registrar) Step(ctx context.Context) (more bool, err error) {
 	case errors.As(err, &refusal) && refusal.Reason == entity.Denied:
 		r.notice.set("the registry refuses this node: " + refusal.Message)
 	case known:
-		// Report no problem, because the node is in the registry. It registered again only to check that it
-		// has not been removed, since it knows no meta leader. The request was not refused, so there is no
-		// sign of a removal.
+		// Report no problem. This node is in the registry, and sent the request only because it knows no meta
+		// leader, which could mean that it has been removed. The request was not refused, so there is no sign
+		// of a removal.
 		r.notice.set("")
 		return false, nil
 	case err != nil:

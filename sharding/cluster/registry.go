@@ -91,8 +91,9 @@ func anyActiveBut(s *nodev1.MetaState, name string) bool {
 }
 
 // moveShard applies an operator's request to move a shard's replica from one node to another. If the request
-// has no From node, it moves only the leadership. A request that names both From and To never moves only the
-// leadership, because the caller would wait forever for the replica to leave the From node.
+// has no From node, it moves only the leadership. If From and To both hold a replica already, it returns an
+// error instead of moving the leadership, because the caller would wait forever for the replica to leave
+// From.
 func moveShard(s *nodev1.MetaState, req *nodev1.MoveShardRequest) error {
 	place := placeOf(s, req.GetShard())
 	to := s.GetNodes()[req.GetTo()]

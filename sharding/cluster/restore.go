@@ -96,7 +96,8 @@ func (r *Restoring) Finish(clusterID string, activeFormat uint32) error {
 }
 
 // Withdraw ends a restore that was only a preview, and so has written only to the scratch directory. It
-// removes the directory that marks the restore as unfinished, unless an earlier restore had left it there.
+// removes restoringDir, which marks a restore as unfinished. If an earlier, unfinished restore had left that
+// directory, Withdraw keeps it.
 func (r *Restoring) Withdraw() error {
 	if r.again {
 		return nil

@@ -23,9 +23,9 @@ const (
 	// load, or a split would not spread it.
 	busyFactor     = 3
 	minQuieterHalf = 25
-	// lopsidedFactor is used to estimate how much data a split cannot divide. Hashes spread entities evenly.
-	// If a shard is more than lopsidedFactor times the usual size for its range, the excess must therefore
-	// belong to a few large entities.
+	// lopsidedFactor limits how much of a shard's size counts towards a split. Hashes spread entities evenly,
+	// so shards with equally wide ranges have similar sizes. Any data beyond lopsidedFactor times that usual
+	// size must belong to a few large entities, which a split cannot divide.
 	lopsidedFactor = 2
 
 	minMaxBytes      = 1 << 20
@@ -177,8 +177,8 @@ func splitObstacle(s *nodev1.MetaState, seen *observation, place *nodev1.ShardPl
 type shardUsage struct {
 	seen *observation
 	tree sharding.Tree
-	// usualBytes is the median shard size. To make sizes comparable, each is first doubled once for every
-	// split that led to its shard.
+	// usualBytes is the median shard size, scaled to the hash range of an initial shard. For that, each
+	// shard's size is doubled once for every split that has halved its range.
 	usualBytes int64
 	totalLoad  float64
 	shards     int

@@ -104,8 +104,8 @@ func (p *splitPass) run(wanted []wantedSplit) error {
 		if !running(split) {
 			continue
 		}
-		// Mark the parent's nodes as occupied even if this split finishes now. Their reports predate that, so
-		// they must not be used to start another split.
+		// Mark the parent's nodes as occupied even if this split finishes now. Their reports were collected
+		// before it finished, so they must not be used to start another split.
 		parent := placeOf(p.s, split.GetParent())
 		p.occupy(parent)
 		if err := p.advance(split, parent); err != nil {
@@ -228,8 +228,8 @@ func (p *splitPass) childrenEstablished(split *nodev1.Split) bool {
 }
 
 // waitedEnough reports whether a split may proceed without its slowest replicas, because a majority has been
-// ready for long enough. The first call starts the wait. The wait starts over if a controller step passes
-// without a call.
+// ready for long enough. The wait begins with the first call for the split's current phase. The caller must
+// call again in every controller step, or the wait starts over.
 func (p *splitPass) waitedEnough(split *nodev1.Split) bool {
 	key := splitPhase{split.GetChildren()[0].GetReplicas()[0].GetGeneration(), split.GetPhase()}
 	since, ok := p.c.splits.majority[key]

@@ -145,10 +145,10 @@ func (d delegate) NotifyMerge(peers []*memberlist.Node) error {
 	var refusal error
 	admissible := false
 	for _, n := range peers {
-		// Schedule another sync, by setting g.contested, if the peer still lists this node at the address
-		// that it had before a restart. The peer's memberlist accepts the new address only in a sync that
-		// happens after it has marked the old entry as dead. NotifyConflict cannot schedule that sync,
-		// because it is called only while the old entry is alive.
+		// If the peer still lists this node at the address that it had before a restart, set g.contested to
+		// schedule another sync. The peer accepts the new address only in a sync that comes after it has
+		// marked the old entry as dead. NotifyConflict also sets g.contested, but that is not enough, because
+		// memberlist calls it only while the old entry is alive.
 		if n.Name == d.g.name && n.Address() != d.g.address.String() {
 			d.g.contested.Store(true)
 		}

@@ -57,10 +57,10 @@ func (j *joiner) urgent() bool {
 	return j.g.contested.Load() || len(j.g.config.Join) > 0 && t.size() == 1 || len(j.returned()) > 0
 }
 
-// returned lists the addresses of the members that have just come back, if other members are still missing.
-// This node syncs with them at once, instead of waiting for memberlist's periodic exchange. They may be able
-// to reach a missing member whose link to this node is broken. That member then learns that it is considered
-// dead, and can announce that it is alive.
+// returned lists the addresses of the members that have just come back. It returns nil if no member is
+// missing. This node syncs with the listed members at once, instead of waiting for memberlist's periodic
+// exchange, because they may be able to reach a missing member that this node cannot. Through them, the
+// missing member learns that it is considered dead, and can announce that it is alive.
 func (j *joiner) returned() []string {
 	if len(j.g.table.missing()) == 0 {
 		return nil

@@ -25,8 +25,8 @@ func keysDiffer(err error) bool {
 
 // CutOff returns the reason why this node knows too little from gossip to route calls, or "" if it knows
 // enough. The node must know the address of every node in "leaders", and must see a majority of "voters" as
-// alive. A majority is enough, so that one node's loss of gossip does not make the other nodes report
-// themselves as cut off too. If "voters" is empty, CutOff also reports any peers whose gossip key differs.
+// alive. It need not see all voters, because one node's loss of gossip would then make every node report
+// itself as cut off. If "voters" is empty, a peer with a different gossip key is also a reason.
 func (g *Gossip) CutOff(leaders, voters []string) string {
 	missing := slices.DeleteFunc(slices.Clone(voters), func(name string) bool {
 		m, _ := g.Lookup(name)

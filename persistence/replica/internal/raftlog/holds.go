@@ -11,8 +11,8 @@ import (
 // restoredHoldLife is how long a hold lasts after a restart, unless its backup renews it.
 const restoredHoldLife = time.Minute
 
-// maxHeldLogs limits the entries that backups can retain to this multiple of the log's usual size limit.
-// Without the limit, a backup that keeps renewing its Hold but makes no progress could fill the disk.
+// maxHeldLogs limits how much of a log backups can keep from being trimmed, as a multiple of the log's usual
+// size limit. Without it, a backup that keeps renewing its Hold but makes no progress could fill the disk.
 const maxHeldLogs = 4
 
 // Hold is a backup's request to retain the log entries that it still has to read. It has an expiry time.
@@ -43,9 +43,9 @@ func (l *Log) Keep(holder string, first uint64, life time.Duration) {
 	l.SaveHolds()
 }
 
-// SaveHolds forgets the holds that have ended, and stores the others if a holder has come or gone. A restart
-// then does not expose the entries that a backup needs. The write is not synced, because it only has to be
-// durable before the entries that follow it.
+// SaveHolds removes the holds that have expired or were released. If the set of holders has changed since the
+// last save, it then stores the remaining holds, so that they still protect their entries after a restart.
+// The write needs no sync of its own, because the sync of the next log entries covers it.
 func (l *Log) SaveHolds() {
 	l.saving.Lock()
 	defer l.saving.Unlock()
@@ -69,8 +69,8 @@ func (l *Log) SaveHolds() {
 	l.saved = holds
 }
 
-// restoreHolds loads the holds that SaveHolds has stored. Their indexes may be old, so they can retain more
-// than the backups need until those renew them.
+// restoreHolds loads the holds that SaveHolds has stored. The stored indexes may be out of date, so a hold
+// may retain more entries than necessary until its backup updates it.
 func (l *Log) restoreHolds() {
 	_ = json.Unmarshal(l.Value(stableHolds), &l.saved) // without the value, there are no holds
 	for holder, first := range l.saved {

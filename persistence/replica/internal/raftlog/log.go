@@ -192,8 +192,8 @@ func (l *Log) stage(b *pebble.Batch, w consensus.Write) {
 	}
 }
 
-// Reset empties the log. It is called once the snapshot with the given index has been installed. From then
-// on, that snapshot is the only file that is allowed to be ahead of the log.
+// Reset empties the log after the snapshot with the given index has been installed. It also clears the marker
+// of the file that the snapshot replaced, so that only the new file may be ahead of the log at startup.
 func (l *Log) Reset(index uint64) {
 	b := l.node.db.NewBatch()
 	l.setNumber(b, stableInstalled, index)

@@ -22,7 +22,8 @@ const (
 	// without this flag, the replica has lost its log, and therefore its votes.
 	stableCreated = "writ/born"
 	// stableInstalled is the index of the last snapshot file that was installed. It is written before the
-	// file is swapped in, and explains why that file is ahead of the log.
+	// file is swapped in, so that the next start does not conclude from a file that is ahead of the log that
+	// entries were lost.
 	stableInstalled = "writ/installed"
 	// stableReplaced is the index of an earlier snapshot file that is being replaced, or 0. Until the swap is
 	// complete, that file may also be ahead of the log.
@@ -36,8 +37,8 @@ const (
 	stableSeeded = "writ/seeded"
 	// stableDropped marks a deleted replica, and is never removed.
 	stableDropped = "writ/dropped"
-	// stableAgeIndex and stableAgeTime record what the log's last index was at a certain time, in Unix
-	// nanoseconds. They are used to remove entries by age.
+	// stableAgeIndex and stableAgeTime form the age mark, which is used to remove entries by age. They hold
+	// the log's last index when the mark was set, and the time of that in Unix nanoseconds.
 	stableAgeIndex = "writ/age-index"
 	stableAgeTime  = "writ/age-time"
 	// stableHolds has the first index that each backup needed when the set of backups last changed, as JSON.
@@ -99,8 +100,8 @@ func (l *Log) number(name string) uint64 {
 	return binary.BigEndian.Uint64(value)
 }
 
-// Installing records that a snapshot file with the given index is about to replace the current file, whose
-// index is the parameter "replaced".
+// Installing records that the snapshot file at the first index is about to replace the current shard file,
+// which is at the second index.
 func (l *Log) Installing(index, replaced uint64) {
 	if !l.Installed(replaced) {
 		replaced = 0 // the old file needs no marker, because it is not ahead of the log
@@ -180,18 +181,19 @@ func (l *Log) Committed() uint64 { return l.number(stableCommitted) }
 // LastInstalled returns the index of the last snapshot that was installed, or 0.
 func (l *Log) LastInstalled() uint64 { return l.number(stableInstalled) }
 
-// AgeMark returns the index that [Log.SetAgeMark] has recorded, and the age that [Log.SetAge] has stored for it
-// since. marked is false if there is no mark.
+// AgeMark returns the log's age mark: the index that was last in the log when [Log.SetAgeMark] was called,
+// and the time since that call, as last stored by [Log.SetAge]. marked is false if no mark was ever set.
 func (l *Log) AgeMark() (index uint64, age time.Duration, marked bool) {
 	return l.number(stableAgeIndex), time.Duration(l.number(stableAge)), l.number(stableAgeTime) != 0
 }
 
-// SetAge durably records the age of the current mark.
+// SetAge durably records how long the replica has run since the last [Log.SetAgeMark].
 func (l *Log) SetAge(age time.Duration) {
 	l.Put(stableAge, binary.BigEndian.AppendUint64(nil, uint64(age)))
 }
 
-// SetAgeMark durably records the log's last index together with the current time.
+// SetAgeMark durably sets a new age mark, which consists of the log's last index, the current time, and an
+// age of zero.
 func (l *Log) SetAgeMark(now time.Time) {
 	_, last := l.Bounds()
 	b := l.node.db.NewBatch()

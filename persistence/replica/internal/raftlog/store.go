@@ -24,9 +24,10 @@ import (
 const (
 	MemTableBytes = 16 << 20
 	logCacheBytes = 8 << 20
-	// logCompactionThreshold delays a compaction until eight memtables have been flushed (pebble counts each
-	// one twice). An entry is needed until its shard's next flush, which may be half a minute away, so an
-	// earlier compaction would only copy the entry. logBaseBytes lets all live entries fit into one level.
+	// logCompactionThreshold delays a pebble compaction until eight memtables have been flushed (pebble
+	// counts each one twice). A log entry must be kept until its shard file is next flushed, which may be
+	// half a minute away, so an earlier compaction would copy entries that it cannot drop yet. logBaseBytes
+	// lets all live entries fit into one level.
 	logCompactionThreshold = 16
 	logBaseBytes           = 1 << 30
 	logFormat              = pebble.FormatValueSeparation // the newest stable format of pebble 2.1

@@ -11,10 +11,10 @@ import (
 // not need a snapshot.
 const MinTrailing = 64
 
-// CatchUpLimit returns the lowest index that a follower must have reached to catch up from the log. For a
-// follower that is further behind, it is cheaper to send a snapshot of snapshotBytes. A follower that has
-// just installed a snapshot is above this index, and so needs no second snapshot, provided that its link is
-// faster than the rate of writes.
+// CatchUpLimit returns the lowest index from which a follower should catch up by reading the log. For a
+// follower that is further behind, it is cheaper to send a snapshot, whose size is snapshotBytes. The limit
+// leaves room for more than snapshotBytes of entries. A follower that has just installed a snapshot therefore
+// needs no second one, provided that its link is faster than the rate of writes.
 func (l *Log) CatchUpLimit(snapshotBytes int64) uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()

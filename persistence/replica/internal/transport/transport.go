@@ -41,8 +41,9 @@ type Handler interface {
 	ReceiveSnapshot(*Incoming) error
 	// Lost reports that the last connection from a node has ended.
 	Lost(node string)
-	// Preamble is called once for each outgoing connection, and returns a function. The transport calls that
-	// function before each batch of messages. If ok is true, it sends the returned envelope before the batch.
+	// Preamble lets the handler insert messages of its own into an outgoing connection. It is called once for
+	// each connection. The transport calls the returned function before each batch of messages and, if ok is
+	// true, sends the envelope e first.
 	Preamble(to sharding.Server) func() (e Envelope, ok bool)
 }
 
