@@ -23,11 +23,13 @@ const (
 // Rules decides which changes to the apps in a meta state are allowed.
 type Rules struct {
 	Builder
-	// Check reports what is wrong with serving these kinds under the cluster's other settings.
+	// Check returns an error if the registry's kinds conflict with other settings in the meta state, such as
+	// the contract.
 	Check func(*nodev1.MetaState, *entity.Registry) error
 }
 
-// Change applies a request to s. If it fails, s must be discarded. It can be repeated without harm.
+// Change applies a deploy request to s. After an error, s may be partly changed and must be discarded.
+// Applying the same request again is harmless.
 func (r Rules) Change(s *nodev1.MetaState, req *nodev1.DeployRequest) error {
 	name, version := req.GetApp(), req.GetVersion()
 	app := s.GetApps()[name]
@@ -74,7 +76,8 @@ func (r Rules) Change(s *nodev1.MetaState, req *nodev1.DeployRequest) error {
 	return r.CheckSwitch(s, name)
 }
 
-// checkNames reports a kind whose name belongs to something else.
+// checkNames returns an error if the manifest is for another app than the named one, or if one of its kinds
+// has the name of a compiled kind or of another app's kind.
 func (r Rules) checkNames(s *nodev1.MetaState, name string, v *Version) error {
 	if v.Name != name {
 		return fmt.Errorf("the request names the app %.64q, but the manifest is that of %q", name, v.Name)

@@ -71,7 +71,8 @@ func (b Builder) Build(versions ...*Version) (*entity.Registry, error) {
 				kinds = append(kinds, k)
 			}
 		}
-		// Several apps may carry copies of a message. The one with the best claim is used for JSON and for sinks.
+		// Several apps may define the same message. Use the definition that [manifest.App.Claim] ranks
+		// highest for JSON and for sinks.
 		for name, t := range v.Messages {
 			if d, err := protoregistry.GlobalFiles.FindDescriptorByName(name); err == nil && linked[d.ParentFile().Path()] {
 				continue
@@ -89,7 +90,8 @@ func (b Builder) Build(versions ...*Version) (*entity.Registry, error) {
 	return registry, nil
 }
 
-// BuildCurrent is like Build, for the current version of each app. Their handlers fail.
+// BuildCurrent is like Build, for the current version of each app. The registry is not connected to any
+// workers, so the handlers of the apps' kinds fail if they are called.
 func (b Builder) BuildCurrent(all map[string]*nodev1.App) (*entity.Registry, error) {
 	var versions []*Version
 	for _, name := range slices.Sorted(maps.Keys(all)) {
@@ -136,7 +138,7 @@ type view struct {
 	hashes        map[string][2]string // the current and the next hash of each app, even if they cannot be loaded
 	current, next map[string]*Version
 	problems      map[string]string
-	// lacking is set if the registry lacks kinds that other nodes may serve.
+	// lacking is the error to report if this node cannot load an app, whose kinds other nodes may serve.
 	lacking error
 }
 
@@ -147,8 +149,9 @@ func NewSet(builder Builder, registry *entity.Registry, runner manifest.Runner) 
 	return s
 }
 
-// Sync brings the registry up to a meta state, unless it is at a newer one. It reports whether the kinds have
-// changed. An app that has not changed keeps its definitions, so its entities stay in memory.
+// Sync updates the registry to the apps in a meta state, and reports whether the kinds have changed. It
+// ignores a state that is not newer than the last one. An unchanged app keeps its definitions, so its
+// entities stay in memory.
 func (s *Set) Sync(state *nodev1.MetaState) (changed bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -70,9 +70,9 @@ type sending struct {
 	// this line.
 	waits int
 	next  []*sending
-	// dependents are the later lines that must wait until this line's events have been applied. If this line
-	// has itself waited in vain for an earlier line's events, sending.late is the position of that earlier
-	// line.
+	// dependents are the later lines that must wait until this line's events have been applied. The field
+	// late is set if this line's own wait for an earlier line's events has failed. It holds that line's
+	// position.
 	dependents []*sending
 	late       position
 
@@ -169,8 +169,8 @@ func (s *sender) addDependencies(ctx context.Context, w *sending) {
 	}
 }
 
-// sends reports whether the line's events may still be in flight. If an earlier run executed the line, its
-// events are assumed to have arrived.
+// sends reports whether the line's events may still be in flight. If an earlier run executed the line more
+// than namedFor ago, its events are assumed to have arrived.
 func (w *sending) sends() bool {
 	return w.result.Executed == "yes" && (!w.result.Replayed || time.Since(w.accepted) < namedFor)
 }

@@ -20,7 +20,8 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// The outcomes of an entity. They appear in problems, and as labels of a metric.
+// These are the outcomes that a job can have for one entity. They appear in the job's list of problems, and
+// as labels of a metric.
 const (
 	outcomeExecuted = "executed"
 	outcomeSkipped  = "skipped"
@@ -30,13 +31,14 @@ const (
 )
 
 const (
-	// parallel is the number of a job's calls in progress.
+	// parallel is the maximum number of concurrent calls of one job.
 	parallel = 128
 	// attemptTimeout limits one call to an entity, and so the wait for a deferred reply.
 	attemptTimeout = 5 * time.Second
 	// maxText limits a stored message.
 	maxText = 256
-	// rewriteSteps is the number of steps that one entity's rewrite can make in one step of its job.
+	// rewriteSteps is the maximum number of calls that one step of a job makes to rewrite one entity. A
+	// rewrite that needs more calls continues in the next step.
 	rewriteSteps = 8
 )
 
@@ -152,8 +154,8 @@ func decided(res *writv1.SubmitResponse, calls int) result {
 	return result{outcomeRejected, info.GetReason(), rejection.GetMessage(), calls}
 }
 
-// refused returns the result for an error. Any error that a deploy, a failover or time can fix leaves the entity
-// in progress.
+// refused returns the result of an attempt that failed with err. If a deploy, a failover or waiting can fix
+// the error, the result has no outcome, so the entity is tried again.
 func refused(err error, calls int) result {
 	e, ok := errors.AsType[*entity.Error](err)
 	switch {
@@ -161,11 +163,12 @@ func refused(err error, calls int) result {
 	case e.Details[entity.PendingUntil] != "":
 		return result{outcomeUnknown, "REPLY_PENDING", "the command has begun, and its reply is pending until " + e.Details[entity.PendingUntil] + " at the latest", calls}
 	case e.Details[entityext.Unconvertible] != "":
-		// Only a rewrite and a dry run get this detail. A command keeps waiting, because an earlier attempt
-		// may have reached a binary that could read the entity.
+		// The entity's state cannot be read. Only a rewrite or a dry run fails for that reason. A real
+		// command gets no such detail and is retried, because an earlier attempt may have executed it on a
+		// node whose binary could read the state.
 		return result{outcomeFailed, "UNREADABLE", "the state cannot be decoded or upgraded: see the log of its shard's leader", calls}
-	// No other command has the job's key, so KeyReused means that a deploy has changed the fingerprint of an
-	// attempt that was stored.
+	// Only this job uses its key. KeyReused therefore means that an earlier attempt has a stored outcome, and
+	// that a deploy has since changed the command's fingerprint.
 	case e.Reason == entity.Expired, e.Reason == entity.KeyReused:
 		return result{outcomeUnknown, string(e.Reason), e.Message, calls}
 	case e.Reason == entity.HandlerPanic, e.Reason == entity.TooLarge, e.Reason == entity.Cancelled:

@@ -1,9 +1,10 @@
 // Package jobs runs batch jobs, which send one command to many entities or rewrite them.
 //
-// One internal entity stores all jobs, and the node that leads it runs them. A job advances in steps. Each
-// step records the outcomes of the entities in progress, and stores the next ids with the issued_at of their
-// commands. Only stored ids are sent to, so a new leader repeats exactly the attempts that may have been made,
-// and the entities recognize them by their idempotency keys. Decision 0048 has the reasons.
+// One internal entity stores all jobs, and the node that leads its shard runs them. A job advances in steps.
+// Each step records the outcomes of the entities in progress, and stores the ids of the next entities with
+// the issued_at of their commands. A command is sent only after its entity's id has been stored. A new leader
+// therefore repeats exactly the commands that may have been sent, and the entities deduplicate them by their
+// idempotency keys. Decision 0048 has the reasons.
 package jobs
 
 import (
@@ -18,8 +19,8 @@ import (
 )
 
 const (
-	// KindName is the kind of the entity that stores the jobs. It is also the name of that entity's tenant, so
-	// that removing a customer's tenant does not remove the jobs of others.
+	// KindName is the kind of the entity that stores the jobs. It is also the name of that entity's tenant.
+	// The entity has a tenant of its own, so that removing a customer's tenant cannot delete it.
 	KindName = "writ.jobs"
 
 	maxUnfinished = 16
@@ -157,8 +158,9 @@ func advance(c *entity.Context, all *nodev1.JobList, step *nodev1.JobStep) (*nod
 	return s, nil
 }
 
-// bounded limits a list of problems. Unknown outcomes come first, because only the list can tell an operator
-// which entities to inspect. Beyond maxProblems it keeps only those, without their messages, up to maxTargets.
+// bounded sorts a job's problems and truncates the list to maxProblems. Unknown outcomes come first, because
+// this list is how an operator finds the entities to inspect. For the same reason, unknown outcomes may
+// extend the list to maxTargets; the extra ones lose their messages.
 func bounded(problems []*nodev1.JobProblem) []*nodev1.JobProblem {
 	rank := func(p *nodev1.JobProblem) int {
 		return slices.Index([]string{outcomeUnknown, outcomeFailed, outcomeRejected}, p.GetOutcome())
@@ -171,7 +173,8 @@ func bounded(problems []*nodev1.JobProblem) []*nodev1.JobProblem {
 	return problems[:kept]
 }
 
-// giveUp ends a job early. An earlier attempt may have reached any entity that is still in progress.
+// giveUp ends a job early. It counts the entities that are still in progress as unknown, because an earlier
+// attempt may have reached them.
 func giveUp(s *nodev1.StoredJob, state nodev1.Job_State, why string) {
 	job := s.GetJob()
 	for _, t := range s.GetTargets() {

@@ -20,15 +20,16 @@ import (
 const (
 	// poll is how often a node looks for new jobs, and how long a job waits while it cannot advance.
 	poll = time.Second
-	// callTimeout limits a call for a list, or to the entity that stores the jobs.
+	// callTimeout limits a call that lists entities, and a call to the entity that stores the jobs.
 	callTimeout = 15 * time.Second
 	// maxListed is the number of ids that a job lists at once. A list asks every shard, so it is too expensive
 	// to do for each step.
 	maxListed = 10_000
 
-	// A job without a rate measures the cluster's load for the duration of a probe after each step. From
-	// busyRate changes per second on, it handles one entity for every busyShare changes, but at least minRate
-	// entities per second.
+	// These constants throttle a job that has no rate limit. After each step, the job counts the changes in
+	// the cluster for the duration probe. At busyRate changes per second or more, the cluster counts as busy.
+	// The job then slows to one entity for every busyShare changes, but not below minRate entities per
+	// second.
 	probe     = 100 * time.Millisecond
 	busyRate  = 500
 	busyShare = 10
@@ -40,8 +41,8 @@ type runner struct {
 	*Service
 	key    string
 	cancel context.CancelFunc
-	// ahead holds ids that are listed and not taken yet. They follow the id aheadOf. If more is not set, the
-	// list ends with them.
+	// ahead caches ids that have been listed, but not yet added to a step. They follow the id in aheadOf. The
+	// field more is set if further ids may follow the cached ones.
 	ahead   []string
 	aheadOf string
 	more    bool
@@ -191,8 +192,8 @@ func (r *runner) step(ctx context.Context, s *nodev1.StoredJob, epoch uint64) *n
 	return step
 }
 
-// yield waits until the rest of the cluster's work has had its share, after a step that made the given number
-// of calls.
+// yield pauses a job while the cluster is busy, so that it does not crowd out other work. The pause grows
+// with the number of calls that the last step has made.
 func (r *runner) yield(ctx context.Context, calls int) {
 	for owed := float64(calls); owed > 0; {
 		before := r.cfg.Catalog.Changes()
@@ -229,5 +230,5 @@ func (r *runner) nextPage(ctx context.Context, s *nodev1.StoredJob, size int) (_
 	return page, nil
 }
 
-// pageBytes limits the ids that one step adds to the stored job.
+// pageBytes limits the total size of the ids that one step adds to the stored job.
 const pageBytes = 64 << 10

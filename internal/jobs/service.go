@@ -26,7 +26,7 @@ var validName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$`)
 // Catalog lists entities.
 type Catalog interface {
 	Count(ctx context.Context, tenant string, req *writv1.CountRequest) (*writv1.CountResponse, error)
-	// IDs returns up to limit ids that follow the id after, and whether more may follow.
+	// IDs returns up to limit ids that sort after the given one, and reports whether more may follow.
 	IDs(ctx context.Context, tenant string, sel *writv1.Selection, after string, limit int) (ids []string, more bool, err error)
 	// Changes returns a count that grows with each change in the cluster.
 	Changes() uint64
@@ -173,7 +173,8 @@ func (s *Service) List(ctx context.Context) (*nodev1.ListJobsResponse, error) {
 
 func holder() *writv1.EntityRef { return &writv1.EntityRef{Kind: Ref().Kind, Id: Ref().ID} }
 
-// read asks the entity that stores the jobs. It leaves the answer empty while the cluster's format has no jobs.
+// read sends a query to the entity that stores the jobs. It leaves the answer empty if the cluster's active
+// format is too old to support jobs.
 func (s *Service) read(ctx context.Context, query, answer proto.Message) error {
 	packed, err := anypb.New(query)
 	if err != nil || s.cfg.Meta() != nil && s.cfg.Format() < format.Jobs {

@@ -21,12 +21,13 @@ const (
 
 var errNoFold = errors.New("this binary's revision does not fold that journal: when you remove a fold, raise the revision")
 
-// fold applies the journal entries at the start of feed to the data of one revision, which slot describes,
-// and removes those entries from the feed. It stops before an entry that fails or that does not fit into the
-// commit. The error is a [*StuckError] if the feed's first entry cannot be folded.
+// fold applies the journal entries in feed, in order, to the revision that slot describes, and removes the
+// applied entries from the feed. It stops before an entry that fails or that does not fit into the commit. It
+// returns a [*StuckError] if the first entry fails, or if this binary cannot decode the feed.
 //
-// If the parameter parks is true, fold instead passes on the error or panic of any entry, so that the lane
-// that delivered the feed is parked. The caller must then discard all changes in t.
+// If the parameter parks is true, a failing fold function is handled differently: its error or panic is
+// passed on, whichever entry caused it, so that the feed's lane is parked. The caller must then discard all
+// changes in t.
 func (t *Turn) fold(shown proto.Message, slot *journalv1.Slot, feed *journalv1.Feed, parks bool) error {
 	a := attempt{Turn: t, feed: feed, shown: shown, state: shown, parks: parks}
 	if err := a.decode(); err != nil {

@@ -12,9 +12,9 @@ import (
 	journalv1 "writ/proto/writ/journal/v1"
 )
 
-// The hidden indexes of this package sort entities into numbered classes, such as "has work left". Every
-// index value has a field for the index's revision, and this package stores the class there instead. The
-// store already counts entities by that field, so the size of each class is known without a scan.
+// The hidden indexes of this package sort entities into numbered classes, such as "has work left". The class
+// is stored in the field of an index value that normally holds the index's revision. The store already counts
+// entities by that field, so the size of each class is known without a scan.
 
 // Behind is the class of the entities that still have journal entries to send to, or to fold into, one
 // revision of a read model. It is used in the index that [Target.Index] names.

@@ -53,7 +53,8 @@ func New(registry *entity.Registry) *Keeper {
 	return &Keeper{registry: registry, woken: make(chan struct{}, 1), serving: map[Model]uint32{}}
 }
 
-// planned holds the plans for the registry's content between two deploys.
+// planned caches the plans for one snapshot of the registry. A deploy replaces the snapshot, and the plans
+// are then computed again.
 type planned struct {
 	kinds *entityext.Snapshot[*entity.Definition]
 	plans map[string]*Plan
@@ -136,9 +137,9 @@ func (k *Keeper) SetServingCheck(check func(Model) error) {
 	k.check = check
 }
 
-// CheckShown returns an error if an entity of a read model has no valid state to read yet. That is the case
-// while no revision serves, and until the entity has switched to the serving revision. The callback must read
-// the entity's current header each time it is called.
+// CheckShown returns an error if an entity of a read model cannot be read yet, because no revision serves or
+// because the entity has not switched to its first revision. The callback must read the entity's current
+// header each time it is called.
 func (k *Keeper) CheckShown(m Model, header func() (*journalv1.Header, error)) error {
 	k.mu.RLock()
 	serves, check := k.serving[m] > 0, k.check

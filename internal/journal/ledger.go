@@ -134,9 +134,11 @@ func AddMismatches(l *journalv1.Ledger, kind string, revision uint32, events uin
 	_ = addLosses(nil, l, &journalv1.Lost{Journals: map[string]*journalv1.Losses{recoveryKey: losses}}) // it never fails
 }
 
-// Mismatches returns the largest number of events that [AddMismatches] has recorded for a revision or a higher
-// one, and the highest such revision. Higher revisions count too, because a journal that has seen one of them
-// serve sends nothing to lower ones, even if the recovered ledger has lost that switch.
+// Mismatches looks at the counts that [AddMismatches] has recorded for the given revision and all higher
+// ones. It returns the largest count, and the highest revision that has a count.
+//
+// Higher revisions matter because a forced recovery can lose the ledger's switch to one of them. An entity
+// that saw the switch has stopped sending entries to lower revisions, so those are incomplete too.
 func Mismatches(l *journalv1.Ledger, kind string, revision uint32) (events uint64, highest uint32) {
 	for key, count := range l.GetJournals()[recoveryKey].GetAdjustments() {
 		if of, n := parseRevisionKey(key); of == kind && n >= revision && count > 0 {

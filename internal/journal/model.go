@@ -22,13 +22,17 @@ func findSlot(h *journalv1.Header, revision uint32) *journalv1.Slot {
 
 func waits(s *journalv1.Slot) bool { return s.GetFolded() < s.GetStored() }
 
-// Take is the handler with which an entity of a read model receives a feed, which is an event that carries
-// journal entries. It folds as many of the entries as it can, and queues the others for later.
+// Take handles a feed (an event that carries journal entries) in an entity of a read model. It folds as many
+// of the entries as it can, and queues the rest in the entity's tables.
 //
-// If this binary cannot fold a feed, Take queues the feed instead of refusing it. A refusal would block the
-// lane, which also carries the feeds of other revisions, and those must keep flowing during a deploy and
-// after a rollback. There is one exception: Take fails if a fold of the serving revision fails and no rebuild
-// is under way. That parks only the feed's own lane, so the entries of other entities keep flowing.
+// What Take does when a fold function fails depends on the feed's revision. If that revision serves reads and
+// is the newest in this binary, no rebuild is under way, and Take returns the error. That parks the lane from
+// the feed's emitter, while the entries of other emitters continue to be folded.
+//
+// For any other revision, Take queues the entries and succeeds. The feeds of all revisions share the lane, so
+// parking it during a deploy or after a rollback would also stop the revisions that work. Take also queues a
+// feed that this binary cannot decode or has no fold function for, and one whose revision already has a
+// queue.
 func (t *Turn) Take(state proto.Message, feed *journalv1.Feed) error {
 	if err := t.load(); err != nil {
 		return err

@@ -50,8 +50,8 @@ func (t *Turn) record() error {
 		before := j.GetLast() - uint64(n)
 		for _, to := range t.targets(j) {
 			// Send up to twice as many entries as were appended, so that a busy entity also works off its
-			// backlog. Skip a revision that has received nothing yet if the journal has older entries.
-			// Sending those would start a rebuild, and only background maintenance may do that, because it
+			// backlog. Skip a revision that has received nothing yet if the journal has older entries,
+			// because sending them would start a rebuild. Only background maintenance may start one, since it
 			// first waits until all leaders run a binary with that revision.
 			limit := 2 * n
 			if deleted {
@@ -64,9 +64,10 @@ func (t *Turn) record() error {
 			if err := t.send(j, to, at, limit); err != nil && !isStuck(err) {
 				return err
 			}
-			// Call awaitDelivery only if this commit has reported removed entries as lost, or has sent the
-			// last of the backlog. If every commit called it, a busy entity would always be waiting for its
-			// newest event, and would never count as caught up.
+			// The revision must not serve reads until it has received the backlog, and the ledger has
+			// received any report of lost entries. So call awaitDelivery if this commit has sent the last of
+			// the backlog, or such a report. Do not call it for every commit: a busy entity would always be
+			// waiting for its newest event, and would never count as caught up.
 			if gap || replays && at.GetSent() == j.GetLast() {
 				t.awaitDelivery(at)
 			}
@@ -122,9 +123,8 @@ func (t *Turn) append() (map[string]int, error) {
 	return appended, nil
 }
 
-// targets returns the revisions of read models to which the entries of the journal j must be sent. Those are
-// the revisions in this binary that fold the journal, except any that are older than the revision that
-// already serves reads.
+// targets returns the revisions of read models to which the entries of the journal j must be sent. It
+// includes each revision in this binary that folds j, unless a newer revision already serves reads.
 func (t *Turn) targets(j *journalv1.Journal) (targets []Target) {
 	for _, to := range t.Plan.Targets {
 		if to.Fold(t.Plan.Def.Name(), j.GetName()) != nil && to.Revision >= t.serving(to.Kind) {
@@ -159,9 +159,9 @@ func (t *Turn) position(j *journalv1.Journal, to Target) *journalv1.Position {
 	return at
 }
 
-// awaitDelivery records in the given send position that all events emitted so far must be applied before the
-// entity counts as caught up. This keeps the position's revision from serving reads before those events have
-// arrived.
+// awaitDelivery keeps the entity from counting as caught up with a revision until all events that it has
+// emitted so far have been applied. That revision cannot begin to serve reads in the meantime. The parameter
+// at is the journal's send position for the revision.
 func (t *Turn) awaitDelivery(at *journalv1.Position) {
 	at.Unconfirmed = t.Sequence + uint64(len(t.Context.Emitted()))
 }
@@ -274,9 +274,10 @@ func (t *Turn) setOldest(j *journalv1.Journal, e *journalv1.Entry, ages bool) {
 	j.Oldest, j.OldestLogTime = e.GetTime(), since
 }
 
-// maintainSource does the background work of an entity that keeps journals. If work names a revision, it
-// sends that revision the next batch of entries, once the previous batch has arrived. Otherwise it trims the
-// journals.
+// maintainSource does the background work of an entity that keeps journals. The Maintenance request selects
+// one of two tasks. If it specifies a read model and a revision, maintainSource sends the next batch of
+// entries to that revision, provided that the previous batch has arrived. If it specifies no read model,
+// maintainSource trims the journals.
 func (t *Turn) maintainSource(work *journalv1.Maintenance) error {
 	var stuck error
 	for _, j := range t.header.GetJournals() {

@@ -44,9 +44,9 @@ type Turn struct {
 	// Delivered reports whether the events that the entity has sent to the given kinds have all been applied,
 	// up to the given sequence number.
 	Delivered func(through uint64, kinds ...string) (bool, error)
-	// Congested is true if new journal entries must not be sent now, but later by background maintenance.
-	// Without this limit, a read model that accepts no events would fill the entity's outbox, and the
-	// entity's commands would be refused.
+	// Congested is true if the entity's outbox is filling up. New journal entries are then not sent at once,
+	// but later by background maintenance. Otherwise a read model that accepts no events would fill the
+	// outbox, and the entity's commands would be refused.
 	Congested bool
 
 	header  *journalv1.Header

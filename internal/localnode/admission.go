@@ -97,9 +97,9 @@ func (p *Parts) Restore() *nodev1.Restore {
 	return lineage.Latest(p.Meta.State())
 }
 
-// UnderReplicated returns a reason to refuse commands if a restored shard has not been replicated to the
-// initial nodes yet. A command would then be stored on fewer disks than the operator expects. In all other
-// cases it returns "".
+// UnderReplicated returns a reason to refuse commands, or "". It returns one while a restored cluster is
+// still paused and the shard has not been copied to the cluster's initial nodes. A command would otherwise be
+// stored on fewer disks than the operator expects.
 func (p *Parts) UnderReplicated(shard uint32, voters int) string {
 	if want := min(p.node.InitialNodes, int(p.Meta.State().GetReplication())); voters < want && p.Restore().GetPaused() {
 		return fmt.Sprintf("restored shard %d has %d of %d replicas so far: start the other initial nodes on empty data directories", shard, voters, want)

@@ -31,8 +31,8 @@ func (n *Node) Searchable(shard uint32) (none query.Replica) {
 		return query.Replica{Store: r.Store(), Leadership: leadership}
 	}
 	st := r.Status()
-	// Do not use a replica that is still catching up. It has had recent contact with its leader, so its
-	// incomplete lists would look up to date.
+	// Do not use a replica that is still catching up. Its lists are incomplete, but would look up to date,
+	// because a replica's age is measured from its last contact with the leader.
 	if ready, _ := r.Ready(); st.State != replica.Serving || st.AppliedIndex == 0 || !ready && st.Leader != "" {
 		return none
 	}
@@ -67,8 +67,9 @@ func (h Executor) Execute(ctx context.Context, req *nodev1.ForwardRequest) (*nod
 	}
 	admitted := h.node.Schemas.Admitted()
 	res, err := p.Runtime.Forward(ctx, req)
-	// The runtime checks a call against this binary's kinds before it checks who leads the shard. Until the
-	// node is admitted, those may not be the cluster's kinds, so its verdict must not be final.
+	// Make an INVALID error retryable until the schema guard has admitted this node. The runtime validates a
+	// call against this binary's kinds even if another node leads the shard, and this binary's kinds may
+	// differ from the cluster's.
 	if !admitted && err != nil && entity.ReasonOf(err) == entity.Invalid {
 		err = entity.Errorf(entity.NotExecuted, "%s", cmp.Or(h.node.Schemas.Reason(), "node "+h.node.ID+" does not serve yet: retry"))
 	}

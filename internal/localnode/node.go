@@ -91,7 +91,7 @@ func (n *Node) Replicas() []*replica.Replica {
 	return nil
 }
 
-// Leads reports whether this node leads the shard of an entity, and is admitted to serve it.
+// Leads reports whether this node leads the shard of an entity, and the schema guard allows it to serve.
 func (n *Node) Leads(ref entity.Ref) bool {
 	p, shards := n.Parts(), n.Table.Map()
 	if p == nil || shards.Len() == 0 || !n.Schemas.Admitted() {

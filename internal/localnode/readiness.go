@@ -132,17 +132,18 @@ func (n *Node) unready() Readiness {
 	return r
 }
 
-// awaitsVote reports whether a node is a learner in a meta group that needs its vote to survive the loss of a
-// voter. Such a node is not ready, because an operator who replaces disks would go on to the next one. Other
-// learners are ready: in a large cluster, most nodes never get a vote.
+// awaitsVote reports whether a node is a learner in a meta group that has fewer than three voters, and so
+// cannot lose one. Such a node is not ready. Otherwise an operator who replaces disks one by one would go on
+// to the next node, and the group could lose its majority. In a group with enough voters, a learner is ready,
+// because most nodes of a large cluster never become voters.
 func awaitsVote(node string, voters, learners []string) bool {
 	const tolerateOneFailure = 3
 	return len(voters) < tolerateOneFailure && slices.Contains(learners, node)
 }
 
 // needed returns the nodes whose addresses this node must learn from gossip to be ready: all leaders, and the
-// voters of the meta group. The local replicas can be healthy even without those addresses, because it is the
-// leaders that open the Raft connections.
+// voters of the meta group. Healthy local replicas do not prove that the node has these addresses, because it
+// is the leaders that open the Raft connections.
 func (n *Node) needed(p *Parts) (leaders, voters []string) {
 	if p == nil {
 		return nil, nil

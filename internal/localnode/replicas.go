@@ -51,8 +51,9 @@ func (r *Replicas) LeadAll() {
 	}
 }
 
-// leadLocked passes a new leadership to an open shard actor. The caller holds mu. Until the node is admitted,
-// the leadership is withheld, so that no handler, timer, delivery or purge runs even if the node wins an election.
+// leadLocked passes a new leadership to an open shard actor. The caller holds mu. It does nothing until the
+// schema guard has admitted the node, so that no handler, timer, delivery or purge runs even if the node wins
+// an election.
 func (r *Replicas) leadLocked(shard uint32, leadership *replica.Leadership) {
 	if leadership == nil || !r.parts.node.Schemas.Admitted() || r.leaderships[shard] == leadership {
 		return

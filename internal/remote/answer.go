@@ -15,8 +15,8 @@ import (
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
-// sinkAnswer is a sink's answer whose JSON body the node has converted, so that workers need no JSON mapping
-// for protobuf.
+// sinkAnswer is a sink's answer, with its JSON body converted to a protobuf message. The node converts it, so
+// that workers need no JSON mapping for protobuf.
 type sinkAnswer struct {
 	raw       *sinkv1.Answer
 	replyType string
@@ -33,7 +33,8 @@ func (k *Kind) sink(name string, request protoreflect.FullName) *Sink {
 	return nil
 }
 
-// answerStep completes the step for a sink's answer. It refuses the same answers as entity.Sink.OnAnswer.
+// answerStep fills in s so that it carries a sink's answer to a worker. Like entity.Sink.OnAnswer, it rejects
+// an answer that the kind does not handle or whose body cannot be decoded.
 func (h *call) answerStep(s step, raw *sinkv1.Answer) (step, error) {
 	request := raw.GetEvent().MessageName()
 	sink := h.kind.sink(s.source.Kind, request)

@@ -31,8 +31,8 @@ func (t bytesType) Descriptor() protoreflect.MessageDescriptor { return t.desc }
 type encoded struct {
 	desc protoreflect.MessageDescriptor
 	data []byte // immutable, and shared with clones
-	// stamp identifies a state and its clones. A chain uses it to recognize the state that a result was
-	// computed from. It is 0 for the initial state.
+	// stamp is a number that a state shares with its clones, and that changes when the state does. A [chain]
+	// uses it to recognize the state that a result was computed from. It is 0 for the initial state.
 	stamp uint64
 	// changed replaces data once the message has been modified through reflection.
 	changed *dynamicpb.Message
@@ -85,7 +85,7 @@ func (m *encoded) decode(data []byte) *dynamicpb.Message {
 	return decoded
 }
 
-// only decodes one field, so that an index does not pay for the rest of the state.
+// only decodes just the field f, so that computing an index value does not decode the whole state.
 func (m *encoded) only(f protoreflect.FieldDescriptor) *dynamicpb.Message {
 	if f.ContainingOneof() != nil { // another field may replace it
 		return m.decode(m.data)
@@ -146,8 +146,8 @@ var encodedMethods = protoiface.Methods{ //nolint:gochecknoglobals // a constant
 // maxDepth limits the nesting of messages.
 const maxDepth = 1000
 
-// validate returns an error unless data can be decoded as a message of the given type. It is stricter than a
-// decoder in one respect: a known field must have its own wire type.
+// validate returns an error unless data can be decoded as a message of the given type. Unlike a protobuf
+// decoder, it also refuses a known field that is encoded with the wrong wire type.
 func validate(of protoreflect.MessageDescriptor, data []byte, depth int) error {
 	if depth == 0 {
 		return errors.New("its messages are nested too deeply")

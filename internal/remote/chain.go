@@ -11,19 +11,23 @@ import (
 )
 
 const (
-	// chainBytes limits a task's messages, plus one state for each of them.
+	// chainBytes limits the size of a task with several messages. Each added message counts with its own size
+	// plus that of the entity's state, because its result may contain a new state.
 	chainBytes = 256 << 10
 	// maxKeptFrame is the size of the largest frame of results that chains keep in memory.
 	maxKeptFrame = 1 << 20
-	// chainTime is how long a prepared result stays usable. It commits with the time that the worker saw.
+	// chainTime is how long a prepared result stays usable. The limit is short because the result is
+	// committed with the time that the worker was given, not with the current time.
 	chainTime = time.Second
 )
 
-// chain holds the results that a worker has prepared for the messages that wait for an entity. Without chains,
-// an entity would handle one message per round trip.
+// chain holds results that a worker has computed in advance. When the node sends a message to a worker, it
+// adds the messages that are queued behind it for the same entity, and keeps their results in a chain.
+// Without chains, an entity would handle only one message per round trip.
 //
-// Each message still takes the usual path through deduplication and limits. Its result is used only if the
-// entity has the very state that the result was computed from, so a wrong guess only wastes the worker's time.
+// Each queued message still passes through deduplication and the limits when its turn comes. Its prepared
+// result is used only if the entity still has the state that the result was computed from. An outdated result
+// therefore only wastes the worker's time.
 type chain struct {
 	kind     *Kind
 	now      time.Time
@@ -32,13 +36,14 @@ type chain struct {
 	results  []workerproto.Result
 	// base is the stamp of the state from which the first result was computed.
 	base uint64
-	// limit is the number of messages to add to the entity's next task. It is lower after a worker has stopped
-	// early.
+	// limit is the number of queued messages to add to the entity's next task. It is reduced if the worker
+	// did not run all steps of the last task, or if its results were too large to keep.
 	limit int
 }
 
-// newChain keeps the results after a task's first. before and after are the stamps of the state before the
-// first step, and after it if it succeeded.
+// newChain returns a chain with all results of t except the first, which the caller uses at once. The
+// parameter before is the stamp of the state before the first step. The parameter after is the stamp of the
+// state that this step produces if it succeeds.
 func newChain(t *task, upcoming []entityext.Upcoming, before, after uint64) *chain {
 	c := &chain{kind: t.kind, now: t.now, frame: t.frame, messages: upcoming, results: t.results, base: before, limit: workerproto.MaxSteps - 1}
 	if len(t.results) < t.offered {
@@ -51,7 +56,8 @@ func newChain(t *task, upcoming []entityext.Upcoming, before, after uint64) *cha
 	return c
 }
 
-// advance drops the first result. stamp is the stamp of the state that it produces if it has succeeded.
+// advance drops the first result. If that result is a success, the given stamp identifies the state that it
+// produces, and becomes the chain's base.
 func (c *chain) advance(stamp uint64) {
 	if c.results[0].Succeeded() {
 		c.base = stamp
@@ -63,8 +69,9 @@ func (c *chain) advance(stamp uint64) {
 	}
 }
 
-// takePrepared returns the prepared result of the handler's message, and the stamp for its state. If there is
-// none, it returns the number of messages to add to the task.
+// takePrepared takes the result for the handler's message from the entity's chain, and returns it with a new
+// stamp for the state that it produces. If the chain has no usable result, takePrepared returns nil, and
+// limit is the number of queued messages that the caller may add to a new task.
 func (h *call) takePrepared(ahead entityext.Lookahead) (result *workerproto.Result, stamp uint64, limit int) {
 	if ahead == nil {
 		return nil, 0, 0
@@ -84,7 +91,8 @@ func (h *call) takePrepared(ahead entityext.Lookahead) (result *workerproto.Resu
 	return result, stamp, 0
 }
 
-// is reports whether the handler's message is u, or so like it that a worker cannot tell them apart.
+// is reports whether u is the message being handled, or has the same content, role and sender, so that a
+// worker would compute the same result for both.
 func (h *call) is(u entityext.Upcoming) bool {
 	s := upcomingStep(h.c.Tenant(), u)
 	return s.role == h.role && s.caller == h.c.Caller() && s.source == h.c.Source() && h.c.Due().IsZero() &&

@@ -22,15 +22,16 @@ const (
 	maxFrames = 2
 	// frameBytes is the size at which a frame takes no further task.
 	frameBytes = 1 << 20
-	// maxQueued is how long a task may wait for a frame. Together with workerproto.AnswerTimeout, it stays
-	// below the ten seconds after which senders give up and a handler counts as hung.
+	// maxQueued is how long a task may wait to be sent to its worker. The sum of maxQueued and
+	// workerproto.AnswerTimeout stays below ten seconds, after which senders give up and a handler counts as
+	// hung.
 	maxQueued = 3 * time.Second
-	// A frame has at most conn.window steps. The window doubles after a full frame that took less than
-	// quickFrame and is halved after one that took twice as long, so that slow handlers do not add up to a
-	// timeout.
+	// conn.window limits the number of steps in a frame, so that many slow handlers in one frame do not add
+	// up to a timeout. It starts at firstWindow. It doubles, up to maxWindow, when a full frame is answered
+	// within quickFrame, and is halved when a frame takes more than twice quickFrame.
 	firstWindow, maxWindow = 8, 512
 	quickFrame             = 250 * time.Millisecond
-	// controlBytes limits a frame from a worker that has no task to answer.
+	// controlBytes limits the size of a worker's frames while it has no task to answer.
 	controlBytes = 4 << 10
 )
 
@@ -67,8 +68,9 @@ type sentFrame struct {
 // received is a frame of results.
 type received struct {
 	*workerproto.Frame
-	// used counts the bytes of the spans that have been read. Without it, a small frame could make the node
-	// copy the same bytes any number of times.
+	// used counts the payload bytes that have been read from the frame, and must not exceed the size of its
+	// data. Otherwise a small frame with overlapping spans could make the node copy the same bytes any number
+	// of times.
 	used atomic.Int64
 }
 
@@ -125,7 +127,8 @@ func (c *conn) signal() {
 	}
 }
 
-// close stops giving tasks to the worker and makes the writer return. It returns the first reason given.
+// close stops giving tasks to the worker, and makes [conn.write] return. It returns the error that was passed
+// to its first call.
 func (c *conn) close(why error) error {
 	c.pool.mu.Lock()
 	defer c.pool.mu.Unlock()
@@ -143,8 +146,8 @@ func (c *conn) sayBye(why error) {
 	_ = c.socket.Close()
 }
 
-// failTasks returns the unanswered tasks to their callers. It runs after the writer has returned, which reads
-// the tasks without a lock.
+// failTasks fails all unanswered tasks, so that their callers can retry them. Call it only after [conn.write]
+// has returned, because that method reads the tasks without a lock.
 func (c *conn) failTasks() {
 	c.pool.mu.Lock()
 	defer c.pool.mu.Unlock()
@@ -248,8 +251,8 @@ func (c *conn) nextFrame() (*workerproto.Frame, error) {
 	return f, nil
 }
 
-// setReadDeadline sets the time by which the worker must answer the oldest frame, or else a ping. The caller
-// holds the pool's mutex.
+// setReadDeadline sets the time by which the worker must answer the oldest frame of tasks. If no such frame
+// is outstanding, the deadline is for the answer to the next ping. The caller holds the pool's mutex.
 func (c *conn) setReadDeadline() {
 	from := time.Now().Add(workerproto.PingInterval)
 	if len(c.sent) > 0 {

@@ -18,7 +18,7 @@ import (
 // Role says which of a kind's handlers a message is for.
 type Role = workerproto.Role
 
-// These are the roles of handlers. The message of Answer is a *sinkv1.Answer.
+// These are the roles of handlers. A handler with the role Answer gets a *sinkv1.Answer as its message.
 const (
 	Command  = workerproto.Command
 	Event    = workerproto.Event
@@ -64,18 +64,20 @@ type internals interface {
 }
 
 const (
-	// WaitsForWorker is the detail "waits_for" of a NOT_YET error that is due to the workers.
+	// WaitsForWorker is the value of the error detail "waits_for" if no worker could run a message.
 	WaitsForWorker = "WORKER"
 	retryPause     = 250 * time.Millisecond
-	// resendTime is how long after a message's first attempt the node still tries another worker itself.
+	// resendTime is how long the node keeps resending a message to other workers when connections fail,
+	// counted from the first attempt. After that, it returns a retryable error.
 	resendTime = time.Second
-	// readTime limits the round trips in which a handler reads tables.
+	// readTime limits the total time of the round trips in which a worker fetches table entries for one
+	// message. See maxSlowReads.
 	readTime = 2 * time.Second
 	// maxErrorText limits the text of a handler's failure, in bytes.
 	maxErrorText = 16 << 10
 )
 
-// Handler returns the function of a kind's entity.Handler, which runs the message in a worker.
+// Handler returns a handler function for the kind k that runs each message in a worker.
 func (p *Pool) Handler(k *Kind, role Role) func(c *entity.Context, state, message proto.Message) (proto.Message, error) {
 	p.initFailures(k.App)
 	return func(c *entity.Context, state, message proto.Message) (proto.Message, error) {
@@ -129,7 +131,8 @@ func (h *call) run() (proto.Message, error) {
 	return reply, nil
 }
 
-// abort fails the handler. A handler that merely returned an error such as NOT_EXECUTED would count as broken.
+// abort fails the handler through its context, so that the runtime passes err on with its reason. If the
+// handler only returned an error such as NOT_EXECUTED, the runtime would treat that as a bug in the handler.
 func (h *call) abort(err error) error {
 	h.c.Abort(err)
 	return err
@@ -166,7 +169,8 @@ func (h *call) newTask(first step, ahead entityext.Lookahead, chainLimit int) (*
 	return t, h.extend(t, ahead, chainLimit), t.checkRead()
 }
 
-// exchange sends a task to workers until its first step has a result other than "need".
+// exchange sends a task to a worker, and waits for the results. If the first step needs table entries or
+// pending replies that the task lacks, exchange adds them and sends the task again.
 func (h *call) exchange(t *task) error {
 	p, began := h.pool, time.Now()
 	for {
@@ -205,11 +209,14 @@ func (h *call) exchange(t *task) error {
 	}
 }
 
-// maxSlowReads is the number of misses up to which a slow message is blamed on the workers' load, and retried.
+// maxSlowReads is the number of table pages that a handler may request regardless of readTime. If it requests
+// more and exceeds readTime, its message fails with TOO_LARGE. With fewer, the delay is blamed on busy
+// workers, and a timeout is retryable.
 const maxSlowReads = 64
 
-// unavailable returns the error for a message that no worker has decided. It is NOT_YET, because a router
-// would repeat NOT_EXECUTED on other nodes. A timer gets NOT_EXECUTED, because NOT_YET would cost it a commit.
+// unavailable returns the retryable error for a message that no worker has answered. The reason is normally
+// NOT_YET, because NOT_EXECUTED would make the router try other nodes. A timer's message gets NOT_EXECUTED
+// instead, because postponing a timer with NOT_YET takes a commit.
 func (h *call) unavailable(why error) error {
 	if errors.Is(why, errNoWorker) {
 		h.pool.count(h.kind.App, NoWorker)

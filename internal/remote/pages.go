@@ -13,8 +13,9 @@ import (
 const (
 	// eagerBytes is the size up to which a declared table is sent whole, before the handler asks for it.
 	eagerBytes = 4 << 10
-	// firstPageBytes is the size of the page that answers a handler's first miss. Each further page is twice as
-	// large, so that a scan needs few round trips, until the task's pages reach readAheadBytes.
+	// firstPageBytes is the size of the first page that is sent when a handler reads a key that its task
+	// lacks. The size doubles with each further page, so that a scan needs few round trips. Once the task's
+	// pages exceed readAheadBytes, only a handler that is scanning gets entries beyond the requested key.
 	firstPageBytes = 8 << 10
 	readAheadBytes = 2 << 20
 	// maxReadBytes and maxReadEntries limit what one message can read of tables and pending replies.
@@ -24,15 +25,16 @@ const (
 	maxTableKey = 1024
 )
 
-// page holds all entries of a table with from ≤ key < to. An empty to means the table's end.
+// page holds all entries of a table with from ≤ key < to. If the field "to" is empty, the page extends to the
+// end of the table.
 type page struct {
 	table, from, to string
 	entries         []*entity.Entry
 	size            int
 }
 
-// readPage reads the entries from a key on, until they exceed the given size. The page covers at least that
-// key. tables may be nil.
+// readPage reads a page of about the given size that starts at the key "from". The page covers that key even
+// if its entry exceeds the size. The parameter tables may be nil.
 func readPage(tables entity.Entries, table, from string, size int) (page, error) {
 	p, prefix := page{table: table, from: from, size: len(from) + stepOverhead}, table+"\x00"
 	for at := prefix + from; tables != nil; {
@@ -71,7 +73,8 @@ func (t *task) addSmallTables(tables entity.Entries) {
 	}
 }
 
-// addPending adds the reply that led to the message, or all pending replies, to the task. stored may be nil.
+// addPending adds pending replies to the task: all of the entity's if all is true, and otherwise only the one
+// whose command caused the current message. The parameter stored may be nil.
 func (t *task) addPending(stored entity.StoredReplies, all bool) error {
 	if stored == nil {
 		t.pending, t.allPending = []entity.StoredReply{}, []entity.StoredReply{}
@@ -138,7 +141,8 @@ func (t *task) checkRead() error {
 	return nil
 }
 
-// checkTable keeps a worker from naming the entries that Writ itself stores among an entity's tables.
+// checkTable validates a table name from a worker. This keeps the worker from reaching the internal entries
+// that Writ stores in an entity's tables.
 func checkTable(name string) error {
 	const allowed = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_."
 	if name == "" || len(name) > 64 || strings.Trim(name, allowed) != "" {

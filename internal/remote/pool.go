@@ -51,7 +51,8 @@ type Pool struct {
 	failures map[Failure]uint64
 }
 
-// Failure is a reason why a worker did not decide a message of an app.
+// Failure identifies a counter of failures: an app, and the reason why its workers gave no usable result for
+// a message.
 type Failure struct{ App, Reason string }
 
 // These are the values of Failure.Reason.
@@ -70,7 +71,8 @@ type Worker struct {
 	Since                        time.Time
 	// Leaving is set once the worker has asked to stop.
 	Leaving bool
-	// Waiting is the number of its unanswered tasks, and Steps the number of messages that it has handled.
+	// Waiting is the number of tasks that the worker has not answered yet. Steps is the number of messages
+	// that it has handled.
 	Waiting int
 	Steps   uint64
 }

@@ -10,16 +10,17 @@ import (
 )
 
 const (
-	// maxKills is the number of workers that may be lost while running a message before it is refused.
+	// maxKills is the number of workers that may die or hang while running one message. After that many, the
+	// node refuses the message.
 	maxKills = 3
-	// suspectTime is how long a suspect is remembered. A fix that changes only code keeps the manifest's hash,
-	// so a refused message has to get another chance.
+	// suspectTime is how long a suspect is remembered. Suspects must expire, because they are identified by
+	// the manifest's hash, and that stays the same if a fix changes only the worker's code.
 	suspectTime = 10 * time.Minute
 	maxSuspects = 16_384
 )
 
-// suspects remembers the messages that a worker had when it was lost. Each of them is next sent alone, so that
-// the one that kills workers can be told from the others.
+// suspects remembers the messages that a worker had not answered when its connection was lost. Each such
+// suspect is then sent in a frame of its own, which reveals whether it is the message that kills workers.
 type suspects struct {
 	until atomic.Int64 // when the last suspect expires, in nanoseconds; spares the usual call from hashing
 

@@ -16,11 +16,13 @@ type task struct {
 	state  []byte
 	pages  []page
 	steps  []step
-	// pending and allPending belong to the first step. They are nil if they are not sent.
+	// pending and allPending are the pending replies that are sent with the first step; see addPending. Each
+	// is nil if it is not sent.
 	pending, allPending []entity.StoredReply
 	// extraBytes is the size of the pages and of the pending replies.
 	extraBytes int
-	// suspect is set if a worker was lost while it had the first step.
+	// suspect is set if the first step's message is in [suspects]: a worker was lost before it answered that
+	// message.
 	suspect bool
 
 	// The connection owns the following fields from Pool.run until it sends on done.

@@ -98,7 +98,8 @@ type Page struct {
 	Entries []Entry `json:"entries,omitempty"`
 }
 
-// Entry is an entry of a page, or a change of a table. Only a change has Table, and may lack Value.
+// Entry is a table entry in a [Page], or a change to a table in a [Result]. Table is set only in a change. A
+// change without a Value deletes the entry.
 type Entry struct {
 	Table string   `json:"table,omitempty"`
 	Key   Span     `json:"key"`
@@ -168,7 +169,7 @@ func (r *Result) Succeeded() bool {
 	return r.Reject == nil && r.Invalid == nil && r.NotYet == nil && !r.Ignore && r.Error == nil && r.Need == nil
 }
 
-// EndsTask reports whether the steps that follow must not run.
+// EndsTask reports whether the task's later steps must be left out after this result.
 func (r *Result) EndsTask() bool { return r.Delete || r.Error != nil || r.Need != nil }
 
 // Rejection is the wire form of entity.Rejection.
@@ -228,7 +229,7 @@ type Timer struct {
 	CatchUp string   `json:"catch_up,omitempty"`
 }
 
-// CatchUps returns the names of the values of entity.CatchUp, in their order.
+// CatchUps returns the wire names of the entity.CatchUp constants, indexed by their values.
 func CatchUps() []string { return []string{"once", "skip", "all"} }
 
 // JournalChange appends to a journal, or clears it if Event is nil.

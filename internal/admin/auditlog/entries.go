@@ -34,10 +34,12 @@ func Add(log *nodev1.AuditLog, entries ...*nodev1.Order) {
 	}
 }
 
-// dropOne drops one entry if a part of the log exceeds its byte budget, and reports whether it did. If
-// refused is true, that part is the refused operations, and otherwise all other entries. It groups the
-// entries by caller and outcome, and also by method unless they were refused. It drops the oldest entry of
-// the largest group.
+// dropOne drops one entry if the log is over budget, and reports whether it did. Refused operations have
+// their own byte budget, so it considers only their entries if refused is true, and only the other entries if
+// not.
+//
+// It drops the oldest entry of the largest group. A group consists of the entries with the same caller,
+// outcome and method. For refused operations, the method is ignored.
 func dropOne(log *nodev1.AuditLog, refused bool, budget int) bool {
 	counts, oldest := map[call]int{}, map[call]int{}
 	var busiest call

@@ -27,7 +27,8 @@ type oldestSearch struct {
 }
 
 // run returns when each shard's oldest undelivered event was accepted, or the zero time if it has none.
-// During a pause it repeats the previous results, except for shards that are new or have been drained.
+// During the pause between two searches, it reuses a shard's previous result if there is one and the shard
+// still has undelivered events.
 func (s *oldestSearch) run(ctx context.Context, shards map[uint32]outbox) map[uint32]time.Time {
 	oldest, began := map[uint32]time.Time{}, time.Now()
 	paused := began.Before(s.next)

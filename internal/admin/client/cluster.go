@@ -37,7 +37,7 @@ type Config struct {
 // Cluster creates clients for one cluster. They connect on first use, and Close closes them all.
 type Cluster struct {
 	Config
-	// Private makes the clients that [Cluster.Client] creates from now on send private commands too.
+	// Private allows private commands in the clients that [Cluster.Client] creates after it is set.
 	Private bool
 	notice  notice
 	// unanswered is called with the number of attempts so far whenever a client from [Cluster.Client] fails
@@ -123,8 +123,7 @@ func (c *Cluster) Client() (*client.Client, error) {
 func (c *Cluster) Answered() { c.notice.cancel() }
 
 // WithTimeout returns a context that limits one call made with [Cluster.Client]. If timeout is 0, the limit
-// is a minute, which is long enough for an election. With that default, the context ends early, after
-// ConnectTimeout, if no node answers at all.
+// is a minute, which is long enough for an election, or only ConnectTimeout if no node answers at all.
 func (c *Cluster) WithTimeout(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
 	if timeout != 0 {
 		return context.WithTimeout(ctx, timeout)

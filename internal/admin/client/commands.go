@@ -25,7 +25,7 @@ func ParseMoment(text string, now time.Time) (int64, error) {
 	return 0, fmt.Errorf("%.64q is not a time: write it as 2026-01-05T10:00:00Z, or as a duration before now, such as 15m", text)
 }
 
-// IncompleteSearch explains that a search for commands may have missed some of an entity.
+// IncompleteSearch returns the warning that a search may have missed some of an entity's commands.
 func IncompleteSearch(kind, id string) string {
 	return fmt.Sprintf(`%s/%s has too many keys to scan, so matches may be missing; "writ explain --key" finds any one of them`, kind, id)
 }

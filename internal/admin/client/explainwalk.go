@@ -130,9 +130,9 @@ const (
 )
 
 // onward reports on all outgoing lanes of an entity that the command's events have reached, and then follows
-// those lanes recursively. It cannot single out the events that the command caused, because an acknowledged
-// event leaves no record of its cause. But if all of the entity's events are acknowledged, so are those that
-// the command caused.
+// those lanes recursively. It covers all of the entity's events, because an acknowledged event leaves no
+// record of which command caused it. If they are all acknowledged, then so are the ones that this command
+// caused.
 func (x *explainer) onward(ctx context.Context, depth int, at *recordv1.Ref, seen *nodev1.InspectResponse, w *walk) {
 	if w.seen[NameOf(at)] {
 		return

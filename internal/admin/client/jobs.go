@@ -18,7 +18,7 @@ import (
 const (
 	// jobPoll is the interval at which a job's progress is read, and at which a failed call is repeated.
 	jobPoll = 500 * time.Millisecond
-	// jobPatience is how long a call about a job is repeated, and jobTimeout limits one attempt.
+	// jobPatience is how long a failing call to the job service is retried. jobTimeout limits one attempt.
 	jobPatience = time.Minute
 	jobTimeout  = 30 * time.Second
 )
@@ -104,7 +104,8 @@ func retryJobCall[Res any](ctx context.Context, call func(context.Context) (*Res
 	}
 }
 
-// jobCallMayPass reports whether a call that has failed with err may succeed later, or may have taken effect.
+// jobCallMayPass reports whether err is transient or leaves the call's outcome unknown, so that the call
+// should be retried.
 func jobCallMayPass(err error) bool {
 	return slices.Contains([]codes.Code{codes.Unavailable, codes.ResourceExhausted, codes.DeadlineExceeded, codes.Aborted, codes.Unknown}, status.Code(err))
 }

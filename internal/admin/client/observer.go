@@ -105,8 +105,8 @@ type Progress struct {
 
 // revertedAfter is how long the cluster's status must continuously show no sign of an operation before Await
 // concludes that it was reverted. One poll is not enough, because it may return a meta state from before the
-// operation. The caller cannot always detect that, since a leader that runs an older release does not report
-// which version of the meta state includes the operation.
+// operation. Such a state cannot always be recognized by its version: a leader that runs an older release
+// does not report the version that the operation created.
 const revertedAfter = 5 * time.Second
 
 // Await polls the cluster's status until an admin operation is complete, or until the duration wait has

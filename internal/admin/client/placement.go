@@ -38,7 +38,8 @@ func DrainLeft(s *nodev1.StatusResponse, node string) (left int, blocked error) 
 			}
 		}
 		successors := slices.DeleteFunc(slices.Clone(holders), inactive)
-		// If no other holder of the shard is active, any active node can take over by getting a new replica.
+		// If none of the shard's replicas is on an active node, any active node can take over by getting a
+		// new replica.
 		if len(successors) == 0 {
 			successors = slices.DeleteFunc(slices.Sorted(maps.Keys(s.GetMeta().GetNodes())), inactive)
 		}

@@ -76,8 +76,8 @@ func (r *TenantRemoval) checkDelivered(ctx context.Context, admin nodev1.AdminSe
 }
 
 // Run deletes the tenant's entities, and counts them in Counts. A dry run only counts them. Run repeats until
-// it finds no more entities, because a deleted entity sends its last journal entries, and those recreate
-// entities of read models.
+// it finds no more entities, because deleting an entity sends its remaining journal entries to the read
+// models, which can recreate their entities.
 func (r *TenantRemoval) Run(ctx context.Context, cluster *Cluster) error {
 	cl, err := cluster.Client()
 	if err != nil {

@@ -73,8 +73,9 @@ func (c *console) overview(ctx context.Context, _ url.Values) (any, error) {
 	}{o, momentOf(cluster.GetMeta().GetBackups().GetBackup())}, nil
 }
 
-// markRefusing changes the state of the nodes whose binary would misread stored data. They would otherwise
-// look healthy. Each reason of a precondition begins with the node that reports it.
+// markRefusing sets the state "refuses to serve" for the nodes whose binary would misread stored data, which
+// would otherwise look healthy. It finds them in the reasons of the precondition kinds_compatible, each of
+// which begins with a node's name.
 func markRefusing(nodes []adminclient.Node, g *writv1.Guarantee) {
 	for _, p := range g.GetPreconditions() {
 		for i, n := range nodes {

@@ -13,7 +13,8 @@ import (
 
 const (
 	commandsShown = 100
-	// searchFor is how long one request of the page keeps starting further steps of a search.
+	// searchFor limits a search for commands. After this time, the console requests no further pages and
+	// returns what it has found.
 	searchFor = 2 * time.Second
 )
 
@@ -41,7 +42,8 @@ func (c *console) commands(ctx context.Context, q url.Values) (_ any, err error)
 		}
 		all.Commands, all.Reached, req.PageToken = append(all.Commands, res.GetCommands()...), res.GetReached(), res.GetNextPageToken()
 	}
-	// The link that continues has absolute times, because a page token is valid only for the same period.
+	// Use absolute times in the link to the next page, because a page token is valid only for the same time
+	// range.
 	next := object{"page": req.GetPageToken(), "since": exactTime(req.GetSince()), "until": exactTime(req.GetUntil())}
 	return object{"found": message{all}, "notes": slices.Compact(notes), "next": next}, nil
 }

@@ -8,7 +8,8 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// jobJSON shows a job's command as text, because its type may belong to an app, or be unknown by now.
+// jobJSON converts a job for the page. It formats the job's command separately, as text, because the
+// command's type may be defined by an app instead of this binary, or may no longer exist.
 func (c *console) jobJSON(job *nodev1.Job) object {
 	answer := object{"job": message{job}, "handled": adminclient.JobHandled(job)}
 	if command := job.GetSpec().GetCommand(); command != nil {

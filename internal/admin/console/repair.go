@@ -31,8 +31,8 @@ type operation struct {
 	Destination *nodev1.PausedDestination `json:"destination,omitempty"`
 	Class       nodev1.Definition_Class   `json:"class,omitempty"`
 	Name        string                    `json:"name,omitempty"`
-	// Name and Problems are set to retry a source's records. With RepeatUnknown there is one problem, and
-	// Attempts is how often it had been retried.
+	// Name and Problems are set to retry a source's failed records. RepeatUnknown retries a record whose
+	// outcome is unknown. Problems then holds only that record, and Attempts is its number of retries so far.
 	Problems      []uint64 `json:"problems,omitempty"`
 	RepeatUnknown bool     `json:"repeat_unknown,omitempty"`
 }
@@ -60,8 +60,8 @@ func (c *console) repair(ctx context.Context, r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Refuse repairs on a node without tokens, although every caller has all permissions there. Otherwise
-	// opening the HTTP port for commands would also expose repairs.
+	// Refuse repairs if the node has no tokens configured. Every caller has all permissions on such a node,
+	// so anyone who may reach the HTTP port to send commands could otherwise also make repairs.
 	if who.GetOpen() {
 		return nil, status.Error(codes.PermissionDenied, "the console is read-only on a node without tokens: use the command line, or start the node with --tokens")
 	}

@@ -36,7 +36,9 @@ func (c *console) sources(ctx context.Context, _ url.Values) (any, error) {
 	return list, err
 }
 
-// sourceStatus returns a source's status with the problems from the given number on, or with the latest ones.
+// sourceStatus returns a source's status with one page of its problems. The argument number is the name of
+// the URL parameter that holds the first problem to list. If that parameter is absent, it lists the latest
+// problems.
 func (c *console) sourceStatus(ctx context.Context, q url.Values, number string) (*sourcev1.StatusResponse, error) {
 	from, err := numberOf(q, number)
 	if err != nil {
@@ -79,8 +81,9 @@ func problemsJSON(problems []*sourcev1.Problem) []object {
 	return list
 }
 
-// previewRetry previews the retry of one problem, or of all on a page. A problem whose outcome is unknown is
-// offered only by itself, with a choice that the operator must select.
+// previewRetry previews the retry of one problem, or of all problems on a page. A page's retry leaves out the
+// problems whose outcome is unknown, because they could take effect twice. The operator must confirm each of
+// those separately.
 func (c *console) previewRetry(ctx context.Context, q url.Values) (*preview, error) {
 	one, start := q.Has("problem"), "from"
 	if one {

@@ -11,8 +11,8 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// OfApp returns the part of the cluster that a deploy of an app concerns: the kinds of its deployed version and
-// of the next one, with their data.
+// OfApp returns a copy of c that is restricted to one app: to the kinds of its deployed version and of its
+// next version, and their data.
 func (c *Cluster) OfApp(deployed, next *entity.Registry) *Cluster {
 	app := *c
 	app.Kinds, app.Stored, app.waiting = kindschema.All(deployed), maps.Clone(c.Stored), maps.Clone(c.waiting)

@@ -103,9 +103,9 @@ func (c *check) kinds() error {
 	return nil
 }
 
-// guessState looks for a changed state type when the nodes run version 0.1.0, which does not report the state
-// type of a kind. It assumes a change if the deployed binary defines none of the state messages that the kind
-// can read in the new binary.
+// guessState guesses whether a kind's state type has changed. It is for nodes of version 0.1.0, which do not
+// report that type. It reports a change if the deployed binary defines none of the state messages that the
+// new binary can read.
 func (k *kindDiff) guessState() error {
 	for _, name := range readableStates(k.next) {
 		if d, err := k.cluster.Message(protoreflect.FullName(name)); d != nil || err != nil {

@@ -32,7 +32,8 @@ type Cluster struct {
 	partial bool // set if a shard has more timers or waiting events than were read
 }
 
-// waitingType is the type of a timer's message or of a waiting event, with the kind that will handle it.
+// waitingType is a key for counting timers and waiting events: a message type, and the kind that will handle
+// it.
 type waitingType struct {
 	message, kind string
 	command       bool

@@ -181,7 +181,8 @@ func (k *kindDiff) commands() {
 		case next == "" || is == was:
 		case was == "":
 			k.add(false, "command %s is no longer AtLeastOnce; clients that send no key are refused, and after a rollback a retry executes it again", name)
-		// Report nothing if the nodes report no options, because the deployed command may be AtLeastOnce too.
+		// The command is AtLeastOnce in the new binary. Older nodes do not report options, so it may have
+		// been AtLeastOnce before, too. Report nothing.
 		case is == "" && k.old.GetOptions() == nil:
 		case is == "":
 			k.add(true, "command %s becomes AtLeastOnce, so a retry executes it again", name)

@@ -60,8 +60,8 @@ func Record(def *entity.Definition) (*nodev1.KindRecord, error) {
 	return r, err
 }
 
-// storedMessages returns the messages that a kind can find in states, tables, journals, timers and events,
-// including those inside them.
+// storedMessages returns the message types that can occur in a kind's states, tables, journals, timers and
+// events, including the types of their fields.
 func storedMessages(def *entity.Definition) messageSet {
 	all := messageSet{}
 	all.add(def.NewState().ProtoReflect().Descriptor())
@@ -88,9 +88,10 @@ func storedMessages(def *entity.Definition) messageSet {
 	return all
 }
 
-// Misreads returns the breaking changes between a recorded schema and a kind of the registry that would alter
-// stored values, make them unreadable, or execute a retry twice. If stored is nil, the kind's data has not been
-// counted, and every removed upgrade counts as such a change.
+// Misreads compares a kind in the registry with its recorded schema. It returns the changes that would alter
+// stored values, make them unreadable, or execute a retry twice. The parameter stored counts the kind's data.
+// If it is nil, Misreads assumes that data of every former type still exists, and so reports every removed
+// upgrade.
 func Misreads(record *nodev1.KindRecord, registry *entity.Registry, kind string, stored *nodev1.KindStorage) ([]Change, error) {
 	def := registry.Kind(kind)
 	k := &kindDiff{
@@ -134,8 +135,9 @@ func Misreads(record *nodev1.KindRecord, registry *entity.Registry, kind string,
 	return report.Changes, nil
 }
 
-// Removed returns the value of KindRecord.removed for the record that follows old. It keeps a later binary
-// from reusing a number that was never reserved.
+// Removed returns the field and enum numbers that earlier binaries used and that def no longer uses. They are
+// stored in the KindRecord that replaces old. This lets [Misreads] detect a later binary that reuses one of
+// them, even if the proto file does not reserve it.
 func Removed(old *nodev1.KindRecord, def *entity.Definition) map[string]string {
 	recorded, _ := recordedMessages(old) // Misreads reports the error
 	removed, kept := members(recorded), members(storedMessages(def))
@@ -144,7 +146,8 @@ func Removed(old *nodev1.KindRecord, def *entity.Definition) map[string]string {
 	return removed
 }
 
-// members describes the fields of messages, and the values of the enums in them, by their type and number.
+// members lists the fields of the messages, and the values of their enums. A key has the form "field 3 of
+// pkg.Message" or "value 1 of pkg.Enum". It maps to the name, and for a field also to the encoding.
 func members(messages messageSet) map[string]string {
 	all := map[string]string{}
 	for name, m := range messages {

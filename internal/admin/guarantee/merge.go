@@ -14,8 +14,8 @@ import (
 // precondition, it is the earliest Since of the views in which it is unmet.
 //
 // Some preconditions can only be evaluated by each node for itself. They are reported as unknown while a node
-// is silent (does not answer). If the silent node is known to be down, new leaders have taken over checking
-// its shards. In that case, only the preconditions of the degradation clause are unknown.
+// is silent (does not answer). A silent node that is known to be down is an exception, because new leaders
+// now check its shards. It makes only the preconditions of the degradation clause unknown.
 func Merge(views []*writv1.Guarantee, silent []string, down func(node string) bool, now time.Time) *writv1.Guarantee {
 	g := &writv1.Guarantee{Contract: views[0].GetContract(), Silent: silent}
 	evidence := map[clause][]string{}

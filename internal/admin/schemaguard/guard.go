@@ -1,8 +1,9 @@
 // Package schemaguard keeps a node from serving if its binary would misread stored data.
 //
-// The meta state holds a record of each kind's schema. A starting node compares its kinds with those records,
-// stores its own schemas if they are compatible, and is then admitted. An admitted node stays admitted until
-// it stops, so that accepting a change does not take down the nodes that have not been restarted yet.
+// The meta state holds a record of each kind's schema. A starting node compares its kinds with those records.
+// If they are compatible, it stores its own schemas and is admitted, which means that it may run handlers. An
+// admitted node stays admitted until it stops. An operator can thus accept a new binary's breaking change
+// without taking down the nodes that still run the old binary.
 package schemaguard
 
 import (
@@ -36,7 +37,7 @@ type Config struct {
 	Store func(context.Context, *nodev1.RecordKindsRequest) (*nodev1.RecordKindsResponse, error)
 	// Count counts a kind's data in this node's replicas. It fails until they have caught up.
 	Count func(ctx context.Context, kind string) (*nodev1.KindStorage, error)
-	// Changed is called when the node is admitted, and when it begins to refuse.
+	// Changed is called when the node is admitted, and when it begins to refuse to serve.
 	Changed func()
 	Logger  *slog.Logger
 }
@@ -97,7 +98,8 @@ func (g *Guard) misreads(state *nodev1.MetaState, kind string) []string {
 	return texts
 }
 
-// knows reports whether a binary's schema is the recorded one or one of its predecessors, as in a rollback.
+// knows reports whether the schema own is the recorded schema, or a compatible earlier one, as after a
+// rollback.
 func knows(record, own *nodev1.KindRecord) bool {
 	return record.GetFingerprint() == own.GetFingerprint() || slices.Contains(record.GetPredecessors(), own.GetFingerprint())
 }
@@ -109,8 +111,9 @@ func (g *Guard) allMisreads(state *nodev1.MetaState) (all []string) {
 	return all
 }
 
-// count counts the data of the kinds that seem to be misread, and reports whether all of them are counted.
-// That tells whether a removed upgrade is still needed. Meanwhile the node refuses, so other nodes lead.
+// count counts the stored data of each kind that seems to be misread, and reports whether it could count them
+// all. The counts can clear a kind: a removed upgrade is harmless if no data of the old type remains. Until
+// then, the node refuses to serve, and other nodes lead its shards.
 func (g *Guard) count(ctx context.Context, state *nodev1.MetaState) bool {
 	for kind := range g.own {
 		if g.stored[kind] != nil || len(g.misreads(state, kind)) == 0 { // only this goroutine writes g.stored
@@ -129,7 +132,7 @@ func (g *Guard) count(ctx context.Context, state *nodev1.MetaState) bool {
 	return true
 }
 
-// Changes returns the changes because of which the node refuses to serve.
+// Changes returns the schema changes that keep the node from serving.
 func (g *Guard) Changes() []string {
 	if g.Admitted() || g.cfg.AcceptAll {
 		return nil
@@ -165,10 +168,12 @@ func (g *Guard) Check(kind string) error {
 }
 
 const (
-	// startPause is short, because the node's shards wait for the first decision.
+	// startPause is the interval at which a starting node checks whether its meta state has caught up. It is
+	// short, because the node's shards cannot serve until the node is admitted.
 	startPause = 10 * time.Millisecond
 	retryPause = 200 * time.Millisecond
-	// formatPause is the interval at which an admitted node checks whether the format allows records by now.
+	// formatPause is the interval at which an admitted node checks whether the cluster's active format has
+	// been raised to one that can store schemas.
 	formatPause  = time.Second
 	storeTimeout = 5 * time.Second
 )
@@ -214,8 +219,8 @@ func (g *Guard) admit() {
 	}
 }
 
-// record stores the schemas that the state does not know yet, and admits the node. The request fails if a
-// record has changed since that state.
+// record stores those of the node's schemas that the given meta state lacks, and then admits the node. It
+// fails if another node has changed one of the affected records since that state was read.
 func (g *Guard) record(ctx context.Context, state *nodev1.MetaState, accepted []string) error {
 	req := &nodev1.RecordKindsRequest{ClusterId: state.GetClusterId(), Records: map[string]*nodev1.KindRecord{}, Replaces: map[string]uint64{}}
 	for kind, own := range g.own {
@@ -243,7 +248,7 @@ func (g *Guard) record(ctx context.Context, state *nodev1.MetaState, accepted []
 	return nil
 }
 
-// Accept lists the changes because of which the node refuses to serve. If the request names exactly those
+// Accept lists the schema changes that keep the node from serving. If the request names exactly those
 // changes, Accept records the node's schemas and admits the node.
 func (g *Guard) Accept(ctx context.Context, req *nodev1.AcceptKindsRequest) (*nodev1.AcceptKindsResponse, error) {
 	if g.Admitted() {

@@ -17,8 +17,9 @@ const (
 	maxPredecessors = 32
 )
 
-// successor returns the record that replaces old, which may be nil. After a change that is not compatible it
-// has no predecessors, because the earlier binaries would misread what the new one stores.
+// successor returns the record that replaces old, which may be nil. After a compatible change, the record
+// lists the earlier schemas as its predecessors, which allows a rollback. After an incompatible change it
+// lists none, because the earlier binaries would misread what the new one stores.
 func successor(old, own *nodev1.KindRecord, compatible bool) *nodev1.KindRecord {
 	next := proto.CloneOf(own)
 	if old != nil && compatible {
@@ -28,7 +29,8 @@ func successor(old, own *nodev1.KindRecord, compatible bool) *nodev1.KindRecord 
 	return next
 }
 
-// fit removes the descriptors that could never be stored, so that the request fits into a message.
+// fit drops the descriptors of the records that would take the request above maxRecordBytes. The meta state
+// could not store them anyway, and the request must fit into a gRPC message.
 func fit(req *nodev1.RecordKindsRequest) {
 	size := 0
 	for _, kind := range slices.Sorted(maps.Keys(req.GetRecords())) {
@@ -40,9 +42,10 @@ func fit(req *nodev1.RecordKindsRequest) {
 	}
 }
 
-// Apply stores a request's records in the meta state. At the size limit, it first drops the records of kinds
-// that the registry lacks, then a new record's descriptors, and then the new record. It returns the kinds that
-// are affected by the last two.
+// Apply stores a request's records in the meta state. If a new record exceeds the total size limit, Apply
+// drops the following, in order, until the records fit: the records of kinds that the registry lacks, the new
+// record's descriptors, and the new record itself. It returns the kinds whose new record has no descriptors
+// or was dropped.
 func Apply(state *nodev1.MetaState, req *nodev1.RecordKindsRequest, registry *entity.Registry) (incomplete []string, err error) {
 	if req.GetClusterId() != state.GetClusterId() || state.GetActiveFormat() < format.KindRecords {
 		return nil, entity.Errorf(entity.NotExecuted, "schemas are recorded only by nodes of this cluster, from format %d on", format.KindRecords)

@@ -22,13 +22,14 @@ import (
 const (
 	// switchPoll is how often the meta leader counts workers while a deploy waits for them.
 	switchPoll = 250 * time.Millisecond
-	// appsTimeout limits a question about apps to other nodes.
+	// appsTimeout limits the calls that ask other nodes about their workers or their deployed apps.
 	appsTimeout = 2 * time.Second
 )
 
 func (s *Server) appRules() apps.Rules {
 	return apps.Rules{Builder: s.Apps.Builder, Check: func(state *nodev1.MetaState, registry *entity.Registry) error {
-		// A node does not start if the contract has a window for a kind that it lacks.
+		// Refuse to remove a kind for which the contract has a window, because nodes would then fail to
+		// start.
 		for kind := range state.GetContract().GetWindowByKind() {
 			if registry.Kind(kind) == nil {
 				return fmt.Errorf(`the contract has a window for the kind %q: remove that first, with "writ contract set"`, kind)
@@ -61,8 +62,8 @@ func (a *admin) Deploy(ctx context.Context, req *nodev1.DeployRequest) (*nodev1.
 	})
 }
 
-// allowApp returns DENIED unless the token's kinds include all that the versions define or send anything to.
-// Otherwise a deploy would let a token's holder reach kinds that the token excludes.
+// allowApp returns DENIED unless the token may deploy every kind, sink and source that the given app versions
+// define or use. Otherwise the token's holder could deploy an app to reach kinds that the token excludes.
 func allowApp(id auth.Identity, versions ...*nodev1.AppVersion) error {
 	for _, stored := range versions {
 		if stored == nil || id.Kinds == nil {
@@ -145,8 +146,8 @@ func hashOf(v *nodev1.AppVersion) *nodev1.AppVersion {
 	return &nodev1.AppVersion{Hash: v.GetHash()}
 }
 
-// ownApps counts this node's workers. It first updates the registry, so that a report's meta version also tells
-// which kinds the node serves.
+// ownApps counts this node's workers for its report to other nodes. It first updates the registry. A reader
+// of the report can then rely on this node serving the apps of the meta version that the report states.
 func (s *Server) ownApps(p *localnode.Parts) *nodev1.NodeApps {
 	s.SyncApps(p)
 	report := &nodev1.NodeApps{Workers: map[string]uint32{}, Problems: s.Apps.Problems()}
@@ -221,8 +222,8 @@ func (s *Server) SyncApps(p *localnode.Parts) {
 	}
 }
 
-// CatchUpApps waits until the registry has every deploy that was finished before the call. If it cannot tell, it
-// returns NOT_EXECUTED.
+// CatchUpApps waits until the registry has every deploy that was finished before the call. It returns
+// NOT_EXECUTED if it cannot reach the meta group's leader, or cannot load an app.
 func (s *Server) CatchUpApps() error {
 	if err := s.catchUp(); err != nil {
 		return err
@@ -230,8 +231,8 @@ func (s *Server) CatchUpApps() error {
 	return s.Apps.Lacking()
 }
 
-// catchUps lets concurrent callers share a question to the meta leader, so that a flood of misspelled names
-// does not become a flood of calls between nodes.
+// catchUps lets concurrent callers of CatchUpApps share one request to the meta group's leader. An unknown
+// kind name triggers such a call, so a flood of misspelled names would otherwise flood the leader.
 type catchUps struct {
 	mu    longlock.Mutex
 	began time.Time // when the last question was asked

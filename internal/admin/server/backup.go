@@ -129,10 +129,10 @@ func (s *backupService) readLocalLog(req *nodev1.ReadLogRequest) (*nodev1.ReadLo
 		return &nodev1.ReadLogResponse{Gone: true}, nil
 	}
 	store := r.Store()
-	// Refuse with a retryable error if this replica cannot answer yet, which happens in two cases. A request
-	// with First > Last asks for the index of the record that ended the shard in a split (the seal), and this
-	// replica may not have applied that record yet. Or this replica is a follower that has not received the
-	// requested entries yet.
+	// Refuse with a retryable error if this replica cannot answer yet. There are two cases. First, the
+	// request asks for the index of the shard's seal, which it signals with First > Last, and this replica
+	// has not applied the seal. Second, this replica is a follower that has not applied the requested
+	// entries.
 	if store == nil || store.Seal() == nil &&
 		(req.GetFirst() > req.GetLast() || req.GetFirst() > store.Meta().GetIndex() && r.Leadership() == nil) {
 		return nil, grpcerr.ToStatus(entity.Errorf(entity.NotExecuted, "the replica of shard %d on node %s is still catching up", shard, s.node.ID))

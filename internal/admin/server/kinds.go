@@ -43,7 +43,8 @@ func (a *admin) AcceptKinds(ctx context.Context, req *nodev1.AcceptKindsRequest)
 		}
 		return forwardToNode(ctx, a, node, req, nodev1.AdminServiceClient.AcceptKinds)
 	}
-	// Drop the call's metadata, because a call that counts as forwarded cannot go on to the meta group's leader.
+	// Drop the call's metadata, which may mark the call as already forwarded. Accept must be able to forward
+	// its own request to the meta group's leader.
 	res, err := a.node.Schemas.Accept(metadata.NewIncomingContext(ctx, nil), req)
 	if _, isStatus := status.FromError(err); isStatus {
 		return res, err

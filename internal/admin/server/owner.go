@@ -10,9 +10,9 @@ import (
 	"writ/sharding"
 )
 
-// placedShards returns the shard map according to the meta state. Unlike the routing table's map, it still
-// lists the parent of an unfinished split instead of its children. That is intended: package shardwalk waits
-// for the children to be ready only if it reaches them through their parent.
+// placedShards returns the shard map according to the meta state. During a split, this map still lists the
+// parent, whereas the routing table may already list the children. Callers need the parent: package shardwalk
+// waits for the children to be ready only if it reaches them through their parent.
 func (s *Server) placedShards() (sharding.Map, error) {
 	shards, err := shardmap.Of(s.MetaState())
 	if err == nil && shards.Len() == 0 {

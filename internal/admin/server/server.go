@@ -77,7 +77,7 @@ func (s *Server) PeerService() gateway.Control { return control{s} }
 // Reporter asks any node, including this one, about its replicas.
 func (s *Server) Reporter() cluster.NodeReporter { return reporter{s} }
 
-// CrashMeta gives the crash journal access to the meta group.
+// CrashMeta gives package crashloop access to the meta group.
 func (s *Server) CrashMeta() crashloop.Meta { return crashMeta{s} }
 
 // KeysCluster lets the key watcher compare the keys of all nodes.

@@ -16,7 +16,8 @@ import (
 )
 
 // Describe returns the manifest of kinds that are written in Go, as a line of JSON without its newline. The
-// manifest has the files of all messages that the kinds declare, and those of the given messages.
+// manifest includes the proto files that define the kinds' messages and the extra messages that are passed
+// in.
 func Describe(app string, kinds []entity.Definer, emitsTo []string, messages ...proto.Message) ([]byte, error) {
 	if _, err := entity.NewRegistry(kinds...); err != nil {
 		return nil, err

@@ -50,7 +50,8 @@ func Hash(line []byte) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// Parse compiles and validates the line that an application has printed.
+// Parse decodes and validates a manifest from the line of JSON that an application prints. It compiles any
+// proto sources in the manifest.
 func Parse(line []byte) (*App, error) {
 	if len(line) > MaxLine {
 		return nil, fmt.Errorf("the manifest has %d bytes of JSON, and the limit is %d: split the app", len(line), MaxLine)
@@ -159,7 +160,7 @@ func usedMessages(kind *appv1.Kind) []string {
 	return slices.Compact(names)
 }
 
-// Message returns one of the app's message types, or one that every app may use. It returns nil for any other.
+// Message returns the named message type if the app defines it or it is built in, and otherwise nil.
 func (a *App) Message(name string) protoreflect.MessageType {
 	if t := a.Messages[protoreflect.FullName(name)]; t != nil {
 		return t
@@ -187,7 +188,7 @@ func (a *App) MayEmitTo(name string) bool {
 	})
 }
 
-// Role tells in which way a handler gets its message.
+// Role says what a handler is for: commands, events, queries, sinks' answers or deadlines.
 type Role = entityext.Role
 
 // These are the roles of handlers.
@@ -204,7 +205,8 @@ type Func = func(c *entity.Context, state, message proto.Message) (reply proto.M
 
 // Runner runs the handlers of apps.
 type Runner interface {
-	// StateType returns the type that holds states in memory. It has the descriptor of the given type.
+	// StateType returns the message type in which a kind's states are held in memory. It must have the same
+	// descriptor as the given type.
 	StateType(dynamic protoreflect.MessageType) protoreflect.MessageType
 	// Handlers returns, for each role, a function that calls a worker of this version of the app.
 	Handlers(app *App, kind string) func(Role) Func
