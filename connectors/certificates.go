@@ -16,8 +16,8 @@ type Certificates struct {
 	ClientKey  Secret `json:"client_key" format:"4"`
 }
 
-// ValidateTLS checks that the settings are consistent. The argument named secure says whether the connection
-// uses TLS. The argument named enable is a hint for the error message that tells the user how to turn TLS on.
+// ValidateTLS checks that the settings are consistent. The parameter "secure" says whether the connection
+// uses TLS. The parameter "enable" is the text with which the error tells the user how to turn TLS on.
 func (c Certificates) ValidateTLS(secure bool, enable string) error {
 	switch {
 	case (c.ClientCert == "") != (c.ClientKey == ""):
@@ -28,14 +28,14 @@ func (c Certificates) ValidateTLS(secure bool, enable string) error {
 	return nil
 }
 
-// SecretNames returns the names of the secrets in the TLS settings and in its arguments. It skips secrets
-// that are not set.
+// SecretNames returns the names of the given secrets and of those in the TLS settings. It skips secrets that
+// are not set.
 func (c Certificates) SecretNames(more ...Secret) []string {
 	return Names(append(more, c.CA, c.ClientCert, c.ClientKey)...)
 }
 
-// TLSConfig reads the secrets. Call it for each connection, so that a renewed certificate
-// needs no restart.
+// TLSConfig builds a TLS configuration from the current values of the secrets. Call it for each connection,
+// so that a renewed certificate needs no restart.
 func (c Certificates) TLSConfig(secrets Secrets) (*tls.Config, error) {
 	ca, noCA := c.CA.Read(secrets)
 	cert, noCert := c.ClientCert.Read(secrets)

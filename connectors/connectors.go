@@ -25,9 +25,9 @@ type Connector interface {
 	// Send makes one attempt to send the next events of one lane, in order. It must return when ctx ends, at
 	// the latest.
 	//
-	// Send may stop before the last event. It returns one result for each event up to that point, and at
-	// least one. All results but the last must be Taken or Replayed. The sink passes the events without a
-	// result to a later Send. If Promise.OpenMark is set, the connector must not have sent any of them.
+	// Send may stop before the last event. It returns one result for each event that it has attempted, and at
+	// least one. All results but the last must be Taken or Replayed. The sink passes the remaining events to
+	// a later Send. If Promise.OpenMark is set, those remaining events must not have been sent.
 	Send(ctx context.Context, events []Event) []Result
 	// Check tests what Send needs (secrets, connection, destination and permissions) without
 	// any effect on the system. Nodes also call it periodically while a sink is idle.
@@ -144,8 +144,8 @@ type Result struct {
 	// Park tells the sink to stop the lane until an operator intervenes, because retrying cannot help. It
 	// applies to the outcomes Refused and Unknown.
 	Park bool
-	// RetryAfter is the delay that the receiver requested. It applies to all
-	// lanes of the event's tenant, or with LaneOnly to the event's lane.
+	// RetryAfter is the delay that the receiver requested. It applies to all lanes of the event's tenant, or
+	// only to the event's own lane if LaneOnly is set.
 	RetryAfter time.Duration
 	// Answer is the receiver's final response to the event, if it gave one. A
 	// refusal without an Answer is not reported to the emitter.

@@ -44,8 +44,8 @@ func (e *Event) IsRequest() bool { return e.Type == "writ.sink.v1.Request" }
 const KeyHeader = "writ-idempotency-key"
 
 // Fence returns a fencing token, with which a receiver can refuse events from a cluster that a restore has
-// replaced. The results are a storage key and the event's SenderEpoch as a sortable string. Under that key,
-// the receiver stores the highest epoch that it has seen, and refuses events with a lower one. The key never
+// replaced. The result "epoch" is the event's SenderEpoch as a sortable string. The receiver stores the
+// highest epoch that it has seen under the key "name", and refuses events with a lower epoch. That key never
 // equals a lane's name, so it can be stored beside the positions of lanes.
 func (e *Event) Fence() (name, epoch string) {
 	return "fence/" + Escape(e.Lineage, "."), fmt.Sprintf("%020d", e.SenderEpoch)
@@ -58,8 +58,8 @@ func (e *Event) Replaced() Result {
 	return Trouble.Because("this cluster was replaced: the receiver has had events from a cluster that was restored later. Stop this cluster, or remove %s at the receiver if the other one was abandoned", name)
 }
 
-// Metadata yields the headers of a message to a broker. The first two have the names that Debezium's outbox
-// router uses.
+// Metadata yields the headers with which the event is sent to a message broker. The first two have the names
+// that Debezium's outbox router uses.
 func (e *Event) Metadata(yield func(name, value string) bool) {
 	_ = yield("id", e.ID) &&
 		yield("type", e.Type) &&
@@ -90,8 +90,8 @@ func (t Template) Fill(text string) string {
 	return t.Expand(&Event{}, func(string) string { return text })
 }
 
-// Expand replaces the placeholders with the event's values, passed through
-// escape.
+// Expand replaces the placeholders with the event's values, after applying the function "escape" to each
+// value.
 func (t Template) Expand(e *Event, escape func(string) string) string {
 	var out strings.Builder
 	for rest := string(t); ; {

@@ -14,10 +14,10 @@ type Reader interface {
 	// Check tests that Read could start with no stored position. It returns the error that Read would get, or
 	// nil.
 	Check(ctx context.Context) error
-	// Read passes the records that follow the given positions to the callback take. While the system is
-	// healthy but idle, Read periodically calls take with no records. Read returns the first error, or nil if
-	// the caller should call it again. After an error that wraps [ErrStopped], Read must not be called again
-	// until an operator allows it.
+	// Read passes the records that follow the given positions to the callback "take". While the system is
+	// healthy but idle, Read periodically passes no records. Read returns at the first error. It may also
+	// return nil, which tells the caller to call Read again. After an error that wraps [ErrStopped], Read
+	// must not be called again until an operator allows it.
 	Read(ctx context.Context, positions map[string]string, take func([]Record) error) error
 }
 
@@ -67,9 +67,9 @@ func WithCaughtUp(ctx context.Context, notify func()) context.Context {
 	return context.WithValue(ctx, caughtUpKey{}, notify)
 }
 
-// CaughtUp calls the function given to [WithCaughtUp]. A reader calls it each time it has read all available
-// records. A restored cluster keeps its timers from firing until the first call, and the source's lag is the
-// time since the latest call.
+// CaughtUp calls the function given to [WithCaughtUp]. A reader calls CaughtUp each time it has read all
+// available records. The source's lag is the time since the latest call. After a restore, the cluster also
+// holds its timers until the first call.
 func CaughtUp(ctx context.Context) {
 	if notify, ok := ctx.Value(caughtUpKey{}).(func()); ok {
 		notify()

@@ -60,8 +60,8 @@ type SettingError struct{ err error }
 func (e *SettingError) Error() string { return e.err.Error() }
 func (e *SettingError) Unwrap() error { return e.err }
 
-// FormatOf returns the value for [Promise.Format], which is the highest tag `format:"N"` among the struct's
-// fields that are set. settings must be a pointer, as for [Decode].
+// FormatOf returns the value for [Promise.Format]: the highest N among the `format:"N"` tags of the fields
+// that are set. The argument must be a pointer to a struct, as for [Decode].
 func FormatOf(settings any) (format uint32) {
 	value := reflect.ValueOf(settings).Elem()
 	for _, field := range reflect.VisibleFields(value.Type()) {
@@ -148,7 +148,7 @@ func (a Address) Host() string {
 	return host
 }
 
-// Dial connects to the address, with TLS if secure.
+// Dial connects to the address. It uses TLS if the parameter "secure" is true.
 func (a Address) Dial(ctx context.Context, secure bool) (net.Conn, error) {
 	if secure {
 		return new(tls.Dialer).DialContext(ctx, "tcp", string(a))

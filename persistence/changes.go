@@ -23,11 +23,12 @@ func (s *Store) ChangeNumber() uint64 {
 type ChangePlace struct {
 	Epoch uint64
 	// Next is the number of the first change that has not been reported. If it is 0, Changes also reports the
-	// entities that were written before records had change numbers.
+	// entities that have no change number, because an older version wrote them.
 	Next uint64
-	// If the changes from Next on are no longer in memory, Changes lists all entities of the kind instead. ID
-	// and Then are set only during such a listing. ID is the last listed entity, and Then is the value that
-	// Next gets when the listing ends. An entity that changes during the listing may be reported twice.
+	// The fields "ID" and "Then" are set only while Changes lists all entities of the kind, which it does if
+	// the unreported changes are no longer in memory. "ID" is the last entity listed so far. "Then" is the
+	// change number at which to continue after the listing. An entity that changes during the listing may be
+	// reported twice.
 	ID   string
 	Then uint64
 	// Seen is the highest change number that was applied on the replica that served the previous call.
@@ -138,9 +139,10 @@ func (st *Step) recentlyChanged(v *shardfile.View, r *recent, kind []byte, at *C
 	return nil
 }
 
-// AwaitChange blocks until Changes may have more to report after the position "at", or until ctx ends. Call
-// it once Changes has nothing left to report. It moves the position past the changes of unwatched entities,
-// so that the position does not fall behind the recent changes that are kept in memory.
+// AwaitChange blocks until [Store.Changes] may have more to report after the position "at", or until ctx
+// ends. Call it once Changes has nothing left to report. AwaitChange also advances the position past the
+// changes to other entities. Otherwise the position could become older than the changes that are kept in
+// memory, and Changes would have to list all entities.
 func (s *Store) AwaitChange(ctx context.Context, of entity.Ref, at *ChangePlace) {
 	key := codec.KindKey(of.Tenant, of.Kind)
 	if of.ID != "" {

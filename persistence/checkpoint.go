@@ -17,7 +17,7 @@ const (
 	// hashesKept is the number of recent entries whose state hash is remembered, for comparison with
 	// the hash of a new leader.
 	hashesKept = 64
-	// differencesKept limits the number of remembered differences from other replicas.
+	// differencesKept is the number of mismatches with a new leader's state hash that are remembered.
 	differencesKept = 16
 )
 
@@ -70,9 +70,9 @@ func (a *audits) compare(t *logentry.TermStart, cfg Config) {
 	}
 }
 
-// WaitCheckpoint waits until the checkpoint of an audit is applied, and returns its index and the state
-// hash there. The store remembers only the last 16 checkpoints, and none across a restart, so ctx
-// should have a deadline.
+// WaitCheckpoint waits until the Checkpoint record of the named audit is applied. It returns that record's
+// log index and the state hash at that index. The store remembers only the last 16 checkpoints, and none
+// across a restart, so ctx should have a deadline.
 func (s *Store) WaitCheckpoint(ctx context.Context, audit string) (index uint64, hash []byte, err error) {
 	for {
 		s.mu.RLock()

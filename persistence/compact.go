@@ -115,7 +115,7 @@ func (f *flusher) endCopy(cause error) {
 	}
 }
 
-// mirror passes a flushed batch to the copy in progress, if there is one.
+// mirror repeats a flush in the target files of the compaction or split that is in progress, if there is one.
 func (f *flusher) mirror(flushed *shardfile.Batch) {
 	if f.copying == nil {
 		return

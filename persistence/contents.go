@@ -55,7 +55,7 @@ type state struct {
 	flushCost float64
 }
 
-// position identifies a state of the store by its count of changes (state.change) and its Raft index and
+// position identifies a point in the store's history, by the value of state.change and the Raft index and
 // term.
 type position struct{ change, index, term uint64 }
 
@@ -75,7 +75,7 @@ func newContents(cfg Config, opened *shardfile.Opened) *contents {
 	return c
 }
 
-// adopt replaces all content by that of a file, and drops the unflushed levels. The caller holds mu.
+// adopt makes the store use a newly opened file, and drops all unflushed changes. The caller holds mu.
 func (c *contents) adopt(opened *shardfile.Opened) {
 	header := opened.Summary.Header
 	c.file, c.machine.Summary = opened.File, opened.Summary
@@ -93,7 +93,7 @@ func (c *contents) notify() {
 	c.updated = make(chan struct{})
 }
 
-// usable returns nil as long as the store accepts changes. The caller holds mu.
+// usable returns an error if the store is closed or has failed. The caller holds mu.
 func (c *contents) usable() error {
 	if c.state.closed {
 		return ErrClosed
@@ -136,8 +136,8 @@ func (c *contents) failIfCorrupt(err error) error {
 	return err
 }
 
-// checkSeal returns nil unless a split has sealed the store. It then returns the error with which the store
-// refuses records and reads.
+// checkSeal returns an error if the shard has been split (sealed). The store refuses all records and reads
+// with this error.
 func (c *contents) checkSeal() error {
 	if c.seal.Load() == nil {
 		return nil
@@ -145,8 +145,8 @@ func (c *contents) checkSeal() error {
 	return machine.SealedError(c.cfg.Shard)
 }
 
-// checkReadable returns an error if a split has sealed the store, because a child shard may have changed the
-// entity since then. It allows the read if Config.orphan is set.
+// checkReadable returns an error if the shard has been split, because its child shards may have newer data.
+// An [Orphan] stays readable.
 func (c *contents) checkReadable() error {
 	if c.cfg.orphan {
 		return nil
@@ -154,7 +154,8 @@ func (c *contents) checkReadable() error {
 	return c.checkSeal()
 }
 
-// withView calls access with a view of the applied content. The caller holds mu.
+// withView calls the function "access" with a view of the shard's current data, including unflushed changes.
+// The caller holds mu.
 func (c *contents) withView(access func(*shardfile.View) error) error {
 	return shardfile.Guard(c.cfg.Path, func() error {
 		v := c.file.Borrow(c.active, c.frozen)
@@ -163,7 +164,8 @@ func (c *contents) withView(access func(*shardfile.View) error) error {
 	})
 }
 
-// read runs a short read of the applied content. It blocks Apply, so the work must be bounded.
+// read calls the function "access" with a view of the shard's current data, including unflushed changes. It
+// holds mu meanwhile, which blocks Apply, so the function must return quickly.
 func (c *contents) read(access func(*shardfile.View) error) error {
 	return c.failIfCorrupt(c.readLocked(access))
 }
@@ -183,8 +185,8 @@ func (c *contents) readLocked(access func(*shardfile.View) error) error {
 // detach returns an immutable view of the shard's current data, which can be read without holding mu. The
 // caller must close the view soon, because the file cannot be closed while a view is open.
 //
-// The first callback may be nil. It runs while mu is still held, and sees the same data as the view. The
-// second callback copies the active level.
+// The callback "locked", if not nil, runs while mu is still held, and sees the same data as the returned
+// view. The callback "snapshot" makes the view's copy of the active level.
 func (c *contents) detach(
 	locked func(*shardfile.View) error, snapshot func(*memtable.Level) *memtable.Level,
 ) (*shardfile.View, error) {
@@ -206,8 +208,8 @@ func (c *contents) detach(
 
 // readDetached runs a short read without holding mu, on a view from detach. It costs more than contents.read,
 // but does not block Apply while it waits for the disk, so it suits data that might not be cached. The caller
-// should list the buckets that it reads, because the unflushed writes to any other bucket are sorted again
-// for each read.
+// should list the buckets that it reads: their unflushed writes are then sorted once, instead of again for
+// each read.
 func (c *contents) readDetached(locked, access func(*shardfile.View) error, buckets ...codec.Bucket) error {
 	v, err := c.detach(locked, func(l *memtable.Level) *memtable.Level { return l.Snapshot(buckets...) })
 	if err == nil {
@@ -232,8 +234,8 @@ func (s *scan) close() {
 	s.release()
 }
 
-// scanned runs a long read on one consistent view. It starts again if the file was replaced or
-// reopened meanwhile.
+// scanned calls the function "read" with one consistent view, for a long read. If the file is replaced or
+// reopened meanwhile, it calls the function again with a new view.
 func (c *contents) scanned(ctx context.Context, read func(*scan) error) error {
 	for {
 		s, err := c.beginScan(ctx)

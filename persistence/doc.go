@@ -13,11 +13,11 @@
 //
 // # Memory and file
 //
-// The Raft log is the write-ahead log. Apply writes to the active level, which is in memory. The
-// flusher goroutine freezes that level, and writes it to the file together with its Raft index,
-// atomically. Reads see the levels on top of the file. After a crash, the file is as the last flush
-// left it, and the log is replayed from the index in the file. Apply never waits for a flush, so the
-// caller must limit [Store.UnflushedBytes] when it admits commands.
+// The Raft log is the write-ahead log. Apply writes to an in-memory table called the active level. The
+// flusher goroutine freezes that level, and writes it to the file together with its Raft index, atomically. A
+// read looks in the active level, then in the frozen level, and then in the file. After a crash, the file is
+// as the last flush left it, and the log is replayed from the index in the file. Apply never waits for a
+// flush, so the caller must limit [Store.UnflushedBytes] when it admits commands.
 //
 // The memory of a flush is limited, and so is each step in which the flusher deletes expired keys and old
 // values from the file. Reads that may wait for the disk, such as listings, do not hold the store's lock.
@@ -47,8 +47,8 @@
 // that it uses.
 //
 // If the file is corrupt or cannot be written, or an entry cannot be decoded, the store fails
-// ([ErrFailed]). It accepts no more entries, but the applied content stays readable. It reports a
-// failure of the file through [Config.OnFailure], and an invalid entry as the error of Apply.
+// ([ErrFailed]). It accepts no more entries, but the data applied so far stays readable. It reports a failure
+// of the file through [Config.OnFailure], and an invalid entry as the error of Apply.
 //
 // # Limits
 //

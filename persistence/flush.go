@@ -112,7 +112,7 @@ const (
 
 // These constants bound the memory of flushes, relative to Config.FlushBytes.
 const (
-	// The pages that one transaction changes may total dirtyFactor times Config.FlushBytes. That limit is
+	// One bbolt transaction may change pages with a total size of dirtyFactor times Config.FlushBytes,
 	// clamped between minDirty and maxDirty. The transaction needs about twice that much heap.
 	dirtyFactor = 3
 	minDirty    = 4 << 20
@@ -250,7 +250,7 @@ func (f *flusher) write() *shardfile.Batch {
 
 // sweep deletes some expired idempotency keys and discarded values from the file, if it has any. It holds
 // neither mu nor the Config.FlushSlot semaphore, because it may wait for pages that are not cached. The
-// parameter levelBytes is the size of the level that was just flushed, or 0.
+// parameter levelBytes is the size of the changes that were just flushed, or 0.
 func (f *flusher) sweep(levelBytes int64) {
 	if !f.file.HasGarbage() || !f.healthy() {
 		return
@@ -315,7 +315,7 @@ func (f *flusher) freeze() (*shardfile.Batch, position) {
 	return b, position{change: f.state.change, index: b.Header.Index, term: b.Header.Term}
 }
 
-// publish switches readers from the frozen level to the file that contains it.
+// publish completes a flush: it switches readers to the newly written file, and drops the frozen level.
 func (f *flusher) publish(file *shardfile.File, at position) {
 	f.mu.Lock()
 	f.useFile(file)
@@ -337,7 +337,7 @@ func (f *flusher) useFile(file *shardfile.File) {
 	}
 }
 
-// growMap reopens the file if it needs a larger memory map. Long reads are ended, and start again.
+// growMap reopens the file if it needs a larger memory map. That interrupts long reads, which start again.
 func (f *flusher) growMap() error {
 	if !f.file.OutgrowsMap() {
 		return nil

@@ -24,7 +24,8 @@ func (s *Store) LaneFloor(source entity.Ref) (floor uint64, err error) {
 	return floor, err
 }
 
-// LanesRemovedThrough returns the latest log time at which any of this shard's removed idle lanes was used.
+// LanesRemovedThrough returns the latest last-use time, in log time, among the idle lanes that this shard has
+// removed.
 func (s *Store) LanesRemovedThrough() (logTime int64, err error) {
 	err = s.readPurge(func(v *shardfile.View) error {
 		logTime = int64(v.PurgeNumber(codec.PurgeOwnHorizonKey))
@@ -38,8 +39,9 @@ func (s *Store) LanesRemovedThrough() (logTime int64, err error) {
 // at the key "from" ("" for the beginning), examines at most limit records, and returns the key at which to
 // continue, or "" at the end.
 //
-// Removing a lane rewrites its emitter's record, so yield also gets the size of that record. The size is 0
-// for an applied mark, and for a lane that has the same emitter as the previous one.
+// The callback "yield" also gets the size of the emitter's entity record, because removing a lane rewrites
+// that record. The size is given only with the first yielded lane of each emitter. It is 0 for the emitter's
+// other lanes, and for applied marks.
 func (s *Store) ScanIdle(
 	marks bool, from string, limit int,
 	idle func(source, destination entity.Ref, usedAt int64) bool, yield func(lane *recordv1.IdleLane, rewritten int),

@@ -122,8 +122,8 @@ func (c *contents) marks(prefix string, at LaneName, limit int) (list []MarkStat
 type laneVisitor func(v *shardfile.View, first, second entity.Ref, at *shardfile.Cursor) error
 
 // walk calls visit once for each lane that has keys with the given prefix in bucket b, for up to limit lanes.
-// It starts after the lane whose key consists of the entities "first" and "second". Lanes may change between
-// the steps of the walk. The parameter "also" lists other buckets that the visitor reads.
+// It starts after the lane whose key consists of the entities "first" and "second". It reads a few lanes at a
+// time, so lanes may change during the walk. The parameter "also" lists other buckets that the visitor reads.
 func (c *contents) walk(
 	b codec.Bucket, prefix string, first, second entity.Ref, limit int, visit laneVisitor, also ...codec.Bucket,
 ) error {

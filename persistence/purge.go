@@ -37,7 +37,8 @@ func (s *Store) SequenceFloor(ref entity.Ref) (floor uint64, err error) {
 	return floor, err
 }
 
-// PurgedEvents returns the number of events whose applied marks were removed with a deleted entity.
+// PurgedEvents returns the number of applied events whose applied marks were removed in the purge of a
+// deleted entity. It does not count the events of lanes that were removed for being idle.
 func (s *Store) PurgedEvents() (n uint64, err error) {
 	err = s.readPurge(func(v *shardfile.View) error {
 		n = v.PurgeTotals().Applied - v.PurgeNumber(codec.PurgeIdleAppliedKey)
@@ -106,8 +107,8 @@ func (s *Store) Fence(source entity.Ref) (fence []byte, err error) {
 //
 // There are three results, for three groups of keys. The result "dated" covers the kind's commands with
 // issued_at, and "undated" covers those without. Both include an allowance for the client's clock skew. The
-// result "shared" covers the keys of all kinds that were stored before format 5, and does not include that
-// allowance.
+// result "shared" covers all keys that were stored before format 5, whatever their kind, and does not include
+// that allowance.
 func (s *Store) KeyHorizon(kind string) (dated, undated, shared int64) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()

@@ -9,11 +9,11 @@ import (
 )
 
 // recent remembers which entities have changed lately, and who is waiting for the next change. It is only a
-// cache: each entity's record holds the number of its last change, so scanning all entities finds the same
-// ones.
+// cache: each entity's record holds the number of its last change, so the changed entities can also be found
+// by scanning all records.
 type recent struct {
-	// The field "first" is the oldest change number that the lists cover: they hold that change and all later
-	// ones.
+	// The field "first" is the oldest change number that is remembered. The lists "older" and "newer" hold
+	// that change and all later ones.
 	first        uint64
 	older, newer changeList
 	// waits is indexed by the key of an entity's record, or by a codec.KindKey.

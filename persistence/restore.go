@@ -43,9 +43,9 @@ func (o Orphan) edit(change func(machine.Editor) error) error {
 }
 
 // Rehome turns the file into the first snapshot of a Raft group in another cluster, and returns its header.
-// It increases the index and the term by one instead of resetting them. The new log therefore lacks its first
-// entries, which forces a new replica to fetch this file. The higher term lets the new leader recognize the
-// timers that were set with another leader's clock.
+// It increases the index and the term by one instead of resetting them. The new group's log therefore does
+// not start at index 1, so a new replica cannot catch up from the log alone and must fetch this file. The
+// higher term lets the new leader recognize the timers that were set with another leader's clock.
 func (o Orphan) Rehome(clusterID string, epoch, generation uint64, configuration []byte) (*recordv1.ShardMeta, error) {
 	err := o.edit(func(machine.Editor) error {
 		m := o.machine.Header
@@ -104,9 +104,9 @@ func (o Orphan) LastAccepted() int64 {
 	return last
 }
 
-// AdvanceMark moves the destination's applied mark forward to a position, without counting any event as
-// applied. A lane needs this if its earlier events were already counted by an applied mark that has since
-// been removed.
+// AdvanceMark moves the destination's applied mark forward to a position, without adding the events in
+// between to the shard's count of applied events. Use it if the lane's earlier applied mark was removed,
+// because its events have already been counted.
 func (o Orphan) AdvanceMark(name LaneName, position uint64) error {
 	return o.edit(func(e machine.Editor) error { return e.AdvanceMark(name.Source, name.Destination, position) })
 }
@@ -119,9 +119,9 @@ func (o Orphan) ParkLane(name LaneName, reason string) error {
 	})
 }
 
-// MarksRemovedThrough returns the cutoff time up to which this shard may have removed idle applied marks for
-// the emitter "source". A lane that was used after that time has not lost its mark. The time is in the log
-// time of the emitter's shard, and is 0 if no such marks were removed.
+// MarksRemovedThrough returns a cutoff time for the lanes from the emitter "source" to this shard. If a lane
+// was last used at or before that time, this shard may have removed its applied mark as idle. The time is in
+// the log time of the emitter's shard, and is 0 if no such marks were removed.
 func (o Orphan) MarksRemovedThrough(source entity.Ref) (logTime int64, err error) {
 	hash := sharding.Hash(source)
 	err = o.readPurge(func(v *shardfile.View) error {

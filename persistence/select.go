@@ -23,12 +23,13 @@ type Selection struct {
 	Tenant, Kind string
 	// Prefix selects the ids that begin with it.
 	Prefix string
-	// If Index is set, it selects the entities with From ≤ value < To in that index. An empty To means no
-	// upper limit.
+	// Index, if set, selects the entities whose value in that index satisfies From ≤ value < To. An empty To
+	// means no upper limit.
 	Index    Index
 	From, To string
 	Deleted  bool
-	// Stateless also selects deleted entities, and those whose commands were all rejected. It takes no index.
+	// Stateless also selects the entities that have no state: deleted ones, and those whose commands were all
+	// rejected. It cannot be combined with Index.
 	Stateless bool
 }
 

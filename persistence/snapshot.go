@@ -14,9 +14,9 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// CopyFile copies the shard file, as of the last flush, to a new file in dir. It returns the path and
-// header of the copy, which is synced, and which the caller must remove. The shard file's pages are
-// pinned only while it is copied, so a slow receiver can read the copy without making the file grow.
+// CopyFile copies the shard file, as of the last flush, to a new file in dir. It returns the path and header
+// of the synced copy, which the caller must remove. Sending the shard file itself to a slow receiver would
+// keep flushes from reusing its pages, and make it grow. With a copy, that lasts only while the copy is made.
 //
 // CopyFile verifies the copy. Otherwise a receiver would refuse a corrupt file again and again, while
 // the sender never learned of the corruption.

@@ -42,8 +42,8 @@ func (s *Store) Range() sharding.Range { return s.cfg.Range }
 // must not change it.
 func (s *Store) Seal() *recordv1.Seal { return s.seal.Load() }
 
-// CheckSeal returns nil until the shard has split. Afterwards it returns the NOT_EXECUTED error with
-// which the store refuses every record and read. [Refused] returns "sealed" for that error.
+// CheckSeal returns a NOT_EXECUTED error if the shard has been split (sealed). The store refuses all records
+// and reads with this error, for which [Refused] returns "sealed".
 func (s *Store) CheckSeal() error { return s.checkSeal() }
 
 // Split divides a store's content between the files of two children, by entity hash, while Apply
@@ -113,7 +113,8 @@ func (sp *Split) Copy(ctx context.Context, pause Pause) error {
 	return sp.abortOn(sp.flusher.copyAll(ctx, sp.copying, pause))
 }
 
-// Sync flushes the store, which also updates both files. It fails if the copy has ended.
+// Sync flushes the store, which also updates the children's files. It returns an error if the split has
+// failed or been aborted.
 func (sp *Split) Sync() error {
 	return sp.abortOn(sp.flusher.do(func() error {
 		sp.flusher.flush()

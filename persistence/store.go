@@ -21,8 +21,8 @@ import (
 // ErrClosed is returned by the methods of a closed store.
 var ErrClosed = errors.New("store is closed")
 
-// ErrFailed is wrapped by the errors of a store that could not read or write its file. The content
-// that was applied before the failure can still be read.
+// ErrFailed is wrapped by the errors of a store that could not read or write its file. The data that was
+// applied before the failure can still be read.
 var ErrFailed = errors.New("store has failed")
 
 // CorruptionError is the error for a shard file that is corrupt, or that belongs to another shard.
@@ -138,8 +138,8 @@ func (s *Store) Close() error {
 // entry, and Apply never waits for a flush. Each record takes effect completely or not at all, and
 // readers see either none or all of the entry. An entry whose index is not above the last one is skipped.
 //
-// Results has one value per record: nil if the record took effect, or an [*entity.Error] with the
-// reason NOT_EXECUTED, for which [Refused] names the failed check.
+// The slice "results" has one value per record. The value is nil if the record took effect. Otherwise it is
+// an [*entity.Error] with the reason NOT_EXECUTED, and [Refused] tells which check the record failed.
 //
 // An error means that the entry cannot be decoded or the file cannot be read. No part of the entry
 // will reach the file, and the replica must stop.
@@ -201,7 +201,8 @@ func (s *Store) SetConfiguration(index uint64, raftConfiguration []byte) {
 	s.flusher.noteChange()
 }
 
-// Meta returns a copy of the header of the applied content, whether it is flushed or not.
+// Meta returns a copy of the shard's header as of the last applied log entry. The header in the file may be
+// older, because it is updated only by a flush.
 func (s *Store) Meta() *recordv1.ShardMeta {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -269,8 +270,8 @@ func (s *Store) FileBytes() (total, live int64) {
 	return s.file.Size()
 }
 
-// ExpiredThrough returns the latest acceptance time of any expired key, in Unix nanoseconds. A command
-// that was issued at or before this time must be refused, because it may have been executed already.
+// ExpiredThrough returns the latest acceptance time of any expired idempotency key, of any kind, in Unix
+// nanoseconds. To decide whether a command is too old to be deduplicated, use [Store.KeyHorizon] instead.
 func (s *Store) ExpiredThrough() int64 {
 	s.mu.RLock()
 	defer s.mu.RUnlock()

@@ -39,8 +39,8 @@ func firstEntry(v *shardfile.View, prefix, from, to string) (*entity.Entry, erro
 	return &entity.Entry{Key: c.Key()[len(prefix):], Type: p.GetType(), Data: p.GetData()}, nil
 }
 
-// CountEntries counts the stored entries of an entity's tables, up to limit. That includes those which are
-// left from the entity's deletion.
+// CountEntries counts the stored entries of an entity's tables, up to limit. The count includes entries that
+// have not been removed yet after the entity was deleted.
 func (s *Store) CountEntries(ref entity.Ref, limit int) (n int, err error) {
 	name := string(codec.AppendRef(nil, ref))
 	err = s.inSteps(codec.TablesBucket, name, "", func(_ *shardfile.View, c *shardfile.Cursor) (string, error) {
@@ -69,8 +69,8 @@ func (s *Store) DroppedTables(limit int) (refs []entity.Ref, err error) {
 	return refs, err
 }
 
-// prefetchTables reads the pages of table entries into the page cache, without holding the lock. Apply
-// removes those entries under the lock, and must not wait for the disk there.
+// prefetchTables reads the pages of table entries that Apply is about to remove into the page cache, without
+// holding mu. Apply then need not wait for the disk while it holds mu.
 func (c *contents) prefetchTables(drop machine.Drop) {
 	needed := !drop.IfDropped
 	if drop.IfDropped {

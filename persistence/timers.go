@@ -47,7 +47,7 @@ func (s *Store) TimerNames(ref entity.Ref, limit int) (names []string, err error
 }
 
 // TimersAfter yields up to limit timers after a position, ordered by entity and name. The position "" is the
-// start. It covers the given entity, or all entities if the zero Ref is given.
+// start. The parameter "of" selects one entity's timers, or all timers if it is the zero Ref.
 func (s *Store) TimersAfter(
 	of entity.Ref, after string, limit int,
 	yield func(position string, ref entity.Ref, name string, t *recordv1.Timer),
@@ -133,8 +133,8 @@ func yieldTimer(position, key string, value []byte, yield func(string, entity.Re
 	return nil
 }
 
-// ReplyTimers returns the names of the timers that hold an entity's deferred replies. The leader limits their
-// number.
+// ReplyTimers returns the names of the timers that hold an entity's deferred replies. It needs no limit,
+// because the leader caps the number of such timers.
 func (s *Store) ReplyTimers(ref entity.Ref) (names []string, err error) {
 	// Scan only the names that have the length of a reply timer's name. They are adjacent, because timers are
 	// ordered by the length of their names first.

@@ -64,8 +64,8 @@ func Open(object []byte, secrets connectors.Secrets) (connectors.Connector, erro
 		return nil, errors.New(`"unknown": "park" repeats no call, so "key_window" would mean nothing: leave one of them out`)
 	}
 	// Reuse connections only if KeyWindow allows calls to be repeated. If the receiver closes an idle
-	// connection just as a request is sent, the outcome is unknown. Without a repeat, the lane would be
-	// parked until an operator decides the outcome.
+	// connection just as a request is sent, the outcome is unknown. If the call could not be repeated, its
+	// lane would be parked until an operator decided the outcome.
 	return &caller{settings: s, Client: web.NewClient(s.KeyWindow > 0, s.Certificates, secrets), secrets: secrets}, nil
 }
 
@@ -104,8 +104,9 @@ func (c *caller) Send(ctx context.Context, events []connectors.Event) []connecto
 		if c.KeyQuoted {
 			key = `"` + key + `"`
 		}
-		// Set the header in lower case, so that net/http does not recognize it. Otherwise net/http would
-		// retry the request by itself, without counting the attempt or respecting the key window.
+		// Set the header's name in lower case, so that net/http does not recognize it as an idempotency key.
+		// Otherwise net/http would retry the request by itself, without counting the attempt or respecting
+		// the key window.
 		r.Header[strings.ToLower(c.KeyHeader)] = []string{key}
 		reply, failure := c.Do(r)
 		if reply == nil {

@@ -54,8 +54,9 @@ func (r *reader) open(ctx context.Context) (*topic, error) {
 	client, err := kgo.NewClient(append(r.Options(r.secrets),
 		kgo.ConsumeResetOffset(kgo.NoResetOffset()), // fail on an invalid offset; a reset would skip or repeat records
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxBytes(4<<20),
-		// Fetch control records too, so that the position moves past them. Otherwise it would stop before a
-		// control record, and that record's expiry would look like data loss.
+		// Fetch control records (Kafka's transaction markers) too, so that the stored position moves past
+		// them. Otherwise the position could stay just before such a record. When the broker later deleted
+		// that record, it would look as if unread data had been lost.
 		kgo.KeepControlRecords(),
 	)...)
 	if err != nil {
@@ -220,8 +221,8 @@ func (t *topic) poll(ctx context.Context, take func([]connectors.Record) error) 
 			}
 		}
 		if len(t.backlog) == 0 {
-			// The reader has caught up, so make the current end offsets its next goal. It counts as caught up
-			// again when it reaches them.
+			// The reader had caught up before this fetch. For each partition with new records, note the end
+			// offset that it must reach to count as caught up again.
 			fetches.EachPartition(func(p kgo.FetchTopicPartition) {
 				if len(p.Records) > 0 {
 					t.backlog[p.Partition] = p.LastStableOffset

@@ -117,7 +117,8 @@ func (t *topic) bounds(ctx context.Context) (firsts, ends map[int32]int64, err e
 	return firsts, ends, err
 }
 
-// offsets asks the partitions that have a leader for their first offset at or after a time.
+// offsets asks each partition that has a leader for its first offset at or after the timestamp "at", which
+// may also be one of the constants earliest and latest.
 func (t *topic) offsets(ctx context.Context, at int64, isolation int8) (map[int32]int64, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()

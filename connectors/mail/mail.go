@@ -22,7 +22,7 @@ import (
 )
 
 const (
-	// maxSessions limits concurrent sessions to fewer than servers usually allow one client.
+	// maxSessions limits the concurrent SMTP sessions. It is below the usual limit of servers for one client.
 	maxSessions = 8
 	// finalReplyTimeout is how long RFC 5321, 4.5.3.2.6, lets a server take to accept a mail.
 	finalReplyTimeout = 10 * time.Minute

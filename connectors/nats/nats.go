@@ -166,8 +166,8 @@ func (p *publisher) Send(ctx context.Context, events []connectors.Event) []conne
 		case refused:
 			return connectors.Trouble.Because("%v", err)
 		}
-		// Prefer the connection's last error. If a permission is missing, the server reports that on the
-		// connection and leaves the request unanswered.
+		// Prefer the connection's last error, unless one of Check's requests caused it. If a permission is
+		// missing, the server reports that on the connection and leaves the request unanswered.
 		if !deniedCheck(conn) {
 			err = cmp.Or(conn.LastError(), err)
 		}

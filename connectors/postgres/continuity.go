@@ -13,9 +13,9 @@ import (
 	"writ/connectors"
 )
 
-// This file checks that reading can safely continue from a stored position, which requires that the table was
-// not replaced and has lost no commits. A position consists of transaction ids, and a server that has lost
-// commits reuses those ids, so the reader could otherwise skip rows.
+// This file checks that reading can safely continue from a stored position: the table must not have been
+// replaced, and the server must not have lost commits. A position consists of transaction ids. A server that
+// has lost commits reuses their ids, so new rows would look as if they had already been read.
 
 // tableState describes the table and its server, as seen in one snapshot.
 type tableState struct {
@@ -33,9 +33,9 @@ type tableState struct {
 	wal, replayed int64
 }
 
-// snapshot returns the finished transactions up to the one that wrote the table's newest row, or all below
-// the txid atLeast if that is higher. Later transactions wrote no rows to the table. They are left out so
-// that it does no harm if the server loses them in a crash or a failover.
+// snapshot returns the finished transactions whose ids are at most the highest txid in the table, or below
+// atLeast. Later transactions have written no rows to the table. Leaving them out means that the source need
+// not stop if the server loses them in a crash or a failover.
 func (t *tableState) snapshot(atLeast int64) snapshot {
 	return t.finished.below(max(t.newest+1, atLeast))
 }
@@ -63,10 +63,10 @@ func (c *cursor) probe(ctx context.Context) error {
 			return err
 		}
 	}
-	// lockSQL builds the statement with which each transaction locks the table before it takes its snapshot.
-	// The lock is needed because a table that is rewritten looks empty to older snapshots. The result is
-	// empty for a user who has permissions only on single columns, because such a user is not allowed to lock
-	// the table.
+	// lockSQL builds the statement that locks the table. Each transaction runs that statement before it takes
+	// its snapshot, because a table that is rewritten afterwards would look empty in the snapshot. lockSQL
+	// returns "" if the database user has permissions only on individual columns, and so cannot lock the
+	// table.
 	const lockSQL = `select case when has_table_privilege(t, 'select') then '; lock table ' || t::text || ' in access share mode' else '' end
 		from cast($1::text as regclass) t`
 	if err := c.conn.QueryRow(ctx, lockSQL, c.table).Scan(&c.lock); err != nil {
@@ -77,10 +77,9 @@ func (c *cursor) probe(ctx context.Context) error {
 }
 
 // inspectTable is the query for the table's quoted name, the server's identity, and whether the table's
-// definition is safe to read. The definition must guarantee that txid is the real transaction id and that id
-// is unique, and that neither is null, or the reader could skip rows. The primary key of a partitioned table
-// must include the partition key, so it cannot enforce unique ids. In such a table, the id column must have a
-// default value that keeps them unique.
+// definition is safe to read. The reader could skip rows unless txid is the real transaction id, id is
+// unique, and neither is null. A partitioned table cannot enforce unique ids, because its primary key must
+// include the partition key. Its id column must instead have a default value that generates unique ids.
 const inspectTable = `
 select t::text, %s, (select oid::int8 from pg_database where datname = current_database()),
 	extract(epoch from date_trunc('second', pg_postmaster_start_time()))::int8,
@@ -126,9 +125,9 @@ func (c *cursor) inspect(ctx context.Context) (*tableState, error) {
 		return nil, fmt.Errorf("the server's snapshot %.100q is malformed", current)
 	}
 	t.oldest = oldest.next
-	// Read the table's OID and file number here, and no earlier. This statement reads the table and so locks
-	// it, even if cursor.view had no permission to lock it. Before that, the table could be truncated or
-	// recreated despite the snapshot.
+	// Read the table's OID and file number in this statement, and no earlier. Reading the table locks it,
+	// even if cursor.view had no permission to lock it explicitly. Until the table is locked, it can still be
+	// truncated or recreated, which would change those numbers.
 	if err := c.conn.QueryRow(ctx, `select coalesce((select txid::text::int8 from `+t.quoted+` o order by o.txid desc limit 1), -1),
 		t::oid::int8, coalesce(pg_relation_filenode(t)::int8, 0) from cast($1::text as regclass) t`, t.quoted).Scan(&t.newest, &o.table, &o.file); err != nil {
 		return nil, err
@@ -246,10 +245,10 @@ func (c *cursor) readAnchor(ctx context.Context, t *tableState, selection string
 	return a, err
 }
 
-// checkAfterRestore runs once after each restore of Writ. A restore moves the position back, so the rows
-// after it must be read again, but the application may have deleted them since the backup. If any seem to be
-// missing, it adds a warning to c.doubts. Applications delete the oldest rows first, so nothing is missing if
-// the row c.at.highest still exists.
+// checkAfterRestore adds a warning to c.doubts if rows seem to be missing after a restore of Writ. It checks
+// once per restore. A restore moves the position back, so the rows after it must be read again, but the
+// application may have deleted them since the backup. Applications delete the oldest rows first, so nothing
+// is missing if the row c.at.highest still exists.
 func (c *cursor) checkAfterRestore(ctx context.Context, t *tableState) error {
 	epoch := connectors.RestoreEpoch(ctx)
 	if epoch <= c.at.epoch {

@@ -46,8 +46,8 @@ type cursor struct {
 	// doubts holds signs of lost rows that are not certain enough to stop the source. The method next reports
 	// them together as one problem.
 	doubts []error
-	// full is set if the last call of the method next stopped early, for example at a full page, so that its
-	// snapshot may have more rows.
+	// full is true if the current snapshot may have more rows to read, because the last call of cursor.next
+	// stopped early, for example at a full page.
 	full bool
 }
 
@@ -73,8 +73,8 @@ func (c *cursor) view(ctx context.Context, fn func(context.Context, *tableState)
 	})
 }
 
-// next returns the next page of records. The result named held is not nil if committed rows cannot be read
-// until an older transaction ends.
+// next returns the next page of records. If committed rows cannot be read until an older transaction ends,
+// the result "held" is an error that says so.
 func (c *cursor) next(ctx context.Context) (records []connectors.Record, held, err error) {
 	c.full = false
 	err = c.view(ctx, func(ctx context.Context, t *tableState) (err error) {

@@ -157,8 +157,9 @@ func (p *position) moveTo(txid, id int64) {
 }
 
 func (p *position) String() string {
-	// The text begins with a txid, and users may delete all rows with a lower txid. Keep that txid at or
-	// below the anchors' txids, because the reader needs the anchor rows to detect lost commits.
+	// The stored position begins with a txid, which tells users that they can delete all rows with a lower
+	// one. Keep that txid at or below the anchors' txids, so that users do not delete the anchor rows. The
+	// reader needs those rows to detect lost commits.
 	txid, snapshots := p.done.oldest(), ""
 	if !p.byTxid {
 		snapshots = fmt.Sprintf(snapshotForm, p.done, p.reading)

@@ -22,10 +22,10 @@ const (
 		lane text collate "C", position text collate "C", id uuid not null,
 		processed_at timestamptz not null default now(), primary key (lane, position))`
 
-	// markSQL records an event in processed_events, and inserts nothing if the event is a duplicate. If the
-	// first copy's transaction is still running, the primary key makes the duplicate wait for it. An event
-	// also counts as a duplicate if the table has a later position of the same lane, so old rows can be
-	// pruned.
+	// markSQL records an event in processed_events, and inserts nothing if the event is a duplicate. If
+	// another transaction is still inserting the same event, the primary key makes this one wait for it. An
+	// event also counts as a duplicate if the table has a later position of the same lane, so all but the
+	// latest row of a lane can be pruned.
 	markSQL = `insert into %[1]s (lane, position, id) select $1::text, $2::text, $3::uuid
 		where not exists (select from %[1]s where lane = $1 and position >= $2)
 		on conflict (lane, position) do nothing`
@@ -39,8 +39,8 @@ const (
 			where epoch < $2 and ltrim($2, '0') <> '' on conflict (lane, position) do nothing)
 		select from latest where epoch > $2`
 
-	// limitsSQL sets timeouts, so that a frozen leader's transaction cannot block its successor indefinitely.
-	// It also makes commits wait until they are on disk.
+	// limitsSQL sets timeouts, so that a transaction left open by a stalled shard leader cannot block the
+	// next leader indefinitely. It also makes commits wait until they are on disk.
 	limitsSQL = `select set_config('idle_in_transaction_session_timeout', $1, true),
 		set_config('statement_timeout', $1, true),
 		set_config('synchronous_commit', replace(current_setting('synchronous_commit'), 'off', 'on'), true)`
@@ -98,8 +98,8 @@ func (w *writer) Send(ctx context.Context, events []connectors.Event) []connecto
 	if len(events) == 1 || results[0].Outcome != connectors.Refused {
 		return results
 	}
-	// One event was refused, possibly only at the commit. Send them one by one, so that the events before it
-	// get through.
+	// One of the events was refused, but the error may not say which, for example if it came at the commit.
+	// Send them one by one, so that the events before the refused one get through.
 	return connectors.OneByOne(ctx, events, func(e *connectors.Event) connectors.Result {
 		return w.transact(ctx, conn, []connectors.Event{*e})[0]
 	})
@@ -183,9 +183,9 @@ func rollback(ctx context.Context, conn *pgconn.PgConn) {
 	}
 }
 
-// failure converts an error into a result. The result is a refusal if the event caused the error, and
-// otherwise has the given outcome. A missing table or permission is not a refusal, so that lanes keep
-// retrying and continue by themselves once an operator has fixed it.
+// failure converts an error into a result. The outcome is Refused if the event caused the error. For any
+// other error it is the parameter "otherwise". A missing table or permission is not a refusal, so that lanes
+// keep retrying and continue by themselves once an operator has fixed it.
 func failure(err error, otherwise connectors.Outcome) connectors.Result {
 	state := sqlState(err)
 	switch state[:min(len(state), 2)] {

@@ -35,9 +35,10 @@ redis.call('XADD', KEYS[1], unpack(ARGV, 5))
 redis.call('HSET', KEYS[2], ARGV[1], ARGV[2])
 return 1`
 
-// checkScript is the Lua script that tests the Redis commands which Send needs, without writing anything. Its
-// writes have invalid arguments. Redis notices those only after it has checked permissions, free memory and
-// that it is not a replica.
+// checkScript is the Lua script that tests the Redis commands which Send needs, without writing anything. It
+// calls the write commands with invalid arguments on purpose. Redis checks permissions, free memory and that
+// it is not a replica before it checks the arguments, so an error about the arguments means that a real write
+// would work.
 //
 // ARGV[3] is set if the stream's key has placeholders. The tested keys are then only examples, so the check
 // passes even if an ACL denies access to them.

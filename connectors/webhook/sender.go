@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// Sign returns the headers that [Verifier.Verify] accepts for a body, to imitate the sender in tests. Schemes
-// without a header for the id ignore id.
+// Sign returns the headers that [Verifier.Verify] accepts for a body, to imitate the sender in tests. The
+// parameter "id" is ignored if the signature scheme has no header for it.
 func (v *Verifier) Sign(id string, body []byte, now time.Time) (http.Header, error) {
 	keys, err := v.keys()
 	if err != nil {

@@ -71,8 +71,8 @@ func OpenVerifier(settings []byte, secrets connectors.Secrets) (*Verifier, error
 // TypeHeader returns the header in which the sender names the type of event, or "" if the scheme has none.
 func (v *Verifier) TypeHeader() string { return v.typeHeader }
 
-// HasID reports whether the sender gives each webhook an id. Otherwise [Verifier.Verify] returns
-// a hash of the body, which two separate events may share.
+// HasID reports whether the sender gives each webhook an id. If it does not, [Verifier.Verify] uses a hash of
+// the body as the id, so two separate events with the same body get the same id.
 func (v *Verifier) HasID() bool { return v.Header == "" || v.IDHeader != "" }
 
 // Check returns an error if a secret is missing or invalid.

@@ -58,9 +58,8 @@ func (g *grant) rejectedFresh() bool {
 	return !g.rejected.IsZero() && g.rejected.Sub(g.issued) < freshFor
 }
 
-// usable reports whether the cached token should be used again instead of being replaced. That is the case if
-// it has not expired, and either no receiver has rejected it or the backoff before the next token request is
-// still running.
+// usable reports whether the cached token should be used again instead of being replaced. An expired token is
+// always replaced. A token that a receiver has rejected is replaced once the backoff is over.
 func (g *grant) usable() bool {
 	if !g.token.Valid() {
 		return false

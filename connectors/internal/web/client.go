@@ -96,8 +96,8 @@ type Reply struct {
 	Broken bool // the body broke off
 }
 
-// Do sends a request. If there is no reply, the Result is Unknown if the request may have arrived, and
-// Trouble if it has not.
+// Do sends a request. If it gets no reply, the Result tells why: its outcome is Unknown if the request may
+// have reached the receiver, and Trouble otherwise.
 func (c *Client) Do(r Request) (*Reply, connectors.Result) {
 	transport, err := c.current()
 	if err != nil {

@@ -49,8 +49,8 @@ func ParseURL(text string) (*url.URL, error) {
 	return u, nil
 }
 
-// Init validates the settings. own lists the headers that the connector sets itself, which neither the
-// setting "headers" nor an event may override.
+// Init validates the settings. Its arguments name the headers that the connector sets itself, which neither
+// the setting "headers" nor an event may override.
 func (p *Endpoint) Init(own ...string) error {
 	p.own = slices.Concat(own, []string{"Host", "Content-Length", "Transfer-Encoding", "Connection", "Upgrade", "Accept-Encoding"})
 	if p.Bearer != "" && p.OAuth != nil {

@@ -43,12 +43,13 @@ type Report struct {
 	Pending   uint64
 	// Parked is the number of parked lanes.
 	Parked uint64
-	// Applied is the sum of the applied lane sequences.
+	// Applied is the number of incoming events that were applied, according to the applied marks.
 	Applied uint64
 	// Findings describes each inconsistency.
 	Findings []string
-	// Differences has one item for each new leader whose state hash differed from this replica's, since the
-	// store was opened. The leader's replica may have been repaired in the meantime.
+	// Differences has one item for each time, since the store was opened, that a new leader's state hash
+	// differed from this replica's. An item may be out of date, because that leader's replica may have been
+	// repaired since.
 	Differences []string
 }
 
@@ -224,9 +225,9 @@ func (a *auditor) strayEvent(c *shardfile.Cursor) {
 	a.find("event %q is in no lane", c.Key())
 }
 
-// addSource adds the event count of one lane to the total for its emitter, "source". The lanes of an emitter
-// are adjacent, so a different emitter means that the previous total is complete. addSource then compares
-// that total with the number of emitted events in the previous emitter's record.
+// addSource adds the event count of one lane to the running total for its emitter, "source". The lanes of an
+// emitter are adjacent, so a total is complete when the emitter changes. At that point, addSource checks the
+// completed total against the number of events that its emitter's entity record reports.
 func (a *auditor) addSource(source entity.Ref, numbered uint64) {
 	if source != a.source {
 		if a.source != (entity.Ref{}) {
@@ -349,7 +350,8 @@ func (a *auditor) purges() error {
 	return err
 }
 
-// replies checks that the entities' records count as many deferred replies as there are timers that hold one.
+// replies checks that the number of pending deferred replies in the entities' records equals the number of
+// reply timers. Each pending reply is stored as one timer.
 func (a *auditor) replies() error {
 	if a.repliesCounted != a.replyTimers {
 		a.find("pending replies: %d timers hold one, the entities count %d", a.replyTimers, a.repliesCounted)

@@ -17,8 +17,9 @@ type Checker struct {
 	// bounds holds, for each bucket, the upper key bound of the last block that was read. Buckets are
 	// identified by their checksum seed.
 	bounds map[uint32][]byte
-	// unclaimed detects chunks that do not have exactly one owner. The hash of a chunk's number is added when
-	// the chunk is read, and subtracted when a reference or a garbage entry lists it. The sum must end at 0.
+	// unclaimed is a running sum that detects chunks without exactly one owner. Reading a chunk adds the hash
+	// of its number. Reading its owner (a Reference or an entry of the garbage bucket) subtracts that hash.
+	// The sum must end at 0.
 	unclaimed uint64
 	digest    xxhash.Digest
 }

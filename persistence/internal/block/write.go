@@ -53,8 +53,8 @@ type Writer struct {
 // iterator is positioned. The parameter "created" must be true if this transaction has called Create for the
 // bucket.
 //
-// Write returns true if it has stopped at MaxDirty, after at least one change. The bucket is valid then, and
-// the caller must continue in a new transaction.
+// Write returns true if it has stopped at MaxDirty with changes left. It always writes at least one change,
+// and leaves the bucket consistent. The caller must write the rest in a new transaction.
 func (w *Writer) Write(to *boltcheck.Bucket, seed uint32, created bool, change *Changes) (more bool, err error) {
 	w.to, w.seed = to, seed
 	from := &w.from
@@ -72,9 +72,9 @@ func (w *Writer) Write(to *boltcheck.Bucket, seed uint32, created bool, change *
 			if more, err = w.merge(change, more); err != nil {
 				return false, err
 			}
-			// Join the next block only if this one is too small and is not the last. Do not join it if the
-			// transaction is full, because merge may then have left out changes that sort before the next
-			// block's pairs.
+			// Join the next block to this one only if this one is too small and is not the last. Do not join
+			// if the transaction is full: w.merge may have stopped early, and the changes that it left out
+			// sort before the next block's pairs.
 			if n := len(w.merged.pairs); n >= minBlock || string(from.bound) == lastBound || n > 0 && more && w.full() {
 				break
 			}

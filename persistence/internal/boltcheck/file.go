@@ -22,8 +22,8 @@ const (
 	maxWindow = 64
 	// parallelReads is the number of scattered pages that are read at a time.
 	parallelReads = 32
-	// noFreelist is the value in a meta page which says that no list of free pages is stored. bbolt then
-	// finds the free pages by scanning the file.
+	// noFreelist is the page id that a meta page gives for the list of free pages if no such list is stored.
+	// bbolt then finds the free pages by scanning the file.
 	noFreelist = math.MaxUint64
 )
 
@@ -35,10 +35,10 @@ type File struct {
 	// The set "used" has a bit for every page that the current walk has reached. The set "unread" has a bit
 	// for each leaf that WalkBranches has skipped, and whose overflow pages are therefore unknown.
 	used, unread bitset
-	// window holds the pages from windowStart on that were read ahead.
+	// window holds the pages that were read ahead, beginning with page windowStart.
 	window      []byte
 	windowStart uint64
-	// spare holds the readahead buffers of branches that are finished, for the next branches.
+	// spare holds readahead buffers that are free for reuse.
 	spare [][]byte
 }
 
@@ -192,7 +192,8 @@ func (w *walk) page(id uint64, first []byte, depth int) error {
 }
 
 func (w *walk) branch(p page, depth int) (err error) {
-	// Each branch in progress has its own buffer, because p and its ancestors may lie in those of their parents.
+	// Use a separate readahead buffer for this branch's children. Reusing the buffer of an ancestor could
+	// overwrite p, or another page that is still being walked.
 	var buffer []byte
 	if n := len(w.file.spare); n > 0 {
 		buffer, w.file.spare = w.file.spare[n-1], w.file.spare[:n-1]
@@ -213,8 +214,8 @@ func (w *walk) branch(p page, depth int) (err error) {
 	return err
 }
 
-// readAhead reads child i of a branch together with the following children that lie close after it,
-// up to the given number of pages. It reads into buffer, and returns that or a larger one.
+// readAhead reads child i of a branch, and the following children that are near it in the file, with one read
+// of at most the given number of pages. It returns the buffer, which it grows if necessary.
 func (f *File) readAhead(p page, i int, pages uint64, buffer []byte) []byte {
 	size, first := f.meta.pageSize(), p.child(i)
 	if first-f.windowStart < uint64(len(f.window))/size {
@@ -350,8 +351,8 @@ func (f *File) CheckFreelist() error {
 // must not reach.
 type overlap struct{ leaf, free uint64 }
 
-// checkNoOverlap reads the header of each leaf. A busy file has thousands of them, at scattered places, so
-// it reads several at a time.
+// checkNoOverlap reads the header of each given leaf, and checks that its overflow pages end before the next
+// free page. A busy file has thousands of such leaves, at scattered places, so it reads several at a time.
 func (f *File) checkNoOverlap(suspects []overlap) error {
 	var errs [parallelReads]error
 	var readers sync.WaitGroup

@@ -143,7 +143,7 @@ type Cursor struct {
 	Ahead uint64
 }
 
-// step is a page on a cursor's path, and the element that the path continues with.
+// step is one page on a cursor's path from the root to a leaf, with the cursor's position in that page.
 type step struct {
 	page  page
 	index int

@@ -6,9 +6,10 @@ import "encoding/binary"
 // sender's deliveries. A fence is the lowest stamp with which a delivery may begin a new lane. The fence
 // rejects late duplicates after the lane's applied mark was purged.
 //
-// Each stored fence covers a range of emitter hashes, called a step. Its key holds the last hash of the
+// Each stored fence applies to the emitters in one range of entity hashes. Its key holds the last hash of the
 // range, and the range begins after the previous key's hash. A fence is always raised for the whole hash
-// range of the emitter's shard. It therefore stays valid when either shard splits, and needs no shard map.
+// range of the emitter's shard. Because fences name hashes instead of shards, they stay valid when the
+// emitter's or the destination's shard splits.
 
 // NoFence is the stored value for a range of emitters whose deliveries are all allowed to begin a lane. It
 // sorts before every delivery stamp.
@@ -37,15 +38,16 @@ const (
 	PurgeFloor = "s"
 	// PurgeTotalsKey is the key of the PurgeTotals.
 	PurgeTotalsKey = "t"
-	// PurgeIdleAppliedKey is the key of a counter: the number of events that this shard had applied from idle
-	// lanes whose applied marks it has removed. PurgeTotals.Applied includes these events.
+	// PurgeIdleAppliedKey is the key of a counter. When the applied mark of an idle lane is removed, the
+	// number of events applied from that lane is added to it. PurgeTotals.Applied includes these events too.
 	PurgeIdleAppliedKey = "a"
-	// PurgeOwnHorizonKey is the key of a log time: the last time that any idle lane which this shard has
-	// removed was in use.
+	// PurgeOwnHorizonKey is the key of a log time: the latest last-use time among the idle lanes that this
+	// shard has removed.
 	PurgeOwnHorizonKey = "h"
 	// PurgeSourceHorizon is followed by the hash range (first and last hash) of a shard that sends events to
-	// this one. The value is a copy of the sender's time under PurgeOwnHorizonKey, taken when the sender last
-	// allowed this shard to remove applied marks. A forced recovery needs this time.
+	// this one. The value is that shard's PurgeOwnHorizonKey time, as of when it last allowed this shard to
+	// remove applied marks. A forced recovery uses it to tell whether a missing applied mark may have been
+	// removed as idle.
 	PurgeSourceHorizon = "g"
 )
 

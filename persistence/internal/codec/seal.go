@@ -41,7 +41,8 @@ func RangeOf(header *recordv1.ShardMeta) sharding.Range {
 	return sharding.Range{First: header.GetRangeFirst(), Last: header.GetRangeLast()}
 }
 
-// Divides reports whether the children are two other shards that cover exactly the parent's range.
+// Divides reports whether the children are a valid split of the parent shard: they are two shards other than
+// the parent, and together cover exactly its hash range, "own".
 func Divides(children [2]Child, parent uint32, own sharding.Range) bool {
 	low, high := children[0], children[1]
 	return low.Shard != high.Shard && low.Shard != parent && high.Shard != parent &&

@@ -25,7 +25,8 @@ const (
 	timerNext = 3
 )
 
-// TimerDueValue returns the value of every pair in the index of due times. It is shorter than any timer.
+// TimerDueValue returns the placeholder value that every key in the index of due times has. It is shorter
+// than any encoded timer, so it cannot be mistaken for one.
 func TimerDueValue() []byte { return []byte{1} }
 
 // IsTimerDue reports whether a pair of the timers bucket belongs to the index of due times.

@@ -1,9 +1,9 @@
 // Package filecopy rewrites a shard file while the shard keeps changing. With one target, that
 // compacts the file. With two targets, it divides the file between the children of a split.
 //
-// The copy proceeds in key order, in steps between flushes. Each flush also writes to the targets those
-// of its changes that lie before the copy's position. A copy therefore needs neither a snapshot of the
-// file nor a backlog in memory.
+// The copy proceeds in key order, in steps between flushes. When a flush changes a key that has already been
+// copied, it writes the change to the target files too. A copy therefore needs neither a snapshot of the file
+// nor a backlog in memory.
 package filecopy
 
 import (
@@ -69,8 +69,8 @@ func NewSplit(children [2]codec.Child, step int64) *Copy {
 // Splits reports whether the copy has two targets.
 func (c *Copy) Splits() bool { return len(c.targets) == 2 }
 
-// Started reports whether Mirror has been called. In the first call, the batch's Stats must hold the entity
-// counts of all kinds, not only those that have changed.
+// Started reports whether Mirror has been called. The caller needs to know, because the first batch that it
+// passes to Mirror must hold the Stats of all kinds, not only those that have changed.
 func (c *Copy) Started() bool { return c.last != nil }
 
 // Done reports whether the targets hold everything that was flushed.
@@ -96,7 +96,7 @@ func (c *Copy) Create(source *shardfile.File) (err error) {
 	return nil
 }
 
-// Begin records which idempotency keys the steps must copy from the source.
+// Begin records how many blocks of idempotency keys the source has now. Step copies only those blocks.
 func (c *Copy) Begin(source *shardfile.File) {
 	if source.Packed() {
 		c.blocks = map[uint64]uint32{}

@@ -65,9 +65,9 @@ func (t *target) finish(parent *shardfile.Batch, share portion, child codec.Chil
 	header.Counters, header.ChangeOffset = share.counters, codec.ChangeNumber(parent.Header)-share.counters.Changes
 	return t.write(&shardfile.Batch{
 		Level: share.pairs, Header: header, Generations: parent.Generations, Stats: t.tally.stats.TakeChanges(true),
-		// Setting Final also makes the write replace the headers of all key generations. The headers in this
-		// file may be stale, because a generation's AcceptedLast time also advances with keys that go to the
-		// other child.
+		// Setting Final also makes the write replace the headers of all key generations with the parent's.
+		// The ones in this file may be stale: a key that went to the other child has advanced its
+		// generation's AcceptedLast time in the parent, but not here.
 		Final: func(keys *keyindex.Set) {
 			for _, b := range codec.BucketsOf(header.Format) {
 				header.Hashes[b-1] = t.tally.hash(b, keys)

@@ -10,8 +10,8 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// tally tracks the hashes and counters of a target, from the pairs that are written to it and replaced
-// in it. It leaves out idempotency keys, which the target's key index counts.
+// tally keeps the bucket hashes and counters of a target file up to date as pairs are written and replaced.
+// It leaves out idempotency keys, which the target's key index counts.
 type tally struct {
 	hashes [codec.BucketCount + 1]uint64
 	digest xxhash.Digest

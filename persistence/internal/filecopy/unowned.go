@@ -13,10 +13,9 @@ import (
 // unowned is the data of a shard that belongs to no entity. Until a split finishes, all of it is in the
 // first target.
 type unowned struct {
-	// bounds holds the limits that removed entities and lanes have left in the purge bucket: the lowest
-	// stamps that deliveries need to begin a lane, the highest event sequences of purged entities, and the
-	// last-use times of removed lanes. Both children get all of them, because the hashes of the removed
-	// entities are unknown.
+	// bounds holds what the purge bucket remembers about removed entities and lanes: the values under
+	// codec.PurgeFence, PurgeFloor, PurgeOwnHorizonKey and PurgeSourceHorizon. Both children get all of them,
+	// because it is not known to which child the removed entities would belong.
 	bounds *memtable.Level
 	totals codec.PurgeTotals
 }
@@ -54,8 +53,9 @@ func (e *unowned) divide(parent *recordv1.ShardMeta, children []*target) [2]port
 	for _, x := range children[1].file.Keys().All() {
 		n.KeysLive += x.Keys
 	}
-	// Idempotency keys can outlive their purged entity. If the second child holds such keys, move the count
-	// of their commands to that child, so that its audit finds one effect for each key.
+	// An audit expects one counted command (Decided) for each idempotency key. Keys can outlive their purged
+	// entity, whose commands are then counted in the purge totals, which go to the first child. If the second
+	// child holds such keys, move that part of the totals to the second child.
 	if orphaned := n.KeysLive - min(n.KeysLive, n.Decided); orphaned > 0 {
 		n.Decided, e.totals.Decided = n.KeysLive, e.totals.Decided-orphaned
 		putPurgePair(low.pairs, codec.PurgeTotalsKey, e.totals.Encode())
@@ -68,9 +68,10 @@ func (e *unowned) divide(parent *recordv1.ShardMeta, children []*target) [2]port
 		rest.Set(f, protoreflect.ValueOfUint64(all.Get(f).Uint()-taken.Get(f).Uint()))
 	}
 	if parent.Epoch > 1 {
-		// Recompute the first child's count of applied events from its applied marks. The parent's counter
-		// also includes events that a restored emitter has repeated. The audit tolerates that surplus only in
-		// a shard that has applied marks from such an emitter, and those marks may be in the other child.
+		// Recompute the first child's count of applied events from its applied marks, instead of giving it
+		// the remainder. After a restore, the parent's counter can exceed its marks, because it includes
+		// events that a restored emitter has repeated. The audit tolerates that surplus only in a shard with
+		// marks from such an emitter, and the first child may have none.
 		low.counters.Applied = children[0].tally.counters.Applied + e.totals.Applied
 	}
 	return [2]portion{low, high}

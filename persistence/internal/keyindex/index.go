@@ -12,7 +12,7 @@ import (
 )
 
 // Index describes the keys of one generation in a packed file. It does not change once a reader can see it.
-// Its methods read the file through the idem bucket, which the caller passes in.
+// Its methods take the file's idem bucket, the top-level bucket that holds all idempotency keys.
 type Index struct {
 	Generation uint64
 	Keys, Hash uint64

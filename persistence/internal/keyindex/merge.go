@@ -13,9 +13,9 @@ import (
 // this size takes 32 MiB.
 const maxRun = 1 << 21
 
-// mergePolicy decides when the newest runs of a generation are merged. A merge needs at least p.runs runs,
-// and the oldest of them must be at most p.multiple times as large as the others together. The second
-// condition limits how often an entry is rewritten.
+// mergePolicy decides when the newest runs of a generation are merged. The field "runs" is the minimum number
+// of runs in a merge. The oldest of those runs must be at most "multiple" times as large as the others
+// together, which limits how often an entry is rewritten.
 type mergePolicy struct {
 	runs     int
 	multiple float64
@@ -28,8 +28,8 @@ func growing() mergePolicy { return mergePolicy{runs: 4, multiple: 0.5} }
 // lookup tests only one filter per generation.
 func finished() mergePolicy { return mergePolicy{runs: 2, multiple: 32} }
 
-// from returns the position of the oldest run to merge, given the number of new entries. That run, all later
-// runs and the new entries become one run. The result is len(runs) if no merge is due.
+// from returns the position in "runs" of the oldest run to merge, given the number of new entries. That run,
+// all later runs and the new entries become one run. The result is len(runs) if no merge is due.
 func (p mergePolicy) from(runs []*run, entries int) int {
 	from, count := len(runs), min(entries, 1)
 	for i, r := range slices.Backward(runs) {

@@ -13,8 +13,12 @@ import (
 	"writ/persistence/internal/wire"
 )
 
-// The bucket of a generation holds parts, which are written once and never changed: blocks of
-// outcomes, and the pieces of the runs that index them. A part's key is its type and two numbers.
+// Each key generation has its own bbolt bucket. The values in that bucket are called parts, and never change
+// once they are written. A part is either a block of command outcomes, or a piece of a run, the sorted index
+// that finds an idempotency key's block (runs.go).
+//
+// A part's bbolt key consists of one of the type bytes below and two numbers. The comment beside each type
+// says what its two numbers are.
 const (
 	filterPart       = 'd' // run, segment
 	secondFilterPart = 'e' // run, segment
@@ -65,12 +69,13 @@ func (p parts) outcomes(n uint32, visit Visitor) {
 	codec.Must(readOutcomes(p.get(outcomePart, 0, n), visit))
 }
 
-// Visitor receives the tuple of an idempotency key, which it must not keep, and the encoded KeyRecord.
-// It returns false to stop.
+// Visitor receives an idempotency key as a tuple (the encoded entity name, command type and key), and its
+// encoded KeyRecord. It must not keep the tuple. It returns false to stop.
 type Visitor func(tuple, record []byte) bool
 
-// readOutcomes decodes a block of outcomes. Each key is stored as the entity's encoded name and a
-// KeyRecord, both preceded by their size. The rest of the tuple is taken from the record.
+// readOutcomes decodes a block of outcomes, and calls visit for each idempotency key in it. Each key is
+// stored as the entity's encoded name and a KeyRecord, both preceded by their size. The command type and key
+// for the visitor's tuple come from the KeyRecord.
 func readOutcomes(compressed []byte, visit Visitor) error {
 	b, err := s2.Decode(nil, compressed)
 	if err != nil {

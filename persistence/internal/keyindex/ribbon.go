@@ -28,7 +28,8 @@ type ribbon []byte
 
 func filterSize(entries int) int { return ((entries+bandEntries-1)/bandEntries + 1) * bandBytes }
 
-// probe describes the rows that a hash selects. It is independent of the filter's size.
+// probe describes the rows of a filter's matrix that a hash selects. The same probe works for filters of any
+// size.
 type probe struct {
 	place uint64 // position of the first row, as a fraction of 2^32
 	rows  uint64 // one bit for the first row and each following one

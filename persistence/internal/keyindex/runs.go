@@ -87,8 +87,8 @@ type run struct {
 // has a smaller filter.
 type cachedFilter [maxBands * bandBytes]byte
 
-// readRun loads the run with the given id from its fencesPart, which holds the number of entries followed by
-// the first hash of each segment.
+// readRun loads the run with the given id. It reads only the run's fencesPart, which holds the number of
+// entries followed by the first hash of each segment.
 func readRun(p parts, id uint32) *run {
 	b := p.get(fencesPart, id, 0)
 	r := &run{id: id, entries: int(binary.BigEndian.Uint64(b))}
@@ -112,8 +112,8 @@ func (r *run) firstSegment(hash uint64) int {
 	return max(from+i-1, 0)
 }
 
-// lookUp returns the KeyRecord of a tuple if segment n of a run indexes it, or nil. It compares whole
-// tuples, because a hash collision must not replay the outcome of another key.
+// lookUp searches segment n of a run for an idempotency key, and returns its KeyRecord or nil. It compares
+// the whole tuple, not only the hash, because a hash collision must not replay the outcome of another key.
 func (p parts) lookUp(run, n uint32, hash uint64, tuple []byte) (record []byte) {
 	if !ribbon(p.get(secondFilterPart, run, n)).mayHold(secondProbeOf(hash)) {
 		return nil

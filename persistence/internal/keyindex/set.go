@@ -62,8 +62,8 @@ func (s *Set) Index(generation uint64) *Index {
 }
 
 // Write appends a level's idempotency keys to their generations in the file, and merges runs. It drops the
-// generations up to and including number "expired". It returns the Set that is valid after the commit, and
-// the changed indexes, whose headers the caller must store.
+// generations up to and including number "expired". It returns a new Set, to be used once the transaction has
+// committed, and the changed indexes, whose headers the caller must store.
 func (s *Set) Write(idem *boltcheck.Bucket, level *memtable.Level, expired uint64) (next *Set, changed []*Index, err error) {
 	next = s.Empty()
 	next.indexes = slices.DeleteFunc(slices.Clone(s.indexes), func(x *Index) bool { return x.Generation <= expired })
@@ -72,7 +72,7 @@ func (s *Set) Write(idem *boltcheck.Bucket, level *memtable.Level, expired uint6
 			next.indexes = slices.Insert(next.indexes, i, &Index{Generation: n})
 		}
 	}
-	mayFinish := len(level.Generations()) > 0 // a flush does the final merge of at most one generation
+	mayFinish := len(level.Generations()) > 0 // per flush, merge the runs of at most one generation that has stopped growing
 	for i, x := range next.indexes {
 		grows := slices.Contains(level.Generations(), x.Generation)
 		from := len(x.runs)
@@ -137,9 +137,9 @@ type candidate struct {
 	filter ribbon
 }
 
-// Find returns the encoded KeyRecord of a tuple, or nil. It ignores generations whose number is below the
-// parameter "oldest". The function idem returns the file's idem bucket; Find calls it only if the filters in
-// memory cannot rule the key out.
+// Find returns the encoded KeyRecord of the idempotency key with the given tuple, or nil. It ignores
+// generations whose number is below the parameter "oldest". The function "idem" returns the file's bucket of
+// idempotency keys; Find calls it only if the filters in memory cannot rule the key out.
 func (s *Set) Find(idem func() *boltcheck.Bucket, oldest uint64, tuple []byte) []byte {
 	hash := KeyHash(tuple)
 	miss := &s.misses[hash%uint64(len(s.misses))]

@@ -493,8 +493,8 @@ func (l *LaneUpdate) decodeChange(b []byte) error {
 
 // ChangesContent reports whether the entry has a record that can change the shard's data. Only such an entry
 // advances the log time, so that elections, restarts and audits leave the state hash unchanged. As a result,
-// the time that a shard was idle before a restart may be missing from its log time. Log time never runs ahead
-// of real time.
+// log time can fall behind real time when an idle shard restarts. That is safe, because it only makes keys
+// expire later. Log time never runs ahead of real time.
 func (e *Entry) ChangesContent() bool {
 	for i := range e.Records {
 		if b := e.Records[i].Body; b != BodyTermStart && b != BodyCheckpoint && b != BodyNote {
@@ -596,11 +596,12 @@ func (p *Purge) decode(b []byte) (err error) {
 	return errors.Join(err, s.Err)
 }
 
-// A command whose reply is deferred has no stored key yet. Instead, its entity has a timer that is named
-// after the key. The commit that completes the reply deletes the timer and stores the key. The entity's
-// record counts these timers, which saves a lookup for entities that have none.
+// While a command's reply is deferred, its idempotency key is not stored. Instead, its entity has a timer
+// that is named after the key. The later commit that gives the reply deletes the timer and stores the key.
+// The entity's record counts these timers, which saves a lookup for entities that have none.
 
-// Completion holds the key and outcome of an earlier command, whose deferred reply a commit completes.
+// Completion holds the idempotency key and final outcome of an earlier command whose reply was deferred. It
+// is part of the commit that gives the reply.
 type Completion struct {
 	Key     Key
 	Outcome []byte

@@ -17,12 +17,13 @@ import (
 // other kinds look expired.
 
 const (
-	// maxAllowance limits the time, in nanoseconds, that raiseHorizon adds to a key's acceptance time in case
-	// the client's clock is ahead. This protects keys that Cancel has stored. The added time is also limited
-	// to a quarter of the key's lifetime.
+	// maxAllowance is the most, in nanoseconds, that raiseHorizon adds to a key's acceptance time in case the
+	// client's clock is ahead. Otherwise a cancelled command from such a client could look new, and be
+	// executed, once the key that Cancel stored has expired. The added time is also limited to a quarter of
+	// the key's lifetime.
 	maxAllowance = 60e9
-	// timerCommands is the prefix of the command type in a timer's idempotency key. No client can retry such
-	// a command.
+	// timerCommands is the prefix of the command type in a timer's idempotency key. Such keys do not advance
+	// a key horizon, because no client can retry their commands.
 	timerCommands = "timer "
 )
 

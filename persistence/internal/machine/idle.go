@@ -14,8 +14,8 @@ import (
 // lists many lanes. A lane that has changed since the leader listed it is left alone, and does not fail the
 // record.
 
-// useTime returns the value to store in the UsedAt field of a lane or an applied mark that the current entry
-// uses. That is the log time, or 0 if the shard's format has no such field yet.
+// useTime returns the UsedAt value for a lane or an applied mark that is being used now. That is the log
+// time, or 0 if the shard's format has no such field yet.
 func (sm *Machine) useTime() int64 {
 	if sm.Header.Format < format.IdleLanes {
 		return 0

@@ -40,9 +40,9 @@ func (sm *Machine) moveDue(due int64) {
 	}
 }
 
-// dueAfter returns the log time at which the leader must consider an entity for expiry or removal after a
-// commit, or 0 for never. An entity without a state is due once the idempotency keys that existed at that
-// commit have expired.
+// dueAfter returns the log time at which the leader must next check an entity, after commit c, or 0 for
+// never. If the entity has a state, that is when it expires. If it has none, that is when it can be purged:
+// once the idempotency keys that it had at this commit have expired.
 func (sm *Machine) dueAfter(c *logentry.Commit, v codec.Entity) int64 {
 	if v.State != nil {
 		return max(0, c.ExpireAt)
@@ -107,7 +107,7 @@ func (sm *Machine) purge(r *logentry.Purge) error {
 		}
 		v := p.value
 		if r.Due == 0 && v.IsLedger() && !sm.view.Cursor(codec.AppliedBucket, string(p.name)).First() {
-			return nil // keep the sink's ledger queued: its last applied mark is gone, so nothing would queue it again
+			return nil // keep the sink's ledger in the purge queue: only removing an applied mark queues it, and it has none left
 		}
 		v.Due = r.Due
 		sm.recordUse(&v)
@@ -119,9 +119,9 @@ func (sm *Machine) purge(r *logentry.Purge) error {
 	return refuse("record", "the record does not say what to do")
 }
 
-// closeLane stops a lane from accepting events. The lane must be active, have no pending events, and be
-// acknowledged up to exactly the given position. Otherwise closeLane removes the request from the purge
-// queue, and the destination asks again later.
+// closeLane stops a lane from accepting events, at the request of its destination. The lane must be active,
+// have no pending events, and be acknowledged up to exactly the given position. Otherwise closeLane drops the
+// request, and the destination asks again later.
 func (sm *Machine) closeLane(key string, acked uint64) {
 	old, lane := sm.lane(key)
 	switch {

@@ -63,8 +63,9 @@ func (sm *Machine) countReply(v *codec.Entity, m *logentry.Mutation) {
 	}
 }
 
-// putCompleted stores the idempotency keys and outcomes of the deferred replies that a commit completes. The
-// commit's own key must be stored first, because putCompleted overwrites the data about that key in sm.plan.
+// putCompleted stores the idempotency keys and outcomes of the earlier commands whose deferred replies this
+// commit gives. Call it after storing the commit's own key, because it overwrites that key's tuple and
+// generation in sm.plan.
 func (sm *Machine) putCompleted(c *logentry.Commit, v *codec.Entity) {
 	p, n := &sm.plan, sm.Header.Counters
 	for i := range c.Completed {

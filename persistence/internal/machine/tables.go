@@ -10,26 +10,26 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// From format 5 on, the deletion of an entity removes only the first of its table entries. If more are left,
-// it marks the tables as dropped, which hides them from all readers, and the leader removes the rest with
-// REMOVE_ENTRIES steps. A new entry must not be hidden, so a commit that changes a dropped table first
-// removes all that is left of it.
+// From format 5 on, the deletion of an entity removes at most dropStep of its table entries. If more are
+// left, it marks the entity's tables as dropped, which hides them from all readers. The leader then removes
+// the rest with REMOVE_ENTRIES records. If a commit writes to the tables before that has finished, it first
+// removes all remaining entries and the mark, so that its own entries are not hidden.
 
 // dropStep is the number of table entries that one record removes. It also bounds the bytes that the record
-// reads, because large values are in chunks, which a deletion does not read.
+// reads, because large values are stored separately (in chunks), and deleting them does not read them.
 const dropStep = 512
 
-// Drop describes table entries that the decoded entry may remove.
+// Drop describes table entries of one entity that applying the current log entry may remove.
 type Drop struct {
-	// Name is the encoded name of their entity, and Entries is their largest number.
+	// Name is the entity's encoded name. Entries is the maximum number of table entries that are removed.
 	Name    string
 	Entries int
-	// IfDropped is true if they are removed only in case the entity's tables are marked as dropped.
+	// IfDropped is true if the entries are removed only when the entity's tables are marked as dropped.
 	IfDropped bool
 }
 
-// Drops yields the table entries that the decoded entry may remove, so that the caller can read their pages
-// beforehand. Like Decode, it needs no lock.
+// Drops yields the table entries that the log entry from Decode may remove, so that the caller can read their
+// pages before Apply. Like Decode, it needs no lock.
 func (sm *Machine) Drops(yield func(Drop) bool) {
 	for i := range sm.entry.Records {
 		r := &sm.entry.Records[i]
@@ -52,10 +52,10 @@ func (sm *Machine) Drops(yield func(Drop) bool) {
 	}
 }
 
-// dropLimit returns how many table entries the deletion of an entity removes at once in a format.
+// dropLimit returns how many table entries are removed at once when an entity is deleted in format f.
 func dropLimit(f uint32) int {
 	if f < format.DroppedTables {
-		return math.MaxInt // the leader refuses to delete an entity with too many
+		return math.MaxInt // no limit here, because the leader refuses to delete an entity with too many entries
 	}
 	return dropStep
 }
@@ -71,7 +71,8 @@ func (sm *Machine) continueDrop(limit int) {
 	}
 }
 
-// dropTables removes the table entries of the entity in sm.plan, or hides those that exceed one step.
+// dropTables removes the table entries of the entity in sm.plan, up to dropLimit. If more are left, it marks
+// the tables as dropped.
 func (sm *Machine) dropTables() {
 	name := string(sm.plan.name)
 	switch {

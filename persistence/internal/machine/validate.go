@@ -169,8 +169,8 @@ func (sm *Machine) checkEvents(c *logentry.Commit) error {
 		if lane.Closing {
 			return refuse("lane", "event %d goes into a lane that is closing", i)
 		}
-		// Let a new lane begin above position 1, so that it can continue after the last position of a removed
-		// lane.
+		// Let a new lane begin above position 1. If an earlier lane between the same entities was removed,
+		// the new one must continue after its last position.
 		if lane.Numbered == 0 && sm.Header.Format >= format.IdleLanes &&
 			event.LaneSequence > 0 && event.LaneSequence <= event.Sequence {
 			lane.Base = event.LaneSequence - 1
@@ -217,9 +217,9 @@ func (sm *Machine) lane(key string) (shardfile.Found, codec.Lane) {
 	return old, value
 }
 
-// checkMarks checks that the commit applies each incoming event once and in the order of its lane. An emitter
-// that was restored from a backup continues in a higher epoch. Its lane sequences may then repeat, but must
-// not leave a gap.
+// checkMarks checks that the commit applies each incoming event once and in the order of its lane. The
+// exception is an emitter that was restored from a backup, and so has a higher epoch than the applied mark.
+// It may repeat lane sequences, but must not leave a gap.
 func (sm *Machine) checkMarks(c *logentry.Commit) error {
 	p := &sm.plan
 	p.marks = p.marks[:0]
@@ -241,7 +241,7 @@ func (sm *Machine) checkMarks(c *logentry.Commit) error {
 		}
 		last := &p.marks[at].value
 		next := last.Sequence + 1
-		if m.Opens && m.LaneSequence > next { // accepted in any format, because the emitter may learn of format 5 before this leader does
+		if m.Opens && m.LaneSequence > next { // a new lane may skip positions; allow that in any format, because the emitter may switch to format 5 first
 			last.Base += m.LaneSequence - next
 			next = m.LaneSequence
 		}

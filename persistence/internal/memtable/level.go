@@ -14,8 +14,9 @@ import (
 type Item struct {
 	Value []byte // nil if the key is deleted
 	Hash  uint64 // hash of the pair; 0 if the key is deleted
-	// Fresh is true if no older level and no file holds the key. Deleting such a key leaves nothing
-	// to write, which matters because most events are acknowledged before they reach the file.
+	// Fresh is true if the key exists only in this level, not in an older one or in the file. If such a key
+	// is deleted, the flush has nothing to write for it. That saves much work, because most outbox events are
+	// acknowledged, and so deleted, before they are flushed.
 	Fresh bool
 	epoch uint32 // the memtable's epoch when the item was stored
 }
@@ -143,8 +144,8 @@ func (l *Level) Forget(b codec.Bucket, key string) {
 // Snapshot returns a read-only, copy-on-write copy of the level. Nothing else may use the level during the
 // call.
 //
-// Snapshot first sorts the new writes to the buckets listed in "sorted", so that later snapshots do not
-// repeat that work. Any other bucket is sorted separately by each copy that reads it.
+// Snapshot first sorts the new writes to the buckets that are passed as arguments, so that later snapshots do
+// not repeat that work. Any other bucket is sorted separately by each copy that reads it.
 func (l *Level) Snapshot(sorted ...codec.Bucket) *Level {
 	for _, b := range sorted {
 		l.Sorted(b)

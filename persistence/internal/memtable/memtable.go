@@ -10,9 +10,9 @@ import (
 	"github.com/tidwall/btree"
 )
 
-// memtable holds a level's pairs of one bucket. Most buckets are only read by key until the flush, and each
-// step down a large tree costs a CPU cache miss. Writes are therefore appended to a list with a hash index,
-// and are sorted into the tree only when a reader needs their order.
+// memtable holds a level's key-value pairs for one bucket. Writes are appended to a list with a hash index,
+// and are sorted into a B-tree only when a reader needs their order. That is faster, because most buckets are
+// only read by key until the flush, and each step down a large tree costs a CPU cache miss.
 //
 // Readers may run concurrently with each other, but not with a writer.
 type memtable struct {

@@ -26,7 +26,7 @@ type Cursor struct {
 	levels [2]levelCursor // newest first
 	file   fileCursor     // nil if the file has nothing to contribute
 	blocks *block.Cursor  // the same as file if the file is packed; otherwise nil
-	strip  int            // length of the key prefix that the file stores as the name of a nested bucket
+	strip  int            // length of the key prefix that the file omits, because it is the name of a nested bucket
 
 	fileKey, fileValue []byte
 

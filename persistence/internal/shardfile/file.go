@@ -6,9 +6,10 @@
 //
 // From format 5 on, the file also has buckets for the chunks of large values, and garbage (sweep.go).
 //
-// A [File] is an immutable handle to the file as of one flush, and [File.Write] returns the next one.
-// A [View] reads unflushed levels on top of a File, and a [Scan] keeps a view unchanged for a long read.
-// Reads panic if the file is corrupt, so they must run inside [Guard].
+// A [File] is an immutable handle to the file as of one flush, and [File.Write] returns the next one. A
+// [View] reads a File together with the unflushed changes in memory (the levels of package memtable). A
+// [Scan] keeps a view unchanged for a long read. Reads panic if the file is corrupt, so they must run inside
+// [Guard].
 package shardfile
 
 import (
@@ -151,9 +152,9 @@ func isEmpty(header *recordv1.ShardMeta) bool {
 
 var errInUse = errors.New("file is in use by another process")
 
-// openBolt opens an existing file for writing. It runs check on the locked file before bbolt reads it.
-// Every commit is synced, because an unsynced bbolt file can be corrupt after a power failure, and the
-// Raft log could not repair that.
+// openBolt opens an existing file for writing. It locks the file and calls the function "check" before bbolt
+// reads it. Every commit is synced, because an unsynced bbolt file can be corrupt after a power failure, and
+// the Raft log could not repair that.
 func openBolt(path string, check func(*os.File) error) (*File, error) {
 	f := &File{path: path, MapSize: mapFor(path), closing: make(chan struct{}), views: &viewPool{}, savepoint: &savepointLock{}}
 	options := &bolt.Options{

@@ -48,8 +48,8 @@ func (want *Identity) mismatch(header *recordv1.ShardMeta) string {
 type Options struct {
 	// Identity, if it is not nil, is compared with the file's header.
 	Identity *Identity
-	// QuickOpen is the size from which a packed file is opened without a full check. With 0, every
-	// file is checked in full.
+	// QuickOpen is the file size at or above which a packed file is opened without a full check. With 0,
+	// every file is checked in full.
 	QuickOpen int64
 	// FilterBytes returns the memory limit for the filters that speed up lookups of idempotency keys.
 	FilterBytes func() int64

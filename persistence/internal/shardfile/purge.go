@@ -38,9 +38,8 @@ func (v *View) PurgeNumber(key string) uint64 {
 	return codec.ReadNumber(string(v.Get(codec.PurgeBucket, key).Value))
 }
 
-// LaneFloor returns a position that is at least as high as the last position of any removed lane of an
-// emitter. The emitter is identified by its codec.StateKey. The result is 0 if none of its lanes can have
-// been removed.
+// LaneFloor returns an upper bound on the positions of an emitter's removed lanes. The emitter is identified
+// by its codec.StateKey. The result is 0 if it has certainly had no lane removed.
 func (v *View) LaneFloor(stateKey string) uint64 {
 	stored := v.Get(codec.StateBucket, stateKey)
 	if !stored.Exists() {
@@ -54,8 +53,9 @@ func (v *View) LaneFloor(stateKey string) uint64 {
 	return record.Sequence
 }
 
-// TablesDropped reports whether the table entries under an encoded entity name are left from the entity's
-// deletion. Readers must ignore such entries. The header must be that of the view's content.
+// TablesDropped reports whether the entity with the given encoded name was deleted and still has table
+// entries that wait to be removed. Readers must ignore such entries. The header must be the shard's header as
+// of this view.
 func (v *View) TablesDropped(header *recordv1.ShardMeta, name string) bool {
 	return codec.HashOf(header, codec.PurgeBucket) != 0 && v.Get(codec.PurgeBucket, codec.PurgeTables+name).Exists()
 }

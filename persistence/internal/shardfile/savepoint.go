@@ -30,7 +30,7 @@ const (
 
 var errUnfinished = errors.New("a write to the shard file has failed and is unfinished")
 
-// savepointLock is held while a file has a savepoint. All states of an open file share it.
+// savepointLock is held while a file has a savepoint. All File values for the same open file share it.
 type savepointLock struct {
 	sync.Mutex
 	failed bool // the write has failed, so the savepoint stays until the file is opened again
@@ -93,7 +93,8 @@ func (w *writer) dropSavepoint() error {
 	return meta.Delete([]byte(savepointKey))
 }
 
-// releaseSavepoint lets later writes reuse the savepoint's pages. After a failure there are no later writes.
+// releaseSavepoint ends the savepoint's read transaction, so that later writes can reuse its pages. That is
+// safe even if this write has failed, because the file is then not written again.
 func (w *writer) releaseSavepoint(committed bool) {
 	if w.saved != nil {
 		_ = w.saved.Rollback() // fails only if the transaction has ended
@@ -102,8 +103,9 @@ func (w *writer) releaseSavepoint(committed bool) {
 	}
 }
 
-// checkNoSavepoint returns nil if the scan sees the file between two writes. Otherwise it waits for the
-// end of the write, and returns ErrReopened so that the scan starts again.
+// checkNoSavepoint returns an error if the scan began in the middle of a write that spans several
+// transactions. It first waits for that write to end. If the write has succeeded, the error is ErrReopened,
+// so that the scan starts again.
 func (s *Scan) checkNoSavepoint() error {
 	if s.bucket(codec.MetaBucket).Get([]byte(savepointKey)) == nil {
 		return nil

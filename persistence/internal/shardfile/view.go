@@ -187,8 +187,8 @@ func (v *View) Put(b codec.Bucket, key string, value []byte, hash uint64, old Fo
 		v.active.Change(b, key, old.item, value, hash)
 		return
 	}
-	// If the write replaces a deletion in the active level, copy the Fresh flag from that deletion. An older
-	// level or the file may still hold the key, which a caller that skipped Get cannot know.
+	// If the write replaces a deletion in the active level, keep that deletion's Fresh flag. A caller that
+	// skipped Get passes the zero Found, but an older level or the file may still hold the deleted key.
 	it, deleted := v.active.Put(b, key, memtable.Item{Value: value, Hash: hash, Fresh: old.origin == absent})
 	if deleted != nil {
 		it.Fresh = deleted.Fresh
@@ -256,9 +256,9 @@ func (v *View) ReadOutcomes(x *keyindex.Index, n uint32, visit keyindex.Visitor)
 	x.ReadBlock(v.idem(), n, visit)
 }
 
-// viewPool keeps the views of short reads, with their transactions, buckets and cursors, because
-// opening those costs more than a lookup. A pool belongs to one state of a file. It must be drained
-// before the file is written or closed, because bbolt may then wait for all transactions.
+// viewPool keeps the views of short reads for reuse, with their transactions, buckets and cursors, because
+// opening those costs more than a lookup. Each File value has its own pool. The pool must be drained before
+// the file is written or closed, because bbolt may then wait for all transactions.
 type viewPool struct {
 	mu      sync.Mutex
 	idle    []*View
@@ -268,8 +268,8 @@ type viewPool struct {
 // maxIdleViews limits the size of a pool. Further concurrent reads open their own views.
 const maxIdleViews = 8
 
-// Borrow returns a view from the file's pool. The caller must release it before the store moves on to
-// another state of the file.
+// Borrow returns a view from the file's pool. The caller must release it before the store replaces f with a
+// newer File.
 func (f *File) Borrow(active, frozen *memtable.Level) (v *View) {
 	p := f.views
 	p.mu.Lock()

@@ -31,7 +31,8 @@ type Batch struct {
 	// several transactions (savepoint.go). A transaction needs about twice MaxDirty in memory.
 	MaxDirty int64
 
-	// The remaining fields are for writes to the target of a copy.
+	// The remaining fields are used only when a compaction or a split writes its new files (package
+	// filecopy).
 
 	// Replaced, if not nil, is called for each stored pair that is overwritten or deleted. Setting it also
 	// makes the write fill pages more fully, because the keys of a copy arrive in ascending order.
