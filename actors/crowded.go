@@ -61,8 +61,8 @@ func stillFull(old *map[entity.Ref]*entry, limit int, also ...*entry) map[entity
 	return entries
 }
 
-// forget removes a stopped activation from the set. The method tidy might never remove it, because its count
-// of calls might never decrease again.
+// forget removes a stopped activation from the set. The method tidy is not enough for that, because the
+// stopped activation's count of calls may stay at the limit forever.
 func (c *crowded) forget(e *entry) {
 	if old := c.entries.Load(); old != nil && (*old)[e.ref] == e {
 		entries := maps.Clone(*old)

@@ -159,8 +159,8 @@ func (s *shardActor) resume(e *entry) {
 	e.held = nil
 }
 
-// markBusy sets whether an entry is excluded from the idle activations, either because it is stopping or
-// because it has declined to stop.
+// markBusy sets e.busy and updates the shard's totals of busy entries. An entry is busy if it is stopping or
+// has declined to stop, and it then does not count as an idle activation.
 func (s *shardActor) markBusy(e *entry, busy bool) {
 	if e.busy == busy {
 		return

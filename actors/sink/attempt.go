@@ -134,8 +134,9 @@ func (a *Attempt) End(l *sinkv1.Ledger) Step {
 		case guarded(call) && !knowsKey(r.Answer):
 			return k.unknown(d, call, "the refusal of its repetition says nothing of the earlier attempt")
 		case r.Answer != nil && k.cfg.answers(row) && (guarded(call) || !call.GetInDoubt()):
-			// The refusal is final, so end the call. An earlier attempt can be in doubt here only if the
-			// receiver has recognized the idempotency key. Its refusal then applies to that attempt too.
+			// The refusal is final, so end the call. If an earlier attempt is in doubt, this case is reached
+			// only if the receiver has recognized the idempotency key, so the refusal covers that attempt
+			// too.
 			d.decide(call, sinkv1.Call_REFUSED)
 		default:
 			call.State = sinkv1.Call_REFUSED
@@ -168,8 +169,8 @@ func (k *sink) postpone(d draft, call *sinkv1.Call, r connectors.Result) error {
 	}
 	call.NotBefore = k.cfg.Clock().Add(wait).UnixNano()
 	call.InDoubt = call.GetInDoubt() || r.Outcome == connectors.Unknown
-	// Store the call if the ledger has space. The result can be ignored: a call that must not be lost (see
-	// guarded) is already in the ledger, so storing it again cannot fail.
+	// Store the call if the ledger has space. Ignore a failure of keep: it can fail only for a call that is
+	// not in the ledger yet, and every call that must not be lost (see guarded) is already there.
 	d.keep(call)
 	return k.retry(wait, call)
 }

@@ -26,8 +26,8 @@ func (k *sink) eventOf(call *sinkv1.Call, row *recordv1.Row) (connectors.Event, 
 	return e, nil
 }
 
-// keepBody stores the body of a call's first attempt, if the ledger has space for it. It skips a Request,
-// whose body is already stored as bytes in the outbox.
+// keepBody stores the body of a call's first attempt, if the ledger has space for it. It does not store the
+// body of a sinkv1.Request event, because the outbox already holds those exact bytes.
 func (d draft) keepBody(call *sinkv1.Call, e *connectors.Event) {
 	if len(call.GetBody()) > 0 || e.Type == string(proto.MessageName((*sinkv1.Request)(nil))) {
 		return

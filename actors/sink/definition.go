@@ -42,8 +42,8 @@ func includes(list []string, name string) bool {
 	return slices.Contains(list, name) || slices.Contains(list, every)
 }
 
-// parse returns as much of a definition as it can read, even with an error. A node that lacks the connector
-// must still copy the events that the sink subscribes to.
+// parse parses a sink's definition. Even with an error, it returns as much of the definition as it could
+// read, because a node that lacks the connector must still copy the events that the sink subscribes to.
 func (s *Set) parse(text string) (definition, error) {
 	d, err := s.parsePart(text)
 	if err == nil && d.connector == "" {

@@ -18,8 +18,8 @@ const (
 	// A sink is not ready after this many failed calls in a row.
 	failuresUnready = 3
 	// callFailureTTL is how long a failed call makes a sink count as not ready. It is longer than the longest
-	// backoff, so a call that keeps failing fails again within this time. If there is no new failure, the
-	// event was skipped or another node now sends it.
+	// backoff, so a call that keeps failing renews it in time. It runs out only if the call has stopped
+	// failing here, for example because the event was skipped or another node now sends it.
 	callFailureTTL = maxBackoff + time.Minute
 	// probeInterval is how often an idle sink is checked, as long as its status is being requested.
 	probeInterval = time.Minute

@@ -15,8 +15,9 @@ import (
 // originCluster returns the cluster that emitted an event, and the event's epoch there. The event's id
 // derives from these, so that a receiver recognizes it after a restore.
 //
-// A forced recovery can keep an event that the old cluster never committed. The old cluster may then have
-// given the same id to another event. Such an event therefore counts as emitted by the recovered cluster.
+// There is one exception. A forced recovery can keep an event that the old cluster never committed, and the
+// old cluster may have given the same id to a different event. To get an id of its own, the kept event counts
+// as emitted by the recovered cluster.
 func originCluster(s *nodev1.MetaState, row *recordv1.Row) (cluster string, epoch uint64) {
 	epoch, salvaged := row.GetEpoch(), row.GetSalvaged() == recordv1.Row_ITSELF
 	for _, r := range s.GetRestores() {
@@ -39,9 +40,9 @@ func repeated(row *recordv1.Row, r *nodev1.Restore) bool {
 }
 
 // earliestCall returns the earliest time at which the old cluster, which the restore r replaced, can have
-// made the call for an event. The result is never before the time of the backup, because an earlier call
-// would be in the restored ledger. If the event's command arrived after the restore, it may be a retry of a
-// command of any age. The result is then the time of the backup.
+// made the call for an event. That is normally the time of the event's cause. It is never before the time of
+// the backup, because an earlier call would be in the restored ledger. For a command that arrived after the
+// restore, the result is the time of the backup, because the command may be a retry of any age.
 func earliestCall(row *recordv1.Row, r *nodev1.Restore) int64 {
 	if row.GetCausedAt() == 0 && row.GetAcceptedAt() > r.GetRestoredAt() {
 		return r.GetCutAt()

@@ -8,8 +8,9 @@ import (
 	"writ/connectors"
 )
 
-// After a 429 a node limits its own rate. Each accepted call raises the limit by rateStep and each
-// 429 lowers it by ratePenalty, so it settles where about one call in twenty is refused.
+// After a receiver answers with HTTP 429, a node limits the rate of its own calls. Each accepted call raises
+// the limit by rateStep, and each 429 lowers it by ratePenalty. The limit thus settles where about one call
+// in twenty is refused.
 const (
 	rateStep    = 0.1
 	ratePenalty = 2
@@ -31,8 +32,8 @@ type tenantThrottle struct {
 	reason                 string
 	rate                   float64 // calls per second until slowUntil
 	schedule               schedule
-	// These fields measure the rate at which the receiver accepts calls. In order, they hold the current Unix
-	// second, the number of calls accepted in that second, and the number accepted in the previous second.
+	// second is the current Unix second. The next two fields count the calls that the receiver has accepted
+	// in that second and in the previous one.
 	second           int64
 	accepted, before float64
 }

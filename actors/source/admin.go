@@ -20,7 +20,8 @@ import (
 
 const (
 	maxNumbers = 100
-	// settleWait is how long a retry waits for the entities' answers, polling every settlePoll.
+	// settleWait is how long Retry waits for the outcomes of the retried commands. It checks every
+	// settlePoll.
 	settleWait, settlePoll = 5 * time.Second, 50 * time.Millisecond
 )
 
@@ -45,9 +46,9 @@ func (s *Sources) Status(ctx context.Context, req *sourcev1.StatusRequest) (*sou
 
 // listed returns a source's problems, starting at the given problem number.
 //
-// Before format 4, problems were stored in separate entities called pages. A timer moves the problems into
-// the intake. It may not have finished yet, for example while a restored cluster is paused, so this method
-// also reads the pages.
+// Before format 4, problems were stored in separate entities called pages. A timer migrates them into the
+// intake. The migration may not have finished yet, for example while a restored cluster is paused, so this
+// method also reads the pages.
 func (s *Sources) listed(ctx context.Context, intake entity.Ref, in *sourcev1.Intake, from uint64) ([]*sourcev1.Problem, error) {
 	list := in.GetList()
 	if list == nil {

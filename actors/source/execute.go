@@ -26,8 +26,8 @@ func execute(def *entity.Definition, c *entity.Context, state, event proto.Messa
 	if h == nil {
 		return c.Reject(entity.NotFound, "UNKNOWN_COMMAND", "this node does not know the command %s", name)
 	}
-	// Decode into the handler's own type. The carried command may have a former name, whose message type this
-	// binary lacks.
+	// Decode into the handler's own message type instead of looking the type up by name. The command may have
+	// been sent under a former name, for which this binary has no type.
 	command := h.Type.New().Interface()
 	if err := proto.Unmarshal(carried.GetCommand().GetValue(), command); err != nil {
 		return c.Reject(entity.NotFound, "UNKNOWN_COMMAND", "this node cannot decode the command %s", name)

@@ -9,8 +9,8 @@ import (
 	"writ/internal/format"
 )
 
-// A source that was created before format 4 has version 1. It keeps the old defaults until its definition
-// says "version": 2.
+// The definition of a source that was created before format 4 counts as version 1. It keeps the defaults of
+// that version until an operator adds "version": 2 to it.
 
 // legacyRisks describes the defaults of version 1 that can lose or misroute a record of this source.
 func (d *definition) legacyRisks() (risks []string) {

@@ -52,9 +52,9 @@ type Limits struct {
 	Rows, Entries int
 }
 
-// record returns the maximum size of one record in bytes, which is a quarter of Message. A batch is closed
-// when it reaches the same size. The last record can then still add both its command and a copy of itself
-// without making the batch exceed Message.
+// record returns the maximum size of one record in bytes, which is a quarter of Message. A batch takes no
+// more records once it has reached that size too. So the batch stays within Message even if its last record
+// adds both a command and a copy of the record.
 func (l Limits) record() int { return l.Message / 4 }
 
 // batch returns the maximum number of records in a batch.
@@ -102,7 +102,7 @@ func (s *Sources) definition(state *nodev1.MetaState, name string) (*definition,
 	return d, err
 }
 
-// find returns the cluster's state, or an error if the named source is not defined in it.
+// find returns the meta group's state, or an error if the named source is not defined in it.
 func (s *Sources) find(name string) (*nodev1.MetaState, error) {
 	state := s.cfg.Meta()
 	if state == nil {

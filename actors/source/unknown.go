@@ -10,8 +10,8 @@ import (
 )
 
 // storedUnfinished matches the reason text of a problem whose deferred reply timed out or was abandoned. The
-// text has the form "KIND/ID: CODE: message". Problems that were stored before format 5 record this fact
-// nowhere else.
+// text has the form "KIND/ID: CODE: message". For a problem that was stored before format 5, this text is the
+// only sign that its outcome is unknown.
 var storedUnfinished = regexp.MustCompile(`(^|: )(` + entity.ReplyTimeout + `|` + entity.ReplyAbandoned + `): `)
 
 // OutcomeUnknown reports whether a problem's command may have taken effect, because its deferred

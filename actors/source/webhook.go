@@ -75,7 +75,8 @@ func (s *Sources) receive(ctx context.Context, state *nodev1.MetaState, name str
 	if p := h.report.GetProblem(); extended(state) {
 		err = s.submit(ctx, d.intake, "", h.report, reply)
 	} else if p != nil {
-		// Derive an idempotency key from the webhook's id, so that the problem is listed only once.
+		// Before format 4, only problems are reported. Derive an idempotency key from the webhook's id, so
+		// that the problem is listed only once.
 		key := fmt.Sprintf("%t:%x", p.GetRejected(), sha256.Sum256([]byte(id)))
 		basic := &sourcev1.Problem{Record: p.GetRecord(), Rejected: p.GetRejected(), Reason: p.GetReason(), Content: p.GetContent()}
 		if err = s.submit(ctx, d.intake, key, basic, nil); entity.ReasonOf(err) == entity.KeyReused {

@@ -74,8 +74,9 @@ func (w *worker) run(ctx context.Context) error {
 	}
 }
 
-// keepConnected starts the loop for an address, unless it has one. The loop of an address that is not a seed
-// ends when the nodes no longer list it.
+// keepConnected starts a goroutine that keeps reconnecting to the address u, unless one is already running.
+// seed is set for an address from Config.URLs. For any other address, the goroutine ends once the nodes'
+// pings no longer list it.
 func (w *worker) keepConnected(ctx context.Context, u url.URL, seed bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -103,7 +104,8 @@ func (w *worker) keepConnected(ctx context.Context, u url.URL, seed bool) {
 	})
 }
 
-// forget reports whether no ping has listed an address for a while. The address then no longer has a loop.
+// forget removes an address that no ping has listed for workerproto.SilenceTimeout, and reports whether it
+// has done so. The caller must then stop reconnecting to that address.
 func (w *worker) forget(address string) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -138,7 +140,7 @@ type link struct {
 	worker  *worker
 	url     url.URL
 	node    string // known after the first ping
-	owner   bool   // set if this is the worker's one connection to that node
+	owner   bool   // set unless the worker already had a connection to the same node
 	current bool
 	conn    net.Conn
 	writing longlock.Mutex
@@ -233,7 +235,9 @@ func (l *link) pinged(ctx context.Context, f *workerproto.Frame) error {
 		l.node = f.Node
 		l.owner = w.setConnected(f.Node, true)
 		if !l.owner {
-			// Leave in order, because the node may already have sent tasks, which would become suspects.
+			// The worker is already connected to this node. Send Leave instead of just closing the
+			// connection: the node may already have sent tasks, and would suspect them of having crashed the
+			// worker.
 			return l.send(workerproto.Leave)
 		}
 	}

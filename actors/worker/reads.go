@@ -9,7 +9,8 @@ import (
 	"writ/internal/workerproto"
 )
 
-// missingError aborts a handler that needs a table's key, or the pending replies, which the node has not sent.
+// missingError aborts a handler that reads data which the node has not sent: a table entry, or the pending
+// replies. The worker then asks the node for that data, and the step runs again.
 type missingError struct {
 	pending    bool
 	table, key string
@@ -17,7 +18,7 @@ type missingError struct {
 
 func (*missingError) Error() string { return "the node has not sent what the handler reads" }
 
-// tables shows an entity's tables as the earlier steps of a task have left them.
+// tables is a view of an entity's tables that includes the changes made by the task's earlier steps.
 type tables struct {
 	changes changes
 	pages   pages
@@ -27,7 +28,7 @@ func (t *tables) First(from, to string) (*entity.Entry, error) {
 	return entity.FirstOver(&t.changes, t.pages, from, to)
 }
 
-// changes holds put and deleted entries, sorted by key.
+// changes holds the table entries that a task has written or deleted, sorted by key.
 type changes []*entity.Entry
 
 func (l *changes) find(key string) (int, bool) {

@@ -40,7 +40,8 @@ func (e *encoder) message(m proto.Message) *workerproto.Message {
 	return &workerproto.Message{Type: string(proto.MessageName(m)), Data: *e.span(m)}
 }
 
-// stored returns a table entry or journal entry, or nil if it is a removal.
+// stored adds the value of a table entry or journal entry to the frame. name is the value's message type. It
+// is empty for a removal, in which case stored returns nil.
 func (e *encoder) stored(name string, data []byte) *workerproto.Message {
 	if name == "" {
 		return nil
@@ -48,7 +49,8 @@ func (e *encoder) stored(name string, data []byte) *workerproto.Message {
 	return new(e.out.AddMessage(name, data))
 }
 
-// succeeded returns the result of a handler that returned no error, and shows its changes to the next step.
+// succeeded builds the result of a handler that returned no error. It also applies the handler's changes to
+// r, so that the task's next step sees them.
 func (r *taskRun) succeeded(c *entity.Context, role workerproto.Role, state, reply proto.Message) (workerproto.Result, error) {
 	e := &encoder{out: r.out}
 	result := workerproto.Result{Delete: c.Deleted(), Logs: logLines(c)}

@@ -15,7 +15,8 @@ import (
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
-// maxTaskBytes is the size of a task's results after which its remaining steps are left to the node.
+// maxTaskBytes limits the size of a task's results. Once it is reached, the worker runs no further steps of
+// the task, and the node sends them in a later task.
 const maxTaskBytes = 1 << 20
 
 // taskRun holds an entity's state and tables as the steps of a task change them.
@@ -41,7 +42,8 @@ func runTask(registry *entity.Registry, in *workerproto.Frame, task *workerproto
 	return results
 }
 
-// bytes returns a payload of the node's frame. A node sends no span outside its frame.
+// bytes returns the bytes that s refers to in the frame from the node. It ignores the result of the bounds
+// check, because a node never sends a span that lies outside its frame.
 func (r *taskRun) bytes(s workerproto.Span) []byte {
 	data, _ := r.in.Bytes(s)
 	return data

@@ -36,7 +36,7 @@ type activation struct {
 	ref        entity.Ref
 	name       *recordv1.Ref                           // ref as a message, shared by all records of the entity
 	def        *entity.Definition                      // nil if the kind is not defined on this node
-	kinds      *entityext.Snapshot[*entity.Definition] // the registry's content when def was last found to be current
+	kinds      *entityext.Snapshot[*entity.Definition] // the registry snapshot in which def was last checked
 	self       *actor.PID
 
 	// current is the state that the next message works on. It includes the commits in flight.
@@ -96,8 +96,8 @@ const (
 	over
 )
 
-// New returns the actor of the entity ref for one term. The actor keeps the counters in usage up to date. If
-// announce is set, the actor calls Supervisor.Loaded when it has read the entity's state.
+// New returns the actor of the entity ref for one term. The actor keeps *usage up to date for the shard
+// actor. If announce is set, the actor calls Supervisor.Loaded when it has read the entity's state.
 func New(
 	n *Node, s *Shard, leadership ports.Leadership, ref entity.Ref, usage *Usage, supervisor Supervisor, announce bool,
 ) actor.Actor {
@@ -276,8 +276,7 @@ func (a *activation) take(c *admission.Call) {
 		return
 	case a.purging.removed() || a.redefined():
 		// A purge has removed the entity or a deploy has changed its kind, so the state in memory is stale.
-		// Stop, and let the next activation
-		// read the store.
+		// Stop, and let the next activation read the store.
 		a.stopAccepting()
 		a.supervisor.Bounce(c)
 		return

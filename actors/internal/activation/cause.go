@@ -48,8 +48,8 @@ func (a *activation) tracksCauses() bool {
 	return a.cfg.Sinks.Any() && a.cfg.Format() >= format.Causes
 }
 
-// withCause returns from with its cause set to a hash of the command that is being executed. To avoid
-// needless hashing, it is called only if the handler has emitted events or changed timers.
+// withCause returns a copy of the given origin, with its cause set to a hash of the command being executed.
+// To avoid needless hashing, it is called only if the handler has emitted events or changed timers.
 func (a *activation) withCause(from origin) origin {
 	switch s := from.command; {
 	case s == nil || !a.tracksCauses():
@@ -80,8 +80,9 @@ func (t *timers) firingOrigin(fired *firedTimer, now time.Time) origin {
 // causedAt returns the value of Row.caused_at for the events that a handler emits. After a restore, a sink
 // uses that time to decide whether the old cluster may have emitted the same event.
 //
-// One case needs a correction: the old cluster emitted the event being handled, but its clock was fast and
-// dated the event after the restore. causedAt then returns the time of the backup.
+// The value is normally inherited from the message being handled. The exception is an event that the old
+// cluster emitted, but dated after the restore because its clock was fast. Its effects would look like new
+// work, so causedAt returns the time of the backup for them.
 func (a *activation) causedAt(from origin) int64 {
 	if from.cause == nil || from.causedAt != 0 || from.parent == nil || from.parent.GetEpoch() >= a.leadership.Epoch() {
 		return from.causedAt
@@ -92,10 +93,11 @@ func (a *activation) causedAt(from origin) int64 {
 	return 0
 }
 
-// setCause copies the cause of the current message into a timer that its handler sets. Each occurrence of the
-// timer must be identified in the same way after a restore. If fixedTimes is set, the due times do not depend
-// on when the handler ran, so they identify the occurrences. Otherwise an occurrence is identified by the
-// time since the first due time.
+// setCause copies the cause of the current message into a timer that its handler sets. It also chooses what
+// identifies each occurrence of the timer, which must stay the same if a restored cluster reruns the handler
+// at a later time. If fixedTimes is set, the due times do not depend on when the handler ran, so an
+// occurrence is identified by its due time. Otherwise it is identified by its distance from the first due
+// time.
 func (t *timers) setCause(timer *recordv1.Timer, fixedTimes bool, now time.Time, from origin) {
 	timer.Cause = from.cause
 	if timer.Cause == nil {

@@ -251,9 +251,10 @@ func (cmds *commands) mayBeForgotten(at time.Time) bool {
 	cfg, def := cmds.a.cfg, cmds.a.def
 	dated, undated, shared := cmds.a.shard.Store.KeyHorizon(def.Name())
 	if undated != 0 {
-		// The variable undated is the key horizon for commands without issued_at. If it lies in the future, a
-		// clock is or was wrong, and every command would be refused until then. Use an estimate instead. That
-		// is acceptable because the guarantee does not cover commands without issued_at.
+		// undated is the key horizon that results from expired keys whose commands had no issued_at. If it
+		// lies in the future, a clock is or was wrong, and every command would be refused until that time.
+		// Use an estimate instead. That is acceptable because the guarantee does not cover commands without
+		// issued_at.
 		if now := cfg.Clock(); undated > now.UnixNano() {
 			undated = nanos.Of(now.Add(cfg.Allowance(def) - cfg.WindowOf(def)))
 		}
@@ -265,8 +266,9 @@ func (cmds *commands) mayBeForgotten(at time.Time) bool {
 // checkIssued validates the issued_at of a command whose idempotency key is not stored. It refuses a time so
 // old that the key may have expired.
 //
-// It also refuses a time far in the future. When a key expires, all commands issued up to its time are
-// refused as too old. With a future time, that would include other clients' new commands.
+// It also refuses a time far in the future. Once a command's key has expired, all commands with the same or
+// an earlier issued_at are refused as too old. If that issued_at were in the future, other clients' new
+// commands would be refused too.
 func (cmds *commands) checkIssued(at time.Time) error {
 	if cmds.mayBeForgotten(at) {
 		return errExpired()
@@ -328,9 +330,9 @@ func (o *outbox) errFull() error {
 // accepted returns the acceptance time of a command or a cancellation that has an issued_at. It is the
 // current time, clamped to the range from issued_at to issued_at + idempotency window - Config.Allowance.
 //
-// When the key expires, commands issued up to this time are refused as expired. The lower bound ensures that
-// this covers the command's own retries. The upper bound ensures that it does not cover other clients' new
-// commands, even if the leader's clock is fast.
+// Once the key has expired, all commands issued up to its acceptance time are refused as too old. The lower
+// bound ensures that the command's own retries are refused. The upper bound ensures that other clients' new
+// commands are not, even if the leader's clock is fast.
 func (cmds *commands) accepted(now, issued int64) int64 {
 	return min(max(now, issued), nanos.Add(issued, cmds.a.cfg.WindowOf(cmds.a.def)-cmds.a.cfg.Allowance(cmds.a.def)))
 }

@@ -5,8 +5,9 @@ import (
 	"writ/internal/entityext"
 )
 
-// redefined reports whether a deploy has added, changed or removed the entity's kind. It does not compare with
-// a.def, because the definition of a sink's entity is never in the registry.
+// redefined reports whether a deploy has added, changed or removed the entity's kind since the activation
+// started. It compares two snapshots of the registry. Comparing the registry with a.def would not work for a
+// sink's entity, whose definition is never in the registry.
 func (a *activation) redefined() bool {
 	kinds := entityext.Of(a.cfg.Registry).Load()
 	if kinds != a.kinds && kinds.Kinds[a.ref.Kind] == a.kinds.Kinds[a.ref.Kind] {
@@ -20,8 +21,9 @@ func errRedefined(def *entity.Definition) error {
 	return entity.Errorf(entity.NotExecuted, "a deploy has just changed the kind %q: retry with the same key", def.Name())
 }
 
-// unlessOutdated returns refusal if def is certainly the kind's current definition, and NOT_EXECUTED otherwise.
-// An earlier leader may have executed the call under a version of the app that this node has yet to see.
+// unlessOutdated returns the given refusal once it has confirmed that def is still the kind's current
+// definition. Otherwise it returns NOT_EXECUTED, so that the client retries. A refusal based on an outdated
+// definition could be wrong: an earlier leader may have executed the call under a newer version of the app.
 func (n *Node) unlessOutdated(def *entity.Definition, refusal error) error {
 	catchUp := entityext.Of(n.cfg.Registry).CatchUp
 	if entityext.Of(def).App == "" || catchUp == nil {

@@ -11,8 +11,8 @@ import (
 // keyCost is the approximate number of bytes that storing one command's key takes.
 const keyCost = 512
 
-// checkDiskCap refuses a decided command if the node has reached its disk cap, unless the command frees
-// space. Without that exception, a node whose disk is filled with states could never get below the cap again.
+// checkDiskCap refuses a command whose handler has run if the node has reached its disk cap. A command that
+// frees space is let through, or a node whose disk is filled with states could never get below the cap again.
 func (cmds *commands) checkDiskCap(d *decision) error {
 	if cmds.a.cfg.DiskCapped == nil {
 		return nil
@@ -24,7 +24,7 @@ func (cmds *commands) checkDiskCap(d *decision) error {
 	return err
 }
 
-// frees reports whether a decision deletes the entity, or only shrinks its state or tables.
+// frees reports whether the handler's result d deletes the entity, or only shrinks its state or tables.
 func (cmds *commands) frees(d *decision) bool {
 	if d.deleted {
 		return cmds.a.current.version > 0

@@ -87,7 +87,7 @@ func (a *activation) run(
 		*entityext.Of(ctx) = entityext.Absent
 	}
 	reply, err := a.call(h, ctx, d.state, message)
-	d.now = ctx.Time() // a result that a worker has prepared brings its own time
+	d.now = ctx.Time() // for a handler that a worker ran in advance, this is the time of that run
 	// Run the index functions while the message is still listed in the in-flight journal, because they are
 	// user code and can crash the process too.
 	if err == nil && !ctx.Deleted() {
@@ -241,8 +241,8 @@ func (a *activation) emptyCommit() *recordv1.Commit {
 	return &recordv1.Commit{Entity: a.name, BaseVersion: a.current.version}
 }
 
-// compose builds the commit for a decision. It does not modify the activation, because the record may still
-// turn out to be too large.
+// compose builds the commit that stores the handler's result d. It does not modify the activation, because
+// the record may still turn out to be too large.
 func (a *activation) compose(d *decision, from origin) (*recordv1.Commit, error) {
 	commit := a.emptyCommit()
 	state, err := a.encode(d.state)
@@ -296,8 +296,8 @@ func (a *activation) compose(d *decision, from origin) (*recordv1.Commit, error)
 	return commit, a.timers.compose(commit, d, from)
 }
 
-// newEvent builds the outbox record of an emission, without its sequence numbers. nth is its index among the
-// decision's emissions to the same destination.
+// newEvent builds the outbox record of an emitted event, without its sequence numbers. nth is the event's
+// index among those that the same handler run sends to the same destination.
 func (a *activation) newEvent(e entity.Emission, nth uint64, from origin) (*recordv1.Row, error) {
 	if e.Event == nil || !e.Event.ProtoReflect().IsValid() {
 		return nil, a.handlerFailed("it emitted a nil message")

@@ -201,9 +201,10 @@ func (in *inbox) deliver(c *admission.Call, d *Delivery) {
 	a.settled(func(err error) { in.ack(c, d, &nodev1.DeliverResponse{}, asNotExecuted(err)) })
 }
 
-// postpone answers a delivery that has stopped at its event with index i. If that event's handler returned
-// NotYet, postpone acknowledges the earlier events. Unacknowledged, they would stay in the outbox during the
-// wait, and an operator would mistake one of them for the event that blocks the lane.
+// postpone answers a delivery whose event at index i has failed with the transient error err. It normally
+// refuses the call. But if that event's handler returned NotYet, postpone acknowledges the earlier events, if
+// there are any. They would otherwise stay in the outbox during the wait, and an operator would mistake one
+// of them for the event that blocks the lane.
 func (in *inbox) postpone(c *admission.Call, d *Delivery, i int, err error) {
 	if i == 0 || entity.ReasonOf(err) != entity.NotYet {
 		c.Refuse(err)

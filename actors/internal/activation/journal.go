@@ -25,9 +25,9 @@ const feedBytes = 512 << 10
 // journals is the part of an activation that maintains the entity's journals and projections.
 type journals struct {
 	a *activation
-	// maintainAfter is the version of the entity's latest commit that leaves work for background maintenance.
-	// Each commit up to that version wakes the maintenance. The value is 0 if there is no such commit in
-	// flight.
+	// maintainAfter is the version of the latest commit in flight that leaves work for the background
+	// maintenance of journals, or 0 if there is none. Until that version is committed, every successful
+	// commit wakes the maintenance.
 	maintainAfter uint64
 }
 
@@ -202,9 +202,9 @@ func (j *journals) answerUncommitted(c *admission.Call, err error) {
 	}
 }
 
-// shownSnapshot returns the snapshot from which a read is answered, which is normally s. An entity of a read
-// model can have an empty state merely because its first revision is still being built. In that case
-// shownSnapshot returns an error instead.
+// shownSnapshot returns the snapshot from which a read is answered, which is normally s. It returns an error
+// for an entity of a read model whose state is empty only because the read model's first revision is still
+// being built.
 func (q *Query) shownSnapshot(s snapshot) (snapshot, error) {
 	if !q.model || proto.Size(s.state) > 0 {
 		return s, nil

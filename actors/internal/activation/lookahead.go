@@ -9,10 +9,12 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// lookahead shows a handler that runs in a worker which messages wait for the entity. See entityext.Lookahead.
+// lookahead lets the activation list the messages that are waiting for the entity, so that they can be sent
+// to a worker together with the current one. See entityext.Lookahead.
 type lookahead struct {
 	mailbox actorsystem.Waiting
-	// events and calls are the rest of the delivery, and of the batch of deliveries, that is being handled.
+	// events holds the remaining events of the delivery that is being handled, and calls holds the remaining
+	// deliveries of its batch.
 	events   []*recordv1.Row
 	calls    []*admission.Call
 	prepared any
@@ -21,7 +23,8 @@ type lookahead struct {
 // SetMailbox implements actorsystem.Peeker.
 func (a *activation) SetMailbox(m actorsystem.Waiting) { a.ahead.mailbox = m }
 
-// endMessage releases what was kept for the message that the activation has just handled.
+// endMessage is called after each message. It forgets that message's remaining events and deliveries. If the
+// mailbox is empty, it also drops the results that a worker has computed in advance.
 func (l *lookahead) endMessage() {
 	l.events, l.calls = nil, nil
 	if l.prepared != nil && l.mailbox.UserMessageCount() == 0 {
@@ -78,8 +81,9 @@ func (cmds *commands) isRetry(s *submit) bool {
 	return stored != nil || cmds.keys.Get(s.id) != nil
 }
 
-// listInFlight lists a message in the in-flight journal until leave is called. It skips a message that a
-// worker handles, which cannot crash this process and would occupy a slot while it waits.
+// listInFlight lists a message in the in-flight journal until leave is called. It does not list a message
+// whose handler runs in a worker. Such a handler cannot crash this process, and would occupy a slot of the
+// journal while the node waits for the worker.
 func (n *Node) listInFlight(id string, state proto.Message) (leave func()) {
 	if _, remote := state.(entityext.RemoteState); remote {
 		return func() {}

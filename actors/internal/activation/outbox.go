@@ -157,8 +157,7 @@ func (o *outbox) wakeRelay(c actor.Context) {
 }
 
 // startRelay starts a relay. An activation's first relay stops as soon as it has drained the outbox, because
-// most entities emit once and are then idle. A later relay stops only after it has had no work for the number
-// of ticks in relayTicks.
+// most entities emit once and are then idle. A later relay stops only after relayTicks ticks without work.
 func (o *outbox) startRelay(c actor.Context) {
 	a := o.a
 	r := relay.New(a.node.sender, relay.Source{

@@ -65,8 +65,8 @@ func (a *activation) submitToLog(p *proposal) {
 }
 
 // barrier runs the given callback once all earlier proposals have been committed or have failed, and a
-// majority has confirmed that this node is still the leader. Only a confirmation obtained after the call of
-// barrier counts.
+// majority has confirmed that this node is still the leader. A confirmation from before barrier was called
+// does not count.
 func (a *activation) barrier(then func(error)) {
 	a.proposeShared()
 	p := &proposal{then: []func(error){then}}
@@ -183,13 +183,14 @@ func (a *activation) abandon() {
 	a.commands.keys.Clear()
 }
 
-// sharedBytes is the size, not counting the state, at which a shared record accepts no more events.
+// sharedBytes limits the size of a sharedRecord, not counting the state. Further events go into a new record.
 const sharedBytes = 256 << 10
 
-// gather is like advance, but for the commit of a handled event. It merges the commits of all events that
-// arrive in one message into a single record. That record holds the state of the last commit, and the applied
-// marks, emitted events, timers and version increments of all of them. A commit is not merged if it deletes
-// the entity, skips an event, or defers or completes a reply. size is the commit's encoded size.
+// gather proposes the commit of a handled event, as advance would. But it merges the commits of all events
+// that arrive in one message into a single record. That record holds the state of the last commit, and the
+// applied marks, emitted events, timers and version increments of all of them. A commit is not merged if it
+// deletes the entity, skips or ignores an event, or defers or completes a reply. size is the commit's encoded
+// size.
 func (a *activation) gather(p *proposal, size int) {
 	commit := p.commit
 	if commit.GetTombstone() || commit.GetMutations() == nil || p.timers != nil && p.timers.replies != nil ||

@@ -232,7 +232,7 @@ type versionWait struct {
 	stopWatch func() bool // stops watching the caller's context
 }
 
-// maxVersionWait bounds the wait of a read without a deadline.
+// maxVersionWait limits how long a read waits for a version, even if its deadline is later or it has none.
 const maxVersionWait = 30 * time.Second
 
 func (w *versionWait) stop() {

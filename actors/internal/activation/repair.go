@@ -19,7 +19,7 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// These constants limit the changes to tables that the response to a repair lists.
+// These constants limit the number and the total size of the table changes that a repair's response lists.
 const (
 	listedChanges = 100
 	listedBytes   = 256 << 10
@@ -90,11 +90,11 @@ func checkRepairedEntry(def *entity.Definition, e *nodev1.TableEntry) error {
 	return nil
 }
 
-// maxRepairedKey bounds a table's name and a key together. It is above what a handler can write, and keeps a
-// malformed request from reaching the shard file.
+// maxRepairedKey limits the combined length of a table's name and an entry's key in a repair. Every key that
+// a handler can write is shorter, so the limit only keeps a malformed request from reaching the shard file.
 const maxRepairedKey = 2048
 
-// run commits the repair, or only computes its difference.
+// run commits the repair. If the request names no version, run only reports what the repair would change.
 func (r *repair) run(a *activation, c *admission.Call) {
 	p, res, err := r.plan(a)
 	if err != nil || r.ifVersion == nil {
@@ -150,8 +150,8 @@ func (r *repair) plan(a *activation) (*proposal, *nodev1.RepairEntityResponse, e
 	return &proposal{commit: commit, after: snapshot{a.current.version + 1, d.state}, timers: d.changes}, res, nil
 }
 
-// changedEntries returns the writes that turn the entity's tables into those of the repair, and lists the
-// first of them in res. It leaves out the hidden tables, which hold the journals.
+// changedEntries returns the writes that make the entity's tables match the repair request. It also lists
+// them in res, up to listedChanges and listedBytes. It leaves out the hidden tables, which hold the journals.
 func (r *repair) changedEntries(a *activation, res *nodev1.RepairEntityResponse) (changed []*entity.Entry, err error) {
 	if r.entries == nil {
 		return nil, nil

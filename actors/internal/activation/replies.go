@@ -28,8 +28,9 @@ import (
 
 // A deferred reply is stored as a timer of its entity, named after the command's key. The timer holds the
 // command and the key, and is due at the reply's deadline. The commit that completes the reply removes the
-// timer and stores the key with its outcome. Events and timers that result from the command carry an Awaited,
-// by which a later handler finds the reply. replywait.go holds the code for waiting callers.
+// timer and stores the key with its outcome. Events and timers that result from the command carry a reference
+// to the reply (recordv1.Awaited), by which a later handler finds it. replywait.go holds the code for waiting
+// callers.
 
 // The ways in which a deferred reply can end. They are labels of a metric.
 const (
@@ -56,14 +57,15 @@ type namedReply struct {
 	timer *recordv1.Timer
 }
 
-// completion is a reply that a decision completes, with the outcome to store.
+// completion describes how a pending reply ends: the outcome to store under its command's idempotency key,
+// and what ended it, as a metric label such as ReplyByDeadline.
 type completion struct {
 	namedReply
 	stored *recordv1.KeyRecord
 	by     string
 }
 
-// replyChanges holds the replies that a decision defers or completes.
+// replyChanges holds the replies that one commit defers or completes.
 type replyChanges struct {
 	deferred  *namedReply // nil if the decision defers no reply
 	completed []completion
@@ -73,7 +75,7 @@ func (r *replyChanges) completes(name string) bool {
 	return r != nil && slices.ContainsFunc(r.completed, func(done completion) bool { return done.name == name })
 }
 
-// deferred returns the reply that a decision defers, or nil.
+// deferred returns the pending reply that the handler has created with ReplyLater, or nil.
 func (d *decision) deferred() *namedReply {
 	if d.planned == nil {
 		return nil
@@ -381,8 +383,8 @@ func (rs *replies) report(d *decision, carrier proto.Message, source entity.Ref,
 	}
 }
 
-// addReplies adds the planned changes of replies to a commit and to its timer changes. The commit must
-// already have its events.
+// addReplies adds the deferred and completed replies in planned to a commit. Pending replies are stored as
+// timers, so it also updates the commit's timer changes. The commit must already have its events.
 func addReplies(commit *recordv1.Commit, planned *replyChanges, changes *timerChanges) error {
 	changes.replies = planned
 	if planned == nil {

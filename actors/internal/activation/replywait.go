@@ -22,17 +22,17 @@ import (
 // without the reply is always OUTCOME_UNKNOWN, and the client retries with the same key.
 
 const (
-	// maxReplyWait bounds the wait of a call without a deadline.
+	// maxReplyWait limits how long a call waits for a reply, even if its deadline is later or it has none.
 	maxReplyWait = 30 * time.Second
-	// replyMargin limits how early a wait for a reply ends. The wait ends before the call's deadline, by a
-	// tenth of the call's remaining time or by replyMargin, whichever is less. The caller then learns that
-	// the reply is pending, instead of timing out and suspecting the node.
+	// A wait for a reply ends shortly before the call's deadline: by replyMargin or by a tenth of the call's
+	// remaining time, whichever is less. The caller then learns that the reply is pending, instead of timing
+	// out and suspecting the node.
 	replyMargin = 250 * time.Millisecond
 	// retryCrowded is the retry delay suggested to a caller when too many calls are already waiting.
 	retryCrowded = time.Second
 )
 
-// replyWait is a submit or a cancel that waits for a pending reply.
+// replyWait is a call that waits for a pending reply. The call is a command or the cancellation of one.
 type replyWait struct {
 	call      *admission.Call
 	name      string
@@ -146,7 +146,7 @@ func (rs *replies) errPending(reason entity.Reason, w *replyWait, advice string)
 		advice).With(entity.PendingUntil, until)
 }
 
-// answerWaits sends the outcome of a committed completion to the calls that wait for it.
+// answerWaits answers the calls that wait for a deferred reply, once its outcome has been committed.
 func (rs *replies) answerWaits(done completion) {
 	waits, key, result := rs.waits[done.name], done.stored.GetKey(), done.stored.GetOutcome()
 	delete(rs.waits, done.name)

@@ -39,7 +39,8 @@ func upgrading(def *entity.Definition, tables entity.Entries) entity.Entries {
 	})
 }
 
-// upgraded converts an entry of a former type. It returns any other entry itself.
+// upgraded converts a table entry that is stored with a former message type to its table's current type. It
+// returns any other entry unchanged.
 func upgraded(def *entity.Definition, e *entity.Entry) (*entity.Entry, error) {
 	table, _, _ := strings.Cut(e.Key, "\x00")
 	u, former := entityext.Of(def).TableUpgrades[table][e.Type]
@@ -53,13 +54,15 @@ func upgraded(def *entity.Definition, e *entity.Entry) (*entity.Entry, error) {
 	return &entity.Entry{Key: e.Key, Type: string(u.To.Descriptor().FullName()), Data: data}, nil
 }
 
-// answerJob answers a batch job's call that stores nothing, once the state that it saw is known to be current.
+// answerJob answers a batch job's call that has committed nothing. It first waits for a barrier, which
+// confirms that the answer is based on the entity's current state.
 func answerJob(a *activation, c *admission.Call, answer *nodev1.JobAnswer) {
 	a.barrier(func(err error) { c.Answer(clientmsg.ForwardJob(answer), asNotExecuted(err)) })
 }
 
-// rewrite does one step of a rewrite. It stores the state if that has a former type, and the next table
-// entries that have one. It needs no idempotency key, because repeating it changes nothing.
+// rewrite does one step of a batch job that converts an entity's stored data from former message types to the
+// current ones. A step converts the state and the next page of table entries. It needs no idempotency key,
+// because repeating it changes nothing.
 func (t *tables) rewrite(c *admission.Call, job *nodev1.JobCall) {
 	a, answer := t.a, &nodev1.JobAnswer{}
 	if a.purging.stateless {
@@ -116,8 +119,8 @@ func (t *tables) rewrite(c *admission.Call, job *nodev1.JobCall) {
 	}
 }
 
-// upgradeEntries puts the converted forms of the next entries, beginning at the key from. It returns the key
-// at which to continue, or "" at the end.
+// upgradeEntries converts the next table entries that have a former message type, and writes them to ctx. It
+// starts at the given key, and returns the key at which to continue, or "" at the end.
 func (t *tables) upgradeEntries(ctx *entity.Context, from string) (next string, err error) {
 	a := t.a
 	entries, bytes := min(rewriteEntries, a.cfg.Limits.Entries), rewriteBytes
@@ -147,7 +150,7 @@ func (t *tables) upgradeEntries(ctx *entity.Context, from string) (next string, 
 	return "", nil
 }
 
-// errDecode marks the failure to load an entity whose record was read.
+// errDecode is wrapped in the error for an entity whose record was read, but whose state cannot be decoded.
 var errDecode = errors.New("read its state")
 
 // errLoad returns the answer to a call whose entity could not be loaded. It tells a batch job if the cause is

@@ -13,8 +13,9 @@ import (
 )
 
 // A schedule is stored as an ordinary timer. Before that timer fires, it is compared with the schedule's
-// declaration in this binary. To trigger the comparison at once, a new leader sends a Firing for each
-// declared schedule. Its Set field is 0, which matches no stored timer, so the timer does not actually fire.
+// declaration in this binary. A new leader does not wait until then: it triggers the comparison by sending a
+// Firing for each declared schedule. That Firing has Set == 0, which matches no stored timer, so the timer
+// does not actually fire.
 
 // scheduleID identifies a declared schedule.
 type scheduleID struct {

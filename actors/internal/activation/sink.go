@@ -101,8 +101,8 @@ func (sc *sinkCaller) deliver(c *admission.Call, d *Delivery) {
 
 // carryOut performs the step that the sink has chosen for one emitter's lane. It first proposes the step's
 // changes to the ledger, if any. If the step has an attempt, it then starts the call to the external system.
-// If the step has an error or a refusal instead, it fails the waiting deliveries. Otherwise it continues with
-// their next events.
+// If the step has an error or a refusal instead, it fails the waiting deliveries. If the step has none of
+// these, it goes on to the deliveries' next events.
 func (sc *sinkCaller) carryOut(source entity.Ref, step sink.Step, waiting []*admission.Call) {
 	a := sc.a
 	s, err := a.inbox.lane(source)

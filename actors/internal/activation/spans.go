@@ -60,8 +60,8 @@ func endSpan(span trace.Span, err error) {
 	}
 }
 
-// traceAfter returns the traceparent for the results of a step: that of the step's span, or parent if there
-// is no span.
+// traceAfter returns the traceparent to pass on to the work that follows from span. If span is nil, it
+// returns the given parent.
 func traceAfter(span trace.Span, parent string) string {
 	if span == nil {
 		return parent

@@ -15,9 +15,9 @@ import (
 // call is counted from just before the ledger records it until its result is committed.
 type sinkGate struct{ holds, open atomic.Int64 }
 
-// enter counts a new call to a sink. If HoldSinkCalls is in effect, it undoes that and returns false. It
-// increments the count before it checks, so that a concurrent HoldSinkCalls either waits for the call or
-// prevents it.
+// enter counts a new call to a sink and returns true, or returns false if HoldSinkCalls is in effect. It
+// increments the count before it checks for a hold, so that a concurrent HoldSinkCalls either waits for the
+// call or prevents it.
 func (g *sinkGate) enter() bool {
 	g.open.Add(1)
 	if g.holds.Load() > 0 {

@@ -114,9 +114,10 @@ func errOldFormat(what string) error {
 		what, format.Tables)
 }
 
-// checkDroppable refuses the deletion of an entity with too many table entries, because every replica removes
-// them in one step before format 5, or if the entity writes to a table again before they are gone.
-// It does not count entries in flight, which the limits on proposals already bound.
+// checkDroppable refuses to delete an entity that has too many table entries, because every replica may have
+// to remove them all in one step. That is always the case before format 5. In later formats, it happens if
+// the entity writes to a table again before its old entries are gone. Entries of commits in flight are not
+// counted, because the limits on proposals already bound them.
 func (t *tables) checkDroppable() error {
 	a := t.a
 	limit := a.cfg.Limits.DroppedEntries

@@ -38,9 +38,10 @@ const (
 // LogTimerRejected is the message of the warning that a node logs when a timer's command is rejected.
 const LogTimerRejected = "a timer's command was rejected"
 
-// timerKey returns the idempotency key under which the outcome of a timer's command is stored. set identifies
-// the commit that set the timer, so the key differs each time that the timer is set. reuse is 0 unless a
-// purged entity with the same id has already used that key.
+// timerKey returns the idempotency key under which the outcome of a timer's command is stored. The argument
+// set is the entity version that set the timer, so the key differs each time that the timer is set. The
+// argument reuse is normally 0. unusedKey raises it if a purged entity with the same id has already used the
+// key.
 func timerKey(command, name string, set uint64, reuse int) keyID {
 	if reuse > 0 {
 		return keyID{inflight.TimerCommands + command, fmt.Sprintf("%d.%d/%s", set, reuse, name)}
@@ -70,12 +71,12 @@ type timers struct {
 	pending map[string]pendingTimer // the timers that commits in flight have changed
 }
 
-// timerChanges holds the timers that a decision sets or removes. byName maps each name to its new timer, or
+// timerChanges holds the timers that one commit sets or removes. byName maps each name to its new timer, or
 // to nil for a removal. The slice lists the same names in the order of the commit's mutations.
 type timerChanges struct {
 	names   []string
 	byName  map[string]*recordv1.Timer
-	replies *replyChanges // the replies that some of these timers hold, or nil
+	replies *replyChanges // the changes of deferred replies, which are stored as timers; nil if there are none
 }
 
 func (t *timerChanges) put(name string, timer *recordv1.Timer) {
@@ -88,7 +89,7 @@ func (t *timerChanges) put(name string, timer *recordv1.Timer) {
 	t.byName[name] = timer
 }
 
-// then merges the changes in later into t, and returns the result. Both t and later may be nil.
+// then merges a later set of changes into t, and returns the result. Either set may be nil.
 func (t *timerChanges) then(later *timerChanges) *timerChanges {
 	if t == nil || later == nil {
 		return cmp.Or(t, later)
@@ -155,7 +156,7 @@ func (t *timers) compose(commit *recordv1.Commit, d *decision, from origin) erro
 	return t.addTo(commit, d, changes)
 }
 
-// addTo encodes changes of timers as mutations of a commit, and records them in the decision.
+// addTo encodes changes of timers as mutations of a commit, and records them in d.changes.
 func (t *timers) addTo(commit *recordv1.Commit, d *decision, changes *timerChanges) error {
 	for _, name := range changes.names {
 		m := &recordv1.Mutation{Bucket: recordv1.Bucket_TIMERS, Subkey: []byte(name)}
@@ -199,7 +200,7 @@ func (t *timers) changed(
 	moveTimerCause(timer, nanos.Due(change.MoveTo))
 	timer.Due, timer.Attempts, timer.Reason = nanos.Due(change.MoveTo), 0, ""
 	timer.Next = timer.GetDue()
-	timer.SetAt = 0 // the new date of a single timer may be intended, whatever the clock says
+	timer.SetAt = 0 // never report a moved one-off timer as set by a fast clock; its new date may be intended
 	if occurrence.Repeats(timer) {
 		timer.SetAt = now.UnixNano()
 	}
@@ -264,8 +265,8 @@ func (t *timers) build(set *entity.Timer, now time.Time, from origin) (*recordv1
 	return timer, nil
 }
 
-// rearmed returns a timer that has fired, set to its following occurrence. It returns nil if the timer does
-// not repeat.
+// rearmed returns a copy of a timer that has fired, set to its next occurrence. It returns nil if the timer
+// does not repeat.
 func (t *timers) rearmed(fired *firedTimer, commit *recordv1.Commit, now time.Time) *recordv1.Timer {
 	if fired.following == 0 {
 		return nil

@@ -214,13 +214,13 @@ func (c *Config) WindowOf(def *entity.Definition) time.Duration {
 
 // Slack returns how far a command's issued_at may be ahead of the leader's clock: a quarter of the kind's
 // idempotency window. The limit is generous, because the leader's clock may be the wrong one. But it must
-// stay well below the window, or a key could expire while its issued_at is still recent. All commands issued
-// up to that time would then be refused as too old, including new ones.
+// stay well below the window. Once a command's key has expired, all commands with the same or an earlier
+// issued_at are refused as too old. If that issued_at were still recent, new commands would be refused too.
 func (c *Config) Slack(def *entity.Definition) time.Duration { return c.WindowOf(def) / 4 }
 
-// Allowance returns how far a client's clock may be ahead without weakening deduplication. Commands are
-// refused as too old if they were issued before the kind's key horizon (the time up to which keys may have
-// expired). The allowance is added to that time.
+// Allowance returns how far a client's clock may be ahead without weakening deduplication. A command is
+// refused as too old if it was issued before the kind's key horizon (the time up to which keys may have
+// expired). The allowance moves that horizon later, to cover an issued_at from a fast clock.
 //
 // For example, a client cancels a key, the cancellation expires, and then the delayed command arrives. The
 // command is still refused, provided that the client's clock is ahead by no more than the allowance.

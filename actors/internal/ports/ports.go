@@ -40,7 +40,7 @@ type Store interface {
 	Entity(ref entity.Ref) (*recordv1.EntityRecord, error)
 	Key(ref entity.Ref, commandType string, key []byte) (*recordv1.KeyRecord, error)
 	Applied(destination, source entity.Ref) (*recordv1.Applied, error)
-	// WaitingLanes returns the lanes of the emitter source that hold unacknowledged events, by destination.
+	// WaitingLanes returns the given emitter's lanes that hold unacknowledged events, by destination.
 	WaitingLanes(source entity.Ref) (map[entity.Ref]*recordv1.Lane, error)
 	Lane(source, destination entity.Ref) (*recordv1.Lane, error)
 	Rows(source, destination entity.Ref, from uint64, maxEvents, maxBytes int) ([]*recordv1.Row, error)
@@ -59,10 +59,10 @@ type Store interface {
 	// is none.
 	DueTimers(after string, until int64, limit int, yield func(position string, ref entity.Ref, name string, t *recordv1.Timer)) (next int64, err error)
 	Expirable(logTime int64) (throughGeneration uint64, ok bool)
-	// KeyHorizon returns three times. If a command was accepted at or before the time that applies to it, its
-	// idempotency key may have expired. The first time applies to the kind's commands with issued_at, and the
-	// second to those without it. Both include the margin for clients' clock skew (see Config.Allowance). The
-	// third applies to keys of any kind that were stored before format 5, and does not include that margin.
+	// KeyHorizon returns three acceptance times up to which idempotency keys may have expired. The result
+	// dated covers the keys of the kind's commands that had an issued_at, and undated those of its other
+	// commands. Both include the margin for clients' clock skew (see Config.Allowance). The result shared
+	// covers the keys of all kinds that were stored before format 5, and does not include that margin.
 	KeyHorizon(kind string) (dated, undated, shared int64)
 	// AppliedLogTime returns the log time from which a new leader would continue, and whether any
 	// idempotency keys are stored.
@@ -87,11 +87,11 @@ type Store interface {
 	QueuedLanes(afterSource, afterDestination entity.Ref, limit int, yield func(source, destination entity.Ref)) error
 	Peers(ref entity.Ref, limit int) (destinations, sources []entity.Ref, err error)
 
-	// LaneFloor returns an upper bound of the sequence numbers that the removed lanes of the emitter source
-	// have used. It returns 0 if the emitter's new lanes can begin at 1.
+	// LaneFloor returns an upper bound of the sequence numbers used by the given emitter's removed lanes. It
+	// returns 0 if the emitter's new lanes can begin at 1.
 	LaneFloor(source entity.Ref) (uint64, error)
-	// LanesRemovedThrough returns the latest log time at which any of the shard's removed idle lanes was
-	// used.
+	// LanesRemovedThrough returns the most recent time of last use, in log time, among all idle lanes that
+	// the shard has removed.
 	LanesRemovedThrough() (int64, error)
 	// ScanIdle reads one page of up to limit items, starting at the given position. The items are the shard's
 	// applied marks if marks is true, and otherwise its lanes that have no waiting events. ScanIdle yields
@@ -130,8 +130,8 @@ type Freshness func(shard uint32) (logIndex uint64, age time.Duration)
 type Metrics interface {
 	// Add increases a counter by n. The label depends on the counter. For Refused it is an entity.Reason. For
 	// Attempts and Parks it is the kind of refusal. For TimersFired and TimersSkipped it says how late the
-	// timer was. For PurgeSteps it is the step, and for RepliesCompleted it says what ended the reply. It is
-	// empty for all other counters.
+	// timer was. For PurgeSteps it is the step, for IdleLanesRemoved it is "source" or "destination", and for
+	// RepliesCompleted it says what ended the reply. It is empty for all other counters.
 	Add(counter Counter, label string, n int)
 }
 

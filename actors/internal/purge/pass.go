@@ -77,9 +77,9 @@ func (p *pass) plan() error {
 		p.after = laneName{}
 	}
 	var due []entity.Ref
-	// Expire no entity while the clock is suspect, or before a restored cluster has delivered its waiting
-	// events. The queued lanes are removed even then, because a closed lane blocks new events to its
-	// destination until it is removed.
+	// Leave the due entities alone while the clock is suspect, or before a restored cluster has delivered its
+	// waiting events. Still remove the lanes that are queued for closing, because a closed lane blocks new
+	// events to its destination until it is removed.
 	if err == nil && p.cfg.TimersHeld() == "" {
 		due, err = store.DueEntities(p.Leadership.LogTime(), maxPage)
 	}
@@ -120,7 +120,8 @@ func (p *pass) planEntity(ref entity.Ref) error {
 	case err != nil:
 		return err
 	case def == nil && ledger != nil && len(sources) > 0:
-		// Clear the due time. A sink's entity becomes due again when one of its applied marks is removed.
+		// This is a sink's entity that still has applied marks. Clear its due time; it becomes due again when
+		// one of those marks is removed.
 		step.Due = 0
 	case def == nil && len(ledger.GetPending()) > 0: // keep a sink's entity while it has open calls
 	case def == nil && ledger != nil, rec.GetState() == nil && def != nil && def.PurgesDeleted():
@@ -326,9 +327,9 @@ func (p *pass) await(ctx context.Context, n int, start func(i int, done func(err
 	return failed
 }
 
-// expire deletes the idle entities through their activations. It does not bypass them as the other steps do,
-// because an activation may be serving reads of its entity. If a deletion fails, the entity's RESCHEDULE step
-// takes effect instead.
+// expire asks the activations of the idle entities to delete them. The other purge steps bypass activations,
+// but this one must not, because an activation may be serving reads of its entity. If a deletion fails, the
+// RESCHEDULE step from planEntity makes a later pass try again.
 func (p *pass) expire(ctx context.Context) {
 	for page := range slices.Chunk(p.idle, maxExpiring) {
 		_ = p.await(ctx, len(page), func(i int, done func(error)) {

@@ -91,7 +91,7 @@ type Purger struct {
 	nextDue int64
 	// agesJournals is set if some kind removes journal entries by their age in log time.
 	agesJournals bool
-	// kinds is the registry's content that agesJournals and the review are based on.
+	// kinds is the snapshot of the registry from which agesJournals and review.needed were computed.
 	kinds *entityext.Snapshot[*entity.Definition]
 	// failingSince is when the current series of failed passes began, or when it was last logged. It is
 	// zero after a pass that succeeded.
@@ -116,7 +116,9 @@ func New(cfg *config.Config, system *actorsystem.System, sender *relay.Sender, s
 	return p
 }
 
-// readKinds notes what the kinds want removed, at the start of a term and after each deploy.
+// readKinds finds out whether any kind has entities or journal entries that are removed automatically. It
+// restarts the review of due times (see review.go). It does nothing if no deploy has happened since its last
+// call.
 func (p *Purger) readKinds() {
 	kinds := entityext.Of(p.cfg.Registry).Load()
 	if kinds == p.kinds {
@@ -202,10 +204,10 @@ func (p *Purger) expireKeys() {
 	p.Leadership.Propose(rec, func(error) { p.system.Send(p.Actor, &Message{from: p}) })
 }
 
-// mustCommitLogTime reports whether an idle shard must write a record only to commit its log time. It must if
-// the last commit is too old and something is waiting to expire. A new leader continues from the last
-// committed log time. Without these records, log time could stand still on an idle shard whose leader changes
-// often, and nothing would expire.
+// mustCommitLogTime reports whether an idle shard must write a record only to commit its log time. That is
+// the case if the last commit is too old and something is waiting to expire. A new leader continues from the
+// last committed log time. Without these records, log time could stand still on an idle shard whose leader
+// changes often, and nothing would expire.
 func (p *Purger) mustCommitLogTime(now int64) bool {
 	applied, hasKeys := p.Store.AppliedLogTime()
 	tick := p.cfg.TickInterval()

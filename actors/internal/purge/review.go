@@ -11,10 +11,11 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// An entity's last commit computed when the entity is due to expire or to be purged. It used the kind's
-// ExpireIdle and PurgeDeleted options, which a deploy may have changed since. Each new leader therefore
-// reviews all entities whose kind has either option, one page per pass. It corrects due times that are
-// missing or too late. A due time that is too early is corrected by planEntity when that time comes.
+// Each commit of an entity stores when the entity is due to expire or to be purged. That time is computed
+// from the kind's ExpireIdle and PurgeDeleted options, which a later deploy may change. After a deploy or a
+// change of leader, the purger therefore reviews all entities whose kind has either option, one page per
+// pass. It corrects due times that are missing or too late. A due time that is too early is corrected by
+// planEntity when that time comes.
 
 // maxReviewed is the number of entities that one pass reviews.
 const maxReviewed = 1024

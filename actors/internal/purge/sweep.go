@@ -147,8 +147,8 @@ func (s *sweepPage) run(ctx context.Context) (err error) {
 	return nil
 }
 
-// removeMarks asks the emitters' shards which of the lanes of the given applied marks they have removed, and
-// then removes the applied marks of those lanes.
+// removeMarks removes those of the given applied marks whose lanes no longer exist at their emitters. It asks
+// the emitters' shards to find out which these are.
 func (s *sweepPage) removeMarks(ctx context.Context, marks []*recordv1.IdleLane) (failed error) {
 	byShard := map[uint32][]*recordv1.IdleLane{}
 	for _, mark := range marks {

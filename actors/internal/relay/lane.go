@@ -185,9 +185,9 @@ func (r *relay) sent(j *job) {
 	}
 }
 
-// unrecordedSkip checks whether an event that the destination has skipped is also skipped at the emitter. If
-// the outbox still holds the event's payload, the skip has not been recorded there, and unrecordedSkip
-// returns the event's sequence. Otherwise it returns 0.
+// unrecordedSkip checks whether the emitter has recorded the skip of an event that the destination has
+// skipped. It returns the event's sequence if the skip is still to be recorded, and 0 otherwise. Recording a
+// skip removes the event's payload from the outbox, so that is what it looks for.
 func unrecordedSkip(store ports.Store, source, destination entity.Ref, sequence uint64) (uint64, error) {
 	events, err := store.Rows(source, destination, sequence, 1, 0)
 	switch {
@@ -260,7 +260,8 @@ func (r *relay) refused(l *Lane, sequence uint64, refusal *nodev1.Refusal) {
 	r.decide(l, d)
 }
 
-// unknownKind reports whether a kind is certainly not defined, even by a deploy that this node has yet to see.
+// unknownKind reports whether a kind is certainly not defined. It returns false if the kind may come from a
+// deploy that this node has not seen yet.
 func (r *relay) unknownKind(name string) bool {
 	_, err := r.cfg.Registry.Find(name)
 	e, ok := errors.AsType[*entity.Error](err)
@@ -268,9 +269,9 @@ func (r *relay) unknownKind(name string) bool {
 }
 
 // awaitUpgrade handles a refusal by a node that does not know the event's type, one of its fields, or the
-// destination's kind. That node may not have been upgraded yet, so the refusal is treated as transient.
-// awaitUpgrade returns false instead if this node does not know the kind either, or after
-// Config.UpgradePatience.
+// destination's kind. That node may not have been upgraded yet, so awaitUpgrade schedules a retry and returns
+// true. It returns false if waiting is pointless: this node does not know the kind either, or the lane has
+// already waited for Config.UpgradePatience.
 func (r *relay) awaitUpgrade(l *Lane, reason string) bool {
 	if !r.cfg.Sinks.MayBe(l.to.Kind) && r.unknownKind(l.to.Kind) {
 		return false // neither node knows the kind, so the address is wrong

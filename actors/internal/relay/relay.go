@@ -70,14 +70,14 @@ type relay struct {
 	// flight have their results.
 	ending atomic.Bool
 	ended  bool
-	// reports is set while the relay still has to tell its owner that it has drained the outbox.
+	// reports is set until the relay has sent MaybeIdle to its activation, if New asked for that message.
 	reports bool
 	// single is set if the entity's last commit emitted only one event.
 	single bool
 }
 
-// New returns the actor that drains an entity's outbox. If report is set, the relay sends MaybeIdle to its
-// owner the first time that the outbox is empty.
+// New returns the actor that drains an entity's outbox. If report is set, the relay sends MaybeIdle to the
+// entity's activation the first time that the outbox is empty.
 func New(s *Sender, source Source, report bool) actor.Actor {
 	return &relay{Source: source, cfg: s.cfg, sender: s, reports: report}
 }

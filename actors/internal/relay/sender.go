@@ -28,9 +28,9 @@ const (
 	MaxBatchLanes = 256
 	maxBatchBytes = 1 << 20
 	maxLaneEvents = 512
-	// smallLaneBytes is a reduced size limit for one lane's delivery, which saves memory. A queued delivery
-	// holds its event in memory only up to this size. The limit also applies to all deliveries of a route
-	// whose events in flight have used half of its memory budget.
+	// smallLaneBytes is a size limit that saves memory in two places. A queued delivery keeps its event in
+	// memory only if the event is no larger than this. And once a route's events in flight have used half of
+	// its memory budget, each further delivery is limited to this size.
 	smallLaneBytes = 2 << 10
 )
 
@@ -49,9 +49,10 @@ type job struct {
 	from    uint64
 	attempt int             // 1 plus the failures and refusals since the lane's last success
 	events  []*recordv1.Row // if nil, the events are read when the batch is packed
-	single  bool            // set if the job's commit has just emitted this event, and no other
-	// outdated is set by the relay when an operator has changed the lane. The job is then not packed. If it
-	// has been sent already, its answer still updates the destination's position, but counts no attempt.
+	single  bool            // set if this is the only event of a commit that has just succeeded
+	// outdated is set by the relay when an operator has changed the lane. An outdated job is not put into a
+	// batch. If it was already sent, its answer still advances Lane.applied, but a refusal does not count as
+	// a failed attempt.
 	outdated atomic.Bool
 
 	stamp     []byte
@@ -225,9 +226,9 @@ func (j *job) read(bytes int) error {
 	if j.relay.stopped() {
 		return context.Canceled
 	}
-	// Now that the stamp is taken, check in the store that the first event is still unacknowledged. Otherwise
-	// a purge may already have removed the lane. The stamp would then be newer than the purge's fence, so the
-	// destination would apply the event a second time.
+	// Now that the stamp is taken, check in the store that the first event is still unacknowledged. If it is
+	// acknowledged, a purge may already have removed the lane. This delivery's stamp could be newer than the
+	// purge's fence, and the destination would apply the event a second time.
 	stored, err := j.relay.Store.Lane(j.relay.Ref, j.to)
 	if err != nil {
 		return fmt.Errorf("read the lane: %w", err)

@@ -12,10 +12,10 @@ const (
 	// batchDelay is the minimum time that an event waits before it is sent, unless Sender.hurry
 	// applies. The delay leaves the CPUs free to answer the clients whose commands have just been committed.
 	batchDelay = time.Millisecond
-	// The interval between two batches is eventInterval times the number of events in the first, clamped to
-	// the range from minInterval to maxInterval. Waiting lets more events share a call, a record and a sync,
-	// which leaves more capacity for commands. It gains little if there are few events. It gains nothing if
-	// there is a backlog, so the interval is then minInterval.
+	// After a batch is sent, the next one waits for eventInterval per event in that batch, but at least
+	// minInterval and at most maxInterval. Waiting lets more events share a call, a record and a sync, which
+	// leaves more capacity for commands. It gains little if there are few events. It gains nothing if there
+	// is a backlog, so the interval is then minInterval.
 	minInterval   = 4 * time.Millisecond
 	maxInterval   = 12 * time.Millisecond
 	eventInterval = time.Millisecond
@@ -83,8 +83,9 @@ func (s *Sender) schedule(d *sendSlot, slowdown time.Duration) {
 	})
 }
 
-// hurry makes the scheduled call of d at once, without batchDelay or the interval between batches. It is meant for
-// the node's only delivery, and does nothing if the last call carried several events. The caller holds mu.
+// hurry starts the call that d has scheduled at once, skipping batchDelay and the interval between batches.
+// It is used when the node has only one delivery, so that there is nothing to wait for. It does nothing if
+// d's last call carried several events, because more are then likely to follow. The caller holds mu.
 func (s *Sender) hurry(d *sendSlot) {
 	if !d.shared && d.timer != nil && d.timer.Stop() {
 		d.timer.Reset(0)

@@ -14,9 +14,9 @@ import (
 // The runtime's spans are nil if tracing is off or the trace is not sampled, and nothing is allocated for
 // them in that case.
 //
-// An event stores the traceparent of the decision that emitted it. The spans for sending and for handling the
-// event are both children of that decision. An event that is sent again, even by another leader, therefore
-// appears in the trace of its command.
+// An event stores the traceparent of the span in which a handler emitted it. The spans for sending and for
+// handling the event are both children of that span. An event that is sent again, even by another leader,
+// therefore appears in the trace of its command.
 
 // Entity returns the attributes that identify an entity, with names that start with prefix.
 func Entity(prefix string, ref entity.Ref) []slog.Attr {

@@ -65,9 +65,9 @@ type Queue struct {
 	again        bool      // set if another pass must follow this one
 	position     string
 	earliestLeft int64 // the earliest due time among the timers that the pass has not fired
-	// firing holds the timers that are firing now. The map value is true if a pass has skipped the timer for
-	// that reason. The timer may have been moved or set again meanwhile, so another pass must follow when the
-	// firing ends.
+	// firing holds the timers that are firing now. The value is true if a pass has skipped the timer because
+	// it was firing. The timer may have been moved or set again meanwhile, so another pass must follow when
+	// the firing ends.
 	firing map[timerID]bool
 	// fires counts the firing timers of each entity. slow holds the entities that relieve has marked as slow.
 	// An entity's value in slow is true if a pass has skipped one of its timers.
@@ -76,7 +76,7 @@ type Queue struct {
 	// uncompared holds the schedules that are declared in this binary and that have not been checked against
 	// their stored timers in this term.
 	uncompared map[timerID]struct{}
-	// kinds is the registry's content from which uncompared was filled.
+	// kinds is the snapshot of the registry from which uncompared was filled.
 	kinds *entityext.Snapshot[*entity.Definition]
 }
 
