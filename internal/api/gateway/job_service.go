@@ -47,7 +47,7 @@ func (s *JobService) StartJob(ctx context.Context, req *nodev1.StartJobRequest) 
 		return nil, s.api.status(entity.Errorf(entity.Invalid, "the request has no spec"))
 	}
 	id, err := s.caller(ctx, &req.Spec.Tenant)
-	if err = cmp.Or(err, id.Allow(auth.Write, req.GetSpec().GetKind()), s.api.checkKind(req.GetSpec().GetKind()), rejectUnknownFields(req, req.GetSpec())); err != nil {
+	if err = cmp.Or(err, id.Allow(auth.Write, req.GetSpec().GetKind()), rejectUnknownFields(req, req.GetSpec())); err != nil {
 		return nil, s.api.status(err)
 	}
 	if s.api.checkKind != nil {
