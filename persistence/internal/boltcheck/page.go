@@ -19,7 +19,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"sort"
 )
 
 const (
@@ -85,7 +84,20 @@ func (p page) child(i int) uint64 { return order.Uint64(p[pageHeaderSize+i*Eleme
 
 // search returns the first element whose key is at or after the given one, and whether they are equal.
 func (p page) search(key []byte) (int, bool) {
-	return sort.Find(p.count(), func(i int) int { return bytes.Compare(key, p.key(i)) })
+	// This is sort.Find without its closure and its final comparison. Every read of the file runs it.
+	low, high := 0, p.count()
+	for low < high {
+		middle := (low + high) / 2
+		switch c := bytes.Compare(key, p.key(middle)); {
+		case c == 0:
+			return middle, true
+		case c > 0:
+			low = middle + 1
+		default:
+			high = middle
+		}
+	}
+	return low, false
 }
 
 // checkHeader checks that a page has the given id, and that the page and its overflow pages all have ids

@@ -71,9 +71,6 @@ func (m *memtable) set(key string, it *Item) (old *Item) {
 		}
 		hash := maphash.String(indexSeed, key)
 		previous := m.latest[hash]
-		if len(m.writes) == cap(m.writes) { // double the list, because append would copy a long one much more often
-			m.writes = slices.Grow(m.writes, len(m.writes))
-		}
 		m.writes = append(m.writes, keyedItem{key, it, previous})
 		m.latest[hash] = int32(len(m.writes))
 		old = m.find(key, previous)

@@ -33,6 +33,9 @@ func (s *Scanner) Next() bool {
 	if s.Err != nil || len(s.Rest) == 0 {
 		return false
 	}
+	if s.nextShort() {
+		return true
+	}
 	number, wire, n := protowire.ConsumeTag(s.Rest)
 	if n < 0 {
 		return s.fail(protowire.ParseError(n))
@@ -53,6 +56,27 @@ func (s *Scanner) Next() bool {
 	s.Number, s.wireType = number, wire
 	s.Raw = s.Rest[:n+size]
 	s.Rest = body[size:]
+	return true
+}
+
+// nextShort is the fast path of Next, for a field whose tag and whose value or length take one byte each.
+// That covers most fields. For any other field, it changes nothing and returns false.
+func (s *Scanner) nextShort() bool {
+	b := s.Rest
+	if len(b) < 2 || b[0]|b[1] >= 0x80 || b[0]>>3 == 0 {
+		return false
+	}
+	wire, end := protowire.Type(b[0]&7), 2
+	switch {
+	case wire == protowire.VarintType:
+		s.Varint = uint64(b[1])
+	case wire == protowire.BytesType && end+int(b[1]) <= len(b):
+		end += int(b[1])
+		s.data = b[2:end]
+	default:
+		return false
+	}
+	s.Number, s.wireType, s.Raw, s.Rest = protowire.Number(b[0]>>3), wire, b[:end], b[end:]
 	return true
 }
 
