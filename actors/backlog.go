@@ -10,8 +10,8 @@ import "math"
 const (
 	// sendingBytes is the approximate heap size of an activation that has a relay and one lane.
 	sendingBytes = 4096
-	// minBacklog is the number of entities per shard that stay in memory to retry their events, even when
-	// memory is exhausted.
+	// minBacklog is the lower bound of maxBacklog. Each shard may keep this many entities in memory to retry
+	// their events, even when memory is exhausted.
 	minBacklog = 128
 	// turnTicks is the number of ticks for which an entity may stay in memory to retry its events, before it
 	// can be evicted to make room for another such entity.

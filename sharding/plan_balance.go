@@ -7,15 +7,15 @@ import (
 	"slices"
 )
 
-// tolerance keeps small differences in weight from causing moves, because weights are only estimates. A node
-// may be heavier than another by 1/tolerance of its own extra weight, which is the weight that comes from the
-// size and load of its shards. If all shards are empty and idle, there is no extra weight, and the numbers of
+// tolerance sets the margin within which two hosts count as balanced, because weights are only estimates.
+// Each replica weighs BaseWeight, plus an extra weight for its size and load. The margin is 1/16 of the
+// heavier host's total extra weight. If all shards are empty and idle, the margin is 0, and the numbers of
 // replicas are balanced exactly.
 const tolerance = 16
 
-// exceeds reports whether b is so much heavier than "other" that a replica or leadership of the given weight
-// should move from b's host to the other host. Every such move lowers the sum of the hosts' squared weights,
-// so balancing terminates.
+// exceeds reports whether one host (with burden b) is so much heavier than another that it should give that
+// host a replica or leadership of the given weight. Every such move lowers the sum of the hosts' squared
+// weights, so balancing terminates.
 func (b burden) exceeds(other burden, weight int64) bool {
 	return b.weight-other.weight > weight+(b.weight-b.count*BaseWeight)/tolerance
 }
@@ -57,12 +57,16 @@ func (p *planner) spreadLoad(yield func(*shard, Change) bool) {
 	if !p.mayRebalance() {
 		return
 	}
-	widest := int64(0) // the largest gap so far for which a move exists, even if that move cannot start yet
+	// widest is the largest weight difference so far between two hosts that have a possible move, even one
+	// that cannot start yet.
+	widest := int64(0)
 	for _, pair := range p.imbalances() {
 		from, to := pair.from, pair.to
 		switch free := p.free(from) && p.free(to); {
 		case 2*pair.gap < widest:
-			return // stop, because this gap is less than half the widest, and the moves for wider gaps may close it too
+			// Stop, because the remaining weight differences are less than half the largest one. The moves
+			// that reduce the larger differences may remove these too.
+			return
 		case pair.gap != from.replicas.weight-to.replicas.weight, widest > 0 && !free:
 			continue
 		}
@@ -93,10 +97,11 @@ func (p *planner) imbalances() (found []imbalance) {
 	return found
 }
 
-// movable picks a replica to move from the host "from" to the host "to" now, and returns it with its shard.
+// movable picks a replica that can move now from the first host to the second, and returns it with its shard.
 // It skips moves that would worsen the spread over zones. It prefers the shard that leaves the smallest
-// weight difference, then one whose preferred leader is not on "from", and then the highest rendezvous hash.
-// The result "possible" is true if there is any candidate, even one that must wait for other moves.
+// weight difference between the two hosts, then one whose preferred leader is not on the first host, and then
+// the one with the highest rendezvous hash. The last result is true if there is any candidate, even one that
+// must wait for other moves.
 func (p *planner) movable(from, to *host) (best *shard, replica member, possible bool) {
 	gap := from.replicas.weight - to.replicas.weight
 	rest := func(s *shard) int64 { return max(gap-2*s.weight, 2*s.weight-gap) }
@@ -176,7 +181,9 @@ func (p *planner) spreadLeaders(yield func(*shard, Change) bool) {
 func (p *planner) nextTransfer() (*shard, *host) {
 	sources := slices.Clone(p.usable)
 	slices.SortStableFunc(sources, func(a, b *host) int { return cmp.Compare(b.leads.weight, a.leads.weight) })
-	seen := map[*host]bool{} // shared by all searches, because a host that cannot take a leadership from a heavier source cannot take one from a lighter source
+	// All searches share the set of visited hosts. The sources are tried heaviest first, and a host that is
+	// too busy to relieve one source is also too busy to relieve a lighter one.
+	seen := map[*host]bool{}
 	for _, source := range sources {
 		if seen[source] || !source.leads.exceeds(sources[len(sources)-1].leads, BaseWeight) {
 			continue

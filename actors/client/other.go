@@ -26,7 +26,8 @@ func classifyForeign(e *Error, sent bool) (v retryDecision, ok bool) {
 	return classifyHTTP(e, code, sent), true
 }
 
-// classifyHTTP classifies a response by its HTTP status. Writ itself always answers gRPC calls with 200.
+// classifyHTTP decides from a response's HTTP status whether to retry a call. Writ always answers gRPC calls
+// with 200, so any other status comes from a proxy or another server.
 func classifyHTTP(e *Error, code int, sent bool) retryDecision {
 	httpStatus := fmt.Sprintf("HTTP %d %s", code, http.StatusText(code))
 	switch {

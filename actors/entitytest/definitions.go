@@ -77,8 +77,8 @@ type simulated struct {
 	Receiver  string          `json:"receiver"`
 }
 
-// publish merges the sink definitions that the test has given with the settings that the kinds in registry
-// declare in code. It stores the result in o.state, from which the node reads it.
+// publish merges the test's sink definitions with the settings that the kinds declare in code. It stores the
+// result in o.state, from which the simulated node reads it.
 func (o *external) publish(registry *entity.Registry) {
 	state := proto.CloneOf(o.state.Load())
 	state.Sinks = map[string]*nodev1.Definition{}

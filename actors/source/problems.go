@@ -28,7 +28,8 @@ const (
 
 	sweepTimer = "expire problems"
 
-	// Before format 4, problems are stored in separate entities, each of which holds one page.
+	// problemsKind is the kind of the entities that store a source's problems before format 4. Each of them
+	// holds one page of pageSize problems.
 	problemsKind = "writ.problems"
 	pageSize     = 20
 )
@@ -51,7 +52,7 @@ func (in *intake) configure(r *sourcev1.Retention) {
 	}
 }
 
-// add assigns a number to a new problem, counts it, and lists it.
+// add assigns a number to a new problem, counts it, and stores it.
 func (in *intake) add(p *sourcev1.Problem) *sourcev1.Problem {
 	if p.GetRejected() {
 		in.Rejected++
@@ -107,15 +108,17 @@ func (in *intake) update(listed, latest *sourcev1.Problem) {
 		listed.Key = key
 	}
 	mergeReason(listed, latest)
-	// Keep Rejected set once it is set, because it shows that the entity has stored an outcome under the key.
+	// Never clear Rejected, because it shows that the entity has stored an outcome under the record's
+	// idempotency key.
 	listed.Rejected = listed.GetRejected() || latest.GetRejected()
 	listed.State, listed.Content, listed.Conflict = sourcev1.Problem_OPEN, latest.GetContent(), latest.GetConflict()
 	listed.Original, listed.UpdatedAt = latest.GetOriginal(), in.now()
 	in.store(listed)
 }
 
-// addOrUpdate adds latest as a new problem if listed is nil. Otherwise it updates listed with the details of
-// latest, if listed is still open. It returns the stored problem.
+// addOrUpdate records a failed attempt (the second argument), and returns the resulting problem. If the first
+// argument is nil, it adds a new problem. Otherwise the first argument is the existing problem, which gets
+// the attempt's details if it is still open.
 func (in *intake) addOrUpdate(listed, latest *sourcev1.Problem) *sourcev1.Problem {
 	if listed == nil {
 		return in.add(latest)
@@ -148,7 +151,7 @@ func (in *intake) resolve(p *sourcev1.Problem, state sourcev1.Problem_State) {
 	}
 }
 
-// get returns the problem with this number, or nil if it is not listed.
+// get returns the problem with this number, or nil if none is stored.
 func (in *intake) get(number uint64) *sourcev1.Problem {
 	if number == 0 {
 		return nil
@@ -157,8 +160,8 @@ func (in *intake) get(number uint64) *sourcev1.Problem {
 	return p
 }
 
-// find returns the problem whose Identity (the hash of its record) or Key (the hash of its idempotency key)
-// equals name, or nil if there is none.
+// find returns the problem with the given hash, or nil if there is none. The hash can be that of the
+// problem's record (Identity) or of its idempotency key (Key).
 func (in *intake) find(name []byte) *sourcev1.Problem {
 	if len(name) == 0 || in.GetList().GetStored() == 0 {
 		return nil
@@ -195,8 +198,8 @@ func (in *intake) remove(p *sourcev1.Problem) {
 	in.listChanged = true
 }
 
-// trim removes the oldest problems if they have expired, were forgotten, or exceed the limits. It sets a
-// timer for the next removal.
+// trim removes the oldest problems, as long as they have expired, an operator has asked to forget them, or
+// the list exceeds its limits. It sets a timer for the next removal.
 func (in *intake) trim() {
 	list, now := in.GetList(), in.c.Time()
 	var next time.Time
@@ -204,7 +207,8 @@ func (in *intake) trim() {
 	for _, p := range problemTable.Range(in.c, "", "") {
 		listed := p.GetAt().AsTime()
 		if created := list.GetCreatedAt().AsTime(); listed.Before(created) {
-			// The problem was migrated from a page, so count its retention from the creation of the list.
+			// The problem is older than the list, so it was migrated from the storage used before format 4.
+			// Start its retention period at the creation of the list.
 			listed = created
 		}
 		due, forgotten := listed.Add(in.GetRetention().GetProblems().AsDuration()), p.GetNumber() <= list.GetForgetThrough()
@@ -232,8 +236,8 @@ func (in *intake) trim() {
 }
 
 // sweep handles the intake's timer. It marks the list of problems as changed, so that trim removes the
-// expired ones. It also continues the migration of problems from before format 4, by asking the next few page
-// entities to send their problems to the intake.
+// expired ones. It also continues the migration of older problems. Before format 4, these were stored in
+// separate entities, one per page, and sweep asks the next few of those to send their problems to the intake.
 func (in *intake) sweep(*sourcev1.Sweep) error {
 	list := in.GetList()
 	for end := min(list.GetPages(), list.GetPagesAsked()+uint64(in.GetRetention().GetStep())); list.GetPagesAsked() < end; list.PagesAsked++ {
@@ -293,8 +297,8 @@ func listProblems(c *entity.Context, s *sourcev1.Intake, q *sourcev1.ListProblem
 	return res, nil
 }
 
-// firstListed returns the number at which a listing starts. If from is 0, the listing shows the latest
-// problems.
+// firstListed returns the number of the first problem to list. That is the requested number or, if that is 0,
+// the start of the latest pageSize problems.
 func firstListed(s *sourcev1.Intake, from uint64) uint64 {
 	if from != 0 {
 		return from
@@ -316,8 +320,9 @@ func pageKind(options []entity.KindOption) entity.Definer {
 		s.Problems = append(s.Problems, p)
 		return nil
 	})
-	// When a page entity receives a Sweep event, it sends its problems to the intake and deletes itself. No
-	// problem can reach it afterwards, because the intake's events arrive in order and Sweep is the last one.
+	// This entity holds one page of problems from before format 4. On a Sweep event, it sends them to the
+	// intake and deletes itself. No new problem can reach it afterwards, because the intake's events arrive
+	// in order and Sweep is the last one.
 	entity.On(k, func(c *entity.Context, s *sourcev1.Problems, _ *sourcev1.Sweep) error {
 		c.Emit(entity.To(intakeKind, c.Source().ID), proto.CloneOf(s))
 		c.Delete()

@@ -16,7 +16,8 @@ import (
 
 // This file converts between records and the messages that intakes handle.
 
-// webhookPrefix precedes the webhook's id in the name of its record.
+// webhookPrefix begins the name of a record that came from a webhook. The rest of the name is the webhook's
+// id.
 const webhookPrefix = "webhook "
 
 func webhookIdentity(id string) []byte { return digest("webhook", id) }
@@ -80,7 +81,8 @@ func (d *definition) convert(r connectors.Record, limits Limits, extended bool) 
 	return c, nil
 }
 
-// carried returns the event that carries a translated record's command to its entity.
+// carried returns the event that the intake emits for a record. It contains the command that the record was
+// translated into, and names the entity that must execute it.
 func (d *definition) carried(t translation, record string) *sourcev1.Command {
 	c := &sourcev1.Command{Kind: t.route.Kind, Id: t.id, Command: t.command, Record: short(record)}
 	if d.format >= format.UnknownOutcomes {

@@ -91,9 +91,9 @@ func mayPublish(ctx context.Context, conn *nats.Conn, subject []string) bool {
 	return allowed && !slices.ContainsFunc(rules.Deny, func(rule string) bool { return matches(rule, subject, false) })
 }
 
-// matches reports whether a permission rule covers a subject, which is given as its dot-separated words. A
-// "*" in the subject stands for any word. The rule must cover all such words, or at least one of them if the
-// parameter "partly" is true.
+// matches reports whether a permission rule covers a subject, which is given as its dot-separated words. If
+// the subject contains the wildcard "*", the rule must cover every word that could take its place. If the
+// last argument is true, covering one such word is enough.
 func matches(rule string, subject []string, partly bool) bool {
 	words := strings.Split(rule, ".")
 	for i, word := range words {

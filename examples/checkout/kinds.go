@@ -53,8 +53,8 @@ func place(c *entity.Context, o *checkoutv1.Order, cmd *checkoutv1.Place) (*chec
 	return o, c.ReplyLater(replyTimeout)
 }
 
-// reply completes the customer's pending reply. It uses AllPending instead of Pending, because it also runs
-// for webhooks. Pending finds only the reply of the command that caused the current message.
+// reply completes the customer's pending reply. It uses AllPending, because Pending finds a reply only if the
+// customer's command caused the current message, which is not true of a webhook.
 func reply(c *entity.Context, o *checkoutv1.Order) {
 	for _, p := range placing().AllPending(c) {
 		p.Reply(o)

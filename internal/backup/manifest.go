@@ -23,8 +23,9 @@ import (
 // Cut is a restorable state of a cluster. Its JSON form is the manifest, which is a stored format.
 type Cut struct {
 	Format uint32 `json:"format"`
-	// ID identifies the cut. Backup is the id of the backup that the cut belongs to, and equals ID for the
-	// backup's own cut. For a recovery point, After is the id of the previous cut.
+	// ID identifies the cut. A cut is either a backup, or a recovery point that continues a backup. The field
+	// Backup holds the id of that backup, so it equals ID in the first case. In a recovery point, the field
+	// After holds the id of the previous cut.
 	ID      string `json:"id"`
 	Backup  string `json:"backup"`
 	After   string `json:"after,omitempty"`
@@ -37,9 +38,9 @@ type Cut struct {
 	Key string `json:"key,omitempty"`
 	// InitialShards is the number of shards that the cluster started with, or 0 if no shard has split.
 	InitialShards uint32 `json:"initial_shards,omitempty"`
-	// Shards lists the cut's shards, whose ranges together cover every hash exactly once. Sealed lists the
-	// shards that have split but are still needed, because a restore recreates some of the shards by
-	// splitting them again. Both lists are sorted by shard number.
+	// Shards lists the cut's shards, whose ranges together cover every hash exactly once. The field Sealed
+	// lists those of their ancestors that a restore must split again, in order to recreate shards that have
+	// no file of their own. Both lists are sorted by shard number.
 	Shards   []ShardCut `json:"shards"`
 	Sealed   []ShardCut `json:"sealed,omitempty"`
 	Logs     []Log      `json:"logs,omitempty"`
@@ -53,11 +54,12 @@ type ShardCut struct {
 	Shard uint32 `json:"shard"`
 	Epoch uint64 `json:"epoch"`
 	Index uint64 `json:"index"`
-	// Entry is the checksum of the log entry at Index. If the cluster's log has a different entry at that
-	// index, the log does not continue this cut. That happens if a node is restarted from an old copy of its
+	// Entry is the checksum of the log entry at Index. If the cluster's log has a different entry there, its
+	// later entries cannot be added to this cut. That happens if a node is restarted from an old copy of its
 	// data directory.
 	Entry []byte `json:"entry"`
-	// Hash is the leader's state hash at HashIndex, which is Index or shortly before it.
+	// HashIndex is the log index at which the leader computed Hash, the hash of the shard's state. It is
+	// Index or shortly before it.
 	HashIndex uint64 `json:"hash_index"`
 	Hash      []byte `json:"hash"`
 	File      File   `json:"file,omitzero"`
@@ -75,7 +77,8 @@ type File struct {
 	SHA256 string `json:"sha256"`
 }
 
-// Log is a file of log entries. Only the entries of the listed shards belong to the cut.
+// Log is an archived file of Raft log entries. It may hold entries of other shards than those in Shards, but
+// these do not belong to the cut.
 type Log struct {
 	File
 	Shards []uint32 `json:"shards"`
@@ -130,8 +133,8 @@ var (
 	ownName      = regexp.MustCompile(`^` + idPattern + `/(running|(backup|point-` + idPattern + `)\.json|(shard-\d+|log|meta)-[A-Z2-7]{12}\.zst(\.age)?)(` + regexp.QuoteMeta(objectstore.Unfinished) + `)?$`)
 )
 
-// newID returns a new id that begins with the given time. A backup passes its start time, and a recovery
-// point passes the time in [Cut.Until].
+// newID returns a new id for a cut. The id begins with the given time, which is the start time for a backup,
+// and [Cut.Until] for a recovery point.
 func newID(at time.Time) string { return at.UTC().Format(idTime) + "-" + rand.Text()[:4] }
 
 func manifestOf(backup, id string) string {

@@ -22,14 +22,14 @@ type sender struct {
 	timeout time.Duration
 	// keepGoing is set if a refused or rejected line does not block its entity's later lines.
 	keepGoing bool
-	// answered is called when the cluster has answered.
+	// answered is called for each line that gets an answer from the cluster.
 	answered func()
 	arrivals *arrivals
 	pacer    *pacer
 
 	capacity chan struct{}
-	// order holds all lines that have not been reported yet, in file order. The channel ready holds the lines
-	// that can be sent because they wait for no other line.
+	// The channel order holds all input lines that have not been reported yet, in file order. The channel
+	// ready holds the lines that can be sent because they wait for no other line.
 	order, ready chan *sending
 
 	mu   sync.Mutex
@@ -38,25 +38,26 @@ type sender struct {
 	// the names might not fit in memory.
 	failed map[uint64]blocker
 	seed   maphash.Seed
-	// These two fields find the recent lines that mention an entity's ID in a string field. Such a line may
-	// send events to that entity, so the entity's later lines wait for it. The slice lists the lines oldest
-	// first, and the map indexes them by each string value.
+	// These two fields track the recent input lines, by the strings in their commands. If such a string is an
+	// entity's ID, the line may send events to that entity, so later lines for that entity wait for it. The
+	// slice lists the lines oldest first, and the map indexes them by string.
 	naming []*sending
 	named  map[string][]*sending
 	ended  bool
 }
 
 const (
-	// maxReserved and reservedBytes limit the memory for the lines between the first one without an outcome
-	// and the last one that was read. The semaphore sender.capacity has maxReserved slots. Each line takes
-	// one slot, and one more for every reservedBytes of its size.
+	// maxReserved and reservedBytes limit the memory for input lines that have been read but not yet
+	// reported. The semaphore sender.capacity has maxReserved slots. Each line takes one slot, and one more
+	// for every reservedBytes of its size.
 	maxReserved   = 32 << 10
 	reservedBytes = 2 << 10
-	// maxFailed limits the number of entities whose later lines are blocked.
+	// maxFailed limits the size of sender.failed. If more entities than this are blocked by a failed line,
+	// the sender accepts no more lines.
 	maxFailed = 1_000_000
-	// namedFor is how long an answered line stays in sender.named. During that time, later lines for the
-	// entities that it mentions wait for its events. Events take longer than this only if the destination's
-	// shard is unavailable.
+	// namedFor is how long the events of an input line are assumed to be in transit after the line was
+	// answered. During that time, the line stays in sender.named, and later lines for the entities that it
+	// mentions wait for its events. Events take longer only if the destination's shard is unavailable.
 	namedFor = 2 * time.Second
 	// answeredWithin is how long the calls in flight get to finish after the run has been interrupted.
 	answeredWithin = 2 * time.Second
@@ -66,13 +67,13 @@ const (
 type sending struct {
 	*commandLine
 	slots int // number of slots that it takes in sender.capacity
-	// waits counts the lines that this line still waits for. The field next lists the lines that wait for
-	// this line.
+	// waits is the number of earlier input lines that this line still waits for. The field next lists the
+	// later lines that wait for this one to finish.
 	waits int
 	next  []*sending
-	// dependents are the later lines that must wait until this line's events have been applied. The field
-	// late is set if this line's own wait for an earlier line's events has failed. It holds that line's
-	// position.
+	// dependents are the later input lines that must wait until this line's events have been applied. If this
+	// line has itself waited in vain for the events of an earlier line, the field late holds the position of
+	// that earlier line.
 	dependents []*sending
 	late       position
 
@@ -175,8 +176,8 @@ func (w *sending) sends() bool {
 	return w.result.Executed == "yes" && (!w.result.Replayed || time.Since(w.accepted) < namedFor)
 }
 
-// arrive waits until the events that an earlier line has sent to w's entity have been applied, and then
-// releases w.
+// arrive waits until w's entity has applied the events that the earlier input line has sent to it, or until
+// the timeout. It then calls release, so that w no longer waits for that line.
 func (s *sender) arrive(ctx context.Context, from, w *sending) {
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
@@ -233,8 +234,8 @@ func (s *sender) outcomes(ctx context.Context) iter.Seq[*sending] {
 			}
 		}
 		s.mu.Lock()
-		// Mark the sender as ended, because the goroutine that reads a pipe may still be waiting for another
-		// line.
+		// Keep take from queuing more lines, because s.ready is about to be closed. If the input is a pipe,
+		// its reader may still be running.
 		s.ended = true
 		close(s.ready)
 		s.mu.Unlock()
@@ -289,11 +290,11 @@ func (s *sender) send(ctx, calls context.Context, w *sending) {
 	}
 }
 
-// reasonHeld is the reason for a line that was not sent.
+// reasonHeld is the reason code in the result of an input line that was not sent.
 const reasonHeld = "HELD"
 
-// heldBack returns the result of a line that was not sent, with the given message for the user. If an earlier
-// line blocked this one, the earlier line determines the exit status.
+// heldBack returns the result of an input line that was not sent, with the given message for the user. If the
+// cause is an earlier line that failed, the run's exit status comes from that failure, not from this result.
 func heldBack(why string) exitcode.Result {
 	return exitcode.Result{Executed: "no", Reason: reasonHeld, Message: why, Status: exitcode.Rejected}
 }
@@ -327,7 +328,7 @@ func (s *sender) holder(w *sending) (blocker, bool) {
 	return at, held
 }
 
-// finish releases the lines that have waited for this one.
+// finish records that an input line is done, and releases the lines that have waited for it.
 func (s *sender) finish(ctx context.Context, w *sending) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -11,7 +11,8 @@ import (
 type Deployed[F any] struct {
 	Kind  *appv1.Kind
 	State protoreflect.MessageType
-	// Message returns one of the app's message types. Every message that Kind names must exist.
+	// Message returns the app's message type with the given name. It must know every message that the field
+	// Kind refers to.
 	Message func(name string) protoreflect.MessageType
 	// Handler returns the function that handles all of the kind's messages of the given [Role].
 	Handler func(Role) F

@@ -11,13 +11,16 @@ import (
 )
 
 const (
-	// chainBytes limits the size of a task with several messages. Each added message counts with its own size
-	// plus that of the entity's state, because its result may contain a new state.
+	// chainBytes limits the size of a task (a request to a worker) that contains several messages. Each added
+	// message counts as its own size plus the size of the entity's state, because its result may contain a
+	// new state.
 	chainBytes = 256 << 10
-	// maxKeptFrame is the size of the largest frame of results that chains keep in memory.
+	// maxKeptFrame limits the size of a worker's response whose results are kept for later messages (see
+	// chain). From a larger response, only the first result is used.
 	maxKeptFrame = 1 << 20
-	// chainTime is how long a prepared result stays usable. The limit is short because the result is
-	// committed with the time that the worker was given, not with the current time.
+	// chainTime is how long a result that a worker has computed in advance stays usable. The limit is short
+	// because the result is committed with the timestamp that the worker was given, not with the current
+	// time.
 	chainTime = time.Second
 )
 
@@ -34,16 +37,17 @@ type chain struct {
 	frame    *received
 	messages []entityext.Upcoming
 	results  []workerproto.Result
-	// base is the stamp of the state from which the first result was computed.
+	// base identifies the entity state from which results[0] was computed (see encoded.stamp).
 	base uint64
-	// limit is the number of queued messages to add to the entity's next task. It is reduced if the worker
-	// did not run all steps of the last task, or if its results were too large to keep.
+	// limit is the number of queued messages that may be added to the entity's next request to a worker. It
+	// is reduced if the worker did not handle all messages of the last request, or if the results were too
+	// large to keep.
 	limit int
 }
 
-// newChain returns a chain with all results of t except the first, which the caller uses at once. The
-// parameter before is the stamp of the state before the first step. The parameter after is the stamp of the
-// state that this step produces if it succeeds.
+// newChain returns a chain with all results of the task t except the first, which the caller uses at once.
+// The last two arguments identify the entity's state (see encoded.stamp) before the task's first message, and
+// after that message if it succeeds.
 func newChain(t *task, upcoming []entityext.Upcoming, before, after uint64) *chain {
 	c := &chain{kind: t.kind, now: t.now, frame: t.frame, messages: upcoming, results: t.results, base: before, limit: workerproto.MaxSteps - 1}
 	if len(t.results) < t.offered {
@@ -56,8 +60,8 @@ func newChain(t *task, upcoming []entityext.Upcoming, before, after uint64) *cha
 	return c
 }
 
-// advance drops the first result. If that result is a success, the given stamp identifies the state that it
-// produces, and becomes the chain's base.
+// advance drops the chain's first result, which has been used. If that result was a success, it has produced
+// a new state. The argument identifies that state (see encoded.stamp), and is stored in c.base.
 func (c *chain) advance(stamp uint64) {
 	if c.results[0].Succeeded() {
 		c.base = stamp
@@ -69,9 +73,10 @@ func (c *chain) advance(stamp uint64) {
 	}
 }
 
-// takePrepared takes the result for the handler's message from the entity's chain, and returns it with a new
-// stamp for the state that it produces. If the chain has no usable result, takePrepared returns nil, and
-// limit is the number of queued messages that the caller may add to a new task.
+// takePrepared returns the result that a worker has computed in advance for the current message, and removes
+// it from the entity's chain. It also returns a new stamp, the number that identifies the resulting state. If
+// there is no usable result, it returns nil, and the number of queued messages that the caller may add to its
+// request to the worker.
 func (h *call) takePrepared(ahead entityext.Lookahead) (result *workerproto.Result, stamp uint64, limit int) {
 	if ahead == nil {
 		return nil, 0, 0

@@ -37,8 +37,8 @@ type Project struct {
 }
 
 // Plan validates the arguments and prepares a project without writing anything. The project is named after
-// its directory. The parameter writ says where to get Writ: the directory of a clone, or a module as
-// PATH@VERSION. Both module and writ have defaults if they are empty.
+// its directory. The second argument is the project's module path. The third says where to get Writ: the
+// directory of a clone, or a module as PATH@VERSION. Both have defaults if they are empty.
 func Plan(dir, module, writ string) (*Project, error) {
 	p, name, err := newProject(dir)
 	if err != nil {
@@ -59,7 +59,7 @@ func Plan(dir, module, writ string) (*Project, error) {
 	return p, err
 }
 
-// newProject checks that a project can be written into dir, and returns it with its name.
+// newProject checks that a project can be written into dir, and returns the project and its name.
 func newProject(dir string) (*Project, string, error) {
 	dir, err := filepath.Abs(dir)
 	if err != nil {

@@ -99,13 +99,14 @@ func (l *meteredLeadership) Propose(rec *recordv1.Record, done func(error)) {
 	l.Leadership.Propose(rec, l.measured(rec, done, false))
 }
 
-// ProposeWithin implements actors.Leadership. It leaves records that acknowledge events out of the commit
-// latency, because they are delayed on purpose and would make the log look slow.
+// ProposeWithin implements actors.Leadership. If the record acknowledges events, it does not count toward the
+// commit latency. Such records are delayed on purpose, and would make the log look slow.
 func (l *meteredLeadership) ProposeWithin(timeout time.Duration, rec *recordv1.Record, done func(error)) {
 	l.Leadership.ProposeWithin(timeout, rec, l.measured(rec, done, true))
 }
 
-// measured wraps done so that it records a proposal's latency and result.
+// measured wraps a proposal's completion callback, so that the callback also records the proposal's latency
+// and result.
 func (l *meteredLeadership) measured(rec *recordv1.Record, done func(error), deferred bool) func(error) {
 	began, keyed := time.Now(), rec.GetCommit().GetKey() != nil
 	_, mark := rec.GetBody().(*recordv1.Record_Lane)

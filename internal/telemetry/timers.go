@@ -89,8 +89,8 @@ func (c *timerCollector) collectShards(out chan<- prometheus.Metric) (replies re
 	return replies
 }
 
-// replyTally holds the number of pending deferred replies that a scan has found, and the age of the oldest
-// one. The age is measured at the time of the scan, so that reply may have been completed since.
+// replyTally holds the number of pending deferred replies that a scan of timers has found, and the age of the
+// oldest one. Both are as of the scan, and do not reflect replies that have been completed since.
 type replyTally struct {
 	count  int
 	oldest time.Duration

@@ -109,7 +109,8 @@ func moveShard(s *nodev1.MetaState, req *nodev1.MoveShardRequest) error {
 	case to.GetState() != nodev1.NodeEntry_ACTIVE:
 		return entity.Errorf(entity.Invalid, "node %q is not an active node", req.GetTo())
 	case req.GetFrom() != "" && s.GetNodes()[req.GetFrom()] == nil:
-		return noSuchNode(s, req.GetFrom()) // refuse an unknown name, which would otherwise look like a completed move
+		// Refuse an unknown node. It holds no replica, so the move would otherwise seem to be complete.
+		return noSuchNode(s, req.GetFrom())
 	case !place.GetFormed():
 		return entity.Errorf(entity.NotExecuted, "shard %d has not had a leader yet", req.GetShard())
 	}
@@ -164,7 +165,7 @@ func replicasOf(place sharding.Placement) []*nodev1.ReplicaPlacement {
 	return list
 }
 
-// apply replaces the replicas and the preferred leader of one shard in the meta state with those in place.
+// apply stores a shard's new placement (its replicas and its preferred leader) in the meta state.
 func apply(s *nodev1.MetaState, place sharding.Placement) error {
 	for _, p := range s.GetShards() {
 		if p.GetShard() == place.Shard {

@@ -50,12 +50,13 @@ func (d delegate) GetBroadcasts(overhead, limit int) [][]byte {
 	return d.g.queue.GetBroadcasts(overhead, limit)
 }
 
-// LocalState returns all hints for a full sync, so that a joining node learns them at once.
+// LocalState returns all leader hints for memberlist's full state sync, so that a joining node learns them at
+// once.
 func (d delegate) LocalState(bool) []byte {
 	return encodeHints(d.g.table.own().ClusterID, d.g.hints.all()...)
 }
 
-// MergeRemoteState merges the hints that another node has sent in a full sync.
+// MergeRemoteState merges the leader hints that another node has sent in memberlist's full state sync.
 func (d delegate) MergeRemoteState(b []byte, _ bool) { d.takeHints(b, false) }
 
 func (d delegate) takeHints(b []byte, spread bool) {
@@ -145,10 +146,10 @@ func (d delegate) NotifyMerge(peers []*memberlist.Node) error {
 	var refusal error
 	admissible := false
 	for _, n := range peers {
-		// If the peer still lists this node at the address that it had before a restart, set g.contested to
-		// schedule another sync. The peer accepts the new address only in a sync that comes after it has
-		// marked the old entry as dead. NotifyConflict also sets g.contested, but that is not enough, because
-		// memberlist calls it only while the old entry is alive.
+		// If the peer still lists this node at its address from before a restart, schedule another sync by
+		// setting g.contested. The peer accepts the new address only after it has marked the old entry as
+		// dead, and only in a later sync. NotifyConflict does not cover this case, because memberlist calls
+		// it only while the old entry is alive.
 		if n.Name == d.g.name && n.Address() != d.g.address.String() {
 			d.g.contested.Store(true)
 		}

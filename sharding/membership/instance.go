@@ -113,7 +113,7 @@ func (g *Gossip) settleConflict(ctx context.Context, addr string) {
 		other, alive = g.ask(ctx, addr)
 	}
 	if !alive {
-		return // the entry is left from an earlier run, and the failure detector will remove it
+		return // the gossip entry is from this node's previous run, and the failure detector will remove it
 	}
 	if established && (g.started < other.started || (g.started == other.started && g.id < other.id)) {
 		g.logger.Error("gossip: another process uses this node's name", slog.String("address", addr))

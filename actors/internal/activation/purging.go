@@ -9,7 +9,8 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// purging is the part of an activation that schedules the entity's removal, and deletes it when idle.
+// purging is the part of an activation that schedules the entity's removal, and deletes the entity once it
+// has been idle for too long.
 type purging struct {
 	a *activation
 	// floor is where event numbering starts if the store had no record of the entity. The entity's first

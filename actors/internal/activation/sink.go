@@ -40,9 +40,9 @@ func (sc *sinkCaller) isSink() bool {
 	return sc.calls != nil || sc.a.def == nil && sc.a.cfg.Sinks.MayBe(sc.a.ref.Kind)
 }
 
-// ledger returns the state of a sink's entity, which is the record of its calls. The state is read from the
-// store on first use instead of at the activation's start, because the sink may have been defined in between.
-// The activation cannot have changed the state before that first use, so the store is up to date.
+// ledger returns the sink's record of its calls, which is stored as this entity's state. It reads the state
+// on first use, because the sink may not have been defined yet when the activation started. The activation
+// cannot have changed the state before that first use, so the store is up to date.
 func (sc *sinkCaller) ledger() (*sinkv1.Ledger, error) {
 	a := sc.a
 	if sc.calls == nil {
@@ -99,10 +99,10 @@ func (sc *sinkCaller) deliver(c *admission.Call, d *Delivery) {
 	sc.carryOut(d.source, a.cfg.Sinks.Begin(ledger, events), []*admission.Call{c})
 }
 
-// carryOut performs the step that the sink has chosen for one emitter's lane. It first proposes the step's
-// changes to the ledger, if any. If the step has an attempt, it then starts the call to the external system.
-// If the step has an error or a refusal instead, it fails the waiting deliveries. If the step has none of
-// these, it goes on to the deliveries' next events.
+// carryOut does what the sink has decided to do next for one emitter's lane. It first proposes the changes in
+// step.Ledger, if any. Then, if step.Attempt is set, it starts the call to the external system. If
+// step.Trouble or step.Refusal is set instead, it fails the waiting deliveries. Otherwise it goes on to their
+// next events.
 func (sc *sinkCaller) carryOut(source entity.Ref, step sink.Step, waiting []*admission.Call) {
 	a := sc.a
 	s, err := a.inbox.lane(source)
@@ -166,8 +166,8 @@ func (sc *sinkCaller) returned(out *outCall) {
 	a.settled(func(error) { a.shard.sinkCalls.leave() })
 }
 
-// abortCall cancels a call whose result cannot be committed. The next activation finds the same state as
-// after a crash.
+// abortCall cancels a call to the external system whose result cannot be committed. The next activation
+// handles that call as if the node had crashed during it.
 func (sc *sinkCaller) abortCall(out *outCall) {
 	if sc.calls[out.source] != out {
 		return
@@ -181,8 +181,8 @@ func (sc *sinkCaller) abortCall(out *outCall) {
 	}
 }
 
-// record proposes one commit for a sink's step. It holds the new ledger, the applied marks of the events that
-// are done, and the answer events for their emitters.
+// record proposes the changes in a sink.Step as one commit. The commit holds the new ledger, the applied
+// marks of the finished events, and the events that carry the receiver's answers back to the emitters.
 func (sc *sinkCaller) record(s *inboundLane, step sink.Step) error {
 	a := sc.a
 	commit, err := sc.composeStep(s, step)

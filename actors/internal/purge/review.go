@@ -17,7 +17,7 @@ import (
 // pass. It corrects due times that are missing or too late. A due time that is too early is corrected by
 // planEntity when that time comes.
 
-// maxReviewed is the number of entities that one pass reviews.
+// maxReviewed is the number of entities whose due times the purger checks in one pass.
 const maxReviewed = 1024
 
 // review tracks how far a new leader has got in checking the due times of its shard's entities.
@@ -37,7 +37,8 @@ func removes(def *entity.Definition) bool {
 	return def != nil && (def.PurgesDeleted() || def.IdleExpiry() > 0)
 }
 
-// reviewPage corrects the due times of the next page of entities.
+// reviewPage checks when the next page of entities is due to expire or to be purged, and corrects the times
+// that are missing or too late.
 func (p *pass) reviewPage(ctx context.Context) error {
 	active := p.cfg.Format()
 	if !p.review.pending(active) {
@@ -64,7 +65,8 @@ func (p *pass) reviewPage(ctx context.Context) error {
 	return err
 }
 
-// correctedDue returns the log time at which an entity should be due, or 0 if it needs no correction.
+// correctedDue returns the log time at which an entity should expire or be purged under its kind's current
+// options. It returns 0 if the stored time needs no correction.
 func (p *pass) correctedDue(def *entity.Definition, rec *recordv1.EntityRecord, active uint32) int64 {
 	switch {
 	case rec.GetState() == nil && def.PurgesDeleted() && rec.GetDue() == 0: // PurgeDeleted was added
@@ -80,9 +82,9 @@ func (p *pass) correctedDue(def *entity.Definition, rec *recordv1.EntityRecord, 
 	return 0
 }
 
-// idleDue returns the log time at which an entity expires under its kind's current ExpireIdle. If its last
-// use is not recorded, the idle period starts now. known is false if the active format does not record the
-// time of last use. The caller must then keep the stored due time.
+// idleDue returns the log time at which an entity expires under its kind's current ExpireIdle. If the
+// entity's last use is not recorded, the idle period starts now. The second result is false if the active
+// format does not record the time of last use, in which case the caller must keep the stored due time.
 func (p *pass) idleDue(def *entity.Definition, rec *recordv1.EntityRecord) (due int64, known bool) {
 	return nanos.Expiry(cmp.Or(rec.GetUsedAt(), p.Leadership.LogTime()), def.IdleExpiry()), p.cfg.Format() >= format.LastUse
 }

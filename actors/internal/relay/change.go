@@ -11,8 +11,8 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// Change is an operator's request to pause or resume the lane to the destination To, or to skip its first
-// event.
+// Change is an operator's request to pause or resume a lane, or to skip its first event. The field To is the
+// lane's destination.
 type Change struct {
 	To     entity.Ref
 	Update *recordv1.LaneUpdate

@@ -14,8 +14,8 @@ import (
 const (
 	// maxRefusals limits the number of timers per shard whose refusal is remembered.
 	maxRefusals = 1024
-	// warnAfter is how long the firing of a timer must have been refused before that is logged. Short
-	// refusals are normal under load and during a change of leader.
+	// warnAfter is how long the attempts to fire a timer must keep being refused before a warning is logged.
+	// Brief refusals are normal under load and during a change of leader.
 	warnAfter = 10 * time.Second
 	// staleAfter is how long a refusal is remembered if the timer is not tried again, for example
 	// because it was cancelled.
@@ -43,7 +43,8 @@ func (r *Refusals) Of(ref entity.Ref, name string) string {
 	return r.byTimer[timerID{ref, name}].reason
 }
 
-// note records a refusal. It returns true once per timer, when the refusals have lasted for warnAfter.
+// note records that an attempt to fire a timer was refused, and reports whether to log a warning. It returns
+// true only once per timer, when the refusals have lasted for warnAfter.
 func (r *Refusals) note(id timerID, reason string, now time.Time) (warn bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -74,7 +75,7 @@ func (r *Refusals) forgetStale(now time.Time) {
 	maps.DeleteFunc(r.byTimer, func(_ timerID, known refusal) bool { return now.Sub(known.last) > staleAfter })
 }
 
-// refused counts a firing that was refused, and makes its reason visible to operators.
+// refused counts a refused attempt to fire a timer, and makes the reason visible to operators.
 func (t *Queue) refused(id timerID, err error) {
 	t.cfg.Metrics.Add(ports.TimersRefused, "", 1)
 	reason := truncate.UTF8(err.Error(), t.cfg.Limits.Text)

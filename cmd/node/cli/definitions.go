@@ -35,7 +35,7 @@ type definitionCommands[C definitionClass] struct {
 	Remove definitionsRemove[C] `cmd:"" help:"Remove a definition."`
 }
 
-// definitionAction holds the flags that all of these subcommands share.
+// definitionAction holds the flags that the subcommands of "writ sinks" and "writ sources" share.
 type definitionAction[C definitionClass] struct {
 	target `embed:""`
 	JSON   bool `name:"json" help:"Print one JSON object."`

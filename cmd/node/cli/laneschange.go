@@ -67,9 +67,9 @@ func (c *lanesResumeCommand) Run(ctx context.Context, std streams, admin nodev1.
 	return c.change(ctx, std, admin, "resume", "paused", adminclient.Change{Action: nodev1.ChangeLaneRequest_RESUME})
 }
 
-// destination pauses or resumes a destination as a whole, which also covers the lanes to it that are created
-// later. It acts only with --yes, and only if the filter names just a destination or if --all resumes
-// everything. It runs before the existing lanes are changed, so that no lane that appears meanwhile is
+// destination pauses or resumes a whole destination, including lanes to it that are created later. It needs
+// --yes, and a filter that names only a destination. "resume --all" also qualifies, and resumes all
+// destinations. It runs before the existing lanes are changed, so that no lane that appears meanwhile is
 // missed.
 func (c laneAction) destination(ctx context.Context, std streams, admin nodev1.AdminServiceClient, req *nodev1.PauseDestinationRequest) error {
 	filter, err := c.resolve(ctx, c.cluster)
@@ -85,7 +85,9 @@ func (c laneAction) destination(ctx context.Context, std streams, admin nodev1.A
 	res, err := admin.PauseDestination(ctx, req)
 	switch code := status.Code(err); {
 	case code == codes.Unimplemented || code == codes.InvalidArgument:
-		return nil // ignore both: a node of version 0.1 lacks this call, and an unknown kind is reported later, when the lanes are listed
+		// Ignore both errors. Unimplemented comes from a node of version 0.1, which lacks this call.
+		// InvalidArgument means an unknown kind, which is reported later, when the lanes are listed.
+		return nil
 	case err != nil:
 		return err
 	}

@@ -19,8 +19,8 @@ type helpOfStatuses struct{}
 // Help implements kong.HelpProvider.
 func (helpOfStatuses) Help() string { return statusHelp }
 
-// single reports whether the subcommand named by action is one of those that send commands or read entities.
-// These have a separate exit status for each kind of failure, and print failures as JSON if --json is given.
+// single reports whether the given subcommand sends commands or reads entities. Such subcommands have a
+// separate exit status for each kind of failure, and print failures as JSON if --json is given.
 func single(action string) bool {
 	return slices.Contains([]string{"submit", "read", "outcome", "cancel", "entities", "journal"}, action)
 }

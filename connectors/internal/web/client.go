@@ -34,7 +34,8 @@ type Client struct {
 	transport *http.Transport
 }
 
-// NewClient returns a client. Unless reuse is set, every request gets a new connection.
+// NewClient returns a client. If its first argument is false, the client opens a new connection for every
+// request.
 func NewClient(reuse bool, certificates connectors.Certificates, secrets connectors.Secrets) *Client {
 	return &Client{reuse: reuse, certificates: certificates, secrets: secrets}
 }
@@ -96,8 +97,8 @@ type Reply struct {
 	Broken bool // the body broke off
 }
 
-// Do sends a request. If it gets no reply, the Result tells why: its outcome is Unknown if the request may
-// have reached the receiver, and Trouble otherwise.
+// Do sends a request. If it gets no reply, the Result tells why. Its outcome is then connectors.Unknown if
+// the request may have reached the receiver, and connectors.Trouble if it certainly has not.
 func (c *Client) Do(r Request) (*Reply, connectors.Result) {
 	transport, err := c.current()
 	if err != nil {
@@ -139,8 +140,8 @@ func (c *Client) Do(r Request) (*Reply, connectors.Result) {
 	return reply, connectors.Result{}
 }
 
-// certificateRejected reports whether the server refused the client's certificate. In TLS 1.3
-// that alert arrives after the request was written, but the server has not read it.
+// certificateRejected reports whether the server refused the client's certificate. In TLS 1.3, the client
+// learns this only after it has written the request, but the server has not read that request.
 func certificateRejected(err error) bool {
 	alert, ok := errors.AsType[*net.OpError](err)
 	// These are the TLS alert codes that concern certificates (RFC 8446, section 6.2). crypto/tls does not
@@ -166,7 +167,7 @@ func (r *Reply) Failure(outcome connectors.Outcome) connectors.Result {
 	return result
 }
 
-// maxRetryAfter keeps one wrong header from stopping a sink for days.
+// maxRetryAfter caps the delay in a Retry-After header, so that one wrong header cannot stop a sink for days.
 const maxRetryAfter = time.Hour
 
 func retryAfter(header string) time.Duration {

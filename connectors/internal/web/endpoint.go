@@ -151,8 +151,9 @@ func (p *Endpoint) Request(ctx context.Context, secrets connectors.Secrets, body
 	return r, err
 }
 
-// minToken is the minimum length at which a part of a secret is redacted on its own. Redacting a short path
-// such as "/v1" would corrupt answers and protect nothing.
+// minToken is the minimum length of a part of a secret, such as a URL's path, for that part to be redacted
+// even where it appears alone. Redacting a short path such as "/v1" would corrupt answers and protect
+// nothing.
 const minToken = 12
 
 func (r *Request) set(secrets connectors.Secrets, name, prefix string, text connectors.Text) error {

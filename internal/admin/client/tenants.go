@@ -25,7 +25,8 @@ const (
 	// removePasses limits how many times Run lists and deletes the tenant's entities, in case new ones keep
 	// being created.
 	removePasses = 10
-	// removeWait is how long a pass waits for the events that its deletions have emitted.
+	// removeWait is how long Run waits, after each pass of deletions, for the resulting events to be
+	// delivered.
 	removeWait, removePoll = time.Minute, 100 * time.Millisecond
 )
 
@@ -76,8 +77,8 @@ func (r *TenantRemoval) checkDelivered(ctx context.Context, admin nodev1.AdminSe
 }
 
 // Run deletes the tenant's entities, and counts them in Counts. A dry run only counts them. Run repeats until
-// it finds no more entities, because deleting an entity sends its remaining journal entries to the read
-// models, which can recreate their entities.
+// it finds no more entities, because a deletion can create others: a deleted entity sends its remaining
+// journal entries to the read models, which can recreate read model entities that Run has already deleted.
 func (r *TenantRemoval) Run(ctx context.Context, cluster *Cluster) error {
 	cl, err := cluster.Client()
 	if err != nil {

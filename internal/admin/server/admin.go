@@ -141,8 +141,8 @@ func askLeaders(ctx context.Context, nodes cluster.Reporter, self string, shards
 	wg.Wait()
 }
 
-// complete copies the leader's view into a shard's status. If there is a local replica, it keeps that
-// replica's log indexes.
+// complete copies the voters and learners that a shard's leader has reported into this node's status of that
+// shard. If this node has no replica of the shard, it also copies the leader's log indexes and epoch.
 func complete(line, leader *nodev1.ShardStatus) {
 	line.Voters, line.Learners, line.ByLeader = leader.GetVoters(), leader.GetLearners(), true
 	if !line.GetLocal() {

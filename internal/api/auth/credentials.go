@@ -105,7 +105,9 @@ func (t *tokenTable) summarize() {
 	tenants := map[string]bool{}
 	for hash, id := range t.byHash {
 		permissions := id.Permissions
-		if id.admin { // hash only what "admin" grants in version 0.3.0, so that all versions get the same hash
+		// Newer versions give "admin" more permissions. Hash only those that it has in version 0.3.0, so that
+		// all versions get the same hash.
+		if id.admin {
 			permissions = permissions[:slices.Index(permissions, ManageBackups)+1]
 		}
 		line := fmt.Sprintf("%x %q %q %q %q", hash, id.Tenant, permissions, id.Kinds, id.Tenants)
@@ -168,7 +170,7 @@ func (t *tokenTable) add(dec *json.Decoder) error {
 		return errors.New("the token is already in an earlier entry")
 	case sha256.Sum256([]byte(id.Name)) == hash:
 		return errors.New("the name is the token itself, and operators see names: choose another")
-	case id.Name == "": // do not derive the name from the hash, from which a weak token could be guessed
+	case id.Name == "": // number the entry, because a name derived from the hash would help to guess a weak token
 		id.Name = fmt.Sprintf("entry %d (%s)", len(t.byHash)+1, id.Tenant)
 	}
 	t.byHash[hash] = id

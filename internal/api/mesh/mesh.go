@@ -33,7 +33,8 @@ const (
 	// recoveryProbes is how many direct probes in a row must succeed before a working tunnel
 	// is given up, so that a lossy link does not flap.
 	recoveryProbes = 3
-	// candidatesPerCheck is the number of nodes that one check tries as an intermediary.
+	// candidatesPerCheck is the number of nodes through which one check of a broken link tries to open a
+	// tunnel.
 	candidatesPerCheck = 2
 )
 
@@ -53,8 +54,8 @@ type Transport interface {
 	// Tunnel connects to an address through the given intermediary node. The first context limits the attempt
 	// to connect. The connection is closed when the second context ends.
 	Tunnel(ctx, life context.Context, via, address string) (net.Conn, error)
-	// Rerouted reports that the path to a gRPC address has changed. Calls in progress may finish on the old
-	// path, unless broken is set.
+	// Rerouted tells the transport that the path to a gRPC address has changed. Calls in progress may finish
+	// on the old path, unless the second argument says that the old path is broken.
 	Rerouted(address string, broken bool)
 }
 
@@ -131,7 +132,7 @@ func (m *Mesh) route(address string) (via string, life context.Context) {
 	return "", nil
 }
 
-// ErrNotAPeer refuses a tunnel to anything but a node of the cluster.
+// ErrNotAPeer is the error for a tunnel whose destination is not a live node of the cluster.
 var ErrNotAPeer = errors.New("the address is not the gRPC or Raft address of a live node of this cluster")
 
 // DialOnward connects this node to the destination of a tunnel that another node has opened through it.
@@ -202,8 +203,9 @@ func (m *Mesh) Run(ctx context.Context) {
 	}
 }
 
-// refresh adds links for new peers and removes those of dead peers. It returns the links that have no check
-// in progress, which it marks as being checked, and the total number of links.
+// refresh adds links for new peers and removes those of dead peers. It returns the links that are ready for a
+// check, because none is in progress, and marks them as being checked. It also returns the total number of
+// links.
 func (m *Mesh) refresh() (due []*link, all int) {
 	live := map[endpoint]bool{}
 	for _, p := range m.peers() {
@@ -290,8 +292,8 @@ func (m *Mesh) findIntermediary(ctx context.Context, l *link) string {
 		}
 	}
 	slices.Sort(candidates)
-	// Start with the first candidate whose name sorts after that of the link's node, so that a large cluster
-	// spreads its tunnels over many nodes.
+	// Start at a position that depends on the name of the unreachable node, so that a large cluster spreads
+	// its tunnels over many intermediaries.
 	first, _ := slices.BinarySearch(candidates, l.node)
 	first, l.turn = first+l.turn, l.turn+candidatesPerCheck
 	m.mu.Unlock()

@@ -90,9 +90,9 @@ func (s *Service) gather(ctx context.Context, tenant string, shards sharding.Map
 	if all.GetUnindexed() > 0 && !list.GetSelection().GetPartial() {
 		return nil, nil, incomplete(list.GetSelection(), all.GetUnindexed(), failed)
 	}
-	// If a read model's list is empty, check that the read model has a serving revision. Its first rebuild
-	// may not have created any entities yet, and the empty list would then be wrong. If the list has
-	// entities, their shards have already made this check.
+	// An empty list of a read model may only mean that its first rebuild has not created any entities yet. So
+	// check that the read model has a serving revision. For a list that is not empty, the shards that hold
+	// the entities have already checked this.
 	if sel := list.GetSelection(); all.GetCount() == 0 && !sel.GetPartial() && s.isModel(sel.GetKind()) {
 		if err := s.checkServing(ctx, journal.Model{Tenant: tenant, Kind: sel.GetKind()}); err != nil {
 			return nil, nil, err
@@ -112,7 +112,8 @@ func shareOf(page *nodev1.SearchList, tree sharding.Tree, shard uint32) *nodev1.
 	return share
 }
 
-// part returns one shard's response. For a count, it repeats the request until the whole shard is counted.
+// part sends a search request to one shard, and returns the response. If the request only counts entities,
+// part repeats it until the whole shard is counted.
 func (s *Service) part(ctx context.Context, req *nodev1.SearchRequest) (*nodev1.SearchResponse, error) {
 	var before *nodev1.SearchResponse
 	for {
@@ -170,8 +171,8 @@ func (s *Service) checkSelection(sel *writv1.Selection) (uint32, error) {
 	return 0, entity.Errorf(entity.Invalid, "%s", problem)
 }
 
-// merge combines the shards' responses into one sorted page. If some responses were truncated, the page ends
-// where the earliest of them ends. Beyond that position, the entities of that shard would be missing.
+// merge combines the shards' responses into one sorted page. If a shard's response was truncated, the page
+// does not go beyond that response's end, because that shard's later entities would be missing from it.
 func merge(parts []*nodev1.SearchResponse, size, bytes int) (page []*writv1.Entity, last *nodev1.ListPlace) {
 	for _, p := range parts {
 		page = append(page, p.GetEntities()...)

@@ -7,8 +7,8 @@ import (
 	"writ/internal/entityext"
 )
 
-// upgradedTables returns the sorted names of a kind's tables that have an entity.UpgradeTable. The entries of
-// such a table can have different types, so all of them must be read.
+// upgradedTables returns the sorted names of the kind's tables that are declared with entity.UpgradeTable.
+// Such a table can mix old and new message types, so a scan for stored types must read all of its entries.
 func (s *Service) upgradedTables(kind string) []string {
 	def := s.cfg.Registry.Kind(kind)
 	if def == nil {
@@ -17,9 +17,9 @@ func (s *Service) upgradedTables(kind string) []string {
 	return slices.Sorted(maps.Keys(entityext.Of(def).TableUpgrades))
 }
 
-// mixedTables reads all entries of the current entity's upgraded tables (see upgradedTables), starting at
-// s.entry, and counts each message type once per table. If it reaches the limit maxScanned, it saves its
-// position in s.entry and returns false.
+// mixedTables finds the message types in those tables of the current entity that can mix several types (see
+// upgradedTables). It reads all their entries, starting at s.entry, and counts each type once per table. If
+// it reaches the limit maxScanned, it saves its position in s.entry and returns false.
 func (s *storedScan) mixedTables() (done bool, _ error) {
 	for _, table := range s.upgraded(s.at.Kind) {
 		for s.entry = max(s.entry, table+"\x00"); s.entry < table+"\x01"; s.scanned++ {

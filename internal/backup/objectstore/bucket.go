@@ -37,7 +37,7 @@ const (
 
 var bucketName = regexp.MustCompile(`^[a-z0-9][a-z0-9.-]+[a-z0-9]$`)
 
-// bucket is a Store in S3. Every request is short, so that it can be repeated.
+// bucket is a Store in S3. It transfers large files in pieces, so that a failed request is cheap to repeat.
 type bucket struct {
 	url, prefix, region string
 	static              awsauth.Credentials // the credentials from the environment, if any
@@ -199,7 +199,7 @@ type part struct {
 	ETag       string
 }
 
-// partSize is the size of the part that follows the given number of parts.
+// partSize returns the size of an upload's next part, given the number of parts that have been sent.
 func partSize(sent int) int {
 	return partBytes << min(max(0, sent-equalParts+doubleEvery)/doubleEvery, 7)
 }

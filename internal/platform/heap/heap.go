@@ -11,12 +11,13 @@ import (
 )
 
 const (
-	// share limits the floor in [SetFloor] to a quarter of the process's memory limit.
+	// share caps the argument of [SetFloor] at 1/4 of the process's memory limit.
 	share = 4
 	// goPercent is Go's default GOGC, and goMinimum is its minimum heap size at that setting.
 	goPercent = 100
 	goMinimum = 4 << 20
-	// maxHeadroom is the maximum amount of garbage that the function goal allows on top of the live heap.
+	// maxHeadroom limits how far the heap may grow beyond its live data before the next collection (see
+	// goal).
 	maxHeadroom = 512 << 20
 )
 
@@ -33,7 +34,8 @@ func SetFloor(floor uint64) {
 	})
 }
 
-// within caps floor at a quarter (1/share) of the smallest memory limit. It ignores limits that are not set.
+// within returns the given heap size, reduced to at most a quarter of the smallest memory limit. It ignores
+// limits that are not set.
 func within(floor uint64, limits ...memlimit.Provider) uint64 {
 	for _, limit := range limits {
 		if bytes, err := limit(); err == nil {
@@ -43,9 +45,9 @@ func within(floor uint64, limits ...memlimit.Provider) uint64 {
 	return floor
 }
 
-// keep sets the GC percentage so that the next collection starts at the heap size that the function goal
-// returns. It runs again after each collection, because a percentage that suits a small heap would let a
-// large one grow too much.
+// keep sets the GC percentage so that the next collection starts at the target heap size (see goal). It runs
+// again after each collection, because a percentage that suits a small heap would let a large one grow too
+// much.
 func keep(floor uint64) {
 	samples := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/stack:bytes"}, {Name: "/gc/scan/globals:bytes"}}
 	metrics.Read(samples)
@@ -64,8 +66,8 @@ func goal(floor, live, limit uint64) uint64 {
 	return max(floor, min(live+min(3*live, maxHeadroom), limit-limit/4))
 }
 
-// percent solves Go's formula, goal = live + (live + roots) · percent / 100. The result is
-// never below Go's default.
+// percent returns the GC percentage at which Go starts a collection at the given target heap size. It solves
+// Go's formula, goal = live + (live + roots) · percent / 100. The result is never below Go's default.
 func percent(goal, live, roots uint64) int {
 	if live >= goal {
 		return goPercent

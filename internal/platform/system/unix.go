@@ -24,8 +24,8 @@ func TryLock(f *os.File) (bool, error) {
 	return err == nil, err
 }
 
-// Space returns the size in bytes of the file system that holds a directory, and how much of it this process
-// can still use.
+// Space returns the number of bytes that this process can still use in the file system that holds a
+// directory, and the total size of that file system.
 func Space(dir string) (free, total uint64, err error) {
 	var st syscall.Statfs_t
 	if err := syscall.Statfs(dir, &st); err != nil {

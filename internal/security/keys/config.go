@@ -83,8 +83,8 @@ func (c Config) checkPlainGossip() error {
 	return nil
 }
 
-// none is a special line in the list of gossip keys, which allows unencrypted gossip. It is used while a
-// cluster migrates to its first key.
+// none is the line that allows unencrypted gossip if it appears in the list of gossip keys. It is used while
+// a cluster migrates to its first key.
 const none = "none"
 
 // parseRing parses gossip keys, one per line. The line "none" becomes a nil key. Errors never quote a key.

@@ -125,7 +125,7 @@ func (sm *Machine) skip(key string, lane *codec.Lane, sequence uint64) error {
 	return nil
 }
 
-// indexLane updates the parked bucket, which lists the lanes that are parked or paused.
+// indexLane updates the index of parked and paused lanes (ParkedBucket) after a lane has changed.
 func (sm *Machine) indexLane(key string, before, now *codec.Lane) {
 	if before.Status == now.Status && string(before.Reason) == string(now.Reason) {
 		return

@@ -16,7 +16,7 @@ func (sm *Machine) countPurged(add func(*codec.PurgeTotals)) {
 	sm.setPurge(codec.PurgeTotalsKey, totals.Encode())
 }
 
-// setPurge writes a pair of the purge bucket. A nil value deletes it.
+// setPurge stores a value under a key in the purge bucket. A nil value deletes the key.
 func (sm *Machine) setPurge(key string, value []byte) {
 	if old := sm.view.Get(codec.PurgeBucket, key); value == nil {
 		sm.delete(codec.PurgeBucket, key, old)
@@ -25,8 +25,8 @@ func (sm *Machine) setPurge(key string, value []byte) {
 	}
 }
 
-// moveDue reschedules the entity in sm.plan to the log time "due" in the purge queue. The time 0 removes it
-// from the queue.
+// moveDue sets when the current entity (sm.plan) is due in the purge queue. The argument is a log time, or 0
+// to remove the entity from the queue.
 func (sm *Machine) moveDue(due int64) {
 	p := &sm.plan
 	if due == p.value.Due {
@@ -40,9 +40,9 @@ func (sm *Machine) moveDue(due int64) {
 	}
 }
 
-// dueAfter returns the log time at which the leader must next check an entity, after commit c, or 0 for
-// never. If the entity has a state, that is when it expires. If it has none, that is when it can be purged:
-// once the idempotency keys that it had at this commit have expired.
+// dueAfter returns the log time at which the entity changed by commit c is next due for removal, or 0 for
+// never. An entity with a state is due when it expires. An entity without a state is due to be purged once
+// all idempotency keys that it had at this commit have expired.
 func (sm *Machine) dueAfter(c *logentry.Commit, v codec.Entity) int64 {
 	if v.State != nil {
 		return max(0, c.ExpireAt)
@@ -107,7 +107,9 @@ func (sm *Machine) purge(r *logentry.Purge) error {
 		}
 		v := p.value
 		if r.Due == 0 && v.IsLedger() && !sm.view.Cursor(codec.AppliedBucket, string(p.name)).First() {
-			return nil // keep the sink's ledger in the purge queue: only removing an applied mark queues it, and it has none left
+			// Keep the sink's ledger in the purge queue, or it would never be purged. A ledger is queued only
+			// when one of its applied marks is removed, and this one has none left.
+			return nil
 		}
 		v.Due = r.Due
 		sm.recordUse(&v)
@@ -120,8 +122,8 @@ func (sm *Machine) purge(r *logentry.Purge) error {
 }
 
 // closeLane stops a lane from accepting events, at the request of its destination. The lane must be active,
-// have no pending events, and be acknowledged up to exactly the given position. Otherwise closeLane drops the
-// request, and the destination asks again later.
+// have no pending events, and be acknowledged up to exactly the given position. If it is not, closeLane drops
+// the request, and the destination asks again later.
 func (sm *Machine) closeLane(key string, acked uint64) {
 	old, lane := sm.lane(key)
 	switch {
@@ -135,8 +137,9 @@ func (sm *Machine) closeLane(key string, acked uint64) {
 	}
 }
 
-// removeMark deletes the applied mark of a closing lane. To keep rejecting late duplicates without the mark,
-// it raises the fence, the lowest stamp with which a delivery may begin a lane.
+// removeMark deletes the applied mark of a lane that is being closed. Without the mark, a late duplicate of a
+// delivery would look like the start of a new lane. removeMark therefore raises the fence, which is the
+// lowest stamp that a delivery needs to start a lane.
 func (sm *Machine) removeMark(key string, r *logentry.Purge) error {
 	old := sm.view.Get(codec.AppliedBucket, key)
 	mark, err := codec.ParseMark(old.Value)

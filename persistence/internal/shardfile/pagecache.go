@@ -6,14 +6,15 @@ import (
 	"writ/internal/platform/system"
 )
 
-// keptOutcomes is how many of a key generation's newest outcome blocks stay in the page cache. The next flush
-// appends to the page that holds them.
+// keptOutcomes is the number of blocks of command outcomes that EvictOutcomes leaves in the page cache for
+// each key generation. The newest blocks are kept, because the next flush appends to the page that holds
+// them.
 const keptOutcomes = 8
 
 // EvictOutcomes drops recently written command outcomes from the page cache, if the file is larger than
-// cacheBytes. It drops those that were written since "before", an earlier state of the same file. Outcomes
-// make up most of a file's growth and are read only for retries, so caching them would displace entities for
-// no benefit.
+// cacheBytes. The first argument is an earlier state of the same file, and outcomes count as recent if they
+// were written since then. Outcomes make up most of a file's growth and are read only for retries, so caching
+// them would displace entities for no benefit.
 func (f *File) EvictOutcomes(before *File, cacheBytes int64) {
 	v := NewView(f, nil, nil)
 	defer v.Close()

@@ -72,7 +72,9 @@ func parseHello(b []byte) (h hello, err error) {
 			return hello{}, errHello
 		}
 		*s, b = string(b[size:size+int(n)]), b[size+int(n):]
-		if node, _, older := strings.Cut(h.from.Node, "#"); older { // the first replication protocol sends a replica's name here
+		// A peer that speaks the oldest replication protocol sends a replica's name, which contains "#", in
+		// place of the node's name.
+		if node, _, older := strings.Cut(h.from.Node, "#"); older {
 			return hello{from: sharding.Server{Node: node}}, errOlderPeer
 		}
 	}
