@@ -8,7 +8,8 @@ import (
 )
 
 // Repair replaces the state of an entity, and optionally its tables, without running a handler. This node
-// must lead the entity's shard. If the request has no version, Repair only returns the difference.
+// must lead the entity's shard. If the request has no expected version, Repair changes nothing and only
+// reports what would change.
 func (r *Runtime) Repair(ctx context.Context, number uint32, req *nodev1.RepairEntityRequest) (*nodev1.RepairEntityResponse, error) {
 	c := admission.NewCall(ctx)
 	if err := r.node.OpenRepair(c, req); err != nil {

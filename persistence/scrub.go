@@ -13,11 +13,11 @@ import (
 // a second. An error ends the work.
 type Pause func() error
 
-// Scrub checks the whole file as a full [Open] does, while Apply continues. It does not fill the page
-// cache. If it finds a *[CorruptionError], the store fails.
+// Scrub checks the whole shard file, as [Open] does when it runs a full check, but Apply can continue
+// meanwhile. It does not fill the page cache. If it finds a *[CorruptionError], the store fails.
 //
-// Flushes cannot reuse pages during a scrub, so a busy file grows. Once it has grown by a quarter, the
-// scrub stops calling pause.
+// Flushes cannot reuse pages during a scrub, so a busy file grows. Once the file has grown by a quarter, the
+// scrub stops calling the pause function and finishes at full speed.
 func (s *Store) Scrub(ctx context.Context, pause Pause) error {
 	var checked *shardfile.File
 	if err := s.scanned(ctx, func(c *scan) error {

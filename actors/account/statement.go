@@ -43,8 +43,8 @@ func day(_ *entity.Context, s *accountv1.Statement, q *accountv1.DayQuery) (*acc
 	return &accountv1.DayTotals{}, nil
 }
 
-// add adds a posting to a sum. The sum stays exact even beyond 64 bits, since the
-// money has moved and the posting can no longer be refused.
+// add adds a posting to the total of its currency. The total stays exact even if it overflows 64 bits. An
+// overflow cannot be an error, because the money has already moved.
 func add(totals map[string]*accountv1.Total, p *accountv1.Posted) {
 	total := totals[p.GetCurrency()]
 	if total == nil {

@@ -7,8 +7,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Stream sends many commands without waiting for each answer. Each is sent, and
-// retried, as [Client.Submit] does it. It is safe for concurrent use.
+// Stream sends many commands without waiting for each answer. It sends and retries each command in the same
+// way as [Client.Submit]. It is safe for concurrent use.
 type Stream struct {
 	client *Client
 	ctx    context.Context //nolint:containedctx // the stream outlives the call that creates it
@@ -17,8 +17,8 @@ type Stream struct {
 	doneMu sync.Mutex // serializes the calls of the callbacks that were passed to Submit
 }
 
-// Stream returns a stream with a limit, given by window, on the number of commands in progress. The stream
-// ends when ctx ends or Close is called.
+// Stream returns a new stream. The argument "window" is the maximum number of commands that can be in
+// progress on it. The stream ends when ctx ends or Close is called.
 func (c *Client) Stream(ctx context.Context, window int) *Stream {
 	ctx, cancel := context.WithCancel(ctx)
 	return &Stream{client: c, ctx: ctx, cancel: cancel, slots: make(chan struct{}, max(window, 1))}

@@ -21,19 +21,19 @@ import (
 type WatchOptions struct {
 	// ID restricts the watch to one entity.
 	ID string
-	// Cursor resumes the watch after the batch of Changes that returned this cursor. A cursor does not expire
-	// with age, but it is refused as EXPIRED after a restore of the cluster.
+	// Cursor resumes an earlier watch. Set it to the Changes.Cursor of the last batch that was processed. A
+	// cursor does not expire with age, but it is refused as EXPIRED after a restore of the cluster.
 	Cursor string
-	// Existing starts with all existing entities, including deleted ones. It is
-	// ignored if Cursor is set.
+	// Existing makes the watch begin by yielding all existing entities, including deleted ones. It is ignored
+	// if Cursor is set.
 	Existing bool
 }
 
 // Changes are the latest states of entities that have changed.
 type Changes[S proto.Message] struct {
 	Entities []Entity[S]
-	// Cursor resumes after this batch. Store it once the entities are
-	// processed.
+	// Cursor is the position after this batch, from which WatchOptions.Cursor can resume the watch. Store it
+	// once you have processed the batch's entities.
 	Cursor string
 	// CaughtUp is set if the cluster had no further changes to send. This batch and the earlier ones then
 	// cover every change that was acknowledged before Watch was called.
@@ -71,7 +71,7 @@ func Watch[S proto.Message](ctx context.Context, c *Client, kind entity.Name[S],
 	}
 }
 
-// watcher reads a change stream, and opens a new one whenever it fails.
+// watcher reads a change stream, and opens a new stream whenever the current one fails.
 type watcher struct {
 	client *Client
 	req    *writv1.WatchRequest

@@ -21,8 +21,9 @@ func (w *World) newCatalog(n *node) *query.Service {
 		Replica: func(uint32) query.Replica { return query.Replica{Store: w.store, Leadership: w.node.Load().leadership} },
 		Route: func(ctx context.Context, req *nodev1.SearchRequest, local query.Search) (*nodev1.SearchResponse, error) {
 			return reach(ctx, w, fmt.Sprint("search ", req), func(at *node) (*nodev1.SearchResponse, error) {
-				// Ask the current node's query service for a read model's status. Only the service that was
-				// created for the current term knows which entities a rebuild is stuck on.
+				// If the request is for a read model's status, pass it to the current node's query service.
+				// Only the service that was created for the current term knows which entities a rebuild is
+				// stuck on.
 				if req.GetProjection() != nil {
 					return at.catalog.Search(ctx, req)
 				}

@@ -32,8 +32,8 @@ type caller struct {
 	settings
 	*web.Client
 	secrets connectors.Secrets
-	// legacy selects the defaults from before format 4: every 4xx status that is not retried declines the
-	// request, and 409 always means that the outcome is unknown.
+	// legacy selects the defaults from before format 4: every 4xx status that is not retried counts as the
+	// receiver's final refusal, and 409 always means that the outcome is unknown.
 	legacy bool
 }
 
@@ -63,9 +63,9 @@ func Open(object []byte, secrets connectors.Secrets) (connectors.Connector, erro
 	case s.Unknown == "park" && s.KeyWindow != 0:
 		return nil, errors.New(`"unknown": "park" repeats no call, so "key_window" would mean nothing: leave one of them out`)
 	}
-	// Reuse connections only if KeyWindow allows calls to be repeated. If the receiver closes an idle
-	// connection just as a request is sent, the outcome is unknown. If the call could not be repeated, its
-	// lane would be parked until an operator decided the outcome.
+	// Reuse connections only if calls may be repeated, which requires a KeyWindow. The receiver can close an
+	// idle connection just as a request is sent on it, which leaves the outcome unknown. If that call could
+	// not be repeated, its lane would be parked until an operator decided the outcome.
 	return &caller{settings: s, Client: web.NewClient(s.KeyWindow > 0, s.Certificates, secrets), secrets: secrets}, nil
 }
 

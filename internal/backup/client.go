@@ -34,15 +34,16 @@ const (
 	// maxTimeoutResets limits how often retryTimeout restarts for a step that makes progress and then fails
 	// again.
 	maxTimeoutResets = 5
-	// keepInterval is how often the nodes are asked to retain their Raft logs. It is much shorter than
-	// keepTimeout, after which such a request expires. Each request also makes the node sample its load,
-	// which it uses to throttle shard copies.
+	// keepInterval is how often the backup asks the nodes to retain their Raft logs. It is much shorter than
+	// keepTimeout, after which such a request expires. A node also measures its own load at each request, and
+	// throttles its shard copies according to that load.
 	keepInterval = 2 * time.Second
 	// maxParallelShards is the number of shards that are called at the same time.
 	maxParallelShards = 32
 )
 
-// gapError reports that a shard's log does not continue where the archive ends.
+// gapError reports that a shard's Raft log cannot extend the archive, because an entry that the backup needs
+// is gone or differs from the archived one.
 type gapError struct {
 	shard uint32
 	index uint64
@@ -110,8 +111,8 @@ func (c *client) want() {
 	c.wanted.Store(w)
 }
 
-// keep asks all nodes to keep their logs. If a node misses the request, at worst a shard has to be copied
-// again.
+// keep asks all nodes to retain the Raft log entries that the backup still needs. If a node misses the
+// request, at worst a shard has to be copied again.
 func (c *client) keep(ctx context.Context) { c.sendKeepLog(ctx, c.wanted.Load()) }
 
 // release tells all nodes that they may trim their logs. A node that misses the request keeps them for
@@ -152,9 +153,9 @@ func repeat(ctx context.Context, interval time.Duration, do func(context.Context
 	}
 }
 
-// retry repeats a step after transient failures of the cluster, for up to retryTimeout. That time counts from
-// the first failure, which may come hours into a copy. It restarts if an attempt ran for more than twice
-// callTimeout, because such an attempt made progress before it failed.
+// retry repeats a step after transient failures of the cluster, for up to retryTimeout. The timeout starts at
+// the first failure, which may come hours into copying a shard. The timeout restarts if an attempt ran for
+// more than twice callTimeout, because such an attempt made progress before it failed.
 func (o Options) retry(ctx context.Context, step func() error) error {
 	pauses := backoff.ExponentialBackOff{InitialInterval: 50 * time.Millisecond, Multiplier: 2, MaxInterval: time.Second}
 	var since time.Time
@@ -243,9 +244,9 @@ func parallel(ctx context.Context, n int, do func(ctx context.Context, i int) er
 	return group.Wait()
 }
 
-// note does one of the rounds that cut.go describes: it asks all shards for their current log index. It
-// returns their answers, and a list of the shards that have split. It asks concurrently, because the longer a
-// round takes, the more entries the cut must include.
+// note asks all shards for their current log index, as one round of the search for a consistent cut (see
+// cut.go). It returns their answers, and a list of the shards that have split. It asks concurrently, because
+// the longer a round takes, the more entries the cut must include.
 func (c *client) note(ctx context.Context) (noted []*nodev1.NoteIndexResponse, sealed []uint32, err error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()

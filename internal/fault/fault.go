@@ -13,8 +13,8 @@ const (
 	BeforeAppend Name = "before-append"
 	// AfterAppend is reached when an entry is synced in this node's log, but not yet committed.
 	AfterAppend Name = "after-append"
-	// AfterCommit is reached when an entry is committed and applied, before any caller is answered. The
-	// action error makes the answers OUTCOME_UNKNOWN.
+	// AfterCommit is reached when an entry is committed and applied, before any caller is answered. If the
+	// point is armed with the action "error", the callers get OUTCOME_UNKNOWN.
 	AfterCommit Name = "after-commit"
 	// BeforeFlush is reached before applied changes are written to the shard file.
 	BeforeFlush Name = "before-flush"
@@ -88,13 +88,17 @@ const (
 	BeforeSeal Name = "before-seal"
 	// AfterSeal is reached when a replica has applied the seal, before it starts a child.
 	AfterSeal Name = "after-seal"
-	// ChildSeeded is reached when a child's log is written, before its file is moved into place.
+	// ChildSeeded is reached when a split has written a child shard's log, before it moves the child's file
+	// into place.
 	ChildSeeded Name = "child-seeded"
-	// ChildRenamed is reached when a child's file is in place, before the directory is synced.
+	// ChildRenamed is reached when a split has moved a child shard's file into place, before the directory is
+	// synced.
 	ChildRenamed Name = "child-renamed"
-	// BetweenChildren is reached when the first child runs on this node, before the second is created.
+	// BetweenChildren is reached when a split has started the first child shard on this node, before it
+	// creates the second.
 	BetweenChildren Name = "between-children"
-	// BeforeFinish is reached when the children serve, while the meta state still lists their parent.
+	// BeforeFinish is reached when both children of a split are serving, while the meta state still lists
+	// their parent.
 	BeforeFinish Name = "before-finish"
 	// DropParent is reached before the replica of a shard that has split is deleted.
 	DropParent Name = "drop-parent"

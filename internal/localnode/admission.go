@@ -74,7 +74,8 @@ func (p *Parts) refuseAt(c *caps.Cap) error {
 	return entity.Overload(c.Name, int64(c.Max>>20), "node %s has reached its cap and uses %d MiB", p.node.ID, c.Used()>>20).Retry(time.Second)
 }
 
-// StoredBytes returns the live and unflushed bytes of all local shards.
+// StoredBytes returns the size of the data in all local shards: the bytes in use in their files, plus the
+// changes that are not flushed yet.
 func (n *Node) StoredBytes(bool) (sum uint64) {
 	p := n.Parts()
 	if p == nil {
@@ -97,9 +98,10 @@ func (p *Parts) Restore() *nodev1.Restore {
 	return lineage.Latest(p.Meta.State())
 }
 
-// UnderReplicated returns a reason to refuse commands, or "". It returns one while a restored cluster is
-// still paused and the shard has not been copied to the cluster's initial nodes. A command would otherwise be
-// stored on fewer disks than the operator expects.
+// UnderReplicated returns the reason why a restored shard has too few replicas to accept commands, or "" if
+// it has enough. The check applies only while the restored cluster is still paused. It waits for the shard to
+// be copied to the cluster's initial nodes, so that no command is stored on fewer disks than the operator
+// expects.
 func (p *Parts) UnderReplicated(shard uint32, voters int) string {
 	if want := min(p.node.InitialNodes, int(p.Meta.State().GetReplication())); voters < want && p.Restore().GetPaused() {
 		return fmt.Sprintf("restored shard %d has %d of %d replicas so far: start the other initial nodes on empty data directories", shard, voters, want)

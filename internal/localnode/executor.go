@@ -31,8 +31,9 @@ func (n *Node) Searchable(shard uint32) (none query.Replica) {
 		return query.Replica{Store: r.Store(), Leadership: leadership}
 	}
 	st := r.Status()
-	// Do not use a replica that is still catching up. Its lists are incomplete, but would look up to date,
-	// because a replica's age is measured from its last contact with the leader.
+	// Do not use a replica that is still catching up. Its query results would be incomplete but look up to
+	// date, because the staleness that they report (Age) is only the time since the last contact with the
+	// leader.
 	if ready, _ := r.Ready(); st.State != replica.Serving || st.AppliedIndex == 0 || !ready && st.Leader != "" {
 		return none
 	}
@@ -67,9 +68,9 @@ func (h Executor) Execute(ctx context.Context, req *nodev1.ForwardRequest) (*nod
 	}
 	admitted := h.node.Schemas.Admitted()
 	res, err := p.Runtime.Forward(ctx, req)
-	// Make an INVALID error retryable until the schema guard has admitted this node. The runtime validates a
-	// call against this binary's kinds even if another node leads the shard, and this binary's kinds may
-	// differ from the cluster's.
+	// Make an INVALID error retryable until the schema guard has confirmed that this binary's kinds are
+	// compatible with the cluster's. Until then the error may be wrong, because the runtime validates a call
+	// against this binary's kinds even if another node leads the shard.
 	if !admitted && err != nil && entity.ReasonOf(err) == entity.Invalid {
 		err = entity.Errorf(entity.NotExecuted, "%s", cmp.Or(h.node.Schemas.Reason(), "node "+h.node.ID+" does not serve yet: retry"))
 	}

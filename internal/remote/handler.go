@@ -32,29 +32,31 @@ type Types interface {
 	FindMessageByName(name protoreflect.FullName) (protoreflect.MessageType, error)
 }
 
-// Kind holds what a manifest allows the workers of one kind to do. It is immutable. The kind's state must have
-// a [BytesType].
+// Kind describes a kind whose handlers run in workers: its message types, and what its app's manifest allows
+// those handlers to do. It is immutable. The message type of the kind's state must come from [BytesType].
 type Kind struct {
 	// App, Manifest and Name are the app's name, the hash of its manifest and the kind's name.
 	App, Manifest, Name string
 	Types               Types
-	// Replies has the reply's type for each command and query.
+	// Replies maps the name of each command and query to the type of its reply.
 	Replies map[protoreflect.FullName]protoreflect.MessageDescriptor
-	// Tables and Journals have the message name of each declared table and journal.
+	// Tables and Journals map the name of each declared table or journal to the message type of its entries.
 	Tables, Journals map[string]protoreflect.FullName
-	// Emits lists the kinds and sinks to which the kind may emit any of the app's messages. "*" means all.
+	// Emits lists the kinds and sinks to which this kind may emit events. An event may have any of the app's
+	// message types. "*" allows all destinations.
 	Emits []string
 	Sinks []Sink
 }
 
-// Sink is one type of request that a kind sends to a sink.
+// Sink describes one type of request that a kind sends to the named sink, and the type of the reply.
 type Sink struct {
 	Name           string
 	Request, Reply protoreflect.MessageType
 	Answered       bool
 }
 
-// internals is the view of an entity.Context that entityext.Internals returns.
+// internals gives access to the parts of an entity.Context that are hidden from users' handlers. The result
+// of entityext.Internals implements it.
 type internals interface {
 	Tables() entity.Entries
 	StoredReplies() entity.StoredReplies
@@ -131,8 +133,9 @@ func (h *call) run() (proto.Message, error) {
 	return reply, nil
 }
 
-// abort fails the handler through its context, so that the runtime passes err on with its reason. If the
-// handler only returned an error such as NOT_EXECUTED, the runtime would treat that as a bug in the handler.
+// abort fails the handler by calling Abort on its entity.Context, so that the runtime passes err on with its
+// reason unchanged. If the handler only returned an error such as NOT_EXECUTED, the runtime would treat that
+// as a bug in the handler.
 func (h *call) abort(err error) error {
 	h.c.Abort(err)
 	return err
@@ -169,8 +172,8 @@ func (h *call) newTask(first step, ahead entityext.Lookahead, chainLimit int) (*
 	return t, h.extend(t, ahead, chainLimit), t.checkRead()
 }
 
-// exchange sends a task to a worker, and waits for the results. If the first step needs table entries or
-// pending replies that the task lacks, exchange adds them and sends the task again.
+// exchange sends a task to a worker, and waits for the results. If the handler of the task's first message
+// asks for table entries or pending replies that the task lacks, exchange adds them and sends the task again.
 func (h *call) exchange(t *task) error {
 	p, began := h.pool, time.Now()
 	for {
@@ -209,9 +212,9 @@ func (h *call) exchange(t *task) error {
 	}
 }
 
-// maxSlowReads is the number of table pages that a handler may request regardless of readTime. If it requests
-// more and exceeds readTime, its message fails with TOO_LARGE. With fewer, the delay is blamed on busy
-// workers, and a timeout is retryable.
+// maxSlowReads is the number of table pages that a handler may request, even if fetching them takes longer
+// than readTime. A handler that exceeds both limits fails with TOO_LARGE. If a handler is slow but stays
+// within maxSlowReads, the workers are assumed to be busy, and a timeout is retryable.
 const maxSlowReads = 64
 
 // unavailable returns the retryable error for a message that no worker has answered. The reason is normally
@@ -231,7 +234,7 @@ func (h *call) unavailable(why error) error {
 		With(entity.WaitsFor, WaitsForWorker).Retry(retryPause)
 }
 
-// refusal returns the error of a result that did not succeed.
+// refusal converts a worker's unsuccessful result into the error that the handler returns.
 func (h *call) refusal(r *workerproto.Result) error {
 	switch {
 	case r.Error != nil:

@@ -13,15 +13,17 @@ import (
 const (
 	// eagerBytes is the size up to which a declared table is sent whole, before the handler asks for it.
 	eagerBytes = 4 << 10
-	// firstPageBytes is the size of the first page that is sent when a handler reads a key that its task
-	// lacks. The size doubles with each further page, so that a scan needs few round trips. Once the task's
-	// pages exceed readAheadBytes, only a handler that is scanning gets entries beyond the requested key.
+	// firstPageBytes is the size of the first page of table entries that a worker gets when its handler reads
+	// a key that was not sent with the task. The size doubles with each further page, so that a scan needs
+	// few round trips. Once the task's pages add up to more than readAheadBytes, a page holds only the
+	// requested key, unless the handler is scanning the table.
 	firstPageBytes = 8 << 10
 	readAheadBytes = 2 << 20
-	// maxReadBytes and maxReadEntries limit what one message can read of tables and pending replies.
+	// maxReadBytes and maxReadEntries limit how much a worker may read while it handles one message. The byte
+	// limit covers both table entries and pending replies.
 	maxReadBytes   = 16 << 20
 	maxReadEntries = 25_000
-	// maxTableKey is the limit of entity.Table on the length of a key.
+	// maxTableKey is the maximum length of a key in an entity.Table.
 	maxTableKey = 1024
 )
 
@@ -63,8 +65,8 @@ func (p page) encode(f *workerproto.Frame) workerproto.Page {
 	return out
 }
 
-// addSmallTables adds the beginning of each declared table to the task. It ignores errors, which come up again
-// if the handler needs the table.
+// addSmallTables adds about the first eagerBytes of each declared table to the task, so that small tables are
+// sent whole. It ignores read errors, which come up again if the handler needs the table.
 func (t *task) addSmallTables(tables entity.Entries) {
 	for table := range t.kind.Tables {
 		if p, err := readPage(tables, table, "", eagerBytes); err == nil {
@@ -73,8 +75,8 @@ func (t *task) addSmallTables(tables entity.Entries) {
 	}
 }
 
-// addPending adds pending replies to the task: all of the entity's if all is true, and otherwise only the one
-// whose command caused the current message. The parameter stored may be nil.
+// addPending adds the entity's pending (deferred) replies to the task. If the parameter "all" is false, it
+// adds only the reply to the command that caused the current message. The parameter "stored" may be nil.
 func (t *task) addPending(stored entity.StoredReplies, all bool) error {
 	if stored == nil {
 		t.pending, t.allPending = []entity.StoredReply{}, []entity.StoredReply{}
@@ -93,7 +95,8 @@ func (t *task) addPending(stored entity.StoredReplies, all bool) error {
 	return err
 }
 
-// supply adds what the handler has asked for to the task.
+// supply extends the task with the data that the worker has asked for: a page of table entries, or all of the
+// entity's pending replies.
 func (t *task) supply(c internals, need *workerproto.Need) error {
 	if need.Pending {
 		if t.allPending != nil {

@@ -51,8 +51,8 @@ type Pool struct {
 	failures map[Failure]uint64
 }
 
-// Failure identifies a counter of failures: an app, and the reason why its workers gave no usable result for
-// a message.
+// Failure is the key under which a pool counts the messages for which workers gave no usable result. It holds
+// the workers' app and the reason for the failure.
 type Failure struct{ App, Reason string }
 
 // These are the values of Failure.Reason.
@@ -121,7 +121,8 @@ func (p *Pool) Failures() map[Failure]uint64 {
 // Bytes estimates the memory of the tasks that wait for workers.
 func (p *Pool) Bytes() int64 { return p.bytes.Load() }
 
-// initFailures makes an app's counts appear as zero, so that an alert sees their first increase.
+// initFailures creates an app's failure counters with the value zero, so that a metrics alert can detect
+// their first increase.
 func (p *Pool) initFailures(app string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -74,7 +74,7 @@ type Sources struct {
 	Auditor *verify.Auditor
 	Journal *crashloop.Journal
 	Sinks   *sink.Set
-	// Guarantee is this node's view of the guarantee's preconditions.
+	// Guarantee returns this node's view of whether the conditions of the cluster's guarantee hold.
 	Guarantee func() *writv1.Guarantee
 	// OldestEvents returns, for each shard that this node leads, the time at which its oldest undelivered
 	// event was accepted.

@@ -23,7 +23,7 @@ type Config struct {
 	// snapshots (meta) and temporary files (tmp). It belongs to one host.
 	Dir string
 	// HeldLog is set if a Raft log was created in Dir at an earlier start. NewHost then refuses to start if
-	// the log is gone, because the node would have forgotten its votes and acknowledged entries.
+	// the log is gone, because the node would have forgotten how it voted and which entries it acknowledged.
 	HeldLog bool
 	// Listener accepts the connections of all groups. The host closes it.
 	Listener net.Listener
@@ -37,8 +37,8 @@ type Config struct {
 	// UnflushedMax limits the bytes that are applied but not yet in the shard file. Above the limit, a
 	// follower waits for the flush, and a leader's replica is marked as failed. It defaults to 256 MiB.
 	UnflushedMax int64
-	// LogRetention is the maximum age of log entries that no follower or backup needs. It defaults to
-	// DefaultLogRetention.
+	// LogRetention is how long Raft log entries are kept at most, unless a follower or a backup still needs
+	// them. It defaults to DefaultLogRetention.
 	LogRetention time.Duration
 	// CheckSpace is called before a shard file is copied or received. Its argument is the number of bytes
 	// that all transfers in progress have yet to write. If it returns an error, the transfer is postponed. If
@@ -62,14 +62,15 @@ type Config struct {
 
 	fs     raftlog.FS // the file system of the shared log; tests inject faults into it
 	format uint32     // the active format while there is no meta group; tests raise it
-	// splitPoint is the fault.Point function for splits. Tests replace it to stop only one host.
+	// splitPoint is called in place of fault.Point at the fault points of a split. Tests replace it to inject
+	// a fault into one host without affecting the others.
 	splitPoint func(fault.Name) error
 }
 
 // StoreConfig holds the settings that all shard files of the node share.
 type StoreConfig struct {
-	// GenerationWidth is the interval by which idempotency keys are grouped for expiry. A shard file keeps
-	// the width with which it was created. It defaults to 10 minutes.
+	// GenerationWidth is the time span of a key generation, a group of idempotency keys that expire together.
+	// A shard file keeps the value with which it was created. It defaults to 10 minutes.
 	GenerationWidth time.Duration
 	// FlushInterval and FlushRecords are described in persistence.Config.
 	FlushInterval time.Duration

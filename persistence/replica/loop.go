@@ -105,8 +105,8 @@ func (l *loop) stepAll(f func(*consensus.Core)) {
 	}
 }
 
-// step gives a group's core the ticks that it has missed, and then calls f with it. If the core panics, only
-// its replica fails.
+// step gives a group's Raft core the clock ticks that it has missed, and then calls f with the core. If the
+// core panics, step fails that group's replica instead of crashing the process.
 func (l *loop) step(g *group, f func(*consensus.Core)) {
 	if g.ctx.Err() != nil {
 		return
@@ -122,7 +122,7 @@ func (l *loop) step(g *group, f func(*consensus.Core)) {
 		f(g.core)
 		return nil
 	})
-	if errors.Is(err, consensus.ErrForgotten) { // fail the whole shared log, which may have lost entries of other groups too
+	if errors.Is(err, consensus.ErrForgotten) { // this group has lost log entries; fail the whole shared log, because other groups may have too
 		l.host.log.Fail(fmt.Errorf("%w: shard %d: %w", raftlog.ErrCorrupt, g.key.Shard, errors.Unwrap(err)))
 	}
 	if err != nil {

@@ -21,7 +21,8 @@ type received struct {
 	request *request
 }
 
-// beginSending sends a follower a snapshot, unless one is on its way. The loop calls it.
+// beginSending starts sending a snapshot to a follower in the background, unless one is already being sent to
+// it. It is called from the event loop.
 func (g *group) beginSending(to Server, term uint64) {
 	if g.sending[to] {
 		return
@@ -96,8 +97,8 @@ func (p peerHandler) ReceiveSnapshot(o *transport.Incoming) error {
 	return fmt.Errorf("node %s serves no replica of shard %d", h.config.Node, o.Shard)
 }
 
-// receive stores a snapshot, verifies it and offers it to the core. The replica keeps voting during the
-// transfer.
+// receive stores an incoming snapshot, verifies it and offers it to the Raft core. The replica keeps voting
+// during the transfer.
 func (g *group) receive(o *transport.Incoming) (err error) {
 	on := &reception{size: o.Head.Size}
 	if g.key.Shard != metaShard { // reserve no space for the meta state: it is small, and a node with a full disk needs it too

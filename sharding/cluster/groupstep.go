@@ -22,7 +22,7 @@ func (p *pass) lead(place *nodev1.ShardPlacement, here *nodev1.ShardStatus) (boo
 	voters, learners := group.Members()
 	// Check whether the group has a member that this node's meta state does not know yet. If so, the meta
 	// state is stale and must not be used to remove members. Normally the node just waits for a newer state.
-	// If its meta replica is not ready, it transfers the shard's leadership instead.
+	// But if its replica of the meta group is not ready, it hands the shard's leadership to another node.
 	old := slices.ContainsFunc(slices.Concat(voters, learners), func(s Server) bool { return p.older(s.Generation) })
 	if len(voters) == 0 || old && fit && p.ready {
 		return false, nil
@@ -32,9 +32,8 @@ func (p *pass) lead(place *nodev1.ShardPlacement, here *nodev1.ShardStatus) (boo
 		voters: voters, learners: learners, placed: servers(place), preferred: place.GetPreferred(),
 		draining: func(node string) bool { return p.state.GetNodes()[node].GetState() != nodev1.NodeEntry_ACTIVE },
 		health:   func(s Server) health { return p.health(s, place.GetShard(), here) },
-		// Do not transfer the leadership to a node whose meta state is newer than this node's. The newer
-		// placement may prefer this node, and the other node may have just handed over the leadership for
-		// that reason.
+		// Do not transfer the leadership to a node whose meta state is newer than ours. That node may have
+		// just handed the leadership to us, because its newer placement makes us the preferred leader.
 		steady: func(node string) bool {
 			return p.r.steady(node) && p.report(node).GetMetaVersion() <= p.state.GetVersion()
 		},
@@ -138,7 +137,8 @@ type groupStep struct {
 	server Server
 }
 
-// groupView holds a group's actual members, as its leader sees them, and its desired ones.
+// groupView holds the actual members of a Raft group, as its leader sees them, and the members that the
+// placement assigns to it.
 type groupView struct {
 	self             Server
 	voters, learners []Server // from the committed configuration
@@ -266,9 +266,10 @@ func (v groupView) transferLeadership() groupStep {
 	return groupStep{groupTransfer, to}
 }
 
-// preferredLeader returns a step that transfers the leadership to the preferred node, once that node has been
-// answering for ReconcilerConfig.Steady. If the preferred node is unreachable or lagging and this node is
-// draining, it picks any caught-up voter that is not draining.
+// preferredLeader returns a step that transfers the leadership to the preferred node. If that node is
+// unreachable or lagging and this node is draining, it picks any caught-up voter that is not draining
+// instead. The step is empty until the chosen node has been reachable for the duration
+// ReconcilerConfig.Steady.
 func (v groupView) preferredLeader() groupStep {
 	if v.preferred == v.self.Node {
 		return groupStep{}

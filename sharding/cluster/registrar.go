@@ -22,8 +22,8 @@ type RegistrarConfig struct {
 	Logger     *slog.Logger
 }
 
-// Registrar keeps this node's entry in the registry current, and records in the node's identity when it has
-// become a member. Only one goroutine may call Step.
+// Registrar keeps this node's entry in the cluster's node registry up to date. Once the node has become a
+// member of the cluster, it also records that fact in the node's Identity. Only one goroutine may call Step.
 type Registrar struct {
 	config RegistrarConfig
 	notice *notice
@@ -64,9 +64,9 @@ func (r *Registrar) Step(ctx context.Context) (more bool, err error) {
 	case errors.As(err, &refusal) && refusal.Reason == entity.Denied:
 		r.notice.set("the registry refuses this node: " + refusal.Message)
 	case known:
-		// Report no problem. This node is in the registry, and sent the request only because it knows no meta
-		// leader, which could mean that it has been removed. The request was not refused, so there is no sign
-		// of a removal.
+		// Report no problem, because this node is already in the registry. It knows no leader of the meta
+		// group, so it sent the request only to find out whether it has been removed from the cluster. The
+		// request was not denied, so there is no sign of a removal.
 		r.notice.set("")
 		return false, nil
 	case err != nil:

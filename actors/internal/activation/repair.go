@@ -25,14 +25,15 @@ const (
 	listedBytes   = 256 << 10
 )
 
-// repair is the Work of an admission.Call with which an operator replaces an entity's data.
+// repair is an operator's request to replace an entity's data. It reaches the entity in the Work field of an
+// admission.Call.
 type repair struct {
 	ifVersion *uint64 // nil if the difference is only to be shown
 	state     proto.Message
 	entries   map[string]*entity.Entry // by key; nil if the tables are kept
 }
 
-// OpenRepair validates and decodes a repair, and makes it the work of c.
+// OpenRepair validates and decodes a request to replace an entity's data, and stores the result in c.Work.
 func (n *Node) OpenRepair(c *admission.Call, req *nodev1.RepairEntityRequest) error {
 	name := req.GetEntity()
 	ref, def, err := n.CheckRef(name.GetTenant(), &writv1.EntityRef{Kind: name.GetKind(), Id: name.GetId()})
@@ -94,7 +95,8 @@ func checkRepairedEntry(def *entity.Definition, e *nodev1.TableEntry) error {
 // a handler can write is shorter, so the limit only keeps a malformed request from reaching the shard file.
 const maxRepairedKey = 2048
 
-// run commits the repair. If the request names no version, run only reports what the repair would change.
+// run commits the repair. If the request has no expected version, it is a dry run that only reports what the
+// repair would change.
 func (r *repair) run(a *activation, c *admission.Call) {
 	p, res, err := r.plan(a)
 	if err != nil || r.ifVersion == nil {
@@ -150,8 +152,9 @@ func (r *repair) plan(a *activation) (*proposal, *nodev1.RepairEntityResponse, e
 	return &proposal{commit: commit, after: snapshot{a.current.version + 1, d.state}, timers: d.changes}, res, nil
 }
 
-// changedEntries returns the writes that make the entity's tables match the repair request. It also lists
-// them in res, up to listedChanges and listedBytes. It leaves out the hidden tables, which hold the journals.
+// changedEntries returns the writes that make the entity's tables match the repair request. It also describes
+// them in the response, within the limits listedChanges and listedBytes. It leaves out the hidden tables,
+// which hold the journals.
 func (r *repair) changedEntries(a *activation, res *nodev1.RepairEntityResponse) (changed []*entity.Entry, err error) {
 	if r.entries == nil {
 		return nil, nil

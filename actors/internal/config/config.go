@@ -26,13 +26,13 @@ type Config struct {
 	Node string
 	// Registry holds the kinds of this node.
 	Registry *entity.Registry
-	// Map returns the cluster's shards, or an empty map while they are not known. It may be nil. The map may
-	// be out of date, because each shard checks by itself whether an entity is in its range.
+	// Map returns the cluster's shards, or an empty map while they are not known. The field may be nil. An
+	// outdated map is harmless, because each shard checks by itself whether an entity is in its range.
 	Map func() sharding.Map
 	// Sinks holds the sinks. If it is nil, no event leaves the cluster.
 	Sinks *sink.Set
-	// Journals maintains journals and read models. It must be the same Keeper that the caller of
-	// Runtime.Maintain uses. If it is nil, the runtime creates one.
+	// Journals maintains journals and read models. Code that calls Runtime.Maintain must use this same
+	// Keeper. If it is nil, the runtime creates one.
 	Journals *journal.Keeper
 	// Limits are DefaultLimits if left zero.
 	Limits Limits
@@ -60,21 +60,22 @@ type Config struct {
 	ConfirmInterval time.Duration
 	// SendTimeout bounds the delivery of one batch. Default 10 s.
 	SendTimeout time.Duration
-	// Retry is the delay between attempts to deliver a lane or to fire a timer. Default 20 ms to 5 s.
+	// Retry is the backoff between attempts to deliver a lane's events or to fire a timer. By default the
+	// delay grows from 20 ms to 5 s.
 	Retry Retry
 	// MaxAttempts is the number of refused deliveries after which a lane is
 	// parked. Default 8.
 	MaxAttempts int
-	// UpgradePatience is how long to wait for a node to be upgraded if it does not know an event or a timer's
-	// command. After that time, the lane or the timer is parked. A lane's wait starts again whenever the
-	// emitter's shard gets a new leader. Default 1 h.
+	// UpgradePatience is how long an event or a timer is retried while the handling node does not know its
+	// message type, to give that node time to be upgraded. After that, the lane or the timer is parked. A
+	// lane's wait starts again whenever the emitter's shard gets a new leader. Default 1 h.
 	UpgradePatience time.Duration
-	// MaxCrashes is the number of times that an event, a timer, a command or a
-	// query may crash the process before its lane or the timer is parked, or
-	// the command or query refused. Default 3.
+	// MaxCrashes is the number of times that handling one message may crash the process. After that, an
+	// event's lane is parked, a timer is parked, and a command or query is refused. Default 3.
 	MaxCrashes int
-	// TimerSkew is the extra delay of a timer that was set in an earlier term. It allows for a difference
-	// between the clocks of two nodes. Default 100 ms; a negative value means no delay.
+	// TimerSkew is the extra delay before firing a timer that was set in an earlier Raft term. Another node
+	// may have set that timer, and its clock may differ from this node's. Default 100 ms; a negative value
+	// means no delay.
 	TimerSkew time.Duration
 	// Patience is how long a handler may run before it is logged as hanging, and how long Runtime.Drop waits
 	// for a handler. Default 10 s.
@@ -213,9 +214,11 @@ func (c *Config) WindowOf(def *entity.Definition) time.Duration {
 }
 
 // Slack returns how far a command's issued_at may be ahead of the leader's clock: a quarter of the kind's
-// idempotency window. The limit is generous, because the leader's clock may be the wrong one. But it must
-// stay well below the window. Once a command's key has expired, all commands with the same or an earlier
-// issued_at are refused as too old. If that issued_at were still recent, new commands would be refused too.
+// idempotency window. The limit is generous, because the leader's clock may be the wrong one.
+//
+// The limit must still stay well below the window. Once a command's key has expired, all commands with the
+// same or an earlier issued_at are refused as too old. An issued_at that was almost a window ahead would be
+// close to the current time by then, so new commands would be refused too.
 func (c *Config) Slack(def *entity.Definition) time.Duration { return c.WindowOf(def) / 4 }
 
 // Allowance returns how far a client's clock may be ahead without weakening deduplication. A command is
@@ -228,8 +231,8 @@ func (c *Config) Allowance(def *entity.Definition) time.Duration {
 	return min(time.Minute, c.Slack(def))
 }
 
-// SharedAllowance returns the smallest allowance of any kind. It applies to keys that were stored
-// before format 5, whose kinds are not known.
+// SharedAllowance returns the smallest [Config.Allowance] (the tolerance for fast client clocks) of any kind.
+// It applies to idempotency keys that were stored before format 5, because their kinds are not known.
 func (c *Config) SharedAllowance() time.Duration {
 	allowance := time.Minute
 	for def := range c.Registry.All() {
@@ -238,7 +241,7 @@ func (c *Config) SharedAllowance() time.Duration {
 	return allowance
 }
 
-// Shedding returns the result of Shed, or false if that is nil.
+// Shedding reports whether unused entities must be evicted from memory at once. It is false if c.Shed is nil.
 func (c *Config) Shedding() bool { return c.Shed != nil && c.Shed() }
 
 // TickInterval returns the interval of the shard actors' housekeeping.
@@ -267,7 +270,7 @@ func (c *Config) TimersHeld() string {
 	return ""
 }
 
-// ClockIsSuspect returns the result of ClockSuspect, or false if that is nil.
+// ClockIsSuspect reports whether this node's clock may be wrong. It is false if c.ClockSuspect is nil.
 func (c *Config) ClockIsSuspect() bool { return c.ClockSuspect != nil && c.ClockSuspect() }
 
 // ShardOf returns the shard of an entity, or 0 while the shard map is not known.

@@ -25,8 +25,8 @@ import (
 // stamps of two sibling shards are unrelated, so a fence covers only the hash range of the shard that created
 // it.
 
-// stampOf returns the stamp that orders a delivery: the leadership's epoch and term, followed by tick. It is
-// encoded so that stamps can be compared with bytes.Compare.
+// stampOf returns a stamp, the logical timestamp by which deliveries are ordered. It consists of the
+// leadership's epoch and term and the given counter value, encoded so that bytes.Compare orders stamps.
 func stampOf(leadership ports.Leadership, tick uint64) []byte {
 	stamp := make([]byte, 0, 16)
 	for _, n := range [...]uint64{leadership.Epoch(), leadership.Term(), tick} {
@@ -38,8 +38,9 @@ func stampOf(leadership ports.Leadership, tick uint64) []byte {
 	return stamp
 }
 
-// NewFence returns a stamp that is higher than that of every delivery sent so far under leadership. A
-// destination that stores it as a fence refuses to start a lane with any of those deliveries.
+// NewFence returns a stamp that is higher than the stamps of all deliveries sent so far under the given
+// leadership. A destination stores it as a fence, so that a late copy of one of those deliveries cannot start
+// a purged lane again.
 func (s *Sender) NewFence(leadership ports.Leadership) []byte {
 	return stampOf(leadership, s.ticks.Add(1))
 }

@@ -14,7 +14,8 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// contractCommand groups the subcommands that show the guarantee and change its settings.
+// contractCommand groups the subcommands that show whether the cluster's guarantee holds, and that change the
+// deduplication settings (the contract).
 type contractCommand struct {
 	Show contractShowCommand `cmd:"" default:"withargs" help:"Show the five clauses of the guarantee and whether each holds. Exits with 1 unless all do."`
 	Set  contractSetCommand  `cmd:"" help:"Change the key retention window or the retry horizon."`

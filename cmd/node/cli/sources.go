@@ -49,8 +49,8 @@ func (c *sourceStatusCommand) Run(ctx context.Context, std streams, cluster *adm
 	if c.JSON {
 		return printMessage(std.out, res)
 	}
-	// Fetch the definition too, because it reports problems on the nodes, such as a missing secret. Those are
-	// not part of the source's stored state.
+	// Fetch the source's definition too, because the response lists errors that the nodes have with it, such
+	// as a missing secret. The source's stored state does not include those errors.
 	list, err := adminclient.Definitions(ctx, cluster.Admin(), nodev1.Definition_SOURCE, c.Name, false)
 	if err != nil {
 		return err
@@ -73,8 +73,9 @@ func (c *sourceStatusCommand) Run(ctx context.Context, std streams, cluster *adm
 	return printSource(std.out, res)
 }
 
-// sourceStatus fetches a source's status together with its problems, which are the numbered records that it
-// could not process. It fetches all problems from the number "from" on, or only the latest ones if that is 0.
+// sourceStatus fetches a source's status together with its problems (the input records that it could not
+// process). Problems are numbered. If "from" is 0, only the latest ones are fetched; otherwise all from that
+// number on.
 func sourceStatus(ctx context.Context, service sourcev1.SourceServiceClient, name string, from uint64) (*sourcev1.StatusResponse, error) {
 	res, err := service.Status(ctx, &sourcev1.StatusRequest{Name: name, From: from})
 	total := res.GetIntake().GetUnreadable() + res.GetIntake().GetRejected()
@@ -156,8 +157,8 @@ func warnOfUnknown(out io.Writer, problems []*sourcev1.Problem) {
 	}
 }
 
-// problemSelection holds the arguments that name a source and, by number, some of its problems (records that
-// it could not process).
+// problemSelection holds the arguments that select some of a source's problems (records that it could not
+// process): the source's name and the problems' numbers.
 type problemSelection struct {
 	Name    string   `arg:"" help:"Name of the source."`
 	Numbers []uint64 `arg:"" optional:"" name:"problem" help:"Numbers of problems, from \"writ sources status\"."`

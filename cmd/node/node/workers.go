@@ -14,9 +14,9 @@ func (n *Node) newWorkers() *remote.Pool {
 	})
 }
 
-// workerAddresses returns the HTTP addresses of the live nodes. A worker should connect to all of them. It
-// returns none if the API is not served on the HTTP port, because gossip carries the address of that port
-// only.
+// workerAddresses returns the HTTP addresses of the live nodes, all of which a worker should connect to. It
+// returns nil if the API is not served on the HTTP port, because gossip spreads only that port's
+// address.
 func (n *Node) workerAddresses() (nodes []workerproto.Node) {
 	if shared, _ := n.cfg.apiPlace(); !shared {
 		return nil

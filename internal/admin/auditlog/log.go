@@ -15,17 +15,17 @@ import (
 )
 
 const (
-	// Similar calls share one entry if they are made within the period given by shareFor. The constant
-	// maxRequests limits how many of their requests the entry keeps.
+	// shareFor is the period within which similar calls share one audit log entry. maxRequests is the maximum
+	// number of request texts that such an entry keeps.
 	shareFor    = time.Minute
 	maxRequests = 8
-	// The constant writeFor limits how long the response to an admin operation waits for its entry to be
-	// stored. All other entries are stored in the background, and writePause is the pause between two such
-	// writes.
+	// writeFor limits how long the response to an admin operation waits for its audit log entry to be stored.
+	// Entries that nobody waits for are stored in the background, and writePause is the pause between two
+	// background writes.
 	writeFor   = time.Second
 	writePause = 5 * time.Second
-	// maxLines limits the lines that client calls add to the node's own log, per caller and method in each
-	// minute (shareFor).
+	// maxLines limits how many client calls are also written to the node's own log. The limit applies to each
+	// caller and method, and starts over every minute (shareFor).
 	maxLines = 600
 	// allowed is the outcome that is recorded for a client call. The real outcome is not known yet, because
 	// the call is recorded before it runs.
@@ -56,7 +56,7 @@ type tally struct {
 	from       string
 }
 
-// call is the key under which similar calls share an entry.
+// call is a map key that groups similar calls. Calls with the same key share one audit log entry.
 type call struct{ who, from, method, outcome string }
 
 // New returns the audit log of a node. The function write must store the entries in the meta state, using
@@ -126,7 +126,7 @@ func (l *Log) Allowed(who, method string, describe func() (from, request string)
 	}
 }
 
-// noteTallies adds the client calls that have so far only been counted to their audit log entries.
+// noteTallies records the client calls that have been counted in l.tallies but are not in the audit log yet.
 func (l *Log) noteTallies() {
 	for like, t := range l.tallies {
 		if t.unrecorded > 0 {
@@ -151,7 +151,8 @@ func (l *Log) note(like call, from, method, request string) uint64 {
 	return l.add(like, from, method, request, 1)
 }
 
-// add is like note, but for any number of calls. The caller must hold l.mu.
+// add counts the given number of calls in the audit log entry that they share with similar calls, and returns
+// the entry's new count. The caller must hold l.mu.
 func (l *Log) add(like call, from, method, request string, calls uint64) uint64 {
 	now := l.clock().UnixNano()
 	maps.DeleteFunc(l.recent, func(_ call, o *nodev1.Order) bool { return time.Duration(now-o.GetFirst()).Abs() >= shareFor })
@@ -206,7 +207,7 @@ func (l *Log) Flush(ctx context.Context) error {
 	return nil
 }
 
-// Run writes the remaining entries in the background until the context ends.
+// Run periodically writes the unwritten audit log entries to the meta group, until the context ends.
 func (l *Log) Run(ctx context.Context) {
 	wake := l.wake
 	var due <-chan time.Time

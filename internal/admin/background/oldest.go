@@ -14,7 +14,7 @@ const (
 	maxSearchPause = time.Minute
 )
 
-// outbox is the part of a shard's store that the search reads.
+// outbox is the part of a shard's store that is needed to find the shard's oldest undelivered event.
 type outbox interface {
 	Meta() *recordv1.ShardMeta
 	OldestEvent(ctx context.Context) (acceptedAt int64, err error)
@@ -26,9 +26,9 @@ type oldestSearch struct {
 	next     time.Time // the end of the pause
 }
 
-// run returns when each shard's oldest undelivered event was accepted, or the zero time if it has none.
-// During the pause between two searches, it reuses a shard's previous result if there is one and the shard
-// still has undelivered events.
+// run returns, for each shard, the time at which its oldest undelivered event was accepted, or the zero time
+// if it has no such event. Searches are throttled: until s.next, a shard that still has undelivered events
+// keeps its previous result, if it has one.
 func (s *oldestSearch) run(ctx context.Context, shards map[uint32]outbox) map[uint32]time.Time {
 	oldest, began := map[uint32]time.Time{}, time.Now()
 	paused := began.Before(s.next)

@@ -107,7 +107,7 @@ func LeadersSettled(s *nodev1.StatusResponse) bool {
 	return true
 }
 
-// Move moves a replica of a shard to another node. If From is empty, only the leadership moves.
+// Move describes the move of a shard's replica to another node. If From is empty, only the leadership moves.
 type Move struct {
 	Shard    uint32
 	From, To string

@@ -11,8 +11,8 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// OfApp returns a copy of c that is restricted to one app: to the kinds of its deployed version and of its
-// next version, and their data.
+// OfApp returns a copy of c that describes only one app's kinds and their data. It includes the kinds of both
+// the deployed version and the next version of the app.
 func (c *Cluster) OfApp(deployed, next *entity.Registry) *Cluster {
 	app := *c
 	app.Kinds, app.Stored, app.waiting = kindschema.All(deployed), maps.Clone(c.Stored), maps.Clone(c.waiting)
@@ -28,7 +28,8 @@ func (c *Cluster) OfApp(deployed, next *entity.Registry) *Cluster {
 	return &app
 }
 
-// messageIn returns a message as the registry's apps or this binary define it, or nil if both lack it.
+// messageIn returns the descriptor of the named message type. It looks in the registry's apps first and then
+// in this binary, and returns nil if neither defines the type.
 func messageIn(registry *entity.Registry, name protoreflect.FullName) protoreflect.MessageDescriptor {
 	if registry != nil {
 		if t := entityext.Of(registry).Load().Messages[name]; t != nil {

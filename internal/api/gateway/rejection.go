@@ -29,13 +29,15 @@ func copyAnswer(answer *writv1.SubmitResponse, tag uint64) *writv1.SubmitRespons
 	return own
 }
 
-// refused returns the response on a stream for a command that failed without an outcome.
+// refused builds the response that a command stream sends for a command that failed with an error, and so has
+// no outcome.
 func refused(err error, tag uint64) *writv1.SubmitResponse {
 	return &writv1.SubmitResponse{Tag: tag, Rejection: grpcerr.Proto(err)}
 }
 
-// markReplayed marks the response of a unary call as a replay. It sets a header, for clients that read it
-// before the message, and a trailer, which accompanies the status of a rejection.
+// markReplayed marks the response of a unary call as the replay of a stored outcome. It sets the mark in a
+// header, for clients that read headers before the response message. It also sets it in a trailer, because a
+// rejection is sent as a gRPC status, which arrives with the trailers.
 func markReplayed(ctx context.Context) {
 	md := metadata.Pairs(header.Replayed, "true")
 	// Ignore the errors, which occur only if the caller has disconnected.

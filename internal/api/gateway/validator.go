@@ -44,10 +44,10 @@ func commandsOf(def *entity.Definition) string {
 
 func queriesOf(def *entity.Definition) string { return joinNames(def.Queries()) }
 
-// current validates a request against the latest version of its kind. If validate refuses a request to a kind
-// of a deployed app, current waits until this node has all finished deploys, and calls validate again. The
-// first refusal could be wrong: another node may already have executed the request under a newer version of
-// the app.
+// current calls validate, and makes sure that a refusal is based on the latest version of the request's kind.
+// If the kind belongs to a deployed app and the request is refused, it waits until this node has caught up
+// with every completed deploy, and calls validate again. The first refusal could be wrong: another node may
+// already have executed the request under a newer version of the app.
 func current[T any](f *validator, ref *writv1.EntityRef, validate func() (T, error)) (T, error) {
 	kinds := entityext.Of(f.registry)
 	before := kinds.Load()
@@ -169,8 +169,8 @@ func (f *validator) outcome(ctx context.Context, req *writv1.OutcomeRequest) (*w
 	if handler == nil {
 		return nil, withFullName(f.hintAtQuery(def, name, unknownType("command", name, commandsOf(def))), name, def.Commands())
 	}
-	// Refuse command types that clients are not allowed to submit. Otherwise a client could cancel the key of
-	// a command that comes from a source.
+	// Refuse command types that clients are not allowed to submit. Otherwise a client could cancel the
+	// idempotency key of a command that only a source (such as a webhook) may send.
 	if refusal, ok := errors.AsType[*entity.Error](handler.Admit(entity.Caller{})); ok {
 		return nil, refusal.With("private", "true")
 	}
@@ -291,7 +291,8 @@ func errInternal(def *entity.Definition) error {
 	return entity.Errorf(entity.Denied, "kind %s is a part of Writ: clients may only read it", def.Name())
 }
 
-// hintAtQuery extends the refusal of an unknown command with a hint if the kind has a query of that name.
+// hintAtQuery improves the error for an unknown command. If the kind has a query of that name, the returned
+// error says so and explains how to send a query.
 func (f *validator) hintAtQuery(def *entity.Definition, url string, refusal error) error {
 	name := url[strings.LastIndexByte(url, '/')+1:]
 	query, err := commandjson.FullName(name, def.Queries())

@@ -34,12 +34,12 @@ func keyOf(h http.Header, optional bool) (string, error) {
 	case slices.ContainsFunc(h.Values(keyHeader), func(v string) bool { return v != key }):
 		return "", entity.Errorf(entity.Invalid, "the request has two different %s headers: send one", keyHeader)
 	case !utf8.ValidString(key):
-		// Refuse a key that is not UTF-8. Browsers and Python send Latin-1 and curl sends UTF-8, so one key
-		// could otherwise arrive as two different ones.
+		// Refuse a key that is not UTF-8. Browsers and Python encode headers as Latin-1, while curl sends
+		// UTF-8, so the same key could otherwise arrive as two different byte strings.
 		return "", entity.Errorf(entity.Invalid, "the %s is not UTF-8: use ASCII, which all clients encode the same way", keyHeader)
 	case key == "undefined" || key == "null":
-		// Refuse the texts that JavaScript sends for a missing value. All commands of a page would share this
-		// key, and would be mistaken for retries of the first one.
+		// Refuse the strings that JavaScript sends for a missing value. All commands from a web page with
+		// that bug would share one key, and would be mistaken for retries of the first one.
 		return "", entity.Errorf(entity.Invalid, "the %s is %s, as JavaScript sends a variable without a value; if that is the key, put it in quotation marks", keyHeader, key)
 	case quoted.MatchString(key):
 		key = strings.NewReplacer(`\"`, `"`, `\\`, `\`).Replace(key[1 : len(key)-1])

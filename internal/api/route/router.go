@@ -18,9 +18,9 @@ import (
 	"writ/sharding"
 )
 
-// Executor is this node's runtime. It returns an *[entity.Error] or the context's error. If it does not lead
-// the shard, it returns NOT_EXECUTED, with the details "leader" and "term" if it knows them. It answers STALE
-// reads from any local replica.
+// Executor runs routed calls on this node. Its errors are either an *[entity.Error] or the context's error.
+// If this node does not lead the shard, the error is NOT_EXECUTED, with the details "leader" and "term" if
+// they are known. STALE reads need no leader, and are answered from the local replica.
 type Executor interface {
 	Execute(ctx context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error)
 	DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequest, answered Answered) error
@@ -30,7 +30,7 @@ type Executor interface {
 type Table interface {
 	// Map returns the cluster's shards. It is empty until the cluster has formed.
 	Map() sharding.Map
-	// NoteSealed replaces a shard in the map with its children.
+	// NoteSealed records that a shard has split, so that Map lists its children in its place.
 	NoteSealed(shard uint32)
 	// Placed reports whether the meta group's placement lists the shard. It returns false for a child of a
 	// split that has not finished.
@@ -42,7 +42,8 @@ type Table interface {
 	Replicas(shard uint32) []string
 }
 
-// A node that does not lead a shard names the leader in these details of its refusal.
+// These are keys in the Details of an entity.Error. A node that refuses a call because it does not lead the
+// shard uses them to report the leader's name and term.
 const (
 	leaderDetail = "leader"
 	termDetail   = "term"
@@ -71,15 +72,15 @@ const newChildRetry = 5 * time.Millisecond
 type RouterConfig struct {
 	// Node is this node's name.
 	Node string
-	// ClusterID returns "" until the cluster has formed.
+	// ClusterID returns the cluster's id, or "" until the cluster has formed.
 	ClusterID func() string
 	Executor  Executor
 	Table     Table
 	Peers     *Peers
 	// LeaderWait limits the wait for a leader. It defaults to DefaultLeaderWait.
 	LeaderWait time.Duration
-	// SupersededGrace is how long a call still waits for a node that has lost the leadership. It defaults to
-	// DefaultSupersededGrace.
+	// SupersededGrace is how long a call keeps waiting for a node's response after that node has lost the
+	// shard's leadership. It defaults to DefaultSupersededGrace.
 	SupersededGrace time.Duration
 }
 
@@ -107,8 +108,8 @@ func NewRouter(cfg RouterConfig) (*Router, error) {
 	return &Router{cfg: cfg, changed: make(chan struct{}), flights: make(map[*flight]struct{})}, nil
 }
 
-// Wake makes waiting calls read the table again. It affects calls that wait for a leader, and calls in
-// progress at a node that may have lost the leadership.
+// Wake tells the router that the routing table has changed. Calls that are waiting for a leader read the
+// table again, and calls in progress check whether the node that they were sent to has lost the leadership.
 func (r *Router) Wake() {
 	r.mu.Lock()
 	close(r.changed)
@@ -311,7 +312,7 @@ func follow[Resp any](ctx context.Context, shard uint32, candidates []candidate,
 	return resp, err
 }
 
-// redirect returns the leader that a node's refusal names.
+// redirect returns the node to try next if err is a NOT_EXECUTED error that names another node as the leader.
 func redirect(at candidate, err error) (candidate, bool) {
 	e, ok := errors.AsType[*entity.Error](err)
 	if !ok || e.Reason != entity.NotExecuted {
@@ -321,7 +322,7 @@ func redirect(at candidate, err error) (candidate, bool) {
 	if leader == "" || leader == at.node {
 		return candidate{}, false
 	}
-	term, _ := strconv.ParseUint(e.Details[termDetail], 10, 64) // a term that does not parse becomes 0, which means no hint
+	term, _ := strconv.ParseUint(e.Details[termDetail], 10, 64) // a malformed term becomes 0, which means that the term is unknown
 	return candidate{shard: at.shard, node: leader, term: term}, true
 }
 
@@ -334,8 +335,9 @@ const (
 	asksOther
 )
 
-// waitForOther waits until the table names a leader that was not tried, or until the pause before a retry has
-// passed. It gives up when the wait for a leader is over or the context ends.
+// waitForOther waits until the routing table names a leader that has not been tried, or until the retry delay
+// "again" has passed. It gives up if the channel "over" signals that the call's total wait has run out, or if
+// the context ends.
 func (r *Router) waitForOther(ctx context.Context, shard uint32, tried []candidate, wakeup <-chan struct{}, over <-chan time.Time, again time.Duration) next {
 	pause := time.NewTimer(again)
 	defer pause.Stop()
@@ -344,7 +346,7 @@ func (r *Router) waitForOther(ctx context.Context, shard uint32, tried []candida
 		case <-wakeup:
 		case <-pause.C:
 			select {
-			// Give up instead of retrying if the whole wait has ended at the same time as the pause.
+			// If the call's total wait for a leader has run out too, give up instead of retrying.
 			case <-over:
 				return givesUp
 			default:
@@ -458,8 +460,9 @@ func CallRef(req *nodev1.ForwardRequest) (entity.Ref, error) {
 
 // Routes returns the leader of each hash range, so that a client can send commands straight to it.
 func (r *Router) Routes(tenant string) *writv1.Routes {
-	// Clients divide the hash space evenly among the entries of the list. Make each entry as wide as the
-	// narrowest shard, and list a wider shard several times.
+	// The list has one leader per hash range, and clients assume that all ranges have the same width. So use
+	// the width of the narrowest shard, and repeat the leader of a wider shard once for each range that it
+	// covers.
 	shards := r.cfg.Table.Map()
 	depth := shards.Depth()
 	leaders := make([]string, 0, int(shards.Tree())<<depth)

@@ -36,8 +36,8 @@ func SyncDir(dir string) error {
 	return errors.Join(d.Sync(), d.Close())
 }
 
-// TempSuffix ends the name of the temporary file that a crash during [Replace] leaves behind. The next
-// Replace of the same path overwrites it.
+// TempSuffix is the suffix of the temporary file that [Replace] writes. If a crash leaves that file behind,
+// the next Replace of the same path overwrites it.
 const TempSuffix = ".unfinished"
 
 // Replace atomically replaces or creates a file with what fill writes. After a crash the file has its

@@ -38,7 +38,8 @@ func orNone(limit memlimit.Provider) uint64 {
 	return bytes
 }
 
-// derive chooses a budget. An argument that is not set is 0, except that goLimit may also be math.MaxInt64.
+// derive chooses the memory budget of the process. An argument of 0 means that the value is not set or not
+// known. For goLimit, math.MaxInt64 means the same.
 func derive(requested, goLimit, container, machine uint64) Limit {
 	const unknownMemory = 4 << 30
 	total, of := machine, "the machine's memory"

@@ -7,8 +7,8 @@ import (
 	"writ/persistence/internal/codec"
 )
 
-// Cursor iterates over the pairs in a bucket of blocks, like a bbolt cursor over plain pairs. A key
-// that it returns is valid until the next move.
+// Cursor iterates over the key-value pairs that are packed into the blocks of a bucket. It works like a bbolt
+// cursor on an ordinary bucket. A key that it returns is valid until the cursor moves again.
 type Cursor struct {
 	blocks boltcheck.Cursor
 	seed   uint32
@@ -17,10 +17,12 @@ type Cursor struct {
 	read   int
 }
 
-// Reset points the cursor at a bucket that was written with the given seed. It keeps the cursor's buffer.
+// Reset points the cursor at another bucket, and keeps the cursor's buffer. The seed must be the one with
+// which the bucket's checksums were computed.
 func (c *Cursor) Reset(in *boltcheck.Bucket, seed uint32) { c.blocks, c.seed = in.Cursor(), seed }
 
-// Chunked reports whether the value that the cursor has returned last is an encoded [Reference].
+// Chunked reports whether the last value that the cursor returned is stored separately, in chunks. If so, the
+// returned bytes are an encoded [Reference] to those chunks.
 func (c *Cursor) Chunked() bool { return c.block.chunked }
 
 // TakeBytesRead returns the size of the blocks that the cursor has verified since the last call.

@@ -194,7 +194,8 @@ func EncodeKeyRecord(key, outcome []byte) []byte {
 	return b
 }
 
-// EncodeParked returns a value for the parked bucket: the sequence at which a lane has stopped, and why.
+// EncodeParked encodes the value that is stored for a parked lane: the sequence number at which the lane has
+// stopped, and the reason.
 func EncodeParked(sequence uint64, reason []byte) []byte {
 	b := wire.AppendUint(nil, 1, sequence)
 	if len(reason) > 0 {
@@ -240,7 +241,7 @@ const (
 // system.
 func (v Entity) IsLedger() bool { return string(wire.BytesField(v.State, 1)) == "writ.sink.v1.Ledger" }
 
-// VersionOfKey returns outcome.version of an encoded KeyRecord.
+// VersionOfKey returns the entity version that is stored in the outcome of an encoded KeyRecord.
 func VersionOfKey(record []byte) uint64 {
 	s := wire.Scanner{Rest: wire.BytesField(record, 2)}
 	for s.Next() {

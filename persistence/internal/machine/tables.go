@@ -15,8 +15,9 @@ import (
 // the rest with REMOVE_ENTRIES records. If a commit writes to the tables before that has finished, it first
 // removes all remaining entries and the mark, so that its own entries are not hidden.
 
-// dropStep is the number of table entries that one record removes. It also bounds the bytes that the record
-// reads, because large values are stored separately (in chunks), and deleting them does not read them.
+// dropStep is the maximum number of a deleted entity's table entries that one record removes. This also
+// bounds the bytes that are read to apply the record, because large values are stored separately (in chunks)
+// and are deleted without being read.
 const dropStep = 512
 
 // Drop describes table entries of one entity that applying the current log entry may remove.
@@ -24,12 +25,13 @@ type Drop struct {
 	// Name is the entity's encoded name. Entries is the maximum number of table entries that are removed.
 	Name    string
 	Entries int
-	// IfDropped is true if the entries are removed only when the entity's tables are marked as dropped.
+	// IfDropped is true if the removal is conditional: it happens only if an earlier deletion of the entity
+	// has left entries behind, and so has marked its tables as dropped.
 	IfDropped bool
 }
 
-// Drops yields the table entries that the log entry from Decode may remove, so that the caller can read their
-// pages before Apply. Like Decode, it needs no lock.
+// Drops yields a Drop for each record of the decoded log entry that may remove table entries. The caller can
+// then read the affected pages of the shard file before Apply. Like Decode, it needs no lock.
 func (sm *Machine) Drops(yield func(Drop) bool) {
 	for i := range sm.entry.Records {
 		r := &sm.entry.Records[i]
@@ -55,7 +57,7 @@ func (sm *Machine) Drops(yield func(Drop) bool) {
 // dropLimit returns how many table entries are removed at once when an entity is deleted in format f.
 func dropLimit(f uint32) int {
 	if f < format.DroppedTables {
-		return math.MaxInt // no limit here, because the leader refuses to delete an entity with too many entries
+		return math.MaxInt // older formats remove every entry, and the leader refuses the deletion if there are too many
 	}
 	return dropStep
 }
@@ -64,15 +66,16 @@ func changesTables(c *logentry.Commit) bool {
 	return slices.ContainsFunc(c.Mutations, func(m logentry.Mutation) bool { return m.Bucket == codec.TablesBucket })
 }
 
-// continueDrop removes up to limit table entries of the entity in sm.plan, if its tables are marked as dropped.
+// continueDrop removes more of the table entries that an entity's deletion has left behind, up to the given
+// limit. It acts on the entity in sm.plan, and does nothing unless its tables are marked as dropped.
 func (sm *Machine) continueDrop(limit int) {
 	if name := string(sm.plan.name); sm.view.TablesDropped(sm.Header, name) && !sm.removeEntries(name, limit) {
 		sm.setPurge(codec.PurgeTables+name, nil)
 	}
 }
 
-// dropTables removes the table entries of the entity in sm.plan, up to dropLimit. If more are left, it marks
-// the tables as dropped.
+// dropTables removes the table entries of the entity that is being deleted (sm.plan), up to dropLimit. If
+// more are left, it marks the tables as dropped, which hides the rest until later records remove them.
 func (sm *Machine) dropTables() {
 	name := string(sm.plan.name)
 	switch {
