@@ -117,10 +117,11 @@ const (
 	dirtyFactor = 3
 	minDirty    = 4 << 20
 	maxDirty    = 64 << 20
-	// minOldDirty replaces minDirty before format 5. See flusher.full for the reason.
+	// minOldDirty is the lower limit on the total size of the pages that one transaction may change, in place
+	// of minDirty, while the file's format is below 5. See flusher.full for the reason.
 	minOldDirty = 16 << 20
-	// A store is backlogged when its unflushed data reaches backlogFactor times Config.FlushBytes, and at
-	// least minBacklog.
+	// A store is backlogged when its unflushed data reaches backlogFactor times Config.FlushBytes, or
+	// minBacklog if that is larger.
 	backlogFactor = 2
 	minBacklog    = 4 << 20
 )
@@ -128,8 +129,8 @@ const (
 // sweepPause is the delay before each step that deletes garbage from the file.
 const sweepPause = 50 * time.Millisecond
 
-// postponed records how often the next flush has been postponed, and how many records were unflushed the last
-// time.
+// postponed records how many times the next flush has been postponed, and how many records were unflushed at
+// the latest postponement.
 type postponed struct{ times, records int }
 
 // postpone reports whether the flush that is due may wait for another interval.
@@ -144,7 +145,7 @@ func (f *flusher) postpone(p *postponed) bool {
 	return arrived > 0 && p.times < min(intervals, maxIntervals) && !f.full()
 }
 
-// full reports whether the active level must be flushed without delay. The caller holds mu.
+// full reports whether the changes in memory must be flushed without delay. The caller holds mu.
 func (f *flusher) full() bool {
 	bytes := f.active.Bytes()
 	// Before format 5, flush early enough that the data fits into one transaction, as estimated from the
@@ -201,7 +202,7 @@ func (f *flusher) flushNow() {
 	f.mu.RLock()
 	expired := f.machine.Header.ExpiredGeneration
 	f.mu.RUnlock()
-	// Ignore an error here. The write reads the same pages, and will report it.
+	// Ignore an error from preloading these pages. The write below reads the same pages, and will report it.
 	_ = shardfile.Guard(f.cfg.Path, func() error {
 		f.file.PrepareExpiry(expired)
 		return nil
@@ -211,7 +212,7 @@ func (f *flusher) flushNow() {
 	}
 }
 
-// write waits for the Config.FlushSlot semaphore, writes the active level to the file, and returns the
+// write waits for the Config.FlushSlot semaphore, writes the unflushed changes to the file, and returns the
 // written batch. It returns nil if the store has failed.
 func (f *flusher) write() *shardfile.Batch {
 	f.cfg.FlushDue()
@@ -291,8 +292,8 @@ func (f *flusher) takeSlot() (release func()) {
 	}
 }
 
-// freeze turns the active level into the frozen one, and returns it as a batch. Apply continues with a
-// new level. The batch is nil if the store has failed.
+// freeze makes the in-memory table of changes (the active level) read-only, and returns it as a batch to
+// write. Apply continues with a new, empty level. The batch is nil if the store has failed.
 func (f *flusher) freeze() (*shardfile.Batch, position) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -315,12 +316,14 @@ func (f *flusher) freeze() (*shardfile.Batch, position) {
 	return b, position{change: f.state.change, index: b.Header.Index, term: b.Header.Term}
 }
 
-// publish completes a flush: it switches readers to the newly written file, and drops the frozen level.
+// publish completes a flush: it switches readers to the newly written file, and drops the in-memory copy of
+// the flushed changes (the frozen level).
 func (f *flusher) publish(file *shardfile.File, at position) {
 	f.mu.Lock()
 	f.useFile(file)
-	// Estimate the heap per flushed byte. A flush holds each page twice, as blocks and as a buffer. The
-	// divisor is at least 1 MiB, because even the smallest flush writes a few pages.
+	// Estimate how much heap a flush needs per byte of changes. The factor is 2 because a flush holds each
+	// written page twice, as blocks and as a buffer. Count the changes as at least 1 MiB: even the smallest
+	// flush writes a few pages, which would inflate the estimate.
 	f.state.flushCost = 2 * float64(file.Written()) / float64(max(f.frozen.Bytes(), 1<<20))
 	f.frozen = nil
 	f.state.flushed = at

@@ -61,27 +61,29 @@ func (s *Store) Key(ref entity.Ref, commandType string, key []byte) (*recordv1.K
 	return r, nil
 }
 
-// One step of a longer read ends after maxStepPairs pairs, or once it has read maxStepBytes from the file.
+// A long read is divided into steps. A step ends after maxStepPairs key-value pairs, or once it has read
+// maxStepBytes from the file.
 const (
 	maxStepPairs = 256
 	maxStepBytes = 1 << 20
 )
 
-// stepFull reports whether a step that has visited the given number of pairs must end.
+// stepFull reports whether one step of a long read must end, given how many key-value pairs it has visited.
 func stepFull(v *shardfile.View, pairs int) bool {
 	return pairs >= maxStepPairs || pairs > 0 && v.BytesRead() >= maxStepBytes
 }
 
-// stepVisitor receives a cursor at one pair. It returns the key from which to continue, or "" to stop.
+// stepVisitor is called with a cursor that points at a key-value pair. It returns the key from which to
+// continue, or "" to stop.
 type stepVisitor func(*shardfile.View, *shardfile.Cursor) (next string, err error)
 
 // inSteps calls visit for the pairs of bucket b whose keys begin with prefix, starting at the key "from". It
 // reads a limited number of pairs at a time, each time from a new view, so pairs may change between these
 // steps. The parameter "also" lists other buckets that the visitor reads.
 //
-// A walk through a whole bucket or through tables may read many uncached pages, so its steps use readDetached
-// and do not hold the lock. Any other prefix selects only a few pairs that are likely to be cached, so
-// holding the lock is cheaper.
+// A walk through a whole bucket, or through entities' tables, may read many uncached pages, so its steps use
+// readDetached and do not hold the store's lock. Any other walk covers only a few pairs that are likely to be
+// cached, so holding the lock is cheaper.
 func (c *contents) inSteps(b codec.Bucket, prefix, from string, visit stepVisitor, also ...codec.Bucket) (err error) {
 	more := true
 	step := func(v *shardfile.View) (err error) {

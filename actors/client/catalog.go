@@ -162,7 +162,8 @@ func Count[S proto.Message](ctx context.Context, c *Client, kind entity.Name[S],
 
 // ShowOptions are the options of Show.
 type ShowOptions struct {
-	// Limit is the maximum length of each list, up to 1,000. The default is 20.
+	// Limit is the maximum length of each list in the response, such as the commands or the timers. It can be
+	// up to 1,000, and the default is 20.
 	Limit uint32
 	// Stale lets any replica answer, so the result may be out of date.
 	Stale bool

@@ -23,7 +23,7 @@ type ReadOptions struct {
 	// Stale lets any replica answer, so the result may be out of date. The response reports how current the
 	// replica is.
 	Stale bool
-	// MinVersion waits until the entity has reached this version.
+	// MinVersion makes the read wait until the entity has reached this version.
 	MinVersion uint64
 }
 

@@ -28,10 +28,10 @@ const maxExhausted = 3
 // which makes its outcome unknown.
 const failoverDelay = 15 * time.Millisecond
 
-// lastAttempt is the time that must remain before a call's deadline for the client to retry after a NOT_YET
-// response. With less time, the deadline could interrupt the retry, and the caller would get an unknown
-// outcome instead of knowing that the command was not executed. If the delay before the retry is shorter than
-// lastAttempt, a margin as long as that delay is enough.
+// lastAttempt is the time that a retry after a NOT_YET response must have left before the call's deadline.
+// With less, the client does not retry: the deadline could interrupt the attempt, and the caller would get an
+// unknown outcome instead of knowing that the command was not executed. If the client's delay before the
+// retry is shorter than lastAttempt, the required time is reduced to the length of that delay.
 const lastAttempt = 250 * time.Millisecond
 
 // attempt is one try of a call on one node.
@@ -41,8 +41,8 @@ type attempt func(ctx context.Context, service writv1.EntityServiceClient, opts 
 type call struct {
 	client *Client
 	try    attempt
-	// search makes one attempt of a call to the catalog service. If it is set, the field try is not used.
-	// Each such attempt is limited by the field timeout or by Config.AttemptTimeout, whichever is longer.
+	// search, if set, makes one attempt of a call to the catalog service, and is used instead of call.try.
+	// Each such attempt is limited by call.timeout or by Config.AttemptTimeout, whichever is longer.
 	search  func(context.Context, writv1.CatalogServiceClient) error
 	timeout time.Duration
 	// entity is set if the call concerns one entity. The call is then sent to that entity's leader if
@@ -158,8 +158,8 @@ func (k *call) reportRetry(last *Error) {
 func (k *call) once(ctx context.Context, node *endpoint) (*answer, retryDecision) {
 	ctx, cancel := context.WithTimeout(ctx, max(k.timeout, k.client.cfg.AttemptTimeout))
 	defer cancel()
-	// Track the node's responsiveness only for calls with the normal timeout. Otherwise a slow list would
-	// make commands avoid the node.
+	// Track the node's responsiveness only for calls with the normal timeout. Otherwise a call that is slow
+	// by nature, such as List, would make the client avoid the node for commands too.
 	if k.timeout == 0 {
 		node.beginAttempt(time.Now())
 		defer node.endAttempt()
@@ -216,9 +216,9 @@ func (k *call) givesUp(a answer, v retryDecision) bool {
 }
 
 // pause waits before the next attempt, and returns false if the call's deadline comes first. It normally
-// waits for the backoff delay or the node's retry hint, whichever is longer. If the node has failed and
-// another one is still untried, the wait is shorter: failoverDelay plus jitter if the failed node was
-// reachable earlier, and none otherwise.
+// waits for the backoff delay or the node's retry hint, whichever is longer. The exception is a node that has
+// failed while another is still untried. The wait is then failoverDelay plus jitter if the failed node was
+// reachable earlier. If it was not, there is no wait.
 func (k *call) pause(ctx context.Context, v retryDecision, hint time.Duration) bool {
 	if ctx.Err() != nil {
 		return false
@@ -241,7 +241,8 @@ func (k *call) pause(ctx context.Context, v retryDecision, hint time.Duration) b
 	return pause.For(ctx, wait) && ctx.Err() == nil
 }
 
-// failed returns the call's error, given its last response e. cause is set if the call's context has ended.
+// failed builds the error that the call returns, from the error e of its last attempt. The parameter "cause"
+// is nil unless the call's context has ended.
 func (k *call) failed(e Error, cause error) error {
 	e.Attempts = k.attempts
 	e.Unknown = k.effect && k.unknown

@@ -111,8 +111,8 @@ func (c *Calendar) cronAfter(t time.Time) (first time.Time) {
 	for {
 		wall = c.cron.Next(wall)
 		instants := []time.Time{c.instant(wall)}
-		// When the clocks go back, an hour occurs twice. An interval such as */15 fires in both, so add the
-		// second instant too.
+		// When the clocks go back, an hour occurs twice. A cron interval such as */15 fires during both
+		// occurrences, so also add the second instant at which the clocks show this time.
 		if second := wall.Add(-c.offset(wall.Add(offsetRange))); c.cron.IsInterval() && c.wall(second).Equal(wall) {
 			instants = append(instants, second)
 		}
@@ -141,8 +141,8 @@ func (c *Calendar) offset(t time.Time) time.Duration {
 // wall returns the time that the zone's clocks show at t, expressed as a time in UTC.
 func (c *Calendar) wall(t time.Time) time.Time { return t.UTC().Add(c.offset(t)) }
 
-// instant returns the moment at which the zone's clocks first show wall. If the clocks skip that time,
-// instant interprets it with the offset from before the change, as in RFC 5545: 02:30 becomes 03:30.
+// instant returns the moment at which the zone's clocks first show the given local time. If the clocks skip
+// that time, it is read with the UTC offset from before the change, as in RFC 5545: 02:30 becomes 03:30.
 func (c *Calendar) instant(wall time.Time) time.Time {
 	before, after := wall.Add(-c.offset(wall.Add(-offsetRange))), wall.Add(-c.offset(wall.Add(offsetRange)))
 	if !c.wall(before).Equal(wall) && c.wall(after).Equal(wall) {

@@ -111,9 +111,9 @@ func (w *World) Client() *client.Client { return w.client }
 // Seed returns the seed of this run. Use it for the test's own random choices.
 func (w *World) Seed() uint64 { return w.seed }
 
-// Quiesce delivers events until all are applied. It does not wait for events that are held or parked. Nor
-// does it wait for an event whose handler has returned NotYet, unless some state has changed since then. It
-// also rebuilds read models, and removes journal entries that are past their retention.
+// Quiesce delivers events until all are applied. It also rebuilds read models, and removes journal entries
+// that are past their retention. It does not wait for events that are held or parked. If an event's handler
+// has returned NotYet, Quiesce retries the event only if some state has changed since then.
 func (w *World) Quiesce() {
 	w.t.Helper()
 	w.watchdog.Reset(maxWait)
@@ -254,7 +254,7 @@ func (w *World) Redeliver() {
 	}
 	for _, req := range w.network.commands() {
 		if n.deduplicates(req.GetSubmit()) {
-			_, _ = n.runtime.Forward(w.t.Context(), req) // an error such as EXPIRED is fine; only an effect is a fault
+			_, _ = n.runtime.Forward(w.t.Context(), req) // an error such as EXPIRED is fine; only a change of data fails the test
 		}
 	}
 	if after := w.changes(); after != before {

@@ -43,7 +43,8 @@ func includes(list []string, name string) bool {
 }
 
 // parse parses a sink's definition. Even with an error, it returns as much of the definition as it could
-// read, because a node that lacks the connector must still copy the events that the sink subscribes to.
+// read. A node that lacks the sink's connector still needs the subscriptions, because it must copy the
+// subscribed events to the sink.
 func (s *Set) parse(text string) (definition, error) {
 	d, err := s.parsePart(text)
 	if err == nil && d.connector == "" {
@@ -95,8 +96,8 @@ func (s *Set) parsePart(text string) (definition, error) {
 	return d, errors.Join(errs...)
 }
 
-// checkNames returns an error for names that would match no event. Such a sink would silently receive
-// nothing, and the missed events could not be recovered.
+// checkNames returns an error if a sink's definition names a tenant, kind or event type that can never match.
+// The sink would silently miss the intended events, and they could not be recovered.
 func (s *Set) checkNames(d definition) error {
 	if len(d.tenants) == 0 {
 		return errors.New(`"tenants" is empty: name them, or write ["*"] for all`)

@@ -13,8 +13,8 @@ import (
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
-// These limits keep a ledger small however many entities emit to it, because every commit contains the whole
-// ledger.
+// These limits keep a sink's ledger small, no matter how many entities send events to the sink. Its size
+// matters because every commit contains the whole ledger.
 const (
 	maxPending = 128
 	maxEnded   = 4
@@ -81,8 +81,8 @@ func pending(l *sinkv1.Ledger, id string) (found *sinkv1.Call) {
 func pendingOf(l *sinkv1.Ledger, s *nodev1.MetaState, k *sink, row *recordv1.Row) *sinkv1.Call {
 	fresh := newCall(s, k, row)
 	for _, call := range l.GetPending() {
-		// Match the call by either the event's id or its idempotency key, because the call may have begun
-		// with a connector that used the other one. Compare the emitter too, because several emitters can
+		// A stored call's id is either the event's id or its idempotency key, depending on the connector that
+		// made the first attempt, so accept both. Compare the emitter too, because several emitters can
 		// choose the same key.
 		if id := call.GetEventId(); sameEmitter(call, fresh) && (id == fresh.GetIdempotencyKey() || id == idOf(s, row)) {
 			return proto.CloneOf(call)
@@ -103,12 +103,13 @@ func newCall(s *nodev1.MetaState, k *sink, row *recordv1.Row) *sinkv1.Call {
 	return call
 }
 
-// guarded reports whether a call may have taken effect at a receiver that cannot always recognize a
-// duplicate. Such a call is repeated only if sink.repeatable allows it. It stays in the ledger until its
-// event is marked as applied.
+// guarded reports whether repeating a call risks a duplicate: the call may already have taken effect, and its
+// receiver cannot always recognize a repetition. Such a call is repeated only if sink.repeatable allows it.
+// It stays in the ledger until its event is marked as applied.
 func guarded(call *sinkv1.Call) bool { return call.GetInDoubt() && len(call.GetRequestSha256()) > 0 }
 
-// expendable reports whether dropping a call from the ledger would lose only its count of attempts.
+// expendable reports whether a call can safely be dropped from the ledger, because nothing would be lost but
+// its count of attempts.
 func expendable(call *sinkv1.Call) bool { return !guarded(call) && call.GetUnknownAttempts() == 0 }
 
 func sameEmitter(a, b *sinkv1.Call) bool {

@@ -47,8 +47,8 @@ const (
 
 var errUnproven = errors.New("no consistent cut was found among the available log entries")
 
-// step identifies a stage of an event that other log entries can depend on. There are two: the emitter
-// assigns the event a sequence number, and the destination applies the event.
+// step identifies one of the two stages in an event's life that other log entries can depend on: the emitter
+// assigns the event a sequence number, or the destination applies the event.
 type step struct {
 	source, destination entity.Ref
 	sequence            uint64
@@ -56,13 +56,13 @@ type step struct {
 }
 
 // purgeSequence is a reserved sequence number that stands for the removal of a lane. The removal is tracked
-// as the lane's last event, because it follows the same order: the emitter closes the lane, the destination
-// removes its applied mark, and then the emitter removes the lane.
+// as if it were the lane's last event, because it too goes from the emitter to the destination and back: the
+// emitter closes the lane, the destination removes its applied mark, and the emitter removes the lane.
 const purgeSequence = math.MaxUint64
 
 // idleRemoval returns the step in which an emitter removes an idle lane. The destination's removal of its
-// applied mark for that lane depends on this step. The step's sequence number counts down from purgeSequence,
-// so that it cannot collide with that of a real event.
+// applied mark for that lane depends on this step. The step's sequence number is purgeSequence minus the
+// lane's position, so that it cannot collide with the number of a real event.
 func idleRemoval(lane *recordv1.IdleLane) step {
 	source, destination := protoref.Entity(lane.GetSource()), protoref.Entity(lane.GetDestination())
 	return step{source, destination, purgeSequence - lane.GetPosition(), false}
@@ -74,14 +74,14 @@ type position struct {
 	index uint64
 }
 
-// causes records the dependencies between log entries: which steps each entry performs, and which steps it
-// depends on. It covers only the entries after the index that each shard reported in the first round (see the
-// top of this file).
+// causes records the dependencies between log entries: which steps (see the type step) each entry performs,
+// and which it depends on. For each shard, it covers only the entries after the first log index that the
+// shard reported to this backup ("note 1" at the top of this file).
 type causes struct {
 	done  map[step]position // the last entry that may have performed each step
 	needs map[position][]step
-	// builds lists, for each revision of a read model, the log entries that helped to build it before it
-	// began to serve.
+	// builds lists, for each revision of a read model, the log entries that wrote the revision's data before
+	// it began to serve reads.
 	builds map[step][]position
 }
 
@@ -146,8 +146,8 @@ func (c *causes) add(shard int, e *nodev1.LogEntry) error {
 	return nil
 }
 
-// addSwitches records the dependencies that arise when a read model switches to a new revision. They do not
-// go through lanes:
+// addSwitches records the dependencies that arise when a read model switches to a new revision. They link the
+// read model's entities to its ledger, the entity that records which revision serves reads, without a lane:
 //
 //	entities build a revision → the ledger switches to it → entities switch, and drop the older revisions
 //
@@ -188,9 +188,10 @@ func (c *causes) addSwitches(at position, commit *recordv1.Commit) error {
 	return nil
 }
 
-// cut returns the log index at which to cut each shard. It starts at the indexes that the shards reported in
-// the second round, and advances them just enough to include the causes of all included entries. It returns
-// errUnproven if a shard would have to advance past its index from the third round.
+// cut returns the log index at which to cut each shard. The argument holds the indexes that each shard has
+// reported, one per round of the backup's requests. The cut starts at the indexes of round 2, and advances
+// just enough to include the causes of all included entries. The error is errUnproven if a shard would have
+// to advance past its index of round 3.
 func (c *causes) cut(noted [][notes]uint64) ([]uint64, error) {
 	cut := make([]uint64, len(noted))
 	var unread []position

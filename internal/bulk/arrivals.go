@@ -28,8 +28,8 @@ type arrivals struct {
 
 const (
 	arrivalsAsked = 16
-	// arrivalsPause is the delay before the first check, which would rarely succeed sooner. The delay doubles
-	// up to maxArrivalsPause.
+	// arrivalsPause is the delay before the first check of whether events have arrived. An earlier check
+	// would rarely succeed. The delay doubles after each check, up to maxArrivalsPause.
 	arrivalsPause    = 8 * time.Millisecond
 	maxArrivalsPause = 250 * time.Millisecond
 	// arrivalsGrace is how long to wait for events if the caller lacks permission to check whether they have
@@ -69,8 +69,8 @@ func (a *arrivals) await(ctx context.Context, from, to [2]string) bool {
 	}
 }
 
-// tenant returns the tenant that the commands are sent for. It may have to ask the cluster, so it takes a
-// slot in a.asking, as a check of a lane does.
+// tenant returns the tenant that the commands are sent for. It may have to ask the cluster, so it acquires
+// the semaphore a.asking, which limits concurrent requests.
 func (a *arrivals) tenant(ctx context.Context) (string, error) {
 	select {
 	case a.asking <- struct{}{}:

@@ -26,7 +26,7 @@ type commandLine struct {
 // position is the location of an object in its file.
 type position struct {
 	line int
-	nth  int // the object's number if several begin in the line, otherwise 0
+	nth  int // if several JSON objects begin on the line, the number of this one among them; otherwise 0
 }
 
 func (p position) String() string {
@@ -44,8 +44,8 @@ func (l *commandLine) commandType() string {
 	return l.command.GetTypeUrl()[strings.LastIndexByte(l.command.GetTypeUrl(), '/')+1:]
 }
 
-// parseLine validates one object on its own. If only the command's type is unknown, it returns
-// both the line and the error.
+// parseLine validates one JSON object of a command file, without regard to the others. If the only problem is
+// an unknown command type, it returns both the parsed line and the error.
 func parseLine(m *adminclient.Types, o fileObject) (*commandLine, error) {
 	if o.err != nil {
 		return nil, o.err

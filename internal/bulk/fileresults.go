@@ -65,7 +65,8 @@ func (w *sending) String() string {
 	return text
 }
 
-// resultsFile receives one object per line. It is unbuffered, so it is accurate even after a crash.
+// resultsFile is the file that --results names, which gets one JSON object per line. It is unbuffered, so it
+// is accurate even after a crash.
 type resultsFile struct {
 	file *os.File
 	json *json.Encoder
@@ -134,8 +135,8 @@ func (r *resultsFile) close() error {
 	return r.file.Close()
 }
 
-// untimed tracks the lines without "issued_at". Resending them is safe only while their keys
-// are remembered.
+// untimed tracks the lines of a command file that have no "issued_at". Resending them is safe only while the
+// cluster remembers their idempotency keys.
 type untimed struct {
 	lines remarkedLines
 	// first maps each kind to the time when its first line without "issued_at" was accepted.
@@ -155,7 +156,7 @@ func (u *untimed) add(w *sending) {
 	}
 }
 
-// until returns the earliest time at which one of the keys may be forgotten.
+// until returns the earliest time at which the cluster may forget the idempotency key of a tracked line.
 func (u *untimed) until(c *writv1.Contract) (until time.Time) {
 	for kind, first := range u.first {
 		window := c.GetWindowByKind()[kind]

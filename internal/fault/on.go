@@ -28,7 +28,7 @@ const delay = 100 * time.Millisecond
 type armed struct {
 	action Action
 	delay  time.Duration
-	hit    int           // hits left, including the one that triggers the action
+	hit    int           // the action runs when the point has been reached this many more times
 	logged bool          // the action has been logged
 	over   chan struct{} // closed when the point is disarmed or armed again
 }

@@ -26,7 +26,8 @@ func FenceTime(r *nodev1.Restore) int64 {
 // restored cluster is paused, because older releases set only the Paused flag.
 func TimersHeld(r *nodev1.Restore) bool { return r.GetPaused() || r.GetTimersHeld() }
 
-// Position is a cluster's place in its lineage. The zero value is unknown.
+// Position is a cluster's place in its lineage, the series of clusters that were restored from one another.
+// The zero value means that the position is unknown.
 type Position struct {
 	// ID is the id of the lineage's first cluster.
 	ID string
@@ -42,13 +43,13 @@ func Of(s *nodev1.MetaState) Position {
 	return Position{ID: s.GetClusterId()}
 }
 
-// Replaces reports whether p is a later cluster of the same lineage.
+// Replaces reports whether the cluster at p comes later in the same lineage than the given one.
 func (p Position) Replaces(other Position) bool {
 	return p.ID != "" && p.ID == other.ID && p.Epoch > other.Epoch
 }
 
-// Header is the gRPC metadata key for a position. A restored cluster sends its own position, and a client
-// sends the latest one that it has seen.
+// Header is the gRPC metadata key that carries a [Position]. A restored cluster sends its own position, and a
+// client sends the latest one that it has seen.
 const Header = "writ-epoch"
 
 // String formats the position as the value of [Header].

@@ -71,7 +71,8 @@ func (n *Node) lostMajority(p *Parts, place *nodev1.ShardPlacement) bool {
 	}
 	up := 0
 	for _, node := range voters {
-		// Ask the mesh too, because it detects a failure seconds before gossip does.
+		// Also ask the mesh, which probes the links to other nodes and detects a failure seconds before
+		// gossip.
 		if n.Alive(node) && !n.Mesh.Unreachable(node, nodev1.Link_RAFT) {
 			up++
 		}
@@ -132,18 +133,18 @@ func (n *Node) unready() Readiness {
 	return r
 }
 
-// awaitsVote reports whether a node is a learner in a meta group that has fewer than three voters, and so
-// cannot lose one. Such a node is not ready. Otherwise an operator who replaces disks one by one would go on
-// to the next node, and the group could lose its majority. In a group with enough voters, a learner is ready,
-// because most nodes of a large cluster never become voters.
+// awaitsVote reports whether a node is a learner in a meta group with fewer than three voters. Such a group
+// cannot afford to lose a voter, so the learner counts as not ready. Otherwise an operator who replaces disks
+// one by one would go on to the next node, and the group could lose its majority. With three or more voters,
+// a learner counts as ready, because most nodes of a large cluster never become voters.
 func awaitsVote(node string, voters, learners []string) bool {
 	const tolerateOneFailure = 3
 	return len(voters) < tolerateOneFailure && slices.Contains(learners, node)
 }
 
 // needed returns the nodes whose addresses this node must learn from gossip to be ready: all leaders, and the
-// voters of the meta group. Healthy local replicas do not prove that the node has these addresses, because it
-// is the leaders that open the Raft connections.
+// voters of the meta group. The local replicas can be healthy without these addresses, because the leaders
+// open the Raft connections to this node.
 func (n *Node) needed(p *Parts) (leaders, voters []string) {
 	if p == nil {
 		return nil, nil

@@ -13,8 +13,9 @@ const (
 	// maxKills is the number of workers that may die or hang while running one message. After that many, the
 	// node refuses the message.
 	maxKills = 3
-	// suspectTime is how long a suspect is remembered. Suspects must expire, because they are identified by
-	// the manifest's hash, and that stays the same if a fix changes only the worker's code.
+	// suspectTime is how long a message stays suspected of killing workers. The suspicion must expire,
+	// because a fix does not always clear it: it is tied to the hash of the app's manifest, which stays the
+	// same if only the worker's code changes.
 	suspectTime = 10 * time.Minute
 	maxSuspects = 16_384
 )
@@ -22,7 +23,9 @@ const (
 // suspects remembers the messages that a worker had not answered when its connection was lost. Each such
 // suspect is then sent in a frame of its own, which reveals whether it is the message that kills workers.
 type suspects struct {
-	until atomic.Int64 // when the last suspect expires, in nanoseconds; spares the usual call from hashing
+	// until is when the last suspect expires, in Unix nanoseconds. It is 0 if there are no suspects, which lets
+	// a lookup return without hashing the message.
+	until atomic.Int64
 
 	mu    sync.Mutex
 	known map[suspectID]suspect
@@ -39,7 +42,8 @@ func idOf(t *task, s *step) suspectID {
 	return sha256.Sum256(append(fmt.Appendf(nil, "%q %q %q ", t.kind.Manifest, t.ref, s.name), s.data...))
 }
 
-// find returns how many workers the step has killed, and whether it is a suspect.
+// find returns how many workers have died or hung while running the message s, and whether that message is
+// currently suspected of killing workers.
 func (all *suspects) find(t *task, s *step) (kills int, found bool) {
 	if all.until.Load() == 0 {
 		return 0, false
@@ -83,7 +87,8 @@ func (all *suspects) add(t *task) {
 	all.until.Store(now.Add(suspectTime).UnixNano())
 }
 
-// clear forgets the first step of a task that a worker has answered.
+// clear stops suspecting a task's first message of killing workers. Call it when a worker has answered the
+// task.
 func (all *suspects) clear(t *task) {
 	id := idOf(t, &t.steps[0])
 	all.mu.Lock()

@@ -21,7 +21,8 @@ import (
 	"writ/sharding"
 )
 
-// A child that is not serving yet is asked again every childPoll, for up to childTimeout.
+// After a split, a child shard that is not serving yet is asked again every childPoll, for up to
+// childTimeout.
 const (
 	childPoll    = 20 * time.Millisecond
 	childTimeout = 3 * time.Second

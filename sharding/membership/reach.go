@@ -6,7 +6,8 @@ import (
 	"strings"
 )
 
-// join syncs with the node at an address, and records whether that failed because of a different key.
+// join exchanges gossip state with the node at an address, and records whether that failed because the two
+// nodes have different gossip keys.
 func (g *Gossip) join(addr string) error {
 	_, err := g.list.Join([]string{addr})
 	if keysDiffer(err) {
@@ -25,8 +26,8 @@ func keysDiffer(err error) bool {
 
 // CutOff returns the reason why this node knows too little from gossip to route calls, or "" if it knows
 // enough. The node must know the address of every node in "leaders", and must see a majority of "voters" as
-// alive. It need not see all voters, because one node's loss of gossip would then make every node report
-// itself as cut off. If "voters" is empty, a peer with a different gossip key is also a reason.
+// alive. A majority is enough, because otherwise one voter's loss of gossip would make every node report
+// itself as cut off. If "voters" is empty, the node is also cut off if a peer has a different gossip key.
 func (g *Gossip) CutOff(leaders, voters []string) string {
 	missing := slices.DeleteFunc(slices.Clone(voters), func(name string) bool {
 		m, _ := g.Lookup(name)
@@ -53,8 +54,8 @@ func (g *Gossip) CutOff(leaders, voters []string) string {
 	return fmt.Sprintf("no gossip with %s: unless they are down, check --join, and that the gossip ports are open for TCP and UDP", strings.Join(slices.Compact(missing), ", "))
 }
 
-// withOtherKey returns the addresses that answered with a different key, except those of members that have
-// joined since.
+// withOtherKey returns the addresses at which a join failed because of a different gossip key. It omits those
+// whose node has since become a live member.
 func (g *Gossip) withOtherKey() (addrs []string) {
 	members := g.Members()
 	for addr := range g.otherKey.Range {

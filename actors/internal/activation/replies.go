@@ -32,7 +32,7 @@ import (
 // to the reply (recordv1.Awaited), by which a later handler finds it. replywait.go holds the code for waiting
 // callers.
 
-// The ways in which a deferred reply can end. They are labels of a metric.
+// These constants name the ways in which a deferred reply can end. They are used as metric labels.
 const (
 	ReplyByHandler  = "handler"
 	ReplyByDeadline = "deadline"
@@ -83,7 +83,7 @@ func (d *decision) deferred() *namedReply {
 	return d.planned.deferred
 }
 
-// offer makes the pending replies available to a handler's context.
+// offer lets a handler read the entity's pending deferred replies through its context.
 func (rs *replies) offer(ctx *entity.Context, awaited *recordv1.Awaited) {
 	if rs.count > 0 {
 		ctx.SetReplies(currentReplies{rs.a, awaited})
@@ -136,7 +136,8 @@ func (rs *replies) awaited(awaited *recordv1.Awaited) ([]namedReply, error) {
 		return nil, rs.a.timers.errUnread(err)
 	case timer == nil:
 		return nil, nil
-	case timer.GetDue() != awaited.GetDeadline(): // the key was forgotten, and another command has reused it
+	case timer.GetDue() != awaited.GetDeadline():
+		// The timer belongs to a later command, which reused the idempotency key after it had expired.
 		return nil, nil
 	}
 	return []namedReply{{awaited.GetTimer(), timer}}, nil
@@ -167,9 +168,9 @@ func (rs *replies) all() (list []namedReply, _ error) {
 	return list, nil
 }
 
-// plan validates a handler's changes to deferred replies and records them in d. It returns a reference to the
-// pending reply that the current message belongs to, or nil if there is none. The emitted events and new
-// timers must carry that reference, so that a later handler can find the reply.
+// plan validates a handler's changes to deferred replies, and records them in the handler's result d. It
+// returns a reference to the pending reply whose command led to the current message, or nil if there is none.
+// The emitted events and new timers must carry that reference, so that a later handler can find the reply.
 func (rs *replies) plan(d *decision, from origin) (*recordv1.Awaited, error) {
 	var deferral *entity.ReplyChange
 	for i, change := range d.replies {
@@ -262,7 +263,7 @@ func (rs *replies) planDeferral(d *decision, change *entity.ReplyChange, from or
 		return nil, a.handlerFailed("its command: %v", err)
 	}
 	// Store the command under the type name that its idempotency keys use. If the command was renamed, that
-	// is the former name, which a node still knows if the deploy is rolled back.
+	// is its former name, so the stored command stays readable if the deploy is rolled back.
 	command.Type = entityext.Of(a.def.Command(command.GetType())).KeyName
 	if fallback {
 		if reply.Outcome.Reply, err = a.encodeReply(change.Reply); err != nil {
@@ -342,8 +343,8 @@ func (rs *replies) fallBack(d *decision, r namedReply, by string, otherwise *ent
 	return rs.complete(d, r, by, nil, otherwise)
 }
 
-// complete records in d that the deferred reply r is completed, with either reply or rejection. The command's
-// idempotency key is stored with that outcome, and is remembered for a full window from now.
+// complete records in d that the deferred reply r ends with the given reply message or rejection. The
+// command's idempotency key is stored with that outcome, and is remembered for a full window from now.
 func (rs *replies) complete(
 	d *decision, r namedReply, by string, reply *recordv1.Payload, rejection *entity.Rejection,
 ) error {
@@ -371,9 +372,9 @@ func (rs *replies) complete(
 	return nil
 }
 
-// report emits the event that tells a source, such as a webhook, the outcome of its command. carrier is the
-// event in which the command arrived. If it is nil, the command did not come from a source, and report does
-// nothing.
+// report emits the event that tells a source, such as a webhook, the outcome of its command. The parameter
+// "carrier" is the event in which the command arrived. If that is nil, the command did not come from a
+// source, and nothing is emitted.
 func (rs *replies) report(d *decision, carrier proto.Message, source entity.Ref, rejection *entity.Rejection) {
 	if carrier == nil {
 		return
@@ -383,8 +384,8 @@ func (rs *replies) report(d *decision, carrier proto.Message, source entity.Ref,
 	}
 }
 
-// addReplies adds the deferred and completed replies in planned to a commit. Pending replies are stored as
-// timers, so it also updates the commit's timer changes. The commit must already have its events.
+// addReplies adds to a commit the replies that it defers or completes. Pending replies are stored as timers,
+// so addReplies also updates the commit's timer changes. The commit must already have its events.
 func addReplies(commit *recordv1.Commit, planned *replyChanges, changes *timerChanges) error {
 	changes.replies = planned
 	if planned == nil {
@@ -414,7 +415,8 @@ func (rs *replies) expire(c *admission.Call, r namedReply, now time.Time) {
 	a := rs.a
 	d, commit, changes := &decision{state: a.current.state, now: now}, a.emptyCommit(), &timerChanges{}
 	err := rs.timeOut(d, r)
-	if err == nil && len(d.emitted) > 0 { // the only possible event is the report to a source
+	// No handler ran, so the only possible event is the one that tells a source its command's outcome.
+	if err == nil && len(d.emitted) > 0 {
 		var event *recordv1.Row
 		if event, err = a.newEvent(d.emitted[0], 0, origin{acceptedAt: now.UnixNano(), hops: 1}); err == nil {
 			err = a.out.appendEvent(commit, event)
@@ -430,7 +432,8 @@ func (rs *replies) expire(c *admission.Call, r namedReply, now time.Time) {
 	})
 }
 
-// proposed makes the changes of a proposed commit visible to the next message.
+// proposed takes note of the replies that a newly proposed commit defers or completes, so that the entity's
+// next message sees those changes before they are committed.
 func (rs *replies) proposed(changes *replyChanges) {
 	if changes == nil {
 		return

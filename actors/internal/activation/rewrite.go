@@ -153,8 +153,9 @@ func (t *tables) upgradeEntries(ctx *entity.Context, from string) (next string, 
 // errDecode is wrapped in the error for an entity whose record was read, but whose state cannot be decoded.
 var errDecode = errors.New("read its state")
 
-// errLoad returns the answer to a call whose entity could not be loaded. It tells a batch job if the cause is
-// the entity's own state, so that the job can report the entity instead of waiting for it.
+// errLoad returns the error for a call whose entity could not be loaded. If the call comes from a batch job
+// and the entity's state cannot be decoded, the error says so. The job can then report the entity as failed
+// instead of waiting for it to load.
 func (a *activation) errLoad(c *admission.Call) error {
 	err := a.node.errUnread(a.loadErr)
 	s, submits := c.Work.(*submit)

@@ -172,9 +172,9 @@ func (c *submitCommand) command(types *adminclient.Types, std streams) (*anypb.A
 	return command, nil
 }
 
-// nameCommands returns a more helpful error if err says that the command's type is unknown: the node's own
-// error, which lists the kind's commands. It provokes that error with an Outcome call, which changes nothing.
-// Other errors are returned unchanged.
+// nameCommands replaces an error about an unknown command type with the node's own error, which is more
+// helpful because it lists the kind's commands. It gets the node's error by making an Outcome call, which
+// changes nothing. Other errors are returned unchanged.
 func (c *submitCommand) nameCommands(ctx context.Context, cl *client.Client, err error) error {
 	if !adminclient.IsUnknownType(err) {
 		return err

@@ -221,9 +221,9 @@ func (n *Node) openGossip() (err error) {
 		advertise = net.JoinHostPort(n.cfg.Advertise, port)
 	}
 	// Announce the cluster id in gossip only if this node is already a member, and not if it has merely
-	// promised to form that cluster. Gossip ignores nodes that announce a different id, so an early
-	// announcement would hide an existing cluster from this node. The node has to see that cluster in order
-	// to report it as the reason why the new cluster does not form.
+	// promised to form that cluster. Gossip ignores nodes that announce a different id. If another cluster
+	// already exists and keeps the new one from forming, an early announcement would hide that cluster from
+	// this node, which then could not report the cause.
 	clusterID := ""
 	if n.local.Identity.Member() {
 		clusterID = n.local.Identity.ClusterID()

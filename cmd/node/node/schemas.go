@@ -28,8 +28,8 @@ func (n *Node) openSchemaGuard() (err error) {
 }
 
 // servingMeta returns the current meta state, or nil until the schema guard allows this node to serve.
-// Sources get their definitions from it, so they do not run earlier. They have to wait because they encode
-// commands with this binary's message types, which may be incompatible with the cluster's.
+// Sources read their definitions through it, so no source runs before then. Sources have to wait because they
+// encode commands with this binary's message types, which may be incompatible with the cluster's.
 func (n *Node) servingMeta() *nodev1.MetaState {
 	if !n.local.Schemas.Admitted() {
 		return nil

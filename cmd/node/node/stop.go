@@ -89,10 +89,12 @@ func (n *Node) stop(ctx context.Context) error {
 	n.cancel()
 	n.step.Store(stepFiles)
 	closed := n.local.Parts()
-	unbounded := context.WithoutCancel(ctx) // close the files without a deadline, because Stop itself returns when the caller's deadline passes
+	// Close the files without a deadline. The caller's deadline only limits how long Stop waits for this.
+	unbounded := context.WithoutCancel(ctx)
 	err := n.close(unbounded)
 	n.wg.Wait()
-	if p := n.local.Parts(); p != nil && closed == nil { // close the components that Node.form has opened while the node was stopping
+	// If the node joined its cluster during this stop, close the components that Node.form opened meanwhile.
+	if p := n.local.Parts(); p != nil && closed == nil {
 		err = errors.Join(err, p.Close(unbounded))
 	}
 	n.log.Info("stopped")

@@ -19,7 +19,8 @@ type Question struct {
 	// About identifies the event to explain. If its sequence number is 0, the question is about the entity in
 	// About.Source instead.
 	About *recordv1.EventId
-	// Key is an idempotency key that was used on that entity. Command is its command type, if known.
+	// Key is an idempotency key that was used on the entity About.Source. Command is the type of the key's
+	// command, if known.
 	Key, Command string
 }
 
@@ -61,7 +62,8 @@ type explainer struct {
 	// decision is the line of output that states the result: the outcome of the key, or what happened to an
 	// event that has left the outbox.
 	decision string
-	// explained holds the ids of the calls that were already described. Several paths can lead to one call.
+	// explained holds the ids of the sink calls that were already described, because an explanation can reach
+	// the same call more than once.
 	explained []string
 }
 
@@ -138,7 +140,7 @@ func (x *explainer) key(ctx context.Context, ref *recordv1.Ref, key string, seen
 }
 
 // consequences writes what happened to the events that a command emitted: which are still waiting and why,
-// and which have been applied. The parameters k and outcome are the command's stored key and outcome.
+// and which have been applied. The command is given by its stored idempotency key and its outcome.
 func (x *explainer) consequences(ctx context.Context, ref *recordv1.Ref, seen *nodev1.InspectResponse, k *recordv1.Key, outcome *recordv1.Outcome) {
 	waiting := x.waitingEvents(ctx, 1, ref, seen, func(event *recordv1.Row) bool { return emittedBy(k, outcome, event) })
 	if waiting == 0 && outcome.GetRows() == 0 {
@@ -156,9 +158,9 @@ func (x *explainer) consequences(ctx context.Context, ref *recordv1.Ref, seen *n
 }
 
 // emittedBy reports whether the command with the stored key k emitted the given event. Normally the command's
-// outcome lists its events by lane. If it lists none, emittedBy checks whether the command and the event were
-// accepted at the same time. That can wrongly match an event of another command to the same entity, if both
-// commands had the same issued_at and that time was ahead of the leader's clock.
+// outcome lists its events by lane. If it lists none, emittedBy compares the acceptance times of the command
+// and the event. That can wrongly match an event of another command to the same entity: two commands share an
+// acceptance time if they had the same issued_at, and it was ahead of the leader's clock.
 func emittedBy(k *recordv1.Key, outcome *recordv1.Outcome, event *recordv1.Row) bool {
 	if len(outcome.GetEmitted()) == 0 {
 		return event.GetAcceptedAt() == k.GetAcceptedAt() && event.GetParent() == nil
@@ -218,7 +220,7 @@ func (x *explainer) event(ctx context.Context, asked *recordv1.EventId, seen *no
 		x.decide("Event %d does not exist: %s has emitted %d.", number, NameOf(source), last)
 		return
 	}
-	// other is set to the epoch of an event that has the requested number but a different epoch.
+	// If a waiting event has the requested number but not the requested epoch, this variable gets its epoch.
 	var other uint64
 	if x.waitingEvents(ctx, 0, source, seen, func(event *recordv1.Row) bool {
 		if event.GetSequence() != number {
@@ -327,8 +329,8 @@ func (x *explainer) waitingEvents(ctx context.Context, depth int, source *record
 	return n
 }
 
-// downstream follows an event to its destination, the given entity. If that entity emitted further events
-// while handling the event, downstream writes why any of them are still undelivered.
+// downstream writes why any follow-up events are still undelivered. These are the events that the entity "at"
+// emitted while it handled the given event.
 func (x *explainer) downstream(ctx context.Context, depth int, at *recordv1.Ref, seen *nodev1.InspectResponse, event *recordv1.Row) {
 	x.waitingEvents(ctx, depth, at, seen, func(next *recordv1.Row) bool {
 		parent := next.GetParent()

@@ -10,7 +10,8 @@ import (
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
-// ledger explains the calls that a sink's entity has recorded. Other entities have no ledger.
+// ledger describes the calls in a sink's ledger. It writes nothing if l is nil, as it is for an entity that
+// does not belong to a sink.
 func (x *explainer) ledger(l *sinkv1.Ledger) {
 	if l == nil {
 		return

@@ -98,7 +98,8 @@ func unsuitable(format string, args ...any) error {
 type Progress struct {
 	Done bool `json:"done"`
 	// Left is the amount of work that remained at the last poll, or nil if no poll succeeded. It counts
-	// shards, or the steps of a move. For a removal, the meta group counts as one more shard.
+	// shards, or for a replica move, the move's steps. When a node is removed, the meta group counts as one
+	// more shard.
 	Left    *int    `json:"left"`
 	Seconds float64 `json:"seconds"`
 }
@@ -109,10 +110,10 @@ type Progress struct {
 // does not report the version that the operation created.
 const revertedAfter = 5 * time.Second
 
-// Await polls the cluster's status until an admin operation is complete, or until the duration wait has
-// passed. The callback left computes the remaining work from each status, and 0 means that the operation is
-// complete. The callback returns an error if the cluster seems to have reverted the operation. Await gives up
-// if such errors persist for longer than revertedAfter.
+// Await polls the cluster's status until an admin operation is complete, or until the given time to wait has
+// passed. The callback "left" computes the remaining work from each status, and 0 means that the operation is
+// complete. That callback returns an error if the cluster seems to have reverted the operation. Await gives
+// up if such errors persist for longer than revertedAfter.
 func Await(ctx context.Context, wait time.Duration, status func(context.Context) (*nodev1.StatusResponse, error), left func(*nodev1.StatusResponse) (int, error)) (Progress, error) {
 	var p Progress
 	if wait == 0 {

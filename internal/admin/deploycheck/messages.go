@@ -12,7 +12,8 @@ import (
 	"writ/internal/entityext"
 )
 
-// messages compares the fields of every message that the kinds may store or exchange.
+// messages compares this binary's message types with the deployed ones, field by field. It covers every
+// message that the kinds may store or exchange.
 func (c *check) messages() error {
 	all, affected := kindMessages(c.registry), map[protoreflect.FullName]Amount{}
 	for message, amount := range c.amounts() {
@@ -73,8 +74,8 @@ func (c *check) amounts() map[string]Amount {
 	return byType
 }
 
-// pair holds two messages to compare: the name of a deployed message, and the message of the new binary that
-// will have to read its stored data.
+// pair names a deployed message type, and holds the type with which the new binary will have to read that
+// message's stored data. The two are to be compared.
 type pair struct {
 	deployed protoreflect.FullName
 	next     protoreflect.MessageDescriptor

@@ -34,9 +34,9 @@ func UpdateFor(req *nodev1.ChangeLaneRequest, lane *recordv1.Lane) (*recordv1.La
 	return nil, entity.Errorf(entity.Invalid, "the request must specify an action for the lane")
 }
 
-// skipFor returns the record that skips the first event of a parked or paused lane. The parameter sequence
-// must be that event's position. It does not check whether the event has already taken effect; the
-// destination determines that later.
+// skipFor returns the record that skips the first waiting event of a parked or paused lane. The given
+// sequence number must be that event's position in the lane. skipFor does not check whether the event has
+// already taken effect; the destination determines that later.
 func skipFor(sequence uint64, lane *recordv1.Lane) (*recordv1.LaneUpdate, error) {
 	first := lane.GetConfirmed() + 1
 	switch {

@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	// defaultShown is the default number of events in the listing of a lane. For the listing of an outbox,
-	// defaultOutboxEvents is the default and maxListed the maximum. The constant pageSize is the number of
-	// items in one read from the store.
+	// defaultShown is the default number of events in the listing of a lane.
+	// defaultOutboxEvents and maxListed are the default and the maximum number in the listing of an outbox.
+	// pageSize is the number of items in one read from the store.
 	defaultShown        = 100
 	defaultOutboxEvents = 1000
 	maxListed           = 100_000
@@ -27,7 +27,7 @@ const (
 // Lanes reads the outgoing lanes of the entities in one shard.
 type Lanes struct {
 	Store *persistence.Store
-	// Trouble says why the events of an active lane are waiting.
+	// Trouble returns the reason why a lane's events are waiting although it is neither parked nor paused.
 	Trouble func(persistence.LaneName) string
 	// Unpurged yields the emitter and destination of each lane that has been closed for removal, but whose
 	// removal is stuck.

@@ -74,7 +74,8 @@ func (s security) checkCluster(id string) error {
 	return nil
 }
 
-// auditLogParts returns the node's parts, or an error if the cluster does not keep an audit log yet.
+// auditLogParts returns the node's cluster components, through which the audit log is reached. It returns an
+// error if the cluster does not keep an audit log yet.
 func (s security) auditLogParts() (*localnode.Parts, error) {
 	p := s.node.Parts()
 	if p == nil || len(p.Meta.State().GetShards()) == 0 {

@@ -230,7 +230,8 @@ func (c *monitoredConn) greeted(frame byte) {
 	}
 }
 
-// fail records the first failure of the latest connection.
+// fail records why c has failed. It does nothing if c has already failed, or if a newer connection has
+// replaced it.
 func (c *monitoredConn) fail(cause Cause, err error) {
 	m := c.monitor
 	m.mu.Lock()

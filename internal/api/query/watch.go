@@ -171,9 +171,9 @@ func (w *watch) beginNow(ctx context.Context, shards sharding.Map, existing bool
 	return nil
 }
 
-// move stores the nth position of the cursor. It leaves out the position's shard number if that equals nth,
-// which is always the case until a shard splits. Earlier versions of Writ can therefore read the cursor as
-// long as no shard has split.
+// move sets the nth position of the cursor. It omits the position's shard number if that equals nth, which is
+// always the case until a shard splits. Until then, the cursor stays readable by earlier versions of Writ,
+// whose cursors have no shard numbers.
 func (w *watch) move(nth int, to *nodev1.ChangePlace) {
 	to.Shard = 0
 	if w.of.ID == "" && w.placedIn[nth] != uint32(nth) {
@@ -212,8 +212,8 @@ func (w *watch) changes(ctx context.Context, shard uint32, question *nodev1.Sear
 	})
 }
 
-// follow polls one shard for changes until the shard splits. It reads at most one response ahead of the
-// receiver.
+// follow polls one shard for changes until the shard splits. It does not poll again until the stream has
+// taken the previous response.
 func (w *watch) follow(ctx context.Context, nth int, shard uint32, place *nodev1.ChangePlace, opening bool) error {
 	deliver := func(res *nodev1.SearchResponse) {
 		select {
@@ -250,8 +250,8 @@ func (w *watch) follow(ctx context.Context, nth int, shard uint32, place *nodev1
 	return nil
 }
 
-// next waits until there are changes, the caught-up flag changes, or maxQuiet has passed. It returns a batch
-// with all responses that are ready, and advances the cursor.
+// next waits until there are changes, the stream catches up or falls behind, or maxQuiet has passed. It
+// returns one batch with all the shards' responses that are ready, and advances the cursor.
 func (w *watch) next(ctx context.Context) *writv1.WatchResponse {
 	before, size := !slices.Contains(w.caughtUp, false), 0
 	batch := &writv1.WatchResponse{CaughtUp: before}

@@ -23,7 +23,7 @@ func (p *Peers) Promise(ctx context.Context, node string, req *nodev1.PromiseReq
 	return invoke(ctx, p.pool, node, control, req, nodev1.NodeServiceClient.Promise)
 }
 
-// Register asks a node to put the caller into the registry.
+// Register asks a node to add the calling node to the cluster's node registry.
 func (p *Peers) Register(ctx context.Context, node string, req *nodev1.RegisterRequest) (*nodev1.RegisterResponse, error) {
 	return invoke(ctx, p.pool, node, control, req, nodev1.NodeServiceClient.Register)
 }
@@ -38,8 +38,8 @@ func (p *Peers) Report(ctx context.Context, node string, req *nodev1.ReportReque
 	return invoke(ctx, p.pool, node, control, req, nodev1.NodeServiceClient.Report)
 }
 
-// LookupLanes asks a shard's leader for the state that the shard stores about the given lanes, as their
-// emitter or their destination.
+// LookupLanes asks a shard's leader what the shard stores about the given lanes. The shard may hold either
+// end of a lane: its emitter or its destination.
 func (p *Peers) LookupLanes(ctx context.Context, node string, req *nodev1.LookupLanesRequest) (*nodev1.LookupLanesResponse, error) {
 	return invoke(ctx, p.pool, node, control, req, nodev1.NodeServiceClient.LookupLanes)
 }

@@ -44,7 +44,8 @@ type App struct {
 	Messages map[protoreflect.FullName]protoreflect.MessageType
 }
 
-// Hash returns the hash that identifies a manifest, given the line of JSON without its newline.
+// Hash returns the hash that identifies a manifest. The argument is the line of JSON that the application
+// prints as its manifest, without the newline.
 func Hash(line []byte) string {
 	sum := sha256.Sum256(line)
 	return hex.EncodeToString(sum[:])
@@ -205,8 +206,8 @@ type Func = func(c *entity.Context, state, message proto.Message) (reply proto.M
 
 // Runner runs the handlers of apps.
 type Runner interface {
-	// StateType returns the message type in which a kind's states are held in memory. It must have the same
-	// descriptor as the given type.
+	// StateType returns the message type in which a kind's states are held in memory. The result must have
+	// the same descriptor as the argument.
 	StateType(dynamic protoreflect.MessageType) protoreflect.MessageType
 	// Handlers returns, for each role, a function that calls a worker of this version of the app.
 	Handlers(app *App, kind string) func(Role) Func
@@ -247,8 +248,9 @@ func (noWorkers) Handlers(app *App, _ string) func(Role) Func {
 	}
 }
 
-// Claim ranks the app's copy of a message against those of other apps: 2 if the message is in the app's own
-// package, 1 if its kinds store or handle the message, and 0 otherwise.
+// Claim ranks this app's definition of a message, to choose among apps that define the same one. The highest
+// rank wins: 2 if the message is in the app's own package, 1 if the app's kinds store or handle the message,
+// and 0 otherwise.
 func (a *App) Claim(message protoreflect.FullName) int {
 	if t := a.Messages[message]; t != nil && string(t.Descriptor().ParentFile().Package()) == a.Name {
 		return 2

@@ -24,30 +24,32 @@ const (
 	// PurgeDue is the prefix of the purge queue. It is followed by a log time and the key of an entity. At
 	// that time, the leader checks whether to expire or remove the entity.
 	PurgeDue = "d"
-	// PurgeLane is followed by the key of a lane that is closing, or whose destination has asked to close it.
+	// PurgeLane is a key prefix. It is followed by the key of a lane that is closing, or whose destination
+	// has asked to close it.
 	PurgeLane = "l"
-	// PurgeTables is followed by the name of a deleted entity whose table entries are not all removed yet.
+	// PurgeTables is a key prefix. It is followed by the name of a deleted entity that still has table
+	// entries to remove.
 	PurgeTables = "e"
 	// PurgeFence is the prefix of the keys that FenceKey builds. The value is a fence: the lowest stamp with
 	// which a delivery may begin a lane. A delivery with a lower stamp may be a late duplicate for a lane
 	// whose applied mark was removed.
 	PurgeFence = "f"
-	// PurgeFloor is followed by a tenant and a kind. The value is the highest event sequence of any purged
-	// entity of that kind. New entities number their events from there, so that an entity with a reused id
-	// does not repeat event ids.
+	// PurgeFloor is a key prefix that is followed by a tenant and a kind. The value is the highest event
+	// sequence number of any purged entity of that kind. New entities number their events from there, so that
+	// an entity with a reused id does not repeat event ids.
 	PurgeFloor = "s"
 	// PurgeTotalsKey is the key of the PurgeTotals.
 	PurgeTotalsKey = "t"
 	// PurgeIdleAppliedKey is the key of a counter. When the applied mark of an idle lane is removed, the
 	// number of events applied from that lane is added to it. PurgeTotals.Applied includes these events too.
 	PurgeIdleAppliedKey = "a"
-	// PurgeOwnHorizonKey is the key of a log time: the latest last-use time among the idle lanes that this
-	// shard has removed.
+	// PurgeOwnHorizonKey is the key of a log time. No lane that this shard has removed as idle was used after
+	// that time.
 	PurgeOwnHorizonKey = "h"
-	// PurgeSourceHorizon is followed by the hash range (first and last hash) of a shard that sends events to
-	// this one. The value is that shard's PurgeOwnHorizonKey time, as of when it last allowed this shard to
-	// remove applied marks. A forced recovery uses it to tell whether a missing applied mark may have been
-	// removed as idle.
+	// PurgeSourceHorizon is a key prefix. It is followed by the hash range (first and last hash) of a shard
+	// that sends events to this one. The value is a copy of the sending shard's PurgeOwnHorizonKey time,
+	// taken when that shard last allowed this one to remove applied marks. A forced recovery uses the time to
+	// tell whether a missing applied mark may have been removed because its lane was idle.
 	PurgeSourceHorizon = "g"
 )
 
