@@ -254,7 +254,8 @@ func (w *World) Redeliver() {
 	}
 	for _, req := range w.network.commands() {
 		if n.deduplicates(req.GetSubmit()) {
-			_, _ = n.runtime.Forward(w.t.Context(), req) // an error such as EXPIRED is fine; only a change of data fails the test
+			// An error such as EXPIRED is fine. Only a change of data fails the test.
+			_, _ = n.runtime.Forward(w.t.Context(), req)
 		}
 	}
 	if after := w.changes(); after != before {
