@@ -14,8 +14,8 @@ import (
 // The error for a missing secret is [io/fs.ErrNotExist].
 type Secrets func(name string) (string, error)
 
-// Secret is the name of a secret in a setting. The setting must be written "secret:NAME", because definitions
-// are stored and shown in plain text.
+// Secret is a connector setting that refers to a secret by name, and is written "secret:NAME". It cannot hold
+// the value itself, because sink and source definitions are stored and shown in plain text.
 type Secret string
 
 var secretForm = regexp.MustCompile(`^secret:([A-Za-z0-9_][A-Za-z0-9._-]*)$`)
@@ -54,7 +54,7 @@ func Names(secrets ...Secret) []string {
 	return slices.Compact(names)
 }
 
-// Text is a setting that is either written out or a [Secret].
+// Text is a setting that holds either a literal value or a reference to a [Secret].
 type Text struct {
 	Plain  string
 	Secret Secret
@@ -62,8 +62,8 @@ type Text struct {
 
 // UnmarshalText implements [encoding.TextUnmarshaler].
 func (t *Text) UnmarshalText(text []byte) error {
-	// A text such as "Bearer secret:x" or "Secret:x" is meant as a secret, so refuse it instead of sending it
-	// literally.
+	// Parse any text that contains "secret:" as a reference to a secret. A malformed reference, such as
+	// "Bearer secret:x" or "Secret:x", is then refused instead of being sent literally.
 	if strings.Contains(strings.ToLower(string(text)), "secret:") {
 		return t.Secret.UnmarshalText(text)
 	}

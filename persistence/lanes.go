@@ -30,7 +30,8 @@ type MarkState struct {
 	Mark *recordv1.Applied
 }
 
-// Which selects the lanes to list. The cost of listing them depends only on how many are selected.
+// Which is a filter that selects the lanes to list. The cost of a listing depends only on how many lanes
+// match the filter.
 type Which int
 
 const (
@@ -86,8 +87,8 @@ func (s *Store) MarksOf(destination entity.Ref, limit int) ([]MarkState, error) 
 	return s.marks(string(codec.AppendRef(nil, destination)), LaneName{}, limit)
 }
 
-// lanes returns up to limit lanes, starting after the given one. It includes only lanes that have a key with
-// the prefix in at least one of the given buckets.
+// lanes returns up to limit lanes, starting after the lane "at". It finds them by scanning the given buckets
+// for keys with the given prefix, and lists a lane once even if several buckets have it.
 func (c *contents) lanes(prefix string, at LaneName, limit int, in ...codec.Bucket) (list []LaneState, err error) {
 	for _, b := range in {
 		visit := func(v *shardfile.View, source, destination entity.Ref, _ *shardfile.Cursor) error {
@@ -118,7 +119,8 @@ func (c *contents) marks(prefix string, at LaneName, limit int) (list []MarkStat
 	return list, err
 }
 
-// laneVisitor receives the two entities with which a key begins, and a cursor at that key.
+// laneVisitor is the callback of contents.walk. A lane's keys begin with its two entities, in an order that
+// depends on the bucket. The visitor receives them in that order, with a cursor at the key.
 type laneVisitor func(v *shardfile.View, first, second entity.Ref, at *shardfile.Cursor) error
 
 // walk calls visit once for each lane that has keys with the given prefix in bucket b, for up to limit lanes.

@@ -114,7 +114,8 @@ func UpgradeTable[Old, V proto.Message](k Definer, table Table[V], fn func(Old) 
 	upgrades[name] = entityext.TableUpgrade{From: from, To: messageType(current), Convert: func(m proto.Message) proto.Message { return fn(m.(Old)) }}
 }
 
-// checkTableUpgrades makes sure that every upgrade of a table leads from another type to the declared one.
+// checkTableUpgrades checks that every table upgrade converts to the table's declared message type, and that
+// it converts from a different type.
 func (d *Definition) checkTableUpgrades() (errs []error) {
 	part := entityext.Of(d)
 	for _, table := range slices.Sorted(maps.Keys(part.TableUpgrades)) {

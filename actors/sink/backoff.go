@@ -14,8 +14,9 @@ const (
 	maxBackoff   = 5 * time.Minute
 	// maxRetryAfter limits the delay that a receiver can ask for, in case its header is wrong.
 	maxRetryAfter = time.Hour
-	// maxLaneSleep limits how long a lane sleeps during a longer delay, so that it soon notices a corrected
-	// definition. Waking up costs neither a call nor a commit.
+	// maxLaneSleep is the longest that a lane sleeps at a time. A longer retry delay is split into several
+	// sleeps, so that the lane soon notices if the sink's definition is corrected. Waking up costs neither a
+	// call nor a commit.
 	maxLaneSleep = 15 * time.Second
 	// Once maxFailures consecutive calls to a sink have failed, a node makes only one call to it in each
 	// interval of probeEvery.

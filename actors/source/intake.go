@@ -22,8 +22,8 @@ const intakeKind = "writ.intake"
 // NewRegistry calls [entity.NewRegistry], and adds the kinds that sources and batch jobs need. It also makes every kind
 // handle the event that carries a source's command.
 func NewRegistry(kinds ...entity.Definer) (*entity.Registry, error) {
-	// Give the internal kinds a one-year idempotency window. The clock skew that the cluster tolerates
-	// depends on the shortest window of any kind, so a short window here would reduce it.
+	// Give the internal kinds a long idempotency window, one year. The shortest window of any kind limits how
+	// much clock skew the cluster tolerates, and these kinds should not lower that limit.
 	options := []entity.KindOption{entity.Internal(), entity.Window(365 * 24 * time.Hour)}
 	k := entity.NewKind[*sourcev1.Intake](intakeKind, options...)
 	entity.Handle(k, command((*intake).takeBatch), entity.AtLeastOnce())
@@ -50,7 +50,8 @@ func NewRegistry(kinds ...entity.Definer) (*entity.Registry, error) {
 type intake struct {
 	*sourcev1.Intake
 	c *entity.Context
-	// listChanged is set if problems may have to be removed, or the expiry timer rescheduled.
+	// listChanged is set if the handler has changed the list of problems or its retention. The method trim
+	// then runs after the handler, to remove old problems and reschedule the timer that expires them.
 	listChanged bool
 }
 
@@ -124,8 +125,8 @@ func (in *intake) takeBatch(b *sourcev1.Batch) error {
 	return nil
 }
 
-// send emits the command c to its entity, wrapped in an event. If resolves is not nil, that problem is marked
-// as retrying, and counts as resolved once the command is executed.
+// send emits the command c to its entity, wrapped in an event. The optional parameter "resolves" is a problem
+// that executing the command will resolve. Until then, that problem is marked as retrying.
 func (in *intake) send(c *sourcev1.Command, resolves *sourcev1.Problem) {
 	if resolves != nil {
 		c = proto.CloneOf(c)
@@ -157,10 +158,10 @@ func (in *intake) executed(r *sourcev1.Resolved) error {
 	return nil
 }
 
-// retried handles an operator's retry of a problem. r holds what the current routes made of the problem's
-// record: a command, a new problem, or neither if the record is now ignored. The retry is rejected if the
-// problem's retry count has changed since it was read, so that only one of two concurrent retries is
-// accepted.
+// retried handles an operator's retry of a problem. The problem's record has already been run through the
+// source's current routes, and r holds the result: a command, a new problem, or neither if the record is now
+// ignored. The retry is rejected if the problem's retry count has changed since the caller read it, so that
+// only one of two concurrent retries is accepted.
 func (in *intake) retried(r *sourcev1.Retried) error {
 	p := in.get(r.GetNumber())
 	if !isOpen(p) || p.GetRetries() != r.GetRetries() {
@@ -198,8 +199,8 @@ func conflict(c *sourcev1.Command) *sourcev1.Problem {
 	return p
 }
 
-// report handles the report of a webhook's outcome, by updating the counts and the list of problems. A
-// webhook has at most one problem however often it is sent, and that problem is closed once the webhook is
+// report updates the source's counts and its list of problems with the outcome of one webhook request. A
+// webhook that is sent repeatedly gets at most one problem, which is closed once the webhook's command is
 // executed.
 func (in *intake) report(r *sourcev1.Report) (*sourcev1.ReportReply, error) {
 	in.configure(r.GetRetention())

@@ -35,11 +35,13 @@ type reader struct {
 	Start   string            `json:"start"`
 	secrets connectors.Secrets
 	byTxid  bool
-	// maxConnAge is how long a connection is used before the server's name is resolved again.
+	// maxConnAge is how long a connection is used before the reader reconnects, which resolves the server's
+	// host name again.
 	maxConnAge time.Duration
 }
 
-// OpenReader checks the settings of a source. It does no I/O. The reader is a [connectors.Seeker].
+// OpenReader validates a source's settings and returns a reader for its outbox table. It does no I/O. The
+// reader implements [connectors.Seeker].
 func OpenReader(settings []byte, secrets connectors.Secrets) (connectors.Reader, error) {
 	return openReader(settings, secrets, false)
 }
@@ -111,9 +113,10 @@ func (r *reader) connect(ctx context.Context) (*cursor, error) {
 	return c, r.refresh(ctx, c)
 }
 
-// refresh gives a cursor a new connection if it has none, if the secret has changed, or if its
-// connection is old. After a switchover, the old primary may still accept reads while the secret or
-// the server's name leads to the new one.
+// refresh gives a cursor a new connection if it has none, if the secret with the connection string has
+// changed, or if its connection is older than maxConnAge. Otherwise, after a PostgreSQL switchover, the
+// cursor could keep reading from the old primary although the secret or the host name now points to the new
+// one.
 func (r *reader) refresh(ctx context.Context, c *cursor) error {
 	if url, err := r.URL.Read(r.secrets); err != nil || url == c.url && time.Since(c.connected) < r.maxConnAge {
 		return err
@@ -178,8 +181,9 @@ func (r *reader) Read(ctx context.Context, positions map[string]string, take fun
 			if !c.full {
 				snapshots++
 			}
-			// Report that the reader has caught up only once it has read two snapshots to their end. The
-			// first may be an old one that came from the stored position.
+			// Report that the reader has caught up only after it has read all rows of two transaction
+			// snapshots. One is not enough, because the first may be an old snapshot that was resumed from
+			// the stored position.
 			if !c.full && snapshots > 1 && err == nil {
 				connectors.CaughtUp(ctx)
 			}

@@ -26,7 +26,8 @@ func IsDamage(err error) bool {
 	return inShard || errors.Is(err, errCorrupt)
 }
 
-// Salvaged holds the readable parts of a cut, completed with parts of older backups.
+// Salvaged is the result of [Archive.Salvage]: the intact parts of a cut, with the damaged parts replaced
+// from older backups.
 type Salvaged struct {
 	Meta *nodev1.MetaState
 	// Shards lists the recovered shard files, and omits a shard if no backup has an intact copy of it. A file
@@ -55,7 +56,7 @@ func (a *Archive) Salvage(ctx context.Context, p Point, dir string, progress fun
 	}
 	s := &Salvaged{}
 	chosen, err := a.resolve(ctx, l, m.backup, m.id)
-	if IsDamage(err) || errors.Is(err, fs.ErrNotExist) { // a recovery point's manifest is unusable, so fall back to its backup
+	if IsDamage(err) || errors.Is(err, fs.ErrNotExist) { // the recovery point is unreadable, so use the backup that it builds on
 		s.Damage = append(s.Damage, err.Error())
 		chosen, err = a.resolve(ctx, l, m.backup, m.backup)
 	}

@@ -26,7 +26,8 @@ type fileCheck struct {
 	private bool
 	// timeout bounds one request to the cluster.
 	timeout time.Duration
-	// known caches the cluster's answers, by kind and command.
+	// known caches whether the cluster accepts each pair of kind and command type. A nil error means that it
+	// does.
 	known map[[2]string]error
 	keys  keyFilter
 	// accents holds the first spelling seen of each text with accented characters, keyed by its Unicode NFC
@@ -44,7 +45,8 @@ func newFileCheck(types *adminclient.Types, cl *client.Client, timeout time.Dura
 	return &fileCheck{types: types, client: cl, timeout: timeout, known: map[[2]string]error{}, accents: map[string]fieldText{}, repeated: map[position]string{}}
 }
 
-// askError means that the cluster did not answer, so neither this line nor later ones were checked.
+// askError means that the cluster did not answer while a line of the file was being checked. The check stops
+// at that line.
 type askError struct{ error }
 
 func (e *askError) Unwrap() error { return e.error }
@@ -112,7 +114,8 @@ func (c *fileCheck) line(ctx context.Context, o fileObject) (*commandLine, error
 
 var errKeyTwice = errors.New("it has the key of an earlier line, for the same entity and command: give each command a key of its own")
 
-// scope encodes the entity, the command type and the key unambiguously.
+// scope returns bytes that uniquely identify the line's combination of entity, command type and idempotency
+// key.
 func (l *commandLine) scope() []byte {
 	var b []byte
 	for _, part := range []string{l.kind, l.id, l.commandType(), l.key} {
@@ -125,8 +128,8 @@ func (l *commandLine) scope() []byte {
 // registered asks the cluster whether it knows a line's kind and command type, and caches the answer. It asks
 // by looking up the command's outcome, which has no side effects.
 func (c *fileCheck) registered(ctx context.Context, l *commandLine) error {
-	// Ids and keys that are longer than this may exceed a limit of the cluster, so the cluster is asked about
-	// each one.
+	// An id or key that is longer than this may exceed one of the cluster's limits. For such a line, ask the
+	// cluster even if it has already accepted the kind and command type.
 	const short = 255
 	about := [2]string{l.kind, l.commandType()}
 	if err, asked := c.known[about]; asked && (err != nil || len(l.id) <= short && len(l.key) <= short) {
@@ -156,14 +159,14 @@ func (c *fileCheck) registered(ctx context.Context, l *commandLine) error {
 }
 
 // keepsNoOutcome reports whether an outcome lookup was refused only because the command is declared
-// AtLeastOnce. Nodes of version 0.3.0 send no error detail for that, so their fixed message is matched
-// instead.
+// AtLeastOnce, and so has no stored outcome. Nodes of version 0.3.0 do not say so in an error detail, so the
+// function also matches the text of their error message.
 func keepsNoOutcome(e *client.Error) bool {
 	const suffixOfVersion030 = " is at least once: no key and no outcome of it is kept"
 	return e.Reason == client.ReasonInvalid && (e.Details["at_least_once"] != "" || strings.HasSuffix(e.Message, suffixOfVersion030))
 }
 
-// warn records warnings about texts that are valid but probably unintended.
+// warn records a warning for each id, key or string field of a line that is valid but probably unintended.
 func (c *fileCheck) warn(l *commandLine) {
 	for _, t := range append([]fieldText{{"id", l.id}, {"key", l.key}}, l.texts...) {
 		for _, warning := range t.suspicious() {
@@ -219,7 +222,7 @@ func (f *keyFilter) again(scope []byte) bool {
 	return f.all[0].TestAndAdd(scope)
 }
 
-// begin starts a new filter, and drops the oldest one if there are too many.
+// begin adds an empty Bloom filter for new keys, and drops the oldest filter if there are too many.
 func (f *keyFilter) begin() {
 	f.all = slices.Insert(f.all, 0, bloom.NewWithEstimates(keyFilterSize, 1e-12))
 	f.all = f.all[:min(len(f.all), keyFilters)]

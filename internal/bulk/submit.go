@@ -11,9 +11,9 @@ import (
 	"writ/internal/commandjson"
 )
 
-// Submit sends one command. It reports an outcome as replayed only if another call executed the command. If
-// an earlier attempt of this same call executed it and the answer was lost, the outcome does not count as
-// replayed. The issue time defaults to the current time.
+// Submit sends one command. The outcome is marked as replayed only if the command had been executed before
+// this call of Submit. It is not marked if Submit merely retried after losing the answer to its own attempt.
+// If "issued" is the zero time, the current time is used.
 func Submit(ctx context.Context, cl *client.Client, kind, id, key string, command *anypb.Any, issued time.Time) (*client.Outcome, error) {
 	began := time.Now()
 	if issued.IsZero() {

@@ -22,7 +22,7 @@ type Summary struct {
 	Refused int64 `json:"refused"`
 	Expired int64 `json:"expired"`
 	Unknown int64 `json:"unknown"`
-	// Unfinished counts the commands in Unknown whose deferred reply ended without a result.
+	// Unfinished counts the commands whose deferred reply ended without a result. Unknown includes them.
 	Unfinished int64   `json:"unfinished,omitempty"`
 	Held       int64   `json:"held"`
 	Retries    int64   `json:"retries"`
@@ -37,8 +37,8 @@ type Summary struct {
 	SendAgainUntil time.Time `json:"send_again_until,omitzero"`
 
 	status int
-	// failedFirst is the first line that must be sent again. The field last is the last line that was
-	// reported.
+	// failedFirst is the number of the first line that must be sent again, or 0. The field "last" is the
+	// number of the line most recently added to the summary.
 	failedFirst, last int
 }
 

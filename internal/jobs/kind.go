@@ -114,8 +114,8 @@ func change(c *entity.Context, all *nodev1.JobList, req *nodev1.ChangeJobRequest
 	return s, nil
 }
 
-// advance records a step, unless another runner has recorded one since the step began. Either way, it replies
-// with the current job.
+// advance records the results of one step of a job. It ignores the step if another node has recorded one for
+// the job since this step began. Either way, it replies with the current job.
 func advance(c *entity.Context, all *nodev1.JobList, step *nodev1.JobStep) (*nodev1.StoredJob, error) {
 	s, ok := table.Get(c, step.GetKey())
 	if !ok || !proto.Equal(s.GetJob().GetStartedAt(), step.GetStartedAt()) {
@@ -158,9 +158,9 @@ func advance(c *entity.Context, all *nodev1.JobList, step *nodev1.JobStep) (*nod
 	return s, nil
 }
 
-// bounded sorts a job's problems and truncates the list to maxProblems. Unknown outcomes come first, because
-// this list is how an operator finds the entities to inspect. For the same reason, unknown outcomes may
-// extend the list to maxTargets; the extra ones lose their messages.
+// bounded sorts a job's problems and truncates the list to maxProblems. Problems with an unknown outcome come
+// first, because an operator needs them to find the entities to inspect. For the same reason, they are kept
+// beyond maxProblems, up to maxTargets, but those extra problems have their Message cleared.
 func bounded(problems []*nodev1.JobProblem) []*nodev1.JobProblem {
 	rank := func(p *nodev1.JobProblem) int {
 		return slices.Index([]string{outcomeUnknown, outcomeFailed, outcomeRejected}, p.GetOutcome())
@@ -194,7 +194,7 @@ func retire(c *entity.Context, all *nodev1.JobList, key string) {
 	}
 }
 
-// get returns an empty job if there is none of that name.
+// get returns the named job, or an empty job if it does not exist.
 func get(c *entity.Context, _ *nodev1.JobList, req *nodev1.GetJobRequest) (*nodev1.StoredJob, error) {
 	if s, ok := table.Get(c, keyOf(req.GetTenant(), req.GetName())); ok {
 		return s, nil

@@ -29,12 +29,13 @@ const maxFindings = 1000
 // maxLookup limits the number of lanes in one lookup.
 const maxLookup = 1000
 
-// lookupTimeout is how long a requested audit retries a failed lookup. It allows for an election or a new
-// connection.
+// lookupTimeout is how long an audit that an operator has requested keeps retrying a failed lookup of lanes
+// in another shard. It is long enough for an election or a new connection.
 const lookupTimeout = 3 * time.Second
 
-// step advances the walk w by one batch of outgoing lanes and one batch of incoming lanes, and compares each
-// lane with its other end. If the walk has finished, step starts a new one.
+// step checks the next batch of the shard's outgoing lanes and the next batch of its incoming lanes, by
+// comparing each lane's local end with its other end. w tracks the progress through the lanes. Once all have
+// been checked, step starts again from the beginning.
 func (p *pass) step(ctx context.Context, w *laneWalk) (err error) {
 	s := p.known
 	if w.over() {
@@ -63,7 +64,7 @@ func (p *pass) step(ctx context.Context, w *laneWalk) (err error) {
 	for _, m := range marks {
 		here[laneEnd{m.LaneName, Phantom}] = describe(m.LaneName, nil, m.Mark)
 	}
-	if p.requested == nil { // recheck the ends that disagreed, without waiting for the walk to reach them
+	if p.requested == nil { // a background audit also rechecks, in every step, the lanes whose ends disagreed
 		for end := range s.lanes {
 			side, err := endOf(p.store, end.LaneName, end.class == Phantom)
 			if err != nil {
@@ -76,7 +77,8 @@ func (p *pass) step(ctx context.Context, w *laneWalk) (err error) {
 		if p.requested != nil {
 			return err
 		}
-		// Clear the hash, so that this incomplete walk cannot mark the shard as healthy.
+		// Some lanes could not be compared. Clear w.hash, so that the shard is not marked as healthy when
+		// this walk over its lanes ends.
 		w.hash = ""
 	}
 	w.sources, w.marks = nil, nil
@@ -168,8 +170,8 @@ func (p *pass) lookUpOwners(ctx context.Context, tree sharding.Tree, shard uint3
 // expects its acknowledged events to have been applied, and a destination expects its applied events to have
 // been emitted.
 //
-// The second argument is the destination's applied mark, or 0 if it has none. A missing mark is normal for a
-// lane that is being removed, because the mark is removed first, so Claimed returns 0 in that case.
+// The parameter "applied" is the destination's applied mark, or 0 if it has none. If the mark is missing and
+// the lane is being removed, Claimed returns 0, because a removal deletes the mark before the lane.
 func Claimed(end *nodev1.AuditLane, applied uint64) uint64 {
 	if end.GetClosing() && applied == 0 {
 		return 0

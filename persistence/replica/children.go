@@ -35,9 +35,9 @@ const (
 // backup cannot fill the disk.
 const maxRetireDelay = time.Hour
 
-// stableSplitRange is the name of a value that this node stores in a parent shard's log once it has created
-// the children. The value is the parent's hash range, which is needed to reopen the parent after it has been
-// removed from the placement.
+// stableSplitRange is the key under which a parent shard's log stores the parent's hash range, once this node
+// has created the children. The range is needed to reopen the parent after it has been removed from the
+// placement.
 const stableSplitRange = "writ/split-range"
 
 // childFile is a child's finished shard file in the temporary directory, with its index and term.
@@ -176,15 +176,16 @@ func (h *Host) hasFile(key raftlog.Key) bool {
 	return !errors.Is(err, os.ErrNotExist)
 }
 
-// neverCreated reports whether a replica may start from a childFile: it has no file, has never voted or
-// acknowledged an entry, and was not dropped.
+// neverCreated reports whether a replica is new, which means that it has no shard file, has never voted or
+// acknowledged an entry, and was not dropped. Only such a replica may start from the file that a split
+// prepared.
 func (h *Host) neverCreated(l *raftlog.Log) bool {
 	return !h.hasFile(l.Key()) && !l.Dropped() && (l.Pristine() || l.OnlySeeded())
 }
 
-// adoptChildFile makes r.childFile, the file that a split has prepared, the replica's shard file. It does so
-// only for a new replica (see Host.neverCreated). It initializes the replica's log before it moves the file,
-// because a file without a log is taken to mean that the replica's votes are lost.
+// adoptChildFile installs the file that a split has prepared (r.childFile) as the replica's shard file. It
+// does so only for a new replica (see Host.neverCreated). It initializes the replica's log before it moves
+// the file, because a file without a log is taken to mean that the replica's votes are lost.
 func (r *Replica) adoptChildFile() (created bool, err error) {
 	point := r.host.config.splitPoint
 	created = r.childFile != nil && r.host.neverCreated(r.log)

@@ -14,10 +14,11 @@ import (
 	"writ/sharding"
 )
 
-// LogCorruptionError reports that a node has lost its record of its votes and acknowledged entries, because
-// its shared log or its replica of the meta group is corrupt. The node must never vote again under its
-// incarnation. Failures that may be transient (permissions, a full or failing disk, another process, a newer
-// binary) are not reported this way, because the data may be intact.
+// LogCorruptionError reports that a node no longer knows how it voted or which entries it acknowledged,
+// because its shared log or its replica of the meta group is corrupt. The node must never vote again under
+// its current incarnation. Failures that may be transient are not reported this way, because the data may be
+// intact. Examples are wrong permissions, a full or failing disk, and data that another process has locked or
+// a newer binary has written.
 type LogCorruptionError struct {
 	Reason string
 	// InUse is set if the log store was open when the corruption was found. Its goroutines may then keep

@@ -16,9 +16,9 @@ const (
 	nearCommit   = 750 * time.Microsecond
 	// maxRoundWait limits how long a slow shard, or one without a majority, can delay the others.
 	maxRoundWait = 10 * time.Millisecond
-	// nearEntries is the number of a shard's entries that may be in flight if its replicas are close together
-	// (compare distantEntries). Records that arrive meanwhile are combined into the next entry, which is much
-	// faster than many small entries.
+	// nearEntries is the number of log entries that a shard may have in flight if the latency between its
+	// replicas is low. Otherwise distantEntries applies. Records that arrive while the shard is at this limit
+	// are combined into one entry, which is much faster than many small entries.
 	nearEntries = 2
 )
 
@@ -42,9 +42,11 @@ const (
 // one packet to each peer. Rounds affect only performance. The zero value is ready for use.
 type rounds struct {
 	mu sync.Mutex
-	// Invariant: next is set only while current has entries in flight.
+	// current is the round in progress. The round that waits for it, next, is non-nil only while current has
+	// entries in flight.
 	current, next *round
-	// fastest estimates the time of a commit that does not queue. It is 0 before the first commit.
+	// fastest estimates how long a commit takes when it does not have to wait behind others. It is 0 before
+	// the first commit.
 	fastest time.Duration
 }
 
@@ -56,8 +58,9 @@ type round struct {
 	overdue *time.Timer
 }
 
-// join waits until an entry may be proposed, and then calls the function "take" to collect the entry's
-// records. inFlight counts the shard's unanswered entries. The caller must later pass the batch to
+// join adds one log entry of a shard to a round, and waits until that round has begun. It then calls the
+// function "take" to collect the entry's records, and returns that batch. inFlight is the number of the
+// shard's entries that are proposed but not yet answered. The caller must later pass the batch to
 // rounds.answered.
 func (r *rounds) join(inFlight int, take func() *batch) *batch {
 	r.mu.Lock()
@@ -106,10 +109,10 @@ func (r *rounds) answered(b *batch) {
 	}
 }
 
-// observe updates r.fastest with the duration of a commit. Any commit can lower the estimate, but it can
-// raise it only if the node had no other entry in flight ("alone"). Otherwise an overloaded node would
-// mistake queueing delay for network latency, and add to its load by proposing more and smaller entries. The
-// caller holds r.mu.
+// observe updates r.fastest, the estimated commit latency, with the duration of one commit. Any commit can
+// lower the estimate. Only a commit that ran alone, with no other entry in flight on the node, can raise it.
+// Otherwise an overloaded node would mistake queueing delay for network latency, and add to its load by
+// proposing more and smaller entries. The caller holds r.mu.
 func (r *rounds) observe(took time.Duration, alone bool) {
 	const smoothing = 16
 	switch {

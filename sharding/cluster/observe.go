@@ -21,8 +21,9 @@ type observation struct {
 	// unreachable holds the nodes whose gRPC port no other node can reach. They may win elections, but
 	// commands and events would not reach them.
 	unreachable map[string]bool
-	// The fields "replicas" and "leaders" index the reports for quick lookup, by node and shard, and by
-	// shard. If several replicas claim to lead a shard, "leaders" holds the one with the highest term.
+	// The next two fields index the reports for quick lookup. "replicas" holds each replica's report by node
+	// and shard. "leaders" holds the report of each shard's leader. If several replicas claim to lead a
+	// shard, it holds the one with the highest term.
 	replicas map[site]*nodev1.ShardStatus
 	leaders  map[uint32]*nodev1.ShardStatus
 	usage    map[uint32]usage // the size and load of each shard that has a leader
@@ -99,8 +100,8 @@ func (o *observer) observe(ctx context.Context, c ControllerConfig, state *nodev
 		}
 		gossip := slices.IndexFunc(members, func(m Member) bool { return m.Name == n.Name && m.Alive })
 		alive := gossip >= 0 && members[gossip].Incarnation == n.Incarnation
-		// Do not count the answer if gossip sees a different incarnation under this name, because the answer
-		// may have come from that incarnation.
+		// If gossip sees a different incarnation under this node's name, the answer may have come from that
+		// incarnation, so it does not show that this node is alive.
 		other := gossip >= 0 && !alive
 		seen.dead[n.Name] = o.since(n.Name+"#"+n.Incarnation, alive || (answered[i] && !other)) > c.Grace
 	}
@@ -127,7 +128,7 @@ func unreachableNodes(nodes []sharding.Node, answers []*nodev1.ReportResponse) m
 	unreachable := map[string]bool{}
 	for i, n := range nodes {
 		others := answered
-		if answers[i] != nil { // do not count the node itself; the meta leader always reaches itself
+		if answers[i] != nil { // count only the other nodes, because a node always reaches itself
 			others--
 		}
 		unreachable[n.Name] = others > 0 && complaints[n.Name] == others
@@ -146,9 +147,9 @@ func allNodes(state *nodev1.MetaState) []sharding.Node {
 	return nodes
 }
 
-// since returns how long ago the node identified by key was last seen. The parameter "now" is true if the
-// node is being seen at this moment. In that case, and on the first call for a node, since records the
-// current time and returns 0.
+// since returns how long ago the node identified by key was last seen. The caller passes true for "now" if it
+// has just seen the node. In that case, and on the first call for a node, the method records the current time
+// and returns 0.
 func (o *observer) since(key string, now bool) time.Duration {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -262,13 +263,13 @@ func (seen *observation) phase(p *nodev1.ShardPlacement) sharding.Phase {
 		if !slices.Contains(leader.GetVoters(), r.GetNode()) {
 			return sharding.Moving
 		}
-		// The leader lists voters by node name only, so the voter may still be an older replica on that node.
-		// Check the node's own report to rule that out. A group has at most one voter per node. So if the
-		// node's replica has the generation in the placement and knows the leader, it is that voter. A node
-		// that does not answer is assumed to have the right replica.
+		// The leader lists its voters by node name only, so the voter on this node may be an older replica
+		// instead of the one in the placement. Check the node's own report to rule that out. If the node's
+		// replica has the placement's generation and knows the leader, it must be the voter, because a group
+		// has at most one voter per node. A node that does not answer is assumed to have the right replica.
 		//
-		// A failed replica never knows the leader, so it is exempt from that part of the check. Otherwise its
-		// shard would count as moving, and block other moves, until the node is repaired.
+		// A failed replica never knows the leader, so only its generation is checked. Otherwise its shard
+		// would count as moving, and block other moves, until the node is repaired.
 		own := seen.report(r.GetNode(), p.GetShard())
 		deaf := own.GetLeader() == "" && own.GetState() != stateFailed
 		if own != nil && (own.GetReplicaGeneration() != r.GetGeneration() || deaf) {

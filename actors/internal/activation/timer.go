@@ -38,10 +38,10 @@ const (
 // LogTimerRejected is the message of the warning that a node logs when a timer's command is rejected.
 const LogTimerRejected = "a timer's command was rejected"
 
-// timerKey returns the idempotency key under which the outcome of a timer's command is stored. The argument
-// set is the entity version that set the timer, so the key differs each time that the timer is set. The
-// argument reuse is normally 0. unusedKey raises it if a purged entity with the same id has already used the
-// key.
+// timerKey returns the idempotency key under which the outcome of a timer's command is stored. The key
+// includes the entity version at which the timer was set (parameter "set"), so it differs each time that the
+// timer is set. The parameter "reuse" is normally 0. The method unusedKey increases it to get a different key
+// if a purged entity with the same id has already used this one.
 func timerKey(command, name string, set uint64, reuse int) keyID {
 	if reuse > 0 {
 		return keyID{inflight.TimerCommands + command, fmt.Sprintf("%d.%d/%s", set, reuse, name)}
@@ -49,9 +49,9 @@ func timerKey(command, name string, set uint64, reuse int) keyID {
 	return keyID{inflight.TimerCommands + command, fmt.Sprintf("%d/%s", set, name)}
 }
 
-// unusedKey returns an idempotency key for a timer's firing that is not in the store yet. The usual key may
-// already be taken: an entity's versions start again after a purge, and its old keys can outlive it if the
-// window was shortened.
+// unusedKey returns an idempotency key that is not in the store yet, for the command of a fired timer. The
+// usual key contains the entity's version, and may already be taken: versions start again after an entity is
+// purged, and its old keys can outlive the purge if the idempotency window was shortened.
 func (t *timers) unusedKey(command string, fired *firedTimer) (keyID, error) {
 	for reuse := 0; ; reuse++ {
 		id := timerKey(command, fired.name, fired.timer.GetSet(), reuse)
@@ -89,7 +89,8 @@ func (t *timerChanges) put(name string, timer *recordv1.Timer) {
 	t.byName[name] = timer
 }
 
-// then merges a later set of changes into t, and returns the result. Either set may be nil.
+// then merges the changes in the parameter "later" into t, overriding t's changes to the same timers, and
+// returns the result. Either may be nil.
 func (t *timerChanges) then(later *timerChanges) *timerChanges {
 	if t == nil || later == nil {
 		return cmp.Or(t, later)
@@ -200,7 +201,7 @@ func (t *timers) changed(
 	moveTimerCause(timer, nanos.Due(change.MoveTo))
 	timer.Due, timer.Attempts, timer.Reason = nanos.Due(change.MoveTo), 0, ""
 	timer.Next = timer.GetDue()
-	timer.SetAt = 0 // never report a moved one-off timer as set by a fast clock; its new date may be intended
+	timer.SetAt = 0 // the new date may be intended, so never report a moved one-off timer as set by a fast clock
 	if occurrence.Repeats(timer) {
 		timer.SetAt = now.UnixNano()
 	}
@@ -280,8 +281,8 @@ func (t *timers) rearmed(fired *firedTimer, commit *recordv1.Commit, now time.Ti
 	return timer
 }
 
-// cancelAll cancels all timers of the entity except its schedules, including those that commits in flight
-// have set.
+// cancelAll cancels all of the entity's timers, including those set by commits that are still in flight. It
+// keeps only the timers of schedules.
 func (t *timers) cancelAll(changes *timerChanges) error {
 	names, err := t.a.shard.Store.TimerNames(t.a.ref, maxTimers+1)
 	if err != nil {
@@ -298,7 +299,8 @@ func (t *timers) cancelAll(changes *timerChanges) error {
 	return nil
 }
 
-// proposed makes the timer changes of a proposed commit visible to the next message.
+// proposed is called when a commit has been proposed. It records the commit's timer changes in t.pending, so
+// that the entity's next message sees them before they are stored.
 func (t *timers) proposed(p *proposal) {
 	if p.timers == nil {
 		return
@@ -312,8 +314,8 @@ func (t *timers) proposed(p *proposal) {
 	t.a.replies.proposed(p.timers.replies)
 }
 
-// committed removes the pending timers that the store now holds, and tells the shard actor when the earliest
-// timer of the commit is due.
+// committed is called when a proposal has been committed. It removes the proposal's timers from t.pending,
+// because the store now holds them. It also tells the shard actor when the earliest of them is due.
 func (t *timers) committed(p *proposal) {
 	if p.timers == nil {
 		return
@@ -341,7 +343,7 @@ type firedTimer struct {
 	// following is the time of the next occurrence, or 0 if the timer does not repeat.
 	following int64
 	key       keyID  // the key under which its command's outcome is stored
-	skipped   int64  // the age in nanoseconds of the oldest skipped occurrence, or 0 if none is skipped
+	skipped   int64  // nanoseconds since the oldest skipped occurrence was due, or 0 if none is skipped
 	crashed   bool   // set if its handler has crashed the process
 	rejection string // the reason, if its command was rejected
 }
@@ -421,8 +423,8 @@ func (t *timers) fire(c *admission.Call, f *timerqueue.Firing) {
 	}
 }
 
-// tooEarly reports whether a timer must still wait. A timer from another term waits longer, because another
-// node's clock may have set it.
+// tooEarly reports whether it is too early to fire a timer. A timer that was set in another term waits an
+// additional skew, because it may have been set by a different node's clock.
 func tooEarly(timer *recordv1.Timer, term uint64, now time.Time, skew time.Duration) bool {
 	return now.UnixNano() < timerqueue.EarliestFiring(timer, term, skew)
 }
@@ -517,8 +519,9 @@ func (t *timers) fireCommand(c *admission.Call, fired *firedTimer, now time.Time
 		fired.rejection = truncate.UTF8(timerqueue.RejectedPrefix+result.GetReason()+": "+result.GetMessage(),
 			a.cfg.Limits.Text)
 		if h.Private() && !occurrence.Repeats(timer) {
-			// No client would see this rejection, so park the timer. No outcome is stored, so an operator's
-			// retry runs the handler again.
+			// Park the timer, because no client would see the rejection of this private command. The
+			// rejection is not stored as an outcome, so the handler runs again if an operator retries the
+			// timer.
 			endSpan(fired.span, nil)
 			t.fail(c, fired, now, fired.rejection, true)
 			return
@@ -552,9 +555,9 @@ func (t *timers) unfired(c *admission.Call, fired *firedTimer, now time.Time, er
 		return
 	}
 	if mustWait(err) {
-		// The error is transient. Store it as the timer's reason only once per occurrence, and only if the
-		// timer is late. The error's text may differ at each attempt, and storing each one would cost a
-		// commit.
+		// The error is transient, so the timer will be tried again. Store the error in the timer's Reason
+		// field only if the timer is late, and only once per occurrence. The error's text may differ at each
+		// attempt, and storing each new text would cost a commit.
 		if reason := fired.timer.GetReason(); now.UnixNano()-fired.timer.GetDue() > int64(timerqueue.LateAfter) &&
 			(reason == "" || strings.HasPrefix(reason, timerqueue.RejectedPrefix)) {
 			t.postpone(c, fired, err.Error())
@@ -662,8 +665,8 @@ func (t *timers) fail(c *admission.Call, fired *firedTimer, now time.Time, reaso
 	})
 }
 
-// replace proposes a commit that only sets one timer, or removes it if timer is nil. If the commit succeeds,
-// it runs the callback named committed, unless that is nil.
+// replace proposes a commit whose only effect is to set the named timer, or to remove it if timer is nil. The
+// optional callback "committed" runs if the commit succeeds.
 func (t *timers) replace(c *admission.Call, name string, timer *recordv1.Timer, committed func()) {
 	a := t.a
 	changes := &timerChanges{}

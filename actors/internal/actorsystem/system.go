@@ -38,10 +38,10 @@ func New(log *slog.Logger) *System {
 	system := actor.NewActorSystem(actor.WithLoggerFactory(func(*actor.ActorSystem) *slog.Logger {
 		return slog.New(quiet{log.Handler()})
 	}))
-	// Shrink the process registry to a single bucket, which still has 32 locks. By default the registry is
-	// spread over 32,768 maps, which take ten megabytes once all are used and cause a cache miss for every
-	// spawn. Shrinking may lose the two processes that the system has already registered, but nothing looks
-	// them up by name.
+	// Shrink protoactor's registry of actors ("processes") to a single bucket, which still has 32 locks. By
+	// default the registry is spread over 32,768 maps, which take ten megabytes once all are used and cause a
+	// cache miss for every spawn. Shrinking may drop the two processes that protoactor has already
+	// registered. That is harmless, because nothing looks them up by name.
 	buckets := &system.ProcessRegistry.LocalPIDs.LocalPIDs
 	*buckets = append((*buckets)[:0:0], (*buckets)[0])
 	return &System{proto: system}
@@ -66,7 +66,7 @@ const rootPrefix = "shard-"
 // SpawnRoot starts an actor that has no parent.
 func (s *System) SpawnRoot(a actor.Actor) (*actor.PID, error) {
 	// Give the root actor a spawner of its own instead of a pooled one. protoactor restarts a failed root
-	// actor by calling the same producer again.
+	// actor by calling its spawner's producer function again, so the spawner must not be reused.
 	own := s.newSpawner()
 	own.next = a
 	return s.proto.Root.SpawnNamed(own.props, rootPrefix+s.name())
@@ -82,8 +82,9 @@ func (s *System) Actors() (n int) {
 	return n
 }
 
-// spawner holds actor.Props that are reused for one child actor after another. That is safe because a child
-// actor is never restarted, so the producer is called only during the spawn.
+// spawner holds an actor.Props that is reused to spawn many child actors, one at a time. Its producer
+// function returns the actor in the field "next". Reuse is safe because a child actor is never restarted, so
+// protoactor calls the producer only during the spawn.
 type spawner struct {
 	props *actor.Props
 	next  actor.Actor

@@ -23,8 +23,8 @@ import (
 
 // A shard's leader removes deleted entities, and the lanes from and to them, in passes:
 //
-//  1. For each entity that is due for removal, it asks the emitters that have sent events to that entity to
-//     queue their lanes to it for closing.
+//  1. For each entity that is due for removal, the leader contacts the emitters that have sent it events.
+//     It asks each of them to put its lane to that entity into a queue of lanes to close.
 //  2. It closes this shard's lanes that are queued or that belong to a due entity, if all of their events
 //     are acknowledged.
 //  3. It asks the destinations of the closed lanes to remove the applied marks (see relay/stamp.go), and then
@@ -35,11 +35,13 @@ import (
 // continue. These steps bypass the activations. If an activation continues the numbering of a removed lane,
 // its next record is refused, and a new activation reads the entity from the store again.
 const (
-	// maxPage limits the number of entities, and of queued lanes, in one pass.
+	// maxPage limits how many entities one purge pass handles, and how many lanes it takes from the queue of
+	// lanes to close.
 	maxPage = 2048
-	// maxPeers limits the number of lanes and of applied marks that one pass handles per entity.
+	// maxPeers limits how many of an entity's lanes, and how many of its applied marks, one pass handles.
 	maxPeers = 256
-	// maxDropSteps limits the steps in which one pass removes the table entries of deleted entities.
+	// maxDropSteps limits the number of records that one pass proposes to remove the table entries of deleted
+	// entities.
 	maxDropSteps = 256
 	// An idle shard commits its log time periodically (see mustCommitLogTime). The interval normally lies
 	// between minLogTimeLag and maxLogTimeLag.
@@ -49,12 +51,14 @@ const (
 	warnEvery = time.Minute
 	// maxExpiring limits the number of idle entities that are being deleted at once.
 	maxExpiring = 128
-	// fenceAge is how long a purge waits between creating a fence and sending it to the destinations. A fence
-	// also refuses the first deliveries of unrelated lanes if they were sent before it was created. The wait
-	// lets those arrive first, so that they need not be sent again.
+	// fenceAge is how long a purge waits between creating a fence (see relay/stamp.go) and sending it to the
+	// destinations. A destination that has the fence lets no delivery that is older than the fence start a
+	// lane, even a lane unrelated to the purge. The wait lets such deliveries arrive first, so that they need
+	// not be sent again.
 	fenceAge = 500 * time.Millisecond
-	// minPurgeRetry and maxPurgeRetry bound the delay before an entity that still has lanes is checked again.
-	// Within these bounds, the delay is one slice of the kind's idempotency window (see nanos.WindowSlices).
+	// minPurgeRetry and maxPurgeRetry bound the delay before the purger retries an entity that it could not
+	// remove because the entity still has lanes. Within these bounds, the delay is the kind's idempotency
+	// window divided by nanos.WindowSlices.
 	minPurgeRetry = 2 * time.Second
 	maxPurgeRetry = time.Hour
 )
@@ -87,24 +91,27 @@ type Purger struct {
 	resume  laneName
 	review  review
 	sweeper sweeper
-	// nextDue is the log time at which the next entity is due, as the last pass found it, or 0.
+	// nextDue is the earliest log time at which an entity is due to expire or be purged, according to the
+	// last pass. It is 0 if there is none.
 	nextDue int64
 	// agesJournals is set if some kind removes journal entries by their age in log time.
 	agesJournals bool
-	// kinds is the snapshot of the registry from which agesJournals and review.needed were computed.
+	// kinds is the snapshot of the kind registry that readKinds last read. A different snapshot means that a
+	// deploy has happened since.
 	kinds *entityext.Snapshot[*entity.Definition]
-	// failingSince is when the current series of failed passes began, or when it was last logged. It is
-	// zero after a pass that succeeded.
+	// failingSince is the time of the first of the current series of failed passes. It is reset to the
+	// current time whenever a warning is logged, and to zero when a pass succeeds.
 	failingSince time.Time
 }
 
 // Message is a message that a shard actor receives on behalf of its purger.
 type Message struct {
 	from *Purger
-	// pass is the pass that has ended, or nil if the message reports the result of an Expire record.
+	// pass is set if the message reports the end of a purge pass. If both pass and sweep are nil, the message
+	// reports that the proposal of an Expire record has finished.
 	pass *pass
-	// sweep is set if the message reports that one page of a sweep for idle lanes has been processed. The
-	// field pass is then nil.
+	// sweep is set if the message reports progress of a sweep, the periodic scan for idle lanes. It holds the
+	// page of the scan that has just been processed.
 	sweep *sweepPage
 }
 
@@ -116,9 +123,9 @@ func New(cfg *config.Config, system *actorsystem.System, sender *relay.Sender, s
 	return p
 }
 
-// readKinds finds out whether any kind has entities or journal entries that are removed automatically. It
-// restarts the review of due times (see review.go). It does nothing if no deploy has happened since its last
-// call.
+// readKinds updates the purger after a deploy, and does nothing if the kinds are unchanged since its last
+// call. It notes whether any kind's entities or journal entries are removed automatically. It also restarts
+// the review that checks when each entity is due for removal (see review.go).
 func (p *Purger) readKinds() {
 	kinds := entityext.Of(p.cfg.Registry).Load()
 	if kinds == p.kinds {
@@ -158,7 +165,8 @@ func (p *Purger) Receive(m *Message) {
 	}
 }
 
-// report counts a failed pass. While passes keep failing, it logs the reason every warnEvery.
+// report records the result of a purge pass or sweep page. It counts a failure in the metrics and, while
+// failures continue, logs a warning once per warnEvery.
 func (p *Purger) report(err error, failingSince *time.Time, work string) {
 	if err == nil || shardmap.IsSealed(err) {
 		*failingSince = time.Time{}
@@ -242,11 +250,12 @@ func (p *Purger) startPass() {
 	})
 }
 
-// IdleExpiry is the Work of an admission.Call that deletes an idle entity, provided that the entity is still
-// at Version.
+// IdleExpiry asks an activation to delete its idle entity, provided that the entity's version still equals
+// Version. It is sent in the Work field of an admission.Call.
 type IdleExpiry struct{ Version uint64 }
 
-// Request is the Work of an admission.Call in which another shard asks this shard to carry out a purge step.
+// Request is another shard's request that this shard carry out a purge step. It is sent in the Work field of
+// an admission.Call.
 type Request struct {
 	Step *recordv1.Purge
 	// From is the entity at the other end of the lane.

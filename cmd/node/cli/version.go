@@ -35,11 +35,12 @@ func versionText() string {
 		node.Version, runtime.Version(), runtime.GOOS, runtime.GOARCH, formatRange(format.Max), commitOf(commit, build))
 }
 
-// commit is set through the linker by "make build" and scripts/release.
+// commit is the Git commit from which the binary was built. "make build" and scripts/release set it through
+// the linker.
 var commit string //nolint:gochecknoglobals // the linker can set only a variable
 
-// commitOf returns the commit that the linker set. If there is none, it returns the commit that Go recorded
-// in the build information, which may be nil.
+// commitOf returns the Git commit from which the binary was built. It prefers the value that was set at link
+// time, and falls back to Go's build information. The parameter "build" may be nil.
 func commitOf(linked string, build *debug.BuildInfo) string {
 	if linked != "" || build == nil {
 		return cmp.Or(linked, "unknown")

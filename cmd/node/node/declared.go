@@ -47,8 +47,9 @@ func (n *Node) reportMissing(ctx context.Context) {
 }
 
 const (
-	// resumeRest throttles resumeLanes. If a scan spent 1s reading the store, the next periodic scan waits at
-	// least 50s. That limits the cost on shards with many parked lanes that cannot be resumed.
+	// resumeRest is the factor by which resumeLanes is throttled: for each second that a scan spent reading
+	// the store, the next periodic scan waits at least this many seconds. That limits the cost on shards with
+	// many parked lanes that cannot be resumed.
 	resumeRest = 50
 	// resumedAtOnce is the number of lanes that are resumed concurrently, so that their records can share a
 	// commit.

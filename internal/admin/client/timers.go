@@ -45,8 +45,9 @@ func SurveyTimers(ctx context.Context, admin nodev1.AdminServiceClient, cluster 
 	return all, missed
 }
 
-// TimerProblem returns "parked", "late", "rejected" or "ahead", or "" if the timer has no problem. It detects
-// a parked timer itself, because older nodes do not classify timers.
+// TimerProblem returns a timer's problem: "parked", "late", "rejected", "ahead" (set by a clock that ran
+// fast), or "" for none. It detects a parked timer itself instead of relying on t.Problem, which older nodes
+// do not set.
 func TimerProblem(t *nodev1.TimerInfo) string {
 	if t.GetTimer().GetNext() == 0 {
 		return "parked"
@@ -79,10 +80,12 @@ func TimerRepeats(timer *recordv1.Timer) string {
 	return ""
 }
 
-// timersShown limits the timers that are read per shard for an overview, and per entity for an explanation.
+// timersShown limits how many timers are fetched from each shard for the cluster overview, and how many are
+// fetched when a single entity is explained.
 const timersShown = 100
 
-// timers adds one warning for each kind of problem.
+// timers adds a warning to the overview for each type of timer problem in the cluster, such as parked or
+// late.
 func (o *Overview) timers(ctx context.Context, admin nodev1.AdminServiceClient, cluster *nodev1.StatusResponse) {
 	found, missed := gather(ctx, cluster, func(ctx context.Context, shard uint32) ([]*nodev1.TimerInfo, error) {
 		return Timers(ctx, admin, &nodev1.ListTimersRequest{Shard: shard, ParkedOnly: true, AllProblems: true, Limit: timersShown})

@@ -38,8 +38,8 @@ func laneJSON(l adminclient.Lane) object {
 	}
 }
 
-// actionsFor returns the repairs that apply to a lane, the most common first. It omits replay for a call of
-// unknown outcome, because the lane would park again.
+// actionsFor returns the repair actions that apply to a lane, the most common first. It omits "replay" if the
+// lane is parked on a sink call whose outcome is unknown, because the lane would only park again.
 func actionsFor(l adminclient.Lane) []string {
 	actions := []string{}
 	if l.State() == adminclient.Unknown {

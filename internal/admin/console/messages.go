@@ -20,7 +20,7 @@ import (
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
-// message is a protobuf message that encodes itself as the command line's --json does.
+// message wraps a protobuf message so that it is encoded as JSON in the same form as the CLI's --json output.
 type message struct{ proto.Message }
 
 func (m message) MarshalJSON() ([]byte, error) {
@@ -30,7 +30,8 @@ func (m message) MarshalJSON() ([]byte, error) {
 	return protojson.MarshalOptions{UseProtoNames: true, EmitDefaultValues: true}.Marshal(m.Message)
 }
 
-// These constants limit the bytes shown of a state or an event: on its own page, and in a list.
+// These constants limit how many bytes of a state or an event are shown: wholeBytes on its own page, and
+// shortBytes in a list.
 const (
 	wholeBytes = 256 << 10
 	shortBytes = 4 << 10

@@ -13,8 +13,9 @@ import (
 // minRedundant is the smallest number of replicas that can lose one and keep a majority.
 const minRedundant = 3
 
-// zonesRedundant names the zones whose loss would cost a shard its majority. It also names the nodes that
-// have no zone, but only if the cluster has enough nodes for zones to influence where replicas are placed.
+// zonesRedundant checks that no zone's loss would cost a shard its majority, and returns a description of the
+// zones for which it would. The description also names the nodes that have no zone, but only if the cluster
+// has enough nodes for zones to influence where replicas are placed.
 func zonesRedundant(o Observation) string {
 	var reasons, zoneless []string
 	nodes := 0

@@ -11,15 +11,17 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// These limits keep the records small, because they are part of the meta state that every node holds.
+// These limits keep the records of the kinds' schemas small, because they are part of the meta state that
+// every node holds.
 const (
 	maxRecordBytes  = 512 << 10 // of all records together
 	maxPredecessors = 32
 )
 
-// successor returns the record that replaces old, which may be nil. After a compatible change, the record
-// lists the earlier schemas as its predecessors, which allows a rollback. After an incompatible change it
-// lists none, because the earlier binaries would misread what the new one stores.
+// successor returns the schema record to store for a kind: a copy of this binary's record "own", which
+// replaces the stored record "old" (nil if there is none). After a compatible change, the result lists the
+// earlier schemas as its predecessors, which allows a rollback. After an incompatible change it lists none,
+// because the earlier binaries would misread what the new one stores.
 func successor(old, own *nodev1.KindRecord, compatible bool) *nodev1.KindRecord {
 	next := proto.CloneOf(own)
 	if old != nil && compatible {
@@ -29,8 +31,9 @@ func successor(old, own *nodev1.KindRecord, compatible bool) *nodev1.KindRecord 
 	return next
 }
 
-// fit drops the descriptors of the records that would take the request above maxRecordBytes. The meta state
-// could not store them anyway, and the request must fit into a gRPC message.
+// fit shrinks a request by dropping the protobuf descriptors from each schema record that would take it above
+// maxRecordBytes. The meta state could not store those descriptors anyway, and the request must fit into a
+// gRPC message.
 func fit(req *nodev1.RecordKindsRequest) {
 	size := 0
 	for _, kind := range slices.Sorted(maps.Keys(req.GetRecords())) {
@@ -42,10 +45,10 @@ func fit(req *nodev1.RecordKindsRequest) {
 	}
 }
 
-// Apply stores a request's records in the meta state. If a new record exceeds the total size limit, Apply
-// drops the following, in order, until the records fit: the records of kinds that the registry lacks, the new
-// record's descriptors, and the new record itself. It returns the kinds whose new record has no descriptors
-// or was dropped.
+// Apply stores a request's schema records in the meta state. If a new record takes their total size above
+// maxRecordBytes, Apply drops data until they fit: first the records of kinds that are not in the registry,
+// then the new record's descriptors, and finally the new record itself. It returns the kinds whose new record
+// has no descriptors or was dropped.
 func Apply(state *nodev1.MetaState, req *nodev1.RecordKindsRequest, registry *entity.Registry) (incomplete []string, err error) {
 	if req.GetClusterId() != state.GetClusterId() || state.GetActiveFormat() < format.KindRecords {
 		return nil, entity.Errorf(entity.NotExecuted, "schemas are recorded only by nodes of this cluster, from format %d on", format.KindRecords)

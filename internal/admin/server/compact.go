@@ -59,7 +59,8 @@ const (
 )
 
 // catchUp waits until a replica has applied all that its leader had applied at the time of the call. A
-// follower applies entries late, so its file could otherwise be rewritten with data that is already deleted.
+// follower lags behind its leader, so without this wait its compacted file could still contain data that the
+// leader has already deleted.
 func (a *admin) catchUp(ctx context.Context, r *replica.Replica) error {
 	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
 	defer cancel()

@@ -37,7 +37,8 @@ func (s *guaranteeService) Get(ctx context.Context, req *writv1.GetGuaranteeRequ
 	return visibleTo(id, guarantee.Merge(append([]*writv1.Guarantee{own}, views...), silent, s.down, time.Now())), nil
 }
 
-// others fetches the views of all other registered nodes in parallel, and names the nodes that do not answer.
+// others asks all other registered nodes, in parallel, for their view of the guarantee. It also returns the
+// names of the nodes that do not answer.
 func (s *guaranteeService) others(ctx context.Context, p *localnode.Parts) (views []*writv1.Guarantee, silent []string) {
 	ctx, cancel := context.WithTimeout(ctx, peerWait)
 	defer cancel()

@@ -13,12 +13,15 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// Permission is the right to call a group of methods. Its value is its name in the token table.
+// Permission allows a caller to call a group of methods. The string is the permission's name, as written in
+// the token table.
 type Permission string
 
-// These are the permissions. View and those after it are for operators. Except for Deploy and Work, they
-// apply to all tenants and kinds, and imply View. Every token also gets Read. A token with Operate is
-// different: it has View only if it lists View, and Read only if it lists Read, Write or View.
+// These are the permissions. View and those declared after it are for operators. Each of those, except Deploy
+// and Work, implies View and applies to all tenants and kinds. Every token implicitly has Read.
+//
+// Tokens with Operate are the exception to both implicit grants. Such a token has View only if it lists View,
+// and has Read only if it lists Read, Write or View.
 const (
 	Anybody Permission = "anybody" // no token is needed
 	Nodes   Permission = "nodes"   // only other nodes, never a token
@@ -35,8 +38,8 @@ const (
 	ManageCrashes     Permission = "crashes"
 	ManageBackups     Permission = "backup"
 	// Deploy allows deploying and removing apps. Work allows connecting as a worker, which handles the
-	// entities of its kinds in all tenants. Neither implies View, so a token's "kinds" list can restrict
-	// both.
+	// entities of its kinds in all tenants. A token's "kinds" list can restrict both, because neither implies
+	// View, which covers all kinds.
 	Deploy Permission = "deploy"
 	Work   Permission = "work"
 	// Repair allows changing stored data in ways that clients cannot: repairing entities, sending private

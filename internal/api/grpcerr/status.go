@@ -105,10 +105,11 @@ func (o outcome) status(e *entity.Error) *spb.Status {
 	return st
 }
 
-// FromStatus converts the error of a call to another node into an *[entity.Error]. The parameter sent says
-// whether any part of the call may have left this node. FromStatus returns a context error instead if ctx has
-// ended. It also does so if the other node reports that the call's deadline has passed, because that node may
-// notice the deadline first.
+// FromStatus converts the error of a call to another node into an *[entity.Error]. The caller passes true for
+// "sent" if any part of the call may have left this node.
+//
+// If ctx has ended, FromStatus returns a context error instead. The other node may notice the deadline before
+// ctx does, so its report that the deadline has passed also becomes a context error.
 func FromStatus(ctx context.Context, err error, sent bool) error {
 	if err == nil {
 		return nil

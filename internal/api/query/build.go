@@ -85,8 +85,8 @@ type builder struct {
 	kinds *entityext.Snapshot[*entity.Definition] // a deploy replaces the builder
 	// changed holds the kinds whose index functions return values that differ from the stored ones.
 	changed map[string]bool
-	// tried is true once this builder has reindexed the changed kinds, and retried the entities that had
-	// failed.
+	// tried is true once this builder has completed its first build. Only that build reindexes the kinds in
+	// the field "changed", and retries the entities for which an index function had failed.
 	tried bool
 }
 
@@ -131,8 +131,8 @@ func (b *builder) build(ctx context.Context) (err error) {
 	return nil
 }
 
-// sample returns the kinds whose index functions were changed without a new revision. It tests only a few
-// entities, so it can miss a change.
+// sample returns the kinds whose index functions were changed without being given a new revision. It detects
+// that by recomputing the stored index values of a few entities, so it can miss a change.
 func (b *builder) sample() (map[string]bool, error) {
 	changed, sampled := map[string]bool{}, map[string]int64{}
 	for n := range b.Store.AllIndexStats {
@@ -261,10 +261,11 @@ func (w *walk) next(store *persistence.Store, limit int) (records []*recordv1.Re
 	return records, err
 }
 
-// keepStored returns the index values for a state that this binary cannot decode. It keeps the values that
-// are already stored, because a newer binary may have computed them correctly, and marking them as failed
-// would break all index queries during a deploy. A missing value is marked as failed. If any value is so
-// marked, keepStored also returns the decoding error that it was given.
+// keepStored returns the index values for an entity whose state this binary cannot decode. It keeps the
+// values that are already stored, because a newer binary may have computed them correctly. Marking them as
+// failed instead would break all index queries during a deploy. An index that has no stored value is marked
+// as failed. If the result contains a failed value, keepStored also returns the decoding error, which the
+// caller passes as "unread".
 func keepStored(def *entity.Definition, stored []byte, unread error) (indexed []byte, failure error) {
 	var had, kept recordv1.Indexed
 	_ = proto.Unmarshal(stored, &had) // the store has validated these bytes

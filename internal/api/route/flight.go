@@ -19,10 +19,11 @@ const DefaultSupersededGrace = 250 * time.Millisecond
 type flight struct {
 	at     candidate
 	cancel context.CancelCauseFunc
-	timer  *time.Timer // guarded by Router.mu; set once the node is superseded
+	timer  *time.Timer // guarded by Router.mu; cancels the call; set once another node has taken over the shard
 }
 
-// supersededError is the unknown outcome of a call that was cancelled because its node lost the leadership.
+// supersededError wraps the OUTCOME_UNKNOWN error of a call that was cancelled because the called node no
+// longer leads the shard. It also matches grpcerr.ErrSuperseded.
 type supersededError struct{ unknown error }
 
 func (e *supersededError) Error() string   { return e.unknown.Error() }

@@ -23,8 +23,8 @@ import (
 // Source writes the surviving shard files of a cluster into an empty work directory, and describes them.
 type Source func(ctx context.Context, work string) (*Material, error)
 
-// Or returns a Source that reads from both s and other. The restore then uses whichever meta state is newer,
-// and the newer file of each shard.
+// Or returns a Source that reads from both s and the given Source. The restore then uses the newer of the two
+// meta states and, for each shard, the newer of the two files.
 func (s Source) Or(other Source) Source {
 	return func(ctx context.Context, work string) (*Material, error) {
 		m, err := s(ctx, work)
@@ -62,8 +62,8 @@ type Material struct {
 // Shard is a closed shard file.
 type Shard struct {
 	Shard uint32
-	// File is the file's path. From names its origin, and is empty if the shard was lost and the file is
-	// empty.
+	// File is the path of the shard file, and From says where it came from. From is empty if the shard was
+	// lost and an empty file stands in for it.
 	File, From  string
 	Uncommitted []replica.Uncommitted
 

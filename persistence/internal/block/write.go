@@ -10,7 +10,7 @@ import (
 	"writ/persistence/internal/memtable"
 )
 
-// builder collects the pairs of a block in ascending order.
+// builder collects the key-value pairs of a block, in ascending key order.
 type builder struct{ low, last, pairs []byte }
 
 func (b *builder) begin(low []byte) {
@@ -33,8 +33,8 @@ type Changes = btree.MapIter[string, *memtable.Item]
 
 // Writer changes buckets of blocks. It reuses its buffers between calls.
 type Writer struct {
-	// Chunks stores large values. If it is nil, all values are stored in their blocks. If it is set, the seed
-	// that is passed to Write must be the bucket's codec.Bucket number.
+	// Chunks stores large values outside the blocks. If it is nil, all values are stored in their blocks. If
+	// it is set, Write's parameter "seed" must be the bucket's codec.Bucket number.
 	Chunks *ChunkWriter
 	// Replaced, if not nil, is called for each stored pair that is overwritten or deleted.
 	Replaced func(key, value []byte)
@@ -72,9 +72,9 @@ func (w *Writer) Write(to *boltcheck.Bucket, seed uint32, created bool, change *
 			if more, err = w.merge(change, more); err != nil {
 				return false, err
 			}
-			// Join the next block to this one only if this one is too small and is not the last. Do not join
-			// if the transaction is full: w.merge may have stopped early, and the changes that it left out
-			// sort before the next block's pairs.
+			// Stop here, unless this block is so small that the next one should be joined to it. The last
+			// block has nothing to join. Also stop if the transaction is full: w.merge may have left out some
+			// changes, and those sort before the next block's pairs.
 			if n := len(w.merged.pairs); n >= minBlock || string(from.bound) == lastBound || n > 0 && more && w.full() {
 				break
 			}
@@ -98,11 +98,12 @@ func (w *Writer) Write(to *boltcheck.Bucket, seed uint32, created bool, change *
 	return false, nil
 }
 
-// full reports whether the transaction reaches MaxDirty once the merged pairs are stored.
+// full reports whether storing the pairs in w.merged would bring the transaction to its MaxDirty limit.
 func (w *Writer) full() bool { return w.to.DirtyBytes()+int64(len(w.merged.pairs)) >= w.MaxDirty }
 
-// merge adds the pairs of the open block, and the changes within its range, to w.merged. It leaves
-// changes out only if the transaction is full. It reports whether any changes are left.
+// merge combines the key-value pairs of the block at the cursor w.from with the changes in that block's key
+// range, and appends the result to w.merged. If the transaction reaches MaxDirty, merge stops taking changes,
+// but still appends the block's remaining pairs. It reports whether the iterator has changes left.
 func (w *Writer) merge(change *Changes, more bool) (_ bool, err error) {
 	from, old := &w.from, &w.from.block
 	stored := from.step()

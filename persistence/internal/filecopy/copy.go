@@ -32,9 +32,10 @@ type Copy struct {
 	step int64
 	// last holds the headers of the last flush.
 	last *shardfile.Batch
-	// The next three fields are the position of the copy. All buckets before c.bucket are copied, and so are
-	// the keys of c.bucket that sort before c.next. For the idempotency keys of a packed file, c.next is a
-	// generation, and c.block is the first block of that generation that is not copied yet.
+	// The next three fields record how far the copy has got. All buckets before c.bucket are copied, and so
+	// are the keys of c.bucket that sort before c.next. The bucket of idempotency keys is different if the
+	// file is packed: there, c.next identifies a key generation, and c.block is the first block of that
+	// generation that is not copied yet.
 	bucket codec.Bucket
 	next   string
 	block  uint32
@@ -116,7 +117,7 @@ func (c *Copy) Discard() (err error) {
 	return err
 }
 
-// Result returns the open target of a finished copy into one file.
+// Result returns the target file, which is still open. It is for a finished copy that has a single target.
 func (c *Copy) Result() *shardfile.File { return c.targets[0].file }
 
 // Mirror repeats a flush of the source file in the target files. It writes only the changes to keys that have
@@ -196,8 +197,8 @@ func (t *target) update(write func() (*shardfile.File, error)) error {
 	})
 }
 
-// guard runs an access to the target file, and reports corruption of that file as a plain error. A
-// CorruptionError would fail the store, although the store's own file is healthy.
+// guard calls a function that accesses the target file, and turns a CorruptionError from it into a plain
+// error. Otherwise the store would take its own healthy file for corrupt, and fail.
 func (t *target) guard(access func() error) error {
 	if err := shardfile.Guard(t.path, access); err != nil {
 		return errors.New(err.Error())
@@ -222,20 +223,21 @@ func (c *Copy) verify(source *shardfile.File, header *recordv1.ShardMeta) error 
 // end returns how many blocks of the key generation x must be copied by Step. Mirror writes the keys that
 // were added later.
 func (c *Copy) end(x *keyindex.Index) uint32 {
-	if c.blocks == nil { // the file was empty when the copy began, and a flush has packed it since
+	if c.blocks == nil { // the source was empty when the copy began, and has become a packed file since
 		return x.Blocks
 	}
 	return c.blocks[x.Generation]
 }
 
-// read collects the pairs of one step, and advances the position.
+// read returns the key-value pairs that the next step must copy, and advances the copy's position past them.
 func (c *Copy) read(from *shardfile.View) *memtable.Level {
 	l := memtable.NewLevel()
 	var digest xxhash.Digest
 	add := func(key string, value []byte) {
 		l.Set(c.bucket, key, &memtable.Item{Value: value, Hash: codec.PairHash(&digest, c.bucket, key, value)})
 	}
-	// walk copies the keys with a prefix. It returns false if the step is full before all of them are copied.
+	// walk collects the keys that have the given prefix. It returns false if it reaches the step's byte limit
+	// before it has collected them all.
 	walk := func(prefix string) bool {
 		at := from.Cursor(c.bucket, prefix)
 		for ok := at.Seek(c.next); ok; ok = at.Next() {

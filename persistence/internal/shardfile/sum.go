@@ -23,9 +23,10 @@ const (
 	packedKey = "packed"
 )
 
-// Each entry of the meta bucket begins with a checksum, which is encoded as the message's sum field.
-// The bucket hashes do not cover the header. Without the checksum, one flipped bit in the log time
-// could make a leader expire live keys on all replicas.
+// Each entry of the meta bucket, such as the file's header, begins with a checksum that is encoded as the
+// protobuf field "sum". It is needed because the hashes of the data buckets do not cover the header. Without
+// it, one flipped bit in the header's log time could make a leader expire live idempotency keys on all
+// replicas.
 const (
 	sumTag  = "\x91\x01" // field 18, fixed64
 	sumSize = len(sumTag) + 8

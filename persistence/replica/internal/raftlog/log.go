@@ -15,10 +15,10 @@ import (
 	"writ/persistence/replica/internal/syncutil"
 )
 
-// Log holds one replica's entries in the shared store, and its stable values: named values such as its term
-// and vote. The entries are changed by the node's log writer goroutine, or by the group's applier while it
-// installs a snapshot, but never by both at once. A failure of the store ends the calling goroutine (see
-// [Store]), except in Read.
+// Log holds one replica's Raft entries in the store that all of the node's replicas share. It also holds the
+// replica's stable values, which are named values such as its term and vote. The entries are changed by the
+// node's log writer goroutine, or by the group's applier while it installs a snapshot, but never by both at
+// once. If the store fails, every method except Read ends the calling goroutine (see [Store]).
 type Log struct {
 	node *Store
 	key  Key
@@ -31,7 +31,8 @@ type Log struct {
 	// in progress is committed. Both are 0 in an empty log.
 	first, last uint64
 	sizes       logSizes
-	// pinned is the lowest index that the receiver of a snapshot needs. It applies until pinnedUntil.
+	// pinned is the index of the oldest entry that must be kept for a follower that is receiving a snapshot.
+	// It applies until pinnedUntil.
 	pinned      uint64
 	pinnedUntil time.Time
 	kept        map[string]Hold // the entries that each backup still needs, by the name of the holder
@@ -192,8 +193,9 @@ func (l *Log) stage(b *pebble.Batch, w consensus.Write) {
 	}
 }
 
-// Reset empties the log after the snapshot with the given index has been installed. It also clears the marker
-// of the file that the snapshot replaced, so that only the new file may be ahead of the log at startup.
+// Reset empties the log after the snapshot with the given index has been installed. At startup, a shard file
+// may be ahead of the log only if it is recorded as an installed snapshot. Reset therefore records the new
+// file, and clears the record of the file that it replaced (stableReplaced).
 func (l *Log) Reset(index uint64) {
 	b := l.node.db.NewBatch()
 	l.setNumber(b, stableInstalled, index)

@@ -18,7 +18,7 @@ import (
 // content follows; and the receiver answers again when it has installed it or
 // does not need it. This is a wire format.
 
-// verifyBytes is the number of bytes of a snapshot that its receiver is expected to verify and install per
+// verifyBytes is the assumed speed at which a receiver verifies and installs a snapshot, in bytes per
 // IdleTimeout. The sender uses it to compute how long to wait for the final answer.
 const verifyBytes = 4 << 20
 
@@ -40,8 +40,8 @@ type Offer struct {
 	DryRun bool `json:",omitempty"`
 }
 
-// Ask asks whether the receiver of an offer would accept a snapshot of the offered size. If the receiver
-// would refuse, Ask returns the reason as an error.
+// Ask sends an offer as a dry run, to find out whether the receiver would accept a snapshot of that size. If
+// the receiver would refuse, Ask returns the reason as an error.
 func (t *Transport) Ask(ctx context.Context, o Offer) error {
 	o.DryRun = true
 	conn, err := t.dial(ctx, o.To, forSnapshot)

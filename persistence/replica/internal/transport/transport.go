@@ -39,7 +39,7 @@ type Handler interface {
 	Receive(ctx context.Context, messages []Envelope)
 	// ReceiveSnapshot refuses an offer, or accepts it and reads the content. Its result is sent to the peer.
 	ReceiveSnapshot(*Incoming) error
-	// Lost reports that the last connection from a node has ended.
+	// Lost is called when the last open connection from a node has ended.
 	Lost(node string)
 	// Preamble lets the handler insert messages of its own into an outgoing connection. It is called once for
 	// each connection. The transport calls the returned function before each batch of messages and, if ok is
