@@ -22,8 +22,8 @@ func (s *Store) ChangeNumber() uint64 {
 // shard, and in the shards that result from splitting it.
 type ChangePlace struct {
 	Epoch uint64
-	// Next is the number of the first change that has not been reported. If it is 0, Changes also reports the
-	// entities that have no change number, because an older version wrote them.
+	// Next is the number of the first change that has not been reported. If it is 0, Store.Changes also
+	// reports the entities that an older version of Writ wrote without a change number.
 	Next uint64
 	// The fields "ID" and "Then" are set only while Changes lists all entities of the kind, which it does if
 	// the unreported changes are no longer in memory. "ID" is the last entity listed so far. "Then" is the
@@ -31,8 +31,8 @@ type ChangePlace struct {
 	// reported twice.
 	ID   string
 	Then uint64
-	// Seen is the highest change number that was applied on the replica that served the previous call.
-	// Changes uses it to detect that the current replica is further behind.
+	// Seen is the number of the last change that the replica had applied during the previous call of
+	// Store.Changes. If the next call goes to a replica that has applied less, it fails with ErrBehind.
 	Seen uint64
 }
 
@@ -42,7 +42,7 @@ func (s *Store) ChangePlace() ChangePlace {
 	return ChangePlace{Epoch: s.cfg.Epoch, Next: n + 1, Seen: n}
 }
 
-// Changes returns these errors if it cannot continue from a position.
+// These errors mean that [Store.Changes] cannot continue from the given position.
 var (
 	// ErrBehind reports that this replica lags behind the one that served the watcher's previous call, so it
 	// could return older states than the watcher has already seen.
@@ -96,8 +96,9 @@ func (s *Store) Changes(of entity.Ref, at *ChangePlace, visit Visitor) (step Ste
 	return step, err
 }
 
-// allChanged takes one step in listing all entities of a kind. Changes falls back to this listing if the
-// watcher's position is older than the recent changes that are kept in memory.
+// allChanged scans the next few entities of a kind, and visits those that have changed. Store.Changes falls
+// back to this scan of all entities if the watcher's position is older than the recent changes that are kept
+// in memory.
 func (st *Step) allChanged(v *shardfile.View, kind string, at *ChangePlace, changed Visitor) error {
 	if at.Then == 0 {
 		at.Then = at.Seen + 1

@@ -8,19 +8,19 @@ import (
 
 // These constants limit how many other nodes a node shares shards with, when copysets have to overlap.
 const (
-	// overlapMax is the number of copysets after which a host should join only one more. The layout puts such
-	// a host into the next copyset, and tries to assign all its remaining replicas there.
+	// overlapMax limits how many copysets a host joins. Once a host is in this many, the layout puts it into
+	// the next copyset and tries to assign all its remaining replicas there, so that this one is its last.
 	overlapMax = 3
-	// openMax limits how many copysets may be open, which means that some of their hosts still need replicas.
-	// The limit falls to overlapMax as the layout runs out of unused hosts. The hosts that are left at the
-	// end share all remaining shards, so there should be few of them.
+	// openMax limits the number of unfinished copysets: those with a host that still needs replicas. The
+	// limit falls to overlapMax as the layout runs out of unused hosts. That is because the hosts that still
+	// need replicas at the end share all remaining shards, so there should be few of them.
 	openMax = 8
 )
 
 // copyset is a set of hosts that hold the same shards.
 type copyset struct {
 	hosts  []*host
-	shards int64 // how many of the shards on exactly these hosts have no target hosts yet
+	shards int64 // the number of shards that are now on exactly these hosts and that the layout has yet to assign
 }
 
 // layout decides on which hosts each shard's replicas should be, so that the hosts form copysets. It stores
@@ -31,9 +31,9 @@ type copyset struct {
 // host holds today. Hosts with equal numbers of replicas therefore form disjoint copysets. The last hosts,
 // which are too few for two copysets, become the target of all remaining shards.
 //
-// Every plan computes a new layout, but replicas do not move forever. If replicas move to target hosts and
-// none moves away from them, the next layout either picks the same copysets, or picks a better one at the
-// first point where it differs.
+// Every plan computes a new layout, but replicas do not move forever. As long as they only move toward
+// their target hosts, each layout either picks the same copysets as the previous one, or improves on it: the
+// first copyset that differs is a better one.
 type layout struct {
 	*planner
 	existing []*copyset // in the order of their hosts
@@ -42,10 +42,10 @@ type layout struct {
 	open     []*host // the hosts in "waiting" that already belong to a copyset
 	homeless int64   // the number of shards that have no target hosts yet
 	uniform  bool    // all shards have the same weight
-	// level is true if the hosts' numbers of replicas differ by at most one. Each host is then assigned
-	// "base" replicas, which is the lower number, and "spare" counts the replicas that are left over. Those
-	// are handed out a copyset at a time, one to each of its hosts, so that the hosts of a copyset get equal
-	// numbers.
+	// The field "level" is true if all hosts hold the same number of replicas, or differ by one. In that case
+	// "base" is the lower number, and each host is first assigned that many. The field "spare" counts the
+	// replicas that are left over. They are handed out to whole copysets, one replica per host, so that the
+	// hosts of a copyset end up with equal numbers.
 	level       bool
 	base, spare int64
 }
@@ -105,8 +105,9 @@ func (l *layout) survey() {
 	slices.SortFunc(l.existing, func(a, b *copyset) int { return slices.CompareFunc(a.hosts, b.hosts, byRank) })
 }
 
-// need returns the number of replicas that can still be assigned to a host. That includes one of the l.spare
-// leftover replicas if the host is in no copyset yet, and enough are left for a whole copyset.
+// need returns the number of replicas that can still be assigned to a host. A host that is in no copyset yet
+// may get one extra from the replicas that did not divide evenly among the hosts (l.spare), provided that
+// enough of them remain for every host of a copyset.
 func (l *layout) need(h *host) int64 {
 	if h.copysets == 0 && l.spare >= int64(l.Replication) {
 		return h.due + 1
@@ -170,8 +171,9 @@ func (l *layout) invent(must *host, large bool, zones []zoneNeed) (hosts []*host
 	return hosts
 }
 
-// zoneNeed is the number of replicas that are yet to be assigned to the hosts of a zone. The field "most"
-// includes the leftover replicas that they could get (see layout.need), and "least" does not.
+// zoneNeed is the range for the number of replicas that are yet to be assigned to the hosts of a zone. The
+// minimum is what those hosts must get. The maximum adds the leftover replicas that they may get (see
+// layout.need).
 type zoneNeed struct{ least, most int64 }
 
 func (l *layout) zoneNeeds() []zoneNeed {
@@ -190,7 +192,7 @@ func (l *layout) capacity(hosts []*host, zones []zoneNeed) int64 {
 	for _, h := range hosts {
 		n = min(n, l.need(h))
 	}
-	// A shard has between "few" and "many" replicas in each zone.
+	// An even spread gives a shard at least "few" and at most "many" replicas in each zone.
 	few, many := int64(l.Replication/len(l.zones)), int64((l.Replication-1)/len(l.zones)+1)
 	for _, zone := range l.zones {
 		here := hostsInZone(hosts, zone)
@@ -204,8 +206,8 @@ func (l *layout) capacity(hosts []*host, zones []zoneNeed) int64 {
 	return n
 }
 
-// fill assigns n shards to a copyset, by making its hosts their target hosts. Of the shards that are not
-// assigned yet, it picks those that already have the most replicas on these hosts.
+// fill assigns n shards to the copyset with the given hosts, which become the targets for those shards'
+// replicas. Among the unassigned shards, it picks those that already have the most replicas on these hosts.
 func (l *layout) fill(hosts []*host, n int64) {
 	left := n
 	for overlap := len(hosts); overlap >= 0 && left > 0; overlap-- {

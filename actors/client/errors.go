@@ -181,9 +181,10 @@ type retryDecision struct {
 	again bool
 	// unknown is set if this attempt may have been executed.
 	unknown bool
-	// link is set if the node or the connection is failing, so that another node should be tried first.
+	// The field "link" is set if the node or the connection to it is failing, so that the retry should go to
+	// another node.
 	link bool
-	// lost is set if the failing node was reachable earlier.
+	// The field "lost" is set if the failing node was reachable earlier, as opposed to never reached.
 	lost bool
 	// foreign is set if the server is not a Writ node, so that retrying it cannot help.
 	foreign bool
@@ -228,10 +229,10 @@ func classify(a answer, sent bool) retryDecision {
 	}
 }
 
-// IsUnknown reports whether err leaves it unknown if the command took effect. In that case, never send the
-// command with a new key. A retry with the same key is safe, and usually returns the outcome. There are two
-// exceptions, in which a retry returns the same error: the reason EXPIRED, and an unfinished deferred reply
-// ([RejectedError.Unfinished]). In those cases, read the entity to find out what happened.
+// IsUnknown reports whether err means that the command may or may not have taken effect. In that case, never
+// send the command with a new key. A retry with the same key is safe, and usually returns the outcome. There
+// are two exceptions, in which a retry returns the same error: the reason EXPIRED, and an unfinished deferred
+// reply ([RejectedError.Unfinished]). In those cases, read the entity to find out what happened.
 func IsUnknown(err error) bool {
 	if r, ok := errors.AsType[*RejectedError](err); ok {
 		return r.Unfinished()

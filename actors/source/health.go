@@ -37,9 +37,9 @@ func (s *Sources) localFault(state *nodev1.MetaState, name string) error {
 	return nil
 }
 
-// currentFailure returns the reader's failure that is stored in the intake. It returns "" if the source is
-// paused or takes webhooks, because no reader is running and the failure is out of date. The exception is a
-// failure that has stopped the source (see isStop), which is reported even while the source is paused.
+// currentFailure returns the failure of the source's reader, as stored in the intake. For a webhook source or
+// a paused source it returns "", because no reader is running and a stored failure would be out of date. A
+// paused source does still report a failure that only an operator can clear (see isStop).
 func currentFailure(d *definition, stored *nodev1.Definition, in *sourcev1.Intake) string {
 	if d.verifier != nil || stored.GetPaused() && !isStop(in.GetFailure()) {
 		return ""

@@ -31,10 +31,11 @@ type App struct {
 	// Name identifies the app in the cluster. It is usually the protobuf package of its messages.
 	Name  string
 	Kinds []entity.Definer
-	// EmitsTo lists the destinations of events other than the app's own kinds and declared sinks.
+	// EmitsTo lists the kinds and sinks to which the app sends events. The app's own kinds, and the sinks
+	// that they declare, need not be listed.
 	EmitsTo []string
-	// Messages has one message of each proto file that the handlers use, but that no declaration of the kinds
-	// mentions. An example is an event for another app.
+	// Messages adds proto files to the app's manifest. List one message from each file that the handlers use
+	// but that the kinds' declarations do not mention, such as the file of an event for another app.
 	Messages []proto.Message
 }
 

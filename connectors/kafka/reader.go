@@ -244,8 +244,8 @@ func (t *topic) poll(ctx context.Context, take func([]connectors.Record) error) 
 		}
 	}
 	if idle {
-		// No record arrived during the whole interval, so the offsets that are still outstanding in t.backlog
-		// have no records to read. Count the reader as caught up.
+		// No record arrived during the whole interval, so there is nothing to read before the end offsets
+		// that t.backlog is still waiting for. Count the reader as caught up.
 		clear(t.backlog)
 	}
 	return nil

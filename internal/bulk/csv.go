@@ -30,11 +30,11 @@ type CSV struct {
 	IDColumn, KeyColumn string
 	// IssuedAt applies to every row, unless it is zero.
 	IssuedAt time.Time
-	// Columns maps fields, such as "address.city", to columns. Any other column must have the name of
-	// a field, or be listed in Skip.
+	// Columns maps a command's field, such as "address.city", to the header of the column that sets it. A
+	// column that is not mapped here must be named after a field, or be listed in Skip.
 	Columns map[string]string
 	Skip    []string
-	// Constants is an object with the fields that every command has. It may be nil.
+	// Constants holds field values that are set in every row's command, as a JSON object. It may be nil.
 	Constants *commandjson.Value
 }
 
@@ -46,14 +46,15 @@ type csvLayout struct {
 	warned bool // true once the warning about lines above the header has been printed
 }
 
-// csvReader converts each row of a CSV file to the JSON object that a file of commands would hold.
+// csvReader converts each row of a CSV file to a JSON object that describes one command, in the same form as
+// in a JSON input file.
 type csvReader struct {
 	*csvLayout
 	rows       *csv.Reader
 	limit      *io.LimitedReader // bounds one row
 	header     []string
 	headerLine int
-	id, key    int // column numbers; -1 for a value that applies to every row
+	id, key    int // the columns of the entity id and the idempotency key; -1 if all rows share one value
 	fields     []csvField
 }
 

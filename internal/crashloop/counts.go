@@ -18,7 +18,8 @@ import (
 type Meta interface {
 	// State returns the meta state as this node has applied it, or nil if there is none yet.
 	State() *nodev1.MetaState
-	// Note asks the meta group's leader to call Journal.Apply, and returns when State includes the change.
+	// Note sends changes of crash counts to the meta group's leader, which stores them with Journal.Apply. It
+	// returns once the local meta state includes them.
 	Note(ctx context.Context, req *nodev1.NoteCrashesRequest) error
 }
 
@@ -44,7 +45,7 @@ func (j *Journal) expired(c *nodev1.CrashCount) bool {
 	return j.started.Sub(time.Unix(0, c.GetLast())) > crashRetention
 }
 
-// Run keeps the file and the meta group up to date until the context ends.
+// Run writes changes of the crash counts to this node's file and to the meta group, until the context ends.
 func (j *Journal) Run(ctx context.Context) {
 	for {
 		j.keepChanges()
@@ -97,9 +98,9 @@ func (j *Journal) share(ctx context.Context) error {
 	return nil
 }
 
-// others returns the crash counts in the meta group, summed by message. It leaves out expired and cleared
-// counts. It also leaves out this node's own count for a message if j.crashes has it, so that it is not
-// counted twice. The caller holds mu.
+// others returns the crash counts that are stored in the meta group, summed by message, without the expired
+// and cleared ones. If j.crashes has this node's count for a message, the meta group's copy of that count is
+// left out too, so that callers can add the two. The caller holds mu.
 func (j *Journal) others() map[string]int {
 	if s := j.meta.State(); s != j.seen {
 		j.seen = s
@@ -142,7 +143,7 @@ func (j *Journal) drop(what string) bool {
 	return true
 }
 
-// names returns the messages that have a count, sorted. The caller holds mu.
+// names returns the sorted names of the messages that have a crash count. The caller holds mu.
 func (j *Journal) names() []string {
 	names := slices.AppendSeq(slices.Collect(maps.Keys(j.crashes)), maps.Keys(j.others()))
 	slices.Sort(names)

@@ -21,13 +21,13 @@ const (
 
 var errNoFold = errors.New("this binary's revision does not fold that journal: when you remove a fold, raise the revision")
 
-// fold applies the journal entries in feed, in order, to the revision that slot describes, and removes the
-// applied entries from the feed. It stops before an entry that fails or that does not fit into the commit. It
-// returns a [*StuckError] if the first entry fails, or if this binary cannot decode the feed.
+// fold applies the feed's journal entries, in order, to one revision of a read model's entity, and removes
+// the applied entries from the feed. The parameter "slot" describes that revision. It stops before an entry
+// that fails or that does not fit into the commit. It returns a [*StuckError] if the first entry fails, or if
+// this binary cannot decode the feed.
 //
-// If the parameter parks is true, a failing fold function is handled differently: its error or panic is
-// passed on, whichever entry caused it, so that the feed's lane is parked. The caller must then discard all
-// changes in t.
+// If the parameter "parks" is true, an error or panic of the fold function at any entry reaches the caller
+// instead, so that the feed's lane is parked. The caller must then discard all changes in t.
 func (t *Turn) fold(shown proto.Message, slot *journalv1.Slot, feed *journalv1.Feed, parks bool) error {
 	a := attempt{Turn: t, feed: feed, shown: shown, state: shown, parks: parks}
 	if err := a.decode(); err != nil {
@@ -45,7 +45,7 @@ func (t *Turn) fold(shown proto.Message, slot *journalv1.Slot, feed *journalv1.F
 	}
 	var before proto.Message
 	// Save the state, so that a failed attempt can be undone. That is unnecessary if there is a single entry
-	// and the parameter parks is true, because a failure then discards the whole commit.
+	// and its failure would park the lane, because the whole commit is then discarded.
 	if !parks || len(a.events) > 1 {
 		before = proto.Clone(a.state)
 	}
@@ -76,12 +76,11 @@ type attempt struct {
 	rule   *entity.JournalFold
 	events []proto.Message
 	parks  bool
-	// The field state is the message that the fold functions modify, and the field shown is the state that
-	// reads of the entity return. They are the same message, unless the entries are for another revision than
-	// the one that reads see.
+	// The fold functions modify "state", and reads of the entity return "shown". The two are the same message
+	// if the entries are folded into the revision that reads currently see.
 	state, shown proto.Message
 
-	// These fields hold the results of the last call of the method run.
+	// These fields hold the results of the latest call of attempt.run.
 	slot    *journalv1.Slot
 	changes *entity.Context
 	garbage []string

@@ -25,7 +25,8 @@ const (
 // History keeps one hour of samples in memory, so that the console can plot them without
 // Prometheus. It is safe for concurrent use.
 type History struct {
-	// latencies and failed count the commands of the current interval.
+	// These fields count the commands since the last sample: all commands by latency bucket, and the failed
+	// ones in total.
 	latencies [latencyBuckets]atomic.Uint64
 	failed    atomic.Uint64
 
@@ -49,7 +50,8 @@ func (h *History) command(took time.Duration, failed bool) {
 	}
 }
 
-// Run takes samples until the context ends. backlog counts the events that wait on this node.
+// Run takes samples until the context ends. The given function returns the number of events that are waiting
+// for delivery on this node.
 func (h *History) Run(ctx context.Context, backlog func() uint64) {
 	ticker := time.NewTicker(sampleInterval)
 	defer ticker.Stop()

@@ -26,8 +26,8 @@ type Cluster interface {
 	Map() sharding.Map
 	Shards(ctx context.Context, node string) ([]*nodev1.ShardStatus, error)
 	ReplicaStatus(ctx context.Context, node string, req *nodev1.ReplicaStatusRequest) (*nodev1.ReplicaStatusResponse, error)
-	// LookupLanes asks a shard's leader for that shard's end of each requested lane. The leader waits for a
-	// read barrier, and then answers with [Ends].
+	// LookupLanes asks a shard's leader what that shard has stored about each requested lane, as its emitter
+	// or its destination. The leader waits for a read barrier, and then calls [Ends] to build the answer.
 	LookupLanes(ctx context.Context, req *nodev1.LookupLanesRequest) (*nodev1.LookupLanesResponse, error)
 }
 
@@ -44,14 +44,14 @@ type Auditor struct {
 }
 
 const (
-	// reportWait limits the wait for another node's shard status, and hashWait the wait for a replica to
-	// reach a checkpoint.
+	// reportWait limits the wait for another node's shard status. hashWait limits the wait for a replica to
+	// apply an audit's checkpoint record and report its state hash.
 	reportWait = time.Second
 	hashWait   = 10 * time.Second
 	// auditThrottle limits the auditor's CPU use. The pause after a round of audits is at least the time
 	// spent reading stores, multiplied by this factor.
 	auditThrottle = 50
-	// firstAuditDelay is the delay between gaining a leadership and the next round.
+	// firstAuditDelay is how soon a round of audits starts after this node becomes the leader of a shard.
 	firstAuditDelay = time.Second
 	// maxAuditAge is the time after which a shard is audited again even if it has not changed. It is long
 	// because an audit writes a checkpoint and barriers to the logs, which an idle cluster should rarely do.
@@ -67,7 +67,7 @@ type Class string
 
 // These are the classes of findings.
 const (
-	Recount  Class = "recount"  // counters, hashes or effects contradict the content
+	Recount  Class = "recount"  // a shard's counters, hashes or effects do not match its data
 	Replicas Class = "replicas" // two replicas differ at one index
 	Phantom  Class = "phantom"  // an event was applied that its emitter never sent
 	Lost     Class = "lost"     // an event was acknowledged but not applied
@@ -101,16 +101,16 @@ type shardAudit struct {
 // laneWalk tracks the progress of checking all lanes of a shard, which can take several rounds. A walk visits
 // each outgoing lane and each incoming lane once. The zero value is a walk that has finished.
 type laneWalk struct {
-	// hash is the shard's state hash at the start of the walk, or "" once a lookup has failed. A walk has
-	// covered the whole shard only if the hash is unchanged at its end.
+	// hash is the shard's state hash when this check of all lanes began, or "" once the lookup of a lane has
+	// failed. The check counts as complete only if the shard still has this hash at the end.
 	hash           string
 	sources, marks *persistence.LaneName // the last outgoing and the last incoming lane visited, or nil when done
 }
 
 func (w *laneWalk) over() bool { return w.sources == nil && w.marks == nil }
 
-// laneEnd identifies one end of a lane by the class of finding that it can detect: Lost for the emitter's end,
-// and Phantom for the destination's end.
+// laneEnd identifies one end of a lane. The field "class" says which end, by naming the finding that an audit
+// of that end can produce: Lost for the emitter's end, and Phantom for the destination's.
 type laneEnd struct {
 	persistence.LaneName
 	class Class

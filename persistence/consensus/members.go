@@ -14,7 +14,8 @@ import (
 // Members are the servers of a group. Their slices are never changed in place.
 type Members struct{ Voters, Learners []sharding.Server }
 
-// Configuration is the membership that the entry at Index has set. An Index of 0 means that there is none.
+// Configuration is a group's membership, with the index of the log entry that set it. An Index of 0 means
+// that the group has no configuration.
 type Configuration struct {
 	Index uint64
 	Members
@@ -132,17 +133,17 @@ func (c *Core) Change(base uint64, next Members, token any) {
 	case differ > 1 || !next.Votes(c.self):
 		c.answer(token, errors.New("a membership change may add or remove only one voter, and not the leader"))
 	default:
-		// Tell the library the new members before proposing the entry, so that a removed server never
-		// receives the entry. Otherwise that server could have the longest log while it is not allowed to
-		// campaign, and it would block the election of the others.
+		// Give the Raft library the new members before proposing the configuration entry, so that the entry
+		// is never sent to a removed server. Otherwise that server could end up with the longest log. It
+		// would then refuse to vote for the others, while it may not campaign itself.
 		c.track(next)
 		c.propose(KindConfiguration, next.Encode(), token)
 		c.confirmReads() // pending reads may be waiting for the removed server
 	}
 }
 
-// track tells the library the new members. It adds before it removes, because the library applies one change
-// at a time and must always have a voter.
+// track applies a new set of members to the Raft library. It adds servers before it removes any, because the
+// library applies one change at a time and must always have a voter.
 func (c *Core) track(next Members) {
 	change := func(how pb.ConfChangeType, s sharding.Server) {
 		c.raft.ApplyConfChange(&pb.ConfChange{Type: &how, NodeId: new(c.id(s))})
@@ -165,8 +166,8 @@ func (c *Core) track(next Members) {
 	c.tracked = next
 }
 
-// id returns the library's number for a server. The number is local to this Core; disks and messages use
-// names.
+// id returns the numeric id by which the Raft library knows a server. The id is local to this Core; on disk
+// and in messages, servers are identified by name.
 func (c *Core) id(s sharding.Server) uint64 {
 	i := slices.Index(c.servers, s)
 	if i < 0 {

@@ -59,7 +59,8 @@ type Meta interface {
 	IsLeader() bool
 	// Leader returns the name of the node that is believed to lead, or "".
 	Leader() string
-	// Update changes the state by compare-and-set, on the leader only.
+	// Update passes a copy of the state to the given function, and commits the modified copy with a
+	// compare-and-set. It works only on the meta group's leader.
 	Update(ctx context.Context, change func(*nodev1.MetaState) error) error
 }
 
@@ -94,8 +95,8 @@ type ReplicaConfig struct {
 	Bootstrap []Server
 }
 
-// ErrOutOfDate means that the node's copy of the meta state is stale: it asks for a replica that the node has
-// already dropped on the basis of a newer state.
+// ErrOutOfDate means that the node was told to open a replica that it has already dropped. That happens if
+// its copy of the meta state is older than the one that made it drop the replica.
 var ErrOutOfDate = errors.New("the placement known here is out of date")
 
 // Replicas manages this node's shard replicas. Calls for different shards can be concurrent.
@@ -103,11 +104,11 @@ type Replicas interface {
 	// Open opens or creates a replica. A corrupt replica is reported as quarantined. Open returns
 	// ErrOutOfDate for a replica that this node has dropped before.
 	Open(c ReplicaConfig) error
-	// Reopen opens a failed replica again, if that can help, and reports whether it
-	// did.
+	// Reopen closes a failed replica and opens it again, and reports whether it did. It does nothing if
+	// reopening cannot fix the failure, for example if the data needs a newer binary.
 	Reopen(c ReplicaConfig) (opened bool, err error)
-	// Kept returns the generation of the newest replica of a shard and epoch that was on disk when the node
-	// started and has not been dropped since. It returns 0 if there is none.
+	// Kept looks for replicas of the given shard and epoch that were on disk when the node started and have
+	// not been dropped since. It returns the generation number of the newest, or 0 if there is none.
 	Kept(shard uint32, epoch uint64) uint64
 	// Drop shuts down this node's replica of a shard and deletes its data.
 	Drop(shard uint32) error
@@ -117,8 +118,8 @@ type Replicas interface {
 	Group(shard uint32) Group
 }
 
-// Group reads and changes a shard's Raft configuration. Changes work only on the leader and one at a time,
-// and return nil if there is nothing to change.
+// Group reads and changes a shard's Raft configuration. Only the leader can change it, one change at a time.
+// A method returns nil if the configuration is already as requested.
 type Group interface {
 	// Members are the servers of the committed configuration.
 	Members() (voters, learners []Server)

@@ -25,8 +25,8 @@ type ReconcilerConfig struct {
 	Reporter          NodeReporter
 	// Splits may be nil, in which case this node takes no part in splits.
 	Splits LocalSplits
-	// Steady is how long a preferred leader must have answered without interruption before it gets the
-	// leadership. The default is three seconds.
+	// Steady is how long a shard's preferred leader must have been reachable without interruption before the
+	// leadership is transferred to it. The default is three seconds.
 	Steady time.Duration
 	// TransferPause is the minimum time between two leadership transfers of a shard under the same placement.
 	// The default is ten seconds.
@@ -52,15 +52,15 @@ type Reconciler struct {
 	config ReconcilerConfig
 	notice *notice
 	shards sharding.Map // the shard map that retireParents caches
-	// The field "own" caches the result of pass.own: the placements of the shards that this node has or
-	// should have. The cache is valid while the meta state is still ownOf and the set of open shards is still
-	// ownOpen. Only Step uses these fields.
+	// These fields cache the result of the method pass.own, which lists the placements of the shards that
+	// this node has or should have. The cache is valid while the meta state equals ownOf and the set of open
+	// shards equals ownOpen. Only Step uses these fields.
 	own     []*nodev1.ShardPlacement
 	ownOf   *nodev1.MetaState
 	ownOpen map[uint32]bool
 
 	mu       sync.Mutex                 // guards the fields below
-	answers  map[string]time.Time       // by node: since when it has answered without interruption
+	answers  map[string]time.Time       // by node: when its current period of being reachable began
 	transfer map[uint32]transferAttempt // by shard: the last attempt to transfer the leadership
 	reopen   map[uint32]reopening       // by shard: when a failed replica is reopened next
 }
@@ -156,9 +156,9 @@ func (p *pass) own() []*nodev1.ShardPlacement {
 	return r.own
 }
 
-// meet requests a report from the node of each given server, unless that node is already known to answer. A
-// node must have been answering for ReconcilerConfig.Steady before it can receive a leadership. Asking now
-// starts that period early, so that a later transfer is not delayed.
+// meet contacts the node of each given server, unless that node is already known to be reachable. A node can
+// receive a leadership only after it has been reachable for the duration ReconcilerConfig.Steady. Contacting
+// it now starts that period early, so that a later transfer is not delayed.
 func (p *pass) meet(servers []Server) {
 	for _, s := range servers {
 		p.r.mu.Lock()
@@ -198,7 +198,8 @@ func (r *Reconciler) ask(ctx context.Context, node string) *nodev1.ReportRespons
 	return report
 }
 
-// steady reports whether a node has been answering for at least ReconcilerConfig.Steady.
+// steady reports whether a node has been reachable without interruption for at least the duration
+// ReconcilerConfig.Steady.
 func (r *Reconciler) steady(node string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -238,7 +239,7 @@ func (p *pass) shard(place *nodev1.ShardPlacement) (bool, error) {
 	case here.GetState() == stateServing, here.GetState() == StateLowDisk, here.GetState() == StateRefusing:
 		return p.lead(place, here)
 	}
-	return false, nil // the node is stopping, and transfers its leaderships anyway
+	return false, nil // nothing to do: the node is stopping, and its shutdown transfers its leaderships
 }
 
 // older reports whether this node's meta state is too old to know the replica with the given generation
@@ -256,9 +257,10 @@ func (p *pass) localReplica(place *nodev1.ShardPlacement) *nodev1.ReplicaPlaceme
 }
 
 // open opens this node's replica of a shard. A replica that was on disk when the node started is opened even
-// if it is no longer placed here, because the group may need its vote until the leader removes it. A group is
-// bootstrapped only from an up-to-date meta state, because a stale state might not show that the group has
-// since been formed and moved.
+// if it is no longer placed here, because the group may need its vote until the leader removes it.
+//
+// A new Raft group is bootstrapped only if the meta state is up to date. A stale state could describe a group
+// as new although it has long been formed, and has moved to other nodes.
 func (p *pass) open(place *nodev1.ShardPlacement, localReplica *nodev1.ReplicaPlacement) (bool, error) {
 	generation := p.r.config.Replicas.Kept(place.GetShard(), place.GetEpoch())
 	switch {

@@ -22,7 +22,7 @@ const (
 	splitWatch = 2 * time.Second
 )
 
-// splitter holds the controller's timing state for splits. It is reset when the leadership changes.
+// splitter holds the controller's timing state for splits. It is reset when the meta group's leader changes.
 type splitter struct {
 	// majority records when a majority of the replicas became ready for a split's next phase.
 	majority map[splitPhase]time.Time
@@ -137,7 +137,8 @@ func (p *splitPass) approachTarget() {
 			p.start(addSplit(p.s, place.GetShard(), reason, p.now), place)
 		}
 	}
-	// If no split can start, queue one, so that the status and the alert show that the request is stuck.
+	// If none of the splits that the operator asked for can start, queue one anyway, so that the status and
+	// the alert show that the request is stuck.
 	if len(p.s.GetSplits()) == 0 && len(p.events) == 0 {
 		p.note(addSplit(p.s, candidates[0].GetShard(), reason, p.now), "queued")
 	}
@@ -179,7 +180,7 @@ func (p *splitPass) advance(split *nodev1.Split, parent *nodev1.ShardPlacement) 
 		}
 		finishSplit(p.s, split)
 		p.note(split, "finished")
-	case needsRepair(p.s, p.seen, parent): // queue the split again, which unfreezes the placement for the repair
+	case needsRepair(p.s, p.seen, parent): // queue the split again, because replicas cannot be replaced while it runs
 		split.Phase, split.Children, split.Since = nodev1.Split_QUEUED, nil, p.now.UnixNano()
 		p.note(split, "queued again until the shard is repaired")
 	case p.prepared(split, parent):
@@ -209,10 +210,10 @@ func (p *splitPass) prepared(split *nodev1.Split, parent *nodev1.ShardPlacement)
 	return ready == len(parent.GetReplicas()) || p.waitedEnough(split)
 }
 
-// childrenEstablished reports whether the parent shard can be dropped. Both children must have a leader,
-// which proves that a majority has each child on disk. The other reachable nodes must have opened their
-// children too, unless the wait for them has timed out. A node that is too late starts with empty replicas,
-// which receive snapshots.
+// childrenEstablished reports whether the two children of a split are ready for the parent shard to be
+// dropped. Each child must have a leader, which proves that a majority of its replicas have it on disk. Its
+// other replicas on reachable nodes must be open too, unless the wait for them has timed out. A replica that
+// is too late starts empty, and receives a snapshot.
 func (p *splitPass) childrenEstablished(split *nodev1.Split) bool {
 	all := true
 	for _, child := range split.GetChildren() {

@@ -85,7 +85,8 @@ func (j *journals) check(changes []entity.JournalChange) error {
 	return nil
 }
 
-// committed wakes the background maintenance after a commit that has left work for it.
+// committed is called after each commit. It wakes the background maintenance of journals if a recent commit
+// has left work for it.
 func (j *journals) committed() {
 	if j.maintainAfter != 0 {
 		j.a.cfg.Journals.Wake()
@@ -125,8 +126,8 @@ func (j *journals) feedHandler(event string) *entity.Handler {
 	})
 }
 
-// delivered reports whether all of the entity's events to the given kinds, up to the given sequence number,
-// have been committed and acknowledged. It implements journal.Turn.Delivered.
+// delivered reports whether the entity's events up to the given source sequence number have been committed,
+// and those addressed to the given kinds have been acknowledged. It implements journal.Turn.Delivered.
 func (j *journals) delivered(through uint64, kinds ...string) (bool, error) {
 	a := j.a
 	store := a.shard.Store
@@ -147,8 +148,9 @@ func (j *journals) delivered(through uint64, kinds ...string) (bool, error) {
 	return err == nil, a.node.unreadTable(a.ref, err)
 }
 
-// maintain does one step of background work on the entity's journals or projection. It answers with a bool
-// that says whether it has committed anything, or with an error value that says why the entity is stuck.
+// maintain does one step of background work on the entity's journals or projection. The value with which it
+// answers the call c is either a bool, which says whether anything was committed, or an error, which says why
+// the work cannot proceed.
 func (j *journals) maintain(c *admission.Call, work *journalv1.Maintenance) {
 	a := j.a
 	inFlightID := inflight.Command(a.ref, string(proto.MessageName(work)), work.GetKind())
@@ -202,9 +204,9 @@ func (j *journals) answerUncommitted(c *admission.Call, err error) {
 	}
 }
 
-// shownSnapshot returns the snapshot from which a read is answered, which is normally s. It returns an error
-// for an entity of a read model whose state is empty only because the read model's first revision is still
-// being built.
+// shownSnapshot returns the snapshot from which a read is answered, which is normally s. It fails if the
+// entity belongs to a read model whose first revision is still being built, because the entity's empty state
+// would then be misleading.
 func (q *Query) shownSnapshot(s snapshot) (snapshot, error) {
 	if !q.model || proto.Size(s.state) > 0 {
 		return s, nil

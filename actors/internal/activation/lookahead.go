@@ -23,8 +23,9 @@ type lookahead struct {
 // SetMailbox implements actorsystem.Peeker.
 func (a *activation) SetMailbox(m actorsystem.Waiting) { a.ahead.mailbox = m }
 
-// endMessage is called after each message. It forgets that message's remaining events and deliveries. If the
-// mailbox is empty, it also drops the results that a worker has computed in advance.
+// endMessage is called after the activation has handled a mailbox message. It clears the lists of events and
+// deliveries that came with that message. If the mailbox is empty, it also drops the results that a worker
+// has computed in advance.
 func (l *lookahead) endMessage() {
 	l.events, l.calls = nil, nil
 	if l.prepared != nil && l.mailbox.UserMessageCount() == 0 {
@@ -35,7 +36,8 @@ func (l *lookahead) endMessage() {
 // Prepared implements entityext.Lookahead.
 func (t currentTables) Prepared() *any { return &t.a.ahead.prepared }
 
-// Upcoming implements entityext.Lookahead. It leaves out retries, whose handlers will not run.
+// Upcoming implements entityext.Lookahead: it lists the commands and events that are waiting for the entity.
+// It leaves out retried commands, because their handlers will not run.
 func (t currentTables) Upcoming(limit int) (list []entityext.Upcoming) {
 	a := t.a
 	addEvents := func(events []*recordv1.Row) {
@@ -72,7 +74,7 @@ func (t currentTables) Upcoming(limit int) (list []entityext.Upcoming) {
 	return list
 }
 
-// isRetry reports whether a command's key is in flight or stored.
+// isRetry reports whether a command's idempotency key is already stored or is being committed.
 func (cmds *commands) isRetry(s *submit) bool {
 	if s.handler.AtLeastOnce {
 		return false
@@ -81,9 +83,10 @@ func (cmds *commands) isRetry(s *submit) bool {
 	return stored != nil || cmds.keys.Get(s.id) != nil
 }
 
-// listInFlight lists a message in the in-flight journal until leave is called. It does not list a message
-// whose handler runs in a worker. Such a handler cannot crash this process, and would occupy a slot of the
-// journal while the node waits for the worker.
+// listInFlight adds a message to the in-flight journal, which records the running handlers so that a crash
+// can be traced to a message. Calling the returned function removes the message again. A message whose
+// handler runs in a worker is not added: it cannot crash this process, and would occupy a slot of the journal
+// while the node waits for the worker.
 func (n *Node) listInFlight(id string, state proto.Message) (leave func()) {
 	if _, remote := state.(entityext.RemoteState); remote {
 		return func() {}

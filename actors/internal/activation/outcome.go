@@ -73,9 +73,9 @@ func (cmds *commands) outcome(c *admission.Call, o *outcome) {
 	cmds.a.barrier(func(err error) { cmds.neverSeen(c, o, err) })
 }
 
-// answerPending handles a request about an idempotency key whose command has deferred its reply and not
-// completed it yet. It returns false for any other key. The command has already taken effect, so a
-// cancellation cannot stop it, and waits for the reply instead.
+// answerPending handles a request for an idempotency key's outcome if the key's command still owes a deferred
+// reply, and reports whether it has handled the request. If the request is a cancellation, it waits for that
+// reply, because the command has already taken effect and cannot be stopped.
 func (cmds *commands) answerPending(c *admission.Call, o *outcome) bool {
 	switch r, err := cmds.a.replies.find(o.id); {
 	case err != nil:
@@ -90,7 +90,8 @@ func (cmds *commands) answerPending(c *admission.Call, o *outcome) bool {
 	return true
 }
 
-// answerStored answers the call if the key is stored or the store fails, and reports whether it has answered.
+// answerStored looks the request's idempotency key up in the store, and answers the call with the stored
+// outcome or with the store's error. It returns false, without answering, if the key is not stored.
 func (cmds *commands) answerStored(c *admission.Call, o *outcome) bool {
 	stored, err := cmds.a.shard.Store.Key(cmds.a.ref, o.id.commandType, []byte(o.id.key))
 	switch {
@@ -104,8 +105,9 @@ func (cmds *commands) answerStored(c *admission.Call, o *outcome) bool {
 	return true
 }
 
-// neverSeen answers a request for a key that was not found. It runs after a barrier and looks the key up
-// again, because the key's absence is certain only once the leadership is confirmed.
+// neverSeen answers a request for the outcome of an idempotency key that the first lookup did not find. It
+// runs after a barrier and looks the key up again, because the key's absence is certain only once the
+// leadership is confirmed.
 func (cmds *commands) neverSeen(c *admission.Call, o *outcome, err error) {
 	switch {
 	case err != nil:
@@ -132,7 +134,7 @@ func (cmds *commands) cancel(c *admission.Call, o *outcome) {
 		CommandType: o.id.commandType, Key: []byte(o.id.key), FingerprintAlgorithm: entity.FingerprintAlgorithm,
 		AcceptedAt: a.cfg.Clock().UnixNano(), ExpiresAt: a.expiry(),
 	}
-	// Clamp the acceptance time in the same way as for a command.
+	// Keep the acceptance time close to the client's issued_at, as for a command (see commands.accepted).
 	if !o.issuedAt.IsZero() {
 		commit.Key.AcceptedAt = cmds.accepted(commit.GetKey().GetAcceptedAt(), nanos.Of(o.issuedAt))
 	}

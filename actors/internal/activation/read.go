@@ -46,7 +46,8 @@ type Query struct {
 	model   bool // set if the kind is a read model
 }
 
-// OpenRead validates and decodes a read, and stores its work in c. Pass the call's answer to Query.Answer.
+// OpenRead validates and decodes a read request, and sets up the call c to fetch the entity's state. Once c
+// is answered, pass that answer to the returned Query's Answer method.
 func (n *Node) OpenRead(c *admission.Call, shard uint32, tenant string, body *writv1.ReadRequest) (*Query, error) {
 	q, err := n.newQuery(shard, tenant, body)
 	if err != nil {
@@ -79,8 +80,8 @@ func (n *Node) newQuery(shard uint32, tenant string, body *writv1.ReadRequest) (
 	return q, nil
 }
 
-// Answer builds the response to the read. value is the snapshot with which the activation has answered the
-// call.
+// Answer builds the response to the read. Its argument is the activation's answer to the call, which is a
+// snapshot of the entity's state.
 func (q *Query) Answer(value any) (*nodev1.ForwardResponse, error) {
 	return q.respond(value.(snapshot))
 }
@@ -119,9 +120,9 @@ func (q *Query) respond(s snapshot) (*nodev1.ForwardResponse, error) {
 	}}, nil
 }
 
-// run calls the query's handler and returns an error that is meant for the caller. It lists the query in the
-// in-flight journal, so that crashes are counted as they are for a command. Otherwise the caller's retries
-// could crash one node after another.
+// run calls the query's handler. Any error that it returns is meant for the client. While the handler runs,
+// the query is recorded as in flight, so that a crash of the process counts against it, as for a command.
+// Otherwise the client's retries could crash one node after another.
 func (q *Query) run(state proto.Message, tables entity.Entries) (result proto.Message, err error) {
 	cfg, name := q.node.cfg, string(q.message.ProtoReflect().Descriptor().FullName())
 	inFlightID := inflight.Call(inflight.QueryPrefix, q.ref, name, entity.Fingerprint(q.message))

@@ -32,8 +32,8 @@ func Event(event *recordv1.Row) []slog.Attr {
 		slog.Uint64("writ.lane_sequence", event.GetLaneSequence()), slog.Uint64("writ.hops", uint64(event.GetHops())))
 }
 
-// RefusedError converts a refusal into the error of a span. It omits the text of a failed handler, which may
-// be confidential.
+// RefusedError converts a destination's refusal of an event into an error for a trace span. If the handler
+// has panicked, it omits the panic's text, which may be confidential.
 func RefusedError(refusal *nodev1.Refusal) error {
 	if refusal.GetKind() == nodev1.Refusal_PANICKED {
 		return errors.New(refusal.GetKind().String() + ": see the lane's reason")

@@ -42,8 +42,8 @@ type AuditReport struct {
 	Background []BackgroundAudit `json:"background,omitempty"`
 }
 
-// redialWithin is how long the other nodes may take to reconnect to a node that has restarted. The restarted
-// node reports ready before that, because replication uses separate connections.
+// redialWithin is how long the other nodes may take to reconnect to a node that has restarted. That node can
+// report itself ready while they still cannot call it, because replication uses separate connections.
 const redialWithin = 3 * time.Second
 
 // Audit checks keys, effects, events and replicas in all shards. The parameter wait limits how long it waits
@@ -109,7 +109,7 @@ func Recount(ctx context.Context, admin nodev1.AdminServiceClient, wait time.Dur
 	for kind, closed := range calls.GetClosedBySink() {
 		marks[kind] += closed
 	}
-	if calls.GetPurged() == callsBefore.GetPurged() { // a purge of deleted entities between the two counts would make them incomparable
+	if calls.GetPurged() == callsBefore.GetPurged() { // the two counts are comparable only if no entity was purged between them
 		r.compareSinks(callsBefore.GetBySink(), calls.GetBySink(), marks, skips)
 	}
 	r.conclude()

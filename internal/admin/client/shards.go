@@ -77,8 +77,8 @@ func coveredByStatus(p *writv1.Precondition) bool {
 	return p.GetName() == "leaders_known" || p.GetName() == "replicas_complete"
 }
 
-// answers reports whether a node is alive and has just responded. Gossip alone takes seconds to notice a dead
-// node.
+// answers reports whether gossip lists a node as alive and the node has also responded to the request for the
+// guarantee report g. Gossip alone takes seconds to notice a dead node.
 func answers(cluster *nodev1.StatusResponse, g *writv1.Guarantee, node string) bool {
 	return !slices.Contains(g.GetSilent(), node) &&
 		slices.ContainsFunc(cluster.GetMembers(), func(m *nodev1.MemberStatus) bool { return m.GetName() == node && m.GetAlive() })

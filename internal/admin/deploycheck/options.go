@@ -11,7 +11,8 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// options reports the changed options that make the kind keep less data, during the deploy or after its rollback.
+// options reports each change to the kind's options that causes data to be removed sooner, such as a shorter
+// idempotency window or journal retention.
 func (k *kindDiff) options() {
 	old, next, entities := k.old.GetOptions(), k.next.GetOptions(), Amount{States: sum(k.stored.GetStates())}
 	if was, is := k.window(old), k.window(next); is < was {
@@ -25,8 +26,8 @@ func (k *kindDiff) options() {
 		k.add(false, "it gets the option PurgeDeleted; an id that is used again after its purge begins at version 0")
 	}
 	for name, is := range next.GetRetentions() {
-		// Skip a journal only if it is new and has no stored entries. A journal that the deployed binary does
-		// not keep may still have entries from an earlier binary.
+		// Skip a journal that had no retention setting, but only if it has no stored entries. Even if the
+		// deployed binary does not keep the journal, entries may remain from an earlier binary.
 		was := old.GetRetentions()[name]
 		if was == nil && k.entries(name).JournalEntries == 0 {
 			continue

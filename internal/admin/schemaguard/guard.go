@@ -29,11 +29,13 @@ import (
 type Config struct {
 	Node     string
 	Registry *entity.Registry
-	// AcceptAll makes the node accept every change by itself, and log it. It is for development.
+	// AcceptAll makes the node accept and log every breaking schema change, instead of waiting for an
+	// operator. It is for development.
 	AcceptAll bool
 	// State returns the local meta state, which may be nil, and whether it has caught up since the node started.
 	State func() (state *nodev1.MetaState, current bool)
-	// Store applies a request on the meta group's leader, and returns when the local state includes it.
+	// Store records schemas in the meta state, through the meta group's leader. It returns once the local
+	// meta state includes them.
 	Store func(context.Context, *nodev1.RecordKindsRequest) (*nodev1.RecordKindsResponse, error)
 	// Count counts a kind's data in this node's replicas. It fails until they have caught up.
 	Count func(ctx context.Context, kind string) (*nodev1.KindStorage, error)
@@ -50,10 +52,11 @@ type Guard struct {
 
 	mu       sync.Mutex
 	compared map[string]comparison          // by kind
-	stored   map[string]*nodev1.KindStorage // by kind; counted only if a kind seems to be misread
+	stored   map[string]*nodev1.KindStorage // counts of stored data, for the kinds that this binary might misread
 }
 
-// comparison is the cached result of comparing a kind with the record that has the given fingerprint.
+// comparison is the cached result of comparing a kind's schema in this binary with its recorded schema. The
+// fingerprint identifies the recorded schema that was compared.
 type comparison struct {
 	fingerprint uint64
 	misreads    []string
@@ -98,8 +101,8 @@ func (g *Guard) misreads(state *nodev1.MetaState, kind string) []string {
 	return texts
 }
 
-// knows reports whether the schema own is the recorded schema, or a compatible earlier one, as after a
-// rollback.
+// knows reports whether this binary's schema (the second argument) equals the recorded one, or is a
+// compatible predecessor of it, as after a rollback.
 func knows(record, own *nodev1.KindRecord) bool {
 	return record.GetFingerprint() == own.GetFingerprint() || slices.Contains(record.GetPredecessors(), own.GetFingerprint())
 }
@@ -111,9 +114,10 @@ func (g *Guard) allMisreads(state *nodev1.MetaState) (all []string) {
 	return all
 }
 
-// count counts the stored data of each kind that seems to be misread, and reports whether it could count them
-// all. The counts can clear a kind: a removed upgrade is harmless if no data of the old type remains. Until
-// then, the node refuses to serve, and other nodes lead its shards.
+// count counts the stored data of each kind that this binary might misread, and reports whether all counts
+// succeeded. A count can show that a schema change is harmless, such as removing the upgrade from an old type
+// of which no data remains. Until the counts are known, the node refuses to serve, and other nodes lead its
+// shards.
 func (g *Guard) count(ctx context.Context, state *nodev1.MetaState) bool {
 	for kind := range g.own {
 		if g.stored[kind] != nil || len(g.misreads(state, kind)) == 0 { // only this goroutine writes g.stored
@@ -178,8 +182,8 @@ const (
 	storeTimeout = 5 * time.Second
 )
 
-// Run admits the node as soon as that is safe. It returns when the node's schemas are recorded too, or when
-// the context ends.
+// Run lets the node serve as soon as it is known that its binary will not misread stored data. It returns
+// once the node's schemas are also recorded in the meta state, or when the context ends.
 func (g *Guard) Run(ctx context.Context) {
 	for logged := ""; ; {
 		state, current := g.cfg.State()
@@ -191,7 +195,7 @@ func (g *Guard) Run(ctx context.Context) {
 		case state.GetActiveFormat() < format.KindRecords:
 			g.admit()
 			next = formatPause
-		case len(changes) > 0 && g.Admitted(): // an operator has accepted a change, or another binary was recorded first
+		case len(changes) > 0 && g.Admitted(): // keep serving, although a node with another binary has recorded incompatible schemas
 			return
 		case !counted:
 		case len(changes) > 0 && !g.cfg.AcceptAll:
@@ -219,8 +223,8 @@ func (g *Guard) admit() {
 	}
 }
 
-// record stores those of the node's schemas that the given meta state lacks, and then admits the node. It
-// fails if another node has changed one of the affected records since that state was read.
+// record adds the node's new or changed schemas to the meta state, and then lets the node serve. It fails if
+// another node has changed the schema of one of those kinds since the given meta state was read.
 func (g *Guard) record(ctx context.Context, state *nodev1.MetaState, accepted []string) error {
 	req := &nodev1.RecordKindsRequest{ClusterId: state.GetClusterId(), Records: map[string]*nodev1.KindRecord{}, Replaces: map[string]uint64{}}
 	for kind, own := range g.own {

@@ -17,21 +17,22 @@ type Jobs interface {
 	List(ctx context.Context) (*nodev1.ListJobsResponse, error)
 }
 
-// JobService is the operators' entry point to [Jobs]. The server checks each method's permission, and the
-// service checks the tenant and the kind. It is safe for concurrent use.
+// JobService is the gRPC service through which operators use [Jobs]. It checks that the caller may access a
+// job's tenant and kind. The permission to call each method is checked earlier, by the gRPC server. It is
+// safe for concurrent use.
 type JobService struct {
 	nodev1.UnimplementedJobServiceServer
 	api  *EntityService
 	jobs Jobs
 }
 
-// NewJobService returns a service that uses the credentials of api.
+// NewJobService returns a service that authenticates callers in the same way as the given EntityService.
 func NewJobService(api *EntityService, jobs Jobs) *JobService {
 	return &JobService{api: api, jobs: jobs}
 }
 
-// caller authenticates the caller, and returns its identity acting for *tenant. If *tenant is empty, it is
-// first set to the caller's tenant.
+// caller authenticates the caller, and returns an identity with which it acts on behalf of the given tenant.
+// If *tenant is empty, it is first set to the caller's own tenant.
 func (s *JobService) caller(ctx context.Context, tenant *string) (auth.Identity, error) {
 	id, err := s.api.credentials.Authenticate(ctx)
 	if err != nil {

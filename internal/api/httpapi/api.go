@@ -23,8 +23,9 @@ const (
 	// callTimeout limits a call, because an HTTP request carries no deadline. It also limits reading the
 	// request and writing the response.
 	callTimeout = 30 * time.Second
-	// idleTimeout is longer than the idle timeouts of common proxies. The proxy must close first, or it could
-	// send a request on a connection that is being closed.
+	// idleTimeout is how long an idle connection stays open. It is longer than the idle timeouts of common
+	// proxies, so that the proxy closes first. Otherwise the proxy could send a request on a connection that
+	// this node is closing.
 	idleTimeout = 11 * time.Minute
 	headerBytes = 64 << 10
 	// minWait is the lowest value allowed for the query parameter "wait". With a lower value, ordinary
@@ -53,7 +54,7 @@ type Config struct {
 type API struct {
 	cfg         Config
 	connections *admission.Connections
-	// base is the parent of every request's context. The function interrupt cancels it.
+	// base is the parent of every request's context. Calling the field "interrupt" cancels it.
 	base      context.Context //nolint:containedctx // the lifetime of the API
 	interrupt context.CancelFunc
 
@@ -133,7 +134,8 @@ func splitPath(r *http.Request) (first, rest string) {
 	return first, rest
 }
 
-// authenticate identifies the caller, and assigns the connection to that caller.
+// authenticate identifies the caller. If the connection is still anonymous, it also starts to count it
+// against that caller's connection limit.
 func (a *API) authenticate(w http.ResponseWriter, r *http.Request) (context.Context, auth.Identity, error) {
 	ctx, id, err := a.cfg.Service.Authenticate(r.Context(), r.Header.Values)
 	if err != nil {
@@ -146,7 +148,8 @@ func (a *API) authenticate(w http.ResponseWriter, r *http.Request) (context.Cont
 	return ctx, id, err
 }
 
-// ForOperators serves a handler only to operators. Without tokens, every caller is one.
+// ForOperators wraps a handler so that only operators can call it. If the cluster has no tokens, every caller
+// counts as an operator.
 func (a *API) ForOperators(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, id, err := a.authenticate(w, r)

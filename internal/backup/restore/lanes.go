@@ -20,9 +20,9 @@ type stores struct {
 	// force is set if the shard files may come from different points in time, as in a forced recovery or a
 	// forced restore.
 	force bool
-	// floors holds the original lane floor of each emitter that has a repaired lane. The original is saved
-	// because a repair raises the stored floor. An emitter's lane floor is an upper bound on the sequence
-	// numbers that its removed lanes have used.
+	// floors holds, for each emitter with a repaired lane, its lane floor from before the repair, which
+	// raises the stored one. A lane floor is an upper bound on the sequence numbers that the emitter's
+	// removed lanes have used.
 	floors map[entity.Ref]uint64
 }
 
@@ -87,11 +87,10 @@ func (all stores) reconcile(ctx context.Context, store persistence.Orphan, r *Re
 const doubtReason = "POSSIBLY_APPLIED: the destination's recovered data is newer than this lane's, and no longer " +
 	"records whether the waiting events were applied: check the destination, then skip or replay each event"
 
-// settleRemovedMark repairs a lane whose destination has no applied mark. If the destination's data is newer
-// than the emitter's, the destination may have applied the events and then removed the mark as idle. In that
-// case, settleRemovedMark counts the acknowledged events as applied. If the emitter has unacknowledged
-// events, it also parks the lane, because they may have been applied too. If a removal cannot explain the
-// missing mark, it changes nothing and returns false.
+// settleRemovedMark repairs a lane whose destination has no applied mark, and reports whether it did. It acts
+// only if the destination's data is newer than the emitter's, so that the destination may have applied the
+// events and later removed the idle mark. It then counts the acknowledged events as applied. If the emitter
+// has unacknowledged events, it also parks the lane, because they may have been applied too.
 func (all stores) settleRemovedMark(end *nodev1.AuditLane, r *Report) (settled bool, err error) {
 	name := nameOf(end)
 	source, destination := all.of(name.Source), all.of(name.Destination)

@@ -49,8 +49,8 @@ func (s *Survivors) Close() (err error) {
 	return err
 }
 
-// Source is a [Source] that takes each shard, and the meta state, from the directory with the most recent
-// copy.
+// Source implements the function type [Source] for a forced recovery. It takes each shard, and the meta
+// state, from the data directory that has the most recent copy.
 func (s *Survivors) Source(ctx context.Context, work string) (*Material, error) {
 	m, metaEnd := &Material{}, replica.End{}
 	best, ends := map[uint32]Shard{}, map[uint32]replica.End{}

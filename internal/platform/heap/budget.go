@@ -27,8 +27,8 @@ const (
 )
 
 const (
-	// full is the scale of the caches at their full size; at a scale of 0 they are empty. After the caches
-	// have shrunk, the scale grows back by 1 per measurement.
+	// full is the number of steps between empty caches and caches at their full size. After the caches have
+	// shrunk, they grow back by one step per measurement.
 	full = 64
 	// shedTime is the time that evictions and flushes get to free memory before commands are refused.
 	shedTime = 3 * time.Second
@@ -46,7 +46,7 @@ const (
 type Budget struct {
 	bytes  uint64 // 0 if there is no budget
 	log    *slog.Logger
-	shrunk atomic.Int64 // from 0 (the caches have their full size) to the constant full (they are empty)
+	shrunk atomic.Int64 // by how many steps the caches have shrunk; at the maximum (const full), they are empty
 
 	cycle     uint64    // number of the last collection that was acted on
 	collected time.Time // when that collection was noticed
@@ -76,9 +76,9 @@ func (b *Budget) FilterBytes() int64 {
 	return int64(b.bytes / filterShare)
 }
 
-// CacheBytes estimates how much of the operating system's page cache is available to the shard files. The page
-// cache is outside the budget, but by default it is about as large, because the budget takes half of the
-// memory. The shard files share it with the Raft log, so the estimate is half of the budget.
+// CacheBytes estimates how much of the operating system's page cache is available to the shard files. By
+// default the budget takes half of the memory, which leaves about as much again for the page cache. The shard
+// files share that cache with the Raft log, so the estimate is half of the budget.
 func (b *Budget) CacheBytes() int64 {
 	if b.bytes == 0 {
 		return math.MaxInt64
@@ -111,8 +111,9 @@ func sample() (live, cycle uint64) {
 	return samples[0].Value.Uint64() + samples[1].Value.Uint64(), samples[2].Value.Uint64()
 }
 
-// Measure resizes the caches to fit the live heap, and returns the memory usage to compare with the budget.
-// The usage is scaled so that it reaches the budget when the live heap reaches refusePercent. Call Measure a
+// Measure resizes the caches according to the size of the live heap. It returns a memory usage in bytes,
+// which the caller compares with the budget to decide whether to refuse commands. That usage is the live heap
+// scaled up, so that a live heap at refusePercent of the budget counts as the whole budget. Call Measure a
 // few times per second.
 func (b *Budget) Measure() uint64 {
 	now := time.Now()

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// Port identifies one of a node's ports, which determines who may connect.
+// Port identifies one of a node's listening ports. Who may connect depends on the port.
 type Port int
 
 // The ports of a node.
@@ -65,7 +65,7 @@ type conn struct {
 
 	// The handshake sets these fields.
 	wire   net.Conn
-	issuer string // the authority of the other end, if that is a node
+	issuer string // the fingerprint of the peer's certificate authority, if the peer is a node
 }
 
 func (c *conn) accept(port Port) error {

@@ -19,7 +19,7 @@ const Epoch = 1
 type Proposal struct {
 	Record *recordv1.Record // nil for a barrier
 	Done   func(error)
-	// At is the age of the leadership when the proposal was made.
+	// At is when the proposal was made, measured from the start of the leadership.
 	At time.Duration
 }
 
@@ -37,7 +37,8 @@ type Leadership struct {
 	closed error
 }
 
-// New returns a leadership whose log time starts at logTime. It calls the callback queued after each proposal.
+// New returns a leadership whose log time starts at logTime. The given function is called each time a
+// proposal has been queued.
 func New(term uint64, logTime int64, queued func()) *Leadership {
 	ctx, cancel := context.WithCancel(context.Background())
 	return &Leadership{term: term, logTime: logTime, began: time.Now(), queued: queued, ctx: ctx, cancel: cancel}

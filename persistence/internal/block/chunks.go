@@ -18,18 +18,19 @@ import (
 // When such a value is replaced or deleted, its chunks are only listed in the garbage bucket. [Sweep]
 // deletes them later, so the cost of a flush does not depend on the size of the old values.
 const (
-	// ChunksName and GarbageName are the names of the two buckets. The first large value creates them.
+	// ChunksName and GarbageName name the buckets that hold the chunks of large values and the list of chunks
+	// to delete. Each bucket is created when it is first needed.
 	ChunksName  = "chunks"
 	GarbageName = "garbage"
 
 	// maxInline is the size above which a value is stored in chunks.
 	maxInline = 2 << 10
-	// ChunkSize is the size of all chunks of a value but its last. Four of them fill a page of 4 KiB.
+	// ChunkSize is the size of each chunk of a value, except the last. Four chunks fill a page of 4 KiB.
 	ChunkSize = 992
 
 	chunkSeed   = 1<<7 + 1
 	garbageSeed = 1<<7 + 2
-	// referenceFlag is added to a pair's value size if the value is a reference.
+	// referenceFlag is set in a value's stored size if the block holds a Reference instead of the value.
 	referenceFlag = 1 << 31
 )
 
@@ -37,8 +38,8 @@ const (
 type Reference struct {
 	first uint64 // number of the first chunk
 	size  uint64 // of the value
-	// Hash is the hash of the pair. It is stored here so that the pair can be overwritten or deleted without
-	// reading the chunks.
+	// Hash is the hash of the key and the whole value. Overwriting or deleting the value needs this hash, so
+	// it is stored here to avoid reading the chunks.
 	Hash uint64
 }
 
@@ -122,9 +123,9 @@ func (w *ChunkWriter) store(b codec.Bucket, key, value []byte) (_ Reference, err
 	return r, nil
 }
 
-// discard adds an entry for a value's chunks to the garbage bucket. The entry's key is the last chunk's
-// number plus 1, and its value counts the chunks that remain to be deleted. Sweep can thus shrink the entry
-// without changing its key.
+// discard lists a value's chunks in the garbage bucket, for Sweep to delete later. The entry's key is the
+// last chunk's number plus 1, and the entry's value is the number of chunks left to delete. After deleting
+// the first few chunks, Sweep thus only has to lower that number, and can keep the key.
 func (w *ChunkWriter) discard(r Reference) (err error) {
 	if w.garbage == nil {
 		if w.garbage, err = w.root.Writable([]byte(GarbageName)); err != nil {

@@ -8,9 +8,10 @@ import (
 )
 
 // OwnerOf returns the hash of the entity that owns the given key of bucket b. In a split, this hash decides
-// which child shard gets the pair. The result "owned" is false for the few pairs that belong to the whole
-// shard. OwnerOf uses only the key, because a deleted pair has no value. Any key that does not begin with its
-// entity's name needs a case here.
+// which child shard gets the key and its value. The result "owned" is false for the few keys that belong to
+// the whole shard. OwnerOf does not look at the value, because a deleted key has none.
+//
+// If you add a key layout that does not begin with the entity's name, add a case for it here.
 func OwnerOf(b Bucket, key string) (hash uint64, owned bool) {
 	switch {
 	case b == IdemBucket:

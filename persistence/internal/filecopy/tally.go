@@ -10,8 +10,8 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// tally keeps the bucket hashes and counters of a target file up to date as pairs are written and replaced.
-// It leaves out idempotency keys, which the target's key index counts.
+// tally keeps the bucket hashes and counters of a new shard file up to date while key-value pairs are copied
+// into it or replaced. It leaves out idempotency keys, because the new file's key index counts those.
 type tally struct {
 	hashes [codec.BucketCount + 1]uint64
 	digest xxhash.Digest
@@ -37,13 +37,14 @@ func (t *tally) addLevel(l *memtable.Level) {
 	}
 }
 
-// remove subtracts a pair that was overwritten or deleted.
+// remove subtracts a key-value pair that was overwritten or deleted from the tally's hashes and counters.
 func (t *tally) remove(b codec.Bucket, key, value []byte) {
 	t.hashes[b] -= codec.PairHash(&t.digest, b, string(key), value)
 	t.count(b, string(key), value, -1)
 }
 
-// hash returns the hash of a bucket of the target, given the target's key index.
+// hash returns the hash of bucket b in the file that is being written. For the bucket of idempotency keys,
+// which the tally does not track, it takes the hash from that file's key index.
 func (t *tally) hash(b codec.Bucket, keys *keyindex.Set) (sum uint64) {
 	if b != codec.IdemBucket {
 		return t.hashes[b]

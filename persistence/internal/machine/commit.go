@@ -52,8 +52,8 @@ func (sm *Machine) commit(c *logentry.Commit) {
 	sm.putEntity(v)
 	for i := range c.Events {
 		event := &c.Events[i]
-		// Write the event without looking its key up. The key is always new, because an earlier lane between
-		// the same entities had no events left when it was removed.
+		// Write the event without first looking its outbox key up. The key is always new: even if there was
+		// an earlier lane between the same entities, that lane was empty when it was removed.
 		sm.put(codec.OutboxBucket, sm.eventKey(p.lanes[p.laneOf[i]].key, event.LaneSequence), codec.Clone(event.Raw), shardfile.Found{})
 	}
 	for i := range p.lanes {
@@ -72,7 +72,7 @@ func (sm *Machine) commit(c *logentry.Commit) {
 func (sm *Machine) mutate(m *logentry.Mutation) {
 	name := append(sm.key[:0], sm.plan.name...)
 	if m.Bucket == codec.TablesBucket {
-		sm.key = append(name, m.Subkey...) // omit the length, so that table entries sort by their keys
+		sm.key = append(name, m.Subkey...) // no length prefix, so that table entries sort by their keys
 	} else {
 		sm.key = codec.AppendPart(name, m.Subkey)
 	}

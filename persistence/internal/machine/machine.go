@@ -26,7 +26,8 @@ type Hooks struct {
 	EntityChanged func(number uint64, key string)
 	// TermStarted receives the first record of a new leader.
 	TermStarted func(*logentry.TermStart)
-	// Checkpoint receives the name of an audit that wants the state hash after the current entry.
+	// Checkpoint is called when an audit's checkpoint record is applied, with the name of that audit. The
+	// audit needs the shard's state hash as it is after the current log entry.
 	Checkpoint func(audit string)
 	// Sealed receives the seal that ends the shard.
 	Sealed func(*recordv1.Seal)
@@ -83,7 +84,7 @@ func (sm *Machine) applyRecord(r *logentry.Record, index, term uint64) error {
 		return SealedError(sm.Header.Shard)
 	}
 	if r.Body == logentry.BodyTermStart {
-		term = 0 // expect term 0, because a leader proposes TermStart before it knows its term
+		term = 0 // a TermStart record carries term 0, because it is proposed before the leader knows its term
 	}
 	if r.Epoch != sm.Header.Epoch || r.Term != term {
 		return refuse("term", "record of epoch %d, term %d in an entry of epoch %d, term %d",
@@ -151,7 +152,8 @@ func (sm *Machine) delete(b codec.Bucket, key string, old shardfile.Found) {
 	}
 }
 
-// refuse returns the result of a record that failed the named check and has no effect.
+// refuse returns the error for a record that has failed validation and has no effect. The parameter "check"
+// names the check that failed.
 func refuse(check, format string, args ...any) error {
 	return entity.Errorf(entity.NotExecuted, format, args...).With("refused", check)
 }

@@ -43,14 +43,14 @@ func replyTimer(k *logentry.Key) string {
 	return entity.ReplyTimer(string(k.CommandType), string(k.Key))
 }
 
-// hasTimer reports whether the entity in sm.plan has a timer with the given name.
+// hasTimer reports whether the entity that the current commit changes has a timer with the given name.
 func (sm *Machine) hasTimer(name string) bool {
 	sm.key = codec.AppendPart(append(sm.key[:0], sm.plan.name...), name)
 	return sm.view.Get(codec.TimersBucket, string(sm.key)).Exists()
 }
 
-// countReply updates the entity's count of pending replies for a timer mutation. It must be called before the
-// mutation is applied.
+// countReply updates the entity's count of pending deferred replies if m adds or removes the timer of such a
+// reply. It must be called before m is applied.
 func (sm *Machine) countReply(v *codec.Entity, m *logentry.Mutation) {
 	if len(m.Subkey) != entity.ReplyTimerLength || !entity.IsReplyTimer(string(m.Subkey)) {
 		return
@@ -63,9 +63,9 @@ func (sm *Machine) countReply(v *codec.Entity, m *logentry.Mutation) {
 	}
 }
 
-// putCompleted stores the idempotency keys and outcomes of the earlier commands whose deferred replies this
-// commit gives. Call it after storing the commit's own key, because it overwrites that key's tuple and
-// generation in sm.plan.
+// putCompleted stores the idempotency key and the outcome of each earlier command whose deferred reply this
+// commit completes. Call it only after the commit's own key has been stored, because it overwrites the fields
+// of sm.plan that describe that key.
 func (sm *Machine) putCompleted(c *logentry.Commit, v *codec.Entity) {
 	p, n := &sm.plan, sm.Header.Counters
 	for i := range c.Completed {

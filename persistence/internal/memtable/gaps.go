@@ -23,7 +23,8 @@ func (g *gaps) delete(start string) {
 	g.bytes -= int64(len(start) + len(end) + gapOverhead)
 }
 
-// floor returns the last range that starts at or before a key. The end is empty if there is none.
+// floor returns the last gap that starts at or before the given key. If there is none, it returns empty
+// strings.
 func (g *gaps) floor(key string) (start, end string) {
 	g.ends.Descend(key, func(s, e string) bool {
 		start, end = s, e
@@ -45,7 +46,8 @@ func (l *Level) AddGap(start, end string) {
 	l.gaps.set(start, end)
 }
 
-// CutGap removes a key from the ranges. It must be called whenever a table entry is written.
+// CutGap removes a key from the gaps, which are the key ranges that are known to hold no table entry. It must
+// be called whenever a table entry is written.
 func (l *Level) CutGap(key string) {
 	start, end := l.gaps.floor(key)
 	if end <= key {
@@ -60,7 +62,8 @@ func (l *Level) CutGap(key string) {
 	}
 }
 
-// GapEnd returns the end of the range that contains a key of the tables bucket, if there is one.
+// GapEnd reports whether a key of the tables bucket lies in a gap, which is a key range that is known to hold
+// no entry. If so, it returns the gap's exclusive end.
 func (l *Level) GapEnd(key string) (end string, ok bool) {
 	_, end = l.gaps.floor(key)
 	return end, key < end
