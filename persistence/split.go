@@ -59,8 +59,8 @@ type Split struct {
 }
 
 // Halve performs a whole split at once: it writes and finishes the files of both children, without
-// throttling. If the store is not sealed, the caller must not apply entries meanwhile, and the store is
-// divided as if its last entry were the Seal record.
+// throttling. It also works on a store that is not sealed, which it splits as if the last applied entry were
+// the Seal record. In that case the caller must not apply entries until Halve returns.
 func (s *Store) Halve(ctx context.Context, children [2]Child) error {
 	sp, err := s.BeginSplit(children)
 	if err == nil {

@@ -32,14 +32,13 @@ type Timer struct {
 	// its first Tuesday and "FRIL" its last Friday. If both the day of the month and the day of the week are
 	// restricted, a day has to match only one of them.
 	Cron string
-	// Months makes the timer repeat after this many calendar months, on the same
-	// day and at the same time; in a month without that day, on its last day.
-	// Without At and After, it is first due this many months from now.
+	// Months makes the timer repeat after this many calendar months, on the same day of the month and at the
+	// same time. In a month that lacks that day, it fires on the last day. If neither At nor After is set, it
+	// is first due this many months from now.
 	Months int
 	// Anchor sets the day and time from which Months are counted, such as the start of an imported
-	// subscription. The timer first fires at the earliest occurrence at or after the time given by At or
-	// After. If neither is set, it first fires at the next occurrence in the future. Earlier occurrences do
-	// not count as missed.
+	// subscription. The timer skips all occurrences before the time that At or After specifies, or before now
+	// if neither is set. The skipped occurrences do not count as missed.
 	Anchor time.Time
 	// Zone is the IANA time zone of Cron or Months, such as "Europe/Berlin".
 	// Empty means UTC.

@@ -22,8 +22,9 @@ type declared[S proto.Message] struct{ kind Name[S] }
 // Kind is the name of the kind that handles the message.
 func (d declared[S]) Kind() string { return string(d.kind) }
 
-// belongs records a problem if k is not the declared kind. The compiler cannot check this, because two kinds
-// may have the same state message.
+// belongs checks that a handler is being added to the kind for which its message was declared. If not, it
+// records an error, which [NewRegistry] reports. The compiler cannot check this, because two kinds may have
+// the same state message.
 func (d declared[S]) belongs(k *Kind[S], message proto.Message) {
 	if d.Kind() != k.def.name {
 		k.def.wrong("%T is declared for kind %q", message, d.kind)

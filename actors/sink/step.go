@@ -24,8 +24,9 @@ type Step struct {
 	// Ledger and Marks are committed first, in one log record. If Ledger is nil, nothing is committed.
 	Ledger *sinkv1.Ledger
 	Marks  []Mark
-	// At most one of the following fields is set. If none is, the lane continues with its next event. Attempt
-	// must not start until all of the entity's log records are committed. Trouble is a transient error.
+	// At most one of Attempt, Refusal and Trouble is set. If none is, the lane continues with its next event.
+	// Attempt is a call to make, and must not start until all of the entity's log records are committed.
+	// Refusal refuses the event. Trouble is a transient error, after which the lane retries.
 	Attempt *Attempt
 	Refusal *nodev1.Refusal
 	Trouble error
@@ -56,8 +57,9 @@ func (k *sink) retry(wait time.Duration, call *sinkv1.Call) error {
 	return err
 }
 
-// Begin decides what to do with rows, the next events of a lane, and returns that as a step. rows must not be
-// empty, and the lane must have no attempt in progress. Begin does not modify the ledger l.
+// Begin returns the next step for a lane, given the sink's ledger and the lane's next events (rows). There
+// must be at least one event, and the lane must have no attempt in progress. Begin does not modify the
+// ledger.
 func (s *Set) Begin(l *sinkv1.Ledger, rows []*recordv1.Row) Step {
 	v, row := s.view(), rows[0]
 	if v.state == nil {
@@ -95,8 +97,8 @@ func (s *Set) Begin(l *sinkv1.Ledger, rows []*recordv1.Row) Step {
 }
 
 // batch returns the longest prefix of rows that can be sent together and marked as applied in one log record.
-// An event that a forced recovery has salvaged must be checked on its own (see markInDoubt), so it can only
-// be the first of a batch.
+// An event that a forced recovery has salvaged always begins a new batch: its cause may never have been
+// committed, and markInDoubt checks only the first event of a batch for that.
 func (k *sink) batch(rows []*recordv1.Row) []*recordv1.Row {
 	for i, row := range rows {
 		if row.GetEvent() == nil || i >= maxAnswers && k.cfg.answers(row) || i > 0 && row.GetSalvaged() != recordv1.Row_SALVAGED_UNSPECIFIED {
@@ -117,7 +119,8 @@ func (k *sink) dropAll(d draft, rows []*recordv1.Row) Step {
 	return step
 }
 
-// begin prepares an attempt, or returns a step that delays or parks the lane.
+// begin returns a step that attempts the call to the external system. If the call must wait or cannot be
+// made, it returns a step that delays or parks the lane instead.
 func (k *sink) begin(d draft, call *sinkv1.Call, rows []*recordv1.Row, keepBody bool) Step {
 	first, err := k.eventOf(call, rows[0])
 	if errors.Is(err, protoregistry.NotFound) {
@@ -149,7 +152,8 @@ func (k *sink) begin(d draft, call *sinkv1.Call, rows []*recordv1.Row, keepBody 
 			return k.unknown(d, call, fmt.Sprintf("it was tried for %v", limit))
 		}
 		why := refusal(nodev1.Refusal_UNDELIVERABLE, "it was tried for %v: %s", limit, call.GetReason())
-		// End the call, so that a replay of the lane starts a new call with the full retry period.
+		// Mark the call as finished in the ledger. If an operator replays the lane, a new call then starts,
+		// with the full retry period.
 		d.end(call, sinkv1.Call_REFUSED)
 		return Step{Ledger: d.Ledger, Refusal: why}
 	}
@@ -192,7 +196,8 @@ func (k *sink) begin(d draft, call *sinkv1.Call, rows []*recordv1.Row, keepBody 
 
 const waitingForReceiver = "backing off after the receiver's last failure"
 
-// admit returns how long an attempt's lane must wait, and why. A wait of 0 admits the attempt.
+// admit returns how long the lane must wait before it may make the attempt, and why. A wait of 0 means that
+// the attempt may start now.
 func (k *sink) admit(a *Attempt) (time.Duration, string) {
 	wait, reason := k.throttle.admit(a)
 	if wait <= 0 {
@@ -208,9 +213,9 @@ func (k *sink) repeatsExhausted(call *sinkv1.Call) bool {
 	return k.promise.MaxRepeats > 0 && int(call.GetUnknownAttempts()) > k.promise.MaxRepeats
 }
 
-// repeatable returns how much longer a call whose outcome is unknown can safely be repeated, which is as long
-// as the receiver remembers its key. If a repetition is not safe, it returns the reason instead. It leaves a
-// tenth of the key window as a margin for clock skew and network delay.
+// repeatable returns how much longer it is safe to repeat a call whose outcome is unknown, or else the reason
+// why that is not safe. It is safe for as long as the receiver remembers the call's idempotency key. A tenth
+// of that period is held back as a margin for clock skew and network delay.
 func (k *sink) repeatable(call *sinkv1.Call, e *connectors.Event, now int64) (left time.Duration, whyNot string) {
 	window := k.promise.KeyWindow
 	margin := window / 10
@@ -233,8 +238,9 @@ func (k *sink) full() Step {
 	return Step{Trouble: k.transientError(0, "this key has reached its limit of %d open or unknown calls", maxPending)}
 }
 
-// unknown returns the step for a call that may have taken effect and cannot safely be repeated, for the
-// reason in why. The step records the call as UNKNOWN and parks its lane until an operator settles it.
+// unknown returns a step that records a call as UNKNOWN and parks its lane until an operator settles the
+// call. It is for a call that may have taken effect and cannot safely be repeated. The last argument explains
+// why it cannot be repeated.
 func (k *sink) unknown(d draft, call *sinkv1.Call, why string) Step {
 	call.State = sinkv1.Call_UNKNOWN
 	if !d.keep(call) {

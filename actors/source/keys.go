@@ -10,13 +10,14 @@ import (
 	sourcev1 "writ/proto/writ/source/v1"
 )
 
-// Commands from topics and tables are sent as events, which have no idempotency keys. The intake therefore
-// stores the records' keys itself, and checks them in the commit that emits the commands.
+// A source sends the commands from Kafka topics and PostgreSQL tables as events, and events have no
+// idempotency keys. The source's intake entity therefore stores the commands' keys itself, in the tables
+// below. It checks for duplicates in the same commit that emits the commands.
 const (
 	seenKeys entity.Table[*sourcev1.SeenKey] = "keys"
-	// keysByAge orders the stored idempotency keys by age, so that the oldest can be removed. The key of each
-	// table entry is the time of storing, as read from the intake's KeyClock, followed by the idempotency
-	// key.
+	// keysByAge orders the stored idempotency keys by age, so that the oldest can be removed. Its entries are
+	// named by two values joined together: the intake's KeyClock when the idempotency key was stored, and the
+	// idempotency key itself.
 	keysByAge entity.Table[*emptypb.Empty] = "keys-by-age"
 
 	// maxClockStep is the most that KeyClock, the clock by which stored keys expire, advances between two
@@ -51,9 +52,8 @@ func (in *intake) rememberKey(key []byte, seen *sourcev1.SeenKey) {
 	seenKeys.Put(in.c, string(key), seen)
 }
 
-// useKey marks a command's idempotency key as used if it is free, and reports whether the key was new, a
-// duplicate or a conflict. If an operator is retrying a problem, the second argument is that problem;
-// otherwise it is nil.
+// useKey reports whether a command's idempotency key is new, a duplicate or a conflict, and stores a new key
+// as used. The second argument is nil unless an operator is retrying a failed record (a problem).
 func (in *intake) useKey(c *sourcev1.Command, retried *sourcev1.Problem) keyUse {
 	switch seen := in.seenKey(c.GetKey()); {
 	case seen == nil, retried != nil && in.freeForRetry(c.GetKey(), seen, retried):
@@ -65,9 +65,9 @@ func (in *intake) useKey(c *sourcev1.Command, retried *sourcev1.Problem) keyUse 
 	return keyConflict
 }
 
-// freeForRetry reports whether an operator's retry of a problem may reuse an idempotency key that an earlier
-// command has used. The key is free if the entity refused that earlier command. If the earlier command's
-// outcome is unknown, only a retry of that same command may reuse the key.
+// freeForRetry reports whether an idempotency key that an earlier command has used may be used again when an
+// operator retries a failed record (a problem). It may if the entity refused the earlier command. If the
+// earlier command's outcome is unknown, only a retry of that same command may reuse the key.
 func (in *intake) freeForRetry(key []byte, seen *sourcev1.SeenKey, retried *sourcev1.Problem) bool {
 	if OutcomeUnknown(retried) && bytes.Equal(key, retried.GetKey()) {
 		return true
@@ -82,9 +82,9 @@ func (in *intake) markKeyRefused(key []byte, problem uint64) {
 	}
 }
 
-// ageKeys advances KeyClock, the clock by which stored idempotency keys expire, and removes expired keys. If
-// the caller is about to store n keys, it passes n, and ageKeys removes at most n+2. That bounds the work and
-// still lets the table shrink.
+// ageKeys advances KeyClock, the clock by which stored idempotency keys expire, and removes expired keys. Its
+// argument is the number of keys that the caller is about to store. It removes at most two more than that
+// number, which bounds the work and still lets the table shrink.
 func (in *intake) ageKeys(adding int) {
 	if in.GetRetention() == nil {
 		return

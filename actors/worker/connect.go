@@ -75,8 +75,8 @@ func (w *worker) run(ctx context.Context) error {
 }
 
 // keepConnected starts a goroutine that keeps reconnecting to the address u, unless one is already running.
-// seed is set for an address from Config.URLs. For any other address, the goroutine ends once the nodes'
-// pings no longer list it.
+// The flag seed means that the address is from Config.URLs. Other addresses are learned from the nodes'
+// pings, and their goroutines end once the pings no longer list them.
 func (w *worker) keepConnected(ctx context.Context, u url.URL, seed bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -140,7 +140,7 @@ type link struct {
 	worker  *worker
 	url     url.URL
 	node    string // known after the first ping
-	owner   bool   // set unless the worker already had a connection to the same node
+	owner   bool   // set if this is the worker's connection to that node, and not a duplicate
 	current bool
 	conn    net.Conn
 	writing longlock.Mutex
@@ -235,9 +235,9 @@ func (l *link) pinged(ctx context.Context, f *workerproto.Frame) error {
 		l.node = f.Node
 		l.owner = w.setConnected(f.Node, true)
 		if !l.owner {
-			// The worker is already connected to this node. Send Leave instead of just closing the
-			// connection: the node may already have sent tasks, and would suspect them of having crashed the
-			// worker.
+			// The worker already has another connection to this node, so give up this one. Send Leave instead
+			// of just closing it: the node may already have sent tasks on it, and would suspect those tasks
+			// of having crashed the worker.
 			return l.send(workerproto.Leave)
 		}
 	}

@@ -40,8 +40,8 @@ func (e *encoder) message(m proto.Message) *workerproto.Message {
 	return &workerproto.Message{Type: string(proto.MessageName(m)), Data: *e.span(m)}
 }
 
-// stored adds the value of a table entry or journal entry to the frame. name is the value's message type. It
-// is empty for a removal, in which case stored returns nil.
+// stored adds the value of a table entry or journal entry to the frame, given the name of its message type
+// and its bytes. An empty name stands for a removed entry, for which it adds nothing and returns nil.
 func (e *encoder) stored(name string, data []byte) *workerproto.Message {
 	if name == "" {
 		return nil

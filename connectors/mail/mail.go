@@ -22,11 +22,13 @@ import (
 )
 
 const (
-	// maxSessions limits the concurrent SMTP sessions. It is below the usual limit of servers for one client.
+	// maxSessions limits the concurrent SMTP sessions. It is lower than what servers usually allow one
+	// client.
 	maxSessions = 8
 	// finalReplyTimeout is how long RFC 5321, 4.5.3.2.6, lets a server take to accept a mail.
 	finalReplyTimeout = 10 * time.Minute
-	// With "unknown": "repeat", these are the default number of repetitions and the delay between them.
+	// These defaults apply to a sink with the setting "unknown": "repeat". They say how many times a mail
+	// whose outcome is unknown is sent again, and after what delay.
 	defaultRepeats     = 3
 	defaultRepeatAfter = 2 * time.Minute
 )

@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// snapshot is a set of finished transactions. It contains every txid that is lower than the field next,
-// except those in the field running.
+// snapshot is a set of finished transactions. It contains every transaction id (txid) below s.next, except
+// those listed in s.running.
 type snapshot struct {
 	next    int64
 	running []int64
@@ -43,7 +43,7 @@ func (s snapshot) list() string {
 
 func (s snapshot) has(txid int64) bool { return txid < s.next && !slices.Contains(s.running, txid) }
 
-// oldest returns the first transaction that is not in the set.
+// oldest returns the lowest transaction id that is not in s. All transactions with lower ids have finished.
 func (s snapshot) oldest() int64 { return slices.Min(append([]int64{s.next}, s.running...)) }
 
 // covers reports whether s has every transaction of an earlier snapshot.
@@ -56,8 +56,8 @@ func (s snapshot) below(txid int64) snapshot {
 	return snapshot{min(s.next, txid), slices.DeleteFunc(slices.Clone(s.running), func(t int64) bool { return t >= txid })}
 }
 
-// inside and outside return SQL conditions that test whether a row's txid is in the set. Both can use the
-// index.
+// inside returns an SQL condition that is true if a row's txid is in s. The method outside returns the
+// opposite condition. Both conditions can use the table's index on txid.
 func (s snapshot) inside() string {
 	return fmt.Sprintf("(txid < '%d' and txid <> all ('{%s}'))", s.next, s.list())
 }
@@ -69,8 +69,8 @@ func (s snapshot) outside() string {
 // origin identifies the table that a position belongs to. A field is zero if its value is unknown.
 type origin struct {
 	server, database, table int64
-	// timeline changes in a failover, started changes when the server restarts, and file changes when the
-	// table is rewritten. Each change may be harmless, or may mean that commits were lost.
+	// These fields reveal events on the server that may be harmless, or may have lost commits. A failover
+	// changes "timeline", a restart changes "started", and a rewrite of the table changes "file".
 	timeline, started, file int64
 }
 
@@ -79,7 +79,7 @@ type origin struct {
 type anchor struct {
 	id, txid int64  // txid is 0 if there is no such row
 	payload  uint32 // checksum
-	routing  uint32 // checksum of aggregateid and type; 0 if an earlier release stored the anchor
+	routing  uint32 // checksum of the columns aggregateid and type; 0 if stored by an older Writ release
 }
 
 // sign sets the anchor's checksums from the columns of its row.
@@ -103,17 +103,19 @@ type position struct {
 	// highest identifies the row with the highest id that was read. latest identifies the row that was read
 	// last.
 	highest, latest anchor
-	// byTxid is set if rows are read in the order of (txid, id). The snapshots then describe a single txid:
-	// done holds all earlier transactions, and reading adds the one that is being read.
+	// byTxid is set if rows are read in the order of (txid, id), one transaction at a time. p.done then holds
+	// all transactions before the one that is being read, and p.reading holds that one as well.
 	byTxid bool
 	// wal is the end of the server's write-ahead log when the latest row was read, or 0 if unknown.
 	wal int64
-	// epoch is the epoch of the latest restore of Writ that checkAfterRestore has handled.
+	// epoch is the epoch of the restored Writ cluster for which checkAfterRestore last looked for missing
+	// rows. It makes that check run only once per restore.
 	epoch uint64
 }
 
-// A stored position starts with the three fields that version 0.2.0 wrote. That version ignores the rest, so
-// it can continue from the position, provided that rows were read in the order of (txid, id).
+// These are the formats of the parts of a stored position. Writ 0.2.0 reads only the first part, basicForm.
+// That is enough for it to continue from the position, provided that rows were read in the order of (txid,
+// id).
 const (
 	basicForm    = "txid %d id %d table %d"
 	originForm   = " server %d database %d timeline %d started %d file %d highest %d/%d/%x latest %d/%d/%x"
@@ -157,9 +159,9 @@ func (p *position) moveTo(txid, id int64) {
 }
 
 func (p *position) String() string {
-	// The stored position begins with a txid, which tells users that they can delete all rows with a lower
-	// one. Keep that txid at or below the anchors' txids, so that users do not delete the anchor rows. The
-	// reader needs those rows to detect lost commits.
+	// The stored position begins with a txid, and users may delete all rows with a lower txid. The reader
+	// still needs the rows p.highest and p.latest to detect lost commits, so the stored txid must not be
+	// higher than the txid of either row.
 	txid, snapshots := p.done.oldest(), ""
 	if !p.byTxid {
 		snapshots = fmt.Sprintf(snapshotForm, p.done, p.reading)
@@ -182,7 +184,8 @@ func (p *position) passed(txid, id int64) bool {
 	return p.done.has(txid) || p.reading.has(txid) && id <= p.id
 }
 
-// passedSQL returns an SQL condition that is true for the same rows as [position.passed].
+// passedSQL returns an SQL condition that is true for the rows that have already been read. It is the SQL
+// form of [position.passed].
 func (p *position) passedSQL() string {
 	return fmt.Sprintf("(%s or %s and id <= %d)", p.done.inside(), p.reading.inside(), p.id)
 }

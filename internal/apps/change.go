@@ -69,7 +69,8 @@ func (r Rules) Change(s *nodev1.MetaState, req *nodev1.DeployRequest) error {
 	if len(s.GetApps()) > maxApps || size > maxBytes {
 		return fmt.Errorf("there would be %d apps with %d bytes of manifests, and the limits are %d and %d: remove an app", len(s.GetApps()), size, maxApps, maxBytes)
 	}
-	// A new app has no workers to hand over from, so it need not wait for any.
+	// Switch to the new version at once if the request asks to wait for no workers, or if the app is new and
+	// so has no running version to take over from.
 	if current == "" || req.GetMinWorkers() == 0 {
 		return r.Switch(s, name)
 	}
@@ -104,8 +105,8 @@ func (r Rules) checkNames(s *nodev1.MetaState, name string, v *Version) error {
 	return nil
 }
 
-// CheckSwitch reports why an app's next version cannot become current. The cluster's settings may have changed
-// since that version was stored.
+// CheckSwitch returns an error if an app's next version cannot become its current one. A version that was
+// valid when it was stored can fail this check, because the cluster's settings may have changed since.
 func (r Rules) CheckSwitch(s *nodev1.MetaState, name string) error {
 	all := maps.Clone(s.GetApps())
 	all[name] = &nodev1.App{Current: all[name].GetNext()}

@@ -45,7 +45,7 @@ type Line struct {
 	// appended.
 	Version uint64 `json:"version,omitempty"`
 	Table   string `json:"table,omitempty"`
-	// Key is a table's key, formatted by catalogjson.KeyText.
+	// Key is the key of a table entry, formatted by catalogjson.KeyText.
 	Key      string    `json:"key,omitempty"`
 	Journal  string    `json:"journal,omitempty"`
 	Sequence uint64    `json:"sequence,omitempty"`
@@ -67,8 +67,8 @@ type Summary struct {
 	States, TableEntries, JournalEntries uint64
 	// Undecoded counts, by type, the messages that were written as bytes.
 	Undecoded map[string]uint64
-	// Unserved counts, by kind, the entities of read models that were left out because they have not switched
-	// to any revision yet.
+	// Unserved counts, by kind, the entities of read models that were left out of the export because they do
+	// not serve reads from any revision of their projection yet.
 	Unserved map[string]uint64
 }
 

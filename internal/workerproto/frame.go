@@ -15,8 +15,8 @@ const (
 	MaxFrame = 32 << 20
 	// MaxHeader is the maximum size of a frame's header, in bytes.
 	MaxHeader = 4 << 20
-	// maxCommas limits the number of values in a header, because a decoded value can take far more memory
-	// than its text.
+	// maxCommas limits the commas in a frame's JSON header, as a cheap bound on its number of values. The
+	// bound is needed because a decoded value can take far more memory than its text.
 	maxCommas = 1 << 18
 
 	prefixBytes = 8
@@ -82,7 +82,8 @@ func PeekSize(r *bufio.Reader) int64 {
 	return min(MaxFrame, int64(binary.BigEndian.Uint32(prefix))+int64(binary.BigEndian.Uint32(prefix[4:])))
 }
 
-// Read receives a frame. Once the frame has begun to arrive, it calls limit for the maximum size.
+// Read receives a frame. It gets the maximum frame size from the given callback, which it calls only once the
+// frame has begun to arrive.
 func Read(r io.Reader, limit func() int) (*Frame, error) {
 	var prefix [prefixBytes]byte
 	if _, err := io.ReadFull(r, prefix[:]); err != nil {

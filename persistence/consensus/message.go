@@ -45,8 +45,8 @@ func (m Message) LastIndex() uint64 {
 	return 0
 }
 
-// Acknowledged returns the index up to which the sender confirms that it has synced the leader's log, or 0 if
-// the message is no such confirmation.
+// Acknowledged returns the index up to which a follower has synced the leader's log, if m is that follower's
+// acknowledgement of entries. For any other message it returns 0.
 func (m Message) Acknowledged() uint64 {
 	if m.raft.GetType() != pb.MsgAppResp || m.raft.GetReject() {
 		return 0
@@ -74,7 +74,7 @@ func (m Message) Encode(b []byte) []byte {
 		return b
 	}
 	b, err := proto.MarshalOptions{}.MarshalAppend(binary.AppendUvarint(b, m.committed), m.raft)
-	must(err) // the message has no string that could be invalid UTF-8
+	must(err) // encoding cannot fail: the message has no string that could be invalid UTF-8
 	return b
 }
 

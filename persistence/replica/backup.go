@@ -33,15 +33,15 @@ func (r *Replica) Entries(first, last uint64, bytes int) ([]consensus.Entry, err
 	return entries, err
 }
 
-// KeepLog keeps the log entries from the index "first" on from being trimmed, for the duration "life". The
-// holder names the backup that needs them, and the call replaces that holder's previous request. An index of
-// 0 cancels the previous request.
+// KeepLog protects the log entries at or after the given index from trimming, for the given duration. The
+// holder is the name of the backup that needs them. Each call replaces that holder's previous request, and an
+// index of 0 cancels it.
 func (r *Replica) KeepLog(holder string, first uint64, life time.Duration) {
 	r.ifServing(func(r *Replica) { r.log.Keep(holder, first, life) })
 }
 
-// RenewLog makes the holder's [Replica.KeepLog] request last for the duration "life" from now. This also
-// works for a request that the shard has inherited from its parent in a split.
+// RenewLog extends a backup's [Replica.KeepLog] request, so that it lasts for the given duration from now.
+// This also works for a request that the shard has inherited from its parent in a split.
 func (r *Replica) RenewLog(holder string, life time.Duration) {
 	if state, _ := r.currentState(); state == Serving {
 		r.log.Renew(holder, life)

@@ -34,7 +34,8 @@ type item struct {
 	done    func(error)
 }
 
-// batch holds the items of one log entry, or of one read if all of them are barriers.
+// batch holds the items that are submitted to Raft together. They become one log entry, or, if all of them
+// are barriers, one linearizable read.
 type batch struct {
 	items   []item
 	bytes   int      // the total size of the records; 0 if there are only barriers
@@ -68,7 +69,7 @@ type batcher struct {
 	records  int // queued and in flight
 	bytes    int
 	closed   bool          // set when batcher.settle has ended; batcher.add must then start a goroutine to refuse new items
-	draining chan struct{} // closed when that goroutine ends; nil if there is none
+	draining chan struct{} // closed when the goroutine batcher.drain ends; nil if none is running
 	overdue  time.Time     // the earliest time at which a delayed record must be proposed; zero if none is waiting
 }
 
@@ -85,8 +86,8 @@ func newBatcher(l *Leadership, shared *rounds, submit func(term uint64, entry []
 	return b
 }
 
-// add queues a record, or a barrier if rec is nil. With a positive timeout, the record waits to join the next
-// log entry that other records cause. If there is none within the timeout, the record is proposed by itself.
+// add queues a record, or a barrier if rec is nil. With a positive timeout, the record is delayed so that it
+// can share a log entry with later records. If none arrives within the timeout, it is proposed by itself.
 func (b *batcher) add(rec *recordv1.Record, done func(error), timeout time.Duration) {
 	it := item{done: done}
 	if rec != nil {
@@ -224,8 +225,8 @@ func (b *batcher) encode(next *batch) []byte {
 		}
 	}
 	if format.Max >= format.Note && active >= format.Note {
-		// Append the Note record after the items' records, because batcher.deliver matches results to items
-		// by position.
+		// Add a Note, a record without effect that simulates a future format in upgrade tests. It must come
+		// after the items' records, because batcher.deliver matches results to items by position.
 		out = b.append(out, &recordv1.Record{Body: &recordv1.Record_Note{Note: &recordv1.Note{}}})
 	}
 	return out
@@ -234,7 +235,7 @@ func (b *batcher) encode(next *batch) []byte {
 // append adds a record that the batcher itself has created, such as a Note, to the encoded entry in out.
 func (b *batcher) append(out []byte, rec *recordv1.Record) []byte {
 	rec.Epoch, rec.Term = b.leadership.epoch, b.leadership.term
-	encoded, _ := proto.Marshal(rec) // the record has no string that could be invalid UTF-8
+	encoded, _ := proto.Marshal(rec) // cannot fail: the record has no string that could be invalid UTF-8
 	out = protowire.AppendTag(out, 3, protowire.BytesType)
 	return protowire.AppendBytes(out, encoded)
 }

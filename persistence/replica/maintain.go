@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// quickOpenBytes is the size from which a shard file is opened after only a quick check, and fully
-	// verified later. Verifying a smaller file takes only milliseconds.
+	// quickOpenBytes is a threshold for the size of a shard file. A file of at least this size is opened
+	// after only a quick check, and fully verified later. Verifying a smaller file takes only milliseconds.
 	quickOpenBytes = 8 << 20
 	// maintainInterval is the time between two checks for shard files that need maintenance.
 	maintainInterval = 5 * time.Second
@@ -25,13 +25,14 @@ const (
 	// After each step, a scrub or a compaction pauses for this multiple of the time that the step took.
 	scrubThrottle   = 15
 	compactThrottle = 1
-	// maxThrottle limits one such pause, because closing a store waits for its scrub.
+	// maxThrottle limits the pause between two steps of a scrub or a compaction. A long pause would delay
+	// closing the store, which waits for its scrub.
 	maxThrottle = 100 * time.Millisecond
 )
 
-// quickOpen returns the file size from which a replica may open its shard file without a full verification.
-// For a replica that is being reopened after a failure, it returns 0, which forces a full verification,
-// because the failure may have been caused by corruption that the quick check would miss.
+// quickOpen returns the size threshold at or above which a replica's shard file is opened after only a quick
+// check. For a replica that is being reopened after a failure, it returns 0, which disables quick opening.
+// The failure may have been caused by corruption that only a full verification finds.
 func (h *Host) quickOpen(key raftlog.Key) int64 {
 	if _, again := h.openedBefore.LoadOrStore(key, true); again {
 		return 0
@@ -103,7 +104,8 @@ func (r *Replica) Compact(ctx context.Context) error {
 	return nil
 }
 
-// throttled returns a function that pauses for a multiple of the time since it last returned.
+// throttled returns a function to call between the steps of a long task. Each call pauses for the given
+// multiple of the time that the last step took, but for at most maxThrottle.
 func throttled(ctx context.Context, multiple time.Duration) persistence.Pause {
 	resumed := time.Now()
 	return func() error {

@@ -29,8 +29,8 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// The meta group's state machine is held in memory. It applies a command only if the command's base version
-// is the current version.
+// Meta is the meta group's state machine, and holds its state in memory. Each command names the version of
+// the state that it was computed from, and is applied only if that version is still current.
 var _ machine = (*Meta)(nil)
 
 // metaState is the immutable state after one entry.
@@ -56,7 +56,7 @@ func (m *Meta) apply(e consensus.Entry) (results []error, err error) {
 
 func (m *Meta) set(s *metaState) {
 	m.state.Store(s)
-	m.applied.Store(s.Index) // set this before signalling, because the receiver may then call Ready
+	m.applied.Store(s.Index) // set before signalling, so that a woken goroutine sees it in Meta.Ready
 	syncutil.Signal(m.changed)
 }
 
@@ -172,9 +172,9 @@ func (m *Meta) listSnapshots() (dirs []string, err error) {
 	return slices.SortedFunc(maps.Keys(indexes), func(a, b string) int { return cmp.Compare(indexes[b], indexes[a]) }), err
 }
 
-// newestSnapshot returns the newest intact snapshot, or the empty state if there is none. It skips corrupt
-// snapshots, which is harmless if the log reaches back to the snapshot that it returns; group.start checks
-// that. Any other read error makes it fail, because the snapshot may be intact.
+// newestSnapshot returns the newest intact snapshot, or the empty state if there is none. Skipping a corrupt
+// snapshot is harmless if the log still has all entries after the older one, which group.start checks. A read
+// error other than corruption is returned, because that snapshot may be intact.
 func (m *Meta) newestSnapshot() (*metaState, error) {
 	dirs, err := m.listSnapshots()
 	for _, dir := range dirs {
@@ -225,8 +225,9 @@ func (m *Meta) readState(path string, sum []byte) (*nodev1.MetaState, error) {
 	return s, formatOf(s)
 }
 
-// logIsComplete reports whether the log begins at the first entry, so that it can replace a lost snapshot.
-// During Salvage no log is open at this point; Salvage detects a gap later, when it replays the entries.
+// logIsComplete reports whether the log begins at the first entry, so that it can replace a lost snapshot. In
+// a forced recovery no log is open yet, and it returns true: [Salvage] detects missing entries later, when it
+// replays the log.
 func (m *Meta) logIsComplete() bool {
 	if m.log == nil {
 		return true

@@ -13,14 +13,15 @@ type AgentConfig struct {
 	Registrar  *Registrar
 	Controller *Controller
 	Reconciler *Reconciler
-	// Interval is the time between two steps, unless [Agent.Poke] requests one earlier. The default is one
-	// second.
+	// Interval is how often the agent calls Step on the Registrar, the Controller and the Reconciler, unless
+	// [Agent.Poke] requests a step earlier. The default is one second.
 	Interval time.Duration
 	Logger   *slog.Logger
 }
 
-// Agent runs a node's registrar, controller and reconciler, starting when the node's meta replica is open.
-// Each runs in its own goroutine, so that none waits for another.
+// Agent runs a node's three loops of cluster management: the [Registrar], the [Controller] and the
+// [Reconciler]. It starts once the node's replica of the meta group is open. Each loop has its own goroutine,
+// so that none waits for another.
 type Agent struct {
 	config AgentConfig
 	pokes  []chan struct{}
@@ -32,7 +33,8 @@ const (
 	// call of Poke, it multiplies its interval by calmIntervals. That saves traffic, because each step of the
 	// controller asks all nodes about their replicas.
 	calmSteps, calmIntervals = 10, 3
-	// agentBusyInterval is the pause after a step that may have more to do.
+	// agentBusyInterval is the shorter pause that the agent uses when a step reports that more work may
+	// remain.
 	agentBusyInterval = 20 * time.Millisecond
 )
 

@@ -77,9 +77,9 @@ func (f *Formation) refuse(r identityRecord, format string, args ...any) error {
 
 func (f *Formation) listed(name string) bool { return slices.Contains(f.list, name) }
 
-// elsewhere returns the cluster id of a live node that belongs to a cluster other than "except", or "" if
-// there is no such node. It ignores the initial nodes, because their cluster id may name a cluster that was
-// never formed.
+// elsewhere looks for a live node that belongs to a different cluster than the given one. It returns that
+// cluster's id, or "" if there is no such node. It ignores the nodes in the list of initial nodes, because
+// they may have promised to form a cluster that was never formed.
 func (f *Formation) elsewhere(except string) string {
 	for _, m := range f.config.Directory.Members() {
 		if m.Alive && m.ClusterID != "" && m.ClusterID != except && !f.listed(m.Name) {

@@ -8,8 +8,8 @@ import (
 	journalv1 "writ/proto/writ/journal/v1"
 )
 
-// ForcedDeletion is the Work of an admission.Call with which an operator deletes an entity without running a
-// handler.
+// ForcedDeletion is an operator's request to delete an entity without running a handler. It is passed in the
+// Work field of an admission.Call.
 type ForcedDeletion struct{}
 
 func (a *activation) deleteForced(c *admission.Call) {
@@ -21,8 +21,8 @@ func (a *activation) deleteForced(c *admission.Call) {
 	a.deleteWithoutHandler(c, func() {})
 }
 
-// deleteWithoutHandler commits a deletion as Context.Delete would. If the commit succeeds, it runs the
-// callback named committed and then answers the call.
+// deleteWithoutHandler commits a deletion as Context.Delete would. If the commit succeeds, it runs the given
+// callback before it answers the call.
 func (a *activation) deleteWithoutHandler(c *admission.Call, committed func()) {
 	d := &decision{state: a.def.NewState(), deleted: true, now: a.cfg.Clock().UTC()}
 	if ledger, ok := a.current.state.(*journalv1.Ledger); ok {

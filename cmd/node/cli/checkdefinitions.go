@@ -62,8 +62,8 @@ func (c definitionsDeploy) add(breaks bool, name, text string) {
 
 func (c definitionsDeploy) compare(deployed *nodev1.DefinitionInfo) {
 	name, old := deployed.GetName(), adminclient.EffectiveJSON(deployed)
-	// Skip sinks of unknown types: a program that embeds nodes can give them connectors that the command line
-	// lacks.
+	// Skip a sink whose connector this binary does not have. That is not an error, because a program that
+	// embeds Writ can give its nodes additional connectors.
 	if foreign := c.of == nodev1.Definition_SINK && deployed.GetType() != "" && all.Connectors()[deployed.GetType()] == nil; foreign || deployed.GetMissing() {
 		return
 	}
@@ -71,7 +71,9 @@ func (c definitionsDeploy) compare(deployed *nodev1.DefinitionInfo) {
 	for _, warning := range info.GetWarnings() {
 		c.add(false, name, warning)
 	}
-	if len(info.GetProblems()) > 0 { // if the deployed definition has no type, it is already invalid, so this is not a breaking change
+	// An invalid definition is a breaking change only if it is valid now. A deployed definition without a
+	// type is already invalid.
+	if len(info.GetProblems()) > 0 {
 		c.add(deployed.GetType() != "", name, "its definition is not valid for this binary: "+info.GetProblems()[0])
 		return
 	}

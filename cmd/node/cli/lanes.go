@@ -123,7 +123,8 @@ type laneTable struct {
 	note  string
 }
 
-// lanesShown limits the lanes that are listed after a change, so that the summary below them stays visible.
+// lanesShown is the maximum number of lanes that a subcommand lists after changing lanes. The limit keeps the
+// summary below the list visible.
 const lanesShown = 20
 
 func newLaneTable(out io.Writer, json bool) *laneTable {

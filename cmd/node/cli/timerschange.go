@@ -143,8 +143,9 @@ func changeTimers(ctx context.Context, admin nodev1.AdminServiceClient, req *nod
 			return err
 		}
 		for _, t := range list {
-			// Skip timers with another name. "writ timers reset" lists timers with any problem, but changes
-			// only those whose problem is "ahead": they are scheduled too far in the future.
+			// If a name is given, skip timers with other names. For "writ timers reset", the list has timers
+			// with all types of problem, so also skip all but those that are scheduled too far in the future
+			// ("ahead").
 			if name != "" && t.GetName() != name || req.GetAllProblems() && t.GetProblem() != "ahead" {
 				continue
 			}

@@ -18,7 +18,8 @@ import (
 type Report struct {
 	// Changes is sorted, with the breaking changes first.
 	Changes []Change `json:"changes"`
-	// Partial is set if a shard holds more timers or events than were read.
+	// Partial is set if the report may be incomplete, because only some of a shard's timers or events were
+	// read.
 	Partial bool `json:"partial"`
 }
 
@@ -78,7 +79,7 @@ type Amount struct {
 	Timers uint64 `json:"timers"`
 	Events uint64 `json:"events"`
 	States uint64 `json:"states"`
-	// Tables counts each entity's table once, regardless of its number of entries.
+	// Tables is the number of tables, not of their entries. Each entity's tables are counted separately.
 	Tables         uint64 `json:"tables"`
 	JournalEntries uint64 `json:"journal_entries"`
 }

@@ -214,8 +214,8 @@ func sinkEvidence(o Observation) (lines []string) {
 
 const sinkLine = "sink "
 
-// sinkEvidenceIn extracts from a node's view the lines that [sinkEvidence] has produced. These lines are the
-// same on all nodes.
+// sinkEvidenceIn returns the lines of evidence that state each sink's guarantee (see [sinkEvidence]). All
+// nodes report the same lines, so one node's view is enough.
 func sinkEvidenceIn(view *writv1.Guarantee) (lines []string) {
 	for _, c := range view.GetClauses() {
 		for _, line := range c.GetEvidence() {

@@ -9,13 +9,13 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// Merge combines the views of several nodes. The first view must be that of the calling node. A precondition
-// is met only if it is met on every node. Its Since field is then the latest Since of all views. For an unmet
-// precondition, it is the earliest Since of the views in which it is unmet.
+// Merge combines several nodes' views of the guarantee. The first view must be that of the calling node. A
+// precondition is met only if it is met on every node. Its Since field is then the latest Since of all views.
+// For an unmet precondition, it is the earliest Since of the views in which it is unmet.
 //
 // Some preconditions can only be evaluated by each node for itself. They are reported as unknown while a node
-// is silent (does not answer). A silent node that is known to be down is an exception, because new leaders
-// now check its shards. It makes only the preconditions of the degradation clause unknown.
+// is silent (does not answer). If that node is known to be down, new leaders now check its shards, so only
+// those preconditions that belong to the clause "degradation" are reported as unknown.
 func Merge(views []*writv1.Guarantee, silent []string, down func(node string) bool, now time.Time) *writv1.Guarantee {
 	g := &writv1.Guarantee{Contract: views[0].GetContract(), Silent: silent}
 	evidence := map[clause][]string{}
@@ -28,15 +28,15 @@ func Merge(views []*writv1.Guarantee, silent []string, down func(node string) bo
 				g.Preconditions = append(g.Preconditions, by[pre.GetName()])
 				continue
 			}
-			// Keep the first node's view of an advisory precondition, because all nodes derive it from the
-			// same meta state.
+			// An advisory precondition, which only warns of a risk, needs no merging: all nodes derive it
+			// from the same meta state, so the first node's view is kept.
 			if !pre.GetAdvisory() {
 				add(by[pre.GetName()], pre)
 			}
 		}
 		for _, c := range v.GetClauses() {
-			// Keep only the first line of evidence, which describes the node. The function conclude generates
-			// the other lines again.
+			// From each node, keep only the line of the clause's evidence that is about that node, which is
+			// the first. The other lines are added again below, once for the whole cluster.
 			if own := ownEvidence(clause(c.GetName())); own && len(c.GetEvidence()) > 0 {
 				evidence[clause(c.GetName())] = append(evidence[clause(c.GetName())], c.GetEvidence()[0])
 			}
@@ -68,7 +68,8 @@ func connected(view *writv1.Guarantee) bool {
 	return met == 2
 }
 
-// ownEvidence reports whether the first line of a clause's evidence describes a single node.
+// ownEvidence reports whether the evidence that a node gives for a clause begins with a line about that node
+// itself.
 func ownEvidence(c clause) bool {
 	return c == clauseScope || c == clauseReplay || c == clauseBoundary
 }

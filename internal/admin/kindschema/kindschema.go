@@ -62,8 +62,8 @@ func options(def *entity.Definition) *nodev1.KindOptions {
 	return o
 }
 
-// replies maps each handler that is not private to the name of its reply, or to "" if the handler chooses
-// the type.
+// replies returns the message name of each handler's reply, by handler name. The value is "" for a handler
+// that chooses its reply's type at run time. Private handlers are left out.
 func replies(names []string, find func(string) *entity.Handler) map[string]string {
 	byName := map[string]string{}
 	for _, name := range names {

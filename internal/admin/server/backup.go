@@ -45,8 +45,8 @@ func forwardBackup[Req, Resp any](ctx context.Context, s *backupService, node, w
 }
 
 // atLeader answers a request on a shard's leader. If this node leads the shard, it waits for a read barrier,
-// so that the local replica has every committed entry, and passes that replica to the last callback.
-// Otherwise it forwards the request to the leader.
+// so that the local replica has every committed entry, and then answers by calling here(replica). Otherwise
+// it forwards the request to the leader.
 func atLeader[Req, Resp any](ctx context.Context, s *backupService, of *nodev1.ShardHistory, req *Req,
 	call func(nodev1.BackupServiceClient, context.Context, *Req, ...grpc.CallOption) (*Resp, error), here func(*replica.Replica) (*Resp, error),
 ) (*Resp, error) {
@@ -129,10 +129,9 @@ func (s *backupService) readLocalLog(req *nodev1.ReadLogRequest) (*nodev1.ReadLo
 		return &nodev1.ReadLogResponse{Gone: true}, nil
 	}
 	store := r.Store()
-	// Refuse with a retryable error if this replica cannot answer yet. There are two cases. First, the
-	// request asks for the index of the shard's seal, which it signals with First > Last, and this replica
-	// has not applied the seal. Second, this replica is a follower that has not applied the requested
-	// entries.
+	// Refuse with a retryable error if this replica has not applied the shard's seal and either:
+	//   - the request asks for the index of that seal, which it signals with First > Last; or
+	//   - this replica is a follower that has not applied the requested entries yet.
 	if store == nil || store.Seal() == nil &&
 		(req.GetFirst() > req.GetLast() || req.GetFirst() > store.Meta().GetIndex() && r.Leadership() == nil) {
 		return nil, grpcerr.ToStatus(entity.Errorf(entity.NotExecuted, "the replica of shard %d on node %s is still catching up", shard, s.node.ID))
@@ -208,9 +207,9 @@ func (s *backupService) NoteBackup(ctx context.Context, req *nodev1.NoteBackupRe
 		if replica.ActiveFormat(state) < format.Backups {
 			return entity.Errorf(entity.Invalid, "the cluster records backup times only from format %d on: see \"writ cluster upgrade\"", format.Backups)
 		}
-		// Always overwrite Log, the time up to which the log is archived. The report of a new backup thus
-		// resets it to zero. Otherwise the alert about a stale log would fire forever once archiving is
-		// turned off. If the log is still being archived, the backup process reports the time again at once.
+		// Log is the time up to which the log is archived. Overwrite it even with zero, which is what the
+		// report of a new backup carries. Otherwise the alert about a stale log would fire forever once
+		// archiving is turned off. If archiving is still on, the backup process reports Log again at once.
 		state.Backups = &nodev1.BackupTimes{Backup: cmp.Or(req.GetTimes().GetBackup(), state.GetBackups().GetBackup()), Log: req.GetTimes().GetLog()}
 		return nil
 	}))

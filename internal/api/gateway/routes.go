@@ -25,9 +25,10 @@ type routeSource interface {
 	routesStale() <-chan struct{}
 }
 
-// routeNotifier decides when to send the routes on a stream. It sends them when they change. It also repeats
-// them after a failed command and at doubling intervals, because the Go client forgets its routes after a
-// failure on any of its streams. Only its method failed is safe for concurrent use.
+// routeNotifier decides when to send the routes (the shards' leaders) on a client's stream. They are sent
+// when they change. They are also repeated after a failed command and at doubling intervals, because the Go
+// client forgets its routes after a failure on any of its streams. Of the methods, only routeNotifier.failed
+// is safe for concurrent use.
 type routeNotifier struct {
 	leaders       []string // the leaders that were sent last
 	stale         <-chan struct{}

@@ -26,8 +26,8 @@ const (
 	From = "writ-from"
 )
 
-// Folded reports whether a header's value could be several equal headers joined with commas,
-// as in "k1, k1". Proxies and clients may do that, so such a value is ambiguous.
+// Folded reports whether a header's value looks like one value repeated with commas, as in "k1, k1". Proxies
+// and clients may join duplicate headers in that way, so it is unclear whether "k1" or "k1, k1" was meant.
 func Folded(value string) bool {
 	if !strings.Contains(value, ",") {
 		return false

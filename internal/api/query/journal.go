@@ -120,9 +120,9 @@ func (s *Service) hidden(kind string) *journal.Plan {
 	return s.cfg.Journals.Plan(kind)
 }
 
-// classes returns the number of entities in each class of a hidden index, and the number of entities that are
-// not indexed yet. A class groups the entities that need the same background work, such as journal.Behind.
-// For a hidden index, the Revision field of persistence.Index holds the class.
+// classes counts the entities in a hidden (internal) index by class, and also returns the number of entities
+// that are not indexed yet. A class, such as journal.Behind, says which background work an entity needs.
+// Hidden indexes store the class in the Revision field of persistence.Index.
 func classes(n persistence.IndexStats, index string) (byClass map[uint32]int64, unindexed int64) {
 	byClass, unindexed = map[uint32]int64{}, n.Live
 	for i, count := range n.Indexed {
@@ -134,9 +134,10 @@ func classes(n persistence.IndexStats, index string) (byClass map[uint32]int64, 
 	return byClass, unindexed
 }
 
-// withHidden appends an entity's hidden index values to its other encoded index values. It computes them from
-// the entity's journal header, which may be newer than the state that the caller has read. That is safe,
-// because Apply refuses a reindex record if the entity has changed.
+// withHidden appends an entity's values for the hidden (internal) indexes to its other encoded index values.
+// It computes them from the entity's journal header, which may be newer than the state that the caller has
+// read. Such a mismatch is never stored, because Apply refuses a reindex record if the entity has changed
+// since its state was read.
 func withHidden(indexed []byte, plan *journal.Plan, store *persistence.Store, ref entity.Ref) ([]byte, error) {
 	if plan == nil {
 		return indexed, nil

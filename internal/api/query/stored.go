@@ -55,9 +55,9 @@ func (s *Service) countShard(ctx context.Context, shard uint32, req *nodev1.Coun
 	return found, nil
 }
 
-// searchStored counts the stored data of the next few entities of a shard. The cost of an entity depends on
-// the number of its tables and journals, and not on the number of their entries, unless a table is being
-// upgraded.
+// searchStored counts the stored data of the next few entities of a shard. It normally reads only one entry
+// of each table and journal, so their sizes do not affect its cost. The exception is a table with an
+// entity.UpgradeTable, whose entries can differ in type and are all read.
 func (s *Service) searchStored(ctx context.Context, store *persistence.Store, req *nodev1.SearchStored) (*nodev1.SearchResponse, error) {
 	part, scanned, err := s.countPart(store, req)
 	if err != nil {
@@ -114,9 +114,9 @@ type storedScan struct {
 	at      entity.Ref // the last entity that was counted
 	scanned int
 	found   storedKinds
-	// upgraded returns the names of a kind's tables whose entries must all be read (see upgradedTables). If
-	// the scan stopped inside such a table of the last entity, entry is the key at which to resume, and seen
-	// lists the pairs of table and message type that are already counted.
+	// upgraded returns the names of a kind's tables that have an entity.UpgradeTable. All entries of such a
+	// table must be read, so a scan can stop in the middle of one. In that case s.entry is the key at which
+	// to resume, and s.seen lists the (table, message type) pairs already counted for that entity.
 	upgraded func(kind string) []string
 	entry    string
 	seen     []string
@@ -136,8 +136,8 @@ func (s *storedScan) kind() (done bool, err error) {
 		}
 	}
 	for s.scanned < maxScanned {
-		// Collect the entities first, and read their tables afterwards, because the store is locked during
-		// the visit.
+		// Collect the entities first, and read their tables afterwards, because the store is locked while
+		// Select runs its callback.
 		var batch []state
 		step, err := s.store.Select(selection, persistence.Place{ID: s.at.ID}, func(e persistence.Selected) bool {
 			message, data := e.State()
@@ -195,8 +195,8 @@ func (s *storedScan) entity(state string) error {
 			if err != nil {
 				return err
 			}
-			// The type is empty if the entries were removed after the header was read. Do not count them
-			// then.
+			// The type is empty if the journal's entries were removed after its header was read above. In
+			// that case there is nothing to count.
 			if message != "" {
 				counts.Entries[message] += n
 			}
@@ -226,8 +226,9 @@ func countTables(kind *nodev1.KindStorage, tables entity.Entries, except []strin
 	return nil // countTable has set MoreTables
 }
 
-// ledger adds the content of a tenant's ledger to the counts: the serving revisions of its read models, and
-// the number of journal entries that were lost through deletions.
+// ledger counts an encoded ledger of read models, an internal entity of which each tenant has one. It takes
+// from the ledger the serving revision of each read model, and the number of journal entries that were lost
+// through deletions.
 func (s *storedScan) ledger(data []byte) error {
 	s.scanned++
 	ledger := &journalv1.Ledger{}

@@ -49,9 +49,9 @@ func readMeta(file io.ReaderAt, at uint64) *meta {
 	return &m
 }
 
-// lastMeta returns the newer of the two meta pages, or nil if neither is valid. The second page begins at an
-// offset of one page size, which the first page records. If the first page is torn, lastMeta tries all page
-// sizes.
+// lastMeta returns the newer of the two meta pages, or nil if neither is valid. Finding the second page
+// requires the page size, which is stored in the first. If the first page is torn, lastMeta tries all
+// possible page sizes.
 func lastMeta(file io.ReaderAt, length int64) *meta {
 	first := readMeta(file, 0)
 	for size := uint64(1 << 10); size <= 1<<16 && 2*size <= uint64(length); size <<= 1 {

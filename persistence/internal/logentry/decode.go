@@ -15,7 +15,8 @@ import (
 	"writ/sharding"
 )
 
-// Body is the type of a record, as the number of its field in recordv1.Record.
+// Body identifies the type of a record. Its value is the number of the recordv1.Record field that holds a
+// record of that type.
 type Body protowire.Number
 
 // These are the types of records.
@@ -430,7 +431,8 @@ func decodeName(b []byte) (n codec.Name, err error) {
 	return n, s.Err
 }
 
-// These are the numbers of the fields in LaneUpdate that select a change.
+// These constants identify the type of change that a LaneUpdate makes. Each is the number of the protobuf
+// field that holds such a change.
 const (
 	LaneAck     protowire.Number = 3
 	LaneAttempt protowire.Number = 4
@@ -598,7 +600,7 @@ func (p *Purge) decode(b []byte) (err error) {
 
 // While a command's reply is deferred, its idempotency key is not stored. Instead, its entity has a timer
 // that is named after the key. The later commit that gives the reply deletes the timer and stores the key.
-// The entity's record counts these timers, which saves a lookup for entities that have none.
+// The number of such timers is stored with the entity, so the lookup of a timer can be skipped when it is 0.
 
 // Completion holds the idempotency key and final outcome of an earlier command whose reply was deferred. It
 // is part of the commit that gives the reply.

@@ -7,8 +7,9 @@ import (
 	"writ/sharding"
 )
 
-// raiseFence sets the fence, the lowest stamp with which a delivery may begin a lane, for all emitters whose
-// hash is in the range "sources". A fence that is already higher than the given stamp stays unchanged.
+// raiseFence raises the purge fence to the given stamp, for all emitters whose hash is in the given range. A
+// fence that is already higher stays unchanged. A delivery whose stamp is below its emitter's fence cannot
+// begin a lane, which stops late copies of events after their applied mark has been purged.
 func (sm *Machine) raiseFence(sources sharding.Range, stamp []byte) {
 	v := sm.view
 	endStep := func(hash uint64) {

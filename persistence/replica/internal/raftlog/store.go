@@ -19,19 +19,19 @@ import (
 	"writ/persistence/replica/internal/syncutil"
 )
 
-// These constants size the store. Most entries live only for seconds, and an entry that is trimmed while it
-// is in the memtable is never written to a table.
+// These constants size the pebble store. Most log entries live only for seconds, and an entry that is trimmed
+// while it is still in pebble's memtable is never written to an SSTable.
 const (
 	MemTableBytes = 16 << 20
 	logCacheBytes = 8 << 20
-	// logCompactionThreshold delays a pebble compaction until eight memtables have been flushed (pebble
-	// counts each one twice). A log entry must be kept until its shard file is next flushed, which may be
-	// half a minute away, so an earlier compaction would copy entries that it cannot drop yet. logBaseBytes
-	// lets all live entries fit into one level.
+	// logCompactionThreshold delays a pebble compaction until eight memtables have been flushed (the value is
+	// 16 because pebble counts each one twice). An earlier compaction would only copy log entries that it
+	// cannot drop yet: an entry is needed until its shard file is flushed, which can take half a minute.
+	// logBaseBytes is large enough for all live entries to fit into one of pebble's levels.
 	logCompactionThreshold = 16
 	logBaseBytes           = 1 << 30
 	logFormat              = pebble.FormatValueSeparation // the newest stable format of pebble 2.1
-	// FailedCloseTimeout limits the wait for a store that has failed.
+	// FailedCloseTimeout limits how long Close waits for a store that has failed.
 	FailedCloseTimeout = 2 * time.Second
 	// slowDisk is the duration of a write or sync that causes a warning.
 	slowDisk = 5 * time.Second
@@ -45,10 +45,11 @@ var errLogClosed = errors.New("the shared log is closed")
 // Store is the log store that all groups of a node share. It is safe for concurrent use. Its first failure is
 // final: every goroutine that uses it from then on is ended (see Store.die).
 //
-// To distinguish corruption in the write-ahead log from a write that a crash has torn, pebble uses marks that
-// record how far the log was synced. Those marks leave out full 32 KiB blocks, so with large entries they
-// miss most of the newest file. Corruption in that part silently truncates the log. Package replica detects
-// such a truncation only if a shard file is ahead of the log.
+// Not all corruption is detected. To tell corruption in its write-ahead log from a write that a crash has
+// torn, pebble records how far that log was synced. The recorded position does not count full 32 KiB blocks,
+// so with large entries most of the newest file appears unsynced. pebble takes corruption in that part for a
+// torn write, and silently truncates the log. Package replica notices this only if a shard file is ahead of
+// the log.
 type Store struct {
 	db      *pebble.DB
 	lock    *pebble.Lock
@@ -129,7 +130,8 @@ func Open(dir string, fs vfs.FS, logger *slog.Logger) (*Store, error) {
 	return l, nil
 }
 
-// checkManifest refuses an empty manifest. pebble would treat the store as new, and delete its tables.
+// checkManifest returns an error if pebble's MANIFEST file is empty. pebble would otherwise treat the store
+// as new, and delete its data files.
 func checkManifest(dir string, fs vfs.FS) error {
 	found, err := pebble.Peek(dir, fs)
 	if err != nil || !found.Exists {
@@ -268,7 +270,8 @@ func (l *Store) groups() (found []Key) {
 	return found
 }
 
-// Drop deletes a group's entries and stable values, and marks the group as dropped.
+// Drop deletes a group's entries and its other stored values, such as its term and vote, and marks the group
+// as dropped.
 func (l *Store) Drop(g Key) {
 	b := l.db.NewBatch()
 	l.must("drop", func() error {

@@ -12,9 +12,10 @@ import (
 const MinTrailing = 64
 
 // CatchUpLimit returns the lowest index from which a follower should catch up by reading the log. For a
-// follower that is further behind, it is cheaper to send a snapshot, whose size is snapshotBytes. The limit
-// leaves room for more than snapshotBytes of entries. A follower that has just installed a snapshot therefore
-// needs no second one, provided that its link is faster than the rate of writes.
+// follower that is further behind, it is cheaper to send a snapshot, whose size is snapshotBytes.
+//
+// The entries after that index add up to more than a snapshot. So if a follower's link is faster than the
+// rate of writes, the follower is still within the limit after receiving a snapshot, and needs no second one.
 func (l *Log) CatchUpLimit(snapshotBytes int64) uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -75,8 +76,8 @@ func (s *logSizes) add(last uint64, bytes int64) {
 	s.marks = append(s.marks, sizeMark{last, bytes})
 }
 
-// before returns the highest index after which the log still has at least the given number of bytes, or 0 if
-// there is none.
+// before returns the highest index that is followed by at least the given number of bytes of entries, or 0 if
+// there is no such index.
 func (s *logSizes) before(keep int64) uint64 {
 	above := int64(0)
 	for _, mark := range slices.Backward(s.marks) {
@@ -98,8 +99,8 @@ func (s *logSizes) cut(index uint64) {
 	s.marks = append(s.marks[:0:0], s.marks[n:]...)
 }
 
-// HoldsBefore reports whether the store still has an entry below index. It reads the store, because Bounds
-// changes before a trim is committed.
+// HoldsBefore reports whether the store still has an entry below index. It reads the store itself, because
+// [Log.Bounds] already reflects a trim before the entries are actually deleted.
 func (l *Log) HoldsBefore(index uint64) (holds bool) {
 	l.node.must("find log", func() error {
 		it, err := l.node.db.NewIter(&pebble.IterOptions{LowerBound: l.key.log(0), UpperBound: l.key.log(index)})
