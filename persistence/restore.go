@@ -12,9 +12,9 @@ import (
 	"writ/sharding"
 )
 
-// Orphan is a shard file that belongs to no replica and is being restored into a new cluster. Unlike
-// other stores, it can be changed without a log entry, and read although it is sealed. It is not safe
-// for concurrent use.
+// Orphan is a shard file that belongs to no replica and is being restored into a new cluster. Unlike other
+// stores, it can be changed without a log entry, and it can be read even if a split has sealed it. It is not
+// safe for concurrent use.
 type Orphan struct{ *Store }
 
 // OpenOrphan opens a shard file regardless of the cluster and replica that it belonged to.
@@ -43,9 +43,10 @@ func (o Orphan) edit(change func(machine.Editor) error) error {
 }
 
 // Rehome turns the file into the first snapshot of a Raft group in another cluster, and returns its header.
-// It increases the index and the term by one instead of resetting them. The new group's log therefore does
-// not start at index 1, so a new replica cannot catch up from the log alone and must fetch this file. The
-// higher term lets the new leader recognize the timers that were set with another leader's clock.
+//
+// It increases the Raft index and term by one instead of resetting them. The new group's log therefore does
+// not start at index 1, which forces a new replica to fetch this file instead of catching up from the log
+// alone. The higher term tells the new leader that the stored timers were set with another leader's clock.
 func (o Orphan) Rehome(clusterID string, epoch, generation uint64, configuration []byte) (*recordv1.ShardMeta, error) {
 	err := o.edit(func(machine.Editor) error {
 		m := o.machine.Header
@@ -92,8 +93,8 @@ func (o Orphan) PutEntity(ref entity.Ref, record []byte) error {
 	})
 }
 
-// LastAccepted returns the latest acceptance time of any idempotency key, live or expired, in Unix
-// nanoseconds. It returns 0 if the shard has never had one.
+// LastAccepted returns the last time at which the shard accepted an idempotency key, in Unix nanoseconds.
+// Keys that have expired count too. It returns 0 if the shard has never had a key.
 func (o Orphan) LastAccepted() int64 {
 	o.mu.RLock()
 	defer o.mu.RUnlock()
@@ -104,9 +105,9 @@ func (o Orphan) LastAccepted() int64 {
 	return last
 }
 
-// AdvanceMark moves the destination's applied mark forward to a position, without adding the events in
-// between to the shard's count of applied events. Use it if the lane's earlier applied mark was removed,
-// because its events have already been counted.
+// AdvanceMark moves the destination's applied mark forward to the given position. Unlike RaiseMark, it does
+// not add the events that it passes over to the shard's count of applied events. Use it to recreate a mark
+// that was removed, because the count already includes the events of that mark.
 func (o Orphan) AdvanceMark(name LaneName, position uint64) error {
 	return o.edit(func(e machine.Editor) error { return e.AdvanceMark(name.Source, name.Destination, position) })
 }
@@ -119,9 +120,9 @@ func (o Orphan) ParkLane(name LaneName, reason string) error {
 	})
 }
 
-// MarksRemovedThrough returns a cutoff time for the lanes from the emitter "source" to this shard. If a lane
-// was last used at or before that time, this shard may have removed its applied mark as idle. The time is in
-// the log time of the emitter's shard, and is 0 if no such marks were removed.
+// MarksRemovedThrough reports up to which time this shard may have removed the applied marks of the given
+// emitter's idle lanes. A lane that was last used after that time still has its mark. The result is in the
+// log time of the emitter's shard, and is 0 if no such marks were removed.
 func (o Orphan) MarksRemovedThrough(source entity.Ref) (logTime int64, err error) {
 	hash := sharding.Hash(source)
 	err = o.readPurge(func(v *shardfile.View) error {

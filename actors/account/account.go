@@ -83,7 +83,7 @@ func creditRefused(c *entity.Context, b *accountv1.Balance, refused *accountv1.C
 	if err := settle(c, b, refused); err != nil {
 		return err
 	}
-	b.AmountMinor += refused.GetAmountMinor() // cannot overflow: see the check in the function credit
+	b.AmountMinor += refused.GetAmountMinor() // cannot overflow: func credit leaves space for the money in flight
 	post(c, refused.GetAmountMinor(), refused.GetCurrency(), "")
 	return nil
 }

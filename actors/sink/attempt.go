@@ -105,9 +105,9 @@ func (a *Attempt) send(ctx context.Context) (results []connectors.Result) {
 	return results
 }
 
-// End converts the results of Send into the lane's next step: the updated ledger, the events to mark as
-// applied, and any refusal or transient error. l must be the entity's current ledger, because other lanes may
-// have changed it since Begin.
+// End returns the [Step] that follows from the results of Send: the updated ledger, the events to mark as
+// applied, and any refusal or transient error. Pass the entity's current ledger, not the one that Begin got,
+// because other lanes may have changed it since.
 func (a *Attempt) End(l *sinkv1.Ledger) Step {
 	k, d := a.sink, edit(l)
 	step := Step{Ledger: d.Ledger}
@@ -134,9 +134,9 @@ func (a *Attempt) End(l *sinkv1.Ledger) Step {
 		case guarded(call) && !knowsKey(r.Answer):
 			return k.unknown(d, call, "the refusal of its repetition says nothing of the earlier attempt")
 		case r.Answer != nil && k.cfg.answers(row) && (guarded(call) || !call.GetInDoubt()):
-			// The refusal is final, so end the call. If an earlier attempt is in doubt, this case is reached
-			// only if the receiver has recognized the idempotency key, so the refusal covers that attempt
-			// too.
+			// The refusal is final, so end the call. That is safe even if an earlier attempt is in doubt.
+			// This branch is then reached only if the receiver has recognized the idempotency key, so its
+			// refusal applies to the earlier attempt too.
 			d.decide(call, sinkv1.Call_REFUSED)
 		default:
 			call.State = sinkv1.Call_REFUSED
@@ -152,8 +152,8 @@ func (a *Attempt) End(l *sinkv1.Ledger) Step {
 	return step
 }
 
-// knowsKey reports whether a refusal certainly came after the receiver looked up the idempotency key. Any
-// other refusal may come from a proxy, or from a check that runs before the lookup.
+// knowsKey reports whether a refusal proves that the receiver has looked up the call's idempotency key. A
+// refusal without that proof may come from a proxy, or from a check that runs before the lookup.
 func knowsKey(reply *connectors.Answer) bool {
 	return reply != nil && (reply.Replayed || reply.Status == http.StatusPaymentRequired)
 }
@@ -169,8 +169,8 @@ func (k *sink) postpone(d draft, call *sinkv1.Call, r connectors.Result) error {
 	}
 	call.NotBefore = k.cfg.Clock().Add(wait).UnixNano()
 	call.InDoubt = call.GetInDoubt() || r.Outcome == connectors.Unknown
-	// Store the call if the ledger has space. Ignore a failure of keep: it can fail only for a call that is
-	// not in the ledger yet, and every call that must not be lost (see guarded) is already there.
+	// Store the call if the ledger has space. A full ledger is tolerable here. It turns away only a call that
+	// it does not hold yet, and it already holds every call that must not be lost (see func guarded).
 	d.keep(call)
 	return k.retry(wait, call)
 }

@@ -78,9 +78,9 @@ type Report struct {
 	// ProcessorS is the CPU time that all nodes spend on 1,000 calls and their events, in seconds. It is
 	// omitted unless --addr names every node.
 	ProcessorS float64 `json:"processor_s_per_1000,omitempty"`
-	// Fdatasync measures back-to-back syncs. LoneFdatasync measures syncs with a pause (lonePause) between
-	// them, which is the pattern of a single client. The two differ because an idle disk or CPU responds more
-	// slowly. Both are measured before and after the load.
+	// Fdatasync is the result for back-to-back disk syncs. LoneFdatasync is the result for syncs with a short
+	// pause between them, as a single client would cause. The two differ because an idle disk or CPU responds
+	// more slowly. Both are measured before and after the load.
 	Fdatasync          fdatasync                `json:"fdatasync"`
 	LoneFdatasync      fdatasync                `json:"lone_fdatasync"`
 	Retries            int64                    `json:"retries"`
@@ -103,8 +103,8 @@ type Interval struct {
 	P99MS     float64 `json:"p99_ms"`
 }
 
-// fdatasync holds the median time of a 4 KiB sync, and the median latency of a call as a multiple of that
-// time.
+// fdatasync compares the latency of calls with that of the disk. It holds the median time of a 4 KiB sync,
+// and the median latency of a call divided by that time.
 type fdatasync struct {
 	P50MS       float64 `json:"p50_ms"`
 	AnswerRatio float64 `json:"answer_ratio"`
@@ -311,7 +311,8 @@ func (l *load) watch(ctx context.Context, start time.Time) {
 
 func (l *load) account(i int) string { return "bench-" + l.run + "-" + strconv.Itoa(i) }
 
-// answered records the answer to a call whose latency counts from start.
+// answered counts a call that has been answered. While the run is being measured, it also records the time
+// since start as the call's latency.
 func (l *load) answered(start time.Time) {
 	l.acked.Add(1)
 	if !l.measuring.Load() {

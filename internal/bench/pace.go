@@ -9,7 +9,8 @@ import (
 	"writ/internal/util/pause"
 )
 
-// maxPeriod is longer than any run. It keeps a tiny rate from overflowing a duration.
+// maxPeriod limits the delays that are computed from the rate, so that a tiny rate cannot overflow a
+// time.Duration. It is longer than any run.
 const maxPeriod = 365 * 24 * time.Hour
 
 // pacer returns the function that a client calls before each command. That function waits until the command
@@ -24,8 +25,9 @@ func (l *load) pacer() func(context.Context) time.Time {
 	return func(context.Context) time.Time { return time.Now() }
 }
 
-// rateLimiter paces one client of a closed loop. Clients start at random offsets, and one that falls behind
-// does not catch up.
+// rateLimiter returns the function that holds one client to its part of the configured rate. It is for a
+// closed loop, in which a client waits for each answer before it sends again. Clients start at random
+// offsets, and one that falls behind does not catch up.
 func (l *load) rateLimiter() func(context.Context) time.Time {
 	period := time.Duration(min(float64(maxPeriod), float64(time.Second)*float64(l.config.Clients)/l.config.Rate))
 	next := time.Now().Add(mrand.N(period))

@@ -31,8 +31,8 @@ type Model struct{ Tenant, Kind string }
 // revisions involved, and the names of its internal indexes.
 type Plan struct {
 	Def *entity.Definition
-	// Targets lists the revisions of read models that are computed from this kind's journals. If the kind is
-	// itself a read model, Targets lists its own revisions. The list is sorted by [Target.Index].
+	// Targets lists the read model revisions that are computed from this kind's journals. If the kind is
+	// itself a read model, the list holds the kind's own revisions. It is sorted by [Target.Index].
 	Targets []Target
 	// Upkeep is the name of the hidden index that finds the entities which must trim a journal, remove
 	// obsolete table entries, or switch to another revision. See [Plan.Indexed].
@@ -128,18 +128,18 @@ func (k *Keeper) Learn(tenant string, serving map[string]uint32) {
 	}
 }
 
-// SetServingCheck sets the function that [Keeper.CheckShown] calls if this node knows no serving revision of
-// a read model. The function asks the cluster, and returns nil if it is correct to answer a read with an
-// empty state.
+// SetServingCheck sets the function that [Keeper.CheckShown] calls when this node knows no serving revision
+// of a read model. The function must ask the cluster. It returns nil if reads may go ahead, because a
+// revision serves after all or because there are no journal entries to build the read model from.
 func (k *Keeper) SetServingCheck(check func(Model) error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.check = check
 }
 
-// CheckShown returns an error if an entity of a read model cannot be read yet, because no revision serves or
-// because the entity has not switched to its first revision. The callback must read the entity's current
-// header each time it is called.
+// CheckShown returns an error if an entity of a read model cannot be read yet. That is the case if the read
+// model has no serving revision, or if the entity has not switched to its first revision. The callback may be
+// called twice, and must read the entity's current header each time.
 func (k *Keeper) CheckShown(m Model, header func() (*journalv1.Header, error)) error {
 	k.mu.RLock()
 	serves, check := k.serving[m] > 0, k.check

@@ -17,21 +17,24 @@ import (
 )
 
 const (
-	// maxFrames is the number of frames under way to one worker. With two, the worker has the next one at hand
-	// when it finishes one.
+	// maxFrames limits the frames of tasks that one worker has been sent but has not answered yet. It is two,
+	// so that the next frame is already there when the worker finishes one.
 	maxFrames = 2
-	// frameBytes is the size at which a frame takes no further task.
+	// frameBytes limits the total size of the tasks in one frame. A larger task is sent in a frame of its
+	// own.
 	frameBytes = 1 << 20
 	// maxQueued is how long a task may wait to be sent to its worker. The sum of maxQueued and
-	// workerproto.AnswerTimeout stays below ten seconds, after which senders give up and a handler counts as
-	// hung.
+	// workerproto.AnswerTimeout must stay below ten seconds. After that time, the sender of a message gives
+	// up, and the message's handler counts as hung.
 	maxQueued = 3 * time.Second
-	// conn.window limits the number of steps in a frame, so that many slow handlers in one frame do not add
-	// up to a timeout. It starts at firstWindow. It doubles, up to maxWindow, when a full frame is answered
-	// within quickFrame, and is halved when a frame takes more than twice quickFrame.
+	// These constants control conn.window, the limit on the steps (handler calls) in one frame. The limit
+	// keeps many slow handlers in one frame from adding up to a timeout. It starts at firstWindow. It
+	// doubles, up to maxWindow, when a full frame is answered within the time quickFrame. It is halved when a
+	// frame takes more than twice that time.
 	firstWindow, maxWindow = 8, 512
 	quickFrame             = 250 * time.Millisecond
-	// controlBytes limits the size of a worker's frames while it has no task to answer.
+	// controlBytes limits the size of a frame that a worker may send while none of its tasks is waiting for a
+	// result.
 	controlBytes = 4 << 10
 )
 
@@ -40,8 +43,8 @@ type Peer struct {
 	App, Manifest, Name string
 	// MayKind reports whether the worker's token allows a kind.
 	MayKind func(kind string) bool
-	// Recheck authenticates the worker again, and returns the new MayKind. It is called before each ping, so
-	// that a revoked token ends the connection. It may be nil.
+	// Recheck authenticates the worker again, and returns a function that replaces MayKind. Recheck is called
+	// before each ping, so that a revoked token ends the connection. It may be nil.
 	Recheck func() (func(kind string) bool, error)
 }
 
@@ -68,14 +71,15 @@ type sentFrame struct {
 // received is a frame of results.
 type received struct {
 	*workerproto.Frame
-	// used counts the payload bytes that have been read from the frame, and must not exceed the size of its
-	// data. Otherwise a small frame with overlapping spans could make the node copy the same bytes any number
-	// of times.
+	// used counts the payload bytes that have been read from the frame, and must not exceed the size of the
+	// frame's data. Results refer to their payloads as byte ranges in that data. Without the limit, a small
+	// frame with overlapping ranges could make the node copy the same bytes any number of times.
 	used atomic.Int64
 }
 
-// Serve speaks the protocol on an upgraded connection until it ends, and then closes it. It reads from in,
-// which may hold buffered bytes of the connection.
+// Serve speaks the worker protocol on a connection that was upgraded from HTTP, and closes the connection
+// when it ends. It reads from the given reader instead of the socket, because the reader may already have
+// buffered some of the connection's bytes.
 func (p *Pool) Serve(socket net.Conn, in io.Reader, peer Peer) {
 	c := &conn{
 		Worker: Worker{App: peer.App, Manifest: peer.Manifest, Name: peer.Name, Address: socket.RemoteAddr().String(), Since: time.Now()},

@@ -16,7 +16,8 @@ import (
 // number of tenants.
 const maxExportedTenants = 100
 
-// Callers exports load by tenant, connections and refused credentials.
+// Callers exports metrics about a node's callers: each tenant's load, the open connections, and the refused
+// credentials.
 type Callers struct {
 	Service *gateway.EntityService
 	Tenants *gateway.TenantService

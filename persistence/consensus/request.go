@@ -22,13 +22,14 @@ type Answer struct {
 	Err   error
 }
 
-// requests holds the proposals and reads that are waiting. Each token is returned exactly once, in Apply or
-// in Answers.
+// requests holds the proposals and reads that are waiting for their results. Each has a token, with which the
+// caller identifies it. The core hands each token back exactly once, in Output.Apply or Output.Answers.
 type requests struct {
 	proposals []request // ordered by index
 	reads     []request // ordered by round, and therefore by index
-	// round is the number of the latest round of heartbeats for reads, counted across all terms. confirmed is
-	// the latest round that a majority has acknowledged.
+	// To confirm its leadership for reads, a leader sends rounds of heartbeats. Their numbering continues
+	// from term to term. The field round is the number of the latest round that was sent, and the field
+	// confirmed is the number of the latest round that a majority has acknowledged.
 	round, confirmed uint64
 }
 
@@ -56,8 +57,9 @@ func (c *Core) propose(kind Kind, data []byte, token any) {
 	c.advance()
 }
 
-// Read starts a linearizable read. It is answered once a majority has confirmed, after this call, that this
-// replica leads in the given term, and all earlier proposals are applied. It writes nothing to the log.
+// Read starts a linearizable read, which writes nothing to the log. The read is answered once all earlier
+// proposals are applied, and a majority has confirmed that this replica leads in the given term. A
+// confirmation from before this call does not count.
 func (c *Core) Read(term uint64, token any) {
 	if !c.status.Leads || term != c.status.Term {
 		c.answer(token, ErrNotLeader)

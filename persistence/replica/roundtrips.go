@@ -75,10 +75,11 @@ func (r roundTrips) faster(a, b string, now time.Time) bool {
 // cost returns the value by which nodes are ranked for speed. It is the average round trip, with two
 // adjustments:
 //
-//   - An unacknowledged entry raises the cost to half of that entry's age, so that a node that has stalled
-//     loses its rank after about three round trips.
-//   - A spare node's cost is raised by half, so that it must be a third faster to overtake another node.
-//     Jitter then does not change the ranking. That matters because each change sends all held entries.
+//   - While an entry is unacknowledged, the cost is at least half the time since it was sent. A node that has
+//     stalled thus loses its rank after about three round trips.
+//   - If commits do not need the node for a majority, its cost is raised by half. It must then be a third
+//     faster to overtake another node, so jitter does not change the ranking. That matters because entries
+//     for such a node are held back, and each change of the ranking sends them all.
 func (t *roundTrip) cost(now time.Time) time.Duration {
 	cost := t.average
 	if t.index != 0 {

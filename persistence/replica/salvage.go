@@ -59,10 +59,10 @@ type Uncommitted struct {
 // Salvage recovers the data in the directory of a stopped node. It changes nothing there, and works on copies
 // in the directory "work", which must be empty.
 //
-// It applies each log to its end, because an entry beyond the known commit index may have been acknowledged
-// to a client. Such an entry may also never have been committed, because a leader on the lost nodes may have
-// overwritten it. Salvage therefore lists its commits in [ShardRemains.Uncommitted], and marks its events as
-// salvaged.
+// It applies each log to its end, including the entries beyond the known commit index, because a client may
+// have been told that they were committed. But it is also possible that they never were: a leader on the lost
+// nodes may have overwritten them. Salvage therefore lists the Commit records of those entries in
+// [ShardRemains.Uncommitted], and marks their events as salvaged.
 func Salvage(ctx context.Context, dir, work, clusterID string, metaGeneration uint64) (r *Remains, err error) {
 	r = &Remains{}
 	h := idleHost(Config{Dir: dir, ClusterID: clusterID})
@@ -151,8 +151,8 @@ func (h *Host) salvageShard(r *Remains, path, to string) error {
 	return err
 }
 
-// applyUncommitted applies an entry with its events marked as salvaged, and lists the commits that take
-// effect.
+// applyUncommitted applies a log entry that Raft might never have committed. It marks the entry's events as
+// salvaged, and adds the Commit records that take effect to s.Uncommitted.
 func (s *ShardRemains) applyUncommitted(store persistence.Orphan, e consensus.Entry) error {
 	entry := &recordv1.Entry{}
 	if proto.Unmarshal(e.Data, entry) != nil {

@@ -10,15 +10,15 @@ import (
 )
 
 const (
-	// These constants scale a shard's weight, by which the planner balances the nodes. A shard weighs twice
-	// as much as an empty, idle one if its size is baseBytes, or if its changes per second equal baseLoad.
+	// These constants scale a shard's weight, by which the planner balances the nodes. A shard of baseBytes
+	// bytes weighs twice as much as an empty, idle shard. So does a shard with baseLoad changes per second.
 	baseBytes = 128 << 20
 	baseLoad  = 500
 	// loadWindow is the time over which load is averaged.
 	loadWindow = time.Minute
-	// A shard's weight in the meta state is updated only if the measured weight has differed from it by more
-	// than the fraction weightMargin, continuously for the duration weightDelay. That keeps noise and short
-	// bursts from moving shards.
+	// These constants keep noise and short bursts from moving shards. A shard's weight in the meta state is
+	// updated only after the measured weight has differed from it for a whole weightDelay. Only a relative
+	// difference above weightMargin counts.
 	weightMargin = 0.25
 	weightDelay  = 5 * time.Minute
 )
@@ -34,7 +34,7 @@ type meter struct {
 	usage
 	changes uint64
 	at      time.Time // the time of the last report
-	differs time.Time // since when the stored weight has been inaccurate, or zero
+	differs time.Time // when the measured weight began to differ from the stored one, or zero if they agree
 }
 
 // measure updates the size and load of each shard from its leader's report, and stores the results in

@@ -41,8 +41,9 @@ type joiner struct {
 	seen map[string]string // the state that was last logged for each seed
 }
 
-// fastRejoinInterval replaces the rejoin interval while no other node has been found, or while other nodes
-// still hold a stale entry of this node's previous run.
+// fastRejoinInterval is the time between attempts to join when joining is urgent (see joiner.urgent). An
+// example is a node that has found no other node yet, or that others still list at its address from before a
+// restart.
 const fastRejoinInterval = time.Second
 
 // returnWindow is how long this node keeps syncing with a member that has just come back, while other members
@@ -50,16 +51,16 @@ const fastRejoinInterval = time.Second
 const returnWindow = 10 * time.Second
 
 // urgent reports whether the next attempt to join should come after fastRejoinInterval instead of the normal
-// interval. That is the case if this node's name is listed at another address, if no seed has been reached,
-// or if a member has just come back while others are missing.
+// interval. That is the case if other nodes list this node's name with a different address, if no seed has
+// been reached, or if a member has just come back while others are missing.
 func (j *joiner) urgent() bool {
 	t := j.g.table
 	return j.g.contested.Load() || len(j.g.config.Join) > 0 && t.size() == 1 || len(j.returned()) > 0
 }
 
-// returned lists the addresses of the members that have just come back. It returns nil if no member is
-// missing. This node syncs with the listed members at once, instead of waiting for memberlist's periodic
-// exchange, because they may be able to reach a missing member that this node cannot. Through them, the
+// returned lists the addresses of the members that have just come back, but only while some other member is
+// still missing. This node syncs with the listed members at once, instead of waiting for memberlist's
+// periodic exchange. They may be able to reach a missing member that this node cannot. Through them, the
 // missing member learns that it is considered dead, and can announce that it is alive.
 func (j *joiner) returned() []string {
 	if len(j.g.table.missing()) == 0 {
@@ -83,7 +84,9 @@ func (j *joiner) pause(ctx context.Context) bool {
 			if err := j.g.list.UpdateNode(time.Second); err != nil {
 				j.g.logger.Debug("gossip: this node's updated entry has not been broadcast yet", slog.Any("error", err))
 			}
-			j.sync = true // sync with all members, to fetch the leader hints that were dropped while this node had no cluster id
+			// Sync with all members to fetch their hints about who leads each shard. This node has dropped
+			// any such hints that arrived while it had no cluster id.
+			j.sync = true
 			return true
 		case <-time.After(jitter(fastRejoinInterval)):
 			if !j.urgent() {
@@ -114,7 +117,7 @@ func (j *joiner) round(ctx context.Context, first bool) {
 		attempt("seed "+seed, func() { j.logSeed(ctx, seed, j.seed(ctx, seed, present, first)) })
 	}
 	addresses := append(j.g.table.missing(), j.returned()...)
-	if j.sync { // sync with every live member, because each drops our stale entry at a different time
+	if j.sync { // sync with all live members, because each forgets this node's old address at a different time
 		addresses = append(addresses, j.g.table.aliveSince(time.Time{})...)
 	}
 	for _, addr := range addresses {
@@ -153,8 +156,8 @@ const (
 	seedSilent     = "does not answer: trying again"
 )
 
-// seed joins one seed, and returns the outcome, such as seedJoined or seedSilent. After the first round, it
-// skips a seed whose address belongs to a live member.
+// seed tries to join the cluster through one seed address, and returns the outcome, such as seedJoined or
+// seedSilent. Except in the first round of attempts, it skips an address that belongs to a live member.
 func (j *joiner) seed(ctx context.Context, seed string, present map[netip.AddrPort]bool, first bool) string {
 	host, port, _ := splitPort(seed)
 	found, err := resolve(ctx, host)

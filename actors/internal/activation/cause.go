@@ -43,7 +43,8 @@ func causeOf(earlier []byte, number uint64, texts ...string) []byte {
 }
 
 // tracksCauses reports whether the activation computes the causes of events. It does so only if the cluster
-// has sinks and its active format excludes older nodes, which would ignore causes.
+// has sinks, and its active format is at least format.Causes. With a lower format, the cluster may include
+// older nodes that ignore causes.
 func (a *activation) tracksCauses() bool {
 	return a.cfg.Sinks.Any() && a.cfg.Format() >= format.Causes
 }
@@ -80,9 +81,9 @@ func (t *timers) firingOrigin(fired *firedTimer, now time.Time) origin {
 // causedAt returns the value of Row.caused_at for the events that a handler emits. After a restore, a sink
 // uses that time to decide whether the old cluster may have emitted the same event.
 //
-// The value is normally inherited from the message being handled. The exception is an event that the old
-// cluster emitted, but dated after the restore because its clock was fast. Its effects would look like new
-// work, so causedAt returns the time of the backup for them.
+// The value is normally inherited from the message being handled. The exception is a message that is an event
+// from the old cluster, but has a time later than the restore because that cluster's clock was fast. The
+// events that it leads to would look like new work, so causedAt returns the time of the backup instead.
 func (a *activation) causedAt(from origin) int64 {
 	if from.cause == nil || from.causedAt != 0 || from.parent == nil || from.parent.GetEpoch() >= a.leadership.Epoch() {
 		return from.causedAt
@@ -93,11 +94,12 @@ func (a *activation) causedAt(from origin) int64 {
 	return 0
 }
 
-// setCause copies the cause of the current message into a timer that its handler sets. It also chooses what
-// identifies each occurrence of the timer, which must stay the same if a restored cluster reruns the handler
-// at a later time. If fixedTimes is set, the due times do not depend on when the handler ran, so an
-// occurrence is identified by its due time. Otherwise it is identified by its distance from the first due
-// time.
+// setCause copies the cause of the message being handled into a timer that the handler sets.
+//
+// It also chooses how the timer's occurrences are told apart in their causes. An occurrence must get the same
+// cause if a restored cluster reruns the handler at a later time. If fixedTimes is set, the due times do not
+// depend on when the handler ran, so the due time identifies an occurrence. Otherwise the time since the
+// timer's first due time identifies it.
 func (t *timers) setCause(timer *recordv1.Timer, fixedTimes bool, now time.Time, from origin) {
 	timer.Cause = from.cause
 	if timer.Cause == nil {
@@ -111,8 +113,9 @@ func (t *timers) setCause(timer *recordv1.Timer, fixedTimes bool, now time.Time,
 	}
 }
 
-// moveTimerCause shifts timer.Anchor by as much as the timer's due time is about to move. An occurrence's
-// cause is computed from its distance to Anchor, so the pending occurrence keeps its cause.
+// moveTimerCause keeps the cause of a timer's next occurrence unchanged when the timer is about to get the
+// given due time. The cause is computed from the difference between the due time and timer.Anchor, so
+// moveTimerCause shifts the anchor by the same amount.
 func moveTimerCause(timer *recordv1.Timer, due int64) {
 	if timer.GetCause() != nil {
 		timer.Anchor += due - timer.GetDue()
@@ -152,9 +155,9 @@ func (a *activation) setEventCause(event *recordv1.Row, e entity.Emission, nth u
 }
 
 // setRecordCause sets the cause of an event that carries a command from a source, such as a Kafka topic. The
-// cause depends only on the position and the content of the source's record, because records are grouped into
-// different batches each time that they are read. The content is included because a recreated topic or table
-// reuses its positions.
+// cause is computed from the position and the content of the source's record. It must not depend on the batch
+// that the record was read in, because batches differ each time that the source is read. The position alone
+// is not enough, because a recreated topic or table reuses its positions.
 func (a *activation) setRecordCause(event *recordv1.Row, record *sourcev1.Command) {
 	content := record.GetCommand().GetValue()
 	if command, err := anypb.UnmarshalNew(record.GetCommand(), proto.UnmarshalOptions{Resolver: entityext.Of(a.cfg.Registry)}); err == nil {

@@ -61,8 +61,8 @@ func (t *timers) fireDeadline(c *admission.Call, h *entity.Handler, fired *fired
 	t.conclude(c, d, commit, late)
 }
 
-// expiring returns the pending reply whose deadline made the handler run. If the handler ran for any other
-// reason, it returns a namedReply whose timer is nil.
+// expiring returns the deferred reply that has reached its deadline, if that is why the handler ran.
+// Otherwise it returns the zero namedReply.
 func (d *decision) expiring() namedReply {
 	if d.fired == nil || d.fired.timer.GetReply() == nil {
 		return namedReply{}

@@ -47,8 +47,8 @@ type origin struct {
 	trace      string
 	parent     *recordv1.EventId
 	hops       uint32
-	// The next three fields correspond to the recordv1.Row fields of the same names. A command has no cause
-	// until withCause adds it.
+	// The next three fields correspond to the recordv1.Row fields of the same names. In the origin of a
+	// command, the cause is nil until activation.withCause computes it.
 	cause    []byte
 	causedAt int64
 	salvaged recordv1.Row_Salvaged
@@ -56,8 +56,8 @@ type origin struct {
 	awaited  *recordv1.Awaited
 }
 
-// handlerError reports that a handler panicked or produced an invalid result. The field how may be shown to
-// the caller. The field text may contain confidential data, and is only for the log.
+// handlerError reports that a handler panicked or produced an invalid result. Its "how" field may be shown to
+// the caller. Its "text" field may contain confidential data, and is only for the log.
 type handlerError struct {
 	how  string
 	text string
@@ -73,8 +73,9 @@ const (
 func (f *handlerError) Error() string { return f.text }
 
 // run calls a handler on a clone of the current state, and stores the result in d. While the handler runs,
-// the message is listed under inFlightID in the in-flight journal, so that a crash can be attributed to it.
-// The error is a *entity.Rejection that may be stored, a *handlerError, or an *entity.Error for the caller.
+// the node's list of running handlers (the in-flight journal) holds inFlightID, so that a crash can be
+// attributed to this message. An error is one of three types: a *entity.Rejection that may be stored, a
+// *handlerError, or an *entity.Error to pass on to the caller.
 func (a *activation) run(
 	d *decision, h *entity.Handler, ctx *entity.Context, message proto.Message, inFlightID string,
 ) error {
@@ -87,9 +88,9 @@ func (a *activation) run(
 		*entityext.Of(ctx) = entityext.Absent
 	}
 	reply, err := a.call(h, ctx, d.state, message)
-	d.now = ctx.Time() // for a handler that a worker ran in advance, this is the time of that run
-	// Run the index functions while the message is still listed in the in-flight journal, because they are
-	// user code and can crash the process too.
+	d.now = ctx.Time() // a worker may have run the handler earlier; this is then the time of that run
+	// Run the index functions before the message is removed from the list of running handlers. They are user
+	// code too, and if they crash the process, that list shows which message was responsible.
 	if err == nil && !ctx.Deleted() {
 		d.indexed = a.indexed(d.state)
 	}
@@ -143,9 +144,9 @@ func (a *activation) reject(result *recordv1.Outcome, rejected *entity.Rejection
 	return err
 }
 
-// execute runs the handler of a command, which comes from a client or from the timer d.fired, and returns the
-// resulting commit and outcome. A rejection is not an error: it yields a commit that leaves the state
-// unchanged. If execute returns an error, there is nothing to store.
+// execute runs the handler of a command, and returns the resulting commit and outcome. The command comes from
+// a client, or from a timer if d.fired is set. A rejection is not an error: it yields a commit that leaves
+// the state unchanged. If execute returns an error, there is nothing to store.
 func (a *activation) execute(d *decision, h *entity.Handler, ctx *entity.Context, command proto.Message, inFlightID string, from origin) (
 	*recordv1.Commit, *recordv1.Outcome, error,
 ) {

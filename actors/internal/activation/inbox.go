@@ -24,7 +24,8 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// Deliveries is the message that carries several deliveries of one batch to their activation.
+// Deliveries is the message that passes several deliveries to an activation at once. They come from the same
+// batch, and have the same destination entity.
 type Deliveries struct{ Calls []*admission.Call }
 
 // takeAll handles several deliveries, one after the other. If that takes too long, it stops, and handles the
@@ -49,20 +50,23 @@ type inbox struct {
 	sources map[entity.Ref]*inboundLane // the lanes that have events in commits in flight, by emitter
 }
 
-// Delivery is the Work of an admission.Call that carries consecutive events of one lane to their destination.
+// Delivery holds consecutive events of one lane, on their way to the destination's activation. It travels in
+// the Work field of an admission.Call.
 type Delivery struct {
 	source entity.Ref
 	events []*recordv1.Row
 	stamp  []byte
 	opens  bool // set if the delivery starts a lane; the stamp is then stored with the lane's first applied mark
-	// again is set once the delivery has found a gap before its events and has waited for a barrier.
+	// again is set when the delivery is being tried a second time. The first try found that earlier events of
+	// the lane were missing; see inbox.gap.
 	again bool
 	// lane is the state of the delivery's lane. It is set once all events of the delivery have been applied
 	// or proposed, and is updated as they are committed.
 	lane *inboundLane
 }
 
-// OpenDelivery validates the delivery of one lane, and stores its work in c.
+// OpenDelivery validates a request that delivers events of one lane. It stores the destination in c.Ref, and
+// the work for that entity in c.Work.
 func (n *Node) OpenDelivery(c *admission.Call, req *nodev1.DeliverRequest) error {
 	events := req.GetRows()
 	if len(events) == 0 {
@@ -96,13 +100,13 @@ func (n *Node) OpenDelivery(c *admission.Call, req *nodev1.DeliverRequest) error
 	return nil
 }
 
-// inboundLane tracks how far a lane has been applied. Its field named applied counts only committed events,
-// while the field named current also counts the events of commits in flight.
+// inboundLane tracks how far a destination has applied a lane's events. It holds two lane sequences:
+// "applied" covers only committed events, and "current" also covers the events of commits in flight.
 type inboundLane struct {
 	epoch    uint64
 	current  uint64
 	applied  uint64
-	skipped  uint64 // the latest committed event that was skipped instead of handled
+	skipped  uint64 // lane sequence of the latest committed event that was skipped instead of handled
 	opened   []byte // the stamp of the lane's first delivery; see stamp.go in package relay
 	inFlight int
 }
@@ -134,7 +138,7 @@ func (s *inboundLane) mark(event *recordv1.Row) *recordv1.AppliedMark {
 	return mark
 }
 
-// eventOrder is the position of an event relative to the events that its lane has applied.
+// eventOrder says whether an incoming event is a duplicate, is the next one in its lane, or follows a gap.
 type eventOrder int
 
 const (
@@ -201,10 +205,10 @@ func (in *inbox) deliver(c *admission.Call, d *Delivery) {
 	a.settled(func(err error) { in.ack(c, d, &nodev1.DeliverResponse{}, asNotExecuted(err)) })
 }
 
-// postpone answers a delivery whose event at index i has failed with the transient error err. It normally
-// refuses the call. But if that event's handler returned NotYet, postpone acknowledges the earlier events, if
-// there are any. They would otherwise stay in the outbox during the wait, and an operator would mistake one
-// of them for the event that blocks the lane.
+// postpone answers a delivery whose event at index i has failed with a transient error. It normally refuses
+// the whole delivery. But if the event's handler returned NotYet, postpone acknowledges the events before it,
+// if there are any. Otherwise they would stay in the emitter's outbox while the lane waits, and an operator
+// would mistake one of them for the event that blocks the lane.
 func (in *inbox) postpone(c *admission.Call, d *Delivery, i int, err error) {
 	if i == 0 || entity.ReasonOf(err) != entity.NotYet {
 		c.Refuse(err)
@@ -232,10 +236,10 @@ func (in *inbox) ack(c *admission.Call, d *Delivery, answer *nodev1.DeliverRespo
 	c.Refuse(err)
 }
 
-// gap handles a delivery whose first new event is not the next one in its lane. Before it reports the gap, it
-// confirms the leadership with a barrier and tries the delivery once more, because a deposed leader could
-// wrongly conclude that events are missing. The missing events may also arrive during the wait, because a
-// node that runs format 1 sends the deliveries of one lane concurrently.
+// gap handles a delivery whose first new event is not the next one in its lane. It waits for a barrier, tries
+// the delivery once more, and only then reports the gap. The barrier is needed because a deposed leader could
+// wrongly conclude that events are missing. The wait also gives the missing events time to arrive: a sender
+// that runs format 1 sends the deliveries of one lane concurrently, so they can arrive out of order.
 func (in *inbox) gap(c *admission.Call, d *Delivery) {
 	in.a.barrier(func(err error) {
 		switch {
@@ -252,9 +256,9 @@ func (in *inbox) gap(c *admission.Call, d *Delivery) {
 	})
 }
 
-// refuseEvent answers that a handler has refused the event with the given sequence, and that the earlier
-// events are applied. It first waits for a barrier, because the refusal is valid only if the state that the
-// handler saw is committed and this node is still the leader.
+// refuseEvent tells the sender of a delivery that the event with the given lane sequence was refused, and
+// that the events before it were applied. It first waits for a barrier, because the refusal is valid only if
+// the state that the handler saw is committed and this node is still the leader.
 func (in *inbox) refuseEvent(c *admission.Call, d *Delivery, sequence uint64, refusal *nodev1.Refusal) {
 	in.a.barrier(func(err error) {
 		answer := &nodev1.DeliverResponse{Refusal: refusal}
@@ -319,9 +323,9 @@ func (in *inbox) apply(s *inboundLane, event *recordv1.Row, span trace.Span) (*n
 	return nil, nil
 }
 
-// derived returns the origin for the events that a handler emits while it handles the given event. The new
-// events are numbered by this entity's own counters. That is safe because the given event is applied only
-// once, so its redelivery cannot emit them again.
+// derived returns the origin to record in the events that a handler emits while it handles the given event.
+// The new events get their sequence numbers from this entity's own counters, not from the given event. That
+// is safe because the given event is applied only once, so its redelivery cannot emit them again.
 func derived(event *recordv1.Row) origin {
 	from := origin{
 		acceptedAt: event.GetAcceptedAt(),
@@ -417,18 +421,18 @@ func (in *inbox) committed(commit *recordv1.Commit) {
 	}
 }
 
-// laneOf returns the state of the lane that the delivery d belongs to. If the lane cannot be read, or d was
-// sent before a purge removed the lane, it refuses the call c and returns nil.
+// laneOf returns the state of the lane that a delivery belongs to. It refuses the call and returns nil if
+// that state cannot be read, or if the delivery was sent before a purge removed the lane.
 func (in *inbox) laneOf(c *admission.Call, d *Delivery) *inboundLane {
 	s, err := in.lane(d.source)
 	fence := []byte(nil)
 	if err == nil && s.current > 0 {
 		fence = s.opened
 	} else if err == nil {
-		// The lane has no applied mark, possibly because a purge removed it. Read the fence, which is the
-		// lowest stamp that may begin a new lane. Deliveries from before the purge have lower stamps (see
-		// relay/stamp.go). Read the fence only after the applied mark, because a purge removes the mark and
-		// raises the fence atomically.
+		// The lane has no applied mark, possibly because a purge removed it. A late delivery from before that
+		// purge must not begin the lane again. So read the purge's fence, which is the lowest delivery stamp
+		// that may begin a lane (see relay/stamp.go). Read it only after the applied mark. A purge removes
+		// the mark and raises the fence atomically, so a fence that was read first could be out of date.
 		if fence, err = in.a.shard.Store.Fence(d.source); fence != nil {
 			s.opened, d.opens = d.stamp, true
 		}

@@ -81,12 +81,12 @@ func (o *outbox) lastNumber(to entity.Ref) (uint64, error) {
 	return stored.GetNumbered(), nil
 }
 
-// newLaneBase returns the sequence number after which a new lane starts counting. That is normally 0. If an
-// earlier lane of the entity may have been removed, the new lane must not reuse its numbers. newLaneBase then
-// returns the total number of events that the entity has emitted.
+// newLaneBase returns the sequence number after which a new lane starts counting. That is normally 0. But if
+// one of the entity's earlier lanes may have been removed, the new lane must not reuse that lane's numbers.
+// The result is then the total number of events that the entity has emitted.
 //
-// Call newLaneBase only after a read has found no lane. If it were called first, a lane that is removed
-// between the call and the read would go unnoticed.
+// Call newLaneBase only after looking for the lane in the store and not finding it. In the opposite order, a
+// lane that is removed between the two steps would go unnoticed.
 func (o *outbox) newLaneBase() (uint64, error) {
 	a := o.a
 	if a.sequence == 0 {
@@ -115,9 +115,9 @@ func (o *outbox) proposed(events []*recordv1.Row) {
 func (o *outbox) committed(commit *recordv1.Commit) {
 	kept := relay.MaxIdleLanes
 	if o.a.sink.calls != nil {
-		// If the entity belongs to a sink, cache no sequence numbers for its idle lanes. A purge could make a
-		// cached number stale. The next commit would then be refused, and the result of the sink's call would
-		// be lost.
+		// If the entity belongs to a sink, do not cache the last sequence numbers of its idle lanes. A purge
+		// could make a cached number stale, and the next commit that used the number would be refused. For a
+		// sink, that would lose the result of a call to the external system.
 		kept = 0
 	}
 	for _, event := range commit.GetRows() {
@@ -137,9 +137,9 @@ func (o *outbox) enqueue(work any) {
 	o.work = append(o.work, work)
 }
 
-// wakeRelay sends the queued work to the relay, and starts a relay if there is none. It is called after every
-// message. If the activation stops before a relay receives the work, Counts.Relaying stays above zero, which
-// makes the shard actor start the entity again.
+// wakeRelay sends the queued work to the relay, and starts a relay if there is none. It is called after the
+// activation has handled a message. No work is lost if the activation stops before a relay receives it: the
+// shard actor then sees that Counts.Relaying is above zero, and starts the entity again.
 func (o *outbox) wakeRelay(c actor.Context) {
 	if o.stopping && o.a.phase == active {
 		return // an idle relay is stopping, so keep the work for the next one
@@ -157,7 +157,8 @@ func (o *outbox) wakeRelay(c actor.Context) {
 }
 
 // startRelay starts a relay. An activation's first relay stops as soon as it has drained the outbox, because
-// most entities emit once and are then idle. A later relay stops only after relayTicks ticks without work.
+// most entities emit once and are then idle. If the activation needs a relay again, that one keeps running
+// until it has had no work for a while (see relayTicks).
 func (o *outbox) startRelay(c actor.Context) {
 	a := o.a
 	r := relay.New(a.node.sender, relay.Source{
@@ -250,14 +251,14 @@ func (o *outbox) laneChanged(change *relay.Change) {
 	}
 }
 
-// copyToSinks adds a copy of each event in a commit for every sink that subscribes to it. A copy is committed
-// with its original, and goes to the sink's entity that has the emitter's id.
+// copyToSinks adds copies of a commit's events to that commit, one copy for each sink that subscribes to the
+// event. A copy is addressed to an entity whose kind is the sink's name, and whose id is the emitter's id.
 func (o *outbox) copyToSinks(commit *recordv1.Commit) error {
 	a := o.a
 	for _, event := range commit.GetRows() {
 		if to := a.cfg.Registry.Kind(event.GetDestination().GetKind()); to != nil &&
 			(to.Internal() || len(to.Projections()) > 0) {
-			continue // this is an internal event, such as a rejection reported to a source
+			continue // do not copy internal events, such as a rejection reported to a source
 		}
 		sinks, err := a.cfg.Sinks.Subscribers(a.ref, event.GetEvent().GetType(), event.GetDestination().GetKind())
 		if err != nil {
@@ -274,7 +275,8 @@ func (o *outbox) copyToSinks(commit *recordv1.Commit) error {
 	return nil
 }
 
-// appendEvent adds an event to a commit, and gives it the next sequence numbers.
+// appendEvent adds an event to a commit. It numbers the event twice: among all events of this entity, and
+// within the event's lane.
 func (o *outbox) appendEvent(commit *recordv1.Commit, event *recordv1.Row) error {
 	to := protoref.Entity(event.GetDestination())
 	last, err := o.lastNumber(to)

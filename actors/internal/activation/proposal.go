@@ -92,8 +92,8 @@ func (a *activation) commitResult(p *proposal) func(error) {
 	}
 }
 
-// settle records that the result of p has arrived. It then concludes the proposals at the front of the queue,
-// in order, up to the first one that is still waiting for its result.
+// settle records that the result of p has arrived. It then removes the proposals that have a result from the
+// front of the queue, and acts on their results in order. It stops at the first proposal that has none yet.
 func (a *activation) settle(p *proposal) {
 	p.settled = true
 	for {
@@ -158,9 +158,9 @@ func errEarlier() *entity.Error {
 		"the answer depends on an earlier write that failed to commit: retry with the same key")
 }
 
-// asNotExecuted converts err, the result of an earlier commit or of a barrier, into the error for a call that
-// has waited for it and written nothing itself. Any failure becomes NOT_EXECUTED, which is true of that call
-// even if the outcome of the earlier commit is unknown.
+// asNotExecuted returns the error for a call that has written nothing itself, but has waited for an earlier
+// commit or a barrier. err is the result of that wait. Any failure becomes NOT_EXECUTED: even if the outcome
+// of the earlier commit is unknown, the waiting call certainly had no effect.
 func asNotExecuted(err error) error {
 	if err == nil || entity.ReasonOf(err) == entity.NotExecuted {
 		return err
@@ -183,14 +183,16 @@ func (a *activation) abandon() {
 	a.commands.keys.Clear()
 }
 
-// sharedBytes limits the size of a sharedRecord, not counting the state. Further events go into a new record.
+// sharedBytes limits the size of a record that merges the commits of several events (see sharedRecord). The
+// entity's state does not count toward the limit. Events that do not fit go into a new record.
 const sharedBytes = 256 << 10
 
-// gather proposes the commit of a handled event, as advance would. But it merges the commits of all events
-// that arrive in one message into a single record. That record holds the state of the last commit, and the
-// applied marks, emitted events, timers and version increments of all of them. A commit is not merged if it
-// deletes the entity, skips or ignores an event, or defers or completes a reply. size is the commit's encoded
-// size.
+// gather proposes the commit of a handled event. Unlike [activation.advance], it merges the commits of all
+// events that arrive in one message into a single record. That record holds the state of the last commit. It
+// also holds the applied marks, emitted events, timers and version increments of all the commits.
+//
+// A commit is not merged if it deletes the entity, skips or ignores an event, or defers or completes a reply.
+// size is the commit's encoded size.
 func (a *activation) gather(p *proposal, size int) {
 	commit := p.commit
 	if commit.GetTombstone() || commit.GetMutations() == nil || p.timers != nil && p.timers.replies != nil ||
@@ -198,7 +200,8 @@ func (a *activation) gather(p *proposal, size int) {
 		a.advance(p)
 		return
 	}
-	// Compute the size without the state, which is the first mutation of every commit that compose builds.
+	// Compute the commit's size without the entity's state. The state is always the first mutation (see
+	// activation.compose).
 	own := size - len(commit.GetMutations()[0].GetValue().GetData())
 	shared := a.shared.proposal
 	if shared == nil || a.shared.bytes+own > sharedBytes || a.shared.bytes+size >= a.cfg.Limits.Record {
@@ -219,15 +222,16 @@ func (a *activation) gather(p *proposal, size int) {
 	a.shared.bytes += own
 }
 
-// sharedRecord is a commit that has not been sent to the log yet, so that the commits of further events can
-// be merged into it. It is the last one in the queue. It is sent before any other proposal, and at the latest
-// when the activation has finished handling the current message.
+// sharedRecord is a commit that is held back from the log, so that the commits of further events can be
+// merged into it. It is always the last proposal in the activation's queue. It is sent to the log before any
+// later proposal, and at the latest when the activation has finished handling the current message.
 type sharedRecord struct {
 	proposal *proposal // nil if there is no such commit
 	bytes    int       // an upper bound of its size without the state
 }
 
-// proposeShared sends the shared record to the log, if there is one.
+// proposeShared sends the record in which the commits of events are being merged (a.shared) to the log. It
+// does nothing if there is no such record.
 func (a *activation) proposeShared() {
 	if p := a.shared.proposal; p != nil {
 		a.shared = sharedRecord{}

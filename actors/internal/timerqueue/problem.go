@@ -18,15 +18,17 @@ const (
 const (
 	// LateAfter is how long a timer must be overdue to count as late.
 	LateAfter = time.Minute
-	// aheadAfter is how far in the future a timer's SetAt must lie before the timer is reported as ahead,
-	// which means that it was set by a clock that was too fast.
+	// aheadAfter is the threshold for reporting a timer as [Ahead]. A timer records the time at which it was
+	// set (SetAt). If that time is more than aheadAfter in the future, the clock that set the timer was too
+	// fast.
 	aheadAfter = time.Minute
 	// RejectedPrefix begins the stored reason of a timer whose command was rejected. It is part of the
 	// storage format and must never change.
 	RejectedPrefix = "rejected: "
 )
 
-// Problem classifies a timer that needs attention, and returns "" for any other. now is in Unix nanoseconds.
+// Problem returns why a timer needs attention (Parked, Late, Ahead or Rejected), or "" if it does not. The
+// current time is given in Unix nanoseconds.
 func Problem(timer *recordv1.Timer, now int64) string {
 	switch {
 	case timer.GetNext() == 0:

@@ -48,9 +48,9 @@ func (c *clusterCompactCommand) Run(ctx context.Context, std streams, cluster *a
 	return nil
 }
 
-// eraseCallReasons removes error texts from the sinks' records of their calls, if --purge-log is given.
-// Versions up to 0.3.0 stored the error texts of external systems there. It runs before the compaction, so
-// that the compaction also removes those bytes from the shard files.
+// eraseCallReasons removes the error texts of external systems from the sinks' ledgers, if --purge-log is
+// given. Versions up to 0.3.0 stored such texts there. Call it before the compaction, which then also removes
+// the erased bytes from the shard files.
 func (c *clusterCompactCommand) eraseCallReasons(
 	ctx context.Context, std streams, admin nodev1.AdminServiceClient, tree sharding.Tree, replicas []compactedReplica,
 ) error {

@@ -9,9 +9,9 @@ import (
 	"writ/internal/commandjson"
 )
 
-// fullName resolves the short name of a command or query whose type this binary might not know. It reads the
-// full name from the parameter "refusal", which is the error that a node returned for a call with the short
-// name.
+// fullName finds the full name of a command or query from its short name, even if this binary does not know
+// the type. When a node refuses a call that uses a short name, its error gives the full name. fullName reads
+// it from that error.
 func fullName(name string, refusal error) (full string, ok bool) {
 	e, ok := errors.AsType[*client.Error](refusal)
 	if !ok || e.Reason != client.ReasonInvalid || strings.Contains(name, ".") {

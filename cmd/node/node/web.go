@@ -47,8 +47,8 @@ func (c WebConfig) serveProfiles(mux *http.ServeMux, api *httpapi.API) {
 	}
 }
 
-// apiPlace returns where the HTTP API is served. The result "shared" is true if it is served on the node's
-// HTTP port, and "own" is its separate address if it has one. If neither is set, the API is off.
+// apiPlace returns where the HTTP API is served. The first result is true if it shares the node's HTTP port.
+// The second is the API's separate address, if it has one. The results false and "" mean that the API is off.
 func (c Config) apiPlace() (shared bool, own string) {
 	switch strings.ToLower(c.Web.API) {
 	case "":

@@ -69,8 +69,8 @@ func (c *Cluster) Leader(of entity.Address) (name string) {
 }
 
 // quiesced repeats the audit until no events are pending and two consecutive audits count the same number of
-// emitted events. It returns the last report. One audit is not enough, because a shard that was already
-// counted may receive an event from one that is counted later.
+// emitted events. It returns the last report. One audit is not enough, because it counts the shards at
+// different times. It can miss an event that moves from a shard it has not counted yet to one it already has.
 func (c *Cluster) quiesced() (report *adminclient.AuditReport) {
 	c.tb.Helper()
 	c.eventually(func(ctx context.Context, admin nodev1.AdminServiceClient) (err error) {

@@ -17,13 +17,14 @@ import (
 
 const maxRequestBytes = 1 << 20
 
-// operation is a repair that an operator has confirmed, such as a replay or a skip. It names exactly the
-// lanes and events that its preview showed. It therefore does not affect a lane that was parked after the
-// preview, or an event that has reached the front of its lane since then.
+// operation is a repair that an operator has confirmed after a preview, such as a lane replay or a skip. It
+// names exactly the lanes and events that the preview showed. A lane that was parked after the preview is
+// therefore not affected, and neither is an event that has become the first of its lane since then.
 type operation struct {
 	Action string     `json:"action"`
 	Lanes  []seenLane `json:"lanes,omitempty"`
-	// Event, Attempts and Verdict are set to settle a call.
+	// Event, Attempts and Verdict are set when an operator tells a sink what happened to a call whose outcome
+	// is unknown.
 	Event    string            `json:"event,omitempty"`
 	Attempts uint32            `json:"attempts,omitempty"`
 	Verdict  sinkv1.Call_State `json:"verdict,omitempty"`
@@ -31,8 +32,9 @@ type operation struct {
 	Destination *nodev1.PausedDestination `json:"destination,omitempty"`
 	Class       nodev1.Definition_Class   `json:"class,omitempty"`
 	Name        string                    `json:"name,omitempty"`
-	// Name and Problems are set to retry a source's failed records. RepeatUnknown retries a record whose
-	// outcome is unknown. Problems then holds only that record, and Attempts is its number of retries so far.
+	// Name and Problems are set to retry records that a source could not process. RepeatUnknown is set to
+	// retry a record whose outcome is unknown. In that case Problems lists only that record, and Attempts
+	// says how often it has been retried so far.
 	Problems      []uint64 `json:"problems,omitempty"`
 	RepeatUnknown bool     `json:"repeat_unknown,omitempty"`
 }

@@ -103,9 +103,9 @@ func (c *check) kinds() error {
 	return nil
 }
 
-// guessState guesses whether a kind's state type has changed. It is for nodes of version 0.1.0, which do not
-// report that type. It reports a change if the deployed binary defines none of the state messages that the
-// new binary can read.
+// guessState guesses whether a kind's state type has changed. The guess is needed for nodes of version 0.1.0,
+// which do not report that type. It looks at the message types that the new binary can read as the kind's
+// state, and reports a change if the deployed binary defines none of them.
 func (k *kindDiff) guessState() error {
 	for _, name := range readableStates(k.next) {
 		if d, err := k.cluster.Message(protoreflect.FullName(name)); d != nil || err != nil {

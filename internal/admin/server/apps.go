@@ -146,8 +146,9 @@ func hashOf(v *nodev1.AppVersion) *nodev1.AppVersion {
 	return &nodev1.AppVersion{Hash: v.GetHash()}
 }
 
-// ownApps counts this node's workers for its report to other nodes. It first updates the registry. A reader
-// of the report can then rely on this node serving the apps of the meta version that the report states.
+// ownApps builds the report of this node's workers that other nodes ask for. It first updates the registry
+// from the meta state. The receiver, which is also told this node's version of the meta state, can then be
+// sure that this node serves the apps of that version.
 func (s *Server) ownApps(p *localnode.Parts) *nodev1.NodeApps {
 	s.SyncApps(p)
 	report := &nodev1.NodeApps{Workers: map[string]uint32{}, Problems: s.Apps.Problems()}
@@ -178,8 +179,9 @@ func (s *Server) appReports(ctx context.Context, state *nodev1.MetaState) map[st
 	return reports
 }
 
-// SwitchApps makes the next version of each app current once every live node has enough workers of it. It acts
-// only on the leader of the meta group, and runs until the context ends.
+// SwitchApps completes the deploys that are waiting for workers. Once every live node has enough workers for
+// an app's next version, it makes that version the current one. It acts only on the leader of the meta group,
+// and runs until the context ends.
 func (s *Server) SwitchApps(ctx context.Context, p *localnode.Parts) {
 	for pause.For(ctx, switchPoll) {
 		state := p.Meta.State()
@@ -207,7 +209,7 @@ func (s *Server) switchApp(ctx context.Context, p *localnode.Parts, name, hash s
 		}
 		return s.appRules().Switch(state, name)
 	})
-	if err != nil { // the next round tries again, and ListApps shows a lasting cause
+	if err != nil { // SwitchApps tries again; if the problem persists, ListApps reports it
 		s.Log.Debug("cannot switch an app to its next version", slog.String("app", name), slog.Any("error", err))
 		return
 	}
@@ -231,8 +233,9 @@ func (s *Server) CatchUpApps() error {
 	return s.Apps.Lacking()
 }
 
-// catchUps lets concurrent callers of CatchUpApps share one request to the meta group's leader. An unknown
-// kind name triggers such a call, so a flood of misspelled names would otherwise flood the leader.
+// catchUps lets concurrent callers of CatchUpApps share one request to the meta group's leader. CatchUpApps
+// is called whenever a request names an unknown kind, so many misspelled names could otherwise flood the
+// leader.
 type catchUps struct {
 	mu    longlock.Mutex
 	began time.Time // when the last question was asked
@@ -250,7 +253,7 @@ func (s *Server) catchUp() error {
 	return c.err
 }
 
-// awaitMetaLeader waits until this node has applied all that the meta leader has.
+// awaitMetaLeader waits until this node's meta state has caught up with that of the meta group's leader.
 func (s *Server) awaitMetaLeader() error {
 	p := s.Parts()
 	if p == nil {

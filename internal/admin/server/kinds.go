@@ -35,7 +35,7 @@ func (a *admin) RecordKinds(ctx context.Context, req *nodev1.RecordKindsRequest)
 	})
 }
 
-// AcceptKinds implements AdminService. The node that the request names answers it.
+// AcceptKinds implements AdminService. If the request names another node, the call is forwarded to that node.
 func (a *admin) AcceptKinds(ctx context.Context, req *nodev1.AcceptKindsRequest) (*nodev1.AcceptKindsResponse, error) {
 	if node := req.GetNode(); node != a.node.ID {
 		if a.node.MetaState().GetNodes()[node] == nil {

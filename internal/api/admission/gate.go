@@ -22,19 +22,20 @@ type Gate struct {
 	what     string
 	maxCalls int
 	maxBytes int64
-	// limit and limitValue are the name and value of the setting that determines maxCalls, for error
-	// messages.
+	// limit is the name of the setting that determines maxCalls, and limitValue is that setting's value. Both
+	// are used in error messages.
 	limit      string
 	limitValue int
-	// byteShare limits the bytes that one tenant may have in progress, as a multiple of the bytes that are
-	// still free. The constant fairShare does the same for the number of calls.
+	// byteShare limits the bytes that one tenant may have in progress: at most byteShare times the bytes that
+	// are still free in the gate. The constant fairShare limits the number of calls in the same way.
 	byteShare float64
-	// streams is set for long-lived calls. A tenant's limit on streams then applies instead of its rate and
-	// in_flight limits.
+	// streams is set if the gate admits long-lived calls. It then enforces the limit tenant.streams, instead
+	// of tenant.rate and tenant.in_flight.
 	streams bool
 	// credentials define the tenants and their limits.
 	credentials *auth.Credentials
-	// forwarded is set for calls from other nodes, which have already applied the tenants' own limits.
+	// forwarded is set if the gate admits calls from other nodes. It then does not apply the tenants' own
+	// limits, because those nodes have already done so.
 	forwarded bool
 
 	mu      sync.Mutex
@@ -55,9 +56,9 @@ type tenantLoad struct {
 	inProgress
 	admitted, refused uint64
 	limits            auth.TenantLimits
-	// paidUntil is the state of the tenant's rate limiter: the time at which the calls admitted so far would
-	// end if they were spaced evenly at the allowed rate. The generic cell rate algorithm (GCRA) calls it the
-	// theoretical arrival time.
+	// paidUntil is the state of the tenant's rate limiter. Each admitted call moves this time forward by
+	// 1/rate seconds, and calls are refused while it is too far in the future. The generic cell rate
+	// algorithm (GCRA) calls it the theoretical arrival time.
 	paidUntil time.Time
 }
 
@@ -97,8 +98,8 @@ func newGate(what string, limits apilimits.Limits, credentials *auth.Credentials
 // ForClients returns a gate for the commands and reads of clients.
 func ForClients(limits apilimits.Limits, credentials *auth.Credentials) *Gate {
 	a := newGate("client calls", limits, credentials)
-	// Choose byteShare so that a tenant on an otherwise idle node can use maxTenantBytes, or its fair share
-	// of the bytes if that is less.
+	// A tenant may hold byteShare times the bytes that are still free. Choose that factor so that a tenant on
+	// an otherwise idle node can hold maxTenantBytes, but never let it exceed the default, fairShare.
 	a.byteShare = min(fairShare, maxTenantBytes/float64(max(1, limits.InFlightBytes-maxTenantBytes)))
 	return a
 }
@@ -117,8 +118,8 @@ func ForLists(limits apilimits.Limits, credentials *auth.Credentials) *Gate {
 }
 
 // ForStreams returns a gate for change streams, which may stay open indefinitely. The gate keeps them from
-// using all gRPC streams of a connection, because they would then block the commands whose changes they are
-// waiting for.
+// occupying all of a connection's gRPC streams. Otherwise commands could not get through, and the change
+// streams would wait forever for the changes that those commands make.
 func ForStreams(limits apilimits.Limits, credentials *auth.Credentials) *Gate {
 	a := newGate("streams of changes", limits, credentials)
 	a.streams = true
@@ -145,8 +146,9 @@ type charge struct {
 	noWait string
 }
 
-// Enter admits a tenant's call or refuses it with OVERLOADED. An admitted caller must call leave once. If a
-// limit is nearly reached, Enter returns its name as noWait, and the call must not wait for a deferred reply.
+// Enter admits a tenant's call or refuses it with OVERLOADED. When an admitted call ends, the caller must
+// call the returned function exactly once. The result noWait is normally empty. If a limit is nearly reached,
+// it is the name of that limit, and the call must not wait for a deferred reply.
 func (a *Gate) Enter(ctx context.Context, tenant string, request proto.Message) (leave func(), noWait string, err error) {
 	c := charge{tenant: tenant, bytes: int64(proto.Size(request)), alwaysWaits: alwaysWaits(request)}
 	c.noWait, _ = ctx.Value(noWaitKey{}).(string)
@@ -162,7 +164,8 @@ func (a *Gate) EnterSized(tenant string, bytes int64) (leave func(), err error) 
 	return a.take(charge{tenant: tenant, bytes: min(bytes, a.maxBytes)})
 }
 
-// Reserve admits the memory that is needed to decode a request. The decoded call must still enter the gate.
+// Reserve claims the memory that is needed to decode a request, or returns an error if it is not available.
+// The decoded call must still be admitted separately.
 func (a *Gate) Reserve(tenant string, bytes int) (leave func(), err error) {
 	if int64(bytes) > a.maxBytes { // no retry would help
 		return nil, entity.OverLimit("decoded request", "gateway.InFlightBytes", bytes, int(a.maxBytes))
@@ -181,8 +184,8 @@ func (a *Gate) admit(c charge) (leave func(), noWait string, err error) {
 	t := a.tenant(c.tenant)
 	noWait = cmp.Or(c.noWait, a.nearlyFull(t, c))
 	err = a.checkTotal(c)
-	// Refuse a call that might wait while a limit is nearly reached. Always admit a tenant's only call,
-	// because under a limit of 1 it could otherwise never run.
+	// While a limit is nearly reached, refuse a call that might block. Make an exception if the tenant has no
+	// other call in progress, because with a limit of 1 the call could otherwise never run.
 	if err == nil && c.alwaysWaits && noWait != "" && t.calls > 0 {
 		err = entity.Errorf(entity.Overloaded, "this call may have to wait, and the rest of limit %s is kept for calls that do not: retry", noWait).
 			With("limit", noWait)

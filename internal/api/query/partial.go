@@ -15,7 +15,7 @@ import (
 
 const (
 	typePrefix = "type.googleapis.com/"
-	// maxScanned limits the entities that are scanned for one partial result, even if few of them match.
+	// maxScanned limits the entities that a replica scans for one response, even if few of them match.
 	maxScanned = 8192
 )
 
@@ -62,11 +62,11 @@ const (
 	scanCost   = 150 * time.Nanosecond
 	entityCost = 1500 * time.Nanosecond
 	byteCost   = 3 * time.Nanosecond
-	// partialCost is the fixed cost of a partial result: the call between nodes and the leader's read
-	// barrier.
+	// partialCost is the fixed cost of getting one response from a replica. It covers the call between nodes
+	// and the leader's read barrier.
 	partialCost = time.Millisecond
-	// freeCost is about the cost of reading one entity. The first page of a list is not throttled if it costs
-	// no more than this, so that it does not have to wait behind long lists.
+	// freeCost is the estimated cost up to which the first page of a list is not throttled, so that a short
+	// list does not wait behind long ones. It is about the cost of a call that reads a single entity.
 	freeCost = 50 * time.Microsecond
 )
 

@@ -13,8 +13,8 @@ const (
 	// spans more than staleAfter is ignored, because it says little about the current load.
 	measureEvery = 100 * time.Millisecond
 	staleAfter   = 5 * time.Second
-	// maxRest is the longest pause of one call to Throttle. Without it, the pauses of many concurrent workers
-	// would add up until the workers time out.
+	// maxRest limits how long one call to Throttle waits. Each call also waits out the pauses of earlier
+	// calls, so without a limit, many concurrent workers would wait long enough to time out.
 	maxRest = time.Second
 )
 
@@ -24,7 +24,7 @@ type Pacer struct {
 	changes func() uint64
 
 	mu       sync.Mutex
-	free     time.Time // the time at which the pauses for all work so far will have ended
+	free     time.Time // when the last of the pauses that Throttle has imposed so far ends
 	measured time.Time
 	counted  uint64
 	busy     bool
@@ -36,8 +36,8 @@ func New(share float64, changes func() uint64) *Pacer {
 	return &Pacer{share: share, changes: changes}
 }
 
-// Throttle is called by a worker after a few milliseconds of work, and waits long enough to keep the workers
-// within their share. It returns ctx.Err().
+// Throttle waits long enough to keep the Pacer's workers within their share of a CPU. A worker calls it after
+// every few milliseconds of work, with the duration of that work. It returns ctx.Err().
 func (p *Pacer) Throttle(ctx context.Context, worked time.Duration) error {
 	if rest := p.charge(worked); rest > 0 {
 		select {

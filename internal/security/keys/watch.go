@@ -16,8 +16,8 @@ const (
 	pollInterval    = 2 * time.Second
 	compareInterval = 15 * time.Second
 	answerWithin    = 3 * time.Second
-	// hangUpPause is the delay before closing each connection to a node whose certificate authority is no
-	// longer trusted. Closing all connections of a peer at once would make Raft treat it as dead.
+	// hangUpPause spaces out the closing of connections to a node whose certificate authority is no longer
+	// trusted. If all connections to that node were closed at once, Raft would treat it as dead.
 	hangUpPause = 250 * time.Millisecond
 )
 

@@ -91,7 +91,8 @@ func parsePEM(text []byte) (all []*x509.Certificate, err error) {
 	return all, nil
 }
 
-// verify checks that a certificate is a node's. It returns the valid chain that expires last.
+// verify checks that the certificate which a peer has presented identifies a Writ node. If there are several
+// valid chains to an authority, it returns the one that expires last.
 func (c *certificates) verify(shown []*x509.Certificate) ([]*x509.Certificate, error) {
 	// Compare the name exactly, because a wildcard certificate that was issued for another purpose must not
 	// count as a node's.

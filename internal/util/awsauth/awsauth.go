@@ -18,7 +18,7 @@ import (
 	"github.com/aws/smithy-go/logging"
 )
 
-// Credentials are an access key. Only a temporary one has a SessionToken.
+// Credentials hold an AWS access key. SessionToken is set only if the key is temporary.
 type Credentials struct{ AccessKey, SecretKey, SessionToken string }
 
 // Chain is AWS's default credential chain: environment variables, shared files, web identity, and the role of

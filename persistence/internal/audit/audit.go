@@ -47,9 +47,9 @@ type Report struct {
 	Applied uint64
 	// Findings describes each inconsistency.
 	Findings []string
-	// Differences has one item for each time, since the store was opened, that a new leader's state hash
-	// differed from this replica's. An item may be out of date, because that leader's replica may have been
-	// repaired since.
+	// Differences lists the cases in which a new leader's state hash differed from this replica's. It covers
+	// the time since the store was opened. An item may be out of date, because that leader's replica may have
+	// been repaired in the meantime.
 	Differences []string
 }
 
@@ -70,9 +70,9 @@ type auditor struct {
 	repliesCounted, replyTimers uint64
 }
 
-// Run audits the content that a scan sees. For a packed file, it does not read the idempotency keys, but
-// takes their totals from the headers of their generations. An error means that the audit could not be
-// finished.
+// Run audits the shard data that the given scan reads. For a packed file, it does not read the idempotency
+// keys themselves, but takes their counts from the header of each key generation. An error means that the
+// audit could not be finished.
 func Run(scan *shardfile.Scan) (*Report, error) {
 	report := &Report{
 		Index:       scan.Header.Index,
@@ -104,8 +104,8 @@ func (a *auditor) find(format string, args ...any) {
 	a.Findings = append(a.Findings, fmt.Sprintf(format, args...))
 }
 
-// every visits the keys of a bucket that begin with a prefix, and adds each key and its value to the bucket's
-// hash.
+// every calls visit for each key in a bucket that has the given prefix. It also adds each of those keys and
+// its value to the hash that the audit computes for the bucket.
 func (a *auditor) every(b codec.Bucket, prefix string, visit func(key string, value []byte) error) error {
 	return a.Each(b, prefix, func(key string, value []byte) error {
 		a.hashes[b] += codec.PairHash(a.digest, b, key, value)
@@ -225,9 +225,9 @@ func (a *auditor) strayEvent(c *shardfile.Cursor) {
 	a.find("event %q is in no lane", c.Key())
 }
 
-// addSource adds the event count of one lane to the running total for its emitter, "source". The lanes of an
-// emitter are adjacent, so a total is complete when the emitter changes. At that point, addSource checks the
-// completed total against the number of events that its emitter's entity record reports.
+// addSource adds the event count of one lane to the running total for the lane's emitter. An emitter's lanes
+// are stored next to each other, so its total is complete when a call names a different emitter. addSource
+// then checks that total against the number of emitted events in the previous emitter's entity record.
 func (a *auditor) addSource(source entity.Ref, numbered uint64) {
 	if source != a.source {
 		if a.source != (entity.Ref{}) {
@@ -291,9 +291,9 @@ func (a *auditor) conclude() {
 			a.find("%s: counted %d, the counters say %d", c.what, c.counted, c.stored)
 		}
 	}
-	// Allow the counter of applied events to exceed the sum of the applied marks if any mark has an epoch
-	// above 1. An emitter that was restored from a backup repeats lane sequences, and only the counter
-	// includes the repeated events.
+	// After a restore (when an applied mark has an epoch above 1), the shard's counter of applied events may
+	// exceed the sum of the applied marks. A restored emitter reuses lane sequences. An event with a reused
+	// sequence increases the counter, but not the sum.
 	if a.Applied > n.Applied || (a.epochs <= 1 && a.Applied != n.Applied) {
 		a.find("events applied: counted %d, the counters say %d", a.Applied, n.Applied)
 	}
@@ -308,8 +308,8 @@ func (a *auditor) conclude() {
 	}
 }
 
-// expectIndexed adds an entity's index keys to the hash that the indexes bucket should have. Comparing that
-// hash with the bucket's real one checks all keys without a lookup.
+// expectIndexed adds an entity's index keys to the expected hash of the indexes bucket. The audit later
+// compares that hash with the hash of the bucket's actual content, and so need not look up each key.
 func (a *auditor) expectIndexed(key string, indexed []byte) {
 	for _, key := range codec.IndexKeys(key, indexed) {
 		a.indexed += codec.PairHash(a.digest, codec.IndexesBucket, key, []byte(codec.Present))

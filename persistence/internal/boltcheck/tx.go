@@ -43,8 +43,8 @@ func Root(tx *bolt.Tx) *Bucket {
 	return b
 }
 
-// node returns a branch or leaf. The parameter "first" is the key under which the parent lists the page, or
-// nil for a root.
+// node returns the branch or leaf page with the given id. The last argument is the key under which the page's
+// parent lists it, or nil for a root page.
 func (t *Tx) node(id uint64, first []byte) page {
 	p := t.page(id)
 	codec.Must(p.checkNode(first))

@@ -2,9 +2,10 @@ package keyindex
 
 import "github.com/bits-and-blooms/bloom/v3"
 
-// The Bloom filters of plain files have one false positive per thousand absent keys, at about 15 bits per
-// key. Each false positive costs a lookup in the file. The rate must be this low because a new key is tested
-// against every layer of every generation, and their rates add up.
+// These constants size the Bloom filters of plain (not packed) shard files. A filter uses about 15 bits per
+// key, and has one false positive per thousand absent keys. Each false positive costs a lookup in the file.
+// The rate must be this low because a new key is tested against every layer of every key generation's filter,
+// so the false positives add up.
 const (
 	minBloomKeys = 1 << 12
 	bloomRate    = 0.001
