@@ -19,9 +19,10 @@ import (
 	"writ/internal/platform/socket"
 )
 
-// Decode reads a JSON object into the tagged fields of a struct, also those of embedded structs. Unlike
-// encoding/json it rejects unknown names, names in a different case, and null. A field with the tag
-// `need:"what it is"` is required. Errors do not quote values, which may be passwords in the wrong place.
+// Decode reads a JSON object into the tagged fields of a struct, including those of embedded structs. Unlike
+// encoding/json, it rejects unknown names, names in a different case, and null. A field with a tag such as
+// `need:"what it is"` is required, and the tag's text appears in the error if the field is missing. Errors do
+// not quote values, because a value may be a password that was put in the wrong field.
 func Decode(object []byte, into any) error {
 	var given map[string]json.RawMessage
 	if json.Unmarshal(object, &given) != nil || given == nil {
@@ -60,8 +61,9 @@ type SettingError struct{ err error }
 func (e *SettingError) Error() string { return e.err.Error() }
 func (e *SettingError) Unwrap() error { return e.err }
 
-// FormatOf returns the value for [Promise.Format]: the highest N among the `format:"N"` tags of the fields
-// that are set. The argument must be a pointer to a struct, as for [Decode].
+// FormatOf returns the cluster format that a connector's settings require, for [Promise.Format]. That is the
+// highest N among the `format:"N"` tags of the fields that are set. The argument must be a pointer to a
+// struct, as for [Decode].
 func FormatOf(settings any) (format uint32) {
 	value := reflect.ValueOf(settings).Elem()
 	for _, field := range reflect.VisibleFields(value.Type()) {
@@ -124,7 +126,7 @@ func (d Duration) Or(fallback time.Duration) time.Duration {
 	return cmp.Or(time.Duration(d), fallback)
 }
 
-// DefaultTimeout is [Promise.Timeout] unless the settings say otherwise.
+// DefaultTimeout is the value of [Promise.Timeout] for a connector whose settings give no timeout.
 const DefaultTimeout = 30 * time.Second
 
 // Address is a setting of the form "host:port".

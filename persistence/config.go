@@ -20,26 +20,27 @@ type Config struct {
 	Range      sharding.Range
 	Epoch      uint64
 	Generation uint64
-	// GenerationWidth is the log time that one generation of idempotency keys covers. Create stores it in the
-	// file, and Open ignores this field.
+	// GenerationWidth is the length, in log time, of the intervals by which idempotency keys are grouped.
+	// Keys that expire in the same interval form a generation, and are deleted together. Create stores the
+	// width in the file, and Open ignores this field.
 	GenerationWidth time.Duration
-	// QuickOpen is the file size in bytes at or above which Open checks only the headers, branch pages and
-	// free list of a packed file. The caller must then run [Store.Scrub] to check the rest. With 0, every
-	// file is checked in full.
+	// QuickOpen is the file size in bytes from which Open skips most checks of a packed file (one with
+	// checksummed blocks). Open then checks only the headers, branch pages and free list, and the caller must
+	// run [Store.Scrub] to check the rest. With 0, every file is checked in full.
 	QuickOpen int64
 	// FlushInterval is the time between two flushes, 1 s by default. Under load, a flush may be postponed by
 	// up to twenty intervals. FlushRecords is the number of unflushed records at which a flush begins at
 	// once, 40,000 by default.
 	FlushInterval time.Duration
 	FlushRecords  int
-	// FlushBytes is the size of unflushed data at which a flush begins at once. It also limits the pages that
-	// a flush holds in memory to three times that size, within the bounds minDirty and maxDirty.
+	// FlushBytes is the size of unflushed data at which a flush begins at once. A flush also holds at most
+	// three times that size of changed pages in memory. That limit is clamped between minDirty and maxDirty.
 	//
 	// FilterBytes limits the memory for the filters that speed up lookups of idempotency keys. Filters that
 	// do not fit are read from the file.
 	//
-	// CacheBytes is the file size above which the store drops newly written command outcomes from the page
-	// cache.
+	// CacheBytes is a file size. Once the shard file is larger, the store drops newly written command
+	// outcomes from the operating system's page cache, so that they do not displace entities.
 	//
 	// All three functions are called often, and their results may change at any time. Nil means no limit.
 	FlushBytes, FilterBytes, CacheBytes func() int64

@@ -41,7 +41,7 @@ type Placement struct {
 type Phase uint8
 
 const (
-	// Settled means that the voters are the replicas of the placement.
+	// Settled means that the Raft group's voters are exactly the replicas that the placement lists.
 	Settled Phase = iota
 	// Moving means that there is a leader, and that it is changing the configuration.
 	Moving
@@ -55,12 +55,13 @@ const (
 	Splitting
 )
 
-// BaseWeight is the weight of a replica, and of a leadership, of a shard that is empty and idle.
+// BaseWeight is the weight of an empty, idle shard. It counts once for each replica of the shard, and once
+// for its leadership.
 const BaseWeight = 8
 
-// Weight is the extra cost of a shard, on top of [BaseWeight], by which the planner balances the nodes. Size
-// and Load are both added to the weight of each of the shard's replicas. Only Load is added to the weight of
-// its leadership.
+// Weight is the extra cost of a shard, on top of [BaseWeight]. The planner balances replicas and leaderships
+// across the nodes by these costs. Each replica weighs BaseWeight + Size + Load, and the shard's leadership
+// weighs BaseWeight + Load.
 type Weight struct{ Size, Load uint32 }
 
 // View is the input of [Next] and [Steps]. Shard numbers need not be contiguous.
@@ -205,7 +206,7 @@ type host struct {
 	// These fields belong to the [layout].
 	rank     int   // the host's index in planner.usable
 	copysets int   // the number of copysets that the host is in
-	due      int64 // the number of replicas that the layout has yet to assign to the host
+	due      int64 // how many more replicas the copyset plan ([layout]) must assign to the host
 }
 
 // burden is the number and total weight of a host's replicas or leaderships.
@@ -218,14 +219,14 @@ func (b *burden) add(sign int, weight int64) {
 
 func (h *host) replica() Replica { return Replica{Node: h.Name, Incarnation: h.Incarnation} }
 
-// shard is a placement whose node names are resolved to hosts.
+// shard is the planner's view of one shard: its placement, with the node names resolved to *host values.
 type shard struct {
 	Placement
 	phase              Phase
 	weight, leadWeight int64
 	members            []member // one for each replica
 	preferred          *host    // nil if that node cannot lead
-	home               []*host  // the shard's target hosts: those on which the [layout] wants its replicas
+	home               []*host  // the hosts on which the copyset plan ([layout]) wants the shard's replicas
 }
 
 // member is a replica on its host.
@@ -314,7 +315,8 @@ func (p *planner) resolve(s *shard) {
 	}
 }
 
-// count adds a shard to the totals if sign is 1, and subtracts it if sign is -1.
+// count adds a shard to the planner's totals of replicas, leaderships and moves if sign is 1, and subtracts
+// it if sign is -1.
 func (p *planner) count(s *shard, sign int) {
 	if s.phase == Moving {
 		p.moving += sign
@@ -343,8 +345,8 @@ func (p *planner) mayMove(s *shard) bool {
 		!slices.ContainsFunc(s.members, func(m member) bool { return m.healthy && !p.free(m.host) })
 }
 
-// leader returns the host that should lead the shard with the given number. Among the members that may lead,
-// it picks the one whose current leaderships have the lowest total weight. It returns nil if no member may
+// leader returns the host that should lead the shard with the given number. Among the given replicas that may
+// lead, it picks the one whose host has the lowest total weight of leaderships. It returns nil if none may
 // lead.
 func (p *planner) leader(number uint32, members []member) (best *host) {
 	for _, m := range members {
@@ -357,10 +359,10 @@ func (p *planner) leader(number uint32, members []member) (best *host) {
 }
 
 // best returns the best usable host for a new replica of the shard s, or nil if there is none. The parameter
-// "keep" lists the shard's replicas that stay, and "allow", if not nil, filters the hosts.
+// "keep" lists the replicas that the shard keeps, and "allow", if not nil, filters the hosts.
 //
-// It prefers a host in the zone with the fewest replicas that stay. Ties go to a host that is below its limit
-// of concurrent moves, then to the lowest total weight, and then to the highest rendezvous hash.
+// It prefers the zone that has the fewest of the kept replicas. Ties go to a host that is below its limit of
+// concurrent moves, then to the lowest total weight, and then to the highest rendezvous hash.
 func (p *planner) best(s *shard, keep []member, allow func(*host) bool) (best *host) {
 	for _, h := range p.usable {
 		if holds(keep, h) || (allow != nil && !allow(h)) {

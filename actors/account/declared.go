@@ -21,8 +21,8 @@ var (
 	Day      = entity.NewQuery[*accountv1.DayQuery, *accountv1.DayTotals](Statements)
 )
 
-// These declare the events that other kinds may emit too. An account answers CreditOffered with an event to
-// its emitter, whatever the emitter's kind.
+// These variables declare events that any kind may emit, not only this package's. An account answers
+// CreditOffered by sending an event back to the emitter, whatever the emitter's kind.
 //
 //nolint:gochecknoglobals // declarations, never changed
 var (

@@ -18,7 +18,8 @@ type nodes struct {
 	cfg     Config
 	current atomic.Pointer[[]*endpoint]
 	first   sync.Once // resolves the names before the first call
-	// routes holds the latest list of shard leaders that any node has sent. It is nil after a failed attempt.
+	// routes holds the latest list of shard leaders that any node has sent. It is reset to nil when an
+	// attempt at a call fails, because the list may be out of date.
 	routes atomic.Pointer[writv1.Routes]
 	fence  epochFence
 

@@ -9,9 +9,9 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// IndexField is like [Index], but the value is a string field of the state, such as "owner" or
-// "address.city". Unlike Index, it also works in a kind that runs in a worker. It needs no [Revision]: the
-// index is rebuilt when it names another field.
+// IndexField is like [Index], but the indexed value is a string field of the state, such as "owner" or
+// "address.city". Unlike Index, it also works in a kind that runs in a worker. It needs no [Revision],
+// because the index is rebuilt automatically if you change which field it uses.
 func IndexField[S proto.Message](k *Kind[S], name, field string) {
 	if k.def.state == nil {
 		return // NewRegistry reports this

@@ -17,9 +17,9 @@ func Internal() KindOption { return func(def *Definition) { def.internal = true 
 // Deprecated: Only Writ's runtime uses this.
 func (d *Definition) Internal() bool { return d.internal }
 
-// Carry registers fn as the handler of event on every kind that is not internal. The event wraps ("carries")
-// a command, which fn runs. Such a command is deduplicated like any event, by its position in its lane, so
-// the idempotency window does not apply to it.
+// Carry registers fn, on every kind that is not internal, as the handler of the given event type. That event
+// wraps ("carries") a command, which fn runs. Such a command is deduplicated like any event, by its position
+// in its lane, so the idempotency window does not apply to it.
 //
 // Deprecated: Only Writ's runtime uses this.
 func (r *Registry) Carry(event proto.Message, fn func(def *Definition, c *Context, state, event proto.Message) error) {

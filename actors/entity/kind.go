@@ -187,8 +187,8 @@ type Definition struct {
 	answers *Handler                // nil unless a request has an answer
 
 	internal bool
-	// carrier handles the event that wraps a command. Every kind that is not internal accepts that event.
-	// [Registry.Carry] sets this field.
+	// carrier is the handler of a special event that wraps a command, so that the command is delivered on a
+	// lane. [Registry.Carry] sets it on every kind that is not internal.
 	carrier    atomic.Pointer[Handler]
 	registered atomic.Bool
 }
@@ -257,10 +257,10 @@ func (d *Definition) wrong(format string, args ...any) {
 	d.problems = append(d.problems, fmt.Errorf(format, args...))
 }
 
-// add validates the handler h and stores it in the map "to". The parameter "what", such as "command" or
-// "event", is used in error messages, and "missing" is true if the user passed a nil function. The parameter
-// "reply" is the zero value of the reply's type, or nil if the handler has no reply or chooses the type
-// itself.
+// add validates the handler h and stores it in the given map. Its other parameters are:
+//   - what: the word for the message in errors, such as "command" or "event"
+//   - missing: true if the user passed a nil function
+//   - reply: the zero value of the reply's type, or nil if the handler has no reply or chooses the type itself
 func (d *Definition) add(what string, to map[protoreflect.FullName]*Handler, h *Handler, missing bool, reply proto.Message) {
 	name := h.name()
 	// Refuse a handler that is added after NewRegistry, because it would not be validated, and because the

@@ -20,7 +20,8 @@ func (c *Context) Logged() []slog.Record { return c.readRare().logged }
 // heldLog is a slog.Handler that buffers lines in a Context.
 type heldLog struct {
 	c *Context
-	// with records the calls of WithAttrs and WithGroup, in order.
+	// with lists the attributes and groups that WithAttrs and WithGroup have added, in the order of the
+	// calls.
 	with []logScope
 }
 

@@ -33,7 +33,7 @@ const (
 
 // Run runs the sources that this node is responsible for, until ctx ends. A node is responsible for a source
 // while it leads the shard of the source's intake entity. It is safe for two nodes to read the same source at
-// once; see takeBatch.
+// once, because intake.takeBatch rejects a batch that was read from an outdated position.
 func (s *Sources) Run(ctx context.Context) {
 	var workers sync.WaitGroup
 	defer workers.Wait()
@@ -100,8 +100,9 @@ func (s *Sources) serve(ctx context.Context, state *nodev1.MetaState, name strin
 		if err != nil {
 			continue
 		}
-		// Store the retention in the intake if it has changed. Skip that for a webhook source without
-		// problems, because the report of each webhook includes the retention anyway.
+		// Store the definition's retention settings in the intake if they have changed. Skip that for a
+		// webhook source whose intake has no stored problems, because the Report command that follows each
+		// webhook carries the settings anyway.
 		if extended(state) && broken == nil && !proto.Equal(in.GetRetention(), d.retention) && (d.reader != nil || problemCount(in) > 0) {
 			if s.submit(ctx, d.intake, "", &sourcev1.Report{Retention: d.retention}, nil) != nil {
 				continue
@@ -117,8 +118,8 @@ func (s *Sources) serve(ctx context.Context, state *nodev1.MetaState, name strin
 		r := &reading{sources: s, definition: d, extended: extended(state), batches: in.GetBatches(), failure: in.GetFailure()}
 		if err = broken; err == nil {
 			notifying := connectors.WithCaughtUp(withRestore(ctx, state, in), func() {
-				// Count the source as caught up only if it has no failure. A failure here means that one of
-				// its partitions cannot be read.
+				// Count the source as caught up only if it has no failure. The reader can reach the end
+				// despite a failure, if one of the source's partitions cannot be read.
 				if r.failure == "" {
 					s.caughtUp.Store(name, true)
 					atEnd.reset()
@@ -179,13 +180,14 @@ func failureOf(name string, err error) string {
 	return short(err.Error())
 }
 
-// stopMark is the prefix of a stored failure that stops the source until an operator chooses a new position.
-// It is part of the stored format, and only failureOf writes it.
+// stopMark is the prefix of a failure message in the intake that means that the source is stopped. The source
+// stays stopped until an operator chooses a new read position. The prefix is stored, so it must not change,
+// and only failureOf writes it.
 const stopMark = "stopped: "
 
-// isStop reports whether a stored failure has stopped the source until an operator lets it continue. Such a
-// failure is marked in its text instead of in a field, so that every format can store it. isStop also
-// recognizes the wording that version 0.2.0 used for these failures.
+// isStop reports whether an intake's failure message means that the source is stopped until an operator lets
+// it continue. That is marked by a prefix in the message instead of by a separate field, so that it can be
+// stored in every cluster format. isStop also recognizes the wording that version 0.2.0 used.
 func isStop(failure string) bool {
 	return strings.HasPrefix(failure, stopMark) || strings.Contains(failure, " is not the one that was read so far")
 }
@@ -196,7 +198,8 @@ type reading struct {
 	sources    *Sources
 	definition *definition
 	extended   bool
-	// batches and failure mirror the intake's committed state.
+	// batches and failure are copies of what the intake has committed: its number of batches, and its failure
+	// message.
 	batches uint64
 	failure string
 }

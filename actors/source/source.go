@@ -45,16 +45,16 @@ type Config struct {
 // Limits holds the runtime's limits on one command and its effects. A batch of records is one command to the
 // intake, so it must stay within them.
 type Limits struct {
-	// Message bounds commands and events, and ID an entity's id, in bytes.
+	// Message is the maximum size of a command or event, and ID is that of an entity's id. Both are in bytes.
 	Message, ID int
 	// Rows is the number of events that one command may emit. Entries is the number of table entries that it
 	// may change, or 0 for no limit.
 	Rows, Entries int
 }
 
-// record returns the maximum size of one record in bytes, which is a quarter of Message. A batch takes no
-// more records once it has reached that size too. So the batch stays within Message even if its last record
-// adds both a command and a copy of the record.
+// record returns the maximum size of one source record in bytes, which is a quarter of l.Message. A batch is
+// also closed once it exceeds that size. It therefore stays within l.Message even if its last record counts
+// twice, once as a command and once as a copy of the record.
 func (l Limits) record() int { return l.Message / 4 }
 
 // batch returns the maximum number of records in a batch.
@@ -80,10 +80,11 @@ type parsed struct {
 	kinds      *entityext.Snapshot[*entity.Definition]
 }
 
-// New prepares the sources of a node. [Sources.Run] reads them.
+// New returns a node's Sources. It reads nothing until [Sources.Run] is called.
 func New(cfg Config) *Sources { return &Sources{cfg: cfg, webhooks: newWebhookCounter()} }
 
-// extended reports whether all nodes know the messages and fields of format 4.
+// extended reports whether the cluster's active format is at least 4, so that all nodes know the source
+// messages and fields that this format added.
 func extended(state *nodev1.MetaState) bool { return state.GetActiveFormat() >= format.SourceProblems }
 
 // definition returns the parsed definition of a stored source, from a cache if possible.

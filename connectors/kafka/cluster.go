@@ -87,7 +87,8 @@ func (c *Cluster) Secrets() []string {
 	return c.SecretNames(append(c.OAuth.Secrets(), c.User.Secret, c.Password)...)
 }
 
-// Format is the oldest cluster format whose nodes all understand the settings; 0 means any.
+// Format returns the lowest Writ cluster format at which every node understands these settings, or 0 if any
+// format will do.
 func (c *Cluster) Format() uint32 {
 	if strings.EqualFold(c.SASL, saslIAM) {
 		return format.SinkSettings

@@ -28,7 +28,8 @@ func (r Runner) Handlers(app *manifest.App, kind string) func(manifest.Role) man
 	return func(role manifest.Role) manifest.Func { return r.Pool.Handler(k, roles[role]) }
 }
 
-// RemoteKind returns what a manifest allows the workers of one of its kinds to do.
+// RemoteKind returns what the app's manifest allows the workers of the named kind to do, such as which
+// replies they may give and where they may emit events.
 func RemoteKind(app *manifest.App, name string) *remote.Kind {
 	kind := app.Kind(name)
 	k := &remote.Kind{

@@ -23,12 +23,13 @@ const (
 	defaultShare = 10
 	// fetchInterval is how often the logs are archived while shard files are being copied.
 	fetchInterval = 15 * time.Second
-	// A shard is copied again if its archived log is larger than both its file and minLogBytes, or is spread
-	// over more than maxLogs files. Otherwise restores would take longer and longer.
+	// A backup copies a shard again, instead of reusing its archived file, if the shard's archived log is
+	// larger than both that file and minLogBytes. If the previous backup has more than maxLogs log files,
+	// every shard with an archived log is copied again. Otherwise restores would take longer and longer.
 	minLogBytes = 1 << 20
 	maxLogs     = 1000
-	// maxGaps limits how often one backup copies the same shard again because the cluster no longer has log
-	// entries that the backup needs.
+	// maxGaps limits how many times one backup restarts the copy of a shard. A restart is needed when the
+	// cluster no longer has the log entries that follow the copied file.
 	maxGaps = 3
 )
 
@@ -76,8 +77,8 @@ func (a *Archive) Create(ctx context.Context, o Options) (*Cut, error) {
 	return t.cut, nil
 }
 
-// create makes a backup, and returns a client that can extend it with recovery points. The nodes keep their
-// logs from the backup's cut on.
+// create makes a backup, and returns a client that can extend it with recovery points. The nodes retain the
+// log entries that follow the backup's cut, which those recovery points need.
 func (a *Archive) create(ctx context.Context, o Options) (_ *client, err error) {
 	meta, err := o.readMeta(ctx, 0)
 	if err != nil {
@@ -152,7 +153,7 @@ func (a *Archive) begin(ctx context.Context, id string) (end func(), err error) 
 		stop()
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), callTimeout)
 		defer cancel()
-		_ = a.store.Remove(ctx, name) // if this fails, the marker expires after deadAfter
+		_ = a.store.Remove(ctx, name) // if this fails, the marker file counts as abandoned after deadAfter
 	}, nil
 }
 
@@ -170,8 +171,8 @@ func (a *Archive) discard(ctx context.Context, id string) {
 }
 
 // newest returns the archive's listing, and the latest cut of its newest backup. The cut is nil if the next
-// backup cannot build on it. newest fails if the archive belongs to another cluster, or is encrypted while
-// this process has no key.
+// backup cannot build on it. It is an error if the archive belongs to another cluster, or if the archive is
+// encrypted and this process has no encryption key.
 func (a *Archive) newest(ctx context.Context, o Options, meta *nodev1.MetaState) (*Listing, *Cut, error) {
 	l, err := a.List(ctx)
 	if err != nil || len(l.Backups) == 0 {
@@ -183,8 +184,8 @@ func (a *Archive) newest(ctx context.Context, o Options, meta *nodev1.MetaState)
 	case last.Key != "" && a.keys.public == "":
 		return nil, nil, fmt.Errorf("the backups in %q are encrypted: give --key-file, or another directory for plain ones", a.url)
 	}
-	// Use a cut of the newest backup, even if an older backup has a later recovery point. The newest backup
-	// may have been made precisely to replace the older one's files.
+	// Build on the newest backup, even if an older backup has been extended to a later recovery point. The
+	// newest backup may have been made precisely to replace the older one's files.
 	var m moment
 	for _, at := range l.cuts {
 		if at.backup == l.Backups[len(l.Backups)-1].ID {
@@ -255,7 +256,7 @@ func (c *creation) reuseShards(ctx context.Context) error {
 	return nil
 }
 
-// complete copies the shards that have no file, and takes the cut.
+// complete copies the shards for which the backup has no file yet, and then takes the cut.
 func (c *creation) complete(ctx context.Context) (err error) {
 	for {
 		if i := slices.IndexFunc(c.cut.Shards, ShardCut.needsCopy); i >= 0 {
@@ -333,8 +334,8 @@ func (c *creation) fetchLogs(ctx context.Context, copying uint32) error {
 	if err := c.fetch(ctx, to); err != nil {
 		return err
 	}
-	// Follow the splits of all shards except the one that is being copied. That copy may still fail, so the
-	// shard's children cannot be derived from it yet.
+	// Replace each shard that has split with its children in the cut, except the shard that is being copied.
+	// That copy may still fail, so the shard's children cannot be derived from it yet.
 	return c.followSplits(ctx, slices.DeleteFunc(sealed, func(shard uint32) bool { return shard == copying }))
 }
 

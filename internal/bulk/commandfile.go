@@ -21,8 +21,8 @@ const maxObject = 8 << 20
 // commandFile is the input: a regular file, which can be read more than once, or a pipe.
 type commandFile struct {
 	file *os.File
-	// from and size are the starting offset and the number of bytes to read, fixed when a regular file is
-	// opened.
+	// from is the offset at which reading starts, and size is the number of bytes to read. Both are set once,
+	// when the file is opened, and only for a regular file.
 	from, size int64
 	pipe       bool
 	// csv converts the rows of a CSV file. It is nil for a file of JSON objects.
@@ -109,7 +109,8 @@ type objectReader struct {
 	afterObject bool
 	// list is the line on which the currently open JSON array began, or 0 if none is open.
 	list int
-	// afterCR is set if the last byte was a carriage return, which also ends a line by itself.
+	// afterCR is set if the last byte was a carriage return. A CR ends a line by itself, so an LF that
+	// follows it must not count as another line.
 	afterCR bool
 }
 
@@ -238,7 +239,8 @@ func (r *objectReader) object() (fileObject, error) {
 	return o, nil
 }
 
-// continues reports whether an object that is open at the end of a line continues on the next one.
+// continues reports whether a JSON object that is still unclosed at the end of a line goes on in the next
+// line. It is given the last byte that was not white space, and the innermost unclosed bracket.
 func (r *objectReader) continues(last, open byte) bool {
 	if last == ':' || last == '[' || last == ',' && open == '[' {
 		return true
@@ -256,8 +258,8 @@ func (r *objectReader) continues(last, open byte) bool {
 	}
 }
 
-// other reads the rest of a line that does not start with an object. It ignores comments and Markdown code
-// fences.
+// other reads the rest of a line that does not start with a JSON object. The result holds a syntax error,
+// unless the line is a comment or a Markdown code fence.
 func (r *objectReader) other(first byte) (fileObject, error) {
 	o := fileObject{position: position{line: r.line}, text: []byte{first}}
 	afterObject := r.afterObject

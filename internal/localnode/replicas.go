@@ -39,7 +39,9 @@ func (r *Replicas) Lead(shard uint32, leadership *replica.Leadership) {
 	}
 }
 
-// LeadAll passes on the leaderships that were withheld before the schema guard admitted the node.
+// LeadAll gives each open shard actor its replica's current leadership. Call it once the node's binary is
+// known to be compatible with the stored data (see package schemaguard), because leaderships are withheld
+// until then.
 func (r *Replicas) LeadAll() {
 	open := r.parts.Host.Replicas()
 	r.mu.Lock()
@@ -52,8 +54,8 @@ func (r *Replicas) LeadAll() {
 }
 
 // leadLocked passes a new leadership to an open shard actor. The caller holds mu. It does nothing until the
-// schema guard has admitted the node, so that no handler, timer, delivery or purge runs even if the node wins
-// an election.
+// node's binary is known to be compatible with the stored data (see package schemaguard). Until then, no
+// handler, timer, delivery or purge may run, even if the node wins an election.
 func (r *Replicas) leadLocked(shard uint32, leadership *replica.Leadership) {
 	if leadership == nil || !r.parts.node.Schemas.Admitted() || r.leaderships[shard] == leadership {
 		return
@@ -86,8 +88,8 @@ func (r *Replicas) Reopen(c cluster.ReplicaConfig) (opened bool, err error) {
 	r.closeActor(c.Shard)
 	if err := r.parts.Host.Reopen(replica.ShardConfig(c)); err != nil {
 		if r.parts.Host.Replica(c.Shard) == nil {
-			// Forget the leader that the closed replica knew, because that information would never be
-			// updated.
+			// The replica is now closed, so forget which leader it last reported. That information would
+			// never be updated again.
 			r.parts.node.Table.forget(c.Shard)
 		}
 		return false, err
@@ -107,8 +109,8 @@ func (r *Replicas) openActor(c cluster.ReplicaConfig) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.leaderships[c.Shard] = nil
-	// Read the leadership while holding the lock, so that it cannot overwrite a newer one that Lead passes
-	// on.
+	// Read the replica's leadership while holding the lock. Otherwise a concurrent call of Lead could give
+	// the shard actor a newer leadership, and this call would overwrite it with the older one.
 	r.leadLocked(c.Shard, opened.Leadership())
 	return nil
 }
@@ -129,7 +131,8 @@ func (r *Replicas) Drop(shard uint32) error {
 	err := r.parts.Host.Drop(shard)
 	// Forget the replica's leader once the replica is closed, even if Drop failed to delete its file.
 	if r.parts.Host.Replica(shard) == nil {
-		// Do this only after Host.Drop, because a replica that is still open could report its leader again.
+		// Forget the shard's leader only after Host.Drop, because a replica that is still open could report
+		// it again.
 		r.parts.node.Table.forget(shard)
 	}
 	return err
@@ -146,8 +149,8 @@ func (r *Replicas) Group(shard uint32) cluster.Group {
 	return nil
 }
 
-// A node that should not lead reports these states for its healthy replicas. The cluster makes a replica a
-// leader or a voter only if its state is "serving".
+// These are states that a node reports for its healthy replicas, in place of "serving", when it should not
+// lead. The cluster makes a replica a leader or a voter only if its state is "serving".
 const (
 	stateLowDisk  = cluster.StateLowDisk
 	stateStopping = "stopping"

@@ -15,7 +15,7 @@ type runtimeMetrics struct {
 	plain    map[actors.Counter]prometheus.Counter
 	labelled map[actors.Counter]*prometheus.CounterVec
 	lateness prometheus.Histogram // how late timers fire
-	pending  prometheus.Histogram // meter.pending, to which this type adds the wait of each deferred reply
+	pending  prometheus.Histogram // the histogram of how long keys are pending; this type adds deferred replies
 }
 
 // counterHelp returns each counter's help text, and the name of its label if it has one.
@@ -80,8 +80,8 @@ func newRuntimeMetrics(registry *prometheus.Registry, pending prometheus.Histogr
 	return m
 }
 
-// initialLabels returns the label values that are exported as 0 from the start, so that their first
-// occurrence shows as an increase.
+// initialLabels returns the label values for which a counter is exported as 0 from the start. Otherwise
+// Prometheus would not see the first increment as an increase.
 func initialLabels(name actors.Counter) []string {
 	if name == actors.Refused {
 		return []string{string(entity.NotExecuted), string(entity.Overloaded), string(entity.OutcomeUnknown), string(entity.KeyReused), string(entity.Expired)}

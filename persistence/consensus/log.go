@@ -11,7 +11,7 @@ import (
 	"writ/sharding"
 )
 
-// Kind says what an entry is. The numbers are a disk format.
+// Kind is the type of a log entry. Its numeric values are stored on disk, so they must not change.
 type Kind byte
 
 // These are the kinds of entries. Every leader begins its term with an empty entry.
@@ -28,7 +28,7 @@ type Entry struct {
 	Data        []byte
 }
 
-// pack encodes an entry's kind and data as the library's payload.
+// pack encodes an entry's kind and data into one byte slice, for the Data field of the Raft library's entry.
 func pack(kind Kind, data []byte) []byte { return slices.Concat([]byte{byte(kind)}, data) }
 
 func unpack(e *pb.Entry) Entry {
@@ -47,8 +47,8 @@ type Vote struct {
 // Snapshot describes a state machine that has applied the log up to an entry.
 type Snapshot struct {
 	Index, Term uint64
-	// Configuration is a committed configuration. It may come from an entry after Index, provided that the
-	// log has no command between Index and that entry.
+	// Configuration is a committed Raft configuration (the group's members). It may come from a log entry
+	// after Index, provided that the log has no command between Index and that entry.
 	Configuration Configuration
 }
 
@@ -58,8 +58,8 @@ func Bootstrap(voters []sharding.Server) Write {
 	return Write{Vote: &Vote{Term: 1}, Entries: []Entry{{1, 1, KindConfiguration, Members{Voters: voters}.Encode()}}}
 }
 
-// Stored is a replica's state on disk at startup. The driver sets the fields, calls Add for every entry of
-// the log, and then calls Check.
+// Stored is a replica's state on disk at startup. Its user sets the fields, calls Add for every entry of the
+// log, and then calls Check.
 type Stored struct {
 	Vote     Vote
 	Snapshot Snapshot
@@ -89,8 +89,8 @@ func (s *Stored) Add(e Entry) error {
 }
 
 // Check verifies that the vote, the log and the snapshot are consistent. An error means corruption, and the
-// replica must never vote again. If discard is true, a crash interrupted the installation of a snapshot, and
-// the driver must finish it by emptying the log.
+// replica must never vote again. If the result "discard" is true, a crash interrupted the installation of a
+// snapshot, and the caller must finish the installation by emptying the log.
 func (s *Stored) Check() (discard bool, err error) {
 	index, term, last := s.Snapshot.Index, s.Snapshot.Term, s.log.last
 	latest := max(term, s.log.term(last))
@@ -128,7 +128,7 @@ func (o *outline) base() uint64 { return o.terms[0].index }
 
 func (o *outline) configuration() Configuration { return o.configurations[len(o.configurations)-1] }
 
-// above returns the position of the first element of terms whose index is above the given one.
+// above returns the position in o.terms of the first element whose log index is greater than the given index.
 func (o *outline) above(index uint64) int {
 	return sort.Search(len(o.terms), func(i int) bool { return o.terms[i].index > index })
 }
@@ -145,7 +145,7 @@ func (o *outline) reset(s Snapshot) {
 	*o = outline{[]position{{s.Index, s.Term}}, s.Index, []Configuration{s.Configuration}}
 }
 
-// add appends an entry, and first removes all entries from its index on.
+// add appends an entry. It first removes any existing entries at or after that entry's index.
 func (o *outline) add(e Entry) error {
 	o.terms, o.last = o.terms[:o.above(e.Index-1)], e.Index
 	if n := len(o.terms); n == 0 || o.terms[n-1].term != e.Term {
@@ -162,7 +162,8 @@ func (o *outline) add(e Entry) error {
 	return err
 }
 
-// trim forgets the terms and configurations before the applied entry at index, which becomes the new base.
+// trim forgets the terms and configurations that precede the entry at index, which must have been applied.
+// That entry becomes the log's base: the entry just before the first readable one.
 func (o *outline) trim(index uint64) {
 	o.terms = o.terms[o.above(index)-1:]
 	o.terms[0].index = index
@@ -178,9 +179,9 @@ const (
 	minCache     = 2 // the minimum number of cached entries, regardless of size, because this many can be in flight
 )
 
-// storage implements raft.Storage. Its indexes and terms include entries that are not on disk yet. That is
-// safe, because the library keeps each entry in memory until it is written. The library therefore reads only
-// entries that are already on disk, and no pending write changes those.
+// storage implements raft.Storage. The indexes and terms that it reports include entries that are not on disk
+// yet. That is safe, because the Raft library keeps each entry in memory until it is written. The library
+// therefore asks storage only for entries that are already on disk, and no pending write changes those.
 type storage struct {
 	outline
 	initial *pb.HardState
@@ -214,8 +215,9 @@ func (s *storage) FirstIndex() (uint64, error)       { return s.base() + 1, nil 
 func (s *storage) LastIndex() (uint64, error)        { return s.last, nil }
 func (s *storage) Term(index uint64) (uint64, error) { return s.term(index), nil }
 
-// Snapshot implements raft.Storage. It returns only the index and term of the log's base, which is the oldest
-// snapshot that would let a follower catch up. The driver sends its current snapshot, which may be newer.
+// Snapshot implements raft.Storage. It returns no data, only the index and term of the entry just before the
+// first readable one. A snapshot must be at least that recent for a follower to catch up from the log. The
+// code that drives the [Core] sends the follower its current snapshot, which may be newer.
 func (s *storage) Snapshot() (*pb.Snapshot, error) {
 	return &pb.Snapshot{Metadata: &pb.SnapshotMetadata{Index: new(s.base()), Term: new(s.terms[0].term)}}, nil
 }

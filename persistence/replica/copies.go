@@ -19,20 +19,23 @@ import (
 const (
 	// freshenLimit is the longest wait for the flush that brings a shard file up to date before it is copied.
 	freshenLimit = 5 * time.Second
-	// copyLife is how long a copy is reused for other followers, or for a retry after a failed transfer.
+	// copyLife is how long a copy of a shard file is reused for other followers, or for a retry after a
+	// failed transfer.
 	copyLife = 30 * time.Second
-	// The receiver of a copy also needs the log entries that follow it, so those are pinned, which protects
-	// them from trimming. Reading a chunk of the copy extends the pin to pinWhile from now. When the transfer
-	// ends, the pin lasts for pinAfter more. By then the leader knows the receiver's progress, and retains
-	// the entries that the receiver needs (see group.trim). A pinned log keeps growing, so a copy that is
-	// older than maxPin no longer extends its pin.
+	// A follower that receives a copy of a shard file also needs the log entries that follow the copy. Those
+	// entries are therefore pinned, which protects them from trimming.
+	//
+	// pinWhile is how long the pin lasts after each chunk of the copy is read. pinAfter is how long it lasts
+	// after the transfer has ended. By then the leader knows the follower's progress, and retains the entries
+	// that the follower needs (see group.trim). maxPin is the age at which a copy stops extending its pin,
+	// because a pinned log keeps growing.
 	pinWhile = 10 * time.Minute
 	pinAfter = 30 * time.Second
 	maxPin   = time.Hour
 )
 
-// copies provides temporary copies of one shard file for sending. Sending the shard file directly would need
-// a long read, which would block its writer and make the file grow.
+// copies provides temporary copies of one shard file, to be sent to followers. Sending the shard file
+// directly would need a long read transaction, which would block the file's writer and make the file grow.
 type copies struct {
 	replica *Replica
 	dir     string
@@ -46,8 +49,8 @@ type copies struct {
 	older  map[*fileCopy]struct{} // still being read
 }
 
-// fileCopy is a reference-counted copy. It is deleted when it has no readers
-// and is either superseded or old.
+// fileCopy is a temporary, reference-counted copy of a shard file. It is deleted once it has no readers, if a
+// newer copy has replaced it or it is older than copyLife.
 type fileCopy struct {
 	path    string
 	header  transport.SnapshotHeader
@@ -95,8 +98,8 @@ func (c *copies) make() (*fileCopy, error) {
 	if c.isClosed() {
 		return nil, ErrClosed
 	}
-	// Check the space first, so that repeated attempts on a full disk cause no
-	// flushes.
+	// Check that there is disk space before waiting for a flush, so that repeated attempts on a full disk
+	// cause no flushes.
 	reserved, err := c.reserve()
 	if err != nil {
 		c.lowSpace.note(c.replica.logger, err)
@@ -144,7 +147,8 @@ func (c *copies) isClosed() bool {
 	return c.closed
 }
 
-// reserve reserves space for a copy. A copy is never larger than the file.
+// reserve reserves disk space for a copy of the shard file. It reserves the file's size, because a copy is
+// never larger.
 func (c *copies) reserve() (*reservation, error) {
 	info, err := os.Stat(c.replica.path())
 	if err != nil {
@@ -184,8 +188,8 @@ func (c *copies) keep(copied *fileCopy) {
 	c.pin(copied.header.Index)
 }
 
-// pin protects the log entries from the given index on against trimming. If a copy that is still being read
-// needs earlier entries, it protects those too. The caller holds mu.
+// pin keeps the log from being trimmed at or after the given index. If a copy of the shard file is still
+// being read and needs earlier entries, pin protects those too. The caller holds mu.
 func (c *copies) pin(index uint64) {
 	now := time.Now()
 	if c.latest != nil && c.latest.readers > 0 && now.Before(c.latest.until) {
@@ -268,8 +272,8 @@ func (c *copies) remove(copied *fileCopy) {
 	}
 }
 
-// sentFile is a copy being sent to a follower. It does not embed its file,
-// whose other methods would bypass Read.
+// sentFile is a copy of a shard file that is being sent to a follower. It does not embed the *os.File,
+// because methods such as WriteTo would bypass sentFile.Read, which keeps the log from being trimmed.
 type sentFile struct {
 	file   *os.File
 	copies *copies

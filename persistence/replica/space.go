@@ -7,9 +7,10 @@ import (
 	"sync/atomic"
 )
 
-// diskSpace tracks the space that is reserved for shard files being copied or received, and not written yet.
-// The file system still reports that space as free, and when a node returns, all its shards may need files at
-// once. A diskSpace is safe for concurrent use.
+// diskSpace tracks the disk space that is reserved, but not yet written, for shard files that are being
+// copied or received. The file system still reports that space as free, so concurrent transfers could
+// together overfill the disk. When a node comes back, all its shards may need a transfer at once. A diskSpace
+// is safe for concurrent use.
 type diskSpace struct {
 	ask func(bytes int64) error // Config.CheckSpace
 
@@ -36,8 +37,8 @@ func (r *diskSpace) give(bytes int64) {
 	r.reserved -= bytes
 }
 
-// reservation is the space reserved for the rest of one file. It is not safe
-// for concurrent use.
+// reservation is the disk space that is reserved for the unwritten part of one file. It is not safe for
+// concurrent use.
 type reservation struct {
 	diskSpace *diskSpace
 	left      int64
@@ -82,5 +83,5 @@ func (s *spaceWarning) why() string {
 	return ""
 }
 
-// over clears the warning when the file is no longer needed.
+// over clears the low-disk-space warning. Call it when the file that did not fit is no longer needed.
 func (s *spaceWarning) over() { s.reason.Store(nil) }

@@ -15,13 +15,13 @@ import (
 const (
 	// MaxShards is the maximum number of shards in a cluster.
 	MaxShards = 4096
-	// narrowestRange limits how often a range can split: a shard owns at least 1/narrowestRange of all
-	// hashes. The size of a client's routing table grows with the depth of the deepest shard.
+	// narrowestRange limits how many times a hash range can be halved: a shard owns at least 1/narrowestRange
+	// of all hashes. The limit exists because a client's routing table grows as the smallest range shrinks.
 	narrowestRange = 1 << 14
 )
 
-// Split records an operator's request about splits, which Step then carries out. It works only on the meta
-// group's leader.
+// Split records an operator's request to start or cancel splits, or to configure automatic ones.
+// [Controller.Step] then carries it out. Split works only on the meta group's leader.
 func (c *Controller) Split(ctx context.Context, req *nodev1.SplitRequest) (res *nodev1.SplitResponse, err error) {
 	err = c.config.Meta.Update(ctx, func(s *nodev1.MetaState) (err error) {
 		res, err = applySplitRequest(s, req, time.Now())
@@ -140,8 +140,8 @@ func splitOf(s *nodev1.MetaState, shard uint32) *nodev1.Split {
 	return nil
 }
 
-// running reports whether a split has started, and has therefore frozen its parent's placement. It returns
-// false for nil.
+// running reports whether a split has started. From then on, the placement of the shard that is being split
+// must not change. It returns false for nil.
 func running(split *nodev1.Split) bool { return len(split.GetChildren()) > 0 }
 
 // placeOf is the placement of a shard, or nil.

@@ -10,8 +10,9 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// entry is a node's metadata in gossip. It must fit into 512 bytes, so the keys are short and repeated hosts
-// are omitted. An address of the form ":port" uses the gossip host, and "=port" uses the host of GRPC.
+// entry is a node's metadata in gossip. It must fit into 512 bytes, so the JSON keys are short and an address
+// omits its host where possible. The form ":port" means the host of the node's gossip address, and "=port"
+// means the host of its gRPC address.
 type entry struct {
 	Format      int    `json:"v"`
 	Incarnation string `json:"i"`

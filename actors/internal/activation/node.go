@@ -55,7 +55,7 @@ func ErrNoReplica(node string, shard uint32) error {
 type Shard struct {
 	Number uint32
 	Store  ports.Store
-	// States is the total encoded size of the states in memory.
+	// States is the total encoded size, in bytes, of the shard's entity states that are in memory.
 	States atomic.Int64
 	// TransientErrors holds the latest transient delivery error of each lane. Relays write it, and it is
 	// shown to operators.
@@ -75,16 +75,16 @@ type Usage struct {
 
 // Supervisor is an activation's link to its shard actor. Each method sends a message and returns.
 type Supervisor interface {
-	// Loaded reports that the activation has read its state. It is called only if New was called with
-	// announce set.
+	// Loaded reports that the activation has read its state. It is called only if the activation was created
+	// by [New] with the parameter "announce" set to true.
 	Loaded()
 	// Broken reports that the activation accepts no more work. The supervisor answers with Retire.
 	Broken()
-	// Busy declines a Retire, because the activation still has work.
+	// Busy declines the shard actor's [Retire] request, because the activation still has work.
 	Busy()
-	// Bounce returns a call that the stopping activation has not started.
+	// Bounce hands a call back to the shard actor, because the activation is stopping and has not started it.
 	Bounce(*admission.Call)
-	// TimerSet reports that a commit has set timers, the earliest of which is due at next.
+	// TimerSet reports that a commit has set timers. The parameter "next" is the earliest of their due times.
 	TimerSet(leadership ports.Leadership, next int64)
 	// Finished reports that nothing is in flight, so the supervisor can stop the actor.
 	Finished(Exit)
@@ -94,7 +94,8 @@ type Supervisor interface {
 type Exit struct {
 	// Idle is set if the activation stopped because it was not used.
 	Idle bool
-	// Undelivered is set if events wait in active lanes, so the entity must be started again.
+	// Undelivered is set if the entity still has events to deliver, other than on parked or paused lanes. The
+	// shard actor must then start a new activation.
 	Undelivered bool
 	// Failed is set if the store could not be read, so the entity must be started again after a delay.
 	Failed bool
@@ -106,8 +107,8 @@ type (
 	// Retire asks the activation to stop if it is idle. If WithEvents is set, the activation stops even if it
 	// still has events to send.
 	Retire struct{ WithEvents bool }
-	// Revoke reports that the leadership has ended. If Now is set, the activation does not wait for its
-	// records in flight.
+	// Revoke tells the activation that the leadership has ended. If Now is set, the activation stops without
+	// waiting for the results of the records that it has proposed.
 	Revoke struct{ Now bool }
 )
 

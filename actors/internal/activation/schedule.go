@@ -26,8 +26,8 @@ type scheduleID struct {
 func isSchedule(timer string) bool { return strings.HasPrefix(timer, entity.SchedulePrefix) }
 
 // reschedule makes the stored timer of a schedule match the schedule's declaration, by setting, replacing or
-// removing the timer. stored is nil if there is no timer. If the two already match, reschedule returns false
-// and does not answer the call.
+// removing the timer. The parameter "stored" is nil if there is no timer. If the timer already matches,
+// reschedule returns false and leaves the call c unanswered.
 func (t *timers) reschedule(c *admission.Call, name string, stored *recordv1.Timer) bool {
 	a := t.a
 	want, err := t.declared(name, stored)
@@ -51,8 +51,8 @@ func sameSchedule(a, b *recordv1.Timer) bool {
 		proto.Equal(a.GetCalendar(), b.GetCalendar()) && proto.Equal(a.GetMessage(), b.GetMessage())
 }
 
-// declared returns the timer that should replace a schedule's stored timer, or nil if the schedule is not
-// declared.
+// declared builds the timer that the named schedule should have, according to its declaration in this binary.
+// It returns nil if the binary does not declare the schedule.
 func (t *timers) declared(name string, stored *recordv1.Timer) (*recordv1.Timer, error) {
 	a := t.a
 	if a.def == nil {
@@ -63,8 +63,8 @@ func (t *timers) declared(name string, stored *recordv1.Timer) (*recordv1.Timer,
 		return nil, nil
 	}
 	from, due := a.cfg.Clock(), time.Unix(0, stored.GetDue())
-	// If the period is unchanged, keep the stored due time, so that no occurrence fires twice whatever the
-	// clock says. An overdue timer stays overdue even if the period has changed.
+	// If the schedule's period is unchanged, keep the stored due time, so that no occurrence fires twice even
+	// if the clock has gone back. An overdue timer stays overdue even if the period has changed.
 	samePeriod := stored.GetEvery() == int64(s.Timer.Every) && stored.GetCalendar().GetCron() == s.Timer.Cron &&
 		stored.GetCalendar().GetZone() == s.Timer.Zone
 	if stored != nil && (due.Before(from) || samePeriod && s.Next(due).Equal(due)) {

@@ -53,7 +53,8 @@ type Waiting interface {
 	Peek(limit int) []any
 }
 
-// Peeker is an actor that wants a view of its mailbox. SetMailbox is called before it starts.
+// Peeker is implemented by an actor that wants to see the messages waiting in its mailbox. SetMailbox is
+// called before the actor starts.
 type Peeker interface{ SetMailbox(m Waiting) }
 
 // Peek implements Waiting.

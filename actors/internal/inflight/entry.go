@@ -15,14 +15,14 @@ const (
 	CommandPrefix = "command "
 	// QueryPrefix starts the entry for a query.
 	QueryPrefix = "query "
-	// TimerCommands is the prefix of the command type in a timer's idempotency key. No message name starts
-	// with it, so a client's key cannot collide with a timer's.
+	// TimerCommands is put before the command type in the idempotency key of a command that a timer sends. No
+	// protobuf message name starts with this prefix, so a client's key cannot collide with a timer's.
 	TimerCommands = "timer "
 )
 
-// ClientsCall reports whether the given entry of the in-flight journal describes a client's command or query.
-// Those are refused after too many crashes. For an event or a timer's command, the lane or the timer is
-// parked instead.
+// ClientsCall reports whether an entry of the in-flight journal describes a client's command or query. If
+// such a call has crashed the node too often, it is refused. If an event or a timer's command has done so,
+// its lane or timer is parked instead.
 func ClientsCall(what string) bool {
 	return strings.HasPrefix(what, QueryPrefix) ||
 		strings.HasPrefix(what, CommandPrefix) && !strings.HasPrefix(what, CommandPrefix+TimerCommands)

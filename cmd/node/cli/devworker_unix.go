@@ -15,9 +15,10 @@ import (
 // npm does not pass signals on. The group gets SIGTERM when cmd's context ends or cmd exits. Once cmd has
 // exited, the group's other processes have cmd.WaitDelay to exit too, and are then killed.
 func runGroup(ctx context.Context, cmd *exec.Cmd) error {
-	// The group's leader is a shell that sends SIGTERM to the group when its standard input is closed. That
-	// pipe also closes if this process is killed or loses its terminal. The worker then stops too, although
-	// its group gets no signals from the terminal.
+	// Start a shell as the leader of the process group. It sends SIGTERM to the group when its standard
+	// input, a pipe from this process, is closed. The pipe also closes if this process is killed or loses its
+	// terminal. The worker therefore stops in those cases too, although the terminal does not signal its
+	// group.
 	ctx = context.WithoutCancel(ctx)
 	leader := exec.CommandContext(ctx, "/bin/sh", "-c", "read -r line; kill -TERM 0")
 	leader.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}

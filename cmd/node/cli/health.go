@@ -94,8 +94,8 @@ func (c *healthCommand) ask(ctx context.Context) (ok bool, text string, err erro
 	return res.StatusCode == http.StatusOK, string(body), err
 }
 
-// speaksFirst reports whether the server at addr opens a connection by sending an HTTP/2 frame, as a gRPC
-// server does. An HTTP/1 server waits for the client.
+// speaksFirst reports whether the server at addr sends an HTTP/2 frame as soon as a client connects, as a
+// gRPC server does. An HTTP/1 server waits for the client's request instead.
 func speaksFirst(ctx context.Context, addr string) bool {
 	conn, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
 	if err != nil {
@@ -103,7 +103,7 @@ func speaksFirst(ctx context.Context, addr string) bool {
 	}
 	defer func() { _ = conn.Close() }()
 	if deadline, ok := ctx.Deadline(); ok {
-		_ = conn.SetReadDeadline(deadline) // ignore the error, because the read would then fail too
+		_ = conn.SetReadDeadline(deadline) // ignore the error: if this fails, the read below fails too
 	}
 	frame := make([]byte, 9) // an HTTP/2 frame header: length (3 bytes), type (1), flags (1) and stream id (4)
 	_, err = io.ReadFull(conn, frame)

@@ -25,7 +25,8 @@ type fileFlags struct {
 	csvFlags `embed:""`
 }
 
-// needsFile returns the first flag that is set and requires --file, or "".
+// needsFile returns the name of the first flag that was given but is valid only with --file, or "" if there
+// is none.
 func (f *fileFlags) needsFile() string {
 	switch {
 	case f.Check:

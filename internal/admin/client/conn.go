@@ -129,12 +129,12 @@ func (c *Cluster) endpoints(ctx context.Context) (all []endpoint) {
 	return all
 }
 
-// connect tries the nodes in turn, starting with the one at index first, until one passes the
-// probe, one gives a final answer, or ConnectTimeout has passed.
+// connect tries the nodes in turn, beginning at the given index. It stops when a node passes the probe, when
+// a node fails with an error other than being unreachable or unavailable, or when ConnectTimeout has passed.
 func (c *Cluster) connect(ctx context.Context, first int, probe Probe) (*nodeConn, error) {
 	defer c.notice.cancel()
 	deadline := time.Now().Add(ConnectTimeout)
-	var last error // the errors from the last pass over all nodes that the context did not cut short
+	var last error // the joined errors of the latest pass over the nodes; a pass that ctx cut short does not replace them
 	for {
 		all := c.endpoints(ctx)
 		if len(all) == 0 {

@@ -20,7 +20,8 @@ const (
 	clauseReplay      clause = "replay"
 	clauseDegradation clause = "degradation"
 	clauseBoundary    clause = "boundary"
-	// advisory marks a precondition that warns of a risk, and on which no clause depends.
+	// advisory is used in place of a clause for a precondition that only warns of a risk. The guarantee does
+	// not depend on such a precondition.
 	advisory clause = ""
 )
 
@@ -68,14 +69,14 @@ type ObservedShard struct {
 	Live, Voters int
 	// Dead lists the nodes on which the shard is placed, but which gossip does not consider alive.
 	Dead []string
-	// Missing is set if the shard is a child of a split and this node has not created its replica yet. It
-	// gives the reason.
+	// Missing says why this node has not yet created its replica of the shard, which is a child of a split.
+	// It is "" in all other cases.
 	Missing string
 	// Problem describes the local replica's problem, or is "".
 	Problem string
 }
 
-// precondition is a condition that a clause depends on.
+// precondition is a condition that must hold for a clause of Writ's guarantee to be kept.
 type precondition struct {
 	name   string
 	clause clause
@@ -83,7 +84,7 @@ type precondition struct {
 	// own is true if each node can evaluate the condition only for itself: for its replicas, its disk, or the
 	// shards that it leads. The other conditions look the same from every node.
 	own bool
-	// unmet says why the condition is not met, or returns "".
+	// unmet returns the reason why the condition is not met, or "" if it is met.
 	unmet func(Observation) string
 }
 
@@ -118,12 +119,13 @@ func preconditions() []precondition {
 	}
 }
 
-// reasonsShown is the maximum number of items that one reason lists.
+// reasonsShown is the maximum number of items, such as shards, that the message for an unmet precondition
+// lists.
 const reasonsShown = 5
 
 func list(reasons []string) string { return strings.Join(shorten(reasons), "; ") }
 
-// shorten replaces the items beyond reasonsShown with their count.
+// shorten keeps the first reasonsShown items, and replaces any others with one item, "and N more".
 func shorten(items []string) []string {
 	if over := len(items) - reasonsShown; over > 0 {
 		return append(slices.Clip(items[:reasonsShown]), fmt.Sprintf("and %d more", over))

@@ -19,8 +19,8 @@ const (
 	pageTimers  = 256
 )
 
-// timerAt is a timer that was read from the store, with its entity, its name, and the position from which a
-// listing continues after it.
+// timerAt is a timer that was read from the store, together with its entity and name. Its position is the
+// cursor for listing the timers that follow it.
 type timerAt struct {
 	position string
 	ref      entity.Ref
@@ -56,8 +56,9 @@ func ListTimers(store *persistence.Store, req *nodev1.ListTimersRequest, now int
 	}
 }
 
-// timerPage reads the page of timers that follows a position. It normally reads in order of due time. It
-// reads in order of name for a single entity, and for parked timers, which have no due time.
+// timerPage reads the page of timers that follows the given position. Timers are normally in order of due
+// time. They are in order of name if the request is for a single entity, or only for parked timers, which
+// have no due time.
 func timerPage(store *persistence.Store, req *nodev1.ListTimersRequest, position string, now int64) (page []timerAt, err error) {
 	add := func(position string, ref entity.Ref, name string, t *recordv1.Timer) {
 		bytes := uint64(len(t.GetMessage().GetData()))

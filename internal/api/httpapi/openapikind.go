@@ -36,8 +36,8 @@ func (s schemas) kindOperation(def *entity.Definition, rt kindRoute) object {
 	}
 }
 
-// schemaOf returns the schema of a Go type from package catalogjson. Fields of type `any` hold states or
-// events, and get the schema that is passed as the second argument.
+// schemaOf returns the OpenAPI schema of t, which is one of the types in package catalogjson. Fields of type
+// `any` hold entity states or events. Their schema is given by the parameter "state".
 func schemaOf(t reflect.Type, state object) object {
 	if plain, ok := map[string]object{
 		"string": typed("string"), "bool": typed("boolean"), "float64": typed("number"), "uint64": formatted("integer", "int64"),

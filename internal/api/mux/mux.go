@@ -27,7 +27,8 @@ const (
 	framingBytes = 64
 	// linger is how long to wait for the other side to end a stream that has no calls left.
 	linger = time.Second
-	// After a stream was refused or broke, the pause before the next one doubles from minPause to maxPause.
+	// minPause and maxPause bound the wait before a new stream is opened after one was refused or broke. The
+	// wait doubles with each failure.
 	minPause = time.Second
 	maxPause = time.Minute
 )
@@ -107,8 +108,8 @@ func (c *Client[Req, Resp]) replace(s *stream[Req, Resp]) {
 		c.next = time.Time{}
 	}
 	c.mu.Unlock()
-	// Retire the stream last. A retired stream without calls ends at once and clears c.current, so the swap
-	// above could fail and leave c.next unchanged.
+	// Retire the stream only after the swap above. A retired stream without calls ends at once and clears
+	// c.current. The swap could then fail, and c.next would still delay the next stream.
 	s.retire()
 }
 
@@ -139,7 +140,7 @@ func (c *Client[Req, Resp]) run() {
 	c.next = time.Now().Add(c.delays.NextBackOff())
 }
 
-// Close waits for the streams to end. Their connection must have been closed.
+// Close waits for the streams to end. The caller must close their gRPC connection first.
 func (c *Client[Req, Resp]) Close() {
 	c.mu.Lock()
 	c.closed = true

@@ -17,7 +17,7 @@ const (
 	entriesBytes = 512 << 10
 )
 
-// tables adds the names of the tables that have entries.
+// tables adds the names of the entity's non-empty tables to the response.
 func (h *history) tables() error {
 	for from := ""; len(h.Tables) <= h.limit; {
 		e, err := h.visible.First(from, ownTables)

@@ -19,7 +19,7 @@ import (
 // have.
 const tunnelFrameBytes = 32 << 10
 
-// meshTransport makes the connections of the pool's mesh.
+// meshTransport implements mesh.Transport for a [Pool]: it probes, dials and tunnels to other nodes.
 type meshTransport struct{ pool *Pool }
 
 // Probe implements mesh.Transport. It skips TLS, because it only checks whether packets arrive.
@@ -142,8 +142,8 @@ func (s meshService) Tunnel(stream grpc.BidiStreamingServer[nodev1.TunnelFrame, 
 	}
 	conn, err := s.mesh.DialOnward(stream.Context(), first.GetAddress())
 	if err != nil {
-		// Answer NOT_EXECUTED instead of DENIED, because an unknown address may belong to a node that is
-		// restarting.
+		// Answer NOT_EXECUTED, which can be retried, instead of DENIED. The requested address may be unknown
+		// here only because its node is restarting.
 		return grpcerr.ToStatus(entity.Errorf(entity.NotExecuted, "no tunnel to %q: %v", grpcerr.Short(first.GetAddress(), 64), err))
 	}
 	go func() { // the stream's context ends when this handler returns

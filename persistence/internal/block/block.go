@@ -28,8 +28,8 @@ import (
 
 const (
 	// maxBlock is the size limit of a block with more than one key-value pair. It lets four blocks fit into a
-	// page. With larger blocks, pages would overflow, because bbolt does not split a page that has so few
-	// values.
+	// page. bbolt does not split a page that has four values or fewer, so larger blocks would need overflow
+	// pages.
 	maxBlock = 768
 	// minBlock is the size below which a changed block is joined with the next one.
 	minBlock = maxBlock / 4
@@ -112,7 +112,8 @@ func commonPrefix(a, b []byte) (n int) {
 	return n
 }
 
-// reader iterates over the pairs of one block. Each step overwrites key.
+// reader iterates over the key-value pairs of one block. Each call of next overwrites the bytes of its key
+// field.
 type reader struct {
 	key, value []byte
 	chunked    bool // value is an encoded Reference
@@ -134,7 +135,8 @@ func (r *reader) open(seed uint32, bound, stored []byte) error {
 	return r.err
 }
 
-// next moves to the next pair. It returns false at the end of the block, and after it has set err.
+// next moves to the next pair. It returns false at the end of the block, or on an error, which it stores in
+// r.err.
 func (r *reader) next() bool {
 	b := r.rest
 	if len(b) == 0 {

@@ -82,7 +82,8 @@ func (p page) elementFlags(i int) uint32 { return order.Uint32(p[pageHeaderSize+
 // child returns the page id in a branch's element i.
 func (p page) child(i int) uint64 { return order.Uint64(p[pageHeaderSize+i*ElementSize+8:]) }
 
-// search returns the first element whose key is at or after the given one, and whether they are equal.
+// search returns the index of the first element whose key is at or after the given key, and whether the two
+// keys are equal.
 func (p page) search(key []byte) (int, bool) {
 	// This is sort.Find without its closure and its final comparison. Every read of the file runs it.
 	low, high := 0, p.count()

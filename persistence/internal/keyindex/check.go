@@ -9,14 +9,15 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// Checker verifies that a generation's runs have one entry for each stored idempotency key, and no others.
+// Checker verifies the index of one key generation, which is a group of idempotency keys that expire
+// together. The index's sorted runs must have one entry for each stored key, and no others.
 type Checker struct {
 	generation uint64
 	header     *recordv1.Generation
 
 	blocks, runs, fences, filters, segments int
-	// unindexed is a running sum: each stored key adds a hash, and its run entry subtracts the same hash. The
-	// sum ends at 0 if the keys and the entries match.
+	// unindexed is a checksum that ends at 0 if the stored keys match the index. Each stored key adds a hash
+	// to it, and the key's index entry subtracts the same hash.
 	unindexed uint64
 }
 
@@ -27,7 +28,8 @@ func NewChecker(generation uint64, header *recordv1.Generation) *Checker {
 
 func (e runEntry) sum() uint64 { return mix(mix(e.hash) + uint64(e.block)) }
 
-// Read checks one pair of the generation's bucket, and calls visit for each idempotency key in it.
+// Read checks one key-value pair of the key generation's bbolt bucket. It calls visit for each idempotency
+// key that is stored in the value.
 func (c *Checker) Read(key, stored []byte, visit func(tuple, record []byte)) error {
 	body, err := block.Verify(partSeed(c.generation), key, stored)
 	switch {
@@ -57,7 +59,8 @@ func (c *Checker) Read(key, stored []byte, visit func(tuple, record []byte)) err
 	return nil
 }
 
-// Finish returns an error unless the pairs that were read form a complete generation.
+// Finish returns an error if the data passed to Read is incomplete, or if its index does not match its
+// idempotency keys.
 func (c *Checker) Finish() error {
 	if c.unindexed != 0 || c.blocks != int(c.header.Blocks) || c.runs != len(c.header.Runs) ||
 		c.filters != 2*c.fences || c.segments != c.fences {

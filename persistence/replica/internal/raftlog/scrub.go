@@ -17,7 +17,7 @@ import (
 // scrubPoll is the interval at which a scrub checks whether pebble has deleted its obsolete files.
 const scrubPoll = 20 * time.Millisecond
 
-// scrubbing is the state that a [Store] shares with its file system.
+// scrubbing is the state that a [Store] shares with scrubFS, its file system wrapper, for [Store.Scrub].
 type scrubbing struct {
 	// The flag "active" is set during a scrub. It stops pebble from reusing old write-ahead log files, which
 	// still contain deleted data.
@@ -56,7 +56,7 @@ func (l *Store) Scrub(ctx context.Context) error {
 	})
 }
 
-// Flush writes the memtable to a table, which starts a new write-ahead log.
+// Flush writes pebble's memtable to an SSTable, which makes pebble start a new write-ahead log.
 func (l *Store) Flush(ctx context.Context) error {
 	flushed, err := l.db.AsyncFlush()
 	if err != nil {

@@ -27,8 +27,8 @@ func Recover(f func() error) (err error) {
 	return f()
 }
 
-// ErrEnded is the result of an operation whose goroutine was ended with runtime.Goexit, which a failed log
-// store does.
+// ErrEnded is returned for an operation that could not finish because the Raft log store has failed. A failed
+// store ends every goroutine that uses it with runtime.Goexit.
 var ErrEnded = errors.New("the log store has failed")
 
 // Isolate runs f in its own goroutine and waits for it, so that neither a panic nor a Goexit in f reaches the
