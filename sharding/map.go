@@ -13,9 +13,10 @@ import (
 // MaxNumber is the highest shard number. Gossip's leader hints allow 20 bits for it.
 const MaxNumber = 1<<20 - 1
 
-// Tree defines the numbering of shards. Its value n is the number of shards that the cluster began with, and
-// must not be zero. The children of shard s are 2s+n and 2s+n+1, and each owns half of its range. A shard's
-// number therefore determines its range and its ancestors, whether or not the shard exists.
+// Tree defines the numbering of shards. The value of a Tree, n, is the number of shards that the cluster began
+// with, and must not be zero. The children of shard s are 2s+n and 2s+n+1, and each owns half of the hash
+// range of s. A shard's number therefore determines its range and its ancestors, whether or not the shard
+// exists.
 type Tree uint32
 
 // Depth is the number of splits that lead to a shard: 0 for an initial one.
@@ -53,7 +54,8 @@ func (t Tree) Covers(ancestor, shard uint32) bool {
 	return down >= 0 && (shard+uint32(t))>>down == ancestor+uint32(t)
 }
 
-// At returns the shard at the given depth that owns a hash.
+// At returns the shard that owns a hash, among the shards that are the given number of splits away from an
+// initial shard.
 func (t Tree) At(depth int, hash uint64) uint32 {
 	cells := uint32(t) << depth
 	return cells - uint32(t) + locate(cells, hash)
@@ -121,7 +123,7 @@ func (m Map) Len() int { return len(m.shards) }
 // Shards lists the shards in the order of their ranges. The caller must not change the slice.
 func (m Map) Shards() []uint32 { return slices.Clip(m.shards) }
 
-// Index is the position of a shard in Shards, or false if the map does not have it.
+// Index returns the position of a shard in [Map.Shards], and false if the map does not have the shard.
 func (m Map) Index(shard uint32) (int, bool) {
 	if m.Len() == 0 || shard > MaxNumber {
 		return 0, false
@@ -152,7 +154,7 @@ func (m Map) position(hash uint64) int {
 	return i
 }
 
-// Depth returns the greatest depth of any shard in the map.
+// Depth returns the greatest number of splits that lie between an initial shard and any shard in the map.
 func (m Map) Depth() int {
 	if m.Len() == 0 {
 		return 0

@@ -12,7 +12,7 @@ import (
 // substitute.
 func (p *planner) replaceLost(yield func(*shard, Change) bool) {
 	for _, s := range p.byUrgency(func(s *shard) bool { return s.healthy() < len(s.members) }) {
-		// The limits on moves do not apply to a shard that is already moving.
+		// A shard that is already moving is repaired regardless of the limits on starting new moves.
 		if s.phase != Moving && !p.mayMove(s) {
 			continue
 		}
@@ -52,7 +52,8 @@ func (p *planner) substitute(s *shard, keep []member, lost member) *host {
 	return p.best(s, keep, nil)
 }
 
-// addMissing yields changes that add one replica to each shard that has fewer than the replication factor.
+// addMissing yields changes that add one replica to each shard whose replica count is below the replication
+// factor.
 func (p *planner) addMissing(yield func(*shard, Change) bool) {
 	for _, s := range p.byUrgency(func(s *shard) bool { return len(s.members) < p.Replication }) {
 		if !p.mayMove(s) {
@@ -142,8 +143,8 @@ func (p *planner) swapped(s *shard, from member, to *host, reason string) Change
 	return p.change(s, with(without(s.members, from), to), reason)
 }
 
-// change returns the change that gives a shard these replicas. It chooses a new preferred leader if the
-// current one is not among them or cannot lead.
+// change returns a Change that sets a shard's replicas to the given members. It chooses a new preferred leader
+// if the current one is not among them or cannot lead.
 func (p *planner) change(s *shard, members []member, reason string) Change {
 	place := Placement{Shard: s.Shard, Preferred: s.Preferred}
 	held, leads := false, false
@@ -168,7 +169,7 @@ func ledBy(s *shard, leader *host, reason string) Change {
 	return Change{Placement: Placement{Shard: s.Shard, Replicas: s.Replicas, Preferred: leader.Name}, Reason: reason}
 }
 
-// with returns the given members, plus a new replica on a usable host.
+// with returns the given members plus a new, healthy replica on the host h, which must be usable.
 func with(members []member, h *host) []member {
 	return append(slices.Clip(members), member{Replica: h.replica(), host: h, registered: true, healthy: true})
 }

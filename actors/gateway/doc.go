@@ -1,3 +1,3 @@
-// Package gateway names the limits of a node's API, for programs that set
-// node.Limits. The API itself is in internal/api/gateway.
+// Package gateway exports the types of a node's API limits, so that programs can set node.Limits. The API
+// itself is in internal/api/gateway.
 package gateway

@@ -34,7 +34,7 @@ type route struct {
 	Fields  fields              `json:"fields"`
 	// Optional lists the names in Fields that a record may lack.
 	Optional []string `json:"optional"`
-	// Constants are fields that all commands of the route have.
+	// Constants maps field names to fixed values, which are set in every command that the route builds.
 	Constants map[string]json.RawMessage `json:"constants"`
 	Unknown   string                     `json:"unknown_fields"`
 
@@ -42,8 +42,9 @@ type route struct {
 	legacy  bool
 }
 
-// fields says where in a record the command's fields are. It has two forms: the location of one object that
-// holds all the fields, or a map from each field's name to its own location.
+// fields is the part of a route that says where to find the command's field values in a source's record. It
+// has two forms: the location of one object that holds all the values, or a map from each field's name to the
+// location of its value.
 type fields struct {
 	all  location
 	each map[string]location
@@ -141,8 +142,8 @@ func equal(a, b *commandjson.Value) bool {
 	return bytes.Equal(a.Raw, b.Raw)
 }
 
-// parseRoutes parses the routes of one type. The text is one route, a list of routes of which the first
-// matching one applies, or "ignore", which yields no routes.
+// parseRoutes parses the routes for one record type. The text is a single route, a list of routes, or
+// "ignore", which yields no routes. In a list, the first route that matches a record applies.
 func parseRoutes(text []byte, registry *entity.Registry, legacy bool) ([]*route, error) {
 	if string(text) == `"ignore"` {
 		return nil, nil

@@ -24,7 +24,8 @@ import (
 // Tolerance is how far the signed time of a webhook may be from the present.
 const Tolerance = 5 * time.Minute
 
-// ErrUnsigned is wrapped by the errors that the sender has caused. They are safe to return to the sender.
+// ErrUnsigned is wrapped by every verification error that the webhook's sender has caused. Such errors are
+// safe to return to the sender.
 var ErrUnsigned = errors.New("the signature is not accepted")
 
 // Verifier checks incoming webhooks. Its fields are a source's settings.
@@ -32,8 +33,9 @@ type Verifier struct {
 	Secret       connectors.Secret   `json:"secret" need:"the sender's signing secret, as \"secret:NAME\""`
 	Signature    string              `json:"signature"`
 	RetryHorizon connectors.Duration `json:"retry_horizon" need:"for how long the sender retries, such as \"3d\""`
-	// Header names the header that carries a plain HMAC of the body, made with Algorithm. IDHeader names the
-	// header that carries the webhook's id. The schemes "github" and "shopify" fill these in.
+	// Header is the name of the HTTP header that carries an HMAC of just the body, computed with the hash
+	// function in Algorithm. IDHeader is the name of the header that carries the webhook's id. OpenVerifier
+	// sets Header and IDHeader itself if Signature is "github" or "shopify".
 	Header    string `json:"header"`
 	Algorithm string `json:"algorithm"`
 	IDHeader  string `json:"id_header"`
@@ -44,7 +46,7 @@ type Verifier struct {
 
 var headerName = regexp.MustCompile(`^[A-Za-z0-9_-]*$`)
 
-// OpenVerifier checks the settings of a source. It does no I/O.
+// OpenVerifier validates the settings of a webhook source, and returns a Verifier for them. It does no I/O.
 func OpenVerifier(settings []byte, secrets connectors.Secrets) (*Verifier, error) {
 	v := &Verifier{Signature: "standard", secrets: secrets}
 	if err := connectors.Decode(settings, v); err != nil {
@@ -68,7 +70,8 @@ func OpenVerifier(settings []byte, secrets connectors.Secrets) (*Verifier, error
 	return v, connectors.OneOf("algorithm", cmp.Or(v.Algorithm, "sha256"), "sha256", "sha512")
 }
 
-// TypeHeader returns the header in which the sender names the type of event, or "" if the scheme has none.
+// TypeHeader returns the name of the HTTP header that carries the webhook's event type, or "" if the signature
+// scheme has no such header.
 func (v *Verifier) TypeHeader() string { return v.typeHeader }
 
 // HasID reports whether the sender gives each webhook an id. If it does not, [Verifier.Verify] uses a hash of
@@ -81,7 +84,8 @@ func (v *Verifier) Check() error {
 	return err
 }
 
-// keys returns the key in the secret and, during a rotation, the key in NAME.old.
+// keys returns the key from the configured secret. During a key rotation, it also returns the previous key,
+// from the secret that has the same name with the suffix ".old".
 func (v *Verifier) keys() (keys []key, err error) {
 	for _, name := range []connectors.Secret{v.Secret, v.Secret + ".old"} {
 		secret, err := name.Read(v.secrets)

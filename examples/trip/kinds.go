@@ -85,7 +85,9 @@ func flights() entity.Definer {
 		}
 		Reserved.Emit(c, c.Source().ID, &v1.Reserved{Ok: ok})
 		if !c.Exists() {
-			c.Delete() // Do not create an unknown flight. Ignore would avoid that too, but would drop the Reserved event.
+			// Do not let this event create a flight that does not exist. c.Ignore would prevent that too, but
+			// it would also drop the Reserved event.
+			c.Delete()
 		}
 		return nil
 	})

@@ -67,8 +67,8 @@ func writing(content []byte) func(io.Writer) error {
 	}
 }
 
-// put creates a file in the directory of the given backup. Its name is a prefix, such as "log" or "meta", and
-// a random suffix. The function fill must write the file's data as Zstandard frames.
+// put creates a file in the directory of the given backup. The file's name consists of the given prefix, such
+// as "log" or "meta", and a random suffix. The function fill must write the file's data as Zstandard frames.
 func (a *Archive) put(ctx context.Context, backup, what string, fill func(io.Writer) error) (File, error) {
 	name := fmt.Sprintf("%s/%s-%s.zst", backup, what, rand.Text()[:12])
 	if a.keys.public != "" {

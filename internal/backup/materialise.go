@@ -21,7 +21,7 @@ import (
 	"writ/sharding"
 )
 
-// maxUnflushed bounds the memory of all stores while the log is applied.
+// maxUnflushed limits the unflushed bytes of all shards together, while their archived logs are applied.
 const maxUnflushed = 128 << 20
 
 // ShardPath returns the path at which Materialise writes a shard's file.
@@ -110,7 +110,8 @@ func (a *Archive) readMeta(ctx context.Context, c *Cut) (*nodev1.MetaState, erro
 	})
 }
 
-// rebuild creates the files of some shards of a cut, by downloading their copies and applying their logs.
+// rebuild recreates the files of some of the shards in a backup's cut. It downloads the archived copy of each
+// file, and applies the archived log to it.
 type rebuild struct {
 	archive  *Archive
 	cut      *Cut

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// Retention says which backups to keep. A backup is kept if either rule keeps it. The zero value keeps all
-// backups.
+// Retention says which backups to keep. It has two rules, Count and Age, and a backup is kept if either rule
+// keeps it. The zero value keeps all backups.
 type Retention struct {
 	// Count is the number of newest backups to keep. Backups with missing files do not count.
 	Count int
@@ -58,9 +58,10 @@ func (r Retention) mayReuse(l *Listing, id string) bool {
 
 // Prune removes expired backups with their recovery points, and the files of abandoned backups.
 //
-// Prune can run at the same time as a backup. A backup writes its "running" file before it looks for files to
-// reuse, and Prune removes manifests before it looks for "running" files. So either the backup does not find
-// the expired files, or Prune leaves them.
+// Prune can run at the same time as a backup that reuses the files of earlier backups. The backup writes its
+// "running" marker file before it reads their manifests. Prune removes the expired manifests before it looks
+// for markers, and removes nothing more if it finds one. So either the backup does not see an expired
+// manifest, or Prune sees the marker and leaves that manifest's files.
 func (a *Archive) Prune(ctx context.Context, r Retention) (*Pruned, error) {
 	before, err := a.List(ctx)
 	if err != nil {

@@ -28,7 +28,7 @@ type UsageError struct{ Err error }
 func (e *UsageError) Error() string { return e.Err.Error() }
 func (e *UsageError) Unwrap() error { return e.Err }
 
-// RefusedError is a command that was found invalid before it was sent.
+// RefusedError is the error for a command that was found invalid before it was sent.
 type RefusedError struct{ Err error }
 
 func (e *RefusedError) Error() string { return e.Err.Error() }

@@ -19,7 +19,8 @@ const (
 	LedgerID   = "ledger"
 )
 
-// WithLedger returns kinds with the ledger's kind appended, if at least one of the kinds has a journal.
+// WithLedger appends the kind of the read models' ledger (LedgerKind) to the given list, if at least one kind
+// in the list has a journal.
 func WithLedger(kinds []entity.Definer) []entity.Definer {
 	if !slices.ContainsFunc(kinds, func(k entity.Definer) bool {
 		return k != nil && k.Definition() != nil && len(k.Definition().Journals()) > 0
@@ -43,7 +44,7 @@ func parseRevisionKey(key string) (kind string, revision uint32) {
 	return kind, uint32(n)
 }
 
-// Journals returns one key for each journal that a revision is computed from. The ledger counts a journal's
+// Journals returns one key for each journal that the given projection reads. The ledger counts the journal's
 // lost entries under that key.
 func Journals(p *entity.Projection) (keys []string) {
 	for _, f := range p.Folds {
@@ -52,8 +53,8 @@ func Journals(p *entity.Projection) (keys []string) {
 	return keys
 }
 
-// Missing returns how many entries of the given journals were removed before they were sent to the given
-// revision.
+// Missing returns how many entries of the given journals were removed before they could be sent to the given
+// revision of a read model.
 func Missing(l *journalv1.Ledger, kind string, revision uint32, journals []string) uint64 {
 	var n int64
 	for _, key := range journals {
@@ -96,14 +97,15 @@ func switchRevision(_ *entity.Context, l *journalv1.Ledger, to *journalv1.Switch
 	return l, nil
 }
 
-// reportGap tells the ledger that retention has removed journal entries before they were sent to a revision.
+// reportGap tells the ledger that retention has removed journal entries before they were sent to one revision
+// of a read model.
 func (t *Turn) reportGap(j *journalv1.Journal, at *journalv1.Position) {
 	gap := map[string]int64{revisionKey(at.GetKind(), at.GetRevision()): int64(j.GetRemoved() - at.GetSent())}
 	t.report(map[string]*journalv1.Losses{journalKey(t.Plan.Def.Name(), j.GetName()): {Adjustments: gap}})
 }
 
-// reportDeletion tells the ledger that the entity is being deleted, so that future revisions will lack its
-// journal entries.
+// reportDeletion tells the ledger that the entity is being deleted, which means that future revisions of read
+// models will lack the entity's journal entries.
 func (t *Turn) reportDeletion() {
 	lost := map[string]*journalv1.Losses{}
 	for _, j := range t.header.GetJournals() {
@@ -126,19 +128,20 @@ func (t *Turn) report(lost map[string]*journalv1.Losses) {
 // treats it like the key of a journal.
 const recoveryKey = Hidden + "recovery"
 
-// AddMismatches records in a ledger that a revision no longer matches the journals that it was computed from.
-// A forced recovery calls it if the two ends of a lane disagree about the events that were sent to that
-// revision.
+// AddMismatches records in a ledger that a revision of a read model no longer matches the journals that it was
+// computed from. A forced recovery calls it if a lane's emitter and destination disagree about which events
+// were sent to that revision. The last parameter is the number of such events.
 func AddMismatches(l *journalv1.Ledger, kind string, revision uint32, events uint64) {
 	losses := &journalv1.Losses{Adjustments: map[string]int64{revisionKey(kind, revision): int64(events)}}
 	_ = addLosses(nil, l, &journalv1.Lost{Journals: map[string]*journalv1.Losses{recoveryKey: losses}}) // it never fails
 }
 
-// Mismatches looks at the counts that [AddMismatches] has recorded for the given revision and all higher
-// ones. It returns the largest count, and the highest revision that has a count.
+// Mismatches returns the largest number of mismatched events that [AddMismatches] has recorded for the given
+// revision of a read model or for any higher one. It also returns the highest such revision with mismatches.
 //
-// Higher revisions matter because a forced recovery can lose the ledger's switch to one of them. An entity
-// that saw the switch has stopped sending entries to lower revisions, so those are incomplete too.
+// Higher revisions matter because the ledger may have switched reads to one of them, and a forced recovery can
+// lose that switch. An entity that saw the switch has stopped sending journal entries to the lower revisions,
+// so they are incomplete too.
 func Mismatches(l *journalv1.Ledger, kind string, revision uint32) (events uint64, highest uint32) {
 	for key, count := range l.GetJournals()[recoveryKey].GetAdjustments() {
 		if of, n := parseRevisionKey(key); of == kind && n >= revision && count > 0 {

@@ -92,9 +92,9 @@ func splitProgress(st replica.SplitStatus) *nodev1.SplitProgress {
 	return progress
 }
 
-// Placements returns the placements of the shards that currently serve, as far as this node knows. At the end
-// of a split, they differ from those in the meta state: as soon as a parent is sealed, its children replace
-// it here, on the same nodes.
+// Placements returns the placements of the shards that currently serve, as far as this node knows. Near the
+// end of a split, the result is ahead of the meta state: as soon as the parent is sealed, the result lists its
+// children instead, on the parent's nodes.
 func (n *Node) Placements(state *nodev1.MetaState) []*nodev1.ShardPlacement {
 	var serving []*nodev1.ShardPlacement
 	var add func(place *nodev1.ShardPlacement)
@@ -118,8 +118,8 @@ func (n *Node) Placements(state *nodev1.MetaState) []*nodev1.ShardPlacement {
 	return serving
 }
 
-// MissingChild returns a reason if the shard is a child of an unfinished split, and this node has yet to
-// create its replica of that child. It returns "" for any other shard.
+// MissingChild explains why this node has no replica of a shard, if the shard is a child of an unfinished
+// split and the node has yet to create that replica. It returns "" in all other cases.
 func (n *Node) MissingChild(shard uint32) string {
 	p := n.Parts()
 	if p == nil || n.Table.Placed(shard) || p.Host.Replica(shard) != nil || !slices.Contains(n.Table.Replicas(shard), n.ID) {
@@ -133,9 +133,9 @@ func (n *Node) MissingChild(shard uint32) string {
 	return reason
 }
 
-// awaitedCopy returns a reason to report a replica as not ready, or "". It returns one if the shard is about
-// to be sealed for a split, but the replica is still copying its data for the children. The children would
-// then start without this node.
+// awaitedCopy returns a reason to report a replica as not ready if its shard is about to be sealed for a
+// split, but the replica has not finished copying its data for the children. The children would then start
+// without this node. In all other cases, awaitedCopy returns "".
 func awaitedCopy(state *nodev1.MetaState, r *replica.Replica) string {
 	sealing := slices.ContainsFunc(state.GetSplits(), func(split *nodev1.Split) bool {
 		return split.GetParent() == r.Shard() && split.GetPhase() == nodev1.Split_SEALING

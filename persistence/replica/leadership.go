@@ -35,7 +35,7 @@ type Leadership struct {
 	ctx         context.Context //nolint:containedctx // it is the leadership: see Context
 	end         context.CancelCauseFunc
 	format      func() uint32 // returns the active format, in which entries are written
-	checkSeal   func() error  // persistence.Store.CheckSeal
+	checkSeal   func() error  // returns an error once the shard is sealed for a split
 	batcher     *batcher
 }
 
@@ -90,8 +90,9 @@ func (l *Leadership) ProposeWithin(timeout time.Duration, rec *recordv1.Record, 
 // leadership. Otherwise a round of heartbeats does.
 func (l *Leadership) Barrier(done func(error)) { l.batcher.add(nil, done, 0) }
 
-// Checkpoint proposes a record that makes every replica remember its state hash at the record's index, under
-// the given audit name. It waits until this replica has applied the record.
+// Checkpoint proposes a record that makes every replica remember the state hash that it has when it applies
+// that record. The hash is kept under the given audit name. Checkpoint waits until this replica has applied
+// the record.
 func (l *Leadership) Checkpoint(ctx context.Context, audit string) error {
 	result := make(chan error, 1)
 	l.Propose(&recordv1.Record{Body: &recordv1.Record_Checkpoint{Checkpoint: &recordv1.Checkpoint{Audit: audit}}},
@@ -136,8 +137,9 @@ func (r *Replica) lead(term uint64) {
 	defer l.end(errLost)
 	deposed := func(now consensus.Role) bool { return !now.Leads || now.Term != term }
 	// Store the leadership before checking the term, so that a concurrent change of term is never missed. A
-	// new term appears in the group's view before the applier gets any entry of that term. So either the
-	// check below sees the new term, or the applier, in group.supersede, sees this leadership and ends it.
+	// new term is visible in r.view() before any entry of that term is applied. So either the check below sees
+	// the new term, or the goroutine that applies entries sees this leadership and ends it (in
+	// group.supersede).
 	r.leadership.Store(l)
 	if deposed(r.view().Role) {
 		return

@@ -23,9 +23,10 @@ const (
 	// load, or a split would not spread it.
 	busyFactor     = 3
 	minQuieterHalf = 25
-	// lopsidedFactor limits how much of a shard's size counts towards a split. Hashes spread entities evenly,
-	// so shards with equally wide ranges have similar sizes. Any data beyond lopsidedFactor times that usual
-	// size must belong to a few large entities, which a split cannot divide.
+	// lopsidedFactor limits how much of a shard's size counts when deciding whether to split it. Hashes spread
+	// entities evenly, so shards with equally wide ranges have similar sizes. If a shard is more than
+	// lopsidedFactor times the usual size, the excess must belong to a few large entities, which a split
+	// cannot divide.
 	lopsidedFactor = 2
 
 	minMaxBytes      = 1 << 20
@@ -177,8 +178,8 @@ func splitObstacle(s *nodev1.MetaState, seen *observation, place *nodev1.ShardPl
 type shardUsage struct {
 	seen *observation
 	tree sharding.Tree
-	// usualBytes is the median shard size, scaled to the hash range of an initial shard. For that, each
-	// shard's size is doubled once for every split that has halved its range.
+	// usualBytes is the median of the shards' sizes. To make the sizes comparable, each one is first doubled
+	// for every split that has halved the shard's hash range.
 	usualBytes int64
 	totalLoad  float64
 	shards     int
@@ -204,7 +205,9 @@ func newShardUsage(s *nodev1.MetaState, seen *observation) shardUsage {
 // entities.
 func (u shardUsage) divisibleBytes(shard uint32) int64 {
 	if u.shards == 1 && u.seen.leader(shard).GetQuieterHalfPercent() < minQuieterHalf {
-		return 0 // there is no other shard to compare with, and the writes go mostly to one half of the range, so assume that one large entity holds the data
+		// There is no other shard to compare with, and most writes go to one half of the hash range. Assume
+		// that one large entity holds the data.
+		return 0
 	}
 	return min(u.seen.usage[shard].Bytes, lopsidedFactor*u.usualBytes>>u.tree.Depth(shard))
 }

@@ -19,7 +19,7 @@ import (
 // Source describes the entity whose outbox a relay drains.
 type Source struct {
 	Ref entity.Ref
-	// Name is Ref as a message, shared by all records of the entity.
+	// Name is the protobuf form of Ref. All records of the entity share this one value.
 	Name *recordv1.Ref
 	// Owner is the entity's activation.
 	Owner      *actor.PID
@@ -35,29 +35,34 @@ type Counts struct {
 	// Pending counts unacknowledged events, including those of commits in flight. The activation adds
 	// the events that it numbers, and the relay subtracts those that are acknowledged.
 	Pending atomic.Int64
-	// Relaying counts busy lanes and messages on their way to the relay. Only the activation raises it
-	// from 0, so an activation that reads 0 can stop without leaving events undelivered.
+	// Relaying is the number of busy lanes plus the number of the activation's messages that the relay has not
+	// handled yet. Only the activation raises it from 0, so an activation that reads 0 can stop without
+	// leaving events undelivered.
 	Relaying atomic.Int64
 }
 
-// These are the messages to a relay. A relay also accepts a *recordv1.Commit, which passes it newly committed
-// events, and a *Change. It sends each *Change back to its activation with the commit result.
+// These are the messages that a relay accepts. It also accepts a *recordv1.Commit with newly committed events,
+// and a *Change, which is an operator's request for a lane. The relay commits each Change, and sends it back
+// to the activation with the result.
 type (
 	// WaitingLanes lists the destinations of the undelivered events that an activation found at its start.
 	WaitingLanes []entity.Ref
-	// RoutesChanged reports that shards may have new leaders, so paused lanes should retry at once.
+	// RoutesChanged reports that shards may have new leaders, so lanes that are backing off after a transient
+	// error should retry at once.
 	RoutesChanged struct{}
-	// Stop stops the relay once its records are committed, or immediately if Now is set.
+	// Stop asks the relay to stop once the records that it has proposed have their results, or immediately if
+	// Now is set.
 	Stop struct{ Now bool }
 )
 
-// MaybeIdle tells an activation that its relay may be idle.
+// MaybeIdle asks an activation to check whether its relay is idle, and to stop the relay if it is.
 type MaybeIdle struct{}
 
 // relay drains the outbox of one entity and owns its lanes. It is a child of the entity's
 // activation, and lives only while there are events to send. Lanes do not wait for each other.
 type relay struct {
-	// These do not change after the start, so the sender and timers can read them.
+	// The fields in this group do not change once the relay has started, so the Sender's goroutines and timer
+	// callbacks can read them.
 	Source
 	cfg    *config.Config
 	sender *Sender
@@ -70,7 +75,8 @@ type relay struct {
 	// flight have their results.
 	ending atomic.Bool
 	ended  bool
-	// reports is set until the relay has sent MaybeIdle to its activation, if New asked for that message.
+	// reports is set if the relay must send MaybeIdle to its activation when it runs out of work. It is
+	// cleared when that message is sent.
 	reports bool
 	// single is set if the entity's last commit emitted only one event.
 	single bool
@@ -90,8 +96,8 @@ func (r *relay) tell(message any) { r.sender.system.Send(r.self, message) }
 // destinations would use ever more memory.
 const MaxIdleLanes = 64
 
-// Receive handles one message. If the store or this package's own code fails, the relay stops, and so does
-// its activation. Their successors read everything from the store again.
+// Receive handles one message. After a store error or a panic, the relay stops, and so does its activation.
+// The entity's next activation and relay read everything from the store again.
 func (r *relay) Receive(c actor.Context) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -213,7 +219,8 @@ func (r *relay) lane(to entity.Ref) *Lane {
 	return l
 }
 
-// read reads a lane's record. If that fails, it stops the relay and returns false.
+// read returns the stored state of the lane to the given destination. If the store fails, read stops the relay
+// and returns false.
 func (r *relay) read(to entity.Ref) (laneState, bool) {
 	stored, err := r.Store.Lane(r.Ref, to)
 	if err != nil && !r.stopped() {
@@ -223,7 +230,7 @@ func (r *relay) read(to entity.Ref) (laneState, bool) {
 	return stateOf(stored), err == nil
 }
 
-// reload replaces a lane's state with its record in the store.
+// reload replaces a lane's in-memory state with the state in the store.
 func (r *relay) reload(l *Lane) {
 	state, ok := r.read(l.to)
 	if !ok {
@@ -247,7 +254,7 @@ func (r *relay) grow(events []*recordv1.Row) {
 		case l == nil: // the lane is not in memory, and is read from the store below
 		case n == l.state.numbered+1 && l.state.numbered > 0:
 			l.state.numbered = n
-		case l.quiescent(): // the event was delivered already, or the lane was removed and begins again
+		case l.quiescent(): // the lane is idle: the event is already delivered, or it restarts a removed lane
 			l.state, _ = r.read(l.to)
 			l.applied = l.state.acked
 		case n > l.state.numbered: // the lane was removed before the relay heard of its last acknowledgement

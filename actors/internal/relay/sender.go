@@ -23,14 +23,15 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// These limit a batch, and one lane's delivery in it. An event that is larger than a batch is sent alone.
+// These constants limit the size of a batch, and the size of one lane's delivery within a batch. An event that
+// is larger than maxBatchBytes is sent alone.
 const (
 	MaxBatchLanes = 256
 	maxBatchBytes = 1 << 20
 	maxLaneEvents = 512
-	// smallLaneBytes is a size limit that saves memory in two places. A queued delivery keeps its event in
-	// memory only if the event is no larger than this. And once a route's events in flight have used half of
-	// its memory budget, each further delivery is limited to this size.
+	// smallLaneBytes is a size limit that saves memory in two ways. First, a queued delivery keeps its event
+	// in memory only if the event is no larger than this. Second, deliveries to a shard are limited to this
+	// size while the events in flight to it use half of the bytes that their queue (the route) is allowed.
 	smallLaneBytes = 2 << 10
 )
 
@@ -40,16 +41,16 @@ var (
 	ErrNoAnswer = errors.New("the destination's node gave no answer for the lane")
 )
 
-// job is the delivery of a lane's next events. The sender owns it from Sender.queue until it sends it back to
-// the relay, which happens once. Only the relay may access the job's lane field.
+// job is one delivery of a lane's next events. A relay passes it to Sender.queue, and the Sender then owns it
+// until it sends the job back to the relay, which happens once. Only the relay may access job.lane.
 type job struct {
 	relay   *relay
 	lane    *Lane
 	to      entity.Ref
 	from    uint64
-	attempt int             // 1 plus the failures and refusals since the lane's last success
+	attempt int             // 1 plus the number of failures and refusals since the lane's last success
 	events  []*recordv1.Row // if nil, the events are read when the batch is packed
-	single  bool            // set if this is the only event of a commit that has just succeeded
+	single  bool            // set if the job carries the only event of a commit that has just succeeded
 	// outdated is set by the relay when an operator has changed the lane. An outdated job is not put into a
 	// batch. If it was already sent, its answer still advances Lane.applied, but a refusal does not count as
 	// a failed attempt.
@@ -66,9 +67,9 @@ type job struct {
 	err    error
 }
 
-// Sender packs the deliveries of all relays on a node into batches by destination shard, and sends the
-// batches for one node together. Each job returns to its relay as soon as its own answer arrives. A Sender is
-// safe for concurrent use.
+// Sender packs the deliveries (jobs) of all relays on a node into batches by destination shard, and sends the
+// batches for one node together. It returns each job to its relay as soon as that job is answered, without
+// waiting for the rest of the batch. A Sender is safe for concurrent use.
 type Sender struct {
 	cfg     *config.Config
 	system  *actorsystem.System
@@ -102,7 +103,8 @@ type unanswered struct {
 }
 
 // route queues the deliveries to one destination shard. Its deliveries in flight may use up to half of that
-// shard's limits (ShardCalls and ShardBytes), and up to a quarter of each destination entity's limits.
+// shard's limits (ShardCalls and ShardBytes). Those to any one entity may use up to a quarter of that entity's
+// limits (EntityCalls and EntityBytes).
 type route struct {
 	unanswered
 	key        routeKey
@@ -110,7 +112,7 @@ type route struct {
 	recipients map[entity.Ref]*recipient // the recipients that have jobs queued or in flight
 	ready      []*recipient              // the recipients that can send a queued job, in round-robin order
 	open       int                       // number of batches in flight
-	planned    bool                      // set while the route is scheduled in a sendSlot to have its next batch packed
+	planned    bool                      // set while the route waits in a sendSlot for its next network call
 	alone      sendSlot                  // schedules the route's batches when they are not bundled with those of other routes
 }
 
@@ -118,7 +120,7 @@ type route struct {
 type recipient struct {
 	unanswered
 	jobs  []*job
-	ready bool // set while it is in route.ready, or while one of its jobs is being packed
+	ready bool // set while the recipient is in route.ready, or while one of its jobs is being packed
 }
 
 // NewSender returns the sender of a runtime. Stop it with Close.
@@ -169,7 +171,8 @@ func (s *Sender) offer(r *route, t *recipient) {
 	s.plan(r)
 }
 
-// sendable reports whether a route has a job and the capacity to send it. The caller holds mu.
+// sendable reports whether a route has a delivery ready, and is below its limits on deliveries in flight. The
+// caller holds mu.
 func (s *Sender) sendable(r *route) bool {
 	limits := &s.cfg.Limits
 	return len(r.ready) > 0 && 2*r.lanes < limits.ShardCalls && 2*r.bytes < limits.ShardBytes && s.life.Err() == nil
@@ -220,15 +223,17 @@ func (s *Sender) pack(r *route) *batch {
 // read loads a job's events from the store, unless the job already has them. A delivery cannot span epochs,
 // so read cuts the list off at the first event of another epoch.
 func (j *job) read(bytes int) error {
-	// Take the delivery's stamp, which orders it relative to purges (see stamp.go), before checking that the
-	// relay is running. A stopped relay must never send with a stamp that was taken after it stopped.
+	// Take the delivery's stamp, a logical timestamp that orders it relative to purges (see stamp.go), before
+	// checking that the relay is running. A relay must never send with a stamp that was taken after it
+	// stopped.
 	j.stamp = stampOf(j.relay.Leadership, j.relay.sender.ticks.Load())
 	if j.relay.stopped() {
 		return context.Canceled
 	}
-	// Now that the stamp is taken, check in the store that the first event is still unacknowledged. If it is
-	// acknowledged, a purge may already have removed the lane. This delivery's stamp could be newer than the
-	// purge's fence, and the destination would apply the event a second time.
+	// Check in the store, after taking the stamp, that the first event is still unacknowledged. If it is
+	// acknowledged, a purge may already have removed the lane. The destination then recognizes a duplicate
+	// only by a stamp that is older than the purge. This delivery's stamp could be newer, so the event would
+	// be applied a second time.
 	stored, err := j.relay.Store.Lane(j.relay.Ref, j.to)
 	if err != nil {
 		return fmt.Errorf("read the lane: %w", err)
@@ -267,8 +272,8 @@ func (j *job) read(bytes int) error {
 	return nil
 }
 
-// send delivers batches in one call, and finishes each of their jobs. node is used only if there are several
-// batches.
+// send delivers batches in one call, and returns each of their jobs to its relay with the result. The
+// parameter "node" names the receiving node, and is used only if there are several batches.
 func (s *Sender) send(node string, batches ...*batch) {
 	if err := fault.Point(fault.BeforeSend); err != nil {
 		for _, p := range batches {
@@ -299,7 +304,7 @@ func (s *Sender) send(node string, batches ...*batch) {
 		}))
 }
 
-// end fails the jobs of a batch that have not been answered, and closes the batch.
+// end fails a batch's unanswered jobs, and stops counting the batch as in flight.
 func (s *Sender) end(p *batch, err error) {
 	for _, j := range p.jobs {
 		if j != nil {

@@ -18,7 +18,7 @@ import (
 // Limits holds all configurable limits of a node, which docs/reference/limits.md lists. All nodes of a
 // cluster should have the same limits.
 type Limits struct {
-	// Entities limits messages, and what handlers may produce.
+	// Entities limits the messages to entities, and what their handlers may produce.
 	Entities actors.Limits `json:"entities"`
 	// Gateway limits what a node accepts from clients and from other nodes.
 	Gateway apilimits.Limits `json:"gateway"`
@@ -38,16 +38,16 @@ func DefaultLimits() Limits {
 	return Limits{Entities: actors.DefaultLimits(), Gateway: apilimits.DefaultLimits(), Store: StoreLimits{Unflushed: 128 << 20}}
 }
 
-// maxUnflushed returns how many bytes a replica may hold in memory, not yet written to its file, before the
-// replica fails. This is higher than Store.Unflushed, at which commands are refused, to leave space for
-// proposals in flight and for events, which are never refused. It must also be enough for a lagging replica
-// to apply the whole retained log between two flushes.
+// maxUnflushed returns the amount of unflushed data, in bytes, above which a replica fails. Commands are
+// already refused at the lower limit Store.Unflushed. The difference leaves space for proposals in flight and
+// for events, which are never refused. The result must also be large enough for a lagging replica to apply the
+// whole retained log between two flushes.
 func (l Limits) maxUnflushed() int64 {
 	return max(minUnflushedLimit, l.Store.Unflushed+2*int64(l.Entities.ProposalBytes))
 }
 
-// minUnflushedLimit is the lower bound of maxUnflushed. It is several times the size of the Raft log that a
-// replica retains.
+// minUnflushedLimit is the lowest value that Limits.maxUnflushed returns. It is several times the size of the
+// Raft log that a replica retains.
 const minUnflushedLimit = 256 << 20
 
 // names returns the limits on names and keys that the gateway enforces.

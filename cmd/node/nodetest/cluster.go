@@ -36,9 +36,9 @@ type member struct {
 	running atomic.Pointer[node.Node] // nil while the node is killed
 }
 
-// Start starts a cluster with four shards and waits until it serves. Each time a node starts, kinds is
-// called, and the functions in changes can alter the node's configuration. The methods of Cluster use neither
-// a token nor TLS.
+// Start starts a cluster with four shards and waits until it serves. Each time a node starts, it gets its
+// kinds from the given function, and the optional "changes" functions can alter its configuration. The methods
+// of Cluster use neither a token nor TLS.
 func Start(tb testing.TB, size int, kinds func() []entity.Definer, changes ...func(*node.Config)) *Cluster {
 	tb.Helper()
 	if size < 1 {
@@ -126,8 +126,8 @@ func (c *Cluster) Kill(name string) {
 	c.must(c.member(name, true).running.Swap(nil).Kill())
 }
 
-// Restart starts killed nodes with their data, and waits until they serve. Together with the running nodes,
-// they must be a majority.
+// Restart starts killed nodes with their data, and waits until they serve. The restarted nodes and those that
+// are already running must together be a majority of the cluster.
 func (c *Cluster) Restart(names ...string) {
 	c.tb.Helper()
 	for _, name := range names {

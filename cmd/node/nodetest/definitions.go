@@ -28,9 +28,9 @@ func (c *Cluster) SetSecret(name, value string) {
 	c.must(os.WriteFile(filepath.Join(c.secrets, name), []byte(value), 0o600))
 }
 
-// DefineSinks defines the sinks that are given as the JSON text of a definition file, as "writ sinks set
-// --yes" does. It returns when the running nodes have the definitions, and the lanes that waited for those
-// sinks have resumed.
+// DefineSinks defines sinks, as "writ sinks set --yes" does. Its argument is the JSON text of a definition
+// file. It returns when the running nodes have the definitions, and the lanes that waited for those sinks have
+// resumed.
 func (c *Cluster) DefineSinks(file string) {
 	c.tb.Helper()
 	defined := c.define(nodev1.Definition_SINK, file)
@@ -44,8 +44,8 @@ func (c *Cluster) DefineSinks(file string) {
 	})
 }
 
-// DefineSources defines the sources that are given as the JSON text of a definition file, as "writ sources
-// set --yes" does.
+// DefineSources defines sources, as "writ sources set --yes" does. Its argument is the JSON text of a
+// definition file.
 func (c *Cluster) DefineSources(file string) {
 	c.tb.Helper()
 	c.define(nodev1.Definition_SOURCE, file)

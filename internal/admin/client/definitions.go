@@ -28,7 +28,8 @@ func Definitions(ctx context.Context, admin nodev1.AdminServiceClient, class nod
 	views := make([]*nodev1.ListDefinitionsResponse, len(nodes))
 	var wg sync.WaitGroup
 	for i, node := range nodes {
-		// Ignore errors here. A node whose view stays nil is reported as a problem below.
+		// Ignore errors here. If a node does not answer, views[i] stays nil, which is reported as a problem
+		// below.
 		wg.Go(func() {
 			views[i], _ = admin.ListDefinitions(ctx, &nodev1.ListDefinitionsRequest{Class: class, Name: name, Node: node, Check: check})
 		})
@@ -76,14 +77,14 @@ func problemsIn(view *nodev1.ListDefinitionsResponse, of *nodev1.DefinitionInfo)
 	return []string{"another revision of the definition is in use"}
 }
 
-// EffectiveJSON returns the definition as the nodes use it: the operator's definition merged with the
-// declaration in their binary. It is empty if the definition is missing.
+// EffectiveJSON returns the definition of a sink or source as the nodes use it: the operator's definition
+// merged with the declaration in the nodes' binary. It returns "" if no operator has defined it.
 func EffectiveJSON(info *nodev1.DefinitionInfo) string {
 	return cmp.Or(info.GetEffectiveJson(), info.GetDefinition().GetJson())
 }
 
-// DefinitionState describes the state of a sink or source in a few words. Pass an empty survey for a source.
-// A sink does not count as ready while one of its lanes is blocked.
+// DefinitionState describes the state of a sink or source in a few words. A sink does not count as ready while
+// one of its lanes in the given Survey is blocked. For a source, pass an empty Survey.
 func DefinitionState(info *nodev1.DefinitionInfo, lanes Survey) string {
 	var words []string
 	if info.GetMissing() {

@@ -42,7 +42,8 @@ type Warning struct {
 	Title  string `json:"title"`
 	Text   string `json:"text"`
 	Shards bool   `json:"shards,omitempty"`
-	// Lanes and State identify the lanes that the warning is about. Lanes is the kind of their destinations.
+	// Lanes is set if the warning is about lanes. It holds the entity kind of their destinations, and State
+	// holds the state that those lanes are in.
 	Lanes  string        `json:"lanes,omitempty"`
 	State  State         `json:"state,omitempty"`
 	Entity *recordv1.Ref `json:"entity,omitempty"`

@@ -73,9 +73,9 @@ func (c *console) overview(ctx context.Context, _ url.Values) (any, error) {
 	}{o, momentOf(cluster.GetMeta().GetBackups().GetBackup())}, nil
 }
 
-// markRefusing sets the state "refuses to serve" for the nodes whose binary would misread stored data, which
-// would otherwise look healthy. It finds them in the reasons of the precondition kinds_compatible, each of
-// which begins with a node's name.
+// markRefusing sets the state "refuses to serve" for each node whose binary would misread stored data. Such a
+// node would otherwise look healthy. The guarantee's precondition kinds_compatible identifies these nodes:
+// when it is not met, each of its reasons begins with a node's name.
 func markRefusing(nodes []adminclient.Node, g *writv1.Guarantee) {
 	for _, p := range g.GetPreconditions() {
 		for i, n := range nodes {

@@ -21,11 +21,13 @@ type Cluster struct {
 	Kinds map[string]*nodev1.KindSchema
 	// Contract holds the cluster's idempotency windows.
 	Contract *nodev1.Contract
-	// Stored counts the states, tables and journals by kind. It is valid only if Uncounted is empty.
+	// Stored holds the counts of stored states, table entries and journal entries, by kind. It is valid only
+	// if the field Uncounted is "".
 	Stored map[string]*nodev1.KindStorage
 	// Uncounted is the reason why the stored data was not counted, or "" if it was.
 	Uncounted string
-	// Message returns a message as the deployed binary defines it, or nil if that binary lacks it.
+	// Message returns the descriptor of a protobuf message as the deployed binary defines it, or nil if that
+	// binary has no such message.
 	Message func(protoreflect.FullName) (protoreflect.MessageDescriptor, error)
 
 	waiting map[waitingType]Amount

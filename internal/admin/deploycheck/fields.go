@@ -106,7 +106,8 @@ func (d *diff) compareName(was, is protoreflect.FieldDescriptor) {
 	}
 }
 
-// compareOneof reports a field that joins or leaves a oneof with other deployed fields.
+// compareOneof reports a change if a field starts or stops sharing a oneof with another field that exists in
+// both binaries.
 func (d *diff) compareOneof(was, is protoreflect.FieldDescriptor) {
 	before, after := oneofSiblings(was), oneofSiblings(is)
 	for _, n := range after {

@@ -11,14 +11,14 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// kindDiff compares one kind of the binary with its deployed schema and its stored data.
+// kindDiff compares one kind in the new binary with that kind's deployed schema and stored data.
 type kindDiff struct {
 	diff
 	registry *entity.Registry
 	cluster  *Cluster
 	def      *entity.Definition
-	// old is nil if the kind is new, or if the nodes report no schema. A new kind can still have stored data,
-	// from an earlier binary.
+	// old and next are the kind's schemas in the deployed binary and in the new one. old is nil if the kind is
+	// new, or if the nodes report no schema. Even a new kind can have stored data, from an earlier binary.
 	old, next *nodev1.KindSchema
 	stored    *nodev1.KindStorage
 }
@@ -40,7 +40,8 @@ func readableStates(s *nodev1.KindSchema) []string {
 	return append(slices.Clone(s.GetFormerStates()), s.GetState())
 }
 
-// states reports stored states that the binary cannot read, and new states that the deployed binary cannot read.
+// states checks the kind's state type in both directions. It reports stored states that the new binary cannot
+// read, and a new state type that the deployed binary could not read after a rollback.
 func (k *kindDiff) states() {
 	readable, was, is := readableStates(k.next), k.old.GetState(), k.next.GetState()
 	switch stored := k.stored.GetStates(); {
@@ -159,9 +160,9 @@ func keyNames(s *nodev1.KindSchema) map[string]string {
 	return names
 }
 
-// successor returns the full name of the binary's command that would receive the retries of a deployed
-// command, or "" if there is none. That can be a command in another proto package, because HTTP clients and
-// the routes of sources use short names.
+// successor takes the name of a deployed command, and returns the full name of the command that would receive
+// its retries in the new binary, or "" if there is none. The two can be in different proto packages, because
+// HTTP clients and the routes of sources name a command without its package.
 func successor(def *entity.Definition, deployed string) string {
 	if h := def.Command(deployed); h != nil {
 		return string(h.Type.Descriptor().FullName())
@@ -173,7 +174,8 @@ func successor(def *entity.Definition, deployed string) string {
 	return ""
 }
 
-// commands reports the commands whose stored idempotency keys would no longer be found.
+// commands reports the commands whose stored idempotency keys the new binary would not find, and those that
+// start to require a key.
 func (k *kindDiff) commands() {
 	for name, was := range keyNames(k.old) {
 		next := successor(k.def, name)
@@ -181,8 +183,8 @@ func (k *kindDiff) commands() {
 		case next == "" || is == was:
 		case was == "":
 			k.add(false, "command %s is no longer AtLeastOnce; clients that send no key are refused, and after a rollback a retry executes it again", name)
-		// The command is AtLeastOnce in the new binary. Older nodes do not report options, so it may have
-		// been AtLeastOnce before, too. Report nothing.
+		// The command is AtLeastOnce in the new binary. The deployed nodes are too old to report options, so
+		// the command may be AtLeastOnce there too. Report nothing.
 		case is == "" && k.old.GetOptions() == nil:
 		case is == "":
 			k.add(true, "command %s becomes AtLeastOnce, so a retry executes it again", name)

@@ -52,8 +52,8 @@ func (id Identity) May(permission Permission) bool {
 	if slices.Contains(id.Permissions, permission) {
 		return true
 	}
-	// A token with all admin permissions also has Deploy and Work. They are implied rather than listed, so
-	// that versions of Writ that lack them compute the same hash of the token table.
+	// A token with all admin permissions also has Deploy and Work. These two are not added to id.Permissions,
+	// so that the token table has the same hash in older versions of Writ, which do not know them.
 	return (permission == Deploy || permission == Work) && !slices.ContainsFunc(adminPermissions(), func(p Permission) bool { return !id.May(p) })
 }
 
@@ -107,8 +107,9 @@ func (id Identity) errTenant() error {
 	return entity.Errorf(entity.Denied, "the token may not act for the tenant %q: add that to its \"tenants\" in the token table", id.Tenant)
 }
 
-// InTenant returns the identity for a call that names a tenant. A caller with View may name any tenant,
-// because it may read all of them. [Identity.Allow] checks separately whether it may write there.
+// InTenant returns the identity for a call that names a tenant. A caller with the View permission may name any
+// tenant, because it may read all tenants. [Identity.Allow] checks separately whether the caller may write to
+// that tenant.
 func (id Identity) InTenant(tenant string) (Identity, error) {
 	if err := checkTenant(tenant); err != nil {
 		return Identity{}, entity.Errorf(entity.Invalid, "%v", err)
@@ -174,8 +175,8 @@ func parseIdentity(value []byte) (Identity, *TenantLimits, error) {
 	return id, limits, err
 }
 
-// entryError explains why an entry of the token table does not decode. It quotes neither values nor unknown
-// names, which could be misplaced tokens.
+// entryError explains why an entry of the token table does not decode. The message contains no values and no
+// unknown field names, because either could be a secret token that was written in the wrong place.
 func entryError(err error) error {
 	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok && wrong.Field != "" {
 		field := wrong.Field[strings.LastIndexByte(wrong.Field, '.')+1:]

@@ -47,7 +47,7 @@ func parseLimits(fields map[string]json.RawMessage) (*TenantLimits, error) {
 	return limits, nil
 }
 
-// setLimits gives an entry's limits to every tenant that its token acts for.
+// setLimits applies the limits from one token's entry to every tenant that the token acts for.
 func (t *tokenTable) setLimits(id Identity, limits TenantLimits) error {
 	for _, tenant := range append([]string{id.Tenant}, id.Tenants...) {
 		if earlier, set := t.limits[tenant]; set && earlier != limits {
@@ -58,9 +58,8 @@ func (t *tokenTable) setLimits(id Identity, limits TenantLimits) error {
 	return nil
 }
 
-// Shared reports whether a tenant must leave capacity for other tenants. It returns false if the tenant is
-// the only one. Without a token table, the default tenant counts as the only one until another tenant makes a
-// call.
+// Shared reports whether a tenant shares the node with other tenants, and must therefore leave capacity for
+// them. Without a token table, the default tenant counts as the only tenant until another one makes a call.
 func (c *Credentials) Shared(tenant string) bool {
 	if table := c.table.Load(); table != nil {
 		return tenant != table.onlyTenant

@@ -55,8 +55,8 @@ func (s *NodeService) deliver(ctx context.Context, req *nodev1.DeliverBatchReque
 		return err
 	}
 	// Release the batch's capacity in the admission gate as soon as the first lane is answered. By then, the
-	// runtime has counted each lane against its own limits. If the release waited for the last lane, one
-	// hanging lane would hold the capacity of the whole batch, which forwarded commands also need.
+	// runtime's own limits cover every lane of the batch. If the release waited for the last lane, one hanging
+	// lane would hold the whole batch's capacity, and forwarded commands need that capacity too.
 	left := sync.OnceFunc(leave)
 	defer left()
 	return s.cfg.Executor.DeliverBatch(ctx, req, func(lane int, answer *nodev1.DeliverResponse, err error) {

@@ -17,9 +17,9 @@ import (
 // deferred reply, because a limit was nearly reached.
 const retryWithoutWait = time.Second
 
-// execute sends a call with the given function. If noWait names a limit, which is then nearly reached, a
-// command does not wait for its deferred reply. The client gets OUTCOME_UNKNOWN instead, as if the wait had
-// timed out, and retries with the same key.
+// execute sends a call with the given function. The parameter noWait is "", or the name of a limit on open
+// calls that is nearly reached. If it is set, a command does not wait for its deferred reply. The client gets
+// OUTCOME_UNKNOWN instead, as if the wait had timed out, and retries with the same key.
 func execute(ctx context.Context, call *nodev1.ForwardRequest, noWait string,
 	send func(context.Context, *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error),
 ) (*nodev1.ForwardResponse, error) {

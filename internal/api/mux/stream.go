@@ -26,8 +26,8 @@ type stream[Req proto.Message, Resp Response] struct {
 
 	mu   sync.Mutex
 	work sync.Cond // wakes the writer
-	// waiting holds the calls in progress, by tag. The field window limits their number. The goroutine that
-	// removes a call from the map sets the call's result.
+	// waiting holds the calls in progress, at most stream.window of them. Its key is the tag that matches a
+	// response to its request. The goroutine that removes a call from the map sets the call's result.
 	waiting map[uint64]*call[Resp]
 	window  int
 	// queue[head:] is what the writer has yet to send.
@@ -43,10 +43,11 @@ type stream[Req proto.Message, Resp Response] struct {
 
 // call is one message and its result. Its fields are guarded by stream.mu until done is closed.
 type call[Resp any] struct {
-	// message is nil once the writer has taken it, or the call was withdrawn.
+	// message is the request to send. It is set to nil when the writer goroutine takes it, or when the call
+	// ends before it is sent.
 	message any
-	// sendStatus is set to Sent just before the first byte is written. It never changes after the call has
-	// been withdrawn from the queue.
+	// sendStatus is set to Sent just before the first byte is written. If the call ends while it is still
+	// queued, the request is never sent and sendStatus never changes.
 	sendStatus SendStatus
 	resp       Resp
 	err        error
@@ -59,8 +60,8 @@ func newStream[Req proto.Message, Resp Response](cfg *Config[Req, Resp]) *stream
 	return s
 }
 
-// run opens the stream and reads it until it ends. It returns true if the node accepted the stream, and the
-// stream ended only after it was retired and all its calls had finished.
+// run opens the stream and reads it until it ends. It reports whether the end was orderly, which means that
+// the stream opened successfully, later stopped accepting calls, and had no call in progress when it ended.
 func (s *stream[Req, Resp]) run(accepted func()) (orderly bool) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var writer sync.WaitGroup
@@ -100,8 +101,8 @@ func (s *stream[Req, Resp]) greet(ctx context.Context) bool {
 		return false
 	}
 	s.budget.Store(math.MaxInt64)
-	// Limit the bytes of this stream if it passes through a proxy. These headers reveal a proxy, because a
-	// node sends none of them.
+	// If the stream passes through a proxy, limit the total bytes sent on it (see proxyBytes). A node sends
+	// none of the headers below, so any of them reveals a proxy.
 	if header, _ := s.wire.Header(); len(header["server"])+len(header["date"])+len(header["via"]) > 0 {
 		s.budget.Store(proxyBytes)
 	}
@@ -178,7 +179,8 @@ func (s *stream[Req, Resp]) enqueue(c *call[Resp]) {
 	s.work.Signal()
 }
 
-// settle sets a call's result, and withdraws the call if it is not sent yet. The caller holds s.mu.
+// settle ends a call with the given result. If the request is still queued, it will not be sent. The caller
+// holds s.mu.
 func (s *stream[Req, Resp]) settle(tag uint64, resp Resp, err error) {
 	if c := s.waiting[tag]; c != nil {
 		delete(s.waiting, tag)

@@ -63,16 +63,16 @@ type Config struct {
 	// are needed only if a kind has a journal.
 	Forward  func(context.Context, *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error)
 	Maintain func(ctx context.Context, shard uint32, ref entity.Ref, work *journalv1.Maintenance) (bool, error)
-	// JournalsEvery sets the longest pause of RunJournals, for tests in virtual time. The default is a
-	// minute, and five seconds while work is waiting.
+	// JournalsEvery overrides the longest pause between two rounds of RunJournals, for tests in virtual time.
+	// By default, that pause is a minute when there is no work, and five seconds while work is waiting.
 	JournalsEvery time.Duration
 	// Message is the size in bytes of the largest message that the node sends, or 0 for no limit.
 	Message int
 	Logger  *slog.Logger
 }
 
-// Service answers lists, counts and change streams on one node. It is safe for concurrent use. Callers must
-// validate the names in their requests. Each error is an *[entity.Error] or the context's error.
+// Service answers list and count queries and serves change streams on one node. It is safe for concurrent use.
+// Callers must validate the names in their requests. Each error is an *[entity.Error] or the context's error.
 type Service struct {
 	cfg Config
 	// bytes limits the size of a page or a batch, unless a single entity is larger.

@@ -63,12 +63,12 @@ func storageOf(all map[string]*nodev1.TenantStorage, tenant string) *nodev1.Tena
 	return all[tenant]
 }
 
-// usageScan holds the position and the totals of one request to measure a shard's storage by tenant. Each
-// request covers only part of the shard.
+// usageScan measures how much each tenant stores in a shard. It holds the position and the totals of one
+// request, which covers only part of the shard.
 type usageScan struct {
 	store *persistence.Store
-	// at is the last entity that was counted. If its tables are only partly counted, s.entry is the table key
-	// at which to resume.
+	// The field "at" is the last entity that was counted. If that entity's tables are only partly counted, the
+	// field "entry" is the table key at which to resume.
 	at      entity.Ref
 	entry   string
 	scanned int
@@ -110,8 +110,8 @@ func kindsFrom(store *persistence.Store, at entity.Ref) (kinds []entity.Ref) {
 	return kinds
 }
 
-// kind adds the remaining entities of the current kind to the totals. It stops early, and returns false, when
-// the scan reaches the limit maxScanned.
+// kind scans the remaining entities of the tenant and kind in s.at, and adds them to the totals. It stops
+// early, and returns false, when the scan reaches the limit maxScanned.
 func (s *usageScan) kind() (done bool, err error) {
 	type counted struct {
 		id      string
@@ -123,8 +123,8 @@ func (s *usageScan) kind() (done bool, err error) {
 		return false, err
 	}
 	for s.scanned < maxScanned {
-		// Collect the entities first, and read their tables afterwards, because the store is locked during
-		// the visit.
+		// Collect the entities first, and read their tables afterwards, because the store is locked while
+		// Select runs the callback.
 		var batch []counted
 		step, err := s.store.Select(persistence.Selection{Tenant: s.at.Tenant, Kind: s.at.Kind, Deleted: true}, persistence.Place{ID: s.at.ID},
 			func(e persistence.Selected) bool {

@@ -11,7 +11,7 @@ import (
 	"writ/internal/platform/durable"
 )
 
-// directory is a Store in a local directory. Only their owner may read its files.
+// directory is a Store in a local directory. The files that it creates are readable only by their owner.
 type directory string
 
 func (d directory) path(name string) string {

@@ -25,18 +25,20 @@ type Report struct {
 	Node            string    `json:"node,omitempty"`
 	ClusterID       string    `json:"cluster_id,omitempty"`
 	Epoch           uint64    `json:"epoch,omitempty"`
-	// RestoredAt is the time of the restore. The old cluster may have executed commands that were issued
-	// before this time, or before the new cluster was resumed. The outcome of such a command is unknown
-	// unless its key is stored.
+	// RestoredAt is the time of the restore. The old cluster may have executed any command that was issued
+	// before this time, and even one that was issued later but before the new cluster was resumed. The outcome
+	// of such a command is unknown unless the new cluster has its idempotency key.
 	RestoredAt time.Time     `json:"restored_at,omitzero"`
 	Shards     []ShardReport `json:"shards"`
-	// Events counts the events that wait for delivery to entities, and Sinks those that wait for each sink.
+	// Events counts the events that wait for delivery to entities. Sinks counts the waiting events of each
+	// sink.
 	Events    uint64            `json:"events"`
 	Sinks     map[string]uint64 `json:"sinks"`
 	Sources   []string          `json:"sources"`
 	TimersDue uint64            `json:"timers_due"`
 	Lanes     []Lane            `json:"lanes"`
-	// PossiblyApplied lists the lanes that were parked because their waiting events may have been applied.
+	// PossiblyApplied lists the lanes that the restore has parked, because their destinations may already have
+	// applied the events that are still waiting in them.
 	PossiblyApplied []Lane `json:"possibly_applied,omitempty"`
 	// LanesMayBeIncomplete is true if Report.Lanes may omit some inconsistencies. It is set if the shard
 	// files may come from different points in time and any shard has removed idle lanes. A removed lane
@@ -46,7 +48,8 @@ type Report struct {
 	// through one of the inconsistent lanes in Report.Lanes.
 	ReadModels []ReadModel `json:"read_models"`
 	Damage     []string    `json:"damage"`
-	// StableKeys is true if repeated calls to sinks have the same idempotency keys as in the old cluster.
+	// StableKeys is true if a sink call that the new cluster repeats has the same idempotency key as it had in
+	// the old cluster.
 	StableKeys  bool          `json:"stable_keys"`
 	Uncommitted []Uncommitted `json:"uncommitted"`
 }
@@ -56,7 +59,8 @@ type Report struct {
 type Uncommitted struct {
 	Tenant string `json:"tenant"`
 	Entity string `json:"entity"`
-	// Command and Key are empty for a handled event. A key that is not UTF-8 is in KeyBytes.
+	// Command and Key are empty if an event caused the change. If the idempotency key is not valid UTF-8, it
+	// is in KeyBytes instead of Key.
 	Command  string `json:"command,omitempty"`
 	Key      string `json:"key,omitempty"`
 	KeyBytes []byte `json:"key_bytes,omitempty"`

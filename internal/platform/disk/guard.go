@@ -77,8 +77,8 @@ func (g *Guard) Fullest() (directory string, free, total uint64, err error) {
 	return directory, free, total, err
 }
 
-// check compares the free space with the minimum. A disk that is low must reach 1.5 times the minimum before
-// it counts as healthy again.
+// check compares the free space with the minimum. Once the free space has fallen below the minimum, it must
+// exceed 1.5 times the minimum before the disk counts as healthy again.
 func (g *Guard) check() {
 	directory, free, _, err := g.Fullest()
 	if err != nil {
@@ -104,7 +104,8 @@ func (g *Guard) check() {
 	}
 }
 
-// createBallast creates the ballast file, and allocates disk blocks for it.
+// createBallast creates the ballast file and allocates its disk blocks. That file reserves space, which the
+// Guard frees when the disk is nearly full.
 func (g *Guard) createBallast() {
 	f, err := os.OpenFile(g.ballast(), os.O_CREATE|os.O_EXCL|os.O_RDWR, 0o600)
 	if err != nil {

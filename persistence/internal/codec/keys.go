@@ -50,7 +50,7 @@ const (
 	PurgeBucket   = recordv1.Bucket_PURGE
 )
 
-// Buckets lists the buckets with content, in the order of their hashes in the header.
+// Buckets lists all buckets except MetaBucket, in the order in which a shard's header stores their hashes.
 //
 //nolint:gochecknoglobals // a constant
 //nolint:gochecknoglobals // a constant
@@ -60,9 +60,9 @@ var Buckets = [...]Bucket{
 }
 
 const (
-	// BucketCount is the number of buckets with content.
+	// BucketCount is the number of buckets, not counting MetaBucket.
 	BucketCount = len(Buckets)
-	// NumberSize is the size of a generation or a sequence within a key.
+	// NumberSize is the size in bytes of a key generation's number or a sequence number within a stored key.
 	NumberSize = 8
 	// KeyCapacity is a buffer size that fits most keys, so that they can be built on the stack.
 	KeyCapacity = 192
@@ -134,17 +134,17 @@ func AppendRef(key []byte, ref entity.Ref) []byte {
 	return AppendPart(key, ref.ID)
 }
 
-// AppendNumber appends a generation or a sequence to a key.
+// AppendNumber appends a number, such as a key generation or a lane sequence, to a key as 8 big-endian bytes.
 func AppendNumber(key []byte, n uint64) []byte { return binary.BigEndian.AppendUint64(key, n) }
 
-// ReadNumber decodes the generation or sequence at the start of b.
+// ReadNumber decodes the number at the start of b, as [AppendNumber] encodes it.
 func ReadNumber(b string) uint64 {
 	var buf [NumberSize]byte
 	copy(buf[:], b)
 	return binary.BigEndian.Uint64(buf[:])
 }
 
-// StateKey returns the key of an entity's record, which has an empty subkey.
+// StateKey returns the key of an entity's record in the state bucket: the entity's name and an empty subkey.
 func StateKey(ref entity.Ref) string {
 	return string(AppendPart(AppendRef(make([]byte, 0, KeyCapacity), ref), ""))
 }
@@ -204,8 +204,8 @@ func PrefixEnd(prefix string) string {
 	return ""
 }
 
-// IdemKey returns the key under which the idem bucket stores an idempotency key. The tuple is the encoded
-// entity name, command type and idempotency key.
+// IdemKey returns the bucket key for an idempotency key in IdemBucket. The parameter "tuple" must hold the
+// encoded entity name, command type and idempotency key.
 func IdemKey(generation uint64, tuple []byte) string {
 	key := AppendNumber(make([]byte, 0, NumberSize+len(tuple)), generation)
 	return string(append(key, tuple...))

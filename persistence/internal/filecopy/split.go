@@ -14,8 +14,8 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// ReadyFor reports whether the copy is done, and has divided the hash range at the same point as the given
-// children.
+// ReadyFor reports whether the copy can be used for the given child shards, which means that it is complete
+// and has divided the parent's hash range at the boundary between those children.
 func (c *Copy) ReadyFor(children [2]codec.Child) bool {
 	return c.Done() && children[0].Range.Last == c.middle
 }
@@ -65,9 +65,9 @@ func (t *target) finish(parent *shardfile.Batch, share portion, child codec.Chil
 	header.Counters, header.ChangeOffset = share.counters, codec.ChangeNumber(parent.Header)-share.counters.Changes
 	return t.write(&shardfile.Batch{
 		Level: share.pairs, Header: header, Generations: parent.Generations, Stats: t.tally.stats.TakeChanges(true),
-		// Setting Final also makes the write replace the headers of all key generations with the parent's.
-		// The ones in this file may be stale: a key that went to the other child has advanced its
-		// generation's AcceptedLast time in the parent, but not here.
+		// A write with Final set also rewrites the header of every key generation, here with the parent's
+		// version. The child's own headers may be stale: an idempotency key that went to the other child has
+		// advanced its generation's AcceptedLast time in the parent, but not in this file.
 		Final: func(keys *keyindex.Set) {
 			for _, b := range codec.BucketsOf(header.Format) {
 				header.Hashes[b-1] = t.tally.hash(b, keys)
@@ -76,8 +76,8 @@ func (t *target) finish(parent *shardfile.Batch, share portion, child codec.Chil
 	})
 }
 
-// packedHeader copies a header, and raises its format to at least format.Splits. The original format can be
-// older if the shard has been idle since the cluster's upgrade.
+// packedHeader returns a copy of a shard's header whose format is at least format.Splits. The original can
+// have an older format if the shard has been idle since the cluster's upgrade.
 func packedHeader(header *recordv1.ShardMeta) *recordv1.ShardMeta {
 	header = proto.CloneOf(header)
 	header.Format = max(header.Format, format.Splits)
@@ -85,8 +85,8 @@ func packedHeader(header *recordv1.ShardMeta) *recordv1.ShardMeta {
 	return header
 }
 
-// divide distributes the pairs of a level between the children. Pairs that belong to no entity go to
-// the first child.
+// divide distributes the key-value pairs of an in-memory level between the two child shards. Pairs that belong
+// to no entity go to the first child.
 func (c *Copy) divide(l *memtable.Level) [2]*memtable.Level {
 	levels := [2]*memtable.Level{memtable.NewLevel(), memtable.NewLevel()}
 	for _, b := range codec.Buckets {

@@ -47,7 +47,7 @@ func (w *writer) writePlain(b codec.Bucket, put func(to *boltcheck.Bucket, key s
 
 // writePlainKeys writes the new idempotency keys, and the headers of their generations.
 func (w *writer) writePlainKeys() error {
-	var parent, to *boltcheck.Bucket // the idem bucket of the current transaction, and a generation in it
+	var parent, to *boltcheck.Bucket // this transaction's idem bucket, and its sub-bucket for one key generation
 	current := ""
 	return w.writePlain(codec.IdemBucket, func(idem *boltcheck.Bucket, key string, value []byte) (err error) {
 		generation, n := key[:codec.NumberSize], codec.ReadNumber(key)

@@ -17,15 +17,15 @@ func (v *View) PurgeTotals() (totals codec.PurgeTotals) {
 	return totals
 }
 
-// SequenceFloor returns the highest event sequence of any purged entity that has the same tenant and
-// kind as the entity with the given key.
+// SequenceFloor returns the highest event sequence number that any purged entity of one tenant and kind had
+// reached. It takes the tenant and kind from the given state key.
 func (v *View) SequenceFloor(stateKey string) uint64 {
 	kind, _ := codec.CutKind(stateKey)
 	return codec.ReadNumber(string(v.Get(codec.PurgeBucket, codec.PurgeFloor+kind).Value))
 }
 
-// FenceAt returns a copy of the fence for the emitter with the given hash: the lowest stamp with which its
-// deliveries may begin a lane. It returns codec.NoFence if there is no such limit.
+// FenceAt returns a copy of the purge fence that applies to the emitter with the given hash, or codec.NoFence
+// if there is none. A delivery cannot begin a lane if its stamp, a logical timestamp, is below the fence.
 func (v *View) FenceAt(hash uint64) []byte {
 	if c := v.Cursor(codec.PurgeBucket, codec.PurgeFence); c.Seek(codec.FenceKey(hash)) {
 		return bytes.Clone(c.Value())
@@ -38,8 +38,9 @@ func (v *View) PurgeNumber(key string) uint64 {
 	return codec.ReadNumber(string(v.Get(codec.PurgeBucket, key).Value))
 }
 
-// LaneFloor returns an upper bound on the positions of an emitter's removed lanes. The emitter is identified
-// by its codec.StateKey. The result is 0 if it has certainly had no lane removed.
+// LaneFloor returns a number that is at least as high as every sequence number in an emitter's removed lanes.
+// It returns 0 if the emitter has certainly had no lane removed. The emitter is identified by its
+// codec.StateKey.
 func (v *View) LaneFloor(stateKey string) uint64 {
 	stored := v.Get(codec.StateBucket, stateKey)
 	if !stored.Exists() {
