@@ -48,7 +48,7 @@ func (s *shardActor) touch(e *entry) {
 }
 
 // excess is the amount by which the idle activations of a shard exceed their limits on number, state size and
-// memory. Busy activations are not counted. If they were, those that retry events to an unreachable
+// memory. Busy activations are not counted. Otherwise those that keep retrying events to an unreachable
 // destination could cause all others to be evicted.
 type excess struct {
 	count          int
@@ -65,7 +65,7 @@ func (s *shardActor) excess() excess {
 	return x
 }
 
-// idleBytes returns this shard's share of Config.IdleBytes.
+// idleBytes returns the memory that this shard's idle entities may use: an equal share of Config.IdleBytes.
 func (s *shardActor) idleBytes() int64 { return s.rt.cfg.IdleBytes() / max(1, s.rt.hosted.Load()) }
 
 func (x *excess) none() bool { return x.count <= 0 && x.states <= 0 && x.memory <= 0 }
@@ -80,9 +80,9 @@ func (e *entry) unused() bool {
 	return e.state == serving && e.calls.Load() == 0 && e.events.Load() == 0
 }
 
-// evictIfNeeded evicts up to two idle entities if the probation list is full or memory is short. It runs
-// before each new activation, so that memory also stays bounded between periodic sweeps. It evicts two
-// instead of one to catch up after earlier calls that found only busy entities.
+// evictIfNeeded evicts up to two idle entities if memory is short, or if the list of rarely used entities
+// (s.probation) is full. It runs before each new activation, so that memory also stays bounded between
+// periodic sweeps. Evicting two lets it catch up after earlier runs that found only busy entities.
 func (s *shardActor) evictIfNeeded() {
 	for range 2 {
 		from := &s.probation
@@ -174,8 +174,8 @@ func (s *shardActor) markBusy(e *entry, busy bool) {
 	}
 }
 
-// onBounced takes back a call that a stopping activation has not started, and keeps it for the entity's next
-// activation.
+// onBounced handles a call that a stopping activation has returned without starting it. The call is kept for
+// the entity's next activation.
 func (s *shardActor) onBounced(c actor.Context, e *entry, call *admission.Call) {
 	if e.state == ending {
 		e.bounced = append(e.bounced, call)

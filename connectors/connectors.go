@@ -36,7 +36,8 @@ type Connector interface {
 	Close()
 }
 
-// SampleChecker is a Connector whose destination depends on the event.
+// SampleChecker is an optional interface for a Connector whose destination depends on the event. Such a
+// connector needs sample events to know which destinations to check.
 type SampleChecker interface {
 	// CheckSamples is called instead of Check, and tests the destinations of the sample events. Each sample
 	// represents one group of events that the sink expects. A sample's field is empty if its value is not
@@ -44,10 +45,11 @@ type SampleChecker interface {
 	CheckSamples(ctx context.Context, samples []Event) error
 }
 
-// Legacy is a Connector whose defaults changed in format 4.
+// Legacy is an optional interface for a Connector whose default settings changed in format 4.
 type Legacy interface {
-	// UseLegacyDefaults is called directly after Open for a definition that was stored before
-	// format 4. It returns a warning for each old default that is in effect.
+	// UseLegacyDefaults makes the connector use the default settings from before format 4. It is called
+	// directly after Open if the sink's definition was stored before that format. It returns a warning for
+	// each old default that is in effect.
 	UseLegacyDefaults() (warnings []string)
 }
 
@@ -77,7 +79,8 @@ type Promise struct {
 	// lane parks. RepeatAfter is the shortest time before each of these repetitions.
 	MaxRepeats  int
 	RepeatAfter time.Duration
-	// Format is the oldest cluster format whose nodes all understand the settings; 0 means any.
+	// Format is the lowest cluster format that the connector's settings require, because nodes of older
+	// versions would not understand them. It is 0 if any format will do.
 	Format uint32
 	// SendsKey is set if the connector sends Event.IdempotencyKey, for events that have one, and the receiver
 	// deduplicates by that key.
@@ -88,9 +91,9 @@ type Promise struct {
 // in every attempt.
 type Event struct {
 	ID                   string // a UUID in its usual form
-	Cluster              string // distinguishes this cluster from an earlier one with the same lane names
+	Cluster              string // the id of the emitting cluster, because another cluster may use the same lane names
 	Tenant               string
-	Sink, Key            string // the kind and the id that the event was emitted to
+	Sink, Key            string // the sink's name, and the id within that sink to which the event was emitted
 	SourceKind, SourceID string // the emitter
 	// Epoch and Sequence, compared in this order, increase within a lane,
 	// possibly with gaps.
@@ -98,7 +101,8 @@ type Event struct {
 	Type            string    // the full name of the message
 	Time            time.Time // when it was emitted
 	Body            []byte    // compact JSON, or the body of a Request
-	// Method, Path and Headers are set only if the event is a Request.
+	// Method, Path and Headers describe an HTTP request. They are set only if the event's message is a
+	// writ.sink.v1.Request.
 	Method, Path string
 	Headers      map[string]string
 	TraceParent  string // the W3C traceparent, or empty
@@ -193,8 +197,8 @@ func OneByOne(ctx context.Context, events []Event, send func(*Event) Result) []R
 	return results
 }
 
-// Unfit returns the result for an event that was not sent and cannot be sent
-// with these settings.
+// Unfit returns the result for an event that the connector cannot send with its current settings, and so has
+// not attempted. The result is a refusal that parks the lane.
 func Unfit(why error) Result {
 	result := Refused.Because("not sent: %v", why)
 	result.Park = true

@@ -11,11 +11,11 @@ import (
 	"writ/persistence/internal/shardfile"
 )
 
-// compactStep is the number of bytes that a compaction copies between two flushes.
+// compactStep is the number of bytes that a compaction copies in one step. Flushes can run between steps.
 const compactStep = 4 << 20
 
-// ErrOldFormat reports that a shard file cannot be compacted yet, because older versions could not
-// read the result.
+// ErrOldFormat reports that a shard file cannot be compacted until the cluster's format is raised. Compaction
+// writes a packed file, which older binaries could not read.
 var ErrOldFormat = fmt.Errorf("the shard does not use format %d yet", format.Blocks)
 
 // copying holds a compaction or a split that is in progress, and its result. Only the flusher uses it.
@@ -92,8 +92,8 @@ func (f *flusher) abortCopy(c *copying, cause error) {
 	})
 }
 
-// beginCopy creates the target files of a copy, and then runs a flush, which writes the shard's headers into
-// them.
+// beginCopy starts the file copy of a compaction or split. It creates the target files, and then runs a
+// flush, which writes a header into each of them.
 func (f *flusher) beginCopy(c *copying) error {
 	f.copying = c
 	if err := c.Create(f.file); err != nil {
@@ -115,7 +115,8 @@ func (f *flusher) endCopy(cause error) {
 	}
 }
 
-// mirror repeats a flush in the target files of the compaction or split that is in progress, if there is one.
+// mirror writes a flushed batch to the target files of the compaction or split that is in progress, if there
+// is one, so that they stay up to date.
 func (f *flusher) mirror(flushed *shardfile.Batch) {
 	if f.copying == nil {
 		return
@@ -125,7 +126,8 @@ func (f *flusher) mirror(flushed *shardfile.Batch) {
 	}
 }
 
-// stepCopy takes one step of a copy. After the last step of a compaction, it installs the new file.
+// stepCopy copies the next part of the shard file for a compaction or split. After the last part of a
+// compaction, it installs the new file.
 func (f *flusher) stepCopy(c *copying) {
 	if c.ended || c.Done() {
 		return

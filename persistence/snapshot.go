@@ -15,8 +15,9 @@ import (
 )
 
 // CopyFile copies the shard file, as of the last flush, to a new file in dir. It returns the path and header
-// of the synced copy, which the caller must remove. Sending the shard file itself to a slow receiver would
-// keep flushes from reusing its pages, and make it grow. With a copy, that lasts only while the copy is made.
+// of the synced copy, which the caller must remove. Flushes cannot reuse the shard file's pages while it is
+// being read, so the file grows. Making a copy keeps that time short, however slow the snapshot's receiver
+// is.
 //
 // CopyFile verifies the copy. Otherwise a receiver would refuse a corrupt file again and again, while
 // the sender never learned of the corruption.

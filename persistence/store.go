@@ -88,7 +88,8 @@ func Open(cfg Config) (*Store, error) {
 	return &Store{contents: c, flusher: startFlusher(c)}, nil
 }
 
-// identity returns the identity that the file must have. With generation 0, any replica's file matches.
+// identity returns the cluster, shard and replica that the file's header must name. If the given replica
+// generation is 0, the file of any replica of the shard matches.
 func (c Config) identity(generation uint64) *shardfile.Identity {
 	return &shardfile.Identity{
 		ClusterID: c.ClusterID, Shard: c.Shard, Range: c.Range, Epoch: c.Epoch, Generation: generation,
@@ -270,16 +271,17 @@ func (s *Store) FileBytes() (total, live int64) {
 	return s.file.Size()
 }
 
-// ExpiredThrough returns the latest acceptance time of any expired idempotency key, of any kind, in Unix
-// nanoseconds. To decide whether a command is too old to be deduplicated, use [Store.KeyHorizon] instead.
+// ExpiredThrough returns the time at which the newest expired idempotency key was accepted, in Unix
+// nanoseconds. It covers all kinds together. To decide whether a command is too old to be deduplicated, use
+// [Store.KeyHorizon] instead.
 func (s *Store) ExpiredThrough() int64 {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return s.machine.Header.ExpiredThrough
 }
 
-// Expirable returns the last key generation that has ended by the given log time. It returns false if
-// no live generation has ended.
+// Expirable returns the number of the newest key generation that can expire at the given log time, because
+// its interval has ended. It returns false if no generation that is still stored can expire.
 func (s *Store) Expirable(logTime int64) (throughGeneration uint64, ok bool) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()

@@ -6,10 +6,10 @@ import (
 	"time"
 )
 
-// Details are machine-readable information about a rejection. There can be at
-// most 8, each named by 1 to 24 lowercase letters, digits and underscores. The
-// names outcome, version and accepted_at are reserved. Details are sent in gRPC
-// trailers, so each value is truncated to an equal share of 480 bytes.
+// Details are machine-readable information about a rejection. There can be at most 8, each named by 1 to 24
+// lowercase letters, digits and underscores. The names "outcome", "version" and "accepted_at" are reserved.
+// Details are sent in gRPC trailers, so each value is truncated to 480 bytes divided by the number of
+// details.
 type Details = map[string]string
 
 // OwnDetails returns a copy of details without the reserved names, or nil if none is left.
@@ -86,6 +86,6 @@ func (c *Context) NotYet(pause time.Duration, reason, format string, args ...any
 		With(WaitsFor, reason).Retry(min(max(pause, 10*time.Millisecond), 5*time.Minute))
 }
 
-// WaitsFor is the name of the detail that holds the handler's reason in a
-// NOT_YET error.
+// WaitsFor is a key in the [Error.Details] of a NOT_YET error. Its value is the reason that the handler
+// passed to [Context.NotYet].
 const WaitsFor = "waits_for"

@@ -53,8 +53,9 @@ func checkDeclaration(registry *entity.Registry, text string) error {
 	return nil
 }
 
-// Sign returns the headers with which a source's sender would post a webhook at the current time. definition
-// is the source's complete definition, and more lists additional headers as "Name: value".
+// Sign returns the HTTP headers, including the signature, that a sender would use to post the given webhook
+// body now. The parameter "definition" is the source's complete definition, and "more" lists additional
+// headers as "Name: value".
 func Sign(definition string, secrets connectors.Secrets, id string, body []byte, more []string) (http.Header, error) {
 	var given settings
 	if err := connectors.Decode([]byte(definition), &given); err != nil || given.Webhook == nil {

@@ -76,7 +76,7 @@ func rejected(c *sourcev1.Command, rejection *entity.Rejection) *sourcev1.Proble
 	return markRejected(refusal(c, why), rejection, c.GetFormat())
 }
 
-// refusal returns the problem for a command that was not executed.
+// refusal builds the entry for the source's list of problems that describes a command that was not executed.
 func refusal(c *sourcev1.Command, why error) *sourcev1.Problem {
 	content, _ := protojson.MarshalOptions{UseProtoNames: true}.Marshal(c.GetCommand()) // cannot fail: the command was parsed from JSON
 	p := problem(c.GetRecord(), content, fmt.Errorf("%s/%s: %w", c.GetKind(), c.GetId(), why))

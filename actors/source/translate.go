@@ -14,13 +14,13 @@ import (
 	"writ/internal/commandjson"
 )
 
-// translation is the result of passing a record through the routes. After an error, it holds the parts that
-// could be determined.
+// translation is the result of converting a source's record to a command. After an error, it holds the fields
+// that could be determined.
 type translation struct {
 	// route is nil if the record is ignored.
 	route *route
 	id    string
-	// key is the idempotency key that the record holds, if the definition names one.
+	// key is the idempotency key taken from the record, or empty if the source does not use one.
 	key string
 	// addressed is set if route, id and key are known.
 	addressed bool
@@ -55,7 +55,8 @@ func (d *definition) translate(record connectors.Record, limits Limits) (t trans
 	return t, nil
 }
 
-// choose returns a record's route, or nil if the record is ignored.
+// choose returns the route, the rule of the source's definition, that applies to a record. It returns nil if
+// the record is ignored.
 func (d *definition) choose(m *message) (*route, error) {
 	recordType, err := d.typeOf(m)
 	if err != nil {

@@ -10,7 +10,7 @@ import (
 )
 
 // missingError aborts a handler that reads data which the node has not sent: a table entry, or the pending
-// replies. The worker then asks the node for that data, and the step runs again.
+// replies. The worker then asks the node for that data, and the handler runs again.
 type missingError struct {
 	pending    bool
 	table, key string
@@ -18,7 +18,8 @@ type missingError struct {
 
 func (*missingError) Error() string { return "the node has not sent what the handler reads" }
 
-// tables is a view of an entity's tables that includes the changes made by the task's earlier steps.
+// tables is a view of an entity's tables. It includes the changes made by earlier messages of the same task
+// (the batch of messages that the node has sent for the entity).
 type tables struct {
 	changes changes
 	pages   pages

@@ -104,7 +104,7 @@ func (a *Archive) Run(ctx context.Context, o Options, p Plan) error {
 		case err := <-broken:
 			o.Remark(fmt.Sprintf("%v; a new backup closes the gap", err))
 		}
-		// Recovery points of the previous backup are still archived while the new one is made.
+		// While the new backup is made, recovery points continue to be archived for the previous one.
 		made, err := a.create(ctx, o)
 		if err != nil {
 			check(ctx)
@@ -127,7 +127,7 @@ func (a *Archive) Run(ctx context.Context, o Options, p Plan) error {
 	}
 }
 
-// fatalError is the cause with which [Archive.Run] cancels its own work.
+// fatalError wraps an error that ends [Archive.Run]. Run passes it as the cause when it cancels its context.
 type fatalError struct{ err error }
 
 func (e fatalError) Error() string { return e.err.Error() }
@@ -172,12 +172,13 @@ func refused(err error) bool {
 	return code == codes.Unauthenticated || code == codes.PermissionDenied || code == codes.InvalidArgument
 }
 
-// follow archives a recovery point at the given interval, in the background, until stop is called. If the log
-// has a gap, it sends the reason on the returned channel and ends. It calls the function check whenever the
+// follow starts archiving recovery points in the background, at the given interval. If the log has a gap,
+// archiving ends and the reason is sent on the returned channel. The callback "check" is called whenever the
 // cluster rejects a call.
 //
-// The returned function stop also tells the nodes that they may trim their logs. It skips that if the context
-// has ended, because the backup process may be restarting, and would then still need the logs.
+// The returned function "stop" ends the archiving, and tells the nodes that they may trim their logs. It does
+// not tell them if the context has ended, because the backup process may be restarting, and would then still
+// need the logs.
 func (c *client) follow(running context.Context, every time.Duration, check func(context.Context)) (_ <-chan error, stop func()) {
 	if every == 0 {
 		c.release(running)
@@ -214,8 +215,8 @@ func (c *client) follow(running context.Context, every time.Duration, check func
 	}
 }
 
-// point archives a new recovery point, as the log entries since the previous cut. After an error, the client
-// stays at the previous cut.
+// point archives a new recovery point, which consists of the log entries since the previous cut. After an
+// error, c.cut is unchanged.
 func (c *client) point(ctx context.Context) error {
 	// Check that the backup still exists. Another process may have pruned it, and its recovery points would
 	// then be useless.
@@ -227,12 +228,13 @@ func (c *client) point(ctx context.Context) error {
 	if err := next.advance(ctx); err != nil {
 		return err
 	}
-	// Check that each shard's log still continues the previous cut. Do this after advance, because the
-	// cluster may have restarted from older data directories while advance was waiting for it.
+	// Check that each shard's log still has the entry at which the previous cut ended. Do this after
+	// next.advance, because the cluster may have restarted from older data directories while that call was
+	// waiting for it.
 	if err := parallel(ctx, len(c.cut.Shards), func(ctx context.Context, i int) error {
 		before := c.cut.Shards[i]
 		if now := next.cut.shard(before.Shard); now.Index == before.Index && bytes.Equal(now.Entry, before.Entry) {
-			return nil // no check is needed, because advance has just read the same entry
+			return nil // no check is needed, because next.advance has just read the same entry
 		}
 		return c.continues(ctx, before)
 	}); err != nil {

@@ -12,8 +12,8 @@ import (
 	journalv1 "writ/proto/writ/journal/v1"
 )
 
-// Hidden is the prefix of this package's table keys and index names. The names that a kind declares cannot
-// contain this character, and always sort before the hidden ones.
+// Hidden is the prefix of the table keys and index names that this package uses internally. The names of a
+// kind's own tables and indexes cannot contain this character, and always sort before it.
 const Hidden = "~"
 
 const headerKey = Hidden + "h"
@@ -26,8 +26,8 @@ func entryKey(journal string, sequence uint64) string {
 	return numbered(Hidden+"j"+journal+"\x00", sequence)
 }
 
-// revisionPrefix returns the prefix of all table keys of a revision, which lets the revision be deleted as
-// one range.
+// revisionPrefix returns the prefix that all table keys of a read model's revision share. The common prefix
+// lets the revision be deleted as one range.
 func revisionPrefix(revision uint32) string { return numbered(Hidden+"r", uint64(revision)) }
 func stateKey(s *journalv1.Slot) string     { return revisionPrefix(s.GetRevision()) + "s" }
 func feedKey(s *journalv1.Slot, n uint64) string {
@@ -38,8 +38,9 @@ func tablesPrefix(s *journalv1.Slot) string {
 	return numbered(revisionPrefix(s.GetRevision())+"t", s.GetScope())
 }
 
-// BuiltRevision reports whether a table key is one that a rebuild writes, and if so, returns the revision
-// that is being rebuilt. Such keys hold a revision's hidden state and its queued feeds.
+// BuiltRevision reports whether a table key is one that the rebuild of a read model writes, and if so,
+// returns the revision that is being rebuilt. Such a key holds either that revision's state, which queries do
+// not see yet, or a feed that waits to be folded into it.
 func BuiltRevision(key []byte) (revision uint32, ok bool) {
 	rest, ok := bytes.CutPrefix(key, []byte(Hidden+"r"))
 	if !ok || len(rest) <= 8 || rest[8] == 't' {
@@ -107,8 +108,8 @@ func (r Reader) under(prefix string) Reader {
 	}
 }
 
-// ShownTables returns the tables that a query sees in an entity of a read model. These are the tables of the
-// revision whose state the entity currently shows.
+// ShownTables returns the tables that a query sees in an entity of a read model. Such an entity can store
+// several revisions, and queries see only the one that Header.Shown names.
 func ShownTables(all entity.Entries) entity.Entries {
 	var shown Reader
 	return Reader(func(from, to string) (*entity.Entry, error) {

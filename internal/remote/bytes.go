@@ -14,9 +14,10 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 )
 
-// BytesType returns a message type whose values stay encoded. Cloning and encoding them is cheap, and decoding
-// only validates. Reflection works, but decodes at each call. A node passes states to and from workers without
-// reading them, and dynamic messages would make that expensive.
+// BytesType returns a message type whose values stay encoded in memory. Marshaling and cloning them is cheap,
+// and unmarshaling only validates the bytes. Reflection works, but decodes them at each call. The type suits
+// the states that a node passes to and from workers without reading them, for which dynamicpb would be
+// expensive.
 func BytesType(of protoreflect.MessageDescriptor) protoreflect.MessageType { return bytesType{of} }
 
 type bytesType struct {
@@ -31,10 +32,12 @@ func (t bytesType) Descriptor() protoreflect.MessageDescriptor { return t.desc }
 type encoded struct {
 	desc protoreflect.MessageDescriptor
 	data []byte // immutable, and shared with clones
-	// stamp is a number that a state shares with its clones, and that changes when the state does. A [chain]
-	// uses it to recognize the state that a result was computed from. It is 0 for the initial state.
+	// stamp identifies this value of an entity's state. Clones share the stamp, and a change assigns a new
+	// one. A [chain] uses it to recognize the state that a worker's result was computed from. It is 0 for the
+	// initial state.
 	stamp uint64
-	// changed replaces data once the message has been modified through reflection.
+	// The field "changed" holds the decoded message once it has been modified through reflection. The field
+	// "data" is then no longer used.
 	changed *dynamicpb.Message
 }
 
@@ -85,7 +88,8 @@ func (m *encoded) decode(data []byte) *dynamicpb.Message {
 	return decoded
 }
 
-// only decodes just the field f, so that computing an index value does not decode the whole state.
+// only returns a message in which just the field f is decoded, so that computing an index value does not
+// decode the whole state.
 func (m *encoded) only(f protoreflect.FieldDescriptor) *dynamicpb.Message {
 	if f.ContainingOneof() != nil { // another field may replace it
 		return m.decode(m.data)

@@ -77,8 +77,8 @@ func (r *requests) http(server *http.Server) {
 	})
 }
 
-// meteredResponse measures a response when it starts instead of when it ends, because a stream of changes may
-// last for days.
+// meteredResponse records an HTTP request's metrics when the response starts instead of when it ends, because
+// a change stream may last for days.
 type meteredResponse struct {
 	http.ResponseWriter
 	requests *requests

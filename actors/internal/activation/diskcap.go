@@ -11,8 +11,9 @@ import (
 // keyCost is the approximate number of bytes that storing one command's key takes.
 const keyCost = 512
 
-// checkDiskCap refuses a command whose handler has run if the node has reached its disk cap. A command that
-// frees space is let through, or a node whose disk is filled with states could never get below the cap again.
+// checkDiskCap refuses a command if the node has reached its disk cap, unless the command frees space. It
+// runs after the handler, whose result shows whether it does. Without that exception, a node whose disk is
+// filled with states could never get below the cap again.
 func (cmds *commands) checkDiskCap(d *decision) error {
 	if cmds.a.cfg.DiskCapped == nil {
 		return nil

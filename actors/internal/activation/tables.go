@@ -27,8 +27,8 @@ type tables struct {
 // over the store, which may have applied any number of those commits.
 type pendingEntries struct {
 	byKey btree.Map[string, pendingEntry]
-	// dropped is the version of the entity's latest deletion. Until that is committed, all entries in the
-	// store must be ignored.
+	// dropped is the version at which the entity was last deleted. Until that deletion is committed, the
+	// entity's table entries in the store must be ignored.
 	dropped uint64
 }
 
@@ -68,8 +68,8 @@ func (t storedTables) First(from, to string) (*entity.Entry, error) {
 	return e, t.a.node.unreadTable(t.a.ref, err)
 }
 
-// unreadTable converts a store's error from reading a table into the answer for the caller. It returns nil
-// for nil.
+// unreadTable converts the error of a failed table read into the error to return to the client. It returns
+// nil if err is nil.
 func (n *Node) unreadTable(ref entity.Ref, err error) error {
 	if err == nil || entity.ReasonOf(err) != "" {
 		return err
@@ -78,7 +78,7 @@ func (n *Node) unreadTable(ref entity.Ref, err error) error {
 	return n.errUnread(err)
 }
 
-// compose adds a handler's changes of tables to a commit.
+// compose adds the table entries that a handler has written or deleted to a commit.
 func (t *tables) compose(commit *recordv1.Commit, d *decision) error {
 	limits, changed := &t.a.cfg.Limits, len(d.entries)
 	if journal.Newest(t.a.def) != nil {
@@ -115,9 +115,9 @@ func errOldFormat(what string) error {
 }
 
 // checkDroppable refuses to delete an entity that has too many table entries, because every replica may have
-// to remove them all in one step. That is always the case before format 5. In later formats, it happens if
-// the entity writes to a table again before its old entries are gone. Entries of commits in flight are not
-// counted, because the limits on proposals already bound them.
+// to remove them all in one step. Before format 5, replicas always do so. Later formats remove them
+// gradually, unless the entity writes to a table again before the old entries are gone. Entries of commits in
+// flight are not counted, because the limits on proposals already bound them.
 func (t *tables) checkDroppable() error {
 	a := t.a
 	limit := a.cfg.Limits.DroppedEntries
@@ -129,7 +129,8 @@ func (t *tables) checkDroppable() error {
 	return a.node.unreadTable(a.ref, err)
 }
 
-// proposed makes the table changes of a proposed commit visible to the next message.
+// proposed records the table changes of a commit that has just been proposed, so that the entity's next
+// handler sees them before they are committed.
 func (t *tables) proposed(p *proposal) {
 	if p.commit.GetTombstone() {
 		t.pending = &pendingEntries{dropped: p.after.version}
@@ -178,12 +179,13 @@ func (t pinnedTables) First(from, to string) (*entity.Entry, error) {
 	return e, t.q.node.unreadTable(t.q.ref, err)
 }
 
-// maxPin limits how long a query may read tables, because the shard file cannot grow while it is pinned.
+// maxPin limits how long a query may read tables. Such a query pins a snapshot of the shard file, and the
+// file cannot grow meanwhile.
 const maxPin = 2 * time.Second
 
 // runPinned runs a query on a snapshot of the entity's state and tables, taken from the store. It fails if
-// the snapshot's version is below minimum. The store already holds every commit that the activation has seen
-// succeed, so the read remains linearizable.
+// the entity's version in that snapshot is below the given minimum. The read remains linearizable, because
+// the store already holds every commit that the activation has seen succeed.
 func (q *Query) runPinned(minimum uint64) (result proto.Message, version uint64, err error) {
 	store := q.node.storeOf(q.shard)
 	if store == nil {

@@ -26,8 +26,8 @@ func toAny(p *recordv1.Payload) *anypb.Any {
 	return &anypb.Any{TypeUrl: typeURL + p.GetType(), Value: p.GetData()}
 }
 
-// SubmitResponse builds the response from a key and its outcome. The first caller and all later ones get the
-// same response, except for the Replayed flag and the tag.
+// SubmitResponse builds the response to a command from its idempotency key and stored outcome. The first call
+// and all its retries get the same response, except for the fields Replayed and Tag.
 func SubmitResponse(key *recordv1.Key, result *recordv1.Outcome, tag uint64, replayed bool) *writv1.SubmitResponse {
 	answer := &writv1.SubmitResponse{
 		Reply:      toAny(result.GetReply()),
@@ -76,12 +76,12 @@ func OutcomeResponse(key *recordv1.Key, result *recordv1.Outcome) *nodev1.Forwar
 		body.State, body.Outcome = writv1.OutcomeResponse_REJECTED, SubmitResponse(key, result, 0, true)
 	case recordv1.Outcome_EXECUTED:
 		body.State, body.Outcome = writv1.OutcomeResponse_EXECUTED, SubmitResponse(key, result, 0, true)
-	case recordv1.Outcome_DECISION_UNSPECIFIED: // a later version has written a decision that this one does not know
+	case recordv1.Outcome_DECISION_UNSPECIFIED: // a newer binary has stored an outcome that this one does not know
 	}
 	return &nodev1.ForwardResponse{Answer: &nodev1.ForwardResponse_Outcome{Outcome: body}}
 }
 
-// OutcomeState answers a request for an outcome with a state alone.
+// OutcomeState answers a request for a command's outcome with only the given status, and no stored result.
 func OutcomeState(s writv1.OutcomeResponse_State) *nodev1.ForwardResponse {
 	return &nodev1.ForwardResponse{Answer: &nodev1.ForwardResponse_Outcome{Outcome: &writv1.OutcomeResponse{State: s}}}
 }

@@ -34,17 +34,19 @@ import (
 const (
 	// maxSwept is the number of lanes or applied marks that one page of a sweep reads.
 	maxSwept = 8192
-	// maxRewritten limits the bytes of entity records that one Raft record may rewrite to remove idle lanes.
-	// Once the limit is reached, further lanes go into the next Raft record.
+	// maxRewritten limits the work of one Raft record that removes idle lanes. Removing lanes rewrites the
+	// stored records of their emitters. Once those add up to this many bytes, further lanes go into the next
+	// Raft record.
 	maxRewritten = 1 << 20
-	// sweepsPerWindow is the number of sweeps that begin within the shortest window of any kind.
+	// sweepsPerWindow sets how often sweeps for idle lanes begin. The interval is the shortest idempotency
+	// window of any kind, divided by this number.
 	sweepsPerWindow = 4
 )
 
 // sweeper tracks a leader's progress in sweeping its shard, which means scanning it for idle lanes and
 // applied marks to remove.
 type sweeper struct {
-	// cancel stops the running page. It is nil if no page is running.
+	// cancel stops the goroutine that is processing a page of the sweep. It is nil if there is none.
 	cancel context.CancelFunc
 	// began is when the latest sweep began.
 	began time.Time
@@ -53,13 +55,14 @@ type sweeper struct {
 	failingSince time.Time
 }
 
-// sweepPage is one page of a sweep. It runs in its own goroutine.
+// sweepPage is one step of a sweep for idle lanes. It scans up to maxSwept lanes or applied marks, in its own
+// goroutine.
 type sweepPage struct {
 	Shard
 	cfg *config.Config
 
 	marks    bool   // set once the sweep has read all lanes and is reading the applied marks
-	position string // where the page begins; after it has run, where the next one does
+	position string // where this page's scan starts; afterwards, where the next page's scan starts
 	// unreachable holds the shards that have failed to answer. The rest of the sweep does not wait for them.
 	unreachable map[uint32]bool
 	removed     int
@@ -147,8 +150,8 @@ func (s *sweepPage) run(ctx context.Context) (err error) {
 	return nil
 }
 
-// removeMarks removes those of the given applied marks whose lanes no longer exist at their emitters. It asks
-// the emitters' shards to find out which these are.
+// removeMarks asks the emitters' shards which of the given applied marks belong to lanes that have been
+// removed, and then removes those marks.
 func (s *sweepPage) removeMarks(ctx context.Context, marks []*recordv1.IdleLane) (failed error) {
 	byShard := map[uint32][]*recordv1.IdleLane{}
 	for _, mark := range marks {
@@ -179,8 +182,8 @@ func (s *sweepPage) removeMarks(ctx context.Context, marks []*recordv1.IdleLane)
 	return failed
 }
 
-// ask asks the emitters' shard which of the given lanes it has removed. It returns the purge step that
-// removes the applied marks of those lanes from this shard.
+// ask asks the given shard, which holds the lanes' emitters, which of the lanes it has removed. It returns
+// the purge step that removes the applied marks of those lanes from the local shard.
 func (s *sweepPage) ask(ctx context.Context, shard uint32, lanes []*recordv1.IdleLane) (*recordv1.Purge, error) {
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.SendTimeout)
 	defer cancel()
@@ -235,9 +238,9 @@ func (p *Purger) findRemoved(c *admission.Call, lanes []*recordv1.IdleLane) {
 		return
 	}
 	step.Fence = p.sender.NewFence(p.Leadership)
-	// Confirm that this node is still the leader before answering. Otherwise a lane may be absent here only
-	// because a new leader has just created it. Or the new leader may have used and removed the lane, and
-	// this node's fence would be too old to stop late copies of those deliveries.
+	// Confirm that this node is still the leader before answering. A replaced leader could report a lane as
+	// removed that its successor has just created. Or the successor could have used and removed the lane, and
+	// this node's fence would be too old to stop late copies of the successor's deliveries.
 	p.Leadership.Barrier(func(err error) {
 		if err != nil {
 			c.Refuse(err)

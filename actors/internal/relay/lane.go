@@ -45,8 +45,8 @@ type Lane struct {
 	sending *job // the delivery that is queued or in flight, or nil
 
 	writing     bool        // set while a record is in flight
-	writeFailed bool        // set after a record has failed; no acknowledgement is proposed until the pause ends
-	verdict     *verdict    // the reaction to a refused or skipped event that must still be committed, or nil
+	writeFailed bool        // set after a proposal has failed; delays acknowledgements until the pause ends
+	verdict     *verdict    // the uncommitted change that a refused or skipped event requires, or nil
 	changes     []*Change   // operators' changes, oldest first
 	ackedAt     time.Time   // when the last acknowledgement was proposed
 	ackTimer    *time.Timer // triggers a delayed acknowledgement; nil if there is none
@@ -77,20 +77,22 @@ func stateOf(l *recordv1.Lane) laneState {
 	return laneState{l.GetBase(), l.GetNumbered(), l.GetConfirmed(), l.GetAttempts(), l.GetStatus()}
 }
 
-// pause delays the next delivery of a lane. When its timer fires, it is sent to the relay as a message.
+// pause is a delay before the next delivery of a lane. When its timer fires, the pause itself is sent to the
+// relay as a message.
 type pause struct {
 	lane  *Lane
 	timer *time.Timer
-	// transient is set if a transient error caused the pause, which then ends early when routes change.
+	// transient is set if a transient error caused the pause. Such a pause ends early when shards may have
+	// new leaders (see RoutesChanged).
 	transient bool
 }
 
 // retries tracks the failures of a lane since its last successful delivery.
 type retries struct {
 	delay    backoff.ExponentialBackOff
-	failures int // transient failures only; refusals are counted in the log
-	// unknown is when the destination's node first reported that it does not know the kind or type of the
-	// next event. It is zero if that has not happened.
+	failures int // transient failures only; refusals are counted in the lane's stored record
+	// The field "unknown" is the time at which the destination's node first reported that it does not know
+	// the kind or type of the next event. It is zero if that has not happened.
 	unknown time.Time
 }
 
@@ -120,8 +122,8 @@ func (l *Lane) endPause() {
 	l.pause, l.writeFailed = nil, false
 }
 
-// send queues the next delivery of a lane, unless the lane has nothing to send or must wait. fresh may hold
-// events of the lane that have just been committed.
+// send queues the next delivery of a lane, unless the lane has nothing to send or must wait. The optional
+// parameter "fresh" holds events of the lane that were just committed, which can save a read of the store.
 func (r *relay) send(l *Lane, fresh []*recordv1.Row) {
 	if !l.state.open() || l.applied == l.state.numbered || l.sending != nil || l.pause != nil || l.awaited() {
 		return
@@ -185,9 +187,9 @@ func (r *relay) sent(j *job) {
 	}
 }
 
-// unrecordedSkip checks whether the emitter has recorded the skip of an event that the destination has
-// skipped. It returns the event's sequence if the skip is still to be recorded, and 0 otherwise. Recording a
-// skip removes the event's payload from the outbox, so that is what it looks for.
+// unrecordedSkip checks whether the emitter still has to record that the destination has skipped an event. It
+// returns the event's sequence number if so, and 0 otherwise. Recording a skip removes the event's payload
+// from the outbox, so the skip is unrecorded if the payload is still there.
 func unrecordedSkip(store ports.Store, source, destination entity.Ref, sequence uint64) (uint64, error) {
 	events, err := store.Rows(source, destination, sequence, 1, 0)
 	switch {
@@ -223,7 +225,8 @@ func (r *relay) retries(l *Lane) *retries {
 	return l.retry
 }
 
-// backOff pauses a lane for the next delay of its exponential backoff, and for at least minimum.
+// backOff pauses a lane for the next delay of its exponential backoff, or for the given minimum if that is
+// longer.
 func (r *relay) backOff(l *Lane, minimum time.Duration) *pause {
 	l.endPause()
 	p := &pause{lane: l}

@@ -24,7 +24,7 @@ type Set[S comparable] struct {
 	runs map[*Handler[S]]struct{}
 }
 
-// Begin adds a handler, which the caller must pass to End.
+// Begin records that a handler has started. The caller must pass the result to End when the handler returns.
 func (h *Set[S]) Begin(shard S, ref entity.Ref, message string) *Handler[S] {
 	one := &Handler[S]{Shard: shard, Ref: ref, Message: message, Since: time.Now()}
 	h.mu.Lock()

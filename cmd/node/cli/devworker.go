@@ -16,7 +16,8 @@ import (
 	"writ/internal/util/pause"
 )
 
-// workerCommand is a program with its arguments. The parser would give a plain []string only one word.
+// workerCommand is a program with its arguments. It has its own type because the command-line parser would
+// put only one word into a plain []string.
 type workerCommand []string
 
 // devWorker runs the worker of "writ dev", and replaces it when a source file changes.

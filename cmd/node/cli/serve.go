@@ -124,11 +124,11 @@ func (c *serveCommand) Run(ctx context.Context, kinds definers, std streams) err
 	}
 }
 
-// recreateDelay is the minimum time between two starts in one process.
+// recreateDelay is the minimum time between two restarts of the node within one process.
 const recreateDelay = time.Minute
 
-// serve runs one node until the context ends or the node fails. recreate reports whether the node should be
-// started again in this process.
+// serve runs one node until the context ends or the node fails. The result "recreate" is true if the node
+// should be started again in this process.
 func (c *serveCommand) serve(ctx context.Context, config node.Config) (recreate bool, err error) {
 	n, err := node.Start(ctx, config)
 	if err != nil {

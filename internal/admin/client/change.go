@@ -10,7 +10,8 @@ import (
 // Change is an admin operation on lanes.
 type Change struct {
 	Action nodev1.ChangeLaneRequest_Verb
-	// GoOn makes a skip also replay or resume the lane afterwards.
+	// GoOn restarts delivery on the lane after a skip, by replaying it if it is parked or resuming it if it
+	// is paused.
 	GoOn bool
 	// Because is the reason to store with a paused lane.
 	Because string

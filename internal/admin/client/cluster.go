@@ -37,7 +37,8 @@ type Config struct {
 // Cluster creates clients for one cluster. They connect on first use, and Close closes them all.
 type Cluster struct {
 	Config
-	// Private allows private commands in the clients that [Cluster.Client] creates after it is set.
+	// Private allows sending commands that are declared with entity.Private. It affects only the clients that
+	// [Cluster.Client] creates after it is set.
 	Private bool
 	notice  notice
 	// unanswered is called with the number of attempts so far whenever a client from [Cluster.Client] fails
@@ -122,8 +123,9 @@ func (c *Cluster) Client() (*client.Client, error) {
 // earlier attempts, if there is one.
 func (c *Cluster) Answered() { c.notice.cancel() }
 
-// WithTimeout returns a context that limits one call made with [Cluster.Client]. If timeout is 0, the limit
-// is a minute, which is long enough for an election, or only ConnectTimeout if no node answers at all.
+// WithTimeout returns a context that limits one call made with [Cluster.Client]. A timeout of 0 means one
+// minute, which is long enough for an election. With that default, the context already ends after
+// ConnectTimeout if no node answers at all.
 func (c *Cluster) WithTimeout(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
 	if timeout != 0 {
 		return context.WithTimeout(ctx, timeout)

@@ -25,7 +25,7 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// inProcess is the network name of calls that come from within this process.
+// inProcess is what net.Addr.Network returns for a caller within this process.
 const inProcess = "pipe"
 
 // AuditLog records operators' calls. The parameter "who" is the name of the caller's token, or empty if the
@@ -48,9 +48,9 @@ type guard struct {
 	log         *slog.Logger
 }
 
-// tap assigns an anonymous connection to its caller as soon as a call's headers arrive, without waiting for
-// the message. Otherwise a connection with a valid token could be closed as anonymous while it uploads a
-// large first message.
+// tap records who owns a connection that is not authenticated yet. It runs as soon as a call's headers
+// arrive, without waiting for the message. Otherwise a connection with a valid token could be closed as
+// anonymous while it uploads a large first message.
 func (g guard) tap(ctx context.Context, info *tap.Info) (context.Context, error) {
 	if conn := admission.ConnOf(ctx); conn.Anonymous() {
 		if who, err := g.caller(ctx, info.FullMethodName); err == nil {
@@ -61,7 +61,7 @@ func (g guard) tap(ctx context.Context, info *tap.Info) (context.Context, error)
 	return ctx, nil
 }
 
-// caller returns the owner to which a call's connection should be assigned.
+// caller authenticates a call, and returns the tenant or node whose connection limit applies to it.
 func (g guard) caller(ctx context.Context, method string) (admission.Owner, error) {
 	permission, _ := auth.PermissionOf(method)
 	if permission == auth.Anybody {
@@ -74,9 +74,9 @@ func (g guard) caller(ctx context.Context, method string) (admission.Owner, erro
 	return admission.OwnerOf(g.credentials, id), err
 }
 
-// hold assigns the call's connection to its caller, marks it as in use and returns it. Call the connection's
-// End method when the call is over. If the connection is anonymous and the call has bad credentials, hold
-// returns nil and no error, and leaves it to a later check to refuse the call.
+// hold marks the call's connection as in use, and returns it. Call the connection's End method when the call
+// is over. If the connection is not authenticated yet, hold first records the caller as its owner. If that
+// fails because of bad credentials, hold returns nil and no error, and a later check refuses the call.
 func (g guard) hold(ctx context.Context, method string) (*admission.Conn, error) {
 	conn := admission.ConnOf(ctx)
 	if conn.Anonymous() {
@@ -105,7 +105,8 @@ func (g guard) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, h
 		return nil, grpcerr.ToStatus(err)
 	}
 	defer g.finish(info.FullMethod, end, &err)
-	// Choose the redaction before running the handler, because the token may be removed during the call.
+	// Decide what to hide from the response before running the handler, because the caller's token may be
+	// removed during the call.
 	redact := g.redactor(ctx, info.FullMethod)
 	resp, err = handler(conn.Context(ctx), req)
 	if response, ok := resp.(proto.Message); ok && err == nil && redact != nil {
@@ -121,7 +122,8 @@ func (g guard) redactor(ctx context.Context, method string) func(proto.Message) 
 		return nil
 	}
 	id, err := g.credentials.Bearer(ctx)
-	// If the token has just been removed, redact as for the most restricted operator.
+	// If the token has just been removed, hide as much as from a token that has only the permission
+	// auth.Operate.
 	if err != nil {
 		id = auth.Identity{Permissions: []auth.Permission{auth.Operate}}
 	}
@@ -188,7 +190,8 @@ func (g guard) admit(ctx context.Context, method string, request proto.Message) 
 	// backup may never call CopyShard, and would then leave no trace in the audit log.
 	noted, _ := request.(*nodev1.NoteBackupRequest)
 
-	// Of a backup's calls, audit only CopyShard and that report. The others come every second.
+	// Of a backup's calls, audit only CopyShard and the NoteBackup that reports a finished backup. The other
+	// calls come every second.
 	if permission == auth.ManageBackups && method != "CopyShard" && noted.GetTimes().GetBackup() == 0 {
 		return nil, nil
 	}

@@ -27,13 +27,15 @@ import (
 const (
 	stepEntities = 1000
 	stepOutcomes = 5000
-	// lookupCost is the cost of finding an entity's keys or one outcome, in scanned keys.
+	// lookupCost is the work of finding an entity's keys or reading one outcome, for throttling. Its unit is
+	// the work of scanning one key.
 	lookupCost = 50
 )
 
-// FindCommands returns one page of a search for the commands of a kind whose idempotency keys are still
-// stored. There is no index of keys across entities, so it visits the entities one by one, in the same order
-// as List. That order does not depend on the shards, so a page token stays valid across splits.
+// FindCommands returns one page of a search for the commands of a kind. It finds only commands whose
+// idempotency keys are still stored. There is no index of keys across entities, so it visits the entities one
+// by one, in the same order as List. That order does not depend on the shards, so a page token stays valid
+// across splits.
 func (s *Service) FindCommands(ctx context.Context, req *nodev1.FindCommandsRequest) (*nodev1.FindCommandsResponse, error) {
 	shards, err := s.shards()
 	if err = cmp.Or(err, s.checkCommandSearch(req)); err != nil {
@@ -74,9 +76,9 @@ func (s *Service) checkCommandSearch(req *nodev1.FindCommandsRequest) error {
 	return err
 }
 
-// mergeCommands combines the shards' results into one sorted page of at most size commands. The page extends
-// no further than the earliest position at which a shard stopped. The result last is the position after which
-// the next page starts, or nil if the search is complete.
+// mergeCommands combines the shards' results into one sorted page, which holds at most the given number of
+// commands. The page extends no further than the earliest position at which a shard stopped searching. The
+// result "last" is the position after which the next page starts, or nil if the search is complete.
 func mergeCommands(parts []*nodev1.CommandsPart, size int) (res *nodev1.FindCommandsResponse, last *nodev1.CommandPlace) {
 	res = &nodev1.FindCommandsResponse{}
 	for _, p := range parts {
@@ -197,9 +199,9 @@ func (c *commandScan) entity(ref entity.Ref) error {
 	return nil
 }
 
-// candidates returns an entity's candidates, newest first. It reads the pending replies before the stored
-// keys. Completing a reply turns it into a stored key, so the opposite order could miss a command whose reply
-// completes between the two reads.
+// candidates returns the idempotency keys of an entity that may match the search, newest first. It reads the
+// pending replies before the stored keys. Completing a reply turns it into a stored key, so the opposite
+// order could miss a command whose reply completes between the two reads.
 func (c *commandScan) candidates(ref entity.Ref) (found []candidate, err error) {
 	add := func(key *recordv1.Key, pending *writv1.ShowResponse_Command) {
 		f, at := c.filter, key.GetAcceptedAt()

@@ -8,9 +8,9 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// IDs lists the ids of up to limit selected entities, starting behind the id given as "after". It also
-// reports whether more may follow. The selection must not have a range of index values, because such a list
-// is sorted by value, and an id alone does not say where to resume.
+// IDs lists the ids of up to "limit" entities that match the selection, starting after the given id. It also
+// reports whether more may follow. The selection must not have a range of index values, because the entities
+// would then be sorted by value, and an id alone would not say where to resume.
 func (s *Service) IDs(ctx context.Context, tenant string, sel *writv1.Selection, after string, limit int) (ids []string, more bool, err error) {
 	at := &nodev1.ListPlace{Id: after}
 	if after != "" && sel.Value != nil {
@@ -36,8 +36,8 @@ func (s *Service) IDs(ctx context.Context, tenant string, sel *writv1.Selection,
 }
 
 // Changes estimates how many changes the whole cluster has applied, by extrapolating from the shards that
-// this node leads. Use it only to compare the results of two calls, between which the node has led the same
-// shards.
+// this node leads. Only the difference between two results is meaningful, and only if the node led the same
+// shards at both calls.
 func (s *Service) Changes() (changes uint64) {
 	shards, led := s.cfg.Map(), uint64(0)
 	for _, shard := range shards.Shards() {

@@ -28,9 +28,9 @@ type Addresses interface {
 	Address(node string) (grpc string, ok bool)
 }
 
-// These constants time the connections between nodes. Pings detect a dead peer within pingInterval +
-// pingTimeout, and a closed connection is detected at once. gRPC does not let a client ping more often than
-// every 10 s.
+// These constants set the timing of pings and dials between nodes. Pings detect a dead peer within
+// pingInterval + pingTimeout, and a closed connection is detected at once. gRPC does not let a client ping
+// more often than every 10 s.
 const (
 	pingInterval   = 10 * time.Second
 	pingTimeout    = 3 * time.Second
@@ -41,8 +41,9 @@ const (
 	redialJitter   = 0.2
 )
 
-// traffic selects one of the connections to a node. With separate connections, a batch of large events does
-// not delay commands, and commands that use up a connection's streams do not delay control calls.
+// traffic is a class of calls, each of which has its own connection to a node. With separate connections, a
+// batch of large events does not delay commands, and commands that use up a connection's streams do not delay
+// control calls.
 type traffic int
 
 const (
@@ -181,7 +182,8 @@ func (p *Pool) retire(which func(*link) bool, abort bool) {
 	p.mu.Unlock()
 	for _, l := range old {
 		if abort {
-			// Close only the connection. The link's last user closes its stream.
+			// Close only the gRPC connection. The link's command stream is closed when its last user releases
+			// the link.
 			_ = l.conn.Close()
 		}
 		p.release(l)
@@ -204,9 +206,9 @@ func (p *Pool) acquire(node string, t traffic) (*link, error) {
 	return l, nil
 }
 
-// use returns the link (connection) for key, and increments its count of users. If the existing link leads to
-// a different address, use replaces it with a new one. If no call is using the replaced link, use returns it
-// as old, and the caller must close it.
+// use returns the link (connection) for the given key, and increments the link's count of users. If the
+// existing link leads to a different address, it is replaced with a new one. The result "old" is the replaced
+// link if no call is using it, and the caller must then close it.
 func (p *Pool) use(key linkKey, address string) (l, old *link, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -245,8 +247,8 @@ func (p *Pool) Connect(address string, more ...grpc.DialOption) (*grpc.ClientCon
 	return grpc.NewClient("passthrough:///"+address, slices.Concat(p.options, more)...)
 }
 
-// Pings enables keepalive pings, which end calls to a dead machine. If idle is set, the connection is also
-// checked between calls.
+// Pings returns a dial option that enables keepalive pings, so that calls to a dead machine fail instead of
+// hanging. If "idle" is true, pings are also sent while no call is in progress.
 func Pings(idle bool) grpc.DialOption {
 	return grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: pingInterval, Timeout: pingTimeout, PermitWithoutStream: idle})
 }

@@ -7,15 +7,15 @@ type Step string
 
 // The steps of a command and of its events.
 const (
-	// Submit spans a client's command at the gateway, from request to response.
+	// Submit is the span of a client's command at the gateway, from request to response.
 	Submit Step = "writ.submit"
-	// Commit spans a command at its entity, until its record is committed or has failed.
+	// Commit is the span of a command at its entity. It ends when the record is committed or has failed.
 	Commit Step = "writ.commit"
-	// Send spans one attempt of a relay to deliver an event.
+	// Send is the span of one attempt of a relay to deliver an event.
 	Send Step = "writ.send"
-	// Apply spans an event at its destination, until its record is committed or has failed.
+	// Apply is the span of an event at its destination. It ends when the record is committed or has failed.
 	Apply Step = "writ.apply"
-	// Fire spans the firing of a timer, until its record is committed or has failed.
+	// Fire is the span of a timer's firing. It ends when the record is committed or has failed.
 	Fire Step = "writ.fire"
 )
 
@@ -32,7 +32,8 @@ type Tracer interface {
 
 // Span is a step that has begun.
 type Span interface {
-	// Traceparent returns the traceparent to pass to the steps that this one causes.
+	// Traceparent returns the W3C traceparent that identifies this span. Pass it to the Tracer to start a
+	// child span.
 	Traceparent() string
 	Set(attrs ...slog.Attr)
 	// End ends the span. Call it once, with the step's error if it failed.

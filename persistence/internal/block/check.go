@@ -83,7 +83,8 @@ func (c *Checker) Garbage(key, stored []byte) error {
 	return err
 }
 
-// Complete reports whether Block has seen the last block of the bucket with the given seed.
+// Complete reports whether [Checker.Block] has checked a bucket up to its last block. The bucket is
+// identified by its checksum seed.
 func (c *Checker) Complete(seed uint32) bool { return string(c.bounds[seed]) == lastBound }
 
 // Finish returns an error unless every chunk belongs to exactly one value or garbage entry.

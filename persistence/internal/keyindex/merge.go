@@ -13,23 +13,25 @@ import (
 // this size takes 32 MiB.
 const maxRun = 1 << 21
 
-// mergePolicy decides when the newest runs of a generation are merged. The field "runs" is the minimum number
-// of runs in a merge. The oldest of those runs must be at most "multiple" times as large as the others
-// together, which limits how often an entry is rewritten.
+// mergePolicy decides when the newest runs (sorted indexes) of a key generation are merged. A merge combines
+// at least p.runs runs. The oldest of them may be at most p.multiple times as large as the others together,
+// which limits how often an entry is rewritten.
 type mergePolicy struct {
 	runs     int
 	multiple float64
 }
 
-// growing returns the policy for a generation that receives keys. It merges four runs of about the same size.
+// growing returns the merge policy for a key generation that still receives keys. The policy merges runs once
+// there are four of about the same size.
 func growing() mergePolicy { return mergePolicy{runs: 4, multiple: 0.5} }
 
-// finished returns the policy for a generation that receives no more keys. It leaves one run, so that a
-// lookup tests only one filter per generation.
+// finished returns the merge policy for a key generation that receives no more keys. The policy aims for a
+// single run, so that a lookup tests only one filter per generation.
 func finished() mergePolicy { return mergePolicy{runs: 2, multiple: 32} }
 
-// from returns the position in "runs" of the oldest run to merge, given the number of new entries. That run,
-// all later runs and the new entries become one run. The result is len(runs) if no merge is due.
+// from chooses the runs to merge with the given number of new entries, and returns the index of the oldest
+// one. That run, all later runs and the new entries become one run. The result is len(runs) if no merge is
+// due.
 func (p mergePolicy) from(runs []*run, entries int) int {
 	from, count := len(runs), min(entries, 1)
 	for i, r := range slices.Backward(runs) {

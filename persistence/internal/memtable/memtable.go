@@ -10,9 +10,10 @@ import (
 	"github.com/tidwall/btree"
 )
 
-// memtable holds a level's key-value pairs for one bucket. Writes are appended to a list with a hash index,
-// and are sorted into a B-tree only when a reader needs their order. That is faster, because most buckets are
-// only read by key until the flush, and each step down a large tree costs a CPU cache miss.
+// memtable holds one bucket's unflushed key-value pairs, as part of a [Level]. Writes are appended to a list
+// with a hash index, and are sorted into a B-tree only when a reader needs their order. That is faster than
+// writing to the tree directly, because most buckets are only read by key until the flush, and each step down
+// a large tree costs a CPU cache miss.
 //
 // Readers may run concurrently with each other, but not with a writer.
 type memtable struct {
@@ -23,7 +24,8 @@ type memtable struct {
 	// latest maps the hash of a key to the last write with that hash, as a position in m.writes that is
 	// counted from 1. The map holds no pointers, so the garbage collector does not scan it.
 	latest map[uint64]int32
-	// epoch counts the snapshots. An item from an earlier epoch may be shared, and must not change.
+	// epoch counts the snapshots taken of this memtable. An item that was written before the latest one may
+	// be shared with a snapshot, and must not be modified.
 	epoch uint32
 
 	mu     sync.Mutex // held by readers while they sort

@@ -67,8 +67,8 @@ type File struct {
 	closing chan struct{}
 
 	packed bool
-	// empty is true if the file is plain and holds nothing. No reader looks into such a file, so the
-	// next flush can turn it into a packed one.
+	// empty is true if the file has the old, plain layout and holds no data. Readers skip such a file, so the
+	// next flush can safely switch it to the packed layout.
 	empty bool
 	keys  *keyindex.Set
 	views *viewPool
@@ -82,7 +82,8 @@ type File struct {
 	written int64
 }
 
-// Packed reports whether the file holds blocks and runs instead of plain pairs.
+// Packed reports whether the file has the layout of format 4 and later: checksummed blocks and sorted runs of
+// idempotency keys, instead of plain key-value pairs.
 func (f *File) Packed() bool { return f.packed }
 
 // NeedsPacking reports whether the file holds data in the old, plain layout. Such a file can be packed only
@@ -92,10 +93,10 @@ func (f *File) NeedsPacking() bool { return !f.packed && !f.empty }
 // Keys returns the index of the file's idempotency keys. It is empty for a plain file.
 func (f *File) Keys() *keyindex.Set { return f.keys }
 
-// Written returns the size of the pages that the last write to the file wrote.
+// Written returns the total size in bytes of the pages that the last flush wrote.
 func (f *File) Written() int64 { return f.written }
 
-// DB returns the open database. It is the same for all states of a file until the file is reopened.
+// DB returns the open bbolt database. Successive File values share it until the file is reopened.
 func (f *File) DB() *bolt.DB { return f.db }
 
 // Close ends all long reads, waits for the readers, and closes the file.
@@ -276,8 +277,8 @@ func Create(path string, header *recordv1.ShardMeta) error {
 	return durable.SyncDir(filepath.Dir(path))
 }
 
-// CreateTarget creates and opens an empty file for a copy of f. Its first write makes it a packed
-// shard file. It shares the memory limit for key filters with f.
+// CreateTarget creates and opens an empty file into which f can be copied. The first write to the new file
+// makes it a packed shard file. The two files share one memory limit for their filters of idempotency keys.
 func (f *File) CreateTarget(path string) (*File, error) {
 	if err := os.WriteFile(path, nil, fileMode); err != nil {
 		return nil, err

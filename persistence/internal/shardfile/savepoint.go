@@ -36,12 +36,12 @@ type savepointLock struct {
 	failed bool // the write has failed, so the savepoint stays until the file is opened again
 }
 
-// maxDirty returns the size of changed pages at which the writer commits its transaction and begins another
-// one.
+// maxDirty returns how many bytes of pages one transaction may change. At that size, the writer commits and
+// begins another transaction.
 func (w *writer) maxDirty() int64 {
-	// Write everything in one transaction if the file might outgrow its memory map, because remapping would
-	// wait forever for the savepoint's read transaction. That happens only on 32-bit systems, and for a plain
-	// file that has grown by many GiB since it was opened.
+	// Use a single transaction if the file might outgrow its memory map. A write in several transactions
+	// keeps a read transaction open for its savepoint, and remapping would wait for that forever. The map can
+	// be too small only on 32-bit systems, or if a plain file has grown by many GiB since it was opened.
 	if w.MaxDirty == 0 || 2*(w.tx.Size()+w.Level.Bytes()) > int64(w.file.MapSize) {
 		return math.MaxInt64
 	}
@@ -74,8 +74,9 @@ func (w *writer) putSavepoint() error {
 		return err
 	}
 	w.file.savepoint.Lock()
-	// Until the write ends, store a header with a format that supports savepoints. An older binary then
-	// refuses the file as too new, instead of serving the partial content or discarding the file as corrupt.
+	// Until the write ends, make the header name a format that has savepoints. A binary that does not know
+	// savepoints then refuses the file as too new, instead of serving the partial content or discarding the
+	// file as corrupt.
 	return errors.Join(
 		block.PutSummed(meta, savepointSeed, []byte(savepointKey), before.Savepoint()),
 		putHeader(w.root, &recordv1.ShardMeta{Format: max(format.Chunks, w.Header.Format)}))
@@ -93,8 +94,9 @@ func (w *writer) dropSavepoint() error {
 	return meta.Delete([]byte(savepointKey))
 }
 
-// releaseSavepoint ends the savepoint's read transaction, so that later writes can reuse its pages. That is
-// safe even if this write has failed, because the file is then not written again.
+// releaseSavepoint ends the read transaction that preserves the pages from before the write, so that later
+// writes can reuse them. That is safe even if this write has failed, because the file is then not written
+// again.
 func (w *writer) releaseSavepoint(committed bool) {
 	if w.saved != nil {
 		_ = w.saved.Rollback() // fails only if the transaction has ended

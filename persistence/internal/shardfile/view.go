@@ -104,8 +104,8 @@ type Found struct {
 	Value  []byte // nil if the key does not exist or is deleted
 	origin origin
 	item   *memtable.Item // set if a level has the key
-	// chunked is true if the file stores the value in chunks. The field "hash" then holds the hash of the
-	// pair.
+	// chunked is true if the file stores the value in chunks. The field "hash" is set only in that case, and
+	// holds the hash of the key-value pair.
 	chunked bool
 	hash    uint64
 }
@@ -113,8 +113,8 @@ type Found struct {
 // Exists reports whether the key has a value.
 func (f Found) Exists() bool { return f.Value != nil }
 
-// Hash returns the hash of the pair that was found, which is what the pair adds to its bucket's hash. It
-// returns 0 if the key does not exist.
+// Hash returns the hash of the key-value pair that was found, or 0 if the key does not exist. The hash of a
+// bucket is the sum of these hashes.
 func (f Found) Hash(d *xxhash.Digest, b codec.Bucket, key string) uint64 {
 	switch {
 	case !f.Exists():
@@ -187,8 +187,9 @@ func (v *View) Put(b codec.Bucket, key string, value []byte, hash uint64, old Fo
 		v.active.Change(b, key, old.item, value, hash)
 		return
 	}
-	// If the write replaces a deletion in the active level, keep that deletion's Fresh flag. A caller that
-	// skipped Get passes the zero Found, but an older level or the file may still hold the deleted key.
+	// Item.Fresh means that no older level and no file holds the key. If this write replaces a deletion in
+	// the active level, take the flag from that deletion. The parameter "old" cannot be trusted then, because
+	// a caller that skipped Get passes the zero Found even if the file still holds the deleted key.
 	it, deleted := v.active.Put(b, key, memtable.Item{Value: value, Hash: hash, Fresh: old.origin == absent})
 	if deleted != nil {
 		it.Fresh = deleted.Fresh
@@ -208,8 +209,8 @@ func (v *View) Delete(b codec.Bucket, key string, old Found) {
 	}
 }
 
-// NoteGap records the empty key range that a deletion of table entries has left, so that cursors can jump
-// over it. Call it after table entries of one entity were deleted, with the first of the deleted keys.
+// NoteGap records the range of keys that is empty after table entries of one entity were deleted, so that
+// cursors can jump over it. Call it after the deletion, and pass the first of the deleted keys.
 func (v *View) NoteGap(entity, key string) {
 	end := codec.PrefixEnd(entity)
 	if c := v.Cursor(codec.TablesBucket, entity); c.Seek(key) {
@@ -251,7 +252,8 @@ func (v *View) StoredKeysOf(generation uint64, name []byte, visit func(record []
 	return x == nil || x.KeysOf(v.idem(), name, visit)
 }
 
-// ReadOutcomes visits the idempotency keys in block n of a generation in a packed file.
+// ReadOutcomes visits the idempotency keys in block n of the key generation whose index is x. The file must
+// be packed.
 func (v *View) ReadOutcomes(x *keyindex.Index, n uint32, visit keyindex.Visitor) {
 	x.ReadBlock(v.idem(), n, visit)
 }
@@ -299,7 +301,8 @@ func (v *View) Release() {
 	}
 }
 
-// drain ends the transactions of the idle views. Those of borrowed views end when they are released.
+// drain ends the read transactions of the idle views. A borrowed view's transaction ends when that view is
+// released.
 func (p *viewPool) drain() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
