@@ -25,11 +25,11 @@ const (
 // the cost of a change of leader.
 type takeover struct {
 	queue    []entity.Ref // entities to start
-	later    []entity.Ref // entities whose start is delayed; they move to t.queue at the time t.due
+	later    []entity.Ref // entities whose start is delayed; they are queued at the time in the field "due"
 	due      time.Time
 	starting int
 	resumed  int        // number of entities that the takeover has started and that may still be sending
-	rescan   bool       // set if entities with events were evicted, so all pages must be read again
+	rescan   bool       // set if entities with undelivered events were evicted, so the store is searched again
 	after    entity.Ref // the position after which the next page begins
 	reading  bool
 	read     bool // set when all pages have been read
@@ -81,7 +81,7 @@ func (t *takeover) pump(s *shardActor, c actor.Context) {
 		ref := t.queue[0]
 		t.queue = t.queue[1:]
 		if s.entries[ref] != nil {
-			continue // it is already active, and has found its events by itself
+			continue // the entity is already active, and finds its undelivered events by itself
 		}
 		t.starting, t.resumed = t.starting+1, t.resumed+1
 		if _, err := s.activate(c, ref, true); err != nil {
@@ -112,8 +112,8 @@ func (s *shardActor) started(c actor.Context, e *entry) {
 	}
 }
 
-// release removes e from t.resumed, the count of entities that were started only to send their events, which
-// makes room to start another. It reports whether e was counted.
+// release stops counting the entity e in t.resumed, so that the takeover can start another one. That count
+// covers the entities that were started only to send their events. It reports whether e had been counted.
 func (t *takeover) release(e *entry) bool {
 	if !e.resumed {
 		return false
@@ -123,8 +123,8 @@ func (t *takeover) release(e *entry) bool {
 	return true
 }
 
-// add queues an entity that has stopped with undelivered events. If later is set, it is started after a
-// delay.
+// add queues an entity that has stopped with undelivered events, so that it is started again. If the parameter
+// "later" is true, that start is delayed.
 func (t *takeover) add(s *shardActor, c actor.Context, ref entity.Ref, later bool) {
 	if !s.leads() {
 		return

@@ -218,7 +218,7 @@ func unpack(packed *anypb.Any) proto.Message {
 	}
 	m, err := packed.UnmarshalNew()
 	if err != nil {
-		return packed // this binary lacks the type, or has an older version of it
+		return packed // return it encoded: this binary lacks the message type, or has an older version of it
 	}
 	return m
 }

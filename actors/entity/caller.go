@@ -49,8 +49,8 @@ type Caller struct {
 	Job string
 }
 
-// Caller returns the sender of the command being handled. It is zero in an event and in a query; for the
-// emitter of an event, see [Context.Source].
+// Caller returns the sender of the command being handled. In the handler of an event or a query, it returns
+// the zero value. For the emitter of an event, see [Context.Source].
 func (c *Context) Caller() Caller {
 	if c.caller == nil {
 		return Caller{}
@@ -58,7 +58,7 @@ func (c *Context) Caller() Caller {
 	return *c.caller
 }
 
-// SetCaller sets the value that [Context.Caller] returns. It must not be modified afterwards.
+// SetCaller sets the value that [Context.Caller] returns. That value must not be modified afterwards.
 //
 // Deprecated: Only Writ's runtime uses this.
 func (c *Context) SetCaller(from *Caller) { c.caller = from }

@@ -32,17 +32,18 @@ func originCluster(s *nodev1.MetaState, row *recordv1.Row) (cluster string, epoc
 	return s.GetClusterId(), epoch
 }
 
-// repeated reports whether an event that was emitted after the restore r comes from work that the old cluster
-// may also have done. If so, the receiver may already have the same event.
+// repeated reports whether an event was emitted after the given restore, but comes from work that the old
+// cluster may also have done. If so, the receiver may already have the same event.
 func repeated(row *recordv1.Row, r *nodev1.Restore) bool {
 	at := cmp.Or(row.GetCausedAt(), row.GetAcceptedAt())
 	return row.GetEpoch() >= r.GetEpoch() && at <= lineage.FenceTime(r)
 }
 
-// earliestCall returns the earliest time at which the old cluster, which the restore r replaced, can have
-// made the call for an event. That is normally the time of the event's cause. It is never before the time of
-// the backup, because an earlier call would be in the restored ledger. For a command that arrived after the
-// restore, the result is the time of the backup, because the command may be a retry of any age.
+// earliestCall returns the earliest time at which the old cluster, before it was replaced by the given
+// restore, could have made the sink call for an event. That is normally the time of the event's cause, but
+// never earlier than the backup, because the restored ledger would contain an earlier call. If the cause is a
+// command that arrived after the restore, the result is the time of the backup, because the command may be a
+// retry of one that the old cluster received at any time.
 func earliestCall(row *recordv1.Row, r *nodev1.Restore) int64 {
 	if row.GetCausedAt() == 0 && row.GetAcceptedAt() > r.GetRestoredAt() {
 		return r.GetCutAt()
@@ -78,7 +79,7 @@ func (k *sink) markInDoubt(restores []*nodev1.Restore, call *sinkv1.Call, row *r
 			continue
 		}
 		if !guarded(call) {
-			e, _ := k.event(row) // sink.begin encodes the event again, and reports the error
+			e, _ := k.event(row) // ignore the error; sink.begin encodes the event again and reports it
 			call.FirstAt = earliestCall(row, r)
 			call.LastAt, call.RequestSha256 = call.GetFirstAt(), k.digest(&e)
 		}
@@ -91,7 +92,8 @@ func (k *sink) markInDoubt(restores []*nodev1.Restore, call *sinkv1.Call, row *r
 		}
 	}
 	if park != "" {
-		// Store a digest that matches no request, so that the lane is parked again if an operator replays it.
+		// Store a request hash that can never match, so that the lane is parked again if an operator replays
+		// it.
 		call.RequestSha256 = make([]byte, sha256.Size)
 	}
 	return park

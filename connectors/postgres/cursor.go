@@ -24,19 +24,20 @@ const (
 type cursor struct {
 	conn  *pgx.Conn
 	table string
-	// strict is false for sources created by version 0.2.0. Their applications may delete or update rows in
-	// ways that the strict checks would mistake for a restore.
+	// strict enables extra checks for lost rows. It is false for sources created by version 0.2.0, because the
+	// applications that write their tables may delete or update rows in ways that those checks would mistake
+	// for a restore of the database.
 	strict bool
 
 	at     position
 	stored string // the position as it was last reported
 	sought bool
-	// last is the id at which paging through the current snapshot ends: the highest id among the rows that
-	// are in at.reading but not in at.done. It is valid only if bounded is set.
+	// last is the id at which paging through the current snapshot ends. It is the highest id among the rows
+	// committed between the snapshots c.at.done and c.at.reading. It is valid only if c.bounded is set.
 	last    int64
 	bounded bool
-	// identity is the SQL select list that identifies the server and its position in the write-ahead log. An
-	// expression that the database user has no permission to execute is replaced by 0.
+	// identity is the SQL select list that identifies the server and its position in the write-ahead log. If
+	// the database user is not permitted to execute one of its expressions, the list has 0 in that place.
 	identity string
 	// lock is the SQL that locks the table, or empty if the user may not lock it.
 	lock string
@@ -61,7 +62,8 @@ func (c *cursor) view(ctx context.Context, fn func(context.Context, *tableState)
 	if err := c.probe(ctx); err != nil {
 		return err
 	}
-	// With row_security off, a policy that is added concurrently raises an error instead of hiding rows.
+	// Turn row_security off. If someone concurrently adds a row-level security policy, queries then fail
+	// instead of silently omitting rows.
 	begin := pgx.TxOptions{BeginQuery: "begin isolation level repeatable read read only; set local row_security = off"}
 	begin.BeginQuery += c.lock
 	return pgx.BeginTxFunc(ctx, c.conn, begin, func(pgx.Tx) error {
@@ -121,13 +123,14 @@ func (c *cursor) nextBySnapshot(ctx context.Context, t *tableState) ([]connector
 	return records, err
 }
 
-// page reads the next page of rows whose transactions are in the snapshot at.reading but not in at.done.
+// page reads the next page of rows that were committed between the cursor's two snapshots: after c.at.done,
+// and no later than c.at.reading.
 func (c *cursor) page(ctx context.Context, t *tableState) ([]connectors.Record, error) {
 	added := c.at.done.outside() + " and " + c.at.reading.inside()
 	from := c.at.id
 	if !c.bounded {
-		// Find the range of ids with the index on txid. Without these bounds, the planner may scan the whole
-		// primary key.
+		// Use the index on txid to find the lowest and highest id of the unread rows. Without these bounds,
+		// the query for the page might scan the whole primary key.
 		var first, last *int64
 		if err := c.conn.QueryRow(ctx, fmt.Sprintf(`with added as materialized (select id from %s where %s) select min(id), max(id) from added where id > $1::int8`,
 			t.quoted, added), from).Scan(&first, &last); err != nil {

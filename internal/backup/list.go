@@ -42,7 +42,8 @@ type Listed struct {
 	Summary
 	// Missing names the files that the backup needs, but that are absent or have the wrong size.
 	Missing []string `json:"missing,omitempty"`
-	// Log lists the time spans that can be restored. There is a gap between any two spans.
+	// Log lists the time spans that the archived log can restore. Consecutive spans are separated by a gap in
+	// the recovery points.
 	Log []Span `json:"log,omitempty"`
 
 	cut *Cut
@@ -63,7 +64,8 @@ type Summary struct {
 	Until   time.Time `json:"until"`
 	Key     string    `json:"key,omitempty"`
 	Shards  int       `json:"shards"`
-	// Copied and NewBytes count the shards and the bytes that were not reused from an earlier backup.
+	// Copied is the number of shards that were copied instead of being reused from an earlier backup. The
+	// field NewBytes is the size of the files that were not reused.
 	Copied   int   `json:"copied"`
 	Bytes    int64 `json:"bytes"`
 	NewBytes int64 `json:"new_bytes"`
@@ -90,7 +92,7 @@ type moment struct {
 	until      time.Time
 }
 
-// List reads the manifests of all backups, and needs no key.
+// List reads the manifests of all backups. It does not need the archive's encryption key.
 func (a *Archive) List(ctx context.Context) (*Listing, error) {
 	files, err := a.store.List(ctx)
 	if err != nil {
@@ -99,7 +101,8 @@ func (a *Archive) List(ctx context.Context) (*Listing, error) {
 	files = slices.DeleteFunc(files, func(f objectstore.Info) bool { return !ownName.MatchString(f.Name) })
 	slices.SortFunc(files, func(a, b objectstore.Info) int { return strings.Compare(a.Name, b.Name) })
 	l := &Listing{Backups: []*Listed{}, Running: []string{}, Damaged: []string{}, files: map[string]objectstore.Info{}}
-	// Track the latest backup seen. In the sorted list, a backup's manifest comes before those of its
+	// last is the backup whose manifest the loop has read most recently. The recovery points that follow
+	// belong to it, because the files are sorted so that a backup's manifest comes before those of its
 	// recovery points.
 	last := &Listed{}
 	for _, f := range files {

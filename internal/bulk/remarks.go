@@ -8,12 +8,13 @@ import (
 	"writ/internal/util/userjson"
 )
 
-// remarks collects messages about lines. A message that applies to many lines is printed once.
+// remarks collects messages, such as warnings, about the lines of an input file. A message that applies to
+// many lines is printed once.
 type remarks struct {
 	texts []string // in order of first occurrence
 	lines map[string]*remarkedLines
-	// all is the number of messages, including repeated ones. The field printed is the number of texts that
-	// printNew has printed.
+	// The field "all" counts the messages added, including repeats. The field "printed" counts the distinct
+	// messages that printNew has printed.
 	all, printed int
 }
 
@@ -23,8 +24,8 @@ type remarkedLines struct {
 }
 
 const (
-	// remarksShown limits the number of distinct messages, and remarkedShown limits the number of lines that
-	// one message names.
+	// remarksShown limits the number of distinct messages that are shown. remarkedShown limits the number of
+	// input lines that are listed with each message.
 	remarksShown  = 20
 	remarkedShown = 5
 )
@@ -79,8 +80,8 @@ func (r *remarks) print(out io.Writer, kind string) {
 	}
 }
 
-// printNew prints the messages that were added since its last call. It is used for a pipe, which is sent line
-// by line.
+// printNew prints the messages that were added since its last call. It is used when the input is a pipe, whose
+// lines are checked and submitted as they arrive.
 func (r *remarks) printNew(out io.Writer, kind string) {
 	for _, text := range r.texts[r.printed:] {
 		fmt.Fprintf(out, "%s%s: %s\n", kind, r.lines[text], userjson.OneLine(text))

@@ -84,8 +84,9 @@ func (d Declarations) Missing(s *nodev1.MetaState, class nodev1.Definition_Class
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(d)), func(name string) bool { return (*stored(s, class))[name] != nil })
 }
 
-// Describe calls [Class.Describe] for a stored definition, and adds any error to the result's Problems. If
-// the name is only declared, the result says that its definition is missing.
+// Describe describes a sink or source by calling [Class.Describe], and adds any error to the result's
+// Problems. If the name is declared in code but has no stored definition, the result says that the definition
+// is missing.
 func Describe(s *nodev1.MetaState, class Class, of nodev1.Definition_Class, name string) *nodev1.DefinitionInfo {
 	declared, definition := declarationsOf(class), (*stored(s, of))[name]
 	if definition == nil {

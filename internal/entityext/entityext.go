@@ -22,12 +22,13 @@ func Of[T any](owner interface{ part() *T }) *T { return owner.part() }
 type Kind struct {
 	// App and Hash name the app and the manifest that define the kind. They are empty for a compiled kind.
 	App, Hash string
-	// Portable holds a [Portable]. The field has the type any because the type argument would come from
-	// package entity, which this package cannot import.
+	// Portable converts the kind to and from its entry in an app's manifest. It holds a [Portable], but is
+	// declared as "any" because the type argument is in package entity, which this package cannot import.
 	Portable any
 	// Tables has the message type of each declared table, by the table's name.
 	Tables map[string]protoreflect.MessageType
-	// TableUpgrades has the conversions of each table, by the table's name and the former message's name.
+	// TableUpgrades holds the conversions of table entries from former message types. It is indexed by the
+	// table's name, and then by the name of the former type.
 	TableUpgrades map[string]map[string]TableUpgrade
 }
 
@@ -43,10 +44,10 @@ type Handler[H any] struct {
 	Deadline H
 }
 
-// Existence tells whether an entity has a state. It is the type of an entity.Context's internal field.
+// Existence tells whether an entity has a state. An entity.Context holds one as an internal field.
 type Existence uint8
 
-// These are the values of Existence. In queries and in the folds of read models, the value is Unknown.
+// These are the values of Existence. It is Unknown while a query handler or a read model's fold function runs.
 const (
 	Unknown Existence = iota
 	Absent
@@ -54,8 +55,8 @@ const (
 )
 
 // ErrIgnored is the error that Context.Ignore returns in an event's handler. It tells the runtime to drop the
-// handler's changes and count the event as applied. Its text is meant for any other handler that calls Ignore,
-// which fails with a different error that has the same text.
+// handler's changes and count the event as applied. Its text describes a misuse because Ignore reuses it: in
+// any other handler, Ignore returns a new error with this text, which the runtime treats as a failure.
 var ErrIgnored = errors.New("only the handler of an event can call Ignore")
 
 // Renamed returns a read-only view of a message that reports a different full name. A command's fingerprint

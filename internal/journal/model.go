@@ -70,14 +70,14 @@ func (t *Turn) Take(state proto.Message, feed *journalv1.Feed) error {
 }
 
 // store queues a feed in the entity's tables, so that its journal entries can be folded later. Each revision
-// has its own queue, and slot identifies the revision.
+// of the read model has its own queue, which the parameter "slot" selects.
 func (t *Turn) store(slot *journalv1.Slot, feed *journalv1.Feed) error {
 	slot.Stored, t.changed = slot.GetStored()+1, true
 	return put(t.Context, feedKey(slot, slot.GetStored()), feed)
 }
 
-// foldStored folds the journal entries that are queued for the revision that slot identifies. It stops when
-// the queue is empty, the commit is full, or an entry fails.
+// foldStored folds the journal entries that are queued for the given slot's revision of the read model. It
+// stops when the queue is empty, the commit has reached its size limit, or an entry fails.
 func (t *Turn) foldStored(state proto.Message, slot *journalv1.Slot) error {
 	for waits(slot) && t.folded < batchEntries && t.bytes <= t.Limits.Bytes {
 		key, feed := feedKey(slot, slot.GetFolded()+1), &journalv1.Feed{}

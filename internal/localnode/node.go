@@ -50,7 +50,7 @@ type Node struct {
 // its runtime. It returns nil until the cluster is formed.
 func (n *Node) Parts() *Parts { return n.inner.Load() }
 
-// SetParts publishes the parts when all of them are open.
+// SetParts sets the components that [Node.Parts] returns. Call it once all of them are open.
 func (n *Node) SetParts(p *Parts) { n.inner.Store(p) }
 
 // BeginStop marks the node as stopping: it is no longer ready and accepts no leadership.
@@ -59,8 +59,8 @@ func (n *Node) BeginStop() { n.stopping.Store(true) }
 // Stopping reports whether BeginStop has been called.
 func (n *Node) Stopping() bool { return n.stopping.Load() }
 
-// ClusterID returns the id of the cluster that the node has joined or promised to form, or "" if there is
-// none yet.
+// ClusterID returns the id of the cluster that the node has joined, or has agreed with other nodes to form. It
+// returns "" if there is none yet.
 func (n *Node) ClusterID() string { return n.Identity.ClusterID() }
 
 // MetaState is the local copy of the meta group's state, which may be stale. It is nil until the
@@ -140,7 +140,7 @@ func (n *Node) RaftAddress(node string) (string, bool) {
 	return m.Raft, ok && m.Raft != ""
 }
 
-// LivePeers returns the other nodes that gossip considers alive, for the mesh.
+// LivePeers returns the other nodes that gossip considers alive. Package mesh probes the links to them.
 func (n *Node) LivePeers() (peers []mesh.Peer) {
 	for _, m := range n.Gossip.Members() {
 		if m.Alive && m.Name != n.ID {

@@ -41,8 +41,9 @@ func (p *pass) exclusively(ctx context.Context, work func() error) error {
 	}
 }
 
-// background recounts the shard if necessary, and compares the next batch of its lanes. It skips a shard that
-// has not changed since it was last found healthy.
+// background runs one step of a shard's background audit. It recounts the shard if necessary, and compares the
+// next batch of its lanes with their other ends. It skips a shard that has not changed since it was last found
+// healthy.
 func (p *pass) background(ctx context.Context, reports map[string][]*nodev1.ShardStatus) error {
 	s := p.known
 	_, hash := p.store.StateHash()
@@ -59,10 +60,10 @@ func (p *pass) background(ctx context.Context, reports map[string][]*nodev1.Shar
 	return p.step(ctx, &s.walk)
 }
 
-// otherContent reports whether another replica has a different state hash at the same log index, which
-// happens if a node's file was changed while the node was down. It writes nothing to the log, and caches each
-// node's answer in reports for the rest of the round. A difference is not reported as a finding; it only
-// makes the caller recount the shard.
+// otherContent reports whether another replica has a different state hash at the same log index, which happens
+// if a node's file was changed while the node was down. It writes nothing to the log. It caches each node's
+// answer in the map "reports" for the rest of the audit round. A difference does not become an audit finding;
+// it only makes the caller recount the shard.
 func (p *pass) otherContent(ctx context.Context, reports map[string][]*nodev1.ShardStatus) bool {
 	st := p.replica.Status()
 	index, hash := p.store.StateHash()
@@ -106,8 +107,8 @@ func (p *pass) recount(ctx context.Context) (*nodev1.AuditShardResponse, error) 
 		KeysLive: found.KeysLive, KeysExpired: found.KeysExpired, Effects: found.Effects,
 		RowsNumbered: found.Numbered, RowsPending: found.Pending, RowsSkipped: found.Skipped,
 		LanesParked: found.Parked, Applied: found.Applied,
-		// Include found.Differences in the response, but do not store or count them as findings below. They
-		// describe past faults, which may have been repaired since.
+		// found.Differences lists earlier mismatches of state hashes, which may have been repaired since. Show
+		// them in the response, but do not store or count them as findings below.
 		Findings: slices.Concat(found.Differences, found.Findings),
 	}
 	s, differ := p.known, p.compareReplicas(ctx, id, res)

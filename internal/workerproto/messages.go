@@ -33,7 +33,7 @@ const (
 	Bye     FrameType = "bye"
 )
 
-// Role says which of a kind's handlers a step is for.
+// Role is the type of handler that a [Step] calls, such as a command handler or an event handler.
 type Role string
 
 // These are the roles of handlers.
@@ -106,7 +106,8 @@ type Entry struct {
 	Value *Message `json:"value,omitempty"`
 }
 
-// Step is one message to handle. Pending and AllPending are nil if the node has not sent them.
+// Step is one message that a worker must handle as part of a [Task]. The fields Pending and AllPending list
+// deferred replies, and are nil if the node has not included those lists.
 type Step struct {
 	Handler    Role        `json:"handler"`
 	Message    Message     `json:"message"`
@@ -169,7 +170,7 @@ func (r *Result) Succeeded() bool {
 	return r.Reject == nil && r.Invalid == nil && r.NotYet == nil && !r.Ignore && r.Error == nil && r.Need == nil
 }
 
-// EndsTask reports whether the task's later steps must be left out after this result.
+// EndsTask reports whether the worker must skip the task's remaining steps after this result.
 func (r *Result) EndsTask() bool { return r.Delete || r.Error != nil || r.Need != nil }
 
 // Rejection is the wire form of entity.Rejection.
@@ -193,7 +194,8 @@ type NotYet struct {
 	Message string `json:"message"`
 }
 
-// Need asks for the pending replies, or for a page of a table that covers the key From.
+// Need is a worker's request for data that a handler needs but the task did not include: either the entity's
+// pending replies, or the page of a table that covers the key in the field From.
 type Need struct {
 	Pending bool   `json:"pending,omitempty"`
 	Table   string `json:"table,omitempty"`

@@ -10,13 +10,13 @@ import (
 )
 
 const (
-	// deferInterval is the minimum time between two releases of held work. The work is released by the first
-	// iteration of the event loop after that time, so that it can share a packet and a sync with the other
-	// work of that iteration.
+	// deferInterval is the minimum time between two releases of deferred work (see deferral). The event loop
+	// releases that work in its first iteration after the interval, so that it can share a packet and a sync
+	// with the other work of that iteration.
 	deferInterval = 20 * time.Millisecond
-	// maxDeferral is the longest that work is held if nothing else wakes the event loop. If the fastest
-	// follower stalls, it is therefore also the longest that a commit waits for its entry to be sent to the
-	// other followers.
+	// maxDeferral is the longest that work is deferred (see deferral) if nothing else wakes the event loop. It
+	// also limits how long a stalled follower can delay a commit, because the entry is sent to the other
+	// followers after at most this time.
 	maxDeferral = 30 * time.Millisecond
 	// deferBytes and deferEntries limit what one group holds back for a follower. They are well below the limits
 	// of the Raft core on data in flight, so that holding entries does not stop replication.
@@ -84,7 +84,7 @@ func (d *deferral) send(g *group, m consensus.Message, now time.Time) {
 }
 
 // emit queues a message to be sent at the end of the event loop's current iteration. It drops the message if
-// the group has stopped or is suspended. Such a replica tells its peers to stop waiting for it (see
+// the local replica has stopped or is suspended. Such a replica has told its peers to stop waiting for it (see
 // group.announceExit), and a later message would make them treat it as their leader again.
 func (d *deferral) emit(g *group, m consensus.Message, now time.Time) {
 	if g.ctx.Err() == nil && !g.suspended.Load() {
@@ -129,7 +129,8 @@ func (d *deferral) list(g *group) {
 	g.held.listed, d.groups = true, append(d.groups, g)
 }
 
-// finishTurn releases the held work if that is due, and returns the messages to send.
+// finishTurn ends an iteration of the event loop. It releases the deferred work if deferInterval has passed
+// since the last release, and returns the messages to send.
 func (d *deferral) finishTurn(now time.Time) (messages []transport.Envelope) {
 	if len(d.groups) > 0 && now.Sub(d.released) >= deferInterval {
 		for _, g := range d.groups {

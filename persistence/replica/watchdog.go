@@ -124,7 +124,7 @@ func (g *group) flushHangsFor(stuck bool) time.Duration {
 	return writing
 }
 
-// hangs describes the write that is hanging, or returns "".
+// hangs returns a description of the group's hung disk write, or "" if there is none.
 func (g *group) hangs() string {
 	if why := g.hanging.Load(); why != nil {
 		return *why

@@ -22,10 +22,10 @@ type loss struct {
 	Reason string `json:"reason"`
 	// Directory is the path of the quarantined data, relative to the data directory.
 	Directory string `json:"folder"`
-	// Former is the incarnation that must never vote again.
+	// Former is the incarnation that lost its log. It must never vote again.
 	Former string `json:"former"`
-	// Promised is true if the node had only promised to form a cluster when it lost its log. That cluster may
-	// never have been formed.
+	// Promised is true if the node lost its log after it had agreed to form a cluster, but before it became a
+	// member. That cluster may never have been formed.
 	Promised    bool `json:"promised,omitempty"`
 	Quarantined bool `json:"set_aside,omitempty"`
 }
@@ -48,8 +48,8 @@ func nextQuarantineName(existing []string, incarnation string) string {
 }
 
 // dataDirs returns the subdirectories that hold an incarnation's data. The log is listed first so that it is
-// moved to quarantine first. If a crash interrupts the move, every binary then refuses the directory, because
-// it has other data but no log.
+// moved to quarantine first. A crash during the move then leaves data without a log, and every version of Writ
+// refuses to start on such a data directory.
 func dataDirs() []string { return []string{"log", "shards", "meta"} }
 
 // reasonFile is the file in a quarantine directory that explains why the data is there.
@@ -139,12 +139,12 @@ func (id *Identity) move(name, to string) error {
 	case err != nil:
 		return dirError(id.dir, err)
 	case info.Mode()&fs.ModeSymlink != 0:
-		// Do not move a symbolic link. The node would recreate the directory, and silently put the new data
-		// on a different disk.
+		// Do not move a symbolic link. The node would create a plain directory in its place, and so silently
+		// put the new data on a different disk.
 		return id.leave(from, to)
 	}
 	switch err := os.Rename(from, to); {
-	case errors.Is(err, syscall.EBUSY), errors.Is(err, syscall.EXDEV), errors.Is(err, fs.ErrExist): // ErrExist means that an operator is moving it by hand
+	case errors.Is(err, syscall.EBUSY), errors.Is(err, syscall.EXDEV), errors.Is(err, fs.ErrExist): // ErrExist: an operator is moving the directory by hand
 		return id.leave(from, to)
 	case err != nil:
 		return dirError(id.dir, fmt.Errorf("move the damaged data to quarantine: %w", err))

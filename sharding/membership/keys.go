@@ -6,7 +6,8 @@ import (
 	"slices"
 )
 
-// UseKeys replaces [Config.Keys]. It cannot change whether plain text is sent or accepted.
+// UseKeys replaces the encryption keys ([Config.Keys]) while gossip runs. It cannot change whether unencrypted
+// gossip is sent or accepted.
 func (g *Gossip) UseKeys(keys [][]byte) error {
 	keys = slices.DeleteFunc(slices.Clone(keys), isPlain)
 	if len(keys) == 0 {

@@ -51,8 +51,8 @@ type halfLoads [2]atomic.Uint32
 // two, so that old changes lose weight.
 const halvesWindow = 1 << 13
 
-// count adds a commit to the count for the given half of the hash range. It adds the number of entity
-// versions that the commit produces, because a busy entity applies hundreds of events in one commit. The
+// count adds a commit to the count for the given half of the hash range. A busy entity applies hundreds of
+// events in one commit, so each commit is weighted by the number of entity versions that it produces. The
 // shard's load is measured in the same unit.
 func (h *halfLoads) count(half uint8, commit *recordv1.Commit) {
 	if h[half].Add(1+uint32(commit.GetFurtherVersions())) >= halvesWindow {

@@ -62,8 +62,8 @@ func (d *dispatcher) work() {
 	}
 }
 
-// drain runs mailboxes until none is queued. It returns true if the worker should then sleep on wake, and
-// false if it should exit.
+// drain runs mailboxes until none is queued. It returns true if the worker should then wait on the given
+// channel for more work, and false if it should exit.
 func (d *dispatcher) drain(wake chan struct{}) bool {
 	d.mu.Lock()
 	d.called = false

@@ -35,7 +35,7 @@ type pass struct {
 	sender *relay.Sender
 
 	after   laneName
-	more    bool  // set if a page was full, so another pass should follow at once
+	more    bool  // set if this pass reached its limit of work, so another should follow at once
 	err     error // the result of run
 	review  review
 	nextDue int64 // see Purger.nextDue
@@ -77,9 +77,9 @@ func (p *pass) plan() error {
 		p.after = laneName{}
 	}
 	var due []entity.Ref
-	// Leave the due entities alone while the clock is suspect, or before a restored cluster has delivered its
-	// waiting events. Still remove the lanes that are queued for closing, because a closed lane blocks new
-	// events to its destination until it is removed.
+	// Do not remove entities while timers are held, which happens if the node distrusts its clock, or if a
+	// restored cluster has not yet delivered its waiting events. Still remove the lanes that are queued for
+	// closing, because a closed lane blocks new events to its destination until it is removed.
 	if err == nil && p.cfg.TimersHeld() == "" {
 		due, err = store.DueEntities(p.Leadership.LogTime(), maxPage)
 	}
@@ -120,8 +120,8 @@ func (p *pass) planEntity(ref entity.Ref) error {
 	case err != nil:
 		return err
 	case def == nil && ledger != nil && len(sources) > 0:
-		// This is a sink's entity that still has applied marks. Clear its due time; it becomes due again when
-		// one of those marks is removed.
+		// This entity belongs to a sink, and cannot be purged while it has applied marks. Clear its due time.
+		// The entity becomes due for purging again when one of those marks is removed.
 		step.Due = 0
 	case def == nil && len(ledger.GetPending()) > 0: // keep a sink's entity while it has open calls
 	case def == nil && ledger != nil, rec.GetState() == nil && def != nil && def.PurgesDeleted():
@@ -139,8 +139,9 @@ func (p *pass) planEntity(ref entity.Ref) error {
 			step.Due = due
 			break
 		}
-		// Ask the activation to delete the entity. The RESCHEDULE step is proposed as well, but takes effect
-		// only if the deletion fails, because a deletion changes the entity's version.
+		// Ask the activation to delete the idle entity. In case that fails, the pass also proposes the
+		// RESCHEDULE step, which sets a time to try again. If the deletion succeeds, it changes the entity's
+		// version, so that step is refused.
 		p.idle = append(p.idle, &admission.Call{Ref: ref, Work: &IdleExpiry{Version: rec.GetVersion()}})
 	default:
 		step.Due = 0 // the kind is not configured to remove this entity
@@ -215,9 +216,9 @@ func (p *pass) closeLanes(ctx context.Context, fence []byte) error {
 			requests = append(requests, requestFor(step, name.destination, name.source))
 		}
 	}
-	// Confirm that this node is still the leader before sending the fence. Otherwise a new leader may have
-	// sent more events on a lane and then closed it. This node's fence would be older than those deliveries,
-	// so it would not stop late copies of them.
+	// Confirm that this node is still the leader before sending the fence. If it has been replaced, the new
+	// leader may have sent more events on a lane and then closed the lane. A fence rejects only deliveries
+	// that are older than itself, so this node's fence would not stop late copies of those events.
 	if err := p.await(ctx, 1, func(_ int, done func(error)) { p.Leadership.Barrier(done) }); err != nil {
 		return err
 	}
@@ -243,8 +244,8 @@ func requestFor(step *recordv1.Purge, to, from entity.Ref) *nodev1.DeliverReques
 	return &nodev1.DeliverRequest{Purge: step, Rows: []*recordv1.Row{{Source: protoref.Of(from), Destination: protoref.Of(to), LaneSequence: 1}}}
 }
 
-// send delivers requests to their shards. It returns those that were carried out, and the first error among
-// the others.
+// send delivers requests to their shards. It returns the requests that succeeded, and the error of the first
+// one that failed.
 func (p *pass) send(ctx context.Context, requests []*nodev1.DeliverRequest) (done []*nodev1.DeliverRequest, failed error) {
 	byShard := map[uint32][]int{}
 	results := make([]error, len(requests))

@@ -9,42 +9,43 @@ import (
 
 // These constants pace the batches.
 const (
-	// batchDelay is the minimum time that an event waits before it is sent, unless Sender.hurry
-	// applies. The delay leaves the CPUs free to answer the clients whose commands have just been committed.
+	// batchDelay is the minimum time that an event waits before it is sent, unless Sender.hurry skips the
+	// wait. The delay leaves the CPUs free to answer the clients whose commands have just been committed.
 	batchDelay = time.Millisecond
-	// After a batch is sent, the next one waits for eventInterval per event in that batch, but at least
-	// minInterval and at most maxInterval. Waiting lets more events share a call, a record and a sync, which
-	// leaves more capacity for commands. It gains little if there are few events. It gains nothing if there
-	// is a backlog, so the interval is then minInterval.
+	// These three constants set the pause between batches. The pause is eventInterval for each event in the
+	// previous batch, but at least minInterval and at most maxInterval. Pausing lets more events share a call,
+	// a record and a sync, which leaves more capacity for commands. That gains little if there are few events.
+	// With a backlog, batches are large already, so the pause is then minInterval.
 	minInterval   = 4 * time.Millisecond
 	maxInterval   = 12 * time.Millisecond
 	eventInterval = time.Millisecond
-	// A batch is open until its slowest lane is answered. If a route has more than maxOpenBatches open, each
-	// extra one adds batchSlowdown to the interval. A hard limit would let hanging lanes block all others.
-	// With no limit at all, hanging lanes would use up the streams of a connection.
+	// A batch is open until its slowest lane is answered. If a route has more than maxOpenBatches open
+	// batches, each extra one delays its next batch by batchSlowdown. Slowing down is a compromise: with a
+	// hard limit, lanes that hang would block all others, and with no limit they would use up the streams of a
+	// connection.
 	maxOpenBatches = 32
 	batchSlowdown  = 500 * time.Microsecond
 )
 
-// sendSlot schedules the next network call to one node. That call carries one batch for each of the routes
-// that are waiting in the slot. A sendSlot is guarded by Sender.mu.
+// sendSlot schedules the next network call to one node. Routes, each of which queues the deliveries to one
+// shard, wait in the slot, and the call carries one batch from each. A sendSlot is guarded by Sender.mu.
 type sendSlot struct {
-	node   string // the leader of the routes' shards, or "" in the slot of a single route
+	node   string // the node that leads the destination shards, or "" if the slot is one route's own
 	routes []*route
 	next   time.Time   // the earliest time for the next call
 	timer  *time.Timer // set from when the call is scheduled until its batches are packed
-	shared bool        // set if the last call carried several events, so that the next one is likely to as well
+	shared bool        // set if the last call carried several events, which suggests that more will follow
 }
 
-// slotKey identifies a sendSlot that is shared by the routes to all shards that one node leads. retry and
-// outside have the same meaning as in routeKey.
+// slotKey identifies a shared sendSlot by the node that leads the destination shards. The fields "retry" and
+// "outside" keep lanes that are likely to be slow in separate slots; see routeKey.
 type slotKey struct {
 	node           string
 	retry, outside bool
 }
 
-// plan schedules the next batch of the route r, if r has something to send and is not scheduled yet. The
-// caller holds mu.
+// plan schedules the next batch of a route (a queue of deliveries to one shard), if the route has something to
+// send and is not scheduled yet. The caller holds mu.
 func (s *Sender) plan(r *route) {
 	if r.planned || !s.sendable(r) {
 		return
@@ -54,10 +55,10 @@ func (s *Sender) plan(r *route) {
 	s.schedule(d, time.Duration(max(0, r.open-maxOpenBatches))*batchSlowdown)
 }
 
-// slotOf returns the sendSlot that schedules a route's next batch. Routes to shards with the same leader
-// share a slot, so that their batches go out in one call. A route uses its own slot if bundling is not
-// available or the leader is unknown. It also does so if it has more than maxOpenBatches open, so that
-// slowing it down does not delay other routes.
+// slotOf returns the sendSlot that schedules a route's next batch. Routes to shards with the same leader share
+// a slot, so that their batches go out in one call. A route gets its own slot if bundling is not available, if
+// the leader is unknown, or if the route has more than maxOpenBatches batches in flight. In the last case the
+// route is slowed down, which must not delay other routes.
 func (s *Sender) slotOf(r *route) *sendSlot {
 	if s.bundler == nil || r.open > maxOpenBatches || s.cfg.Format() < format.Bundles {
 		return &r.alone
@@ -83,9 +84,10 @@ func (s *Sender) schedule(d *sendSlot, slowdown time.Duration) {
 	})
 }
 
-// hurry starts the call that d has scheduled at once, skipping batchDelay and the interval between batches.
-// It is used when the node has only one delivery, so that there is nothing to wait for. It does nothing if
-// d's last call carried several events, because more are then likely to follow. The caller holds mu.
+// hurry starts the send slot's scheduled call at once, skipping batchDelay and the interval between batches.
+// It is used when this node has only one delivery to send, so that there is nothing to batch it with. It does
+// nothing if the slot's last call carried several events, because more are then likely to follow. The caller
+// holds mu.
 func (s *Sender) hurry(d *sendSlot) {
 	if !d.shared && d.timer != nil && d.timer.Stop() {
 		d.timer.Reset(0)
@@ -98,8 +100,8 @@ func (s *Sender) cancelSlot(d *sendSlot) {
 	}
 }
 
-// fill packs one batch for each route that is waiting in d, and returns the batches. It also schedules the
-// next call of d.
+// fill packs one batch for each route that is waiting in the send slot, and returns the batches. It also
+// schedules the slot's next network call.
 func (s *Sender) fill(d *sendSlot) (batches []*batch) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

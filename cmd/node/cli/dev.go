@@ -130,9 +130,9 @@ func (c *devCommand) awaitUse(ctx context.Context, nodes []*node.Node, worker *d
 	if err := worker.start(ctx); err != nil {
 		return err
 	}
-	// Skip the function define if the cluster requires tokens and there is nothing to define. That function
-	// also lists the definitions, and if WRIT_TOKEN is not set, the node would refuse that request and log
-	// the refusal.
+	// Do not call define() if the cluster requires tokens and there are no sinks or sources to define. It
+	// would still ask the node for the existing definitions, and if WRIT_TOKEN is not set, the node would
+	// refuse that request and log the refusal.
 	if c.Tokens == "" || c.Definitions != (devDefinitions{}) {
 		if err := define(ctx, std, ready.Nodes[0].GRPC, wanted); err != nil {
 			return err
@@ -208,8 +208,8 @@ func awaitReady(ctx context.Context, nodes []*node.Node, out io.Writer) error {
 	return nil
 }
 
-// unready returns one line for each reason why a node is not ready. It names only one shard, because all
-// usually have the same reason.
+// unready returns one line for each reason why a node is not ready. Of the shards that are not ready, it
+// describes only the first, because they usually all have the same reason.
 func unready(r node.Readiness) string {
 	var text strings.Builder
 	for _, part := range slices.Sorted(maps.Keys(r.Reasons)) {
@@ -412,7 +412,7 @@ Ctrl-C stops the cluster; the data stays in %s.
 	return err
 }
 
-// handle reports whether d contains the named kind, and that kind has a handler for the named command.
+// handle reports whether one of the kinds in d has the given name and a handler for the given command.
 func (d definers) handle(kind, command string) bool {
 	return slices.ContainsFunc(d, func(k entity.Definer) bool {
 		def := k.Definition()

@@ -97,7 +97,7 @@ func (e embedder) main() {
 }
 
 // withoutName drops a leading "writ" or "node" from the arguments. Users often repeat the binary's name when
-// it is a container's entry point, and version 0.1 called it "node".
+// the binary is already a container's entry point. "node" is the binary's name in version 0.1.
 func withoutName(args []string) []string {
 	if len(args) > 0 && (args[0] == "writ" || args[0] == "node") {
 		return args[1:]

@@ -34,9 +34,9 @@ func Add(log *nodev1.AuditLog, entries ...*nodev1.Order) {
 	}
 }
 
-// dropOne drops one entry if the log is over budget, and reports whether it did. Refused operations have
-// their own byte budget, so it considers only their entries if refused is true, and only the other entries if
-// not.
+// dropOne drops one entry if the log exceeds the given budget in bytes, and reports whether it did. Refused
+// operations have a budget of their own. If the parameter "refused" is true, dropOne considers only their
+// entries; otherwise it considers only the other entries.
 //
 // It drops the oldest entry of the largest group. A group consists of the entries with the same caller,
 // outcome and method. For refused operations, the method is ignored.

@@ -34,7 +34,7 @@ func ReleaseTimers(ctx context.Context, n *localnode.Node, backlog Backlog) {
 	tick := time.NewTicker(catchUpInterval)
 	defer tick.Stop()
 	var through int64 // the time at which all sources were found to have caught up
-	clean := 0        // consecutive passes since then that found no backlog
+	clean := 0        // consecutive passes without a backlog since the sources caught up
 	for {
 		select {
 		case <-ctx.Done():

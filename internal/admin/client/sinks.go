@@ -116,7 +116,8 @@ func (u UnknownCall) Settle(ctx context.Context, admin nodev1.AdminServiceClient
 	return nil
 }
 
-// Calls returns the pending call of a lane to a sink, or nil, and the lane's latest completed calls.
+// Calls returns the sink calls of one lane: the pending call (nil if there is none), and the latest completed
+// calls.
 func Calls(ctx context.Context, admin nodev1.AdminServiceClient, l Lane) (pending *sinkv1.Call, ended []*sinkv1.Call, err error) {
 	seen, err := admin.Inspect(ctx, &nodev1.InspectRequest{Entity: l.Info.GetDestination()})
 	ended = slices.DeleteFunc(seen.GetLedger().GetEnded(), func(c *sinkv1.Call) bool { return EmitterOf(c) != NameOf(l.Info.GetSource()) })

@@ -19,8 +19,8 @@ type Hop struct {
 	Name  string `json:"name"`
 	State State  `json:"state,omitempty"`
 	Text  string `json:"text,omitempty"`
-	// Via labels the lane that leads to this hop, with an event type or a count of events. From is the lane's
-	// emitter, and Entity is its destination.
+	// Via describes the lane that leads to this hop, by an event type or a count of events. The field From is
+	// that lane's emitter, and the field Entity is its destination.
 	Via    string        `json:"via,omitempty"`
 	From   *recordv1.Ref `json:"from,omitempty"`
 	Entity *recordv1.Ref `json:"entity,omitempty"`
@@ -32,7 +32,7 @@ type Hop struct {
 	// The field event holds the type of the lane's first waiting event, and the field why holds the full
 	// reason for its wait.
 	event, why string
-	// position is the lane position of the event that a call delivered.
+	// position is set in the hop of a sink call. It is the number of the call's event within its lane.
 	position uint64
 }
 
@@ -84,8 +84,8 @@ func commandHop(key string, seen *nodev1.InspectResponse, text string, target *H
 	return hop
 }
 
-// draw records in the tree how far a lane has delivered its events, up to position last. l is nil if the
-// listing omitted the lane.
+// draw records in the trace tree how far a lane has delivered its events, up to the given lane position. The
+// parameter "l" describes the lane, and is nil if the node's response left the lane out.
 func (x *explainer) draw(ctx context.Context, from, to *recordv1.Ref, l *nodev1.InspectedLane, last uint64) *Hop {
 	hop, lane := x.causalTrace.lane(from, to), l.GetLane()
 	switch {
@@ -103,7 +103,7 @@ func (x *explainer) draw(ctx context.Context, from, to *recordv1.Ref, l *nodev1.
 	return hop
 }
 
-// drawEvent records a waiting event in the tree, if it is the first one found in its lane.
+// drawEvent records an undelivered event in the trace tree, unless the tree already has a state for its lane.
 func (x *explainer) drawEvent(l *nodev1.InspectedLane, row *recordv1.Row, there *destinationView) {
 	hop := x.causalTrace.lane(row.GetSource(), l.GetDestination())
 	if hop.State != "" {
@@ -120,9 +120,9 @@ func (x *explainer) drawEvent(l *nodev1.InspectedLane, row *recordv1.Row, there 
 	}
 }
 
-// call adds the sink call c as a child of the hop s. The parameter maybe is true if it is uncertain that the
-// traced command caused the call. If several paths lead to the same call, it stays marked as uncertain only
-// if all of them are.
+// call adds a sink call to the trace, as a child of this hop. The parameter "maybe" is true if it is uncertain
+// that the traced command caused the call. If the same call is added several times, it stays marked as
+// uncertain only if "maybe" was true each time.
 func (s *Hop) call(c *sinkv1.Call, maybe bool) {
 	s.Role = "sink"
 	hop := s.next(&Hop{

@@ -35,7 +35,7 @@ type Deps struct {
 	Version string
 	// Open is true if the node runs without tokens.
 	Open bool
-	// Guarantee returns this node's view of the guarantee.
+	// Guarantee returns this node's view of whether the conditions of the cluster's guarantee hold.
 	Guarantee func() *writv1.Guarantee
 
 	Pool     *route.Pool
@@ -59,7 +59,7 @@ type Deps struct {
 // because several of the server's dependencies need the server to reach other nodes.
 func New(node *localnode.Node) *Server { return &Server{Node: node} }
 
-// Register completes the server and adds its gRPC services to r.
+// Register gives the server its dependencies, and adds its gRPC services to r.
 func (s *Server) Register(r grpc.ServiceRegistrar, deps Deps) {
 	s.Deps = deps
 	a := &admin{node: s}
@@ -71,10 +71,11 @@ func (s *Server) Register(r grpc.ServiceRegistrar, deps Deps) {
 	writv1.RegisterGuaranteeServiceServer(r, &guaranteeService{node: s})
 }
 
-// PeerService answers the control calls of other nodes.
+// PeerService returns the handler for the calls by which other nodes form and manage the cluster.
 func (s *Server) PeerService() gateway.Control { return control{s} }
 
-// Reporter asks any node, including this one, about its replicas.
+// Reporter returns an adapter through which package cluster asks any node, including this one, about its
+// replicas.
 func (s *Server) Reporter() cluster.NodeReporter { return reporter{s} }
 
 // CrashMeta gives package crashloop access to the meta group.

@@ -31,8 +31,8 @@ type Limits struct {
 	// InFlightBytes is the maximum total size of the requests in progress, in bytes.
 	InFlightBytes int64
 	// StreamInFlight is the maximum number of commands in progress on one SubmitStream. At that number, the
-	// node stops reading the stream until a command is answered. A shared stream is limited by
-	// ConnectionStreams instead.
+	// node stops reading the stream until a command is answered. A stream that a client shares among
+	// independent calls is limited by ConnectionStreams instead.
 	StreamInFlight int
 	// ConnectionStreams is the maximum number of concurrent calls on one connection.
 	ConnectionStreams int
@@ -54,15 +54,15 @@ func DefaultLimits() Limits {
 	}
 }
 
-// NameLimits are the entity limits that the gateway also checks, so that an
-// oversized name is refused before it is routed. The runtime's check is
+// NameLimits holds the maximum lengths of entity ids and idempotency keys. The gateway checks them so that an
+// oversized name is refused before it is routed. The runtime checks them again, and its check is
 // authoritative.
 type NameLimits struct {
 	// Name is the maximum length of an entity's id, and Key that of an idempotency key, in bytes.
 	Name, Key int
 }
 
-// DefaultNameLimits returns the runtime's defaults.
+// DefaultNameLimits returns the same limits that the runtime uses by default.
 func DefaultNameLimits() NameLimits { return NameLimits{Name: 255, Key: 255} }
 
 // Validate checks the limits against each other.

@@ -51,7 +51,7 @@ func (l lookup) nth(i int) func(ctx context.Context, address string) (net.Conn, 
 		if len(nodes) < 2 {
 			return socket.Dial(ctx, address)
 		}
-		var own error // the error of the i-th node, which matters more than those of the fallbacks
+		var own error // the first error; it comes from the requested node, so it matters more than later ones
 		for n := range nodes {
 			at := net.JoinHostPort(nodes[(i+n)%len(nodes)].String(), port)
 			conn, err := socket.DialTimeout(ctx, at, perAddressTimeout)

@@ -27,8 +27,8 @@ type tcpAddress string
 func (tcpAddress) Network() string  { return "tcp" }
 func (a tcpAddress) String() string { return string(a) }
 
-// Authenticate identifies the caller from the request's headers. It returns a context that carries them as
-// gRPC metadata.
+// Authenticate identifies the caller from the request's headers. It returns a context that carries those
+// headers as gRPC metadata.
 func (s *EntityService) Authenticate(ctx context.Context, get func(name string) []string) (context.Context, auth.Identity, error) {
 	ctx = metadata.NewIncomingContext(ctx, metadata.MD{"authorization": get("authorization"), header.Tenant: get(header.Tenant), header.Trace: get(header.Trace)})
 	id, err := s.credentials.Authenticate(ctx)

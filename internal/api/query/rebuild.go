@@ -36,8 +36,8 @@ const (
 )
 
 // rebuilder holds the state of the background work on journals and read models in the shards that this node
-// leads. None of it has to be durable, because the hidden indexes and the ledgers tell every leader which
-// work is left.
+// leads. None of it has to be durable, because any leader can find the remaining work in the internal indexes
+// (see Service.hidden) and in the ledgers of the read models.
 type rebuilder struct {
 	turn chan struct{} // a semaphore that lets only one round run at a time
 
@@ -68,24 +68,27 @@ func (b *rebuilder) problem(shard uint32, m journal.Model) string {
 	return b.problems[shardModel{shard, m}]
 }
 
-// ProjectionGauges holds a node's latest measurements for one kind, summed over all tenants.
+// ProjectionGauges holds a node's latest measurements of the background work on one kind's read model or
+// journals, summed over all tenants.
 type ProjectionGauges struct {
-	// Behind counts the entities that have work left, in the shards that this node leads.
+	// Behind counts the entities that still need background work, in the shards that this node leads.
 	Behind uint64
-	// Tenants counts the tenants that have entities in those shards, by the state of their read model.
+	// Tenants counts the tenants by the state of their read model. It covers the tenants that have entities in
+	// the shards that this node leads.
 	Tenants map[writv1.Projection_State]int
 }
 
-// Projections returns the gauges of each read model, and of each kind whose retention is stuck. The caller
-// must not change them.
+// Projections returns the gauges of each read model, and of each kind for which the trimming of journals is
+// stuck. The caller must not change the gauges.
 func (s *Service) Projections() map[string]*ProjectionGauges {
 	s.rebuilder.mu.Lock()
 	defer s.rebuilder.mu.Unlock()
 	return s.rebuilder.gauges
 }
 
-// RunJournals rebuilds read models and applies the retention of journals, until the context ends.
-// [Service.Run] must run at the same time, because it builds the hidden indexes.
+// RunJournals rebuilds read models and trims journals to their retention limits, until the context ends.
+// [Service.Run] must run at the same time, because it builds the internal indexes in which RunJournals finds
+// its work.
 func (s *Service) RunJournals(ctx context.Context) {
 	every := cmp.Or(s.cfg.JournalsEvery, checkInterval)
 	for pause := roundPause; ; {
@@ -101,8 +104,8 @@ func (s *Service) RunJournals(ctx context.Context) {
 		case idle:
 			pause = every
 		}
-		// Pause briefly before listening for wake-ups. A stuck entity sends one with each of its commits, and
-		// would otherwise keep this loop spinning.
+		// Pause briefly before listening for wake-ups. An entity that is stuck on a journal entry sends a
+		// wake-up with each of its commits, and would otherwise keep this loop spinning.
 		shortest := min(pause, 4*roundPause)
 		select {
 		case <-time.After(shortest):
@@ -135,7 +138,8 @@ type tenantShard struct {
 	kinds      []persistence.IndexStats
 }
 
-// round is one pass over all tenants, in which each job handles one page of entities.
+// round is one pass of the background work on journals and read models, over all tenants. Each job (a set of
+// entities that need the same work) handles one page of its entities per round.
 type round struct {
 	*Service
 	activity activity
@@ -218,7 +222,8 @@ func (r *round) tenantShards() map[string][]tenantShard {
 }
 
 func (r *round) tenant(ctx context.Context, tenant string, held []tenantShard) {
-	// agreed says, for each read model, whether the binaries of all leaders have its newest revision.
+	// The map "agreed" says, for each read model, whether every shard leader runs a binary that has the
+	// model's newest revision.
 	agreed := map[string]bool{}
 	for _, h := range held {
 		for _, n := range h.kinds {
@@ -241,8 +246,8 @@ func (r *round) tenant(ctx context.Context, tenant string, held []tenantShard) {
 	}
 }
 
-// model updates a read model's gauges, and switches to its newest revision if that is complete. It reports
-// whether all leaders have that revision.
+// model updates a read model's gauges, and switches to its newest revision if that is fully rebuilt. It
+// reports whether every shard leader runs a binary that has that revision.
 func (r *round) model(ctx context.Context, m journal.Model, held []tenantShard) (agreed bool) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()

@@ -20,9 +20,9 @@ func (r *Router) LeaderOf(shard uint32) string {
 	return node
 }
 
-// DeliverBundle delivers several batches concurrently, like [Router.DeliverBatch]. Each batch must name its
-// shard. DeliverBundle calls the function ended once for each batch, and returns when all batches have
-// finished. The node must support format.Bundles.
+// DeliverBundle delivers several batches concurrently, each as [Router.DeliverBatch] would. Each batch must
+// name its shard, and the destination node must support format.Bundles. DeliverBundle calls the callback
+// "ended" once for each batch, and returns when all batches have finished.
 func (r *Router) DeliverBundle(ctx context.Context, node string, batches []*nodev1.DeliverBatchRequest,
 	answered func(batch, lane int, answer *nodev1.DeliverResponse, err error), ended func(batch int, err error),
 ) {
@@ -58,8 +58,8 @@ type bundled struct {
 	err     error                   // the call's error; set before answers is closed
 }
 
-// await calls answered for each lane's answer as it arrives. When the batch has ended, it returns the error
-// of the batch as a whole, or nil.
+// await passes each lane's answer to the given callback as it arrives. When the batch has ended, it returns
+// the error of the batch as a whole, or nil.
 func (b *bundled) await(ctx context.Context, answered Answered) error {
 	for {
 		select {

@@ -13,8 +13,8 @@ import (
 // shard.
 type Search = func(context.Context, *nodev1.SearchRequest) (*nodev1.SearchResponse, error)
 
-// searchTimeout limits one attempt of a search, after which another replica is tried. It must be longer than
-// the time for which a replica holds a change stream's request while there are no changes.
+// searchTimeout limits one attempt of a search, after which another replica is tried. A change stream's
+// request waits on the replica while there are no changes, and this timeout must be longer than that wait.
 const searchTimeout = 5 * time.Second
 
 // Search sends a request of package query to its shard's leader, or to any replica if the request allows

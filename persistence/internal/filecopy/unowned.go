@@ -10,8 +10,8 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// unowned is the data of a shard that belongs to no entity. Until a split finishes, all of it is in the
-// first target.
+// unowned is the data of a shard that belongs to no entity. During a split, all of it is copied to the first
+// child's file, and it is divided between the children only at the end.
 type unowned struct {
 	// bounds holds what the purge bucket remembers about removed entities and lanes: the values under
 	// codec.PurgeFence, PurgeFloor, PurgeOwnHorizonKey and PurgeSourceHorizon. Both children get all of them,
@@ -43,9 +43,10 @@ func putPurgePair(l *memtable.Level, key string, value []byte) {
 	l.Set(codec.PurgeBucket, key, &memtable.Item{Value: value, Hash: hash})
 }
 
-// divide distributes the unowned data and the parent's counters between the children. The second child's
-// counters are computed from the data that it holds, and the first child gets the remainder. The cluster's
-// totals therefore do not change, and an audit still finds any error in the parent's counters.
+// divide distributes the parent's counters, and its data that belongs to no entity, between the two children
+// of a split. The second child's counters are computed from that child's data, and the first child gets the
+// remainder. The cluster's totals therefore do not change, and an audit still finds any error in the parent's
+// counters.
 func (e *unowned) divide(parent *recordv1.ShardMeta, children []*target) [2]portion {
 	low := portion{memtable.NewLevel(), &recordv1.Counters{}}
 	high := portion{e.bounds, children[1].tally.counters}
@@ -53,9 +54,9 @@ func (e *unowned) divide(parent *recordv1.ShardMeta, children []*target) [2]port
 	for _, x := range children[1].file.Keys().All() {
 		n.KeysLive += x.Keys
 	}
-	// An audit expects one counted command (Decided) for each idempotency key. Keys can outlive their purged
-	// entity, whose commands are then counted in the purge totals, which go to the first child. If the second
-	// child holds such keys, move that part of the totals to the second child.
+	// An audit expects a shard to count one command (Decided) for each of its idempotency keys. But keys can
+	// outlive their purged entity. That entity's commands are counted in the purge totals, which go to the
+	// first child. If the second child holds such keys, move their share of the totals to it.
 	if orphaned := n.KeysLive - min(n.KeysLive, n.Decided); orphaned > 0 {
 		n.Decided, e.totals.Decided = n.KeysLive, e.totals.Decided-orphaned
 		putPurgePair(low.pairs, codec.PurgeTotalsKey, e.totals.Encode())
@@ -69,9 +70,9 @@ func (e *unowned) divide(parent *recordv1.ShardMeta, children []*target) [2]port
 	}
 	if parent.Epoch > 1 {
 		// Recompute the first child's count of applied events from its applied marks, instead of giving it
-		// the remainder. After a restore, the parent's counter can exceed its marks, because it includes
-		// events that a restored emitter has repeated. The audit tolerates that surplus only in a shard with
-		// marks from such an emitter, and the first child may have none.
+		// what is left of the parent's count. After a restore, the parent's count can be higher than its marks
+		// add up to, because it includes events that a restored emitter has repeated. The audit tolerates that
+		// surplus only in a shard with marks from such an emitter, and the first child may have none.
 		low.counters.Applied = children[0].tally.counters.Applied + e.totals.Applied
 	}
 	return [2]portion{low, high}

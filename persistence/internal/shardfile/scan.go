@@ -16,14 +16,15 @@ import (
 // ErrReopened ends a Scan whose file is being closed or reopened. The caller may start a new one.
 var ErrReopened = errors.New("the shard file was opened again")
 
-// Scan is a view for a long read, which does not change while the store applies entries and flushes.
-// It pins the file's pages, so the file grows meanwhile, and closing the file waits for it.
+// Scan is a view of a shard for a long read. The view stays the same while the store applies entries and
+// flushes. An open scan keeps the file's pages from being reused, so the file grows meanwhile. Closing the
+// file waits until the scan is closed.
 type Scan struct {
 	View
 	// Header and Generations describe the shard as the scan sees it.
 	Header      *recordv1.ShardMeta
 	Generations map[uint64]*recordv1.Generation
-	// Numbers lists the live generations in ascending order.
+	// Numbers lists the numbers of the live key generations, in ascending order.
 	Numbers []uint64
 
 	stopped func() error
@@ -33,9 +34,9 @@ type Scan struct {
 // scanStride is the number of steps between two checks whether a scan should end.
 const scanStride = 1024
 
-// NewScan begins a scan of the given levels on top of the file. The levels must not change. The caller must
-// exclude writers during the call, and close the scan. The scan ends early if the function "stopped" returns
-// an error.
+// NewScan begins a scan that sees the file together with the unflushed changes in the two given levels. The
+// levels must not change afterwards. The caller must exclude writers during the call, and must close the scan.
+// The scan ends early if the function "stopped" returns an error.
 func NewScan(f *File, active, frozen *memtable.Level, summary *Summary, stopped func() error) (*Scan, error) {
 	s := &Scan{
 		View:        View{active: active, frozen: frozen, file: f},
@@ -46,11 +47,12 @@ func NewScan(f *File, active, frozen *memtable.Level, summary *Summary, stopped 
 	for _, g := range summary.Generations {
 		s.Numbers = append(s.Numbers, g.Number)
 	}
-	// Begin the transaction now, so that the file is not newer than the levels.
+	// Begin the read transaction now. If it began later, it could see flushed changes that are newer than the
+	// scan's in-memory changes (active and frozen).
 	return s, s.Pin()
 }
 
-// Step must be called for every pair that a scan reads. It returns an error if the scan should end.
+// Step returns an error if the scan should end. Call it for every key-value pair that the scan reads.
 func (s *Scan) Step() error {
 	s.steps++
 	if s.steps%scanStride != 0 {
@@ -71,7 +73,7 @@ func (s *Scan) ended() error {
 	}
 }
 
-// Each calls visit for every pair of a bucket whose key begins with the prefix.
+// Each calls visit for every key-value pair in the bucket b whose key begins with the prefix.
 func (s *Scan) Each(b codec.Bucket, prefix string, visit func(key string, value []byte) error) error {
 	c := s.Cursor(b, prefix)
 	for ok := c.First(); ok; ok = c.Next() {
@@ -92,8 +94,9 @@ func (s *Scan) PinnedShare() float64 {
 	return float64(db.Stats().PendingPageN) * float64(db.Info().PageSize) / float64(s.tx.Size())
 }
 
-// CheckFile makes a full check of the file as the scan sees it, but does not check the file's identity. If
-// the function "pause" is not nil, CheckFile calls it between reads. The check does not fill the page cache.
+// CheckFile checks the whole file for corruption, as the scan sees it. It does not compare the file's header
+// with an expected [Identity]. If the function "pause" is not nil, CheckFile calls it between reads. The check
+// does not fill the page cache.
 func (s *Scan) CheckFile(pause func() error) error {
 	f, err := s.pinFile(pause)
 	if err != nil {
@@ -103,7 +106,7 @@ func (s *Scan) CheckFile(pause func() error) error {
 	return cmp.Or(f.stopped, err)
 }
 
-// copyChunk limits how much of a copy is in the page cache at a time.
+// copyChunk is the number of bytes after which CopyFile syncs its output and evicts it from the page cache.
 const copyChunk = 16 << 20
 
 // CopyFile copies the bytes of the file, as the scan sees it, to another file. The caller must sync the copy.
@@ -157,7 +160,8 @@ func (s *Scan) pinFile(pause func() error) (*pinnedFile, error) {
 	return f, nil
 }
 
-// Write receives the meta pages from Tx.WriteTo, and then returns an error to end that copy.
+// Write implements io.Writer to capture bbolt's two meta pages, which Tx.WriteTo writes first. Once it has
+// both, it returns an error so that WriteTo does not copy the rest of the file.
 func (f *pinnedFile) Write(b []byte) (int, error) {
 	f.metas = append(f.metas, b...)
 	if len(f.metas) == cap(f.metas) {

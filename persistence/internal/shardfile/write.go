@@ -34,8 +34,9 @@ type Batch struct {
 	// The remaining fields are used only when a compaction or a split writes its new files (package
 	// filecopy).
 
-	// Replaced, if not nil, is called for each stored pair that is overwritten or deleted. Setting it also
-	// makes the write fill pages more fully, because the keys of a copy arrive in ascending order.
+	// Replaced, if not nil, is called for each stored key-value pair that is overwritten or deleted. Setting
+	// it also makes the write leave less free space in each page. Only file copies set it, and they write
+	// their keys in ascending order, so they need no space for inserts.
 	Replaced func(b codec.Bucket, key, value []byte)
 	// Final, if not nil, is called after the data is written, and may still change Header. Setting it also
 	// makes the write store the headers of all key generations, including unchanged ones.
@@ -54,7 +55,8 @@ type writer struct {
 	chunks *block.ChunkWriter // nil if the format has no chunks
 	// created is true during the transaction that turns an empty file into a packed one.
 	created bool
-	// saved is a read transaction that keeps the pages of the savepoint from being reused, or nil.
+	// saved is a read transaction that is open while a write spans several transactions, and nil otherwise. It
+	// keeps the old pages from being reused, so that an interrupted write can be undone (savepoint.go).
 	saved *bolt.Tx
 }
 
@@ -163,7 +165,7 @@ func (w *writer) beginPacked() error {
 	return putSummed(w.root, []byte(packedKey), &recordv1.Note{})
 }
 
-// writeBuckets writes the changes to all buckets of blocks.
+// writeBuckets writes the batch's changes to a packed file, except for the idempotency keys (see writeKeys).
 func (w *writer) writeBuckets() error {
 	blocks := block.Writer{MaxDirty: w.maxDirty()}
 	for _, b := range codec.Buckets {
@@ -236,8 +238,8 @@ func (w *writer) writeKeys() error {
 	return nil
 }
 
-// dropGenerations deletes the headers of the expired generations. It also deletes their buckets, unless
-// the format leaves that to Sweep.
+// dropGenerations deletes the headers of the expired key generations. It also deletes their buckets, except in
+// file formats in which Sweep does that later.
 func (w *writer) dropGenerations() error {
 	names := expiredGenerations(w.root, w.Header.ExpiredGeneration)
 	if len(names) == 0 {
@@ -260,8 +262,7 @@ func (w *writer) dropGenerations() error {
 	return err
 }
 
-// expiredGenerations returns the bucket names of all generations whose number is at most the parameter
-// "expired".
+// expiredGenerations returns the bucket names of the key generations up to and including the given number.
 func expiredGenerations(root *boltcheck.Bucket, expired uint64) (names [][]byte) {
 	c, limit := bucketIn(root, codec.IdemBucket).Cursor(), codec.AppendNumber(nil, expired)
 	for name, _ := c.First(); name != nil && bytes.Compare(name, limit) <= 0; name, _ = c.Next() {

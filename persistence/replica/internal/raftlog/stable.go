@@ -12,8 +12,8 @@ import (
 	"writ/sharding"
 )
 
-// These are the names of the stable values, which a replica stores besides its entries. A stored vote counts
-// only if its term is the current one.
+// These are the names of the values that a replica stores durably besides its log entries. A stored vote
+// counts only if it was cast in the current term.
 const (
 	stableTerm     = "CurrentTerm"
 	stableVoteTerm = "LastVoteTerm"
@@ -21,15 +21,16 @@ const (
 	// stableCreated is a flag that is written before the replica's file is created. If the file exists
 	// without this flag, the replica has lost its log, and therefore its votes.
 	stableCreated = "writ/born"
-	// stableInstalled is the index of the last snapshot file that was installed. It is written before the
-	// file is swapped in, so that the next start does not conclude from a file that is ahead of the log that
-	// entries were lost.
+	// stableInstalled is the index of the last snapshot file that was installed. A shard file that is ahead of
+	// the log normally means that log entries were lost, but a snapshot file may be ahead. The value is
+	// therefore written before the file is swapped in, so that the next start can tell the two cases apart.
 	stableInstalled = "writ/installed"
 	// stableReplaced is the index of an earlier snapshot file that is being replaced, or 0. Until the swap is
 	// complete, that file may also be ahead of the log.
 	stableReplaced = "writ/replaced"
-	// stableEmptied is the index of the last snapshot for which the log was emptied. Without it, a replica
-	// that has lost that snapshot would look like a new one.
+	// stableEmptied is the index of the last snapshot whose installation emptied the log. Without this value,
+	// a replica that then lost the snapshot file would have neither log nor data, and would look like a new
+	// one.
 	stableEmptied = "writ/emptied"
 	// stableCommitted is the commit index as of the last append. Only Salvage reads it.
 	stableCommitted = "writ/committed"
@@ -37,11 +38,12 @@ const (
 	stableSeeded = "writ/seeded"
 	// stableDropped marks a deleted replica, and is never removed.
 	stableDropped = "writ/dropped"
-	// stableAgeIndex and stableAgeTime form the age mark, which is used to remove entries by age. They hold
-	// the log's last index when the mark was set, and the time of that in Unix nanoseconds.
+	// stableAgeIndex and stableAgeTime hold the log's last index and the time (in Unix nanoseconds) as of the
+	// last call of SetAgeMark. This "age mark" is used to find the entries that are old enough to remove.
 	stableAgeIndex = "writ/age-index"
 	stableAgeTime  = "writ/age-time"
-	// stableHolds has the first index that each backup needed when the set of backups last changed, as JSON.
+	// stableHolds stores, as JSON, the oldest log index that each backup needs. It is written only when a
+	// backup is added or removed, so the indexes may be out of date.
 	stableHolds = "writ/holds"
 	// stableAge is how long the replica has run since stableAgeTime, in nanoseconds.
 	stableAge = "writ/age"
@@ -100,11 +102,11 @@ func (l *Log) number(name string) uint64 {
 	return binary.BigEndian.Uint64(value)
 }
 
-// Installing records that the snapshot file at the first index is about to replace the current shard file,
-// which is at the second index.
+// Installing records that a snapshot file is about to replace the current shard file. The parameter "index" is
+// the last log index in the snapshot, and "replaced" is the last one in the current file.
 func (l *Log) Installing(index, replaced uint64) {
 	if !l.Installed(replaced) {
-		replaced = 0 // the old file needs no marker, because it is not ahead of the log
+		replaced = 0 // the old file is not an installed snapshot, so it cannot be ahead of the log
 	}
 	b := l.node.db.NewBatch()
 	l.setNumber(b, stableInstalled, index)
@@ -143,8 +145,8 @@ func (l *Log) Seed(index, term uint64) {
 	l.node.commit(b)
 }
 
-// OnlySeeded reports whether nothing has been written since Seed. It compares terms, because every vote and
-// entry belongs to a later term than the seed.
+// OnlySeeded reports whether the log has stored no vote or entry since [Log.Seed] initialized it. It only has
+// to compare terms, because any vote or entry has a later term than the one that Seed stored.
 func (l *Log) OnlySeeded() bool {
 	term := l.number(stableSeeded)
 	return term > 0 && l.vote().Term == term
@@ -181,8 +183,8 @@ func (l *Log) Committed() uint64 { return l.number(stableCommitted) }
 // LastInstalled returns the index of the last snapshot that was installed, or 0.
 func (l *Log) LastInstalled() uint64 { return l.number(stableInstalled) }
 
-// AgeMark returns the log's age mark: the index that was last in the log when [Log.SetAgeMark] was called,
-// and the time since that call, as last stored by [Log.SetAge]. marked is false if no mark was ever set.
+// AgeMark returns the log's last index as of the last call of [Log.SetAgeMark], and how long the replica has
+// run since then, as stored by [Log.SetAge]. The result "marked" is false if SetAgeMark was never called.
 func (l *Log) AgeMark() (index uint64, age time.Duration, marked bool) {
 	return l.number(stableAgeIndex), time.Duration(l.number(stableAge)), l.number(stableAgeTime) != 0
 }
@@ -192,8 +194,8 @@ func (l *Log) SetAge(age time.Duration) {
 	l.Put(stableAge, binary.BigEndian.AppendUint64(nil, uint64(age)))
 }
 
-// SetAgeMark durably sets a new age mark, which consists of the log's last index, the current time, and an
-// age of zero.
+// SetAgeMark durably records the log's last index and the current time, and resets the stored age to zero.
+// This "age mark" later tells how old the entries up to that index are, so that old ones can be removed.
 func (l *Log) SetAgeMark(now time.Time) {
 	_, last := l.Bounds()
 	b := l.node.db.NewBatch()
