@@ -18,7 +18,7 @@ type crowded struct {
 	entries atomic.Pointer[map[entity.Ref]*entry] // nil if the set is empty
 }
 
-// full reports whether an entity is known to be at its limit.
+// full reports whether an entity is known to be at its limit of calls in progress.
 func (c *crowded) full(ref entity.Ref, limit int) bool {
 	entries := c.entries.Load()
 	if entries == nil {
@@ -28,18 +28,19 @@ func (c *crowded) full(ref entity.Ref, limit int) bool {
 	return e != nil && e.calls.Load() >= int64(limit)
 }
 
-// add inserts an entity, and removes the entities that are below their limit again.
+// add inserts an entity that has reached its limit of calls in progress. It also removes the entities that
+// have dropped below the limit.
 func (c *crowded) add(e *entry, limit int) {
 	old := c.entries.Load()
 	if old != nil && (*old)[e.ref] == e {
-		// The entity is already in the set. This happens if Forward let a call through just as another call
-		// was answered.
+		// The entity is already listed as crowded. Forward can still let a call through to such an entity, if
+		// another call has just been answered.
 		return
 	}
 	c.store(stillFull(old, limit, e))
 }
 
-// tidy forgets the entities that are below their limit again.
+// tidy removes the entities that have dropped below their limit of calls in progress.
 func (c *crowded) tidy(limit int) {
 	if old := c.entries.Load(); old != nil {
 		c.store(stillFull(old, limit))
@@ -61,8 +62,8 @@ func stillFull(old *map[entity.Ref]*entry, limit int, also ...*entry) map[entity
 	return entries
 }
 
-// forget removes a stopped activation from the set. The method tidy is not enough for that, because the
-// stopped activation's count of calls may stay at the limit forever.
+// forget removes a stopped activation from the set of crowded entities. The method tidy might never remove
+// it, because a stopped activation's count of calls may stay at the limit forever.
 func (c *crowded) forget(e *entry) {
 	if old := c.entries.Load(); old != nil && (*old)[e.ref] == e {
 		entries := maps.Clone(*old)

@@ -36,7 +36,8 @@ func (e *Event) Lane() string {
 // lane order.
 func (e *Event) Position() string { return fmt.Sprintf("%010d-%020d", e.Epoch, e.Sequence) }
 
-// IsRequest reports whether the emitter wrote the body itself, which then need not be JSON.
+// IsRequest reports whether the event is a writ.sink.v1.Request. The emitter supplies the body of such an
+// event itself, so the body need not be JSON.
 func (e *Event) IsRequest() bool { return e.Type == "writ.sink.v1.Request" }
 
 // KeyHeader is the header in which brokers and webhook receivers get Event.IdempotencyKey. The event's id is
@@ -44,15 +45,16 @@ func (e *Event) IsRequest() bool { return e.Type == "writ.sink.v1.Request" }
 const KeyHeader = "writ-idempotency-key"
 
 // Fence returns a fencing token, with which a receiver can refuse events from a cluster that a restore has
-// replaced. The result "epoch" is the event's SenderEpoch as a sortable string. The receiver stores the
-// highest epoch that it has seen under the key "name", and refuses events with a lower epoch. That key never
-// equals a lane's name, so it can be stored beside the positions of lanes.
+// replaced. The token is a name and an epoch, which is the event's SenderEpoch as a sortable string. The
+// receiver uses the name as the key under which it stores the highest epoch that it has seen, and refuses
+// events with a lower epoch. The name never equals a lane's name, so the receiver can keep it in the same
+// place as the positions of lanes.
 func (e *Event) Fence() (name, epoch string) {
 	return "fence/" + Escape(e.Lineage, "."), fmt.Sprintf("%020d", e.SenderEpoch)
 }
 
-// Replaced returns the result for an event that the receiver refused because it has seen a higher epoch (see
-// [Event.Fence]). That means that a restored cluster has replaced this one.
+// Replaced returns the Result to report when the receiver refuses the event because it has seen a higher
+// epoch (see [Event.Fence]). Such a refusal means that a restored cluster has replaced this one.
 func (e *Event) Replaced() Result {
 	name, _ := e.Fence()
 	return Trouble.Because("this cluster was replaced: the receiver has had events from a cluster that was restored later. Stop this cluster, or remove %s at the receiver if the other one was abandoned", name)

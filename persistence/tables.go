@@ -69,8 +69,8 @@ func (s *Store) DroppedTables(limit int) (refs []entity.Ref, err error) {
 	return refs, err
 }
 
-// prefetchTables reads the pages of table entries that Apply is about to remove into the page cache, without
-// holding mu. Apply then need not wait for the disk while it holds mu.
+// prefetchTables warms the page cache with the table entries that Apply is about to remove. It reads them
+// without holding mu, so that Apply need not wait for the disk while it holds mu.
 func (c *contents) prefetchTables(drop machine.Drop) {
 	needed := !drop.IfDropped
 	if drop.IfDropped {

@@ -58,8 +58,8 @@ func Fingerprints(command proto.Message) []byte {
 // the types in the command's Any fields, so SameCommand tries every subset of up to this many types.
 const maxTypesTried = 4
 
-// SameCommand reports whether stored is the result of [Fingerprint] or [Fingerprints] for this command, even
-// if it was computed by a binary that links different types.
+// SameCommand reports whether the stored fingerprint matches the command. The fingerprint may come from
+// [Fingerprint] or [Fingerprints], even in a binary that has different message types linked in.
 //
 // Deprecated: Only Writ's runtime uses this.
 func SameCommand(command proto.Message, stored []byte) bool {

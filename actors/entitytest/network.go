@@ -75,8 +75,9 @@ func (n *network) connect() (*client.Client, error) {
 	return client.New(client.Config{
 		Addresses: []string{"127.0.0.1:1"}, // never dialed, because Dial ignores it
 		Dial:      func(ctx context.Context, _ string) (net.Conn, error) { return n.listener.Load().DialContext(ctx) },
-		// Use unary calls, to avoid the pings of a shared stream. Keep the backoff shorter than any retry
-		// delay that a handler can request, so that the backoff's jitter has no effect.
+		// Use unary calls, to avoid the pings of a shared stream. Keep the client's backoff shorter than any
+		// retry delay that a handler can request. The handler's delay then always wins, so the backoff's
+		// random jitter cannot change the run.
 		Unary: true, BackoffMin: 5 * time.Millisecond, BackoffMax: 5 * time.Millisecond,
 	})
 }

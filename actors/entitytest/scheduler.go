@@ -20,7 +20,7 @@ type scheduler struct {
 
 	mu    sync.Mutex
 	trips []*trip
-	held  map[string]int // the number of unreleased calls of World.Hold, by kind
+	held  map[string]int // for each kind, how many holds (see World.Hold) have not been released yet
 }
 
 // trip is a call or a delivery on its way to the node.
@@ -84,8 +84,9 @@ func (s *scheduler) between(task func()) {
 	<-done
 }
 
-// travel blocks until the scheduler lets a call or a delivery arrive. In a shuffled run it returns a random
-// number, which a delivery uses to choose how many of its events arrive. Otherwise it returns 0.
+// travel simulates the network delay of a call or a delivery: it blocks until the scheduler lets it reach the
+// node. In a shuffled run (see [Shuffle]) it returns a random number, which a delivery uses to choose how
+// many of its events arrive. Otherwise it returns 0.
 func (s *scheduler) travel(ctx context.Context, name, kind string) (draw uint64, err error) {
 	t := &trip{name: name, kind: kind, lost: ctx.Err, arrived: make(chan uint64, 1)}
 	s.mu.Lock()

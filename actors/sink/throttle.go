@@ -19,7 +19,7 @@ const (
 	slowdownFor = 30 * time.Second
 )
 
-// throttle follows a receiver's requests to pause or slow down. It does so for each tenant
+// throttle pauses or slows down a sink's calls when the receiver asks for that. It does so for each tenant
 // separately, because receivers often limit one customer's account and not the others.
 type throttle struct {
 	mu      sync.Mutex
@@ -32,8 +32,8 @@ type tenantThrottle struct {
 	reason                 string
 	rate                   float64 // calls per second until slowUntil
 	schedule               schedule
-	// second is the current Unix second. The next two fields count the calls that the receiver has accepted
-	// in that second and in the previous one.
+	// The field "second" is the current Unix time in seconds. The next two fields count the calls that the
+	// receiver has accepted in that second and in the previous one.
 	second           int64
 	accepted, before float64
 }

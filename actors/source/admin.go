@@ -64,8 +64,9 @@ func (s *Sources) listed(ctx context.Context, intake entity.Ref, in *sourcev1.In
 			next := older[len(older)-1].GetNumber() + 1
 			newer, err := s.readProblems(ctx, intake, &sourcev1.ListProblems{From: next})
 			if len(newer) > 0 && newer[0].GetNumber() > next && next <= last {
-				// Leave out the newer problems for now, because pages that have not been read yet hold
-				// problems that come before them.
+				// Leave out the intake's newer problems for now, so that the list has no gap. Some problems
+				// that come before them are still in pages (the storage used before format 4) that have not
+				// been read yet.
 				newer = nil
 			}
 			return append(older, newer...), err
@@ -99,7 +100,7 @@ func (s *Sources) readPages(ctx context.Context, intake entity.Ref, next, last u
 			return nil, err
 		}
 		found := slices.DeleteFunc(page.GetProblems(), func(p *sourcev1.Problem) bool { return p.GetNumber() < next })
-		if len(found) == 0 { // these problems have not arrived at the page's entity yet
+		if len(found) == 0 { // the remaining problems have not reached the entity that stores this page yet
 			break
 		}
 		problems, next = append(problems, found...), found[len(found)-1].GetNumber()+1
@@ -174,8 +175,9 @@ func (s *Sources) retry(ctx context.Context, d *definition, p *sourcev1.Problem)
 	// The operator has not agreed to repeat a command that may have taken effect.
 	newlyUnknown := OutcomeUnknown(h.report.GetProblem()) && !OutcomeUnknown(p)
 	if rejectedBefore && !newlyUnknown && h.command != nil && bytes.Equal(h.report.GetKey(), p.GetKey()) {
-		// The entity has a rejection stored under this key, and would only replay it. Send the command
-		// wrapped in an event instead, which bypasses the key.
+		// The entity has a rejection stored under this idempotency key, and would only replay it. Have the
+		// intake send the command in an event instead, because events are not checked against idempotency
+		// keys.
 		retried.Command = h.command
 		return s.submit(ctx, d.intake, "", retried, nil)
 	}

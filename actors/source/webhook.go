@@ -75,8 +75,9 @@ func (s *Sources) receive(ctx context.Context, state *nodev1.MetaState, name str
 	if p := h.report.GetProblem(); extended(state) {
 		err = s.submit(ctx, d.intake, "", h.report, reply)
 	} else if p != nil {
-		// Before format 4, only problems are reported. Derive an idempotency key from the webhook's id, so
-		// that the problem is listed only once.
+		// Before format 4, the intake (the entity that tracks the source) is told only about webhooks that
+		// caused a problem. Derive an idempotency key from the webhook's id, so that the problem is listed
+		// only once.
 		key := fmt.Sprintf("%t:%x", p.GetRejected(), sha256.Sum256([]byte(id)))
 		basic := &sourcev1.Problem{Record: p.GetRecord(), Rejected: p.GetRejected(), Reason: p.GetReason(), Content: p.GetContent()}
 		if err = s.submit(ctx, d.intake, key, basic, nil); entity.ReasonOf(err) == entity.KeyReused {
@@ -113,8 +114,9 @@ func (d *definition) headers(h http.Header) map[string]string {
 
 // hook is the result of delivering a webhook.
 type hook struct {
-	// answer is the entity's response to the command. refusal is the error if the webhook could not be turned
-	// into a valid command. The sender gets one of the two, or neither if the webhook is ignored.
+	// The field "answer" is the entity's response to the command. The field "refusal" is the error if the
+	// webhook could not be turned into a valid command. The sender gets one of the two, or neither if the
+	// webhook is ignored.
 	answer  *writv1.SubmitResponse
 	refusal error
 	// command is nil unless the webhook could be read.
@@ -150,8 +152,8 @@ func (s *Sources) deliver(ctx context.Context, d *definition, id string, record 
 	}
 	h.refusal = err
 	if err != nil && t.addressed {
-		// The webhook is unreadable now, but an earlier copy may have been executed before the routes were
-		// changed. If so, give the sender that copy's outcome.
+		// The webhook cannot be turned into a valid command now, but the sender may have sent it before, and
+		// it may have been executed before the routes were changed. If so, answer with that earlier outcome.
 		if h.answer, err = s.earlierOutcome(ctx, d.intake.Tenant, t, key); err != nil {
 			return nil, err
 		}
@@ -160,17 +162,19 @@ func (s *Sources) deliver(ctx context.Context, d *definition, id string, record 
 	if p := h.report.GetProblem(); p != nil {
 		p.Original, p.Identity, p.Key = original, h.report.GetIdentity(), h.report.GetKey()
 		if p.GetConflict() {
-			// The problem is that a different record has used the same key. Do not store the key with the
-			// problem, or executing a record with that key would mark the problem as resolved.
+			// A different record has already used this idempotency key. Do not store the key with the
+			// problem. Otherwise a later execution of any record with that key would mark the problem as
+			// resolved.
 			p.Key = nil
 		}
 	}
 	return h, nil
 }
 
-// describe fills in the outcome and the problem of h.report, which tells the intake what happened to the
-// webhook. ownKey is set if the idempotency key comes from the route instead of the webhook's id, so that
-// other webhooks may share it. active is the cluster's active format.
+// describe fills in the outcome and the problem of h.report, which tells the source's intake entity what
+// happened to the webhook. ownKey is true if the route supplied the idempotency key. Unlike a key made from
+// the webhook's id, such a key may be shared by other webhooks. The parameter "active" is the cluster's
+// active format.
 func (h *hook) describe(record connectors.Record, ownKey bool, active uint32) {
 	r, refusal := h.report, h.refusal
 	if h.answer != nil {

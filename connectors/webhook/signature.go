@@ -19,8 +19,8 @@ func Key(secret string) ([]byte, error) {
 	return key, nil
 }
 
-// Sign returns one signature for the header webhook-signature, in the form "v1,…". id and timestamp are the
-// values of their headers.
+// Sign returns one signature for the header webhook-signature, in the form "v1,…". Pass the values of the
+// headers webhook-id and webhook-timestamp as id and timestamp.
 func Sign(key []byte, id, timestamp string, body []byte) string {
 	mac := hmac.New(sha256.New, key)
 	mac.Write([]byte(id + "." + timestamp + "."))

@@ -22,15 +22,16 @@ type failover struct {
 	conns []grpc.ClientConnInterface
 
 	mu sync.Mutex
-	// current maps the target of a call to the index of the connection that such calls use. The target is a
-	// node's name for calls that are addressed to that node, and "" for all other calls. Each target fails
-	// over separately, so calls to a node that is down do not move the other calls to a new connection.
-	// Likewise, calls to a node that is cut off from the cluster can stay on the direct connection to it.
+	// current holds the index of the connection in use for each target. A call's target is the name of the
+	// node that it is addressed to, or "" if it is not addressed to one. Each target fails over separately,
+	// so failed calls to a node that is down do not move other calls to a new connection. Likewise, calls to
+	// a node that is cut off from the cluster can stay on the direct connection to it.
 	current map[string]int
 }
 
-// pick returns the connection in use for the given key of f.current, and a function to which the caller must
-// pass the call's error. That function moves on to the next connection if the node was unavailable.
+// pick returns the connection in use for the given target (see failover.current). It also returns a function
+// to which the caller must pass the call's error. That function moves on to the next connection if the node
+// was unavailable or the call timed out.
 func (f *failover) pick(key string) (grpc.ClientConnInterface, func(error) error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -22,8 +22,9 @@ const (
 	frameBytes = 512 << 10
 	// keepTimeout is how long a node keeps its logs after a backup's last KeepLog request.
 	keepTimeout = time.Minute
-	// maxCopyPause is the longest pause between the messages of a copy. It is short because the backup
-	// process can archive logs during a copy only when a message arrives.
+	// maxCopyPause is the longest pause between two messages while a shard file is streamed to a backup. It
+	// is short because the backup process must keep archiving Raft logs meanwhile, and can do that only when
+	// a message arrives.
 	maxCopyPause = 500 * time.Millisecond
 )
 
@@ -65,16 +66,17 @@ func (s *Server) KeepLog(ctx context.Context, req *nodev1.KeepLogRequest) {
 		} else if len(req.GetFirst()) == 0 {
 			r.KeepLog(req.GetHolder(), 0, 0)
 		} else {
-			// The request does not name this shard, because it is a child of a split that the backup has not
-			// learned of yet. Renew the backup's existing hold on its log.
+			// The request does not name this shard, because a split has created it and the backup does not
+			// know that yet. Keep the log entries that are already retained for this backup, and restart
+			// their timeout.
 			r.RenewLog(req.GetHolder(), keepTimeout)
 		}
 	}
 	_ = s.pacer.Throttle(ctx, 0) // samples the load, so that the pacer knows it when a copy starts
 }
 
-// CopyShard streams a shard's file. On a busy node, it pauses between frames to use at most share percent of
-// one CPU.
+// CopyShard streams a shard's file. On a busy node, it pauses between frames to limit its CPU use. The
+// parameter "share" is that limit, in percent of one CPU.
 func (s *Server) CopyShard(ctx context.Context, r *replica.Replica, share uint32, send func(*nodev1.CopyShardResponse) error) error {
 	began := time.Now()
 	file, index, size, err := r.Copy()
@@ -82,8 +84,8 @@ func (s *Server) CopyShard(ctx context.Context, r *replica.Replica, share uint32
 		return err
 	}
 	defer file.Close()
-	// Refuse to copy a file at index 0, because the backup process uses that index to mean that a copy has
-	// not begun.
+	// Refuse to copy a file whose applied log index is 0, because the backup process uses that index to mean
+	// that a copy has not begun.
 	if index == 0 {
 		return errors.New("nothing has reached the shard file yet")
 	}

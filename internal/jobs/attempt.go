@@ -33,7 +33,7 @@ const (
 const (
 	// parallel is the maximum number of concurrent calls of one job.
 	parallel = 128
-	// attemptTimeout limits one call to an entity, and so the wait for a deferred reply.
+	// attemptTimeout limits one call to an entity, including any wait for a deferred reply.
 	attemptTimeout = 5 * time.Second
 	// maxText limits a stored message.
 	maxText = 256
@@ -42,15 +42,16 @@ const (
 	rewriteSteps = 8
 )
 
-// result is the result of an attempt. Its outcome is empty if the entity is still in progress.
+// result describes how one attempt to process an entity of a job ended. Its outcome is empty if the entity
+// needs another attempt.
 type result struct {
 	outcome, reason, message string
 	// calls counts the calls that the entity has answered.
 	calls int
 }
 
-// attemptAll makes one attempt for each entity in progress, and adds the results to the step. It returns the
-// number of calls that were answered.
+// attemptAll makes one attempt for each entity that the job is working on, and records the results in the
+// given JobStep. It returns the number of calls that were answered.
 func (r *runner) attemptAll(ctx context.Context, s *nodev1.StoredJob, step *nodev1.JobStep) (calls int) {
 	targets := s.GetTargets()
 	results := make([]result, len(targets))
@@ -163,12 +164,13 @@ func refused(err error, calls int) result {
 	case e.Details[entity.PendingUntil] != "":
 		return result{outcomeUnknown, "REPLY_PENDING", "the command has begun, and its reply is pending until " + e.Details[entity.PendingUntil] + " at the latest", calls}
 	case e.Details[entityext.Unconvertible] != "":
-		// The entity's state cannot be read. Only a rewrite or a dry run fails for that reason. A real
-		// command gets no such detail and is retried, because an earlier attempt may have executed it on a
-		// node whose binary could read the state.
+		// The entity's state cannot be read, so the job gives up on this entity. Only a rewrite or a dry run
+		// gets this error detail. A real command is retried instead, because an earlier attempt may have
+		// executed it on a node whose binary could read the state.
 		return result{outcomeFailed, "UNREADABLE", "the state cannot be decoded or upgraded: see the log of its shard's leader", calls}
-	// Only this job uses its key. KeyReused therefore means that an earlier attempt has a stored outcome, and
-	// that a deploy has since changed the command's fingerprint.
+	// KeyReused cannot come from another client, because only this job uses the idempotency key. It means
+	// that an earlier attempt has a stored outcome, and that a deploy has since changed the command's
+	// fingerprint.
 	case e.Reason == entity.Expired, e.Reason == entity.KeyReused:
 		return result{outcomeUnknown, string(e.Reason), e.Message, calls}
 	case e.Reason == entity.HandlerPanic, e.Reason == entity.TooLarge, e.Reason == entity.Cancelled:

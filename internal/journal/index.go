@@ -16,14 +16,16 @@ import (
 // is stored in the field of an index value that normally holds the index's revision. The store already counts
 // entities by that field, so the size of each class is known without a scan.
 
-// Behind is the class of the entities that still have journal entries to send to, or to fold into, one
-// revision of a read model. It is used in the index that [Target.Index] names.
+// Behind marks the entities that lag behind for one revision of a read model: they still have journal entries
+// to send to that revision, or to fold into it. It is a class (a numbered group of entities) in the index
+// that [Target.Index] names.
 const Behind = 1
 
-// These are the values of the index [Plan.Upkeep] for an entity of a read model that needs background work.
-// Such entities are in class 0 of that index; see [Plan.Indexed].
+// These values in the index [Plan.Upkeep] say which background work an entity of a read model needs. The
+// index groups all such entities under the class number 0; see [Plan.Indexed].
 const (
-	// Unshown marks an entity that has not switched to any revision, and whose state is still empty.
+	// Unshown marks an entity that does not serve any revision of its read model yet, so its state is still
+	// empty.
 	Unshown    = "1"
 	hasGarbage = "2"
 )
@@ -61,13 +63,13 @@ func (p *Plan) Indexes() (names []string) {
 // the values sort by time.
 func DueValue(at int64) string { return fmt.Sprintf("%019d", max(at, 0)) }
 
-// Indexed computes an entity's values in this package's internal indexes from its header h. It appends them
-// to indexed, which is an encoded writ.record.v1.Indexed.
+// Indexed computes an entity's values in this package's hidden indexes from its header h. It appends them to
+// the given buffer, which holds an encoded writ.record.v1.Indexed.
 //
-// The value in the index [Plan.Upkeep] depends on the kind. For an entity that keeps journals, it is the log
-// time at which old entries must be removed. An entity of a read model is instead classified by the number of
-// the revision that its reads return. It is put into class 0 if it has no such revision yet, or still has
-// obsolete table entries to remove.
+// What the index [Plan.Upkeep] holds depends on the kind. For an entity that keeps journals, it holds the log
+// time at which old entries must be removed. The entities of a read model are instead grouped into numbered
+// classes. An entity's class is the revision that its reads return, or 0 if it has no such revision yet or
+// still has obsolete table entries to remove.
 func (p *Plan) Indexed(indexed []byte, h *journalv1.Header) []byte {
 	for _, t := range p.Targets {
 		if p.behind(h, t) {

@@ -34,9 +34,9 @@ func (n *Node) hasReplaced(id string) bool {
 	return slices.ContainsFunc(n.MetaState().GetRestores(), func(r *nodev1.Restore) bool { return r.GetFormerClusterId() == id && !r.GetPaused() })
 }
 
-// CheckReplaced returns an error if gossip has found a cluster that was restored from this node's cluster and
-// has replaced it. It also records that, so that the node cannot start again. Otherwise both clusters could
-// execute the same command.
+// CheckReplaced returns an error if gossip shows that this node's cluster has been replaced by one that was
+// restored from it. It also records the replacement on disk, so that the node cannot start again. If the node
+// kept running, both clusters could execute the same command.
 func (n *Node) CheckReplaced() error {
 	for id := range n.Gossip.ForeignNodes() {
 		if cluster.Replaces(id, n.ClusterID()) || lineage.Parse(n.Gossip.ForeignPosition(id)).Replaces(n.Position()) {

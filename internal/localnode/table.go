@@ -20,13 +20,13 @@ type Table struct {
 
 	routes atomic.Pointer[routes]
 	mapMu  sync.Mutex      // held to replace routes
-	sealed map[uint32]bool // shards that have split, although the meta state still has them
+	sealed map[uint32]bool // shards that have split, although the meta state still lists them
 
 	mu    sync.Mutex
 	local map[uint32]leaderView
 }
 
-// leaderView is the leader that a local replica knows.
+// leaderView records which node leads a shard, according to this node's replica of that shard.
 type leaderView struct {
 	node        string
 	epoch, term uint64
@@ -42,15 +42,15 @@ func NewTable(n *Node) *Table {
 	return t
 }
 
-// Observe records which leader the local replica of a shard knows.
+// Observe records which node leads a shard, according to this node's replica of that shard.
 func (t *Table) Observe(shard uint32, leader string, epoch, term uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.local[shard] = leaderView{leader, epoch, term}
 }
 
-// forget removes the leader that a closed replica had reported. That entry would never be updated, and would
-// override gossip's hints of the same term.
+// forget removes what a local replica, now closed, had reported about its shard's leader. That entry would
+// never be updated, and would override the leader that gossip names for the same term.
 func (t *Table) forget(shard uint32) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

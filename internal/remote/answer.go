@@ -23,7 +23,7 @@ type sinkAnswer struct {
 	reply     []byte
 }
 
-// sink returns the declaration of a request to a sink, or nil.
+// sink returns the kind's declaration for the named sink and the given request type, or nil if it has none.
 func (k *Kind) sink(name string, request protoreflect.FullName) *Sink {
 	for i, s := range k.Sinks {
 		if s.Name == name && s.Request.Descriptor().FullName() == request {
@@ -33,8 +33,8 @@ func (k *Kind) sink(name string, request protoreflect.FullName) *Sink {
 	return nil
 }
 
-// answerStep fills in s so that it carries a sink's answer to a worker. Like entity.Sink.OnAnswer, it rejects
-// an answer that the kind does not handle or whose body cannot be decoded.
+// answerStep fills in s, one message of a worker's task, so that it carries a sink's answer. Like
+// entity.Sink.OnAnswer, it rejects an answer that the kind does not handle or whose body cannot be decoded.
 func (h *call) answerStep(s step, raw *sinkv1.Answer) (step, error) {
 	request := raw.GetEvent().MessageName()
 	sink := h.kind.sink(s.source.Kind, request)

@@ -16,16 +16,18 @@ type task struct {
 	state  []byte
 	pages  []page
 	steps  []step
-	// pending and allPending are the pending replies that are sent with the first step; see addPending. Each
-	// is nil if it is not sent.
+	// These fields hold the pending deferred replies that are sent to the worker with the task's first
+	// message. The field "pending" has only the reply to the command that caused that message, and allPending
+	// has all of the entity's replies. Each is nil if it is not sent.
 	pending, allPending []entity.StoredReply
-	// extraBytes is the size of the pages and of the pending replies.
+	// extraBytes is the size of the table entries and pending replies that are sent with the task.
 	extraBytes int
-	// suspect is set if the first step's message is in [suspects]: a worker was lost before it answered that
-	// message.
+	// suspect is set if the task's first message may have crashed a worker: an earlier worker was lost before
+	// it answered that message. See [suspects].
 	suspect bool
 
-	// The connection owns the following fields from Pool.run until it sends on done.
+	// The worker's connection owns the following fields from the time that Pool.run queues the task until the
+	// connection sends on the channel "done".
 	queued  time.Time
 	offered int  // the number of steps that were sent
 	started bool // set if the worker has announced the task
@@ -45,7 +47,7 @@ type step struct {
 	answer *sinkAnswer
 }
 
-// stepOverhead estimates the size of a step, or of an entry of a page, in a frame's header.
+// stepOverhead estimates the bytes that each message or table entry of a task adds to a frame's header.
 const stepOverhead = 128
 
 func (t *task) size() int {

@@ -23,8 +23,8 @@ var (
 type source struct {
 	module, version string
 	replacement     string // may be empty
-	// requirements is the go.mod of a clone of Writ, without the module line, and sums is its go.sum. With
-	// them the project builds immediately, with the versions that Writ is tested with.
+	// These fields hold the go.mod (without its module line) and the go.sum of a clone of Writ. With them, a
+	// new project builds immediately, using the dependency versions that Writ is tested with.
 	requirements, sums string
 }
 
@@ -53,8 +53,8 @@ func remote(path, version string) source {
 	return s
 }
 
-// ownSource returns the release from which this binary was installed, or else the clone that contains the
-// current directory or the binary.
+// ownSource returns where a new project should get Writ from. That is the release from which this binary was
+// installed, or else the clone of Writ that contains the current directory or the binary.
 func ownSource() (source, error) {
 	if info, ok := debug.ReadBuildInfo(); ok && info.Main.Path == ownModule() && info.Main.Sum != "" {
 		return remote(info.Main.Path, info.Main.Version), nil

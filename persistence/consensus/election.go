@@ -29,8 +29,9 @@ const (
 	QuiescentTicks = 4
 	// spreadTicks is the maximum random delay of a campaign, which makes simultaneous campaigns rare.
 	spreadTicks = 3
-	// maxBackoff is how many times a candidate can double its wait for votes. The longest wait is enough for
-	// any voter to sync its vote: a replica whose disk takes longer is suspended.
+	// maxBackoff is how many times a candidate can double its wait for votes. The longest wait gives any
+	// voter enough time to sync its vote to disk, because a replica whose disk is slower than that is
+	// suspended.
 	maxBackoff = 3
 )
 
@@ -92,8 +93,9 @@ func (c *Core) Tick(number uint64) {
 	}
 }
 
-// Quiescent reports whether the ticks before the next multiple of QuiescentTicks would have no effect. The
-// driver may then postpone those ticks until that multiple, or until just before it next calls the Core.
+// Quiescent reports whether the group is so idle that ticks would have no effect until the tick number is
+// next a multiple of QuiescentTicks. The driver may then postpone those ticks. It must deliver them when that
+// multiple is reached, or before it next calls the Core if that is sooner.
 func (c *Core) Quiescent() bool {
 	if c.status.Leads {
 		return c.seen == c.status.Commit && c.rests()
@@ -135,9 +137,9 @@ func (c *Core) CampaignIfNew() {
 	}
 }
 
-// Lost reports that all connections from a node have ended. If that node was the leader, the first of the
-// remaining voters campaigns at once. A false alarm has no effect unless a majority of the voters have also
-// lost the leader.
+// Lost tells the Core that all connections from a node have ended. If that node was the leader, the first of
+// the remaining voters campaigns at once. A false alarm does no harm, because the campaign succeeds only if a
+// majority of the voters have also lost the leader.
 func (c *Core) Lost(node string) {
 	maps.DeleteFunc(c.acked, func(id uint64, _ int) bool { return c.servers[id].Node == node })
 	if c.status.Leads || c.status.Leader.Node != node {
@@ -178,14 +180,15 @@ func (c *Core) observeMessage(m Message) {
 			c.Campaign() // campaign now, because the sender's log is behind and it cannot win
 		} else {
 			c.orphan = false
-			c.campaignIn(retryTicks) // let the sender try first, but only once, because our answers might never reach it
+			c.campaignIn(retryTicks) // let the sender campaign first, but yield only once: it may never get our votes
 		}
 	case current && kind == pb.MsgVoteResp && m.raft.GetReject() && c.state == raft.StateCandidate:
 		c.campaignIn(retryTicks) // the votes may be split
 	}
 }
 
-// observe updates the status, the election timer and the confirmed reads from the Raft library's Ready.
+// observe processes a Ready from the Raft library. It updates the status and the election timer, and records
+// which reads a majority has confirmed.
 func (c *Core) observe(ready *raft.Ready) {
 	before := c.status.Role
 	if ready.HardState != nil {

@@ -142,7 +142,7 @@ func (h *Host) changes() (n uint64) {
 type splitter struct {
 	replica *Replica
 	wake    chan struct{}
-	// unsealed is cancelled when the store is sealed or the replica stops.
+	// unsealed is a context that lasts until the shard is sealed or the replica stops.
 	unsealed context.Context //nolint:containedctx // a part of the replica's life
 	sealed   context.CancelFunc
 
@@ -151,10 +151,11 @@ type splitter struct {
 	sealAt  time.Time // the earliest time at which a leader may propose the seal
 	running bool
 	status  SplitStatus
-	// retiring is when Retire first found that a backup still needs the replica.
+	// retiring is the time at which Retire first had to postpone deleting the replica because a backup still
+	// needs it.
 	retiring time.Time
 
-	childFiles *persistence.Split // used only by the goroutine; nil until the files are ready
+	childFiles *persistence.Split // used only by the splitter's goroutine; nil until the files are ready
 }
 
 func newSplitter(r *Replica) *splitter {
@@ -321,8 +322,8 @@ func (s *splitter) prepare(children [2]persistence.Child) error {
 		reserved.use(min(written, live) - (live - reserved.left))
 		_, grown := r.store.FileBytes()
 		s.report(func(st *SplitStatus) { st.Percent = max(st.Percent, uint32(99*min(written, grown)/max(grown, 1))) })
-		// Ignore the error. Throttle fails immediately once the shard is sealed, which is how the throttling
-		// ends.
+		// Ignore the error. Once the shard is sealed, Throttle returns an error without waiting, and the copy
+		// is meant to continue at full speed.
 		_ = r.host.splitPacer.Throttle(s.unsealed, time.Since(resumed))
 		resumed = time.Now()
 		if wanted, _ := s.order(); wanted == nil && r.store.Seal() == nil {

@@ -57,9 +57,9 @@ func collectReports(ctx context.Context, reporter NodeReporter, nodes []string) 
 	return reports
 }
 
-// stopCheck holds two rounds of reports, by node. A follower counts as caught up if, by the second round, it
-// has reached the point where its leader was in the first. Reports from the same moment would not work,
-// because under load a follower is always slightly behind.
+// stopCheck decides whether a node can stop, from two successive rounds of status reports by the nodes. A
+// follower counts as caught up if, by the second round, it has reached the point where its leader was in the
+// first. A single round would not work, because under load a follower is always slightly behind.
 type stopCheck struct {
 	node           string
 	earlier, later map[string]*nodev1.ReportResponse
@@ -71,9 +71,9 @@ func (c stopCheck) reasons(state *nodev1.MetaState, metaVoters, metaLearners []s
 	if reason := c.checkMeta(state, metaVoters, metaLearners); reason != "" {
 		reasons = append(reasons, "the meta group "+reason)
 	}
-	// If another node refuses to serve (see StateRefusing), forbid the stop even if the two share no shard,
-	// so that a rolling upgrade to a bad binary goes no further. A node that refuses to serve may itself
-	// stop, so that it can be rolled back.
+	// If another node refuses to serve (see StateRefusing), do not let c.node stop, even if the two share no
+	// shard. That halts a rolling upgrade to a bad binary. Skip this rule if c.node itself refuses to serve,
+	// because it must stop to be rolled back.
 	refusing := func(r *nodev1.ShardStatus) bool { return r.GetState() == StateRefusing }
 	for _, node := range slices.Sorted(maps.Keys(c.later)) {
 		shards := c.later[node].GetShards()

@@ -14,8 +14,8 @@ import (
 )
 
 // joinAny joins the cluster that the live nodes in gossip belong to, if there is exactly one such cluster.
-// Otherwise it only updates the status message. An initial node then keeps waiting until the first node of
-// the list asks it to form a cluster.
+// Otherwise it only updates the status message. If there is no cluster yet, a node on the list of initial
+// nodes keeps waiting until the first node of that list asks it to form one.
 func (f *Formation) joinAny(ctx context.Context, r identityRecord) (bool, error) {
 	clusters := map[string]bool{}
 	for _, m := range f.config.Directory.Members() {

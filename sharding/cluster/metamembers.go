@@ -11,9 +11,9 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// manageMembers makes one change to the meta group's members, if one is needed. The parameter "state" must
-// have been read after voters and learners. Otherwise a node that has just registered a new incarnation could
-// look outdated, and be removed.
+// manageMembers makes one change to the meta group's members, if one is needed. The caller must read the
+// lists of voters and learners first, and the meta state afterwards. Otherwise a node that has just
+// registered a new incarnation could look outdated, and be removed.
 func (c *Controller) manageMembers(ctx context.Context, voters, learners []Server, state *nodev1.MetaState, seen *observation) error {
 	if len(voters) == 0 {
 		return nil // no configuration is committed yet
@@ -183,9 +183,9 @@ func (v memberView) votesInZoneOf(s Server) (n int) {
 	return n
 }
 
-// deadVotersHurt reports whether removing the dead voters would lower the quorum, so that the group could
-// tolerate more failures. With one of three voters dead, for example, the quorum is two either way, and the
-// result is false. The dead node then keeps its vote, because it may return with its data.
+// deadVotersHurt reports whether removing the dead voters would lower the quorum, and so let the group
+// tolerate more failures. If it would not, a dead node keeps its vote, because it may return with its data.
+// For example, with one of three voters dead, the quorum is two with or without that voter.
 func (v memberView) deadVotersHurt() bool {
 	living := 0
 	for _, s := range v.voters {

@@ -51,7 +51,7 @@ func (p *pass) retireParents() (err error) {
 	if p.state.GetInitialShards() == 0 {
 		return nil
 	}
-	if r.shards.Len() != len(p.state.GetShards()) { // comparing the counts is enough, because the number of shards only grows
+	if r.shards.Len() != len(p.state.GetShards()) { // the cached shard map is outdated; every split changes the count
 		if r.shards, err = shardmap.Of(p.state); err != nil {
 			return err
 		}

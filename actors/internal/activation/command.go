@@ -37,7 +37,7 @@ type commands struct {
 	keys small.Map[keyID, *proposal] // the commands in flight, by idempotency key
 }
 
-// submit is a command that the entry point has validated and decoded.
+// submit is a client's command that [Node.OpenSubmit] has validated and decoded.
 type submit struct {
 	id          keyID
 	def         *entity.Definition // under which a client's command was decoded
@@ -54,8 +54,9 @@ type submit struct {
 	dryRun      bool // set by a batch job that stores nothing
 }
 
-// fingerprinted returns the message from which the command's fingerprint is computed. If the command was
-// renamed (see entity.FormerName), the message has the former name, under which the keys are stored.
+// fingerprinted returns the message from which the command's fingerprint is computed. If the command's type
+// was renamed (see entity.FormerName), the returned message has the former type name, because the idempotency
+// keys are stored under that name.
 func (s *submit) fingerprinted() proto.Message { return entityext.Renamed(s.command, s.id.commandType) }
 
 // issuedAt returns the time at which the client first sent the command, or zero if it gave none.
@@ -92,8 +93,9 @@ func (n *Node) OpenSubmit(c *admission.Call, req *nodev1.ForwardRequest, body *w
 	s.caller = entity.Caller{Client: req.GetClient(), Source: req.GetSource()}
 	s.caller.Job, s.dryRun = req.GetJob().GetName(), req.GetJob().GetDryRun()
 	if h.Admit(s.caller) != nil && !body.GetPrivate() {
-		// An older node does not say which source a forwarded command comes from. Answer NOT_EXECUTED,
-		// because a retry may succeed once that node is upgraded.
+		// The command is private, and its caller is not known to be allowed. It may still come from an
+		// allowed source, because an older node omits the source when it forwards a command. Answer
+		// NOT_EXECUTED, because a retry may succeed once that node is upgraded.
 		return entity.Errorf(entity.NotExecuted,
 			"command %s is private, and came through a node that runs another version: send it again after the deploy", name)
 	}
@@ -251,10 +253,10 @@ func (cmds *commands) mayBeForgotten(at time.Time) bool {
 	cfg, def := cmds.a.cfg, cmds.a.def
 	dated, undated, shared := cmds.a.shard.Store.KeyHorizon(def.Name())
 	if undated != 0 {
-		// undated is the key horizon that results from expired keys whose commands had no issued_at. If it
-		// lies in the future, a clock is or was wrong, and every command would be refused until that time.
-		// Use an estimate instead. That is acceptable because the guarantee does not cover commands without
-		// issued_at.
+		// The value "undated" is the time up to which the keys of commands without issued_at may have
+		// expired. If it lies in the future, a clock is or was wrong, and every command would be refused
+		// until that time. Estimate it from the current time instead. That is acceptable because the
+		// exactly-once guarantee does not cover commands without issued_at.
 		if now := cfg.Clock(); undated > now.UnixNano() {
 			undated = nanos.Of(now.Add(cfg.Allowance(def) - cfg.WindowOf(def)))
 		}
@@ -273,8 +275,8 @@ func (cmds *commands) checkIssued(at time.Time) error {
 	if cmds.mayBeForgotten(at) {
 		return errExpired()
 	}
-	// Check whether a restore may have lost the command, but only if it has issued_at. Without issued_at, a
-	// retry cannot be told from a new command, so all new commands would be refused too.
+	// Refuse a command whose outcome may have been lost in a restore. Skip that check if the command has no
+	// issued_at: a retry then looks like a new command, so the check would refuse all new commands too.
 	if !at.IsZero() {
 		if err := cmds.lostInRestore(at); err != nil {
 			return err
@@ -282,7 +284,7 @@ func (cmds *commands) checkIssued(at time.Time) error {
 	}
 	ahead := at.Sub(cmds.a.cfg.Clock())
 	if limit := cmds.a.cfg.Slack(cmds.a.def); ahead > limit {
-		if cmds.a.cfg.ClockIsSuspect() { // the client may well be right, so it must not give up
+		if cmds.a.cfg.ClockIsSuspect() { // this node's clock may be the wrong one, so let the client retry
 			return entity.Errorf(entity.NotExecuted,
 				"issued_at lies %v ahead of the time of node %s, which does not trust its clock: retry with the same key",
 				ahead.Round(time.Millisecond), cmds.a.cfg.Node).Retry(time.Second)
@@ -327,12 +329,13 @@ func (o *outbox) errFull() error {
 		"the entity has %d events that are not acknowledged yet", o.a.usage.Pending.Load())
 }
 
-// accepted returns the acceptance time of a command or a cancellation that has an issued_at. It is the
-// current time, clamped to the range from issued_at to issued_at + idempotency window - Config.Allowance.
+// accepted returns the acceptance time of a command or a cancellation that has an issued_at. That is the
+// current time, but no earlier than issued_at, and no later than issued_at plus the idempotency window minus
+// Config.Allowance (the tolerance for fast client clocks).
 //
-// Once the key has expired, all commands issued up to its acceptance time are refused as too old. The lower
-// bound ensures that the command's own retries are refused. The upper bound ensures that other clients' new
-// commands are not, even if the leader's clock is fast.
+// Once the idempotency key has expired, all commands issued up to its acceptance time are refused as too old.
+// The lower bound ensures that this command's own retries are among them. The upper bound ensures that other
+// clients' new commands are not, even if the leader's clock is fast.
 func (cmds *commands) accepted(now, issued int64) int64 {
 	return min(max(now, issued), nanos.Add(issued, cmds.a.cfg.WindowOf(cmds.a.def)-cmds.a.cfg.Allowance(cmds.a.def)))
 }
@@ -412,8 +415,9 @@ func (cmds *commands) decide(c *admission.Call, s *submit) {
 // each is stored until its idempotency key expires.
 const maxEmitted = 8
 
-// emitted summarizes a command's events for its outcome. It returns their number and, unless there are too
-// many lanes, their range in each lane. A command's events in one lane have consecutive numbers.
+// emitted summarizes a command's events for its outcome. It returns the number of events, and the range of
+// sequence numbers that they occupy in each lane. The ranges have no gaps. They are omitted if there are more
+// than maxEmitted lanes.
 func emitted(events []*recordv1.Row) (n uint32, lanes []*recordv1.Emitted) {
 	for _, event := range events {
 		to := event.GetDestination()
@@ -458,8 +462,8 @@ func (cmds *commands) finish(c *admission.Call, s *submit, key *recordv1.Key, re
 }
 
 // undecided answers a command that produced no record, because its handler refused it, failed, or exceeded a
-// limit. A failed handler also stops the activation. The caller learns only how the handler failed; the
-// details may be confidential, and go to the log.
+// limit. If the handler failed, undecided also stops the activation, and tells the caller only the type of
+// failure. The details may be confidential, so they appear only in the node's log.
 func (cmds *commands) undecided(c *admission.Call, err error, span trace.Span) {
 	endSpan(span, err)
 	if failed, ok := errors.AsType[*handlerError](err); ok {
@@ -489,8 +493,8 @@ func (cmds *commands) track(id keyID, p *proposal) {
 	cmds.keys.Set(id, p)
 }
 
-// settled unregisters the key of a proposal that has its result. If the commit succeeded, the key is in the
-// store by now.
+// settled stops tracking a proposal's idempotency key as in flight, once the proposal has been committed or
+// has failed. If it was committed, a duplicate now finds the key in the store.
 func (cmds *commands) settled(p *proposal) {
 	if cmds.keys.Get(p.key) == p {
 		cmds.keys.Delete(p.key)

@@ -37,7 +37,8 @@ type Answer struct {
 	Err   error
 }
 
-// Answer completes the call and releases its place in the gauges. Only the first answer has an effect.
+// Answer completes the call, which then stops counting against the limits of its shard and entity. Only the
+// first answer has an effect.
 func (c *Call) Answer(value any, err error) {
 	if c.answered {
 		return
@@ -60,7 +61,7 @@ func (c *Call) Answer(value any, err error) {
 // Refuse ends the call with an error.
 func (c *Call) Refuse(err error) { c.Answer(nil, err) }
 
-// leaveEntity removes the call from its entity's gauge.
+// leaveEntity stops counting the call against its entity's limits.
 func (c *Call) leaveEntity() {
 	if c.entity != nil {
 		c.entity.leave(c.Size)
@@ -89,8 +90,8 @@ func (c *Call) EnterShard(g *Gauge, number uint32, limits *config.Limits) error 
 	return nil
 }
 
-// EnterEntity counts the call in one of its entity's gauges. It returns the limit that the call
-// would exceed, or nil if the call was counted.
+// EnterEntity counts the call in g, one of its entity's counters of work in progress. It returns nil on
+// success, or the limit that the call would exceed.
 func (c *Call) EnterEntity(g *Gauge, limits *config.Limits) (full *Bound) {
 	c.leaveEntity()
 	full = g.enter(c.Size, EntityCalls(limits), Bound{"EntityBytes", limits.EntityBytes})
@@ -104,7 +105,8 @@ func (c *Call) EnterEntity(g *Gauge, limits *config.Limits) (full *Bound) {
 // waits therefore cannot use up the capacity for commands. EnterWait returns nil on success, or the limit of
 // g that the call would exceed.
 func (c *Call) EnterWait(g *Gauge, items Bound, limits *config.Limits) (full *Bound) {
-	// Move the call unless g already counts it, which is the case if it waited in an earlier activation.
+	// Move the call from its current gauge to g. It is in g already if it began to wait in an earlier
+	// activation of the entity.
 	if c.shard != g {
 		full = g.enter(c.Size, items, Bound{"ShardBytes", limits.ShardBytes})
 		if full != nil {

@@ -59,13 +59,17 @@ type Store interface {
 	// is none.
 	DueTimers(after string, until int64, limit int, yield func(position string, ref entity.Ref, name string, t *recordv1.Timer)) (next int64, err error)
 	Expirable(logTime int64) (throughGeneration uint64, ok bool)
-	// KeyHorizon returns three acceptance times up to which idempotency keys may have expired. The result
-	// dated covers the keys of the kind's commands that had an issued_at, and undated those of its other
-	// commands. Both include the margin for clients' clock skew (see Config.Allowance). The result shared
-	// covers the keys of all kinds that were stored before format 5, and does not include that margin.
+	// KeyHorizon returns the acceptance times up to which idempotency keys may have expired, for three groups
+	// of keys:
+	//   - dated: the keys of this kind's commands that had an issued_at;
+	//   - undated: the keys of its other commands;
+	//   - shared: the keys of all kinds that were stored before format 5.
+	//
+	// The first two times include the margin for clients' clock skew (see Config.Allowance). The third does
+	// not.
 	KeyHorizon(kind string) (dated, undated, shared int64)
-	// AppliedLogTime returns the log time from which a new leader would continue, and whether any
-	// idempotency keys are stored.
+	// AppliedLogTime returns the log time that the store has applied, from which a new leader's clock would
+	// continue. It also reports whether any idempotency keys are stored.
 	AppliedLogTime() (logTime int64, hasKeys bool)
 	// Range returns the range of hashes that the shard owns.
 	Range() sharding.Range
@@ -79,8 +83,9 @@ type Store interface {
 	// NextDue returns the earliest log time at which an entity is due to expire or to be purged, or 0 if
 	// there is none.
 	NextDue() (int64, error)
-	// ScanDue yields the due times of up to limit entities of the wanted kinds, and returns the position
-	// at which to continue, or "" at the end.
+	// ScanDue yields up to limit entities of the wanted kinds, each with a partial record that says when the
+	// entity is due to expire or to be purged. It returns the position at which to continue, or "" at the
+	// end.
 	ScanDue(from string, limit int, wanted func(kind string) bool, yield func(entity.Ref, *recordv1.EntityRecord)) (string, error)
 	// DroppedTables returns up to limit deleted entities whose table entries are not all removed yet.
 	DroppedTables(limit int) ([]entity.Ref, error)
@@ -90,13 +95,14 @@ type Store interface {
 	// LaneFloor returns an upper bound of the sequence numbers used by the given emitter's removed lanes. It
 	// returns 0 if the emitter's new lanes can begin at 1.
 	LaneFloor(source entity.Ref) (uint64, error)
-	// LanesRemovedThrough returns the most recent time of last use, in log time, among all idle lanes that
-	// the shard has removed.
+	// LanesRemovedThrough returns the log time up to which idle lanes may have been removed. No lane that the
+	// shard has removed as idle was used after that time.
 	LanesRemovedThrough() (int64, error)
-	// ScanIdle reads one page of up to limit items, starting at the given position. The items are the shard's
-	// applied marks if marks is true, and otherwise its lanes that have no waiting events. ScanIdle yields
-	// each item for which idle returns true, with the number of bytes that the store must rewrite to remove
-	// it. It returns the position of the next page, or "" at the end.
+	// ScanIdle reads one page of up to limit items, starting at the given position. If the parameter "marks"
+	// is true, the items are the shard's applied marks. Otherwise they are its lanes that have no waiting
+	// events. ScanIdle yields each item that the function "idle" accepts, together with the number of bytes
+	// that the store must rewrite to remove the item. It returns the position of the next page, or "" at the
+	// end.
 	ScanIdle(marks bool, from string, limit int, idle func(source, destination entity.Ref, usedAt int64) bool,
 		yield func(lane *recordv1.IdleLane, rewritten int)) (string, error)
 }
@@ -115,9 +121,9 @@ type Transport interface {
 type Bundler interface {
 	// LeaderOf returns the node that is believed to lead a shard, or "" if none is known. It must not block.
 	LeaderOf(shard uint32) string
-	// DeliverBundle delivers several batches concurrently, as DeliverBatch would. node is believed to lead
-	// all of their shards. It calls ended once for each batch, with the error that DeliverBatch would return,
-	// and returns when all batches have ended.
+	// DeliverBundle delivers several batches concurrently, as DeliverBatch would. The given node is believed
+	// to lead all of their shards. DeliverBundle calls the function "ended" once for each batch, with the
+	// error that DeliverBatch would return, and returns when all batches have ended.
 	DeliverBundle(ctx context.Context, node string, batches []*nodev1.DeliverBatchRequest,
 		answered func(batch, lane int, answer *nodev1.DeliverResponse, err error), ended func(batch int, err error))
 }
@@ -191,8 +197,8 @@ type InFlightJournal interface {
 	// since it was last handled successfully. It includes the crashes on other
 	// nodes that this node knows of.
 	Crashes(what string) int
-	// Count reports whether this message has crashed this node and that crash has not been counted yet. It
-	// returns true only once per crash, and the caller must then record a failed attempt in the Raft log.
+	// Count reports whether the given message has caused a crash of this node that Count has not reported
+	// before. If it returns true, the caller must record a failed attempt in the Raft log.
 	Count(what string) bool
 }
 

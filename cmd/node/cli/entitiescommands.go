@@ -15,7 +15,8 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// entitiesCommandsCommand searches the commands whose idempotency keys a kind's entities remember.
+// entitiesCommandsCommand searches the past commands of a kind's entities. It can find only commands whose
+// idempotency keys are still stored.
 type entitiesCommandsCommand struct {
 	target `embed:""`
 

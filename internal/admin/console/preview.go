@@ -11,7 +11,8 @@ import (
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
-// preview says what an action would do. Nothing is changed until the page posts one of its choices.
+// preview describes what an action in the console would do, and offers choices for carrying it out. Nothing
+// is changed until the browser posts one of those choices.
 type preview struct {
 	Title    string   `json:"title"`
 	Notes    []string `json:"notes"`
@@ -94,8 +95,8 @@ func (c *console) previewLanes(ctx context.Context, q url.Values, action string)
 	return p, err
 }
 
-// previewEvent previews skip and settle. Both concern one event and cannot be undone, so the preview shows
-// that event.
+// previewEvent builds the preview for the actions "skip" and "settle". Both concern one event and cannot be
+// undone, so the preview shows that event.
 func (c *console) previewEvent(ctx context.Context, q url.Values, action string) (*preview, error) {
 	l, err := c.show(ctx, q, 1)
 	if err != nil {

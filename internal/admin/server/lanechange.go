@@ -14,13 +14,14 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// laneName converts a request's lane name. For nil, it returns the position before all lanes.
+// laneName converts a lane name from its protobuf form. For nil, it returns the zero name, which sorts before
+// all lanes.
 func laneName(name *nodev1.LaneName) persistence.LaneName {
 	return persistence.LaneName{Source: protoref.Entity(name.GetSource()), Destination: protoref.Entity(name.GetDestination())}
 }
 
-// atSource validates a lane's name, and calls the function answer with the shard that stores the lane, which
-// is the shard of its emitter.
+// atSource validates a lane's name, and calls the given function with the shard of the lane's emitter,
+// because that shard stores the lane.
 func atSource[Resp any](ctx context.Context, a *admin, name *nodev1.LaneName, answer func(uint32, persistence.LaneName) (*Resp, error)) (*Resp, error) {
 	at := laneName(name)
 	for _, ref := range []entity.Ref{at.Source, at.Destination} {

@@ -85,7 +85,8 @@ func (s *TenantService) CountStored(ctx context.Context, req *nodev1.CountStored
 	return res, nil
 }
 
-// FindCommands implements TenantService. Its permission covers all tenants and kinds.
+// FindCommands implements TenantService. A caller with the permission to call it can search any tenant and
+// kind.
 func (s *TenantService) FindCommands(ctx context.Context, req *nodev1.FindCommandsRequest) (*nodev1.FindCommandsResponse, error) {
 	api := s.cfg.Catalog.api
 	if req.GetTenant() == "" {

@@ -14,8 +14,8 @@ import (
 )
 
 // These are metadata keys and values in the ErrorInfo of a handler's rejection. The key outcomeDetail marks
-// the status as a rejection. The reason alone cannot do that, because a handler may choose a reason that
-// equals one of Writ's own.
+// the status as a rejection. The ErrorInfo's Reason is not enough for that, because a handler may choose the
+// same reason as one of Writ's own errors.
 const (
 	outcomeDetail    = "outcome"
 	outcomeRejected  = "rejected"

@@ -40,7 +40,8 @@ func routes() []route {
 	}
 }
 
-// messages returns the names that can replace the * in the path, and a function that finds their handlers.
+// messages returns the names of the kind's commands or queries, whichever this route serves, and a function
+// that finds their handlers. These names can replace the * in the route's path.
 func (rt route) messages(def *entity.Definition) (names []string, find func(string) *entity.Handler) {
 	if rt.keyed {
 		return def.Commands(), def.Command
@@ -131,9 +132,10 @@ func (a *API) kind(name string) (*entity.Definition, error) {
 	return def, err
 }
 
-// deployed reports whether a kind belongs to a deployed app. Before it refuses a request to such a kind, the
-// node must wait until it has all finished deploys (catchUp) and check again. Another node may already have
-// executed the request under a newer version of the app.
+// deployed reports whether a kind belongs to a deployed app. Before this node refuses a request to such a
+// kind, it must call catchUp, which waits until the node has the latest deploy, and then check the request
+// again. The reason is that another node may already have executed the request under a newer version of the
+// app.
 func (a *API) deployed(kind string) bool {
 	def := a.cfg.Registry.Kind(kind)
 	return def != nil && entityext.Of(def).App != "" && entityext.Of(a.cfg.Registry).CatchUp != nil
@@ -237,8 +239,8 @@ func (a *API) ask(ctx context.Context, w http.ResponseWriter, c *call, ask func(
 	if err != nil {
 		return grpcerr.FromStatus(ctx, err, true)
 	}
-	// Report "executed" as "unknown" unless the key has an outcome or was cancelled, because a command with
-	// this key may still be in transit.
+	// Unless the key has an outcome or was cancelled, answer that it is unknown whether the command was
+	// executed. A command with this key may still be in transit.
 	answer := outcome{Executed: "unknown"}
 	switch {
 	case res.GetState() == writv1.OutcomeResponse_CANCELLED:

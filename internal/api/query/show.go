@@ -61,8 +61,8 @@ type history struct {
 	*writv1.ShowResponse
 	store *persistence.Store
 	ref   entity.Ref
-	// visible reads the entity's tables as the kind's queries see them. For a read model, these are the
-	// tables of the revision that the entity has switched to.
+	// The field "visible" gives access to the entity's tables as the kind's queries see them. For a read
+	// model, these are the tables of the revision that the entity currently serves.
 	visible entity.Entries
 	limit   int
 	scanned int
@@ -81,7 +81,8 @@ func (s *Service) searchShow(ctx context.Context, store *persistence.Store, tena
 	return &nodev1.SearchResponse{Show: h.ShowResponse}, s.throttle(ctx, &partialResult{scanned: h.scanned})
 }
 
-// limited truncates a list to the request's limit, and records its name in the response if it was longer.
+// limited truncates a list to the request's limit. If that drops any items, it adds the list's name to the
+// response's field More.
 func limited[T any](h *history, name string, list []T) []T {
 	if len(list) <= h.limit {
 		return list
@@ -154,7 +155,8 @@ func (h *history) commands() error {
 	return nil
 }
 
-// eachPending visits the commands whose deferred replies are pending, each with the version that it produced.
+// eachPending calls visit for each of the entity's commands whose deferred reply is pending. The command's
+// Version is set to the entity version that the command produced.
 func eachPending(store *persistence.Store, ref entity.Ref, visit func(*recordv1.Key, *writv1.ShowResponse_Command)) error {
 	names, err := store.ReplyTimers(ref)
 	for _, name := range names {

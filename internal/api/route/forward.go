@@ -30,8 +30,8 @@ func newForwardStream(conn *grpc.ClientConn) *forwardStream {
 	})
 }
 
-// Forward sends a client's call to a node. Only commands share a stream, because the response to a read may
-// be large and would delay them.
+// Forward sends a client's call to a node. Commands travel on a shared stream. Reads do not, because a large
+// response would delay the commands.
 func (p *Peers) Forward(ctx context.Context, node string, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
 	resp, err := p.forward(ctx, node, req)
 	return resp, retryIfDenied(node, err)

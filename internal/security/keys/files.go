@@ -23,8 +23,8 @@ type files struct {
 	problem error // the error of the last check
 }
 
-// look loads the files if they have changed. It also retries files that were refused, because a certificate
-// may have become valid since.
+// look loads the files if they have changed. It also retries unchanged files that failed to load before,
+// because a certificate's validity period may have begun since.
 func (f *files) look() (changed bool, err error) {
 	contents, err := f.read()
 	if err == nil && slices.EqualFunc(contents, f.used, bytes.Equal) {

@@ -111,9 +111,9 @@ func (n *Network) Plain() int {
 	return len(slices.DeleteFunc(n.connections(), func(c *conn) bool { return c.issuer != "" }))
 }
 
-// Distrusted returns the connections to nodes whose certificate authority is no longer trusted. A connection
-// is not included merely because its certificate has expired: closing such connections would stop a cluster
-// that still works.
+// Distrusted returns the connections to nodes whose certificate authority is no longer trusted, so that the
+// caller can close them. It ignores whether a certificate has expired, because closing connections for that
+// reason would stop a cluster that still works.
 func (n *Network) Distrusted() (all []io.Closer) {
 	certificates := n.current.Load()
 	for _, c := range n.connections() {

@@ -6,9 +6,9 @@ import (
 	"writ/persistence/internal/codec"
 )
 
-// expire forgets all idempotency keys up to and including a generation, which must have ended in log time.
-// Log time is never ahead of real time, so each key has then been kept for at least its window. The keys are
-// deleted from the file after the next flush.
+// expire forgets the idempotency keys of all key generations up to and including the given one. The shard's
+// log time must have reached the end of that generation. Log time is never ahead of real time, so each key
+// has then been kept for at least its window. The keys are deleted from the file after the next flush.
 func (sm *Machine) expire(through uint64) error {
 	m := sm.Header
 	if through <= m.ExpiredGeneration {

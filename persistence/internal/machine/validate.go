@@ -185,8 +185,8 @@ func (sm *Machine) checkEvents(c *logentry.Commit) error {
 	return nil
 }
 
-// planLane returns the position in sm.plan.lanes of the entity's lane to a destination. It loads the lane and
-// adds it to that list if necessary.
+// planLane finds the lane from the commit's entity to the given destination, and returns its index in
+// sm.plan.lanes. If the lane is not in that list yet, planLane loads and appends it.
 func (sm *Machine) planLane(destination codec.Name) (int, error) {
 	p := &sm.plan
 	key := codec.AppendName(append(sm.key[:0], p.name...), destination)
@@ -217,9 +217,9 @@ func (sm *Machine) lane(key string) (shardfile.Found, codec.Lane) {
 	return old, value
 }
 
-// checkMarks checks that the commit applies each incoming event once and in the order of its lane. The
-// exception is an emitter that was restored from a backup, and so has a higher epoch than the applied mark.
-// It may repeat lane sequences, but must not leave a gap.
+// checkMarks checks that the commit applies each incoming event once and in the order of its lane. There is
+// one exception: an emitter that was restored from a backup may repeat lane sequences, although it must not
+// leave a gap. Its events are recognized by having a higher epoch than the lane's applied mark.
 func (sm *Machine) checkMarks(c *logentry.Commit) error {
 	p := &sm.plan
 	p.marks = p.marks[:0]
@@ -241,7 +241,7 @@ func (sm *Machine) checkMarks(c *logentry.Commit) error {
 		}
 		last := &p.marks[at].value
 		next := last.Sequence + 1
-		if m.Opens && m.LaneSequence > next { // a new lane may skip positions; allow that in any format, because the emitter may switch to format 5 first
+		if m.Opens && m.LaneSequence > next { // from format 5 on, a new lane may skip positions; do not check the format, because the emitter's shard may reach it before this one
 			last.Base += m.LaneSequence - next
 			next = m.LaneSequence
 		}
@@ -255,7 +255,7 @@ func (sm *Machine) checkMarks(c *logentry.Commit) error {
 			last.Opened = m.Opened
 		}
 		last.Epoch, last.Sequence, last.UsedAt = m.Epoch, m.LaneSequence, sm.useTime()
-		last.Base = min(last.Base, m.LaneSequence-1) // a restored emitter may have moved the applied mark back
+		last.Base = min(last.Base, m.LaneSequence-1) // keep Base below Sequence, which a restored emitter may have moved back
 		switch {
 		case m.Skipped:
 			last.Skipped = m.LaneSequence

@@ -31,11 +31,11 @@ type checker struct {
 	packed            bool
 	verified          bool  // the whole file was read
 	length            int64 // of the file
-	// rewound reads the file as it was before a write that a crash interrupted. It is nil if the file has no
-	// such write.
+	// rewound is a view of the file as it was before its last write, if a crash interrupted that write.
+	// Otherwise it is nil.
 	rewound *boltcheck.File
-	// unexpected describes an invalid entry of the meta bucket. It is reported only once the format is
-	// known, because a newer format may have more entries.
+	// unexpected describes an invalid or unknown entry of the meta bucket. The error is held back until the
+	// file's format is known, because the entry may be valid in a newer format.
 	unexpected error
 	hashes     [codec.BucketCount + 1]uint64
 	digest     xxhash.Digest
@@ -173,8 +173,8 @@ func (c *checker) generationPair(n uint64, key, value []byte) error {
 		return c.runs[n].Read(key, value, func(tuple, record []byte) { c.countKey(g, tuple, record) })
 	}
 	if g.Keys == 0 {
-		// Size the filter for twice the current keys, to leave space for more. Cap it by the file's size, in
-		// case the count in the header is corrupt.
+		// Size the Bloom filter for twice the current number of keys, to leave space for more. Cap that
+		// number by the file's size, in case the count in the header is corrupt.
 		g.ReserveBloom(min(2*header.Keys, uint64(c.length)/boltcheck.ElementSize))
 	}
 	c.Generations.AddToBloom(g, key)
@@ -217,7 +217,7 @@ func (c *checker) meta(key string, value []byte) error {
 	}
 	header := &recordv1.ShardMeta{}
 	if err := readSummed(key, value, header); err != nil {
-		return fmt.Errorf("header %w", err) // counts as corruption, not as a newer format: the header's format field cannot be trusted either
+		return fmt.Errorf("header %w", err) // report corruption, not a newer format: a damaged header's format number means nothing
 	}
 	header.Sum = 0 // an older version may have left a stale checksum inside the message
 	c.Header = header

@@ -10,12 +10,12 @@ import (
 	"writ/persistence/internal/memtable"
 )
 
-// Cursor iterates in key order over the keys of one bucket that begin with a prefix. It merges the unflushed
-// changes in the view's levels with the file, and skips deleted keys. A write to one of those levels
-// invalidates the cursor.
+// Cursor iterates in key order over the keys of one bucket that begin with a prefix. It merges the file with
+// the view's levels (the in-memory layers of unflushed changes), and skips deleted keys. A write to one of
+// those levels invalidates the cursor.
 //
-// In the idem bucket, the prefix must begin with a key generation. If the file is packed, the cursor sees
-// only the unflushed keys of that bucket.
+// In the bucket of idempotency keys, the prefix must begin with a key generation. If the file is packed, the
+// cursor sees only the unflushed keys of that bucket.
 type Cursor struct {
 	// End, if not empty, is an exclusive upper limit for the keys. Setting it saves the cost of stepping
 	// through deleted keys that lie beyond the range of interest.
@@ -25,14 +25,14 @@ type Cursor struct {
 	prefix string
 	levels [2]levelCursor // newest first
 	file   fileCursor     // nil if the file has nothing to contribute
-	blocks *block.Cursor  // the same as file if the file is packed; otherwise nil
+	blocks *block.Cursor  // the same cursor as the field "file" if the file is packed; otherwise nil
 	strip  int            // length of the key prefix that the file omits, because it is the name of a nested bucket
 
 	fileKey, fileValue []byte
 
 	key     string
 	value   []byte
-	chunked bool // value is a reference that has not been loaded yet
+	chunked bool // the field "value" only refers to the chunks of a large value, which are not loaded yet
 }
 
 // fileCursor iterates over a bucket of the file. A key is valid until the next move.
@@ -45,8 +45,8 @@ type fileCursor interface {
 // levelCursor is a position in a level's tree.
 type levelCursor struct {
 	iter btree.MapIter[string, *memtable.Item]
-	// gaps is the level itself if the bucket is the tables bucket, and nil otherwise. The cursor uses it to
-	// jump over key ranges that the level knows to be empty.
+	// gaps is the level (layer of unflushed changes) that iter reads. It is set only in the tables bucket,
+	// where the cursor asks it which key ranges are empty, and jumps over them.
 	gaps *memtable.Level
 	used bool // the level has pairs in this bucket
 	ok   bool // false after the last pair
@@ -138,7 +138,8 @@ func (c *Cursor) Next() bool {
 	return c.settle()
 }
 
-// skip advances each level, and the file, if it is positioned at the given key.
+// skip moves past the given key. It advances the file's cursor and each in-memory level's cursor, but only
+// those that are positioned at that key.
 func (c *Cursor) skip(key string) {
 	for i := range c.levels {
 		if l := &c.levels[i]; l.ok && l.iter.Key() == key {
@@ -150,8 +151,8 @@ func (c *Cursor) skip(key string) {
 	}
 }
 
-// settle makes the smallest key of the levels and the file the current one, with its newest value. It
-// skips deleted keys.
+// settle chooses the cursor's current pair. It takes the smallest key at which the file or an in-memory level
+// is positioned, with that key's newest value. It skips deleted keys.
 func (c *Cursor) settle() bool {
 	for {
 		if c.blocks != nil {
@@ -178,8 +179,8 @@ func (c *Cursor) settle() bool {
 		}
 		c.key, c.value, c.chunked = key, c.fileValue, at == 2 && c.blocks != nil && c.blocks.Chunked()
 		if at < 2 {
-			// Copy the key. Callers keep parts of it, which would otherwise keep the level's whole slab in
-			// memory.
+			// Copy the key, because it points into a large buffer of the in-memory level. Callers keep parts
+			// of the key, which would keep that whole buffer from being freed.
 			c.key, c.value = strings.Clone(key), c.levels[at].iter.Value().Value
 		}
 		if c.value != nil {
@@ -189,7 +190,8 @@ func (c *Cursor) settle() bool {
 	}
 }
 
-// skipDeleted moves past a key that a level has deleted, and past the whole empty range around it.
+// skipDeleted moves past a key that is marked as deleted in the given in-memory level. If that level knows
+// that the key lies in an empty range, it moves past the whole range.
 func (c *Cursor) skipDeleted(level int, key string) {
 	if level < len(c.levels) && c.levels[level].gaps != nil {
 		if end, ok := c.levels[level].gaps.GapEnd(key); ok {

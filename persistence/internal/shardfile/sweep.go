@@ -10,10 +10,11 @@ import (
 // garbage. Sweep deletes them later, in small steps. Deleting is slow, because bbolt reads every page that it
 // frees, and these pages are rarely cached.
 const (
-	// sweepParts is the number of pairs of an expired generation that one step deletes. Each costs at
-	// most one page read, and most are outcome blocks of up to 16 KiB.
+	// sweepParts is the number of bbolt pairs that one Sweep deletes from an expired key generation. Each
+	// pair costs at most one page read. Most pairs are blocks of command outcomes, of up to 16 KiB.
 	sweepParts = 300
-	// minSweepChunks is the number of chunks that a step deletes, unless the caller asks for more.
+	// minSweepChunks is the number of chunks (pieces of large values) that one Sweep deletes, unless the
+	// caller asks for more.
 	minSweepChunks = 1024
 )
 
@@ -34,8 +35,8 @@ func (f *File) Sweep(levelBytes int64) (*File, error) {
 		if err != nil {
 			return err
 		}
-		// Delete enough chunks to hold twice the level's size. Values can take more chunks than their size
-		// suggests, because the last chunk can be almost empty: a value of just over two chunks takes three.
+		// Delete enough chunks to hold twice the bytes that were just written. The factor of two allows for a
+		// value's last chunk being almost empty: a value of just over two chunks takes three.
 		moreChunks, err := block.Sweep(w.root, uint64(max(minSweepChunks, 2*levelBytes/block.ChunkSize)))
 		w.file.garbage = moreKeys || moreChunks
 		return err
@@ -72,9 +73,9 @@ func (w *writer) sweepGenerations() (more bool, err error) {
 	return true, err
 }
 
-// PrepareExpiry loads into the page cache the pages of the key generations up to and including number
-// "expired", which the next write will delete. The caller thus waits for the disk before the write begins,
-// and not during it. It does nothing if the file's format leaves the deletion to Sweep.
+// PrepareExpiry reads the key generations that the next write will delete into the page cache. These are the
+// generations up to and including the given number. The caller thus waits for the disk before the write
+// begins, and not during it. PrepareExpiry does nothing if the file's format leaves the deletion to Sweep.
 func (f *File) PrepareExpiry(expired uint64) {
 	if f.sweeps() || f.empty || expired <= f.expired {
 		return
