@@ -91,7 +91,7 @@ type Promise struct {
 // in every attempt.
 type Event struct {
 	ID                   string // a UUID in its usual form
-	Cluster              string // the id of the emitting cluster, because another cluster may use the same lane names
+	Cluster              string // the emitting cluster's id, because clusters may have the same lane names
 	Tenant               string
 	Sink, Key            string // the sink's name, and the id within that sink to which the event was emitted
 	SourceKind, SourceID string // the emitter

@@ -76,7 +76,7 @@ func OutcomeResponse(key *recordv1.Key, result *recordv1.Outcome) *nodev1.Forwar
 		body.State, body.Outcome = writv1.OutcomeResponse_REJECTED, SubmitResponse(key, result, 0, true)
 	case recordv1.Outcome_EXECUTED:
 		body.State, body.Outcome = writv1.OutcomeResponse_EXECUTED, SubmitResponse(key, result, 0, true)
-	case recordv1.Outcome_DECISION_UNSPECIFIED: // a newer binary has stored an outcome that this one does not know
+	case recordv1.Outcome_DECISION_UNSPECIFIED: // an unknown outcome, stored by a newer binary
 	}
 	return &nodev1.ForwardResponse{Answer: &nodev1.ForwardResponse_Outcome{Outcome: body}}
 }
