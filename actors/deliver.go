@@ -19,7 +19,8 @@ import (
 // batch is the message that carries the deliveries of one batch to a shard actor.
 type batch struct {
 	calls []*admission.Call
-	// refused is set if the shard actor is not the leader. It is set before any call is answered.
+	// refused is the error for the whole batch if this node does not lead the shard. The shard actor sets it
+	// before it answers any call.
 	refused error
 }
 
@@ -96,7 +97,7 @@ func (r *Runtime) routeBatch(
 	}
 	r.mu.RLock()
 	defer r.mu.RUnlock()
-	if r.shards[s.Number] != s { // the shard was dropped meanwhile, together with its gauges
+	if r.shards[s.Number] != s { // the shard was dropped meanwhile, so the calls need not be taken out of its counts
 		return nil, activation.ErrNoReplica(r.cfg.Node, s.Number)
 	}
 	r.system.Send(s.shardActor, b) // sent under the lock, so that no call arrives after shutdown

@@ -11,7 +11,7 @@ import (
 
 // Messages to a shard actor, in addition to calls and the actor system's own messages.
 type (
-	// lead delivers a new Leadership; leadershipEnded reports that it was lost.
+	// The message lead gives the shard actor a new Leadership, and leadershipEnded reports the loss of one.
 	lead            struct{ leadership Leadership }
 	leadershipEnded struct{ leadership Leadership }
 
@@ -28,7 +28,7 @@ type (
 		exit  activation.Exit
 	}
 
-	// page carries entities with undelivered events that were found in the store.
+	// page carries one page of results from a scan of the store for entities that have undelivered events.
 	page struct {
 		leadership Leadership
 		refs       []entity.Ref

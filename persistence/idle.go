@@ -24,8 +24,8 @@ func (s *Store) LaneFloor(source entity.Ref) (floor uint64, err error) {
 	return floor, err
 }
 
-// LanesRemovedThrough returns the latest last-use time, in log time, among the idle lanes that this shard has
-// removed.
+// LanesRemovedThrough returns a log time that says how far this shard has removed its idle lanes. None of the
+// removed lanes was used after that time.
 func (s *Store) LanesRemovedThrough() (logTime int64, err error) {
 	err = s.readPurge(func(v *shardfile.View) error {
 		logTime = int64(v.PurgeNumber(codec.PurgeOwnHorizonKey))
@@ -34,10 +34,10 @@ func (s *Store) LanesRemovedThrough() (logTime int64, err error) {
 	return logTime, err
 }
 
-// ScanIdle calls yield for each active lane that has no waiting events and for which the function "idle"
-// returns true. If the parameter "marks" is true, it scans the applied marks instead of the lanes. It starts
-// at the key "from" ("" for the beginning), examines at most limit records, and returns the key at which to
-// continue, or "" at the end.
+// ScanIdle finds lanes to remove. It passes each active lane that has no waiting events to the callback
+// "idle", and yields the lane if that returns true. If the parameter "marks" is true, it scans the applied
+// marks instead of the lanes. It starts at the key "from" ("" for the beginning), and examines at most limit
+// records. It returns the key at which to continue, or "" at the end.
 //
 // The callback "yield" also gets the size of the emitter's entity record, because removing a lane rewrites
 // that record. The size is given only with the first yielded lane of each emitter. It is 0 for the emitter's

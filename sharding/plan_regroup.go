@@ -9,8 +9,8 @@ import (
 const (
 	// exchangeMax is the largest number of moves in an exchange (see planner.regroup).
 	exchangeMax = 3
-	// triesMax limits the exchanges that are tested for one replica. It keeps a plan cheap if the shards'
-	// weights rule out most exchanges.
+	// triesMax limits how many exchanges (groups of moves; see planner.regroup) are tested for one replica.
+	// It keeps planning fast if the shards' weights rule out most exchanges.
 	triesMax = 64
 )
 
@@ -24,12 +24,13 @@ type move struct {
 // [layout] chose for their shard. A single move could unbalance the hosts, so it yields exchanges: groups of
 // up to three moves that start together and keep the balance.
 //
-// If all shards weigh the same, an exchange leaves the hosts' weights as even as they were. If they do not,
-// an exchange is used only if it leaves spreadZones and spreadLoad nothing to do. Either way those stages
-// have no reason to undo it, not even in a version of Writ without copysets.
+// If all shards weigh the same, an exchange leaves the hosts' weights as even as they were. If the shards
+// differ, an exchange is used only if the planner's balancing stages, spreadZones and spreadLoad, would move
+// nothing after it. Either way those stages have no reason to undo it, even in a version of Writ without
+// copysets.
 //
-// regroup yields nothing while any shard is not settled or any node is dead or draining, so that the
-// placement is not rearranged around a node that may return.
+// regroup yields nothing while any shard is not in the Settled phase or any node is dead or draining, so that
+// the placement is not rearranged around a node that may return.
 func (p *planner) regroup(yield func(*shard, Change) bool) {
 	if p.Replication < 2 || len(p.usable) < 2*p.Replication || len(p.usable) < len(p.Nodes) ||
 		slices.ContainsFunc(p.shards, func(s *shard) bool {
@@ -84,12 +85,12 @@ func (l *layout) allowed(m move) bool {
 	return (!slices.Contains(s.home, m.from) || slices.Contains(s.home, m.to)) && s.accepts(m.from, m.to) && l.free(m.to) && l.mayMove(s)
 }
 
-// completions yields lists of moves that begin with the given move, and that together leave the hosts'
-// numbers of replicas as even as they are now. Roughly, shorter lists come first, and so do lists that move
-// more replicas to their target hosts.
+// completions yields lists of moves that begin with the given move. Each list as a whole leaves the replicas
+// spread over the hosts as evenly as they are now. The order is roughly by length, shortest first, and
+// prefers lists that move more replicas to their shards' target hosts (shard.home).
 func (l *layout) completions(first move) iter.Seq[[]move] {
-	// neutral reports whether the numbers of replicas stay as even if the first host gains one and the second
-	// loses one. That holds if they are the same host, or if they merely swap their numbers.
+	// neutral reports whether replicas stay as evenly spread if the first host gains one and the second loses
+	// one. That holds if they are the same host, or if the two hosts merely swap their replica counts.
 	neutral := func(gains, loses *host) bool {
 		return gains == loses || l.level && gains.replicas.count < loses.replicas.count
 	}
@@ -158,7 +159,8 @@ func (l *layout) mayStart(moves []move) bool {
 	return l.MaxMovingPerNode <= 0 || !slices.ContainsFunc(l.usable, func(h *host) bool { return h.moving+added[h] > l.MaxMovingPerNode })
 }
 
-// staysBalanced reports whether the moves would leave nothing to do for spreadZones and spreadLoad.
+// staysBalanced reports whether zones and load would be balanced after the moves, which means that the
+// planner's stages spreadZones and spreadLoad would find nothing to move.
 func (l *layout) staysBalanced(moves []move) bool {
 	for _, m := range moves {
 		defer l.set(m.shard, m.shard.Placement)

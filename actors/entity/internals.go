@@ -16,7 +16,7 @@ func init() { entityext.Internals = func(c any) any { return (*internals)(c.(*Co
 // Tables returns the stored table entries, or nil.
 func (c *internals) Tables() Entries { return c.tables }
 
-// StoredReplies returns the pending replies, or nil if there are none.
+// StoredReplies returns the entity's deferred replies that are still pending, or nil if there are none.
 func (c *internals) StoredReplies() StoredReplies { return c.stored }
 
 // SetTime changes the value that [Context.Time] returns.

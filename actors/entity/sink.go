@@ -81,7 +81,8 @@ type Answer[Q, A proto.Message] struct {
 	// Declined is nil if the receiver accepted the request. Otherwise it says why the receiver declined. A
 	// declined request had no effect and is not repeated.
 	Declined error
-	// Settled means that the reply was lost, and an operator decided the outcome. There is no body.
+	// Settled is true if the receiver's reply was lost, and an operator decided the request's outcome
+	// instead. The answer then has no body.
 	Settled bool
 	// ID is the id or the idempotency key under which the receiver knows the request.
 	ID string
@@ -131,7 +132,8 @@ func (d Sink[S, Q, A]) attach(k *Kind[S], answer answerFunc) {
 	d.use.attached.Store(true)
 }
 
-// attach adds a type of request to a sink. The answer function is nil if the kind needs no answer.
+// attach records that the kind sends one type of request to a sink, and how it handles the answers. The
+// answer function is nil if the kind needs no answer.
 func (d *Definition) attach(sink sinkDeclaration, answer answerFunc) {
 	call := sinkCall{sink.name, sink.request}
 	if _, twice := d.calls[call]; twice {

@@ -53,9 +53,9 @@ func (s *Set) checkDeclaration(text string) error {
 	return nil
 }
 
-// AwaitsDefinition reports whether a lane is parked because its destination was neither a kind nor a sink.
-// The reasons that it matches are stored in lanes, so their wording is part of the stored format and must not
-// change.
+// AwaitsDefinition reports whether a lane is parked because its destination was neither a kind nor a sink. It
+// recognizes this by the text of the lane's park reason. That text is part of the stored format, so its
+// wording must not change.
 func AwaitsDefinition(destination string, lane *recordv1.Lane) bool {
 	reason, ok := strings.CutPrefix(lane.GetReason(), nodev1.Refusal_UNKNOWN_KIND.String()+": the ")
 	_, reason, _ = strings.Cut(reason, " ") // "kind" or "sink"

@@ -121,7 +121,7 @@ func (r *taskRun) open(s *workerproto.Step) (h *entity.Handler, message proto.Me
 
 func failed(err error) workerproto.Result { return workerproto.Result{Error: new(err.Error())} }
 
-// refused returns the result for the error that a handler has returned.
+// refused converts the error that a handler has returned into the result that is sent to the node.
 func refused(c *entity.Context, role workerproto.Role, err error) (result workerproto.Result) {
 	notYet, _ := errors.AsType[*entity.Error](err)
 	rejected, _ := errors.AsType[*entity.Rejection](err)

@@ -1,5 +1,5 @@
-// Package nats is the connector "nats": it publishes events to a stream of JetStream, with
-// the message id by which the stream drops duplicates.
+// Package nats is the connector "nats": it publishes events to a JetStream stream. Each message has an id,
+// which the stream uses to drop duplicates.
 package nats
 
 import (
@@ -166,8 +166,9 @@ func (p *publisher) Send(ctx context.Context, events []connectors.Event) []conne
 		case refused:
 			return connectors.Trouble.Because("%v", err)
 		}
-		// Prefer the connection's last error, unless one of Check's requests caused it. If a permission is
-		// missing, the server reports that on the connection and leaves the request unanswered.
+		// Report the connection's last error, unless a request of the Check method caused it. When a
+		// permission is missing, the server says so only on the connection, and leaves the request
+		// unanswered.
 		if !deniedCheck(conn) {
 			err = cmp.Or(conn.LastError(), err)
 		}

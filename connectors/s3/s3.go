@@ -195,9 +195,9 @@ func (b *bucket) CheckSamples(ctx context.Context, samples []connectors.Event) e
 	case reply == nil:
 		return errors.New(failure.Reason)
 	case !reply.OK() && reply.Status != http.StatusForbidden:
-		// The bucket is unusable. Status 403 is tolerated, because HEAD needs the permission s3:ListBucket
-		// and sending does not. Discard the cached credentials in case they have expired: a reply to HEAD has
-		// no body that would say so.
+		// Any failure other than 403 means that the bucket is unusable. A 403 may just mean that
+		// s3:ListBucket is denied, which HEAD needs but sending does not. Discard the cached credentials in
+		// case they have expired, because a reply to HEAD has no body that would say so.
 		b.chain.Reset()
 		return fmt.Errorf(`the bucket answers %d %s: check "url", "region" and the credentials`, reply.Status, http.StatusText(reply.Status))
 	}

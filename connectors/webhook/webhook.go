@@ -1,5 +1,5 @@
-// Package webhook is the connector "webhook": it posts events with the ids and signatures
-// of Standard Webhooks, as CloudEvents if asked.
+// Package webhook is the connector "webhook": it posts events over HTTP, with the ids and signatures that the
+// Standard Webhooks specification defines. It can also format them as CloudEvents.
 package webhook
 
 import (
@@ -118,7 +118,8 @@ func envelope(e *connectors.Event) []byte {
 		e.Type, e.Time.UTC().Format(time.RFC3339Nano), e.Source(), key, e.Epoch, e.Sequence, e.Body)
 }
 
-// describe sets the headers of a CloudEvent in binary mode, whose values are percent-encoded.
+// describe sets the Ce-* headers that describe an event in the binary mode of CloudEvents. That mode requires
+// header values to be percent-encoded.
 func describe(h http.Header, e *connectors.Event) {
 	h.Set("Ce-Specversion", "1.0")
 	h.Set("Ce-Id", e.ID)

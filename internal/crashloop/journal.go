@@ -33,7 +33,7 @@ type Journal struct {
 	data    []byte
 	wake    chan struct{} // tells Run that counts were cleared; it has a buffer of one
 
-	// The locks are taken in this order. Handlers wait only for mu.
+	// Take the three locks below in the order of their declaration. Message handlers wait only for mu.
 	sharing sync.Mutex // held while counts are sent to the meta group
 	saving  sync.Mutex // held while the file is written
 	mu      sync.Mutex
@@ -42,11 +42,11 @@ type Journal struct {
 	free    []int
 	crashes map[string]*crashCount // this node's own counts, which only Open increases
 	unsaved bool
-	// cleared holds the messages whose count has been cleared, although this node's copy of the meta state
-	// may still list them.
+	// cleared holds the messages whose crash count this node has reset. This node's copy of the meta state
+	// may still have counts for them, which are ignored.
 	cleared map[string]bool
-	// shared caches the result of [Journal.others]. The field seen is the meta state from which it was
-	// computed.
+	// shared holds the meta group's crash counts by message, as [Journal.others] last computed them. The next
+	// field is the meta state from which they were computed.
 	shared map[string]int
 	seen   *nodev1.MetaState
 }
@@ -57,11 +57,12 @@ type crashCount struct {
 	// Counted is how many of these crashes have been recorded as failed attempts in a shard's Raft log.
 	Counted int       `json:"counted"`
 	Last    time.Time `json:"last"`
-	// Told is set when the count has been sent to the meta group, and is cleared by the next crash.
+	// Told is set when the crash count has been sent to the meta group, and is cleared by the next crash.
 	//
 	// The meta group drops the count when another node handles the message successfully. This node keeps its
 	// own count, because its binary or machine may be at fault, and Told keeps it from sending the count
-	// again. The JSON name describes only that case, but must match the files of version 0.1.
+	// again. The JSON name, "done_elsewhere", is narrower than the field's meaning, but must match the files
+	// of version 0.1.
 	Told bool `json:"done_elsewhere,omitempty"`
 }
 
@@ -88,8 +89,8 @@ func Open(dir, node string, now time.Time, meta Meta, log *slog.Logger) (*Journa
 	if err != nil {
 		return nil, fmt.Errorf("open crash marker: %w", err)
 	}
-	// Close the file, but never unmap it. A handler that is still running after its node has stopped writes
-	// to the mapping.
+	// Close the file, but never unmap it, because a handler may outlive its node and still write to the
+	// mapping.
 	defer func() { _ = f.Close() }()
 	if err := f.Truncate(journalSlots * slotSize); err != nil {
 		return nil, fmt.Errorf("open crash marker: %w", err)
@@ -132,8 +133,8 @@ func short(what string) string {
 	return fmt.Sprintf("%s…%016x", strings.ToValidUTF8(what[:maxText-24], ""), xxhash.Sum64String(what))
 }
 
-// Take implements actors.InFlightJournal. If more handlers are running than there are slots, the excess ones
-// are not recorded.
+// Take implements actors.InFlightJournal. It records in a free slot of the file that a handler has started.
+// If more handlers are running than there are slots, the excess ones are not recorded.
 func (j *Journal) Take(what string) (leave func()) {
 	what = short(what)
 	j.mu.Lock()

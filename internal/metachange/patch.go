@@ -25,7 +25,7 @@ func patch(to, from protoreflect.Message, p *nodev1.Patch) error {
 		if field == nil {
 			return fmt.Errorf("this program does not know field %d of %s: start a newer version of the program on this node", f.GetNumber(), from.Descriptor().Name())
 		}
-		to.Clear(field) // the old value is shared with from, and must not be modified
+		to.Clear(field) // both messages share the old value, so it must not be modified in place
 		if err := patchField(to, from, field, f); err != nil {
 			return fmt.Errorf("%s: %w", field.Name(), err)
 		}

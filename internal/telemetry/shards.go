@@ -23,8 +23,8 @@ type shardCollector struct {
 type shardMetric struct {
 	desc *prometheus.Desc
 	kind prometheus.ValueType
-	// led restricts the metric to shards that this node leads, so that a sum over the cluster counts each
-	// shard once.
+	// led is true if the metric is exported only for shards that this node leads, so that a sum over the
+	// cluster counts each shard once.
 	led  bool
 	read func(*shardScrape) (value float64, ok bool)
 }

@@ -47,18 +47,19 @@ type Config struct {
 	Eager bool
 }
 
-// Output is the work that the driver must carry out.
+// Output is the work that a Core hands to its driver, which is the caller that does all I/O for it.
 type Output struct {
 	// Send holds the messages that can be sent immediately.
 	Send []Message
 	// Writes must reach the disk in order, and each atomically. The driver calls Written for each write once
 	// it is synced.
 	Writes []Write
-	// Apply holds the entries to apply to the state machine, in order. The driver then calls Applied.
+	// Apply holds the entries to apply to the state machine, in order. Call Core.Applied after applying them.
 	Apply []Committed
-	// Install is not nil if the driver must now install a snapshot. It is the token that was passed to Offer
-	// with that snapshot. After applying all earlier entries, the driver durably records the snapshot as
-	// installed, swaps it in, empties the log, and calls Written.
+	// Install identifies a snapshot that the caller must now install, or is nil. It is the token that was
+	// passed to Core.Offer with that snapshot. The caller first applies all earlier entries. It then durably
+	// records the installation, replaces the state with the snapshot, empties the log, and calls
+	// Core.Written.
 	Install any
 	// Behind lists the followers that need a snapshot. The driver sends each one a snapshot, and calls
 	// SnapshotSent whether or not that succeeds.
@@ -67,7 +68,7 @@ type Output struct {
 	Answers []Answer
 }
 
-// Lagging is a follower that needs a snapshot from the leader of a term.
+// Lagging names a follower that needs a snapshot, and the term in which the leader asked to send it one.
 type Lagging struct {
 	Follower sharding.Server
 	Term     uint64
@@ -85,8 +86,8 @@ type Write struct {
 	Commit uint64
 }
 
-// Committed is an entry to apply. Token is set if this replica proposed the entry and its proposer is still
-// waiting.
+// Committed is an entry to apply. If this replica proposed the entry and its proposer is still waiting, Token
+// is the value that the proposer passed to identify the proposal.
 type Committed struct {
 	Entry
 	Token any
@@ -212,7 +213,8 @@ func (c *Core) Receive(m Message) {
 	c.observeMessage(m)
 }
 
-// Written reports that the oldest outstanding write or installation is synced.
+// Written tells the Core that the oldest outstanding write or snapshot installation from its Output is
+// synced.
 func (c *Core) Written() {
 	done, sent := c.disk[0], len(c.out.Send)
 	c.disk = slices.Delete(c.disk, 0, 1)
@@ -223,7 +225,7 @@ func (c *Core) Written() {
 	c.dropCommitNotices(sent)
 }
 
-// Applied reports that the state machine has applied the entries up to an index.
+// Applied tells the Core that the state machine has applied the entries up to an index.
 func (c *Core) Applied(index uint64) {
 	c.status.Applied = index
 	for len(c.applying) > 0 {
@@ -262,10 +264,10 @@ func (c *Core) NeededByFollowers(limit uint64) uint64 {
 	return first
 }
 
-// Spare reports whether the leader can commit without the given follower for now. That is the case if the
-// leader and the voters that are faster than the follower form a majority. The function "faster" identifies
-// those voters; any that are silent or catching up do not count. Spare returns false while the follower
-// itself is catching up, while the leadership or the members change, and if Config.Eager is set.
+// Spare reports whether the leader can commit without the given follower for now, because the leader and the
+// voters that are faster than that follower form a majority. The callback reports whether a voter is faster.
+// Voters that are silent or catching up do not count. Spare returns false while the follower itself is
+// catching up, during a change of leader or members, and if Config.Eager is set.
 func (c *Core) Spare(follower sharding.Server, faster func(sharding.Server) bool) bool {
 	if c.eager || c.status.HandsOver || c.committedInTerm() <= c.log.configuration().Index {
 		return false
@@ -283,14 +285,15 @@ func (c *Core) Spare(follower sharding.Server, faster func(sharding.Server) bool
 }
 
 // Trails reports whether this replica is a follower whose log extends beyond the commit index that it knows.
-// Its leader is then busy, and will report more commits soon. Trails returns false if Config.Eager is set.
+// In that case the leader is still committing entries, and will soon report a higher commit index. Trails
+// always returns false if Config.Eager is set.
 func (c *Core) Trails() bool {
 	return !c.eager && !c.status.Leads && c.status.Leader.Node != "" && c.status.Commit < c.log.last
 }
 
-// Offer reports that a complete snapshot has arrived from the leader of a term. If the Core accepts it, its
-// token appears in Output.Install. The Core refuses a snapshot of an old term, or one that the log already
-// covers.
+// Offer tells the Core that a complete snapshot has arrived from the leader of the given term. The token is
+// any value by which the caller identifies the snapshot. If the Core accepts the snapshot, it returns the
+// token in Output.Install. It refuses a snapshot of an old term, or one that the log already covers.
 func (c *Core) Offer(from sharding.Server, term uint64, s Snapshot, token any) (taken bool) {
 	if term == 0 || slices.ContainsFunc(c.disk, func(d diskStep) bool { return d.install != nil }) {
 		return false
@@ -306,15 +309,16 @@ func (c *Core) Offer(from sharding.Server, term uint64, s Snapshot, token any) (
 	return taken
 }
 
-// SnapshotSent reports that an attempt to send a snapshot has ended. A follower that still needs one appears
-// in Output.Behind again.
+// SnapshotSent tells the Core that an attempt to send a snapshot has ended. A follower that still needs one
+// appears in Output.Behind again.
 func (c *Core) SnapshotSent(to sharding.Server) {
 	c.raft.ReportSnapshot(c.id(to), raft.SnapshotFinish) // the leader then probes the follower's log
 	c.advance()
 }
 
-// advance processes everything that the library has ready. Every method calls advance last, so that the
-// library's members always match the latest configuration in the log.
+// advance processes all pending output of the Raft library. That includes telling the library the members of
+// the latest configuration in the log. Every method calls advance last, so that those members are never
+// stale.
 func (c *Core) advance() {
 	for c.raft.HasReady() {
 		ready := c.raft.Ready()
@@ -392,7 +396,7 @@ func (c *Core) issue() {
 	}
 }
 
-// release delivers the messages that waited for a sync.
+// release delivers the Raft messages that were held back until a disk write was synced.
 func (c *Core) release(held []*pb.Message) {
 	for _, m := range held {
 		if c.servers[m.GetTo()] == c.self {
@@ -418,10 +422,10 @@ func (c *Core) send(m *pb.Message) {
 	c.out.Send = append(c.out.Send, Message{From: c.self, To: to, committed: c.committedInTerm(), raft: m})
 }
 
-// dropCommitNotices removes from Send[from:] the append messages without entries, which usually only announce
-// a new commit index. If a removed message had another purpose, the next heartbeat makes up for it. Nothing
-// is removed if Config.Eager is set, or until this leader has committed an entry of its own term that follows
-// the latest configuration.
+// dropCommitNotices removes the empty append messages from c.out.Send[from:]. Such a message usually only
+// announces a new commit index. If it had another purpose, the next heartbeat serves that purpose instead.
+// Nothing is removed if Config.Eager is set. Nor is anything removed until this leader has committed an entry
+// that is of its own term and comes after the latest configuration entry.
 func (c *Core) dropCommitNotices(from int) {
 	if !c.eager && c.committedInTerm() > c.log.configuration().Index {
 		kept := slices.DeleteFunc(c.out.Send[from:], func(m Message) bool { return m.Appends() && len(m.raft.GetEntries()) == 0 })
@@ -430,7 +434,7 @@ func (c *Core) dropCommitNotices(from int) {
 }
 
 // committedInTerm returns the commit index if this replica leads and has committed an entry of its own term,
-// and otherwise 0. Only then does a leader know everything that earlier leaders committed.
+// and otherwise 0. Before that commit, a leader may not know everything that earlier leaders committed.
 func (c *Core) committedInTerm() uint64 {
 	if c.status.Leads && c.log.term(c.status.Commit) == c.status.Term {
 		return c.status.Commit

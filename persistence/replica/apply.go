@@ -22,10 +22,11 @@ type machine interface {
 	snapshot() (transport.SnapshotHeader, io.ReadCloser, error)
 	// size returns the approximate size of a snapshot in bytes.
 	size() int64
-	// verify checks a received file, and install durably replaces the state with its content.
+	// verify checks a snapshot file that was received from the leader. The method install then durably
+	// replaces the state with that file's content.
 	verify(path string, announced transport.SnapshotHeader) error
 	install(path string, s consensus.Snapshot) error
-	// fail takes the replica out of its group. It does not block.
+	// fail marks the replica as failed, so that it stops taking part in its Raft group. It does not block.
 	fail(err error)
 }
 

@@ -26,8 +26,8 @@ import (
 // metaEpoch is the epoch of the meta group.
 const metaEpoch = 1
 
-// metaLogShare limits the meta group's log to 1/metaLogShare of a shard's log. Every node stores that log and
-// replays it at each start.
+// metaLogShare is the number by which a shard's log size limit is divided to get the meta group's. The meta
+// group's log is kept small because every node stores it, and replays it at each start.
 const metaLogShare = 8
 
 // MetaConfig says which replica of the meta group a host should open.
@@ -49,8 +49,8 @@ type Meta struct {
 }
 
 // OpenMeta opens the node's replica of the meta group, or creates it if it has never existed. It returns a
-// *LogCorruptionError if the log or that replica is corrupt. The node cannot work without its meta replica,
-// and can get a new one only as a new incarnation.
+// *LogCorruptionError if the log or that replica is corrupt. The node cannot work without its meta replica.
+// To get a new one, it must rejoin the cluster as a new incarnation.
 func (h *Host) OpenMeta(c MetaConfig) (*Meta, error) {
 	self := h.server(c.Generation)
 	if err := errors.Join(self.Validate(), validateBootstrap(c.Bootstrap, self)); err != nil {
@@ -141,7 +141,7 @@ func missing(dir string) error {
 	return fmt.Errorf("the log remembers this node's replica of the meta group, but its directory %s is missing or empty: the disk may not be mounted; bring the directory back in its latest state, %s", above, clearAdvice)
 }
 
-// ActiveFormat returns the active format of a meta state.
+// ActiveFormat returns the format that the cluster writes according to s, or format.Base if s names none.
 func ActiveFormat(s *nodev1.MetaState) uint32 { return max(s.GetActiveFormat(), format.Base) }
 
 // State returns the state that this replica has applied. It must not be modified.
@@ -178,7 +178,8 @@ func (m *Meta) Ready() (ok bool, reason string) {
 
 // Update changes the state with a compare-and-set. It passes a copy of the state to fn, and commits the
 // result. If the state has changed meanwhile, it calls fn again, until the context ends or fn returns an
-// error. On a node that does not lead, it returns entity.NotExecuted with the detail "leader".
+// error. On a node that does not lead, it returns an entity.NotExecuted error, whose detail "leader" names
+// the presumed leader.
 func (m *Meta) Update(ctx context.Context, fn func(*nodev1.MetaState) error) error {
 	for {
 		done, err := m.tryUpdate(ctx, fn)

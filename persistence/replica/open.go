@@ -31,8 +31,9 @@ func (r *Replica) begin() error {
 	return syncutil.Isolate(r.open)
 }
 
-// open reads the replica's log and file, checks them against each other, and adds the replica to the loop. It
-// must be called through syncutil.Isolate, because a failing log ends the goroutine.
+// open reads the replica's log and file, checks them against each other, and adds the replica to the host's
+// event loop. It must be called through syncutil.Isolate, because a failed log ends the calling goroutine
+// with runtime.Goexit.
 func (r *Replica) open() error {
 	r.log = r.host.log.Log(r.key, r.timing.LogBytes)
 	if err := r.openStore(); err != nil {

@@ -31,16 +31,16 @@ type rollbackDetector struct {
 	synced  uint64          // the newest stamp that is on disk
 	stamped time.Time       // when this process created its last stamp
 	unsaved bool            // w.stamps has changed since it was last added to a batch
-	cleared map[string]bool // the peers whose record of this node's stamp has been checked
+	cleared map[string]bool // the peers that have sent this node's stamp back, and revealed no rollback
 }
 
 // stamps holds the timestamps by which a rollbackDetector recognizes an older data directory: this node's
 // own, and the latest of each peer. It is stored as JSON under stableStamps. This is a disk format.
 type stamps struct {
 	Last uint64
-	// Breaks lists the gaps in this node's stamps that restarts have caused. Each holds the last stamp before
-	// a restart and the first stamp after it. If a peer remembers a stamp inside a gap, the node must have
-	// written it to another copy of the directory.
+	// Breaks lists the gaps that restarts have left between this node's stamps (see rollbackDetector). Each
+	// holds the last stamp before a restart and the first stamp after it. This directory got no stamp in
+	// between, so if a peer remembers one, the node must have written it to another copy of the directory.
 	Breaks [][2]uint64
 	Peers  map[string]peerStamp
 }
@@ -105,22 +105,22 @@ func (w *rollbackDetector) stage(b raftlog.Batch, votes bool) (last uint64) {
 	return s.Last
 }
 
-// stampsSent records what was last sent on one connection.
+// stampsSent records which of this node's rollback-detection stamps was last sent on one connection.
 type stampsSent struct {
 	opened bool
 	stamp  uint64
 }
 
-// announce returns an envelope for the given peer. It carries this node's latest stamp, and the peer's stamp
-// as this node remembers it. The parameter "before" records what was already sent on the connection, and
-// announce returns false if there is nothing new to send.
+// announce returns the envelope that sends two rollback-detection stamps to a peer: this node's latest, and
+// the peer's own as this node remembers it. It returns false if there is nothing new to send on the
+// connection. The parameter "before" tracks what was already sent there, and announce updates it.
 func (w *rollbackDetector) announce(to Server, before *stampsSent) (e transport.Envelope, ok bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	now := stampsSent{opened: true}
-	// Send this node's stamp only after checking the one that the peer remembers of it. Otherwise a node that
-	// runs on an older copy of its directory could replace the peer's remembered stamp with a new one, and
-	// the rollback would go undetected.
+	// Send a stamp only after the peer has sent back the last one that it got from this node, and that one
+	// has passed the rollback check. Otherwise a node that runs on an older copy of its directory could
+	// overwrite the peer's evidence with a new stamp, and the rollback would go undetected.
 	if w.cleared[to.Node] {
 		now.stamp = w.synced
 	}

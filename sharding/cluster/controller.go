@@ -137,7 +137,7 @@ func (c *Controller) Step(ctx context.Context) (more bool, err error) {
 		c.notice.set("")
 		return false, nil
 	}
-	voters, learners := c.config.Members.Members() // read the members first, so that the state is at least as new as they are
+	voters, learners := c.config.Members.Members() // read before the meta state, as manageMembers requires
 	state := c.config.Meta.State()
 	if state.GetClusterId() == "" {
 		return c.update(ctx, c.begin)

@@ -149,8 +149,8 @@ func errReplaced(dir string, r identityRecord) error {
 }
 
 // NewClusterID generates a cluster id. If the cluster replaces another one by forced recovery, the id ends in
-// a hash of the replaced id. Nodes of different clusters learn only each other's id, so this is how the old
-// nodes recognize their successor.
+// a hash of the replaced id. The old nodes recognize their successor by that hash, because the cluster id is
+// all that they learn from a node of another cluster.
 func NewClusterID(replaces string) (string, error) {
 	id, err := randomHex()
 	if err != nil || replaces == "" {
@@ -164,5 +164,5 @@ func successorID(id, former string) string {
 	return id[:8] + hex.EncodeToString(sum[:4])
 }
 
-// Replaces reports whether a cluster has replaced another one by forced recovery.
+// Replaces reports whether the first id names a cluster that has replaced the second by forced recovery.
 func Replaces(id, former string) bool { return len(id) > 8 && id == successorID(id, former) }

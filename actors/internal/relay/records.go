@@ -10,9 +10,9 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// This file holds the records that a relay writes about its lanes: acknowledgements, refused attempts,
-// parking, and operators' changes. A record that reports on a delivery is committed after that delivery. A
-// later delivery that depends on the record waits until the record is committed.
+// This file holds the code that writes a relay's log records about its lanes: acknowledgements, refused
+// attempts, parking, and operators' changes. The result of a delivery is recorded only after the delivery has
+// happened. If the next delivery depends on that record, it waits until the record is committed.
 
 // written is the message that carries the commit result of a lane's record.
 type written struct {
@@ -39,8 +39,8 @@ func (r *relay) write(l *Lane) {
 	}
 }
 
-// ack proposes the record that removes the applied events from the outbox. A busy lane is acknowledged once
-// per Config.ConfirmInterval, unless too many events accumulate.
+// ack proposes the record that removes the applied events from the outbox. For a busy lane it does so only
+// once per Config.ConfirmInterval, unless too many events accumulate.
 func (r *relay) ack(l *Lane) {
 	now := time.Now()
 	wait := r.cfg.ConfirmInterval - now.Sub(l.ackedAt)
@@ -64,12 +64,13 @@ func (l *Lane) stopAckTimer() {
 	}
 }
 
-// settle proposes the change to the lane's record that the verdict d calls for: a skip, one more failed
-// attempt, or parking the lane.
+// settle proposes the change to the lane's record that the destination's answer requires, as described by d:
+// skipping the event, counting one more failed attempt, or parking the lane.
 func (r *relay) settle(l *Lane, d *verdict) {
 	switch {
 	case l.state.status != recordv1.Lane_ACTIVE || d.sequence <= l.state.acked && !d.park:
-		// Drop the verdict, because an earlier record whose result was unknown has already carried it out.
+		// The change is no longer needed. An earlier record, whose commit result was unknown, has already
+		// made it.
 		l.verdict = nil
 	case d.skip:
 		r.propose(l, &recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Skip{Skip: d.sequence}})
@@ -105,8 +106,8 @@ func (r *relay) propose(l *Lane, u *recordv1.LaneUpdate) {
 	r.Leadership.ProposeWithin(ackBatchDelay, rec, then)
 }
 
-// flushNow makes the leader commit at once the records that are waiting to share a log entry, such as
-// acknowledgements. It requests a barrier, which triggers a log entry that includes everything queued.
+// flushNow makes the leader stop holding back records, such as acknowledgements, that are waiting to share a
+// log entry. It requests a barrier, because that makes the leader propose everything that is queued.
 func (r *relay) flushNow() { r.Leadership.Barrier(func(error) {}) }
 
 // written handles the commit result of a lane's record.
@@ -138,8 +139,8 @@ func (r *relay) committed(l *Lane, u *recordv1.LaneUpdate) {
 	case *recordv1.LaneUpdate_Attempt:
 		l.state.attempts = change.Attempt.GetCount()
 		r.cfg.Metrics.Add(ports.Attempts, d.kind.String(), 1)
-		// If attempts are left, retry after a pause. Otherwise keep the verdict, so that settle parks the
-		// lane.
+		// If attempts are left, retry after a pause. Otherwise leave l.verdict set, so that relay.settle
+		// parks the lane next.
 		if int(l.state.attempts) < r.maxAttempts(d) && !r.stopped() {
 			l.verdict = nil
 			r.backOff(l, 0)

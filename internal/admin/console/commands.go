@@ -18,7 +18,8 @@ const (
 	searchFor = 2 * time.Second
 )
 
-// commands searches a kind's remembered commands until it has a page of them, or its time is up.
+// commands searches a kind's past commands, as far back as their idempotency keys are still stored. It stops
+// when it has a page of results, or when the time limit searchFor has passed.
 func (c *console) commands(ctx context.Context, q url.Values) (_ any, err error) {
 	began := time.Now()
 	req := &nodev1.FindCommandsRequest{

@@ -42,7 +42,8 @@ func (s *Server) shardWaitsFor(ctx context.Context, shard uint32, through int64)
 		return "", nil
 	}
 	err = a.lanes(shard, store).each(persistence.OpenLanes, persistence.LaneName{}, nil, func(l persistence.LaneState, _ *nodev1.LaneInfo) (bool, error) {
-		// Skip a lane whose handler returned NotYet, because that handler may be waiting for a timer.
+		// Do not wait for a lane whose handler returned NotYet. That handler may need a timer to fire, and
+		// timers are held until the shard has caught up.
 		if l.Lane.GetStatus() != recordv1.Lane_ACTIVE || p.Runtime.LanePostponed(shard, l.Source, l.Destination) {
 			return true, ctx.Err()
 		}

@@ -27,9 +27,9 @@ const (
 	reclaimIdle = time.Second
 	// operatorReserve is the number of connections that operators get beyond the limit.
 	operatorReserve = 16
-	// spareShare and maxSpare set how many anonymous connections are allowed beyond the connection limit: the
-	// process's file descriptor limit divided by spareShare, but at most maxSpare. There is no minimum,
-	// because a minimum could exhaust a small descriptor limit.
+	// spareShare and maxSpare set how many anonymous connections are allowed beyond the connection limit.
+	// That number is the process's file descriptor limit divided by spareShare, but at most maxSpare. There
+	// is no minimum, because a minimum could exhaust a small descriptor limit.
 	spareShare, maxSpare = 16, 1024
 	// handshakeBytes is the minimum that a client sends in gRPC's handshake: the HTTP/2 preface and one frame
 	// header.
@@ -121,8 +121,8 @@ func (l listener) Accept() (net.Conn, error) {
 	}
 }
 
-// add registers a new connection. If that exceeds the limit, it returns a connection that the caller must
-// close, which may be the new one.
+// add registers a new connection. If it returns a connection, the caller must close that one. It returns the
+// oldest anonymous connection if there are too many of those, and the new connection after StopAccepting.
 func (cs *Connections) add(c *Conn) (surplus *Conn) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
@@ -162,8 +162,8 @@ func (cs *Connections) remove(c *Conn) {
 }
 
 // makeSpace checks whether the connection limit and the tenant's fair share allow a client one more
-// connection. If they do not, it selects an idle connection for the caller to close. If it finds none, it
-// returns OVERLOADED, except that an operator can still use operatorReserve.
+// connection. If they do not, it selects an idle connection for the caller to close. If none is idle, it
+// returns OVERLOADED, unless the client is an operator and fits within operatorReserve.
 func (cs *Connections) makeSpace(who Owner) (surplus *Conn, err error) {
 	full := cs.stats.Clients >= cs.max
 	if !full && (!cs.credentials.Shared(who.Tenant) || !overShare(len(cs.tenants[who.Tenant]), cs.max-cs.stats.Clients, fairShare)) {
@@ -201,8 +201,9 @@ func (cs *Connections) idlest(atLeast int) (idlest *Conn) {
 	return idlest
 }
 
-// StopAccepting closes all connections that have not finished their handshake, and refuses new ones. gRPC's
-// graceful stop would wait for those handshakes, and keep accepting calls on older connections meanwhile.
+// StopAccepting closes all connections that have not finished their handshake, and refuses new ones.
+// Otherwise gRPC's graceful stop would wait for those handshakes, and meanwhile keep accepting calls on older
+// connections.
 func (cs *Connections) StopAccepting() {
 	var silent []*Conn
 	cs.mu.Lock()
@@ -230,8 +231,8 @@ func OwnerOf(c *auth.Credentials, id auth.Identity) Owner {
 	return Owner{Tenant: id.OwnTenant(), Operator: c.Required() && id.IsOperator()}
 }
 
-// Conn is a connection in a set of [Connections]. A nil Conn represents a call from within the process:
-// Begin, End, Context and the Claim methods for clients do nothing on it.
+// Conn is a connection that counts toward the limits of a [Connections]. A nil Conn represents a call from
+// within the process. On a nil Conn, the methods Begin, End, Context, Claim and ClaimForWebhooks do nothing.
 type Conn struct {
 	net.Conn
 	set    *Connections
@@ -257,7 +258,8 @@ type localAddr struct {
 	conn *Conn
 }
 
-// ConnAt returns the connection that a local address came from, or nil if it is not a [Conn].
+// ConnAt returns the connection whose [Conn.LocalAddr] returned the given address, or nil for any other
+// address.
 func ConnAt(local net.Addr) *Conn {
 	a, _ := local.(localAddr)
 	return a.conn
@@ -317,7 +319,8 @@ func (c *Conn) ClaimForWebhooks() {
 // webhookSenders is the pseudo-tenant of webhook senders. No real tenant's name begins with a space.
 const webhookSenders = " webhooks"
 
-// ClaimFor is like [Conn.Identify], and also counts a refusal in the statistics.
+// ClaimFor assigns an anonymous connection to an owner, as [Conn.Identify] does. If that fails, it also
+// increments ConnectionStats.Refused.
 func (c *Conn) ClaimFor(who Owner) error {
 	err := c.Identify(who)
 	if err != nil {
@@ -342,8 +345,7 @@ func (cs *Connections) assign(c *Conn, who Owner) (surplus *Conn, err error) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	switch {
-	// Do nothing if the connection has been identified or closed in the meantime, or if the caller is
-	// anonymous too.
+	// Do nothing if the connection has meanwhile been closed or got an owner, or if no owner is given.
 	case c.waiting == nil, who == Owner{}:
 		return nil, nil //nolint:nilnil // nothing to do
 	case who.Node:

@@ -12,14 +12,14 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// Observer is called for each response. Its argument method is always a registered name, never text from a
-// caller. A command on a client's stream is reported as a call of Submit, so that metrics do not depend on
-// how a client sends commands. The stream itself is reported when it ends, with a negative duration, because
-// its lifetime is not a latency.
+// Observer is called for each response. The argument "method" is always the name of a registered method,
+// never text from a caller. A command on a client's stream is reported as a call of Submit, so that metrics
+// do not depend on how a client sends commands. The stream itself is reported when it ends, with a negative
+// duration, because its lifetime is not a latency.
 type Observer func(method string, code codes.Code, took time.Duration)
 
-// options returns the interceptors that call the observer. They must precede the guard's, so that they see
-// its refusals.
+// options returns the interceptors that call the observer. They must precede the interceptors that check
+// permissions (see guard), so that refused calls are observed too.
 func (o Observer) options() []grpc.ServerOption {
 	if o == nil {
 		return nil
@@ -54,6 +54,6 @@ func (c submitCalls) answered(answer proto.Message, began time.Time) {
 	}
 }
 
-// answered reports nothing to the [Observer]. A forwarded command is counted by the node that received it
-// from the client.
+// answered does nothing. The [Observer] is not called, because a forwarded command is counted by the node
+// that received it from the client.
 func (forwardService) answered(proto.Message, time.Time) {}

@@ -58,8 +58,8 @@ func (a *API) outcomeOf(res *writv1.SubmitResponse) outcome {
 	return o
 }
 
-// messageJSON returns a message as JSON. It must not fail, because the command has already been executed, so
-// it returns the raw bytes of a message that this node cannot decode.
+// messageJSON returns a message as JSON. If this node cannot decode the message, it returns the raw bytes. It
+// must not fail, because the command has already been executed.
 func (a *API) messageJSON(packed *anypb.Any) any {
 	if packed == nil {
 		return nil
@@ -132,9 +132,9 @@ func invalid(status int, format string, args ...any) error {
 	return &statusError{status, entity.Errorf(entity.Invalid, format, args...)}
 }
 
-// unansweredError marks the failure of an outcome or cancel request. The response to such a failure must say
-// "executed": "unknown", because that field describes the original command and not this request. After a
-// "no", the client might wrongly send the command again with a new key.
+// unansweredError wraps the error of a request that looks up or cancels an earlier command. The response must
+// then say "executed": "unknown", because that field describes the earlier command and not this request. If
+// it said "no", the client might wrongly send the command again with a new key.
 type unansweredError struct{ error }
 
 func (e unansweredError) Unwrap() error { return e.error }
@@ -147,8 +147,8 @@ func refusalOf(r *http.Request, err error) error {
 	return err
 }
 
-// problemOf converts an error as package grpcerr does, which truncates its texts and adds the default retry
-// delay.
+// problemOf returns an error as a gRPC client would see it. It converts the error to a gRPC status and back,
+// which truncates long texts and adds the default retry delay.
 func problemOf(err error) *entity.Error {
 	e, ok := errors.AsType[*entity.Error](grpcerr.FromStatus(context.Background(), grpcerr.ToStatus(err), true))
 	if !ok || entity.ReasonOf(err) == "" {

@@ -68,8 +68,8 @@ func (s *Service) checkServing(ctx context.Context, m journal.Model) error {
 		return entity.Errorf(entity.NotExecuted, "cannot tell whether read model %q serves: %v", m.Kind, err)
 	}
 	p := projectionStatus(s.cfg.Registry.Kind(m.Kind), ledger, parts)
-	// The counts are incomplete if a leader reports revision 0, which means that its binary lacks the read
-	// model.
+	// A shard's leader reports revision 0 if its binary lacks the read model. The entity counts in p are then
+	// incomplete.
 	counted := !slices.ContainsFunc(parts, func(part *nodev1.ProjectionPart) bool { return part.GetRevision() == 0 })
 	var verdict error
 	if !counted || p.GetEntities() > 0 || p.GetState() == writv1.Projection_INCOMPLETE {
@@ -93,8 +93,8 @@ func errUnserved(p *writv1.Projection) error {
 	return e.With("projection", p.GetState().String())
 }
 
-// checkSwitched returns an error if a shard has entities of a read model that have not switched to any
-// revision yet.
+// checkSwitched returns an error if the shard has an entity of the read model whose state is still empty,
+// because the entity has not yet switched to showing the results of a revision.
 func (s *Service) checkSwitched(ctx context.Context, store *persistence.Store, m journal.Model) error {
 	plan := s.hidden(m.Kind)
 	if plan == nil || !plan.IsModel() {

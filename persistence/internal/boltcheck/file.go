@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// maxBucketDepth is the deepest nesting of buckets. Only the idem bucket has nested buckets, one for each
-	// key generation.
+	// maxBucketDepth is the deepest nesting of buckets. Only the bucket of idempotency keys ("idem") has
+	// nested buckets, one for each key generation.
 	maxBucketDepth = 2
 	// A walk reads sibling pages with one call if they are at most maxGap pages apart, up to maxWindow pages
 	// at a time. It does its own readahead, because the kernel's may be turned off for the file.
@@ -106,8 +106,8 @@ func (f *File) Walk(first string, visit Visitor) error {
 	return nil
 }
 
-// WalkBranches checks the branch pages of all buckets, and records the pages that they refer to as used,
-// which is all that CheckFreelist needs. It is faster than Walk because it reads only the first leaf of each
+// WalkBranches is a faster alternative to Walk that does only what CheckFreelist needs. It checks the branch
+// pages of all buckets, and marks the pages that they refer to as used. It reads only the first leaf of each
 // bucket. The exception is the top-level bucket whose name is in the parameter "nested": all its leaves are
 // read, because they hold further buckets.
 func (f *File) WalkBranches(nested string) error {
@@ -117,7 +117,8 @@ func (f *File) WalkBranches(nested string) error {
 	return w.page(f.meta.root(), nil, 0)
 }
 
-// walkBucket walks a bucket and the buckets inside it. The parameter skipLeaves may be nil.
+// walkBucket walks a bucket and the buckets inside it. If skipLeaves is not nil and returns true for a
+// bucket's path, only the first leaf of that bucket is read.
 func (f *File) walkBucket(path []string, header []byte, visit Visitor, skipLeaves func(path []string) bool) error {
 	if len(path) > maxBucketDepth {
 		return errors.New("buckets are nested too deeply")
@@ -295,7 +296,8 @@ func (f *File) use(id uint64) error {
 	return nil
 }
 
-// claim reads a page with its overflow pages, and marks them as reached.
+// claim reads a page with its overflow pages, and marks them all as used. It fails if the current walk has
+// already reached one of them.
 func (f *File) claim(id uint64) (page, error) {
 	p, err := f.readFirst(id)
 	for i := id; err == nil && i <= id+p.overflow(); i++ {
@@ -308,7 +310,8 @@ func (f *File) claim(id uint64) (page, error) {
 }
 
 // FreelistPages returns how many pages bbolt needs to store a freelist with the given number of entries. The
-// stored list may take one page more, because bbolt sizes it before removing the list's own pages from it.
+// stored list may take one page more. bbolt computes the size first, and only then shortens the list by
+// taking the pages in which to store it.
 func FreelistPages(free, pageSize int64) int64 { return (pageHeaderSize+8*free)/pageSize + 1 }
 
 // CheckFreelist checks that the stored list of free pages names no page that is in use, because bbolt
@@ -347,8 +350,8 @@ func (f *File) CheckFreelist() error {
 	return f.checkNoOverlap(suspects)
 }
 
-// overlap names a leaf that WalkBranches has skipped, and the next free page, which the leaf's overflow pages
-// must not reach.
+// overlap is a pair of pages that may overlap: a leaf that WalkBranches has not read, and the first free page
+// after it. The file is corrupt if the leaf's overflow pages extend to the free page.
 type overlap struct{ leaf, free uint64 }
 
 // checkNoOverlap reads the header of each given leaf, and checks that its overflow pages end before the next

@@ -40,8 +40,8 @@ func (b *Bucket) DeleteBucket(name []byte) error {
 	return b.writable.DeleteBucket(name)
 }
 
-// ReadAll validates every branch and leaf of the bucket. That also brings the pages which DeleteBucket
-// needs into the page cache.
+// ReadAll validates every branch and leaf of the bucket. As a side effect it loads them into the page cache,
+// which speeds up a later DeleteBucket.
 func (b *Bucket) ReadAll() {
 	c := b.Cursor()
 	for key, _ := c.First(); key != nil; key, _ = c.Next() {
@@ -70,6 +70,6 @@ func (b *Bucket) validateForDelete(key []byte) {
 	b.tx.prepared = c.at(c.depth - 1).page.id()
 }
 
-// DirtyBytes estimates the size of the pages that the commit of b's transaction will hold in memory. It
-// counts the new pairs and every page that the transaction has visited.
+// DirtyBytes estimates how much memory b's transaction will need for pages when it commits. It counts the new
+// pairs and every page that the transaction has visited.
 func (b *Bucket) DirtyBytes() int64 { return b.tx.dirty }

@@ -11,7 +11,7 @@ type Child struct {
 	Range sharding.Range
 	// Configuration is the child's first Raft configuration.
 	Configuration []byte
-	// Path and Generation identify one replica's file. They are not part of the seal.
+	// Path and Generation identify the file of one replica of the child. The Seal record does not store them.
 	Path       string
 	Generation uint64
 }
@@ -27,7 +27,8 @@ func SealOf(children [2]Child) *recordv1.Seal {
 	return seal
 }
 
-// ChildrenOf returns the children that a seal names. The seal must have at most two.
+// ChildrenOf returns the child shards that the Seal record of a split names. The record must name at most
+// two.
 func ChildrenOf(seal *recordv1.Seal) (children [2]Child) {
 	for i, c := range seal.GetChildren() {
 		own := sharding.Range{First: c.RangeFirst, Last: c.RangeLast}

@@ -13,20 +13,21 @@ import (
 	"writ/persistence/internal/codec"
 )
 
-// A run is an immutable, sorted list of entries. Each entry holds the hash of a key and the number of the
-// block with its outcome. Every flush adds one run to a generation, and runs of similar size are merged
-// (merge.go).
+// A run is an immutable, sorted list of entries. Each entry holds the hash of an idempotency key, and the
+// number of the block that stores the key's outcome. Every flush adds one run to a key generation, and runs
+// of similar size are merged (merge.go).
 //
-// A run is divided into segments, each with a filter (ribbon.go). With one day's worth of generations, one
-// new key in 250 is a false positive in some filter. A second, independent filter, which is not kept in
-// memory, then rules the key out with one page read. Reading the segment itself would take four page reads.
+// A run is divided into segments. Each has a filter that, like a Bloom filter, rules out most absent keys
+// (ribbon.go). With one day's worth of key generations, one new key in 250 is a false positive in some
+// filter. A second, independent filter, which is not kept in memory, then rules the key out with one page
+// read. Reading the segment itself would take four page reads.
 //
-// The runs differ between replicas, because they depend on when a replica flushed. The state hash therefore
-// covers only the keys.
+// The runs differ between replicas, because they depend on when a replica flushed. The state hash, by which
+// replicas are compared, therefore covers the keys but not the runs.
 const (
 	entrySize = 8 + 4
-	// segmentEntries is the number of entries in a full segment. It is chosen so that two filters fill a
-	// page.
+	// segmentEntries is the number of entries in a full segment. It is chosen so that the filters of two
+	// segments fill one page of the file.
 	segmentEntries = 960
 )
 
@@ -53,7 +54,7 @@ func (s segment) with(e runEntry) segment {
 	return binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint64(s, e.hash), e.block)
 }
 
-// blocks appends the block numbers of the entries with first ≤ hash ≤ last.
+// blocks finds the entries with first ≤ hash ≤ last, and appends their block numbers to the given slice.
 func (s segment) blocks(to []uint32, first, last uint64) []uint32 {
 	from := sort.Search(s.len(), func(i int) bool { return s.at(i).hash >= first })
 	for i := from; i < s.len() && s.at(i).hash <= last; i++ {
@@ -68,8 +69,9 @@ func KeyHash(tuple []byte) uint64 {
 	return entityHash(tuple[:codec.NameSize(tuple)]) | xxhash.Sum64(tuple)>>32
 }
 
-// entityHash returns the upper 32 bits of KeyHash. It uses the lower bits of the name's hash, because
-// the upper ones select the shard and therefore vary less within it.
+// entityHash returns the part of KeyHash that depends on the entity, in the upper 32 bits. It takes them from
+// the lower half of the hash of the entity's name. The upper half selects the shard, and so varies less among
+// the entities of one shard.
 func entityHash(name []byte) uint64 { return xxhash.Sum64(name) << 32 }
 
 // run holds the data about a run that is kept in memory.
@@ -113,7 +115,8 @@ func (r *run) firstSegment(hash uint64) int {
 }
 
 // lookUp searches segment n of a run for an idempotency key, and returns its KeyRecord or nil. It compares
-// the whole tuple, not only the hash, because a hash collision must not replay the outcome of another key.
+// the whole tuple (the entity's name and the key), not only the hash, because a hash collision must not
+// replay the outcome of another key.
 func (p parts) lookUp(run, n uint32, hash uint64, tuple []byte) (record []byte) {
 	if !ribbon(p.get(secondFilterPart, run, n)).mayHold(secondProbeOf(hash)) {
 		return nil

@@ -26,7 +26,8 @@ type Identity struct {
 	Generation uint64
 }
 
-// mismatch describes how a header differs from the identity, or returns "".
+// mismatch describes how a file's header differs from the expected identity. It returns "" if they match, or
+// if the identity is nil.
 func (want *Identity) mismatch(header *recordv1.ShardMeta) string {
 	switch {
 	case want == nil:

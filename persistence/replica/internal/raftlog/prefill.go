@@ -53,9 +53,10 @@ func (a prefillFS) ahead(f vfs.File, name string, category vfs.DiskWriteCategory
 	return &prefillFile{File: f, filled: size, open: func() (vfs.File, error) { return a.OpenReadWrite(name, category) }}
 }
 
-// prefillFile is a write-ahead log that is written sequentially. One goroutine at a time writes the zeros,
-// and ignores errors, because missing zeros only make the log slower. It uses a separate file descriptor: the
-// kernel reports a failed write once per descriptor, so the log's own sync still sees the failure.
+// prefillFile is a write-ahead log file that is kept extended with zeros, ahead of the appended data. One
+// background goroutine at a time writes the zeros. It ignores errors, because missing zeros only make the log
+// slower. The kernel reports a failed write once per file descriptor, so the goroutine uses a descriptor of
+// its own, and the log's sync still sees the failure.
 type prefillFile struct {
 	vfs.File
 	open func() (vfs.File, error)
@@ -115,8 +116,8 @@ func (f *prefillFile) fill() {
 	f.filling = false
 }
 
-// reopen opens a second descriptor for the log, or returns nil if that is not possible. It holds the lock so
-// that the file cannot be renamed meanwhile, because opening a missing name would create a file.
+// reopen opens a second descriptor for the log, or returns nil if that is not possible. It holds f.mu so that
+// pebble cannot close and rename the file meanwhile. Opening the old name would then create a new file.
 func (f *prefillFile) reopen() vfs.File {
 	f.mu.Lock()
 	defer f.mu.Unlock()
