@@ -32,9 +32,9 @@ func (r *Runtime) Delete(ctx context.Context, number uint32, ref entity.Ref) (er
 	return err
 }
 
-// Maintain makes an entity do one step of its background work for journals and read models. This node must
-// lead the entity's shard. It reports whether anything was committed. An error without an [entity.Reason]
-// says why the entity is stuck.
+// Maintain makes an entity do one step of its background work for journals and read models, and reports
+// whether anything was committed. This node must lead the entity's shard. If the returned error has no
+// [entity.Reason], the entity's work is stuck, and the error says why.
 func (r *Runtime) Maintain(ctx context.Context, number uint32, ref entity.Ref, work *journalv1.Maintenance) (bool, error) {
 	if r.cfg.Journals.Plan(ref.Kind) == nil {
 		return false, entity.Errorf(entity.Invalid, "kind %q has neither a journal nor a projection", ref.Kind)
@@ -102,9 +102,10 @@ func (r *Runtime) SettleCall(ctx context.Context, number uint32, req *nodev1.Set
 	return err
 }
 
-// HoldSinkCalls blocks a shard's new calls to sinks until release is called, and waits for the open calls
-// until ctx ends. It returns how many are still open. A split needs this because sealing a shard interrupts
-// open calls. If a sink cannot safely repeat an interrupted call, its lane is parked.
+// HoldSinkCalls blocks a shard's new calls to sinks until the returned function is called. It waits for the
+// calls in progress to finish, or for ctx to end, and returns how many remain. A split needs this because
+// sealing a shard interrupts those calls, and an interrupted call parks its lane if the sink cannot safely
+// repeat it.
 func (r *Runtime) HoldSinkCalls(ctx context.Context, number uint32) (open int, release func()) {
 	s := r.shard(number)
 	if s == nil {
@@ -124,8 +125,9 @@ func (r *Runtime) QuieterHalf(number uint32) uint32 {
 	return s.QuieterHalf()
 }
 
-// ChangeTimer carries out an operator's change of a timer in a shard that this node leads. It
-// returns when the change is committed; a timer that is retried or fired runs after that.
+// ChangeTimer carries out an operator's change of a timer in a shard that this node leads. It returns when
+// the change is committed. If the change retries or fires the timer, ChangeTimer does not wait for its
+// handler.
 func (r *Runtime) ChangeTimer(ctx context.Context, number uint32, req *nodev1.ChangeTimerRequest) error {
 	c := admission.NewCall(ctx)
 	c.Ref, c.Work = protoref.Entity(req.GetEntity()), req

@@ -31,12 +31,12 @@ type shardActor struct {
 	// children holds every activation that has not terminated, by the id of its PID. It includes those of
 	// earlier terms.
 	children map[string]*entry
-	// probation and used are the LRU lists of the serving entries, least recently used first. An entity
-	// starts in the probation list. It moves to the used list when it has received probationUses calls,
-	// spread over more than one tick.
+	// probation and used are two LRU lists of the entries, least recently used first. Every entry starts in
+	// s.probation. It moves to s.used once its entity counts as frequently used: it has received
+	// probationUses calls, and not all of them within one tick.
 	probation, used list.List
-	// busy is the number of entries that are marked busy, and busyBytes is the size that their states had
-	// when they were marked.
+	// busy is the number of activations that are stopping or have declined to stop (see entry.busy).
+	// busyBytes is the total size of their states, each measured when the activation became busy.
 	busy      int
 	busyBytes int64
 	now       time.Time // the time of the last tick, which is precise enough for idle times
@@ -51,7 +51,8 @@ type entry struct {
 	ref   entity.Ref
 	pid   *actor.PID
 	owner *shardActor
-	// calls and events count the work in progress. Whoever answers a call removes it from its gauge.
+	// calls and events count the entity's calls and event deliveries that are in progress. The code that
+	// answers one of them also subtracts it from the count.
 	calls  admission.Gauge
 	events admission.Gauge
 	activation.Usage
@@ -59,27 +60,27 @@ type entry struct {
 	// The remaining fields are accessed only by the shard actor.
 	state        entryState
 	held         []*admission.Call // calls that arrived while the activation was stopping
-	bounced      []*admission.Call // calls that the activation has returned, which are older than the held ones
-	usedAt       time.Time         // time of its last call, or of the last sweep that checked it
-	workedAt     time.Time         // time of its last call, or of its start
+	bounced      []*admission.Call // calls that the activation handed back; older than those in e.held
+	usedAt       time.Time         // time of the activation's last call, or of its last check for idleness
+	workedAt     time.Time         // time of the activation's last call, or of its start
 	list         *list.List        // probation or used
 	place        *list.Element
 	uses         uint8 // number of calls, up to probationUses
-	recurs       bool  // set if it has received a call after the tick in which it started
-	starting     bool  // set while a new leader's takeover waits for this activation to load its state; see maxStarts
-	busy         bool  // set if it is stopping, or has declined to stop and has had no call since
-	countedBytes int64 // the size of its state that was added to shardActor.busyBytes
-	resumed      bool  // set while it is counted in takeover.resumed
-	evicted      bool  // set if it was asked to stop although it has events to send
-	again        bool  // set if it must be started again when it has stopped
-	later        bool  // set if that restart must be delayed
+	recurs       bool  // set if the activation has received a call after the tick in which it started
+	starting     bool  // set while the takeover waits for this activation to load its state; see maxStarts
+	busy         bool  // set if the activation is stopping, or declined to stop and has had no call since
+	countedBytes int64 // the state size that this entry has added to shardActor.busyBytes
+	resumed      bool  // set while takeover.resumed counts the activation as started only to send its events
+	evicted      bool  // set if the activation was asked to stop although it has events to send
+	again        bool  // set if the entity must be activated again after this activation has stopped
+	later        bool  // set if the restart that e.again asks for must be delayed
 }
 
 // entryState determines what the shard actor does with calls for an entity.
 type entryState int
 
 const (
-	// serving means that calls are passed to the activation. It is followed by ending or orphaned.
+	// serving means that calls are passed to the activation. The next state is "ending" or "orphaned".
 	serving entryState = iota
 	// ending means that calls are held back until the activation has stopped. The entry returns to serving if
 	// the activation declines to stop.
@@ -200,8 +201,8 @@ func (s *shardActor) begin(leadership Leadership) {
 	s.rt.log.Info("shard is led", s.attr(), slog.Uint64("epoch", epoch), slog.Uint64("term", term))
 }
 
-// endTerm stops all activations and refuses the calls that are held for them. If now is set, the activations
-// do not wait for their records in flight.
+// endTerm stops all activations and refuses the calls that are held for them. If the parameter "now" is true,
+// the activations stop without waiting for their proposed records to commit.
 func (s *shardActor) endTerm(now bool) {
 	if s.leadership != nil {
 		s.rt.log.Info("this node no longer leads the shard", s.attr(), slog.Uint64("term", s.leadership.Term()))
@@ -242,8 +243,9 @@ func (s *shardActor) take(c actor.Context, call *admission.Call) {
 	}
 }
 
-// admit counts a call against its entity's limits, and returns the entry to send it to. It starts the
-// activation if necessary. It returns nil if the call has been refused, held back or handled here.
+// admit counts a call against its entity's limits, and returns the entry of the activation that should get
+// the call. It starts that activation if necessary. It returns nil if the caller has nothing to send, because
+// the call was refused, held back or passed to the purger.
 func (s *shardActor) admit(c actor.Context, call *admission.Call) *entry {
 	if !s.leads() {
 		call.Refuse(s.refusal())

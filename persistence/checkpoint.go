@@ -17,7 +17,7 @@ const (
 	// hashesKept is the number of recent entries whose state hash is remembered, for comparison with
 	// the hash of a new leader.
 	hashesKept = 64
-	// differencesKept is the number of mismatches with a new leader's state hash that are remembered.
+	// differencesKept limits how many hash mismatches between this replica and a new leader are remembered.
 	differencesKept = 16
 )
 
@@ -36,8 +36,8 @@ type checkpoint struct {
 	hash  uint64
 }
 
-// remember records the state hash after the log entry at index, and stores it for each audit that has a
-// Checkpoint record in that entry. It reports whether there was such an audit.
+// remember records the shard's state hash as it is after the log entry with the given index. If that entry
+// has Checkpoint records, it also saves the hash for their audits, and returns true.
 func (a *audits) remember(index, hash uint64) bool {
 	a.hashes[index%hashesKept] = checkpoint{index: index, hash: hash}
 	if len(a.due) == 0 {

@@ -21,8 +21,8 @@ import (
 // the flusher replaces its file.
 type contents struct {
 	cfg Config
-	// scans is read-locked during each long read. Code that reopens the file locks scans before mu, so that
-	// it does not hold mu while it waits for those reads.
+	// scans is a lock that every long read holds in read mode. Code that reopens the file takes this lock
+	// before mu, so that it does not hold mu while it waits for those reads.
 	scans sync.RWMutex
 	// seal is a copy of the header's Seal record, which is nil until the shard splits. Callers can read it
 	// without holding mu.
@@ -44,19 +44,19 @@ type contents struct {
 type state struct {
 	change  uint64   // incremented by every entry and configuration
 	flushed position // the last change that is in the file
-	// The field "records" counts the records in the active level, and "logged" counts the bytes of their log
-	// entries.
+	// The field "records" counts the records that were applied to the active memtable (contents.active). The
+	// field "logged" counts the bytes of their log entries.
 	records, logged int
 	failure         error // set once; the store accepts no changes afterwards
 	closed          bool
 	// verified is true once the whole file has been checked since it was opened.
 	verified bool
-	// flushCost is the number of heap bytes that the last flush needed for each byte of data that it flushed.
+	// flushCost is the last flush's heap usage, in bytes per byte of flushed data.
 	flushCost float64
 }
 
-// position identifies a point in the store's history, by the value of state.change and the Raft index and
-// term.
+// position identifies a point in the store's history. It holds the store's change counter (state.change) at
+// that point, and the Raft index and term.
 type position struct{ change, index, term uint64 }
 
 func newContents(cfg Config, opened *shardfile.Opened) *contents {
@@ -146,7 +146,7 @@ func (c *contents) checkSeal() error {
 }
 
 // checkReadable returns an error if the shard has been split, because its child shards may have newer data.
-// An [Orphan] stays readable.
+// The exception is a shard file that is being restored (an [Orphan]), which stays readable.
 func (c *contents) checkReadable() error {
 	if c.cfg.orphan {
 		return nil
@@ -186,7 +186,7 @@ func (c *contents) readLocked(access func(*shardfile.View) error) error {
 // caller must close the view soon, because the file cannot be closed while a view is open.
 //
 // The callback "locked", if not nil, runs while mu is still held, and sees the same data as the returned
-// view. The callback "snapshot" makes the view's copy of the active level.
+// view. The callback "snapshot" must return a copy of the active memtable, for the view to read.
 func (c *contents) detach(
 	locked func(*shardfile.View) error, snapshot func(*memtable.Level) *memtable.Level,
 ) (*shardfile.View, error) {
@@ -206,10 +206,10 @@ func (c *contents) detach(
 	return v, v.Pin()
 }
 
-// readDetached runs a short read without holding mu, on a view from detach. It costs more than contents.read,
-// but does not block Apply while it waits for the disk, so it suits data that might not be cached. The caller
-// should list the buckets that it reads: their unflushed writes are then sorted once, instead of again for
-// each read.
+// readDetached runs a short read without holding mu, on a view that contents.detach returns. It costs more
+// than contents.read, but does not block Apply while it waits for the disk, so it suits data that might not
+// be cached. The caller should pass the buckets that it will read. Their unflushed writes are then sorted
+// once, instead of again for each read.
 func (c *contents) readDetached(locked, access func(*shardfile.View) error, buckets ...codec.Bucket) error {
 	v, err := c.detach(locked, func(l *memtable.Level) *memtable.Level { return l.Snapshot(buckets...) })
 	if err == nil {

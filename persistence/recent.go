@@ -12,11 +12,12 @@ import (
 // cache: each entity's record holds the number of its last change, so the changed entities can also be found
 // by scanning all records.
 type recent struct {
-	// The field "first" is the oldest change number that is remembered. The lists "older" and "newer" hold
-	// that change and all later ones.
+	// The field "first" is the number of the oldest change that is remembered. That change and all later ones
+	// are stored in the two lists "older" and "newer".
 	first        uint64
 	older, newer changeList
-	// waits is indexed by the key of an entity's record, or by a codec.KindKey.
+	// waits holds the waits for a next change. A wait for one entity is stored under the key of the entity's
+	// record, and a wait for a whole kind under its codec.KindKey.
 	waits map[string]*changeWait
 }
 
@@ -32,7 +33,7 @@ type change struct {
 	from, to uint32 // position of the entity's key in changeList.keys
 }
 
-// recentBytes is the total size of keys at which a changeList is full. It is enough for a few thousand
+// recentBytes is the capacity of a changeList, as the total size of its keys. It is enough for a few thousand
 // changes.
 const recentBytes = 96 << 10
 
@@ -63,7 +64,7 @@ func (r *recent) add(number uint64, key string) {
 	}
 }
 
-// from yields the number and key of each change from the given number on.
+// from yields the number and key of each remembered change, starting at the given change number.
 func (r *recent) from(number uint64) iter.Seq2[uint64, []byte] {
 	return func(yield func(uint64, []byte) bool) {
 		for _, l := range [...]changeList{r.older, r.newer} {
@@ -92,7 +93,7 @@ func (r *recent) wakeAll() {
 }
 
 // mayHave reports whether a key with the prefix may have changed at or after the given change number. It also
-// returns true if that number is too old for the lists to tell.
+// returns true if changes that old are no longer remembered.
 func (r *recent) mayHave(prefix []byte, number uint64) bool {
 	for _, key := range r.from(number) {
 		if bytes.HasPrefix(key, prefix) {

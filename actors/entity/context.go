@@ -114,10 +114,10 @@ func (c *Context) EmitWithKey(to Address, event proto.Message, key string) {
 	e.Key, e.Keyed = key, true
 }
 
-// Exists reports whether the entity had a state before this message. It is false for an id that has never
-// been used, whose messages were all rejected or ignored, or whose entity is deleted. Only the handlers of
-// commands, events and deadlines can call it. Calling it in a query or in the fold of a read model makes that
-// handler fail.
+// Exists reports whether the entity had a state before this message. It is false if the entity has never been
+// used, if all its messages were rejected or ignored, or if it is deleted. Only the handlers of commands,
+// events and the deadlines of deferred replies can call it. Calling it in a query or in the fold of a read
+// model makes that handler fail.
 func (c *Context) Exists() bool {
 	existence := *entityext.Of(c)
 	if existence == entityext.Unknown {

@@ -98,9 +98,10 @@ func (w *World) commit() bool {
 	return len(round) > 0
 }
 
-// crashes is called at each commit boundary, which is the moment before or after a record is applied. It
-// counts the boundary, crashes and restarts the node if the run's seed calls for that, and reports whether
-// the node crashed. Random crashes become rarer over time, so that a long test makes progress.
+// crashes decides whether to simulate a crash. If so, it crashes and restarts the node, and returns true. It
+// is called just before and just after each record is applied, and counts these commit boundaries. The run's
+// seed determines at which of them the node crashes. Random crashes become rarer over time, so that a long
+// test makes progress.
 func (w *World) crashes(round []*proposal, where string) bool {
 	w.boundaries++
 	crash := w.boundaries == w.seed

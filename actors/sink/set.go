@@ -27,8 +27,8 @@ type Config struct {
 	// node's copy may be outdated.
 	State func() *nodev1.MetaState
 	Clock func() time.Time
-	// Count is called with the outcome of each attempt, and with whether an earlier attempt for the same
-	// event is in doubt.
+	// Count reports the outcome of each attempt to call a sink. The last argument is true if an earlier
+	// attempt for the same event is in doubt, which means that it may have taken effect.
 	Count func(sink string, outcome connectors.Outcome, repeated bool)
 }
 
@@ -52,14 +52,14 @@ type view struct {
 	closed      bool
 }
 
-// sink is one revision of a definition, with its connector.
+// sink is one revision of a sink's definition, together with the connector that was opened for it.
 type sink struct {
 	definition
 	cfg      *Config
 	name     string
 	stored   *nodev1.Definition
 	declared bool              // the binary's declaration was merged into stored
-	lineage  *nodev1.MetaState // the meta group's state, from which event ids are derived; any version gives the same ids
+	lineage  *nodev1.MetaState // a meta state, from which event ids are derived; it need not be the latest
 	broken   error             // why this node has no connector
 	out      connectors.Connector
 	promise  connectors.Promise
@@ -69,8 +69,8 @@ type sink struct {
 	throttle throttle
 	breaker  breaker
 	health   health
-	// inUse tracks the calls that use this revision's connector. It is closed to new calls when the revision
-	// is replaced.
+	// inUse tracks the calls that use this revision's connector. It admits no new calls once the revision has
+	// been replaced.
 	inUse longlock.Gate
 }
 
@@ -130,7 +130,8 @@ func (s *Set) open(name string, state *nodev1.MetaState) *sink {
 	return k
 }
 
-// replace makes v the latest view. It closes each connector that v does not use, once its calls have ended.
+// replace makes v the current set of sinks. It closes each old connector that v does not use, once that
+// connector's calls have ended.
 func (s *Set) replace(v *view) {
 	for name, k := range s.latest.Swap(v).sinks {
 		if v.sinks[name] != k && k.broken == nil {
@@ -171,8 +172,8 @@ func (s *Set) MayBe(kind string) bool {
 	return v.state == nil || v.sinks[kind] != nil
 }
 
-// Find returns nil if kind is the name of a sink. It returns an error if it is not, or if this node does not
-// know the definitions yet.
+// Find checks that a sink with the given name exists. It returns an error if there is none, or if this node
+// does not know the sinks' definitions yet.
 func (s *Set) Find(kind string) error {
 	switch v := s.view(); {
 	case v.state == nil:
@@ -196,8 +197,8 @@ func (s *Set) Subscribers(source entity.Ref, event, to string) (names []string, 
 	}
 	v := s.view()
 	if v.state == nil {
-		// The definitions are not known yet, so fail. Continuing without subscribers would lose their copies
-		// permanently.
+		// Fail, because this node does not know the sinks' definitions yet. If it reported no subscribers
+		// instead, the subscribed sinks would never get their copy of the event.
 		return nil, s.errUnsure()
 	}
 	for _, k := range v.subscribers[source.Kind] {
@@ -251,7 +252,8 @@ func (k *sink) unready() error {
 	return k.broken
 }
 
-// maxReason limits a reason, in bytes, because every commit of an entity contains its whole ledger.
+// maxReason limits the bytes of a connector's error message that are stored in a sink's ledger. It is small
+// because every commit of a sink's entity contains the whole ledger.
 const maxReason = 400
 
 // printable truncates a connector's message and removes secrets from it, so that it can be stored and shown.

@@ -33,8 +33,9 @@ func markRejected(p *sourcev1.Problem, rejection *entity.Rejection, active uint3
 	return p
 }
 
-// mergeReason stores the reason of the latest attempt in a listed problem. An unknown outcome stays
-// unknown, because a later failure says nothing about the attempt that may have taken effect.
+// mergeReason updates the reason of a stored problem with that of the latest attempt. If the stored problem's
+// outcome is unknown, it stays unknown, because a later failure says nothing about the earlier attempt that
+// may have taken effect.
 func mergeReason(listed, latest *sourcev1.Problem) {
 	if !OutcomeUnknown(listed) || OutcomeUnknown(latest) {
 		listed.Reason, listed.OutcomeUnknown = latest.GetReason(), latest.OutcomeUnknown
@@ -45,7 +46,8 @@ func mergeReason(listed, latest *sourcev1.Problem) {
 	listed.Reason = short(first + separator + latest.GetReason())
 }
 
-// flagUnknown sets outcome_unknown in a response, also for problems that were stored without it.
+// flagUnknown fills in the field outcome_unknown of each problem in a response, including problems that were
+// stored without that field.
 func flagUnknown(problems []*sourcev1.Problem) []*sourcev1.Problem {
 	for _, p := range problems {
 		p.OutcomeUnknown = new(OutcomeUnknown(p))

@@ -1,6 +1,6 @@
-// Package postgres is the connector "postgres", and the reader for outbox tables. The connector runs a
-// statement for each event. The same transaction inserts a row into processed_events, which keeps the
-// statement from running twice.
+// Package postgres implements the sink connector "postgres", and the reader with which a source reads outbox
+// tables. The connector runs an SQL statement for each event. In the same transaction it inserts a row into
+// processed_events, which keeps the statement from running twice.
 package postgres
 
 import (
@@ -138,8 +138,8 @@ func (w *writer) transact(ctx context.Context, conn *pgconn.PgConn, events []con
 	return results
 }
 
-// begin starts a transaction, and reports whether a restored cluster has replaced the one that sends e. On a
-// connection's first use, it creates the table of processed events if necessary.
+// begin starts a transaction. It reports whether the cluster that sends e has been replaced by a restored
+// cluster. On a connection's first use, it creates the table of processed events if necessary.
 func (w *writer) begin(ctx context.Context, conn *pgconn.PgConn, e *connectors.Event) (replaced bool, err error) {
 	if seen := conn.CustomData(); seen[w.Table] == nil {
 		if err := w.ensureTable(ctx, conn); err != nil {
@@ -183,9 +183,9 @@ func rollback(ctx context.Context, conn *pgconn.PgConn) {
 	}
 }
 
-// failure converts an error into a result. The outcome is Refused if the event caused the error. For any
-// other error it is the parameter "otherwise". A missing table or permission is not a refusal, so that lanes
-// keep retrying and continue by themselves once an operator has fixed it.
+// failure converts an error into a result. The outcome is Refused if the event itself caused the error, and
+// the outcome given as the second argument in all other cases. A missing table or permission does not count
+// as Refused, so that lanes keep retrying and continue by themselves once an operator has fixed it.
 func failure(err error, otherwise connectors.Outcome) connectors.Result {
 	state := sqlState(err)
 	switch state[:min(len(state), 2)] {

@@ -28,12 +28,13 @@ func (l *load) command(account int, key, text string) proto.Message {
 	return transfer
 }
 
-// newAccount returns the id of the account that receives a transfer in the load "events". Nothing else changes
-// that account, so once it has a version, the transfer's event has been applied.
+// newAccount returns the id of the fresh account that receives a transfer in the workload named "events".
+// Only that transfer changes the account, so a version above zero shows that the transfer's event has been
+// applied.
 func (l *load) newAccount(key string) string { return "bench-" + l.run + "-" + key }
 
-// eventsPerCommand is how many events a command causes in the example kinds. A transfer causes an offer, its
-// acceptance, and a posting at each end.
+// eventsPerCommand returns how many events a command causes in the example kinds. A transfer causes four: an
+// offer, its acceptance, and a posting for each of the two accounts.
 func (l *load) eventsPerCommand() float64 {
 	if l.transfers() {
 		return 4
@@ -51,13 +52,14 @@ type Backlog struct {
 }
 
 // newBacklog returns a Backlog for the two counts. It sets Grew only if the backlog rose by more than one
-// second's worth of events (at least 100), because batching delays acknowledgements by over half a second.
+// second's worth of events, and by more than 100. A smaller rise is normal, because batching delays
+// acknowledgements by over half a second.
 func newBacklog(before, after uint64, eventsPerSecond float64) *Backlog {
 	return &Backlog{Before: before, After: after, Grew: float64(after) > float64(before)+max(eventsPerSecond, 100)}
 }
 
-// pending returns the number of unacknowledged events. The result known is false if the load only reads, or if
-// the count fails or takes too long.
+// pending returns the number of unacknowledged events in the cluster. The second result is false if the
+// workload only reads, or if counting fails or takes too long.
 func (l *load) pending(ctx context.Context, admin nodev1.AdminServiceClient) (events uint64, known bool) {
 	if ReadsOnly(l.config.Load) {
 		return 0, false

@@ -30,8 +30,9 @@ const (
 	Declarations uint32 = 4
 	// ShownTables is the first format in which every node supports requests to show an entity's table.
 	ShownTables uint32 = 4
-	// SourceProblems is the first format in which a source stores its idempotency keys and its problems in
-	// entity tables. Each problem is stored with the input record that caused it.
+	// SourceProblems is the first format in which a source uses entity tables to store its idempotency keys
+	// and its problems (input records that had no effect, or whose outcome is unknown). Each problem includes
+	// the record.
 	SourceProblems uint32 = 4
 	// MetaPatches is the first format in which a command of the meta group holds only what it changes.
 	MetaPatches uint32 = 4

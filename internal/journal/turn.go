@@ -11,8 +11,8 @@ import (
 
 // These constants bound the background work of one commit.
 const (
-	// batchEntries is the maximum number of journal entries that one commit sends, or folds from queued
-	// feeds.
+	// batchEntries is the maximum number of journal entries that one commit sends to read models. It also
+	// limits the queued entries that a read model folds in one commit.
 	batchEntries = 512
 	// batchRemovals is the maximum number of table entries that one commit removes.
 	batchRemovals = 2048
@@ -26,8 +26,8 @@ const (
 // during a rebuild as it can in normal operation.
 const BookkeepingEntries = 5
 
-// Turn holds the state of this package's work during one handler call, in an entity that keeps journals or
-// belongs to a read model. Its changes are committed together with the handler's.
+// Turn does the journal and read model work that belongs to one handler call. It is used for entities that
+// keep journals or belong to a read model. Its changes are committed together with the handler's.
 type Turn struct {
 	Keeper  *Keeper
 	Plan    *Plan
@@ -41,8 +41,8 @@ type Turn struct {
 	LogTime int64
 	// StoresLogTime is true if the cluster's format lets an entry store its log time.
 	StoresLogTime bool
-	// Delivered reports whether the events that the entity has sent to the given kinds have all been applied,
-	// up to the given sequence number.
+	// Delivered reports whether the entity's events to the given kinds have all been applied. It considers
+	// only the events up to the given sequence number.
 	Delivered func(through uint64, kinds ...string) (bool, error)
 	// Congested is true if the entity's outbox is filling up. New journal entries are then not sent at once,
 	// but later by background maintenance. Otherwise a read model that accepts no events would fill the
@@ -51,13 +51,13 @@ type Turn struct {
 
 	header  *journalv1.Header
 	changed bool // the header has changed and must be saved
-	bytes   int  // the size of the entries that were sent, or read from stored feeds
+	bytes   int  // the size of the journal entries that this commit has sent, or read from queued feeds
 	folded  int  // the number of entries folded
 }
 
 // Limits holds the runtime's limits for one commit.
 type Limits struct {
-	// Events and Entries bound the emitted events and the changed table entries.
+	// Events limits the number of emitted events. Entries limits the number of changed table entries.
 	Events, Entries int
 	// Bytes limits the size of the journal entries that one commit sends. Name limits the length of an entity
 	// id.
@@ -81,8 +81,9 @@ func (t *Turn) save() error {
 	return put(t.Context, headerKey, t.header)
 }
 
-// removals returns how many more table entries this commit may remove, up to limit. It reserves one change
-// for the header.
+// removals returns how many more table entries this commit may remove, at most the given limit. The commit
+// can change only Limits.Entries entries, and one of those is reserved for saving the entity's journal
+// header.
 func (t *Turn) removals(limit int) int {
 	return min(limit, t.Limits.Entries-len(t.Context.Entries())-1)
 }
@@ -91,10 +92,12 @@ func (t *Turn) serving(kind string) uint32 {
 	return max(t.Keeper.Serving(Model{t.Context.Tenant(), kind}), t.header.GetServing()[kind])
 }
 
-// Finish must be called after every successful handler. It stores the journal entries that the handler has
-// appended, and sends them to the read models. It appends the entity's hidden index values to the encoded
-// values in indexed, and returns the result. It also reports whether the entity has background work left
-// after this commit.
+// Finish stores the journal entries that the handler has appended, and sends them to the read models. It must
+// be called after every successful handler.
+//
+// The argument holds the entity's encoded index values. Finish returns it with more values appended, for the
+// internal indexes that find entities with background work. It also reports whether this entity has such work
+// left after the commit.
 func (t *Turn) Finish(indexed []byte) (_ []byte, work bool, err error) {
 	if err := t.load(); err != nil {
 		return nil, false, err
@@ -119,7 +122,8 @@ func (t *Turn) Maintain(state proto.Message, work *journalv1.Maintenance) error 
 	return t.maintainSource(work)
 }
 
-// StuckError reports an entry that this binary cannot route or fold. Later entries wait for it.
+// StuckError reports a journal entry that this binary cannot route to a read model, or cannot fold. Later
+// entries wait until that entry succeeds.
 type StuckError struct {
 	Source   entity.Address
 	Journal  string

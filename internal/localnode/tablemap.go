@@ -27,7 +27,8 @@ func (t *Table) Placed(shard uint32) bool {
 	return ok
 }
 
-// Replicas implements route.Table. A child that is not placed yet is on its parent's nodes.
+// Replicas implements route.Table. If the shard comes from a split and has no placement yet, it returns the
+// nodes of the shard's parent.
 func (t *Table) Replicas(shard uint32) []string {
 	r := t.current()
 	for ok := r.shards.Len() > 0; ok; shard, ok = r.shards.Tree().Parent(shard) {
@@ -93,8 +94,8 @@ func (t *Table) current() *routes {
 	return r
 }
 
-// withSeal returns a map in which the given shard is replaced by its children. It first splits any ancestors
-// of the shard that are still in the map.
+// withSeal returns a map in which the given shard is replaced by its children. If the map still lists an
+// ancestor in the shard's place, it first splits that ancestor down to the shard.
 func withSeal(m sharding.Map, shard uint32) sharding.Map {
 	for m.Len() > 0 && m.Tree().CanSplit(shard) && !shardmap.HasSplit(m, shard) {
 		m = m.Split(m.LocateHash(m.Tree().Range(shard).First))

@@ -21,11 +21,12 @@ import (
 	"writ/internal/workerproto"
 )
 
-// A step may log maxLogLines lines, each with maxLogAttrs attributes. Each text is cut to maxLogText bytes.
+// These constants limit what a worker's handler may log for one message: the number of lines, the attributes
+// per line, and the bytes per text. Longer texts are truncated.
 const maxLogLines, maxLogAttrs, maxLogText = 100, 32, 4 << 10
 
-// apply validates a successful result, and makes its changes to the state and the context. The runtime then
-// checks them like those of a compiled handler.
+// apply validates a worker's successful result, and applies the changes in it to the entity's state and the
+// handler's context. The runtime then checks those changes like those of a compiled handler.
 func (h *call) apply(r *workerproto.Result) (reply proto.Message, err error) {
 	if r.State != nil {
 		state, err := h.payload(h.state.desc, *r.State)
@@ -54,7 +55,8 @@ func each[T any](list []T, apply func(T) error) error {
 	return nil
 }
 
-// reply returns the reply of a result, and defers it if the result says so.
+// reply decodes the reply in a worker's result. If the worker has asked to reply later, it also registers a
+// deferred reply.
 func (h *call) reply(r *workerproto.Result) (reply proto.Message, err error) {
 	replies := h.role == Command || h.role == Query
 	if replies && (r.Reply != nil || r.ReplyLater == nil) {
@@ -72,7 +74,8 @@ func (h *call) reply(r *workerproto.Result) (reply proto.Message, err error) {
 	return reply, nil
 }
 
-// replyTo returns the reply to a command or query. A nil span is an empty reply.
+// replyTo decodes a worker's reply to a command or query of the given type. The span locates the reply's
+// bytes in the worker's frame, and is nil for an empty reply.
 func (h *call) replyTo(request protoreflect.FullName, span *workerproto.Span) (proto.Message, error) {
 	of := h.kind.Replies[request]
 	if of == nil {
@@ -81,7 +84,7 @@ func (h *call) replyTo(request protoreflect.FullName, span *workerproto.Span) (p
 	return h.payload(of, *cmp.Or(span, &workerproto.Span{}))
 }
 
-// bytes returns a payload of the result without copying it.
+// bytes returns the part of the worker's frame that s refers to, without copying it.
 func (h *call) bytes(s workerproto.Span) ([]byte, error) {
 	data, err := h.frame.Bytes(s)
 	if err == nil && h.frame.used.Add(int64(len(data))) > int64(len(h.frame.Data)) {
@@ -90,7 +93,8 @@ func (h *call) bytes(s workerproto.Span) ([]byte, error) {
 	return data, err
 }
 
-// payload validates and copies a message. A slice of the frame would keep the whole frame in memory.
+// payload validates a message in the worker's frame, and returns a copy of it. It copies because a slice of
+// the frame would keep the whole frame in memory.
 func (h *call) payload(of protoreflect.MessageDescriptor, s workerproto.Span) (*encoded, error) {
 	data, err := h.bytes(s)
 	if err == nil {
@@ -102,7 +106,7 @@ func (h *call) payload(of protoreflect.MessageDescriptor, s workerproto.Span) (*
 	return &encoded{desc: of, data: bytes.Clone(data)}, nil
 }
 
-// typed is like payload, for a message that names its type.
+// typed is like call.payload, but looks up the message's type by the name that the worker has sent with it.
 func (h *call) typed(m workerproto.Message) (*encoded, error) {
 	of, err := h.kind.Types.FindMessageByName(protoreflect.FullName(m.Type))
 	if err != nil {

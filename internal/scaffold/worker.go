@@ -16,8 +16,8 @@ import (
 //go:embed all:_python all:_typescript
 var workerTemplates embed.FS
 
-// PlanWorker is like Plan for a project in "python" or "typescript". The project gets a copy of the library, so
-// that it needs no package registry.
+// PlanWorker is like [Plan], but for a worker project in "python" or "typescript". The project gets a copy of
+// Writ's library for that language, so that it needs no package registry.
 func PlanWorker(dir, language string) (*Project, error) {
 	library, known := map[string][2]string{"python": {"python/writ", "writ"}, "typescript": {"typescript/src", "src/writ"}}[language]
 	if !known {

@@ -16,7 +16,7 @@ import (
 	"writ/sharding"
 )
 
-// Server identifies one replica of a group. No other replica ever gets the same name.
+// Server is the Raft identity of one replica of a group. It is never reused for another replica.
 type Server = sharding.Server
 
 // stopLimit bounds the wait for the goroutines of a healthy group. They end at once
@@ -52,7 +52,7 @@ type group struct {
 
 	suspended  atomic.Bool            // set while the group neither sends nor receives
 	hanging    atomic.Pointer[string] // the hanging write that the watchdog last found
-	ledFlush   bool                   // set if the replica has led during the flush that is hanging; it stays suspended until that flush ends
+	ledFlush   bool                   // set if the replica led during a hanging flush, which suspends it until the flush ends
 	flushes    flushWatch
 	leadership atomic.Pointer[Leadership] // the latest leadership; the meta group has none
 
@@ -86,8 +86,9 @@ func (h *Host) newGroup(key raftlog.Key, m machine, logger *slog.Logger) *group 
 	return g
 }
 
-// start checks the log against the state machine, which is at the given snapshot, and adds the group to the
-// loop. It must be called through syncutil.Isolate, because a failing log ends the goroutine.
+// start checks the group's log against its state machine, and adds the group to the node's event loop. The
+// given snapshot says how far the state machine has applied the log. Call start through syncutil.Isolate,
+// because a failure of the log terminates the calling goroutine.
 func (g *group) start(at consensus.Snapshot, bootstrap []Server) error {
 	if len(bootstrap) > 0 && g.log.Pristine() && at.Index == 0 {
 		g.log.Write(consensus.Bootstrap(bootstrap))
@@ -135,15 +136,16 @@ func (g *group) do(f func(*consensus.Core)) {
 	l.post(g.ctx, func() { l.step(g, f) })
 }
 
-// request is a proposal or read that was passed to the Raft core. A pointer to it serves as the token by
-// which the core identifies the request in its answer. A group that stops leaves its requests unanswered.
+// request is a proposal or read that was passed to the Raft core. The core gets a pointer to the request as
+// an opaque token, and returns that token with its answer. A group that stops leaves its requests unanswered.
 type request struct {
 	done    chan struct{}
 	results []error // one for each record of an entry
 	err     error
 }
 
-// answer completes the request that a token points to, if any.
+// answer completes a request, given the token that the Raft core has returned. It does nothing if the token
+// is not a *request.
 func answer(token any, results []error, err error) {
 	if r, ok := token.(*request); ok {
 		r.results, r.err = results, err
@@ -192,7 +194,8 @@ func (g *group) show(s consensus.Status, now time.Time) {
 	g.latest.Status = s
 }
 
-// view returns the latest view. After the group has stopped, the view has no leader.
+// view returns the latest published status of the group's Raft core. After the group has stopped, that status
+// names no leader.
 func (g *group) view() view {
 	g.viewMu.Lock()
 	defer g.viewMu.Unlock()

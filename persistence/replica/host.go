@@ -107,8 +107,8 @@ func NewHost(c Config) (*Host, error) {
 	return h, nil
 }
 
-// clearAdvice ends the error messages about a missing part of a data directory. It tells the operator what to
-// do if that part cannot be recovered.
+// clearAdvice is the last part of the error messages about a missing part of a data directory. It tells the
+// operator what to do if the missing data cannot be recovered.
 const clearAdvice = "or clear the whole data directory (never in a cluster of one node) so that the node rejoins and replicates from the others"
 
 // checkHeld returns an error if the data directory has had a log before (Config.HeldLog), but the log is
@@ -141,8 +141,8 @@ func (h *Host) tempDir() string { return filepath.Join(h.config.Dir, tmpDir) }
 // replica's status has the reason. Any other failure is returned as an error, and Open can be retried.
 func (h *Host) Open(c ShardConfig) error { return h.open(c, nil) }
 
-// open implements Open. If the parameter "from" is not nil, a replica that has never existed starts with that
-// file.
+// open implements Open. The last argument is nil, or a shard file that a split has produced. If the replica
+// has never existed, it starts with the data in that file.
 func (h *Host) open(c ShardConfig, from *childFile) error {
 	if err := c.validate(h.server(c.Generation)); err != nil {
 		return fmt.Errorf("open shard %d: %w", c.Shard, err)
@@ -210,7 +210,7 @@ func (h *Host) Reopen(c ShardConfig) error {
 	}
 	h.mu.Lock()
 	if !slices.Contains(h.kept, r.key) {
-		h.kept = append(h.kept, r.key) // if reopening fails, Kept must still report this voter
+		h.kept = append(h.kept, r.key) // Host.Kept must report this possible voter even if reopening fails
 	}
 	h.mu.Unlock()
 	h.forget(r)
@@ -288,9 +288,9 @@ func (h *Host) server(generation uint64) Server {
 	return Server{Node: h.config.Node, Incarnation: h.config.Incarnation, Generation: generation}
 }
 
-// Kept returns the generation of the newest replica of a shard and epoch that the host found in its log at
-// startup, and has not dropped since. It returns 0 if there is none. Such a replica may be a voter that its
-// group needs.
+// Kept returns the replica generation that this node already has on disk for a shard and epoch, or 0 if it
+// has none. It considers the replicas that the host found in its log at startup and has not dropped since,
+// and picks the newest. Such a replica may be a voter that its group needs.
 func (h *Host) Kept(shard uint32, epoch uint64) (generation uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -386,7 +386,7 @@ func wrap(what string, err error) error {
 	return fmt.Errorf("%s: %w", what, err)
 }
 
-// closeLimit limits the wait for a group or a log that has failed.
+// closeLimit limits the wait for a failed group or a failed log to close.
 const closeLimit = raftlog.FailedCloseTimeout
 
 func ignoreClosed(err error) error {

@@ -34,9 +34,9 @@ type activation struct {
 	supervisor Supervisor
 	usage      *Usage
 	ref        entity.Ref
-	name       *recordv1.Ref                           // ref as a message, shared by all records of the entity
+	name       *recordv1.Ref                           // a.ref in protobuf form, shared by the entity's records
 	def        *entity.Definition                      // nil if the kind is not defined on this node
-	kinds      *entityext.Snapshot[*entity.Definition] // the registry snapshot in which def was last checked
+	kinds      *entityext.Snapshot[*entity.Definition] // the registry version that a.def was last checked against
 	self       *actor.PID
 
 	// current is the state that the next message works on. It includes the commits in flight.
@@ -81,23 +81,23 @@ type snapshot struct {
 type phase uint8
 
 const (
-	// active means that the activation accepts work. The next phase is breaking, leaving or revoked.
+	// active means that the activation accepts work. The next phase is "breaking", "leaving" or "revoked".
 	active phase = iota
 	// breaking means that the activation has stopped accepting work, and has reported that with
-	// Supervisor.Broken. The next phase is leaving or revoked.
+	// Supervisor.Broken. The next phase is "leaving" or "revoked".
 	breaking
 	// leaving means that the shard actor has asked the activation to stop, and sends it no more work. The
-	// final phase follows.
+	// next phase is normally "over".
 	leaving
-	// revoked means that this node no longer leads the shard. The final phase follows.
+	// revoked means that this node no longer leads the shard. The next phase is "over".
 	revoked
 	// over is the final phase. The activation has told the shard actor that it has nothing in flight and can
 	// be stopped.
 	over
 )
 
-// New returns the actor of the entity ref for one term. The actor keeps *usage up to date for the shard
-// actor. If announce is set, the actor calls Supervisor.Loaded when it has read the entity's state.
+// New returns the actor of the given entity for one term. The actor keeps *usage up to date for the shard
+// actor. If the last argument is true, the actor calls Supervisor.Loaded when it has read the entity's state.
 func New(
 	n *Node, s *Shard, leadership ports.Leadership, ref entity.Ref, usage *Usage, supervisor Supervisor, announce bool,
 ) actor.Actor {
@@ -130,8 +130,8 @@ func (a *activation) Receive(c actor.Context) {
 			}
 			a.proposeShared()
 			a.stopAccepting()
-			// Try to complete the shutdown now. leave normally runs at the end of each message, but this
-			// message may be the last one.
+			// Try to complete the shutdown now. The panic has skipped the usual call of a.leave at the end of
+			// Receive, and no further message may arrive.
 			a.leave()
 		}
 	}()
@@ -189,8 +189,9 @@ func (a *activation) start(c actor.Context) {
 	}
 }
 
-// load reads the entity's state and lanes. It turns a panic into an error. Otherwise the waiting calls would
-// be passed on to the entity's next activation, which would panic too, and so on in a tight loop.
+// load reads the entity's state and lanes. It turns a panic into an error, so that the waiting calls are
+// refused. Otherwise they would be passed on to the entity's next activation, which would panic too, and so
+// on in a tight loop.
 func (a *activation) load() (err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -339,8 +340,8 @@ func (a *activation) retire(withEvents bool) {
 	}
 }
 
-// revoke stops the activation because this node no longer leads the shard. If now is set, the proposals in
-// flight fail at once instead of waiting for their results.
+// revoke stops the activation because this node no longer leads the shard. If the argument is true, the
+// proposals in flight fail at once instead of waiting for their results.
 func (a *activation) revoke(now bool) {
 	if a.phase == over {
 		return

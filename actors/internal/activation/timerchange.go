@@ -44,7 +44,8 @@ func (t *timers) change(c *admission.Call, req *nodev1.ChangeTimerRequest) {
 func (t *timers) reset(c *admission.Call, name string, timer *recordv1.Timer) {
 	now := t.a.cfg.Clock().UnixNano()
 	timer = proto.CloneOf(timer)
-	// Move a future start back to now, because a monthly series has no occurrences before its start.
+	// If the timer's calendar starts in the future, make it start now. A monthly timer has no occurrences
+	// before its start, so the reset could not otherwise bring it forward.
 	if calendar := timer.GetCalendar(); calendar.GetStart() > now {
 		calendar.Start = now
 	}

@@ -14,8 +14,8 @@ type Bound struct {
 	Max   int64
 }
 
-// enter counts one more item and returns nil, or returns the bound that the item would exceed. An empty gauge
-// accepts an item of any size.
+// enter adds one item of the given size to the gauge, and returns nil. If the item would exceed a bound,
+// enter returns that bound and adds nothing. An empty gauge accepts an item of any size.
 func (g *Gauge) enter(size int64, maxItems, maxBytes Bound) (full *Bound) {
 	n, sum := g.items.Add(1), g.bytes.Add(size)
 	switch {

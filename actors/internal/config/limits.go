@@ -11,7 +11,7 @@ import (
 // Limits bound the runtime's input and the output of handlers. Sizes are in
 // bytes.
 type Limits struct {
-	// Command, State, Event and Reply bound one encoded message each.
+	// Command, State, Event and Reply limit the encoded size of a single command, state, event and reply.
 	Command int
 	State   int
 	Event   int
@@ -20,9 +20,9 @@ type Limits struct {
 	Rows int
 	// Timers is the number of timers that one message may set, move or cancel.
 	Timers int
-	// Entries is the number of table entries that one message may put or
-	// delete. DroppedEntries is the number that may be removed by deleting an
-	// entity. State bounds the size of each entry.
+	// Entries is the maximum number of table entries that one message may put or delete. DroppedEntries is
+	// the maximum number that deleting an entity may remove. The size of each entry is limited by
+	// Limits.State.
 	Entries        int
 	DroppedEntries int
 	// Record bounds the whole commit record.
@@ -53,8 +53,8 @@ type Limits struct {
 	// with work in progress or events in transit.
 	Activations     int
 	ActivationBytes int64
-	// Waits is the number of reads that wait for a version in one shard. They
-	// are counted separately, so that they never cause a command to be refused.
+	// Waits limits how many reads in one shard may be waiting for their entity to reach a version. These
+	// reads are counted apart from other calls, so that they never cause a command to be refused.
 	Waits int
 	// PendingReplies is the number of deferred replies that one entity may have. ReplyWaits is the
 	// number of calls that wait for such replies on one node; further callers are told to retry.
@@ -154,7 +154,8 @@ func (l Limits) Validate() error {
 // LimitName returns the name under which docs/reference/limits.md lists a field of Limits.
 func LimitName(field string) string { return "entities." + field }
 
-// TooLarge returns the error for something whose size exceeds the limit in the given field of Limits.
+// TooLarge returns the error for something that exceeds a size limit. The second argument names the field of
+// Limits that holds this limit.
 func TooLarge(what, field string, size, limit int) *entity.Error {
 	return entity.OverLimit(what, LimitName(field), size, limit)
 }

@@ -49,7 +49,7 @@ func (c *jobsListCommand) Run(ctx context.Context, std streams, cluster *admincl
 	return table.Flush()
 }
 
-// namedJob holds the arguments of a subcommand for one job.
+// namedJob holds the arguments of the subcommands that act on one job.
 type namedJob struct {
 	tenantTarget `embed:""`
 	Name         string `arg:"" help:"The job's name."`

@@ -22,7 +22,8 @@ import (
 // inspect a container can see its environment.
 var secrets = []string{"WRIT_TOKEN"} //nolint:gochecknoglobals // a constant list
 
-// readSettings unsets empty variables and loads secrets from their files, before the flags are parsed.
+// readSettings unsets Writ's and OpenTelemetry's environment variables if they are empty, and loads secrets
+// from their files. It runs before the flags are parsed.
 func readSettings() error {
 	for _, variable := range os.Environ() {
 		name, value, _ := strings.Cut(variable, "=")

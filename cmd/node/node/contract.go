@@ -26,8 +26,8 @@ func (c Config) defaultContract() *nodev1.Contract {
 	return &nodev1.Contract{Window: int64(window), RetryHorizon: int64(horizon)}
 }
 
-// checkNewCluster reports why a new cluster could not be formed with this node's settings. The
-// error does not prevent the node from joining an existing cluster, whose own contract then applies.
+// checkNewCluster returns an error if this node's settings are invalid for forming a new cluster. The error
+// does not prevent the node from joining an existing cluster, whose own contract then applies.
 func (n *Node) checkNewCluster() error {
 	if n.local.Identity.ClusterID() != "" || len(n.cfg.InitialNodes) == 0 {
 		return nil

@@ -12,7 +12,7 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// emitted writes where a command's events went, and whether the events that they caused in turn have been
+// emitted prints where a command's events went, and whether the further events that they caused have been
 // applied. It takes the destinations from the command's stored outcome, because the events themselves may
 // have left the outbox.
 func (x *explainer) emitted(ctx context.Context, ref *recordv1.Ref, seen *nodev1.InspectResponse, outcome *recordv1.Outcome) {
@@ -24,8 +24,8 @@ func (x *explainer) emitted(ctx context.Context, ref *recordv1.Ref, seen *nodev1
 		x.say(1, "They went to too many lanes for the stored outcome to list, so they cannot be followed.")
 		return
 	}
-	// Follow the events twice, because they can move to other entities during a walk. If no entity has
-	// emitted anything between the two walks, no event was missed.
+	// Walk the lanes twice, because an event can move on to an entity that the walk has already visited. If
+	// no entity has emitted anything between the two walks, no event was missed.
 	quiet := &explainer{admin: x.admin, out: io.Discard, now: x.now}
 	before := quiet.walk(ctx, ref, seen, outcome)
 	w := x.walk(ctx, ref, seen, outcome)
@@ -75,8 +75,8 @@ func (x *explainer) walk(ctx context.Context, ref *recordv1.Ref, seen *nodev1.In
 		}
 		x.onward(ctx, 2, to, there, w)
 	}
-	// Remove from the tree the sink calls that later commands caused. The walk finds such calls if a cycle of
-	// events leads it back to the lanes that this command used.
+	// Remove the sink calls that later commands caused from this command's tree of effects. The walk finds
+	// such calls if a cycle of events leads it back to the lanes that this command used.
 	for hop, last := range own {
 		hop.Next = slices.DeleteFunc(hop.Next, func(call *Hop) bool { return call.position > last })
 	}
@@ -100,7 +100,7 @@ func (w *walk) miss(format string, args ...any) {
 	}
 }
 
-// firstFew joins the first few items of a list, and counts the rest.
+// firstFew joins the first few items of a list with semicolons, and adds "and N more" for the rest.
 func firstFew(list []string) string {
 	if more := len(list) - few; more > 0 {
 		return fmt.Sprintf("%s; and %d more", strings.Join(list[:few], "; "), more)
@@ -138,8 +138,8 @@ func (x *explainer) onward(ctx context.Context, depth int, at *recordv1.Ref, see
 		return
 	}
 	w.seen[NameOf(at)] = true
-	// Report a truncated list only for outgoing lanes. A truncated list of incoming lanes is common, and does
-	// not affect the walk.
+	// Warn if the response omits some of the entity's outgoing lanes. Omitted incoming lanes need no warning:
+	// they are common, and the walk does not follow them.
 	if seen.GetCut() {
 		w.miss("%s has more outgoing lanes than the %d that are shown", NameOf(at), len(seen.GetOutgoing()))
 	}
@@ -179,7 +179,8 @@ func (x *explainer) onward(ctx context.Context, depth int, at *recordv1.Ref, see
 	}
 }
 
-// delivered describes how far a lane's events, up to position last, have been delivered.
+// delivered describes in words how far a lane's delivery has progressed. It considers only the events up to
+// the position given as "last".
 func delivered(l *nodev1.InspectedLane, last, applied uint64) string {
 	lane := l.GetLane()
 	switch {

@@ -41,7 +41,7 @@ func (j Jobs) Start(ctx context.Context, req *nodev1.StartJobRequest) (*nodev1.J
 		uncertain = uncertain || jobCallMayPass(err) || status.Code(err) == codes.Canceled
 		return res, err
 	})
-	if err != nil && uncertain { // the last refusal says nothing about the earlier attempts
+	if err != nil && uncertain { // an earlier attempt may have started the job, whatever the last error says
 		return nil, fmt.Errorf("%w: repeat the request with the name %s (%s)", ErrJobMayExist, req.GetSpec().GetName(), status.Convert(err).Message())
 	}
 	return res.GetJob(), err

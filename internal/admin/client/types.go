@@ -27,12 +27,12 @@ import (
 type Types struct {
 	ctx  context.Context //nolint:containedctx // protojson asks without one; it is that of the subcommand
 	conn *Conn
-	// files holds the descriptors received from nodes, by path. The field described holds the types that were
-	// built from them.
+	// files holds the file descriptors received from nodes, by path. The field "described" holds the types
+	// that were built from them.
 	files     map[string]*descriptorpb.FileDescriptorProto
 	described *dynamicpb.Types
-	// unknown caches the type names that the node did not know, so that it is not asked again when every line
-	// of an input file uses the same name.
+	// unknown caches the type names that the node did not know. Otherwise an input file that uses such a name
+	// on every line would cause one request per line.
 	unknown map[protoreflect.FullName]bool
 	// unreachable caches the error from connecting, so that later lookups do not wait again.
 	unreachable error
@@ -51,7 +51,8 @@ func (m *Types) FindMessageByName(name protoreflect.FullName) (protoreflect.Mess
 	return m.remote(name)
 }
 
-// Deployed returns a message as a node's binary defines it, or nil if that binary lacks it.
+// Deployed returns the descriptor of a message type as a node's binary defines it, or nil if that binary
+// lacks the type.
 func (m *Types) Deployed(name protoreflect.FullName) (protoreflect.MessageDescriptor, error) {
 	t, err := m.remote(name)
 	if IsUnknownType(err) {
@@ -172,8 +173,8 @@ func exchange(ctx context.Context, conn grpc.ClientConnInterface, req *reflectio
 	return stream.Recv()
 }
 
-// JSON is like [MessageJSON], but for a message that was received through package actors/client. That package
-// returns an Any if the message's type is not linked into this binary.
+// JSON is like [MessageJSON], but first unpacks a message that is an Any. Package actors/client returns an
+// Any if the message's type is not linked into this binary.
 func (m *Types) JSON(message proto.Message) json.RawMessage {
 	if packed, ok := message.(*anypb.Any); ok {
 		if known, err := anypb.UnmarshalNew(packed, proto.UnmarshalOptions{Resolver: m}); err == nil {

@@ -21,8 +21,8 @@ func (s *Server) placedShards() (sharding.Map, error) {
 	return shards, err
 }
 
-// atOwner calls the function answer for the shard that owns an entity. That function must return its errors
-// as gRPC statuses.
+// atOwner finds the shard that owns an entity, and calls the given function with its number. That function
+// must return its errors as gRPC statuses.
 func atOwner[Resp any](ctx context.Context, a *admin, ref entity.Ref, answer func(shard uint32) (*Resp, error)) (*Resp, error) {
 	shards, err := a.node.placedShards()
 	if err != nil {
@@ -38,8 +38,8 @@ func atOwner[Resp any](ctx context.Context, a *admin, ref entity.Ref, answer fun
 }
 
 // noteSeal updates the routing table if err says that a shard has split, so that later calls reach its
-// children. If the shard is known to have split, it also replaces NOT_EXECUTED with [shardmap.ErrSealed],
-// because a split can look like a lost leadership.
+// children. It returns err, with one exception: for a shard that is known to have split, NOT_EXECUTED becomes
+// [shardmap.ErrSealed]. That is needed because a split can look like a lost leadership.
 func (s *Server) noteSeal(shard uint32, err error) error {
 	if shardwalk.Sealed(err) {
 		s.Table.NoteSealed(shard)

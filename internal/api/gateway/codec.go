@@ -7,12 +7,13 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// lenient receives a stream's message and records a decoding error instead of returning it. gRPC would end
-// the stream on that error, and the responses to all other commands on it would be lost.
+// lenient wraps a message that is received from a stream. If the message cannot be decoded, lenientCodec
+// stores the error here instead of returning it to gRPC. gRPC would end the stream, and the responses to all
+// other commands on it would be lost.
 type lenient struct {
 	message proto.Message
 	err     error
-	tag     uint64 // if err is set, the message's tag, or 0 if that cannot be read
+	tag     uint64 // if err is set, the message's field "tag", or 0 if that cannot be read either
 }
 
 // lenientCodec extends gRPC's protobuf codec to decode into a *lenient.

@@ -10,8 +10,9 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 )
 
-// Local connects to the server in memory. Calls pass the same guard as those from the
-// network, and need neither an address nor a certificate. Close it after use.
+// Local returns an in-memory client connection to the server, which needs neither an address nor a
+// certificate. Its calls are authorized and limited like those from the network. The caller must close the
+// connection.
 func (s *Server) Local(options ...grpc.DialOption) (*grpc.ClientConn, error) {
 	l := &pipes{waiting: make(chan net.Conn), closed: make(chan struct{})}
 	// Start serving only when the first call is made, because gRPC does not allow registering services once

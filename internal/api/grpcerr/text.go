@@ -40,7 +40,7 @@ func fitHeader(s string, limit, encodedLimit int) string {
 	}
 	s = strings.ToValidUTF8(s, "?")
 	mark := encodedLen(ellipsis)
-	encoded, end := 0, 0 // end is the last cut that leaves space for the ellipsis
+	encoded, end := 0, 0 // s[:end] is the longest prefix so far that leaves space for the ellipsis
 	for i, r := range s {
 		size := utf8.RuneLen(r)
 		encoded += encodedLen(s[i : i+size])
@@ -51,8 +51,8 @@ func fitHeader(s string, limit, encodedLimit int) string {
 			end = i + size
 		}
 	}
-	// The loop found that s fits, because replacing invalid bytes has shortened it. If s was cut above, it
-	// still needs the ellipsis.
+	// All of s fits. It may still have been cut before the loop, and then have shrunk below the limit when
+	// its invalid bytes were replaced. In that case it needs the ellipsis too.
 	if long {
 		return s[:end] + ellipsis
 	}
@@ -72,8 +72,8 @@ func encodedLen(s string) int {
 	return n
 }
 
-// limitDetails returns a copy of details that fits the limits. It keeps details in the order of their names,
-// so the result is deterministic.
+// limitDetails returns a copy of an error's details that fits the size limits. It adds entries in the order
+// of their names until a limit is reached, so the result is deterministic.
 func limitDetails(details map[string]string) map[string]string {
 	if len(details) == 0 {
 		return nil

@@ -21,19 +21,22 @@ const (
 	// maintenancePage limits how many entities of one job can have events in flight, so that a rebuild sends
 	// journal entries no faster than the read model can process them.
 	maintenancePage = 256
-	// pageTimeout is how long a job waits for a page that makes no progress before it moves to the next page.
+	// pageTimeout is how long a job retries a page of entities that make no progress, before it moves on to
+	// the next page.
 	pageTimeout     = 2 * time.Second
 	maintenanceCost = 50 * time.Microsecond
 )
 
 // job identifies a set of entities that need the same background work. They have the same shard, tenant and
-// kind, and the same class in a hidden index (see classes).
+// kind. They are also in the same class of an internal index, which groups entities by the work that they
+// need (see the function classes).
 type job struct {
 	shard        uint32
 	tenant, kind string
 	index        persistence.Index
-	// model and revision name the revision of a read model that the job brings up to date. A job that
-	// switches entities to the serving revision sets only model. A job that trims journals sets neither.
+	// model and revision name the revision of a read model that the job brings up to date. Two other types of
+	// job exist. One switches entities to the serving revision, and sets only j.model. The other trims
+	// journals, and sets neither field.
 	model    string
 	revision uint32
 }

@@ -78,7 +78,8 @@ func (p *Peers) deliver(ctx context.Context, node string, req *nodev1.DeliverBat
 	return retryIfDenied(node, err)
 }
 
-// BatchRef returns the first destination of a batch. The executor checks the other destinations.
+// BatchRef returns the destination of a batch's first event, by which the batch is routed. The node that
+// executes the batch checks the other destinations.
 func BatchRef(req *nodev1.DeliverBatchRequest) (entity.Ref, error) {
 	if len(req.GetLanes()) == 0 || len(req.GetLanes()[0].GetRows()) == 0 {
 		return entity.Ref{}, entity.Errorf(entity.Invalid, "the batch holds no events")

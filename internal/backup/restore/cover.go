@@ -25,7 +25,7 @@ type coverer struct {
 	placed sharding.Map
 	work   string
 	found  map[uint32]Shard
-	// hasSplit holds the ancestors of the shards that were found.
+	// hasSplit holds the shards that must have split, because a file of one of their descendants was found.
 	hasSplit map[uint32]bool
 	chosen   []Shard
 }

@@ -59,8 +59,8 @@ func ParseIndexed(b []byte) (values []IndexValue, err error) {
 	return values, all.Err
 }
 
-// Within a key, an index value ends with ValueEnd instead of beginning with its length, so that keys sort by
-// the value's bytes. ValueZero replaces each zero byte in the value.
+// ValueEnd and ValueZero encode an index value inside a key. ValueEnd terminates the value, and ValueZero
+// replaces each zero byte in it. A length prefix is not used, because keys must sort by the value's bytes.
 const (
 	ValueEnd  = "\x00\x00"
 	ValueZero = "\x00\xff"
@@ -74,8 +74,9 @@ func (i Index) Prefix(kind string) string {
 	return string(binary.AppendUvarint(AppendPart([]byte(kind), i.Name), uint64(i.Revision)))
 }
 
-// IndexKeys returns an entity's keys in the indexes bucket, given its StateKey and its encoded index values.
-// Each returned key ends with the part of the StateKey that follows the kind.
+// IndexKeys returns an entity's keys in the indexes bucket. The arguments are the key of the entity's record
+// (see [StateKey]) and its encoded index values. Each returned key identifies the entity by ending with the
+// record's key, without the tenant and kind.
 func IndexKeys(key string, indexed []byte) (keys []string) {
 	values, _ := ParseIndexed(indexed) // validated by Apply
 	for _, v := range values {
@@ -87,5 +88,6 @@ func IndexKeys(key string, indexed []byte) (keys []string) {
 	return keys
 }
 
-// Present is the value of pairs that carry all their information in the key, as in the indexes bucket.
+// Present is the placeholder value that is stored under a key when only the key matters, as in the indexes
+// bucket.
 const Present = "\x01"

@@ -11,16 +11,17 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// Index describes the keys of one generation in a packed file. It does not change once a reader can see it.
-// Its methods take the file's idem bucket, the top-level bucket that holds all idempotency keys.
+// Index describes the idempotency keys of one key generation in a packed shard file. It is immutable once a
+// reader can see it. The parameter "idem" of its methods is the file's top-level bucket for idempotency keys.
 type Index struct {
 	Generation uint64
 	Keys, Hash uint64
 	// Blocks is the number of blocks of outcomes.
 	Blocks uint32
 	runs   []*run // oldest first
-	// The field "merged" lists the ids of the runs that a merge has replaced. Those runs stay in the file for
-	// one more flush, because readers of the previous Index may need them until this one is published.
+	// The field "merged" lists the ids of the runs (sorted key indexes) that a merge has replaced. Those runs
+	// stay in the file for one more flush, because readers use the previous Index until this Index is
+	// published, and may need them.
 	merged []uint32
 }
 
@@ -35,13 +36,14 @@ func (x *Index) Header(acceptedLast int64) *recordv1.Generation {
 	return header
 }
 
-// ReadBlock visits the keys in block n of the generation's outcomes.
+// ReadBlock visits the idempotency keys in block n, one of the blocks that store the generation's keys with
+// their outcomes.
 func (x *Index) ReadBlock(idem *boltcheck.Bucket, n uint32, visit Visitor) {
 	partsOf(idem, x.Generation).outcomes(n, visit)
 }
 
-// StoredBlocks returns the blocks of outcomes whose numbers are in the range [from, to). The results are
-// slices of bbolt's memory map.
+// StoredBlocks returns the blocks with numbers in the range [from, to). Each block holds idempotency keys
+// with their outcomes. The results are slices of bbolt's memory map.
 func (x *Index) StoredBlocks(idem *boltcheck.Bucket, from, to uint32) (blocks [][]byte) {
 	c, end := partsOf(idem, x.Generation).bucket.Cursor(), partKey(outcomePart, 0, to)
 	for key, b := c.Seek(partKey(outcomePart, 0, from)); key != nil && bytes.Compare(key, end) < 0; key, b = c.Next() {

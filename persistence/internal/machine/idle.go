@@ -30,7 +30,8 @@ func (sm *Machine) raiseNumber(key string, n uint64) {
 	}
 }
 
-// removeIdleLanes removes the listed lanes that are active and have had all their events acknowledged.
+// removeIdleLanes removes each listed lane if all its events are acknowledged and its status is ACTIVE
+// (neither parked nor paused).
 func (sm *Machine) removeIdleLanes(lanes []logentry.IdleLane) {
 	var events, skipped, retired uint64
 	var horizon int64
@@ -62,9 +63,9 @@ func (sm *Machine) removeIdleLanes(lanes []logentry.IdleLane) {
 	}
 }
 
-// removeIdleMarks removes the applied marks of lanes that their emitters have removed. To keep rejecting late
-// duplicates without those marks, it raises the fence, the lowest stamp with which a delivery may begin a
-// lane.
+// removeIdleMarks removes the applied marks of lanes that their emitters have removed. Without its mark, a
+// late duplicate could look like the start of a new lane. To reject such duplicates, removeIdleMarks also
+// raises the purge fence, which is the lowest stamp that a delivery needs to begin a lane.
 func (sm *Machine) removeIdleMarks(r *logentry.Purge) error {
 	if bytes.Compare(r.Fence, []byte(codec.NoFence)) <= 0 || r.RemovedThrough < 0 {
 		return refuse("record", "the record has no fence, or its time is negative")
@@ -76,8 +77,9 @@ func (sm *Machine) removeIdleMarks(r *logentry.Purge) error {
 		old := sm.view.Get(codec.AppliedBucket, key)
 		mark, err := codec.ParseMark(old.Value)
 		codec.Must(err)
-		// Remove the applied mark only if it is still at the listed position. A mark that has moved belongs
-		// to a newer lane, whose duplicates the fence would not reject.
+		// Remove the applied mark only if it is still at the position that the record lists. If it has moved,
+		// the emitter has since begun a new lane to this destination. That lane needs the mark, because the
+		// purge fence would not reject its duplicates.
 		if old.Exists() && mark.Sequence == idle.Position && r.Sources.Contains(sharding.Hash(idle.Source.Ref())) {
 			sm.delete(codec.AppliedBucket, key, old)
 			events, removed = events+mark.Events(), true

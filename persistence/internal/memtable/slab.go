@@ -2,9 +2,9 @@ package memtable
 
 import "strings"
 
-// slabs allocates a level's keys, values and items from large buffers. They all live until the flush, and as
-// separate objects they would cause most of the garbage collector's work. Nothing in a slab is freed or
-// overwritten before the level is dropped.
+// slabs allocates the keys, values and items of one Level from large buffers, called slabs. All this data
+// lives until the flush, and as separate objects it would cause most of the garbage collector's work. Nothing
+// in a slab is freed or overwritten before the Level is dropped.
 type slabs struct {
 	keys   strings.Builder
 	values []byte
@@ -36,7 +36,8 @@ func (s *slabs) key(key string) string {
 	return s.keys.String()[s.keys.Len()-len(key):]
 }
 
-// value copies a value into a slab, unless it is large or empty. The result is nil only if value is.
+// value returns a copy of its argument that is stored in a slab. A large, empty or nil argument is returned
+// unchanged.
 func (s *slabs) value(value []byte) []byte {
 	if len(value) == 0 || len(value) > maxInSlab {
 		return value
