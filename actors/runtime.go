@@ -35,7 +35,7 @@ type Runtime struct {
 	hosted atomic.Int64 // len(shards), for readers that must not take the lock
 }
 
-// shard is the state of one hosted shard that both the Runtime's methods and the shard actor access.
+// shard holds the state of one shard on this node. The Runtime's methods and the shard actor both access it.
 type shard struct {
 	activation.Shard
 	shardActor  *actor.PID
@@ -49,7 +49,8 @@ type shard struct {
 	// These tell operators why timers do not fire and why lanes cannot be purged.
 	timerRefusals timerqueue.Refusals
 	purgeFailures purge.Failures
-	// latestLeadership is nil until this node first leads the shard. The leadership may have ended since.
+	// latestLeadership is this node's most recent leadership of the shard, which may have ended. It is nil
+	// until the node first leads the shard.
 	latestLeadership atomic.Pointer[Leadership]
 	// ended is closed when the shard actor has stopped.
 	ended chan struct{}
@@ -98,13 +99,14 @@ func (r *Runtime) Open(number uint32, store Store) error {
 	return nil
 }
 
-// Lead gives a shard a new leadership. Any activations of the previous leadership are stopped.
+// Lead tells a shard's actor that this node now leads the shard, under the given leadership. Any activations
+// of the previous leadership are stopped.
 func (r *Runtime) Lead(number uint32, leadership Leadership) {
 	r.tell(number, &lead{leadership: leadership})
 }
 
-// RoutesChanged reports that shards may have new leaders. Lanes that are waiting after a transient error are
-// retried at once.
+// RoutesChanged tells the runtime that shards may have new leaders. Lanes that are waiting after a transient
+// error are retried at once.
 func (r *Runtime) RoutesChanged() {
 	r.mu.RLock()
 	defer r.mu.RUnlock()

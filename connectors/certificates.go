@@ -16,8 +16,9 @@ type Certificates struct {
 	ClientKey  Secret `json:"client_key" format:"4"`
 }
 
-// ValidateTLS checks that the settings are consistent. The parameter "secure" says whether the connection
-// uses TLS. The parameter "enable" is the text with which the error tells the user how to turn TLS on.
+// ValidateTLS checks that the settings are consistent. The parameter "secure" says whether the connection uses
+// TLS. If certificates are set without TLS, the error ends with the text in "enable", which should tell the
+// user how to turn TLS on.
 func (c Certificates) ValidateTLS(secure bool, enable string) error {
 	switch {
 	case (c.ClientCert == "") != (c.ClientKey == ""):

@@ -29,8 +29,8 @@ const (
 	maxRedialDelay = time.Second
 	headerBytes    = 16 << 10
 
-	// The flow control windows have a fixed size, in bytes. Dynamic windows would cost a ping for almost
-	// every call of a client that makes one call at a time.
+	// These are the sizes of gRPC's flow control windows, in bytes. They are fixed, because gRPC sizes dynamic
+	// windows with pings, and a client that makes one call at a time would send a ping for almost every call.
 	streamWindow     = 1 << 20
 	connectionWindow = 4 << 20
 )
@@ -42,15 +42,16 @@ type endpoint struct {
 	monitor *dial.Monitor
 	service writv1.EntityServiceClient
 	stream  *sharedStream
-	// streamEpoch is the latest cluster epoch that the client knew when it opened the shared stream. The
-	// stream is replaced once the client learns of a newer epoch, which means that the cluster was restored.
+	// streamEpoch is the latest cluster epoch that the client knew when it opened this node's shared command
+	// stream. The stream is replaced once the client learns of a newer epoch, which means that the cluster was
+	// restored.
 	streamEpoch atomic.Pointer[string]
 	// name is the node's name, as last reported on the shared stream. It is nil until the first report.
 	name atomic.Pointer[string]
 	// created is when the endpoint was created. The fields avoid and waitingSince hold nanoseconds since then
 	// on the monotonic clock, so that a jump of the wall clock cannot make a node look unresponsive.
 	created time.Time
-	// avoid is the time until which the node is skipped.
+	// avoid is the time until which new calls skip this node, because it has failed.
 	avoid atomic.Int64
 	// waitingSince is when the client began to wait for an answer from this node, or 0 if it is not waiting.
 	// The end of any attempt resets it to 0, and the next attempt to start sets it again.
@@ -88,7 +89,7 @@ func newEndpoint(address string, nth int, cfg Config, fence *epochFence) (*endpo
 	return &endpoint{created: time.Now(), address: address, conn: conn, monitor: monitor, service: writv1.NewEntityServiceClient(conn)}, nil
 }
 
-// at returns the nanoseconds since the endpoint was created. The result is never 0.
+// at converts a time to the nanoseconds since the endpoint was created. It adds 1, so that 0 can mean "unset".
 func (e *endpoint) at(now time.Time) int64 { return 1 + int64(now.Sub(e.created)) }
 
 func (e *endpoint) markFailed(now time.Time) { e.avoid.Store(e.at(now.Add(avoidFor))) }

@@ -14,9 +14,9 @@ const (
 	maxRetention = 100 * 365 * 24 * time.Hour
 )
 
-// Journal declares that each entity of a kind with state S keeps a history of events E. Clients
-// read it with client.ReadJournal, and [Project] folds it into read models. For events of
-// several types, give E a oneof.
+// Journal declares that each entity of a kind keeps a history of events. S is the type of the kind's state,
+// and E is the type of the events. Clients read the journal with client.ReadJournal, and [Project] computes
+// read models from it. For events of several types, give E a oneof.
 type Journal[S, E proto.Message] struct {
 	declared[S]
 	name string
@@ -149,7 +149,8 @@ func (d *Definition) Journal(name string) *KeptJournal {
 	return nil
 }
 
-// JournalChange is an appended event or, if Type is empty, a call of [Journal.Clear].
+// JournalChange is one change that a handler has made to a journal. It is an appended event, or, if Type is
+// empty, a call of [Journal.Clear].
 //
 // Deprecated: Only Writ's runtime uses this.
 type JournalChange struct {
@@ -163,7 +164,8 @@ type JournalChange struct {
 // Deprecated: Only Writ's runtime uses this.
 func (c *Context) Journaled() []JournalChange { return c.readRare().journaled }
 
-// FirstEntry is like [Entries.First] on the entity's tables, including the handler's changes.
+// FirstEntry returns the first entry of the entity's tables in the given key range, as [Entries.First] does.
+// It also sees the changes that the handler has made so far.
 //
 // Deprecated: Only Writ's runtime uses this.
 func (c *Context) FirstEntry(from, to string) (*Entry, error) {

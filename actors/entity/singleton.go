@@ -14,11 +14,10 @@ import (
 // having been sent. It is created in each of the given tenants, or in "default" if none is given. An entity
 // can have several schedules with different names.
 //
-// The timer must set Command, and Cron or Every. With Every, it is due at each
-// multiple of Every, plus After, counted from 1970 UTC or from At if that is set. For example,
-// Every 24 hours with After 3 hours is 03:00 UTC. Restarts therefore do not
-// shift the schedule. At only aligns the times; it does not delay the first
-// one.
+// The timer must set Command, and either Cron or Every. If it sets Every, it is due at each multiple of that
+// interval, shifted by the duration in After. For example, {Every: 24 * time.Hour, After: 3 * time.Hour} is
+// due daily at 03:00 UTC. The multiples are counted from the Unix epoch, or from the field At if it is set, so
+// restarts do not shift the schedule. Setting At only aligns the due times; it does not delay the first one.
 //
 // If nodes run different binaries, the schedules in the binary of the shard's leader apply. A changed
 // schedule replaces the stored one, a removed schedule never fires again, and a parked schedule resumes when

@@ -27,8 +27,8 @@ import (
 )
 
 // eventID returns an event's id, a version 8 UUID. Receivers remember these ids, so the derivation must never
-// change. It includes the cluster's id, or receivers would drop the first events of a new cluster as
-// duplicates.
+// change. The id depends on the cluster's id, because receivers would otherwise drop the first events of a new
+// cluster as duplicates.
 func eventID(cluster string, epoch uint64, row *recordv1.Row) string {
 	source := row.GetSource()
 	b := appendTexts(make([]byte, 0, 128), cluster, source.GetTenant(), source.GetKind(), source.GetId())
@@ -127,7 +127,8 @@ func (k *sink) event(row *recordv1.Row) (connectors.Event, error) {
 	return e, err
 }
 
-// digest returns a hash of a request and of the settings that determine its destination.
+// digest returns a hash of the request that sends the event e, and of the sink's connector and settings. It is
+// used to check that a retry is identical to the original call.
 func (k *sink) digest(e *connectors.Event) []byte {
 	b := appendTexts(nil, k.connector, k.settings, e.Method, e.Path, string(e.Body))
 	for _, name := range slices.Sorted(maps.Keys(e.Headers)) {
@@ -138,15 +139,17 @@ func (k *sink) digest(e *connectors.Event) []byte {
 }
 
 const (
-	// maxEcho is the maximum size of an event that is copied into its answer.
+	// maxEcho is the size of the largest event whose data is included in the answer that a sink sends back to
+	// the event's emitter.
 	maxEcho = entity.MaxAnsweredRequest
-	// maxAnswers is the number of answers of maximum size that fit into one log record.
+	// maxAnswers limits the events in one batch whose emitter wants an answer from the sink. This many answers
+	// fit into one log record, even if each has the maximum size.
 	maxAnswers = 16
 )
 
-// answers reports whether the emitter of row wants an answer event that tells it how the call ended. It
-// returns false for a copy that a sink gets through a subscription, because the emitting kind does not know
-// of the copy and would misinterpret the answer.
+// answers reports whether the emitter of an event wants an answer, which is an event that tells it how the
+// sink's call ended. It returns false if the sink got a copy of the event through a subscription. The emitting
+// kind does not know about that copy, and would misinterpret the answer.
 func (c *Config) answers(row *recordv1.Row) bool {
 	def := c.Registry.Kind(row.GetSource().GetKind())
 	return !row.GetCopy() && def != nil && def.WantsAnswer(row.GetDestination().GetKind(), row.GetEvent().GetType())

@@ -16,16 +16,15 @@ const (
 	// defaultConcurrency limits a node's concurrent calls to one sink, and thereby its connections.
 	defaultConcurrency = 256
 	// horizon is how far in the future the rate limit may schedule a call's start. A call that would have to
-	// start later is not admitted yet. Its event waits in the outbox, where a change of leader cannot make
-	// its outcome unknown.
+	// start later is not admitted yet, and its event stays in the outbox. That is safer, because a change of
+	// leader can leave the outcome of an admitted call unknown.
 	horizon = time.Second
 	// minQueue is the minimum capacity of the queue in which attempts wait while the sink is at its
-	// "concurrency" limit. Lanes that find the queue full must back off. With the queue, the next call can
-	// still start as soon as one ends.
+	// "concurrency" limit. The queue lets the next call start as soon as one ends. Lanes that find the queue
+	// full back off.
 	minQueue = 32
-	// ticketTTL is how long an admitted attempt counts against the limiter's capacity if it is not sent.
-	// After that time, the limiter assumes that the attempt's activation has stopped and that it will never
-	// be sent.
+	// ticketTTL is how long the limiter holds a place for an attempt that it has admitted but that has not
+	// been sent. After that time, it assumes that the attempt's activation has stopped, and frees the place.
 	ticketTTL = 5 * time.Second
 )
 
@@ -36,8 +35,8 @@ type schedule struct{ next time.Time }
 // only if all start times in the next second (see horizon) are already reserved.
 func (s *schedule) backlog() time.Duration { return max(time.Until(s.next), 0) - horizon }
 
-// reserve returns the earliest free start time, and reserves the time that the given number of calls takes at
-// rate calls per second.
+// reserve books time for the given number of calls, at the given rate in calls per second. It returns when
+// they may start, which is now or the end of the previous booking, whichever is later.
 func (s *schedule) reserve(calls int, rate float64) time.Time {
 	start := time.Now()
 	if s.next.After(start) {
@@ -58,9 +57,9 @@ type limiter struct {
 	capacity int           // maximum number of admitted attempts; 0 for no limit
 
 	mu sync.Mutex
-	// The rate limit is enforced twice, with one schedule each: when an attempt is admitted, and when it is
-	// sent. An attempt waits for a commit in between. Without the second schedule, a slow commit would
-	// release many calls at once.
+	// These two schedules enforce the rate limit twice: when an attempt is admitted, and again when it is
+	// sent. In between, the attempt waits for a commit. Without the second check, attempts would pile up
+	// behind a slow commit, and then all be sent at once.
 	admitted, sent schedule
 	tickets        map[*Attempt]time.Time // the admitted attempts; those not yet sent have an expiry time
 }
@@ -81,8 +80,9 @@ func (k *sink) newLimiter() *limiter {
 		slots = max(1, k.concurrency/k.nodes)
 		l.capacity = slots + max(slots, minQueue)
 		if k.promise.OpenMark && k.promise.KeyWindow == 0 {
-			// Admit only a few attempts in advance. This sink cannot repeat a call, so a change of leader
-			// parks the lane of every admitted attempt.
+			// Admit only a few attempts in advance. This sink must not repeat a call whose outcome is unknown.
+			// After a change of leader, any admitted attempt might have been sent, so its lane has to be
+			// parked.
 			l.capacity = 2 * slots
 		}
 		if k.concurrency < k.nodes {
@@ -93,7 +93,8 @@ func (k *sink) newLimiter() *limiter {
 	return l
 }
 
-// admit accepts an attempt, possibly with fewer events, or returns how long its lane must wait and why.
+// admit decides whether an attempt to call the sink may proceed. If so, it returns 0, and may remove events
+// from the attempt to stay within the rate. Otherwise it returns how long the lane must wait, and why.
 func (l *limiter) admit(a *Attempt) (wait time.Duration, reason string) {
 	if l.rate == 0 && l.capacity == 0 {
 		return 0, ""

@@ -33,16 +33,16 @@ type tableState struct {
 	wal, replayed int64
 }
 
-// snapshot returns the finished transactions whose ids are at most the highest txid in the table, or below
-// atLeast. Later transactions have written no rows to the table. Leaving them out means that the source need
-// not stop if the server loses them in a crash or a failover.
+// snapshot returns the set of finished transactions, cut off after the highest txid in the table. It never
+// cuts off ids below atLeast. The transactions that are left out have written no rows to the table, so the
+// source need not stop if the server loses them in a crash or a failover.
 func (t *tableState) snapshot(atLeast int64) snapshot {
 	return t.finished.below(max(t.newest+1, atLeast))
 }
 
-// probe sets c.identity and c.lock, once per connection. It tries each SQL function that identifies the
-// server, because some hosted services deny access to them. It also checks whether the database user may lock
-// the table.
+// probe builds two pieces of SQL, once per connection: the expressions that identify the server (c.identity),
+// and the statement that locks the table (c.lock). It tries each expression first, because some hosted
+// services deny access to their functions. It also checks whether the database user may lock the table.
 func (c *cursor) probe(ctx context.Context) error {
 	if c.identity != "" {
 		return nil
@@ -63,10 +63,10 @@ func (c *cursor) probe(ctx context.Context) error {
 			return err
 		}
 	}
-	// lockSQL builds the statement that locks the table. Each transaction runs that statement before it takes
-	// its snapshot, because a table that is rewritten afterwards would look empty in the snapshot. lockSQL
-	// returns "" if the database user has permissions only on individual columns, and so cannot lock the
-	// table.
+	// lockSQL is a query that returns the statement for locking the table. It returns "" if the database user
+	// cannot lock the table, because the user has permissions only on individual columns. Each transaction
+	// locks the table before it takes its snapshot. Otherwise a rewrite of the table could make it look empty
+	// in the snapshot.
 	const lockSQL = `select case when has_table_privilege(t, 'select') then '; lock table ' || t::text || ' in access share mode' else '' end
 		from cast($1::text as regclass) t`
 	if err := c.conn.QueryRow(ctx, lockSQL, c.table).Scan(&c.lock); err != nil {
@@ -94,7 +94,8 @@ select t::text, %s, (select oid::int8 from pg_database where datname = current_d
 		where refobjid = t and attname = 'id' and (seqcache > 1 or seqincrement < 0))
 from cast($1::text as regclass) t, lateral (select relkind = 'p' as partitioned from pg_class where oid = t) p`
 
-// inspect returns the state of the table, and checks the requirements that do not depend on the position.
+// inspect returns the state of the table. It also checks that the table and the server are safe to read from.
+// The checks that depend on how far the source has read are in cursor.verify.
 func (c *cursor) inspect(ctx context.Context) (*tableState, error) {
 	t := &tableState{}
 	var current string
@@ -125,9 +126,9 @@ func (c *cursor) inspect(ctx context.Context) (*tableState, error) {
 		return nil, fmt.Errorf("the server's snapshot %.100q is malformed", current)
 	}
 	t.oldest = oldest.next
-	// Read the table's OID and file number in this statement, and no earlier. Reading the table locks it,
-	// even if cursor.view had no permission to lock it explicitly. Until the table is locked, it can still be
-	// truncated or recreated, which would change those numbers.
+	// Read the table's OID and file number in this statement, and no earlier. They change if the table is
+	// truncated or recreated, which is possible until the table is locked. This statement selects from the
+	// table and so locks it, even if the database user may not lock it explicitly.
 	if err := c.conn.QueryRow(ctx, `select coalesce((select txid::text::int8 from `+t.quoted+` o order by o.txid desc limit 1), -1),
 		t::oid::int8, coalesce(pg_relation_filenode(t)::int8, 0) from cast($1::text as regclass) t`, t.quoted).Scan(&t.newest, &o.table, &o.file); err != nil {
 		return nil, err
@@ -221,9 +222,9 @@ func (c *cursor) verifyAnchor(ctx context.Context, t *tableState, a *anchor, int
 	return nil
 }
 
-// findAnchors sets both anchors of the position to the row with the highest id that counts as read. An anchor
-// is a row whose continued presence shows that no commits were lost. A position lacks anchors after a seek,
-// or if version 0.2.0 stored it.
+// findAnchors gives the source's position new anchors, which it lacks after a seek or if version 0.2.0 stored
+// it. An anchor is a row that was already read, and whose continued presence shows that no commits were lost.
+// Both of the position's anchors are set to the row with the highest id among those that count as read.
 func (c *cursor) findAnchors(ctx context.Context, t *tableState) error {
 	a, err := c.readAnchor(ctx, t, c.at.passedSQL()+" order by o.id desc", true)
 	c.at.highest, c.at.latest = a, a
@@ -246,9 +247,9 @@ func (c *cursor) readAnchor(ctx context.Context, t *tableState, selection string
 }
 
 // checkAfterRestore adds a warning to c.doubts if rows seem to be missing after a restore of Writ. It checks
-// once per restore. A restore moves the position back, so the rows after it must be read again, but the
-// application may have deleted them since the backup. Applications delete the oldest rows first, so nothing
-// is missing if the row c.at.highest still exists.
+// once per restore. A restore moves the source's position back, so the rows after that position must be read
+// again, but the application may have deleted them since the backup. Applications delete the oldest rows
+// first, so nothing is missing if the highest row that was read before the backup (c.at.highest) still exists.
 func (c *cursor) checkAfterRestore(ctx context.Context, t *tableState) error {
 	epoch := connectors.RestoreEpoch(ctx)
 	if epoch <= c.at.epoch {

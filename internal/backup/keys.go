@@ -15,8 +15,8 @@ import (
 
 const encrypted = ".age"
 
-// keys holds the keys of a key file. The first key encrypts, and may be a public key. All secret keys
-// decrypt, so that backups stay readable after a key rotation.
+// keys holds the keys of a key file. The file's first key is used for encryption, and may be a public key. Any
+// of its secret keys can be used for decryption, so that backups stay readable after a key rotation.
 type keys struct {
 	public    string
 	recipient age.Recipient

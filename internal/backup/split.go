@@ -16,11 +16,11 @@ import (
 	"writ/sharding"
 )
 
-// A split does not interrupt the archived log. When a shard answers that it is sealed, the backup archives
-// its log up to the seal, and starts the cut again with its children. The children have no files in the
-// archive. A restore splits the parent, as the nodes did, and applies each child's log to the result. The
-// reasoning in cut.go still holds across a split, because the parent's log ends before the backup first asks
-// the children for their indexes.
+// A split does not interrupt the archived log. When a shard answers that it is sealed, the backup archives its
+// log up to the seal, and computes the cut again with the shard's children. The children have no files in the
+// archive. Instead, a restore splits the parent, as the nodes did, and applies each child's log to the result.
+// The cut remains consistent across a split (see the proof in cut.go), because the parent's log ends before
+// the backup first asks the children for their log indexes.
 
 // tree returns the numbering scheme of the cut's shards.
 func (c *Cut) tree() sharding.Tree {
@@ -67,9 +67,9 @@ func (c *Cut) withAncestors(shards []ShardCut) []ShardCut {
 	return shards
 }
 
-// replace updates the cut after a split, by replacing the shard with its two children. It takes the log index
-// of the shard's Seal record. If the shard has been archived, a restore will derive the children from it.
-// Otherwise the children's files must be copied.
+// replace updates the cut after a split, by replacing the shard with its two children. The argument "seal" is
+// the log index of the shard's Seal record. If the archive already holds the parent's data, a restore will
+// derive the children from it. Otherwise the backup must copy the children's files.
 func (c *Cut) replace(shard uint32, seal uint64) {
 	c.InitialShards = uint32(c.tree())
 	parent := *c.shard(shard)
@@ -106,8 +106,8 @@ func (c *client) followSplits(ctx context.Context, sealed []uint32) error {
 	}
 	to := map[uint32]uint64{}
 	for i, shard := range sealed {
-		// Fetch the log up to the record that ended the shard (the seal), but never move the index back. The
-		// shard's copied file can have a higher index than that record.
+		// Fetch the log up to the record that ended the shard (the seal). Keep the cut's index for the shard
+		// if it is already higher, which can happen when the shard's file was copied after the seal.
 		to[shard] = max(seals[i], c.cut.shard(shard).Index)
 	}
 	if err := c.fetch(ctx, to); err != nil {
@@ -135,14 +135,13 @@ func (c *client) readFrame(ctx context.Context, req *nodev1.ReadLogRequest) (*no
 	return res, err
 }
 
-// replicaTimeout bounds a call to one of the nodes that may have a replica.
+// replicaTimeout limits each call that readAnyReplica makes to a node.
 const replicaTimeout = callTimeout / 4
 
-// readAnyReplica asks one node after another for log entries. It asks all nodes, because the placement may be
-// outdated, and a shard that has split has no placement. Nodes that do not answer are retried only for
-// callTimeout, because they may be lost for good. If no node provides the entries, the error is a gapError,
-// provided that some replica is known to lack them. The argument "gone" says that the caller already knows of
-// such a replica.
+// readAnyReplica asks one node after another for a shard's log entries. It asks all nodes, because the
+// placement may be outdated, and a shard that has split has no placement. Nodes that do not answer are retried
+// only for callTimeout, because they may be lost for good. It returns a gapError if no node provides the
+// entries and at least one is known to lack them. Set "gone" if an earlier call has already found such a node.
 func (c *client) readAnyReplica(ctx context.Context, req *nodev1.ReadLogRequest, gone bool) (*nodev1.ReadLogResponse, error) {
 	nodes := c.nodesFor(req.GetOf().GetShard())
 	for began := time.Now(); ; {

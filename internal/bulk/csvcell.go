@@ -16,8 +16,8 @@ var (
 	// that is too wide for its column.
 	roundedNumber    = regexp.MustCompile(`^-?[0-9]([.,][0-9]+)?[Ee]\+[0-9]+$`)
 	spreadsheetError = regexp.MustCompile(`^#(N/A|REF!|VALUE!|DIV/0!|NAME\?|NUM!|NULL!|#{3,})$`)
-	// textFormula matches a cell such as ="007", which exports write so that a spreadsheet keeps the leading
-	// zeros.
+	// textFormula matches a cell such as ="007". Programs that export CSV write this form so that a
+	// spreadsheet keeps the leading zeros.
 	textFormula = regexp.MustCompile(`^="([^"]*)"$`)
 
 	decimalNumber = regexp.MustCompile(`^-?(0|[1-9][0-9]*)(\.[0-9]+)?([Ee][-+]?[0-9]+)?$`)

@@ -34,9 +34,9 @@ const (
 	// readingTTL is how long another node's clock reading stays valid. It is long because gossip probes only
 	// one member per second.
 	readingTTL = 5 * time.Minute
-	// maxAwaited limits how many members can count against the local clock merely because they have not
-	// answered a probe yet. Such members are assumed to disagree. Without a limit, a node of a large cluster
-	// would have to wait for many probes after each start before it could trust its clock.
+	// maxAwaited limits how many members are assumed to disagree with the local clock because they have not
+	// answered a probe yet. Without a limit, a node of a large cluster would have to wait for many probes
+	// after each start before it could trust its clock.
 	maxAwaited = 2
 	// cacheFor is how long the result of evaluating the clock is cached. If the clock jumps by more than this
 	// duration, it is evaluated again at once.
@@ -57,11 +57,12 @@ type Monitor struct {
 
 	mu    sync.Mutex
 	peers map[string]*peer
-	// accepted is the origin of the local clock (see [Monitor]). After a jump, this field keeps its old value
-	// until the monitor accepts the new time.
+	// accepted is the last trusted origin of the local clock, where an origin is the wall time minus the
+	// monotonic time (see [Monitor]). After the clock jumps, it keeps its old value until the new time is
+	// accepted.
 	accepted time.Time
-	// confirmed is true if a majority of the clocks has agreed with Monitor.accepted, and no majority has
-	// disagreed since.
+	// confirmed is true if a majority of the nodes' clocks has agreed with the local clock. It is reset if a
+	// majority disagrees, or if the monitor accepts a jump of the clock that no majority has confirmed.
 	confirmed bool
 	lastStep  time.Duration // since created
 }
@@ -71,7 +72,8 @@ type peer struct {
 	// updated is when the member joined or last answered, counted from Monitor.created.
 	updated  time.Duration
 	answered bool
-	// origin is zero unless the member has sent a reading.
+	// origin is the member's wall time minus the local monotonic time (see [Monitor]). It is zero unless the
+	// member has sent a clock reading.
 	origin      time.Time
 	uncertainty time.Duration
 	// stepped is true if the member's clock has jumped recently. Such a clock is left out of the comparison.
@@ -83,9 +85,9 @@ type peer struct {
 type Status struct {
 	// Problem says why the clock is considered wrong. It is empty if the clock is considered correct.
 	Problem string
-	// Offset is how far the local clock is ahead of the other nodes. It is the middle value when the
-	// differences from all nodes' clocks are sorted by absolute size. The local clock is included, with a
-	// difference of 0.
+	// Offset is how far the local clock is ahead of the other nodes. It is a median: the local clock's
+	// differences from all clocks, including 0 for itself, are sorted by absolute size, and the middle one is
+	// used.
 	Offset time.Duration
 	// Peers has, for each member that reports its clock, how far that clock is ahead of the local one.
 	Peers map[string]time.Duration
@@ -93,7 +95,7 @@ type Status struct {
 	Incidents uint64
 }
 
-// verdict is the immutable result of one evaluation.
+// verdict says whether the local clock could be trusted at one moment. It is immutable.
 type verdict struct {
 	Status
 	origin  time.Time
@@ -102,7 +104,8 @@ type verdict struct {
 	// excess is the estimated amount by which the local clock is ahead of the true time. It is 0 unless there
 	// is a problem.
 	excess time.Duration
-	// unverified is true while the first readings of other members are awaited.
+	// unverified is true if no majority has confirmed the local clock, and some members have yet to answer
+	// their first probe.
 	unverified bool
 }
 
@@ -118,8 +121,8 @@ func New(clock func() time.Time, stepHold time.Duration, log *slog.Logger) *Moni
 }
 
 // Untrusted reports whether the node must avoid acting on its wall clock. That is the case if the clock has
-// stepped, is far from the majority, or has not been compared with the other nodes yet. It usually takes no
-// lock.
+// stepped (jumped), is far from most nodes' clocks, or has not been compared with them yet. The call usually
+// takes no lock.
 //
 // Read the time first, and call Untrusted afterwards. In the opposite order, a step between the two calls
 // would go unnoticed.
@@ -135,7 +138,7 @@ func (m *Monitor) Status() Status {
 }
 
 // ClusterTime returns the best estimate of the true time. That is normally the local clock. If the local clock
-// is wrong, ClusterTime subtracts the size of its step, or its offset from the majority.
+// is wrong, ClusterTime corrects it by the size of its jump, or by its offset from the other nodes' clocks.
 func (m *Monitor) ClusterTime() time.Time {
 	v, wall := m.current()
 	return wall.Add(-v.excess)
@@ -168,8 +171,8 @@ func (m *Monitor) Reading() []byte {
 	return append(reading, 0)
 }
 
-// Probed records a member's answer to a probe that has just returned after roundTrip. The reading is
-// empty if the member does not report its clock.
+// Probed records a member's answer to a gossip probe. Call it as soon as the answer arrives, with the probe's
+// round-trip time. The reading is empty if the member does not report its clock.
 func (m *Monitor) Probed(name string, roundTrip time.Duration, reading []byte) {
 	p := &peer{updated: time.Since(m.created), answered: true, uncertainty: roundTrip / 2}
 	if len(reading) >= readingSize {
@@ -179,9 +182,9 @@ func (m *Monitor) Probed(name string, roundTrip time.Duration, reading []byte) {
 	m.update(func() { m.peers[name] = p })
 }
 
-// read returns the origin of the local clock, and the time since the monitor was created. It tries again if
-// the goroutine was suspended between reading the wall clock and the monotonic clock, because that delay
-// would look like a step.
+// read returns the local clock's origin (wall time minus monotonic time, see [Monitor]), and the time since
+// the monitor was created. It tries again if the goroutine was suspended between reading the two clocks,
+// because that delay would look like a jump of the wall clock.
 func (m *Monitor) read() (origin time.Time, now time.Duration) {
 	for range 3 {
 		before := time.Since(m.created)
@@ -195,8 +198,8 @@ func (m *Monitor) read() (origin time.Time, now time.Duration) {
 	return origin, now
 }
 
-// current returns the wall time, and a verdict that is valid for that time even if the clock has just
-// stepped.
+// current returns the wall time, and a verdict on whether that time can be trusted. It does not use the cached
+// verdict if the clock has jumped since that verdict was made.
 func (m *Monitor) current() (*verdict, time.Time) {
 	wall, now := m.clock(), time.Since(m.created)
 	v := m.verdict.Load()

@@ -36,8 +36,9 @@ type Monitor interface {
 	Health(ctx context.Context, info *nodev1.DefinitionInfo)
 }
 
-// Legacy reports whether a definition uses the old defaults, from before [format.SafeDefaults]. If the name
-// is not defined, it reports whether a definition that was created now would use them.
+// Legacy reports whether the named sink or source uses the old default settings, from before
+// [format.SafeDefaults]. If it is not defined, Legacy reports whether it would use them if it were defined
+// now.
 func Legacy(s *nodev1.MetaState, class nodev1.Definition_Class, name string) bool {
 	return createdFormat(s, (*stored(s, class))[name]) < format.SafeDefaults
 }
@@ -129,7 +130,8 @@ func errUndefined(s *nodev1.MetaState, class nodev1.Definition_Class, name strin
 	return fmt.Errorf("%s %.64q is not defined; defined: %s", Noun(class), name, strings.Join(names, ", "))
 }
 
-// Change applies a request to s. It modifies s only if the response has Done set.
+// Change sets, removes, pauses or resumes definitions of sinks or sources in the meta state s. It modifies s
+// only if the response has Done set, which it lacks if the operator must first confirm warnings.
 func Change(s *nodev1.MetaState, class Class, req *nodev1.ChangeDefinitionsRequest) (*nodev1.ChangeDefinitionsResponse, error) {
 	noun := Noun(req.GetClass())
 	if s.GetActiveFormat() < format.Edge {
@@ -192,7 +194,7 @@ func Change(s *nodev1.MetaState, class Class, req *nodev1.ChangeDefinitionsReque
 	return res, nil
 }
 
-// accept checks a definition and returns it as it is stored.
+// accept validates a definition, and returns its text in the canonical form in which it is stored.
 func accept(s *nodev1.MetaState, class Class, name, text string) (string, error) {
 	if !validName.MatchString(name) {
 		return "", errors.New("a name has 1 to 64 letters, digits, '-', '_' or '.', and begins with a letter or a digit")
@@ -209,7 +211,7 @@ func accept(s *nodev1.MetaState, class Class, name, text string) (string, error)
 }
 
 // List describes the definitions, sorted by name, with the problems that they have on this node. It includes
-// those that are declared but not defined.
+// the sinks or sources that a kind declares in code but that no operator has defined.
 func List(ctx context.Context, s *nodev1.MetaState, class Class, secrets func(string) (string, error), req *nodev1.ListDefinitionsRequest) ([]*nodev1.DefinitionInfo, error) {
 	names := slices.AppendSeq(declarationsOf(class).Missing(s, req.GetClass()), maps.Keys(*stored(s, req.GetClass())))
 	slices.Sort(names)

@@ -25,7 +25,8 @@ type Upcoming struct {
 type Lookahead interface {
 	// Upcoming returns at most limit waiting messages, in order.
 	Upcoming(limit int) []Upcoming
-	// Prepared returns a pointer to a variable in which the handler keeps the worker's results for the
-	// upcoming messages. The activation clears the variable when no message is waiting.
+	// Prepared returns a pointer to a variable that lasts from one handler call to the next. The handler uses
+	// it to keep the results that the worker has already computed for the upcoming messages. The activation
+	// clears the variable when no message is waiting.
 	Prepared() *any
 }

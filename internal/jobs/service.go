@@ -18,7 +18,8 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// maxCommand limits a job's command, which is stored again with every step.
+// maxCommand limits the size of a job's command, because the command is stored again each time the job saves
+// its progress.
 const maxCommand = 64 << 10
 
 var validName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$`)
@@ -28,7 +29,8 @@ type Catalog interface {
 	Count(ctx context.Context, tenant string, req *writv1.CountRequest) (*writv1.CountResponse, error)
 	// IDs returns up to limit ids that sort after the given one, and reports whether more may follow.
 	IDs(ctx context.Context, tenant string, sel *writv1.Selection, after string, limit int) (ids []string, more bool, err error)
-	// Changes returns a count that grows with each change in the cluster.
+	// Changes estimates how many changes to entities the cluster has applied. Jobs use its growth to tell
+	// whether the cluster is busy.
 	Changes() uint64
 }
 
@@ -41,7 +43,7 @@ type Config struct {
 	Forward func(context.Context, *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error)
 	// Led returns the encoded state of an entity if this node leads its shard, and nil otherwise.
 	Led func(entity.Ref) []byte
-	// Meta returns nil until the node has caught up with the meta group.
+	// Meta returns the meta state, or nil until the node has caught up with the meta group.
 	Meta   func() *nodev1.MetaState
 	Format func() uint32
 	Logger *slog.Logger
@@ -62,7 +64,7 @@ func New(cfg Config) *Service {
 	return &Service{cfg: cfg, runners: map[string]*runner{}, outcomes: map[string]uint64{}}
 }
 
-// Start creates a job on behalf of the token named who.
+// Start creates a job. The argument "who" is the name of the caller's token.
 func (s *Service) Start(ctx context.Context, who string, req *nodev1.StartJobRequest) (*nodev1.Job, error) {
 	meta, spec := s.cfg.Meta(), req.GetSpec()
 	if meta == nil {
@@ -84,8 +86,8 @@ func (s *Service) Start(ctx context.Context, who string, req *nodev1.StartJobReq
 	return stored.GetJob(), err
 }
 
-// check validates a specification, and gives its command a canonical encoding, so that a repeated request is
-// recognized.
+// check validates a job's specification. It also re-encodes the job's command in a canonical form, so that a
+// repeated request to start the same job is recognized.
 func (s *Service) check(spec *nodev1.JobSpec) error {
 	def, err := s.cfg.Find(spec.GetKind())
 	if err != nil {

@@ -50,9 +50,9 @@ func (t *Turn) record() error {
 		before := j.GetLast() - uint64(n)
 		for _, to := range t.targets(j) {
 			// Send up to twice as many entries as were appended, so that a busy entity also works off its
-			// backlog. Skip a revision that has received nothing yet if the journal has older entries,
-			// because sending them would start a rebuild. Only background maintenance may start one, since it
-			// first waits until all leaders run a binary with that revision.
+			// backlog. But do not start a rebuild: if the journal has older entries, skip a revision that has
+			// received none of them. Rebuilds are left to background maintenance, which first waits until all
+			// leaders run a binary with that revision.
 			limit := 2 * n
 			if deleted {
 				limit = max(limit, batchEntries)
@@ -64,10 +64,10 @@ func (t *Turn) record() error {
 			if err := t.send(j, to, at, limit); err != nil && !isStuck(err) {
 				return err
 			}
-			// The revision must not serve reads until it has received the backlog, and the ledger has
-			// received any report of lost entries. So call awaitDelivery if this commit has sent the last of
-			// the backlog, or such a report. Do not call it for every commit: a busy entity would always be
-			// waiting for its newest event, and would never count as caught up.
+			// Call awaitDelivery if this commit has sent the last of the journal's older entries, or has
+			// reported lost entries to the ledger. The revision must not serve reads until those events have
+			// arrived. Do not call it for every commit: a busy entity would always be waiting for its newest
+			// event, and would never count as caught up.
 			if gap || replays && at.GetSent() == j.GetLast() {
 				t.awaitDelivery(at)
 			}
@@ -134,8 +134,8 @@ func (t *Turn) targets(j *journalv1.Journal) (targets []Target) {
 	return targets
 }
 
-// retire removes the journal's send positions for obsolete revisions of read models. A revision is obsolete
-// once a newer one serves reads.
+// retire removes the positions that track how much of the journal was sent to obsolete revisions of read
+// models. A revision is obsolete once a newer one serves reads.
 func (t *Turn) retire(j *journalv1.Journal) {
 	j.Positions = slices.DeleteFunc(j.GetPositions(), func(at *journalv1.Position) bool {
 		serving := t.serving(at.GetKind())
@@ -159,15 +159,15 @@ func (t *Turn) position(j *journalv1.Journal, to Target) *journalv1.Position {
 	return at
 }
 
-// awaitDelivery keeps the entity from counting as caught up with a revision until all events that it has
-// emitted so far have been applied. That revision cannot begin to serve reads in the meantime. The parameter
-// at is the journal's send position for the revision.
+// awaitDelivery marks the entity as not caught up with one revision of a read model until all events that the
+// entity has emitted so far have been applied. The revision cannot begin to serve reads before then. The mark
+// is stored in the given position, which tracks how much of a journal was sent to that revision.
 func (t *Turn) awaitDelivery(at *journalv1.Position) {
 	at.Unconfirmed = t.Sequence + uint64(len(t.Context.Emitted()))
 }
 
 // send emits up to limit entries of the journal j to one revision of a read model, or fewer if the commit is
-// full. It starts at the given send position, and advances that position.
+// full. It continues from the given position, which tracks the last entry sent, and advances that position.
 func (t *Turn) send(j *journalv1.Journal, to Target, at *journalv1.Position, limit int) error {
 	c := t.Context
 	if at.GetSent() < j.GetRemoved() {
@@ -191,8 +191,8 @@ func (t *Turn) send(j *journalv1.Journal, to Target, at *journalv1.Position, lim
 		if id != "" {
 			feed, size := feeds[id], proto.Size(e)
 			opens := feed == nil || len(feed.GetEntries()) == feedEntries
-			// Stop when the commit is full. Keep one event in reserve, in case a deletion must be reported to
-			// the ledger.
+			// Stop when the commit is full. Leave space for one more event, because the entity may have to
+			// report its own deletion to the read model's ledger.
 			if t.bytes > 0 && t.bytes+size > t.Limits.Bytes || opens && len(c.Emitted())+1 >= max(t.Limits.Events, 2) {
 				return nil
 			}
@@ -259,9 +259,9 @@ func (t *Turn) trim(j *journalv1.Journal, limit int) error {
 // setOldest records that e is the oldest entry of the journal j. It also records the log time from which the
 // entry's age is measured.
 //
-// An entry from before format 5 has only a wall-clock time, which may have been wrong. If the journal is
-// trimmed by age (ages is true), such an entry's age is measured from when setOldest first finds it in the
-// journal.
+// An entry from before format 5 has no log time, only a wall-clock time that may have been wrong. If the
+// journal is trimmed by age (the argument "ages" is true), the age of such an entry counts from the log time
+// at which setOldest first saw it in the journal.
 func (t *Turn) setOldest(j *journalv1.Journal, e *journalv1.Entry, ages bool) {
 	since := e.GetLogTime()
 	if since == 0 && ages {

@@ -35,8 +35,9 @@ type ShardConfig struct {
 	Range      sharding.Range
 	Epoch      uint64
 	Generation uint64
-	// GenerationWidth is the width of a key generation in a new shard file. It must be the same on all
-	// replicas of the shard, and defaults to the value in StoreConfig.
+	// GenerationWidth is the time span of a key generation, a group of idempotency keys that expire together.
+	// It applies only to a new shard file. It must be the same on all replicas of the shard, and defaults to
+	// the value in StoreConfig.
 	GenerationWidth time.Duration
 	// Bootstrap is the shard's first configuration. It is used only if this replica has never voted or stored
 	// an entry. All replicas of a new shard must get the same list in the same order. It is empty for a
@@ -85,11 +86,11 @@ type Replica struct {
 	copies     *copies
 	splitter   *splitter
 	childFile  *childFile   // the file that a child of a split starts from, or nil
-	checked    atomic.Int64 // see Checked
+	checked    atomic.Int64 // when the whole shard file was last verified, in Unix nanoseconds, or 0
 	packFailed time.Time    // when packing the shard file last failed; used only by runMaintenance
-	ageSavedAt time.Time    // when the age mark (see Host.expireLogs) was last updated on disk; used only by expireLogs
+	ageSavedAt time.Time    // when Replica.expire last saved the log's age to disk; used only by that method
 	closing    func() error // runs closeNow once
-	closed     atomic.Bool  // set when close has returned, which can be before the group has ended
+	closed     atomic.Bool  // set when close has returned; the Raft group's work may still be running
 
 	mu     sync.Mutex
 	state  State
@@ -221,7 +222,7 @@ func (r *Replica) storeConfig() persistence.Config {
 	}
 }
 
-// fail takes the replica out of its group. It does not block.
+// fail marks the replica as Failed, and stops it from taking part in its Raft group. It does not block.
 func (r *Replica) fail(err error) {
 	r.setState(Failed, err.Error())
 	r.group.fail(err)
@@ -250,7 +251,7 @@ func (r *Replica) closeNow() error {
 	r.cancel(errStopped)
 	r.life.Lock()
 	defer r.life.Unlock()
-	err := r.stop() // this waits until the leadership has answered all proposals
+	err := r.stop() // if this replica leads, this waits until all its proposals have been answered
 	r.copies.close()
 	if r.store != nil {
 		err = errors.Join(err, r.store.Close())

@@ -11,20 +11,21 @@ import (
 	"writ/persistence/replica/internal/syncutil"
 )
 
-// This file limits how long data stays in the log. Trimming by count and size would keep the entries of a
-// quiet shard forever, and pebble keeps trimmed entries in its files until it happens to rewrite them.
+// This file limits how long data stays in the Raft log. Without it, old data could stay for two reasons.
+// Trimming by count and size never removes the entries of a quiet shard. And Pebble, which stores the log,
+// keeps trimmed entries in its files until it happens to rewrite them.
 
 const (
 	// DefaultLogRetention is the default of Config.LogRetention. It is long enough for a daily backup to find
 	// the previous day's entries.
 	DefaultLogRetention = 48 * time.Hour
-	// purgeWait is how long a purge waits for followers and log archiving to catch up. It exceeds the longest
-	// interval between two restore points.
+	// purgeWait is how long PurgeLog waits for followers and backups that still need log entries. It is longer
+	// than the maximum interval at which a continuous backup archives the log, which is one minute.
 	purgeWait = 70 * time.Second
 	purgePoll = 20 * time.Millisecond
-	// ageSaves is how many times a log's age mark (see Host.expireLogs) is updated on disk before it expires.
-	// With the default retention, that is every ten minutes. The time since the last update is lost in a
-	// restart.
+	// ageSaves is how often a log's age is saved to disk in each expiry period, which is half of LogRetention
+	// (see Host.expireLogs). With the default retention, that is every ten minutes. A restart loses the time
+	// since the last save.
 	ageSaves = 144
 )
 
@@ -73,15 +74,16 @@ func (h *Host) eachServing(do func(*Replica)) {
 func (r *Replica) ifServing(do func(*Replica)) {
 	if state, _ := r.currentState(); state == Serving && r.enter() {
 		defer r.busy.Done()
-		_ = syncutil.Isolate(func() error { // a failed log ends the goroutine, and is reported elsewhere
+		_ = syncutil.Isolate(func() error { // a failed log store calls runtime.Goexit; the failure is reported elsewhere
 			do(r)
 			return nil
 		})
 	}
 }
 
-// expire trims the log if its age mark (see Host.expireLogs) is at least the given period old. It removes the
-// entries before the mark's index, and then stores a new mark. It reports whether it has trimmed the log.
+// expire removes old entries from the log, and reports whether it did. The log stores an age mark: its last
+// index at some earlier moment. Once the mark is as old as the given period, expire removes the entries before
+// that index, and stores a new mark.
 func (r *Replica) expire(period time.Duration) bool {
 	now := time.Now()
 	r.ageSavedAt = cmp.Or(r.ageSavedAt, now)
@@ -103,8 +105,8 @@ func (r *Replica) expire(period time.Duration) bool {
 	return marked
 }
 
-// dropBefore removes the log entries before index, and reports whether they were gone from the store within
-// the duration "wait". It stops waiting when ctx ends or the replica closes.
+// dropBefore removes the log entries before index. It waits at most the given duration for them to be gone
+// from the log store, and reports whether they are. It also stops waiting when ctx ends or the replica closes.
 func (r *Replica) dropBefore(ctx context.Context, index uint64, wait time.Duration) (dropped bool) {
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
@@ -138,7 +140,7 @@ func (h *Host) PurgeLog(ctx context.Context) error {
 	select {
 	case err := <-done:
 		return err
-	case <-ctx.Done(): // a node that stops waits for its callers, so do not wait for the disk
+	case <-ctx.Done(): // do not wait for the disk, because a stopping node waits for this call to return
 		return ctx.Err()
 	}
 }
@@ -161,9 +163,9 @@ func (h *Host) purge(ctx context.Context) error {
 	return fmt.Errorf("the logs of shards %v keep old entries for a follower or a backup that is behind: try again when it has caught up", held)
 }
 
-// purge discards the latest cached copy of the shard file. If no older copy is still being read, it also
-// allows trimming the log entries that were kept for the receivers of copies. At worst, a follower that has
-// just received a copy will need another one.
+// purge discards the latest cached copy of the shard file. Followers receive such copies as snapshots, and the
+// log keeps the entries that they need afterwards. Unless an older copy is still being read, purge allows
+// those entries to be trimmed. At worst, a follower that has just received a copy will need another one.
 func (c *copies) purge() {
 	c.making.Lock()
 	defer c.making.Unlock()

@@ -22,8 +22,8 @@ type FormationConfig struct {
 	Zone     string
 	// FormatMax is the newest format that this program reads.
 	FormatMax uint32
-	// InitialNodes names the nodes that form the cluster. Each of them needs the same names, in any order. It
-	// is empty on a node that only joins.
+	// InitialNodes names the nodes that form a new cluster. All of those nodes must be given the same list, in
+	// any order. It is empty on a node that only joins.
 	InitialNodes []string
 	Directory    Directory
 	Peers        Founders
@@ -45,11 +45,12 @@ const (
 	callTimeoutDead = time.Second
 )
 
-// Formed is the result of formation, from which the node opens its meta replica.
+// Formed describes the cluster that a node has formed or joined. The node needs it to open its replica of the
+// meta group.
 type Formed struct {
 	ClusterID string
-	// Bootstrap is the first configuration of the meta group on the node that
-	// founds the cluster, and empty on all others.
+	// Bootstrap is the meta group's first Raft configuration. It is set only on the node that founds the
+	// cluster.
 	Bootstrap []Server
 }
 
@@ -88,7 +89,8 @@ func NewFormation(c FormationConfig) (*Formation, error) {
 	return f, nil
 }
 
-// hashList is SHA-256 over the sorted names, each preceded by its length.
+// hashList returns the SHA-256 hash, in hex, of a sorted list of node names. Each name is prefixed with its
+// length.
 func hashList(sorted []string) string {
 	var b []byte
 	for _, name := range sorted {
@@ -156,7 +158,7 @@ func (f *Formation) obstacle() string {
 	return "; " + f.config.CannotFound.Error()
 }
 
-// first reports whether a node is first in the sorted list, which makes it responsible for generating the
+// first reports whether a node comes first in the sorted list of initial nodes. That node generates the
 // cluster id.
 func (f *Formation) first(name string) bool { return len(f.list) > 0 && f.list[0] == name }
 
@@ -243,8 +245,8 @@ type answer struct {
 	err     error
 }
 
-// problem names the node and says what is wrong with it. It omits details that change between attempts, so
-// that the text is logged only once.
+// problem describes why a node did not give its promise to form the cluster, beginning with the node's name.
+// It omits details that change between attempts, so that the text is logged only once.
 func (a answer) problem() string {
 	var e *entity.Error
 	if errors.As(a.err, &e) && e.Reason == entity.Denied {
@@ -258,8 +260,7 @@ func (a answer) problem() string {
 
 var errUnseen = errors.New("not seen in gossip")
 
-// ask sends one request to all other listed nodes, and returns their answers in
-// the order of the list.
+// ask sends the request to every other initial node, and returns their answers, sorted by node name.
 func (f *Formation) ask(ctx context.Context, req *nodev1.PromiseRequest) []answer {
 	alive := map[string]bool{}
 	for _, m := range f.config.Directory.Members() {

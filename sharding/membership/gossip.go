@@ -19,7 +19,7 @@ import (
 	"writ/internal/fault"
 )
 
-// Gossip is this node's member of the gossip protocol. It is safe for concurrent use.
+// Gossip runs the gossip protocol for this node. It is safe for concurrent use.
 type Gossip struct {
 	name    string
 	id      string // random, and identifies this process
@@ -37,14 +37,14 @@ type Gossip struct {
 	changed   chan struct{}      // signals a change of members or hints
 	poke      chan struct{}      // wakes the rejoin loop
 	conflicts chan string        // the address of another process that claims this node's name
-	instances chan instance      // incoming messages that ask or answer which process uses this node's name
-	settle    chan chan struct{} // asks watchName to resolve all known name conflicts; it closes the inner channel when it is done
+	instances chan instance      // incoming questions and answers about which process has this node's name
+	settle    chan chan struct{} // asks watchName to resolve known name conflicts, then close the channel sent
 	failed    chan error         // receives at most one error
 	settled   chan struct{}      // closed after the first join round
 
 	contested   atomic.Bool // another address has claimed this node's name
 	established atomic.Bool // the first join round has ended, and no other process was found with this node's name
-	nameLost    atomic.Bool // another process has this node's name and keeps it, so this one must exit
+	nameLost    atomic.Bool // another process has won the conflict over this node's name, so this one must exit
 
 	keyring  memberlist.Keyring
 	otherKey sync.Map // the set of gossip addresses whose last answer could not be decrypted
@@ -153,15 +153,16 @@ func (g *Gossip) describe(self Member) error {
 // Self is this node as it describes itself, with its gossip address.
 func (g *Gossip) Self() Member { return g.table.own() }
 
-// Members returns the members of this cluster and those without a cluster, sorted by name. It includes this
-// node and dead members.
+// Members returns the nodes of this cluster and the nodes that belong to no cluster yet, sorted by name. It
+// includes this node and dead nodes.
 func (g *Gossip) Members() []Member { return g.table.list() }
 
-// ForeignNodes returns, by cluster id, the live members of other clusters that use this cluster's name. This
-// is dangerous, because clients may reach either cluster.
+// ForeignNodes returns the live members of other clusters that have the same name as this cluster, by cluster
+// id. Two clusters with one name are dangerous, because clients may reach either of them.
 func (g *Gossip) ForeignNodes() map[string][]string { return g.table.foreignNodes() }
 
-// ForeignPosition returns the [Member.Position] that members of another cluster have announced, or "".
+// ForeignPosition returns another cluster's place in its chain of restores (see [Member.Position]), as
+// announced by that cluster's members. It returns "" if they have announced none.
 func (g *Gossip) ForeignPosition(clusterID string) string { return g.table.foreignPosition(clusterID) }
 
 // Lookup finds a member by name, dead or alive.
@@ -171,8 +172,8 @@ func (g *Gossip) Lookup(name string) (Member, bool) { return g.table.lookup(name
 // and there must be only one reader.
 func (g *Gossip) Changed() <-chan struct{} { return g.changed }
 
-// Settled returns a channel that is closed once the first round of joining is over and no other process was
-// found under this node's name. It does not imply that any other node was reached.
+// Settled returns a channel that is closed once the node has first tried to join the other nodes, and has
+// found no other process with its name. It does not imply that any other node was reached.
 func (g *Gossip) Settled() <-chan struct{} { return g.settled }
 
 // Failed returns a channel that yields an error if an older process is found under this node's name. This
@@ -186,7 +187,8 @@ func (g *Gossip) SetClusterID(id string) error {
 	return g.setSelf(self)
 }
 
-// SetPosition announces [Member.Position]. It must not run concurrently with SetClusterID.
+// SetPosition announces this cluster's place in its chain of restores (see [Member.Position]). It must not run
+// concurrently with SetClusterID.
 func (g *Gossip) SetPosition(position string) error {
 	self := g.table.own()
 	self.Position = position
@@ -218,10 +220,9 @@ func (g *Gossip) Announce(h LeaderHint) {
 // repeatEvery is how often a node announces its leaderships again.
 const repeatEvery = 2 * time.Second
 
-// repeat announces every few seconds which shards this node leads. Each node that
-// hears a new hint passes it on in only a few datagrams, some of them to dead nodes.
-// A node that gets none of them would otherwise learn of the leader only at its next
-// full sync, half a minute later or more.
+// repeat announces every few seconds which shards this node leads. A single announcement can miss a node,
+// because each node passes a new hint on in only a few datagrams, and some of those go to dead nodes. The
+// missed node would then learn of the leader only at its next full state sync, half a minute later or more.
 func (g *Gossip) repeat(ctx context.Context) {
 	tick := time.NewTicker(repeatEvery)
 	defer tick.Stop()

@@ -20,8 +20,8 @@ type LeaderHint struct {
 	Node        string
 }
 
-// These limits bound the values in hints. Real terms never approach the limit; without it, one corrupt hint
-// could outrank all others forever.
+// These limits bound the values in leader hints, and the number of hints. Real epochs and terms never approach
+// maxHintNumber. Without that limit, a corrupt hint with a huge term would count as the newest forever.
 const (
 	maxHintShard  = 1<<20 - 1
 	maxHintNumber = 1<<48 - 1

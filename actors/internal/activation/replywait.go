@@ -18,15 +18,16 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// Calls wait for a deferred reply in memory only. The command has already taken effect, so a wait that ends
-// without the reply is always OUTCOME_UNKNOWN, and the client retries with the same key.
+// The calls that wait for a deferred reply are tracked only in memory. Their commands have already taken
+// effect, so a wait that ends without the reply is always answered with OUTCOME_UNKNOWN, and the client
+// retries with the same key.
 
 const (
 	// maxReplyWait limits how long a call waits for a reply, even if its deadline is later or it has none.
 	maxReplyWait = 30 * time.Second
-	// A wait for a reply ends shortly before the call's deadline: by replyMargin or by a tenth of the call's
-	// remaining time, whichever is less. The caller then learns that the reply is pending, instead of timing
-	// out and suspecting the node.
+	// replyMargin is how long before a call's deadline the call stops waiting for a deferred reply. If a tenth
+	// of the call's remaining time is shorter, that is used instead. The caller then learns that the reply is
+	// pending, instead of timing out and suspecting that the node has failed.
 	replyMargin = 250 * time.Millisecond
 	// retryCrowded is the retry delay suggested to a caller when too many calls are already waiting.
 	retryCrowded = time.Second
@@ -103,8 +104,9 @@ func (rs *replies) deferReply(c *admission.Call, d *decision, commit *recordv1.C
 	a.advance(p)
 }
 
-// await suspends the call c until the reply r is completed. first is set if c is the call that executed the
-// command. Meanwhile the call counts against Limits.ReplyWaits instead of the limits on calls in progress.
+// await suspends a call until the given deferred reply is completed. While it waits, the call counts against
+// Limits.ReplyWaits instead of the limits on calls in progress. The argument "first" is true for the call that
+// executed the command, and false for a retry or a cancellation.
 func (rs *replies) await(c *admission.Call, r namedReply, first bool) {
 	a := rs.a
 	w := &replyWait{call: c, name: r.name, due: r.timer.GetDue(), set: r.timer.GetSet(), first: first}
@@ -185,8 +187,8 @@ func (rs *replies) endWait(w *replyWait) {
 }
 
 // dropWaits answers all calls that wait for a deferred reply with OUTCOME_UNKNOWN, because the activation is
-// stopping. It does not hand them over to the next activation. The handover could refuse them as
-// NOT_EXECUTED, although their commands have taken effect.
+// stopping. It does not hand the calls over to the entity's next activation: a handover can fail with
+// NOT_EXECUTED, which would be wrong for commands that have already taken effect.
 func (rs *replies) dropWaits() {
 	for _, waits := range rs.waits {
 		for _, w := range waits {

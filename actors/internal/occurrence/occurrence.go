@@ -34,8 +34,9 @@ func Finder(timer *recordv1.Timer) (after func(int64) int64, err error) {
 	return func(at int64) int64 { return nanos.Due(calendar.After(time.Unix(0, at))) }, nil
 }
 
-// Latest returns the last occurrence at or before now. Its first argument is the result of Finder, and its
-// second is any occurrence at or before now. A calendar can only be searched forwards, so Latest bisects.
+// Latest returns a repeating timer's last occurrence at or before now. It takes the function that Finder has
+// returned for the timer, and any known occurrence at or before now. That function can only search forwards,
+// so Latest does a binary search between the known occurrence and now.
 func Latest(after func(int64) int64, known, now int64) int64 {
 	for limit := now; known < limit && after(known) <= now; { // no occurrence lies in (limit, now]
 		middle := known + (limit-known)/2

@@ -11,11 +11,11 @@ import (
 	"writ/internal/util/truncate"
 )
 
-// maxFailures limits the number of lanes per shard whose failure is remembered.
+// maxFailures limits, per shard, the number of lanes for which a failed removal is remembered.
 const maxFailures = 1024
 
-// Failures remembers why closed lanes of a shard could not be removed, for operators. The zero value
-// is empty. It is safe for concurrent use.
+// Failures remembers, for operators, why lanes of a shard could not be removed at their destinations after the
+// purge had closed them. The zero value is empty. It is safe for concurrent use.
 type Failures struct {
 	mu     sync.Mutex
 	byLane map[laneName]string

@@ -22,7 +22,8 @@ type appsListCommand struct {
 	JSON   bool `name:"json" help:"Print one JSON object with all apps."`
 }
 
-// appJSON is an app in the output of --json. The workers are counted by node.
+// appJSON describes one app in the output of --json. Workers and NextWorkers hold the number of workers per
+// node.
 type appJSON struct {
 	Kinds       []string          `json:"kinds"`
 	Current     string            `json:"current"`

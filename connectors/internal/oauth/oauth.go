@@ -19,8 +19,8 @@ import (
 	"writ/connectors"
 )
 
-// Client holds the setting "oauth" and caches the token that it has obtained. A nil Client means that the
-// setting was left out.
+// Client obtains and caches OAuth access tokens. Its exported fields are decoded from a connector's "oauth"
+// setting. A nil Client means that the setting was left out.
 type Client struct {
 	TokenURL     string            `json:"token_url" need:"the address of the token endpoint"`
 	ClientID     connectors.Text   `json:"client_id" need:"the id of the client"`
@@ -96,8 +96,9 @@ func (c *Client) Secrets() []connectors.Secret {
 	return []connectors.Secret{c.ClientID.Secret, c.ClientSecret}
 }
 
-// Token returns a valid access token. It requests a new one if the last has expired, was obtained
-// with other credentials, or was rejected and its backoff is over.
+// Token returns a valid access token. It requests a new one if the cached token has expired or was obtained
+// with other credentials. It also replaces a token that a receiver has rejected, but backs off if several new
+// tokens in a row were rejected.
 func (c *Client) Token(ctx context.Context, secrets connectors.Secrets, certificates connectors.Certificates) (string, error) {
 	id, noID := c.ClientID.Read(secrets)
 	secret, noSecret := c.ClientSecret.Read(secrets)
@@ -134,7 +135,8 @@ func (c *Client) request(ctx context.Context, id, secret string, secrets connect
 	if err != nil {
 		return nil, err
 	}
-	// A receiver with a private CA often uses a public identity provider, so trust both.
+	// Trust the system's root certificates as well as the configured CA. A receiver with a private CA often
+	// uses a public identity provider.
 	if system, err := x509.SystemCertPool(); err == nil && config.RootCAs != nil {
 		ca, _ := certificates.CA.Read(secrets) // TLSConfig has already read it without an error
 		system.AppendCertsFromPEM([]byte(ca))

@@ -40,7 +40,7 @@ func visit(ctx context.Context, c *client.Client, name string, say func(string))
 			return err
 		}
 	}
-	// The order answers "not yet" until its stock is reserved, and the client asks again.
+	// The order answers "not yet" until its stock is reserved. client.Call retries automatically until then.
 	if _, _, err := client.Call(ctx, c, kinds.Pay, bought, "pay", &shopv1.Pay{Payment: "card"}); err != nil {
 		return err
 	}

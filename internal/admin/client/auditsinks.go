@@ -12,8 +12,7 @@ import (
 // applied.
 type SinkAudit struct {
 	Sink string `json:"sink"`
-	// Taken counts the calls that have got a final answer from the receiver, including the calls that it
-	// declined.
+	// Taken counts the calls that the receiver has finally accepted or declined.
 	Taken    uint64 `json:"taken"`
 	Declined uint64 `json:"declined"`
 	// Marked counts the events that the sink's lanes have applied, except those that operators have dropped.

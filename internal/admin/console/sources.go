@@ -20,7 +20,8 @@ func (c *console) sourceService() sourcev1.SourceServiceClient {
 	return sourcev1.NewSourceServiceClient(c.Conn)
 }
 
-// sources lists all sources with their counts. A source whose status cannot be read has the error instead.
+// sources lists all sources with their status. If a source's status cannot be read, it lists the error
+// instead.
 func (c *console) sources(ctx context.Context, _ url.Values) (any, error) {
 	defined, err := adminclient.Definitions(ctx, c.admin, nodev1.Definition_SOURCE, "", false)
 	list := []object{}
@@ -36,9 +37,9 @@ func (c *console) sources(ctx context.Context, _ url.Values) (any, error) {
 	return list, err
 }
 
-// sourceStatus returns a source's status with one page of its problems. The argument number is the name of
-// the URL parameter that holds the first problem to list. If that parameter is absent, it lists the latest
-// problems.
+// sourceStatus returns a source's status with one page of its problems. The page starts at the problem number
+// in a URL parameter, whose name is the last argument. If the URL lacks that parameter, the page holds the
+// latest problems.
 func (c *console) sourceStatus(ctx context.Context, q url.Values, number string) (*sourcev1.StatusResponse, error) {
 	from, err := numberOf(q, number)
 	if err != nil {
@@ -81,9 +82,9 @@ func problemsJSON(problems []*sourcev1.Problem) []object {
 	return list
 }
 
-// previewRetry previews the retry of one problem, or of all problems on a page. A page's retry leaves out the
-// problems whose outcome is unknown, because they could take effect twice. The operator must confirm each of
-// those separately.
+// previewRetry shows what would happen if one problem of a source, or a whole page of problems, were retried.
+// For a page, it leaves out the problems whose outcome is unknown, because their records could take effect
+// twice. The operator must confirm each of those separately.
 func (c *console) previewRetry(ctx context.Context, q url.Values) (*preview, error) {
 	one, start := q.Has("problem"), "from"
 	if one {

@@ -13,7 +13,7 @@ import (
 
 const timersShown = 200
 
-// timers lists the parked timers, and then those that are due first.
+// timers lists the parked timers, followed by the other timers in the order in which they are due.
 func (c *console) timers(ctx context.Context, q url.Values) (any, error) {
 	cluster, err := c.status(ctx)
 	if err != nil {

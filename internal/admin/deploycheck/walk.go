@@ -53,8 +53,8 @@ func (w *schemaWalk) message(old, next protoreflect.MessageDescriptor) {
 	}
 }
 
-// removed reports the messages of a deployed file that this binary lacks, except those that another type
-// replaces.
+// removed records a change for each deployed message type that this binary lacks, including nested types. It
+// skips the types that this binary has replaced with a type of another name.
 func (w *schemaWalk) removed(registry *entity.Registry, deployed protoreflect.MessageDescriptors, replaced map[protoreflect.FullName]bool) {
 	for i := range deployed.Len() {
 		m := deployed.Get(i)

@@ -16,7 +16,8 @@ import (
 // maxInspected is the maximum number of lanes in one inspection, and of events per lane.
 const maxInspected = 100
 
-// Inspect reads what is stored about an entity. It leaves out all payloads, which may be confidential.
+// Inspect fills res with what is stored about an entity. It leaves out all payloads, which may be
+// confidential.
 func Inspect(store *persistence.Store, def *entity.Definition, ref entity.Ref, req *nodev1.InspectRequest, res *nodev1.InspectResponse) (err error) {
 	if res.Entity, err = store.Entity(ref); err != nil {
 		return err
@@ -118,8 +119,8 @@ func dropPayloads(t *recordv1.Timer) {
 func inspectOutgoing(store *persistence.Store, ref entity.Ref, res *nodev1.InspectResponse) (err error) {
 	known := map[entity.Ref]bool{}
 	var named []*nodev1.InspectedLane
-	// Read every lane that the outcome names. This needs no limit, because an outcome lists only a few
-	// destinations.
+	// Read the lane to each destination in the command's outcome. This needs no limit, because an outcome
+	// lists only a few destinations.
 	for _, e := range cmp.Or(res.GetKey().GetOutcome(), res.GetPending().GetReply().GetOutcome()).GetEmitted() {
 		to := entity.Ref{Tenant: ref.Tenant, Kind: e.GetKind(), ID: e.GetId()}
 		lane, err := store.Lane(ref, to)
@@ -153,8 +154,8 @@ func inspectOutgoing(store *persistence.Store, ref entity.Ref, res *nodev1.Inspe
 }
 
 // otherLanes returns up to limit outgoing lanes of an entity, preferring those with the most waiting events.
-// It skips the destinations in the map known. It holds at most two pages in memory, because an entity may
-// have millions of lanes.
+// It skips the lanes whose destinations are in the given map. It holds at most two pages of lanes in memory,
+// because an entity may have millions of them.
 func otherLanes(store *persistence.Store, source entity.Ref, known map[entity.Ref]bool, limit int) (lanes []*nodev1.InspectedLane, cut bool, err error) {
 	add := func(page []persistence.LaneState) {
 		for _, l := range page {

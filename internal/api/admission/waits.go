@@ -14,31 +14,34 @@ import (
 // command's reply will be deferred. It therefore decides on admission: a call that uses the reserved part of
 // any limit is not allowed to wait.
 
-// NearlyFull reports whether more than three quarters of a limit are in use, so that no further call may wait.
+// NearlyFull reports whether more than three quarters of a limit are in use. The last quarter is reserved for
+// calls that do not wait for a deferred reply or for an entity's version.
 func NearlyFull(used, limit int) bool { return 4*used > 3*limit }
 
 type noWaitKey struct{}
 
-// WithoutWaiting returns a context whose call must not wait, because the named limit is nearly reached.
+// WithoutWaiting returns a context that forbids a call to wait for a deferred reply or for an entity's
+// version. The argument "limit" names the limit that is nearly reached.
 func WithoutWaiting(ctx context.Context, limit string) context.Context {
 	return context.WithValue(ctx, noWaitKey{}, limit)
 }
 
-// Context returns the context for a call that has begun on the connection. The context forbids waiting (see
-// [WithoutWaiting]) if the connection has few free streams, or if the call is on an otherwise idle connection
-// and more than half of the allowed connections are busy.
+// Context returns the context for a call that has begun on the connection. The context forbids the call to
+// wait (see [WithoutWaiting]) in two cases. The first is that the connection has few free streams. The second
+// is that more than half of the allowed connections are busy, and this is the only call on its connection.
 func (c *Conn) Context(ctx context.Context) context.Context {
 	if c == nil {
 		return ctx
 	}
 	switch calls, set := c.calls.Load(), c.set; {
-	// Waiting stops at seven eighths of the connection's streams. The usual three quarters would be too low,
-	// because change streams alone may use that many.
+	// Forbid waiting once more than 7/8 of the connection's gRPC streams are in use. The usual threshold of
+	// 3/4 would be too low, because change streams alone may use that many.
 	case 8*calls > 7*set.maxStreams:
 		return WithoutWaiting(ctx, "gateway.ConnectionStreams")
 	case calls == 1 && 2*set.busy.Load() > int64(set.max) && 2*set.Stats().Clients > set.max:
-		// Waiting stops at half of the connections. The usual three quarters would leave no reserve, because
-		// a tenant's fair share may end there.
+		// Forbid waiting once more than half of the allowed connections are busy. The usual threshold of 3/4
+		// would be too high: a tenant may be limited to 3/4 of the connections (see fairShare), so none would
+		// be left for its calls that do not wait.
 		return WithoutWaiting(ctx, "gateway.Connections")
 	}
 	return ctx
@@ -73,7 +76,7 @@ func (a *Gate) nearlyFull(t *tenantLoad, c charge) string {
 	return ""
 }
 
-// waitFactor keeps a tenant's waiting calls from using up its whole fair share of a resource. A tenant may
-// have fairShare times as many calls in progress as there are free slots, but its calls may wait only while
-// it has fewer than fairShare/waitFactor times as many. Gate.byteShare is divided in the same way.
+// waitFactor keeps a tenant's waiting calls from using up its whole fair share of a resource. For calls that
+// wait, fairShare and Gate.byteShare are divided by waitFactor. For example, a tenant may hold up to three
+// times as many call slots as are free, but a new call may wait only if the tenant holds fewer than are free.
 const waitFactor = 3

@@ -29,12 +29,13 @@ type CatalogService struct {
 	writv1.UnimplementedCatalogServiceServer
 	api     *EntityService
 	catalog Catalog
-	// Lists and streams have separate gates, so that long-lived streams cannot lock out lists or commands.
+	// Lists and change streams each have their own admission limits, so that long-lived streams cannot lock
+	// out lists or commands.
 	lists, streams *admission.Gate
 }
 
-// answerBytes is the number of bytes that a list call, or a change stream of a whole kind, counts toward the
-// memory limit. The size of the request is not used, because the responses are far larger.
+// answerBytes is how much of the memory limit is reserved for a list call, or for a change stream of a whole
+// kind. It is used instead of the request's size, because the responses are far larger than the request.
 const answerBytes = 1 << 20
 
 // NewCatalogService returns a service that uses the credentials and limits of api.
@@ -55,9 +56,9 @@ func (s *CatalogService) Count(ctx context.Context, req *writv1.CountRequest) (*
 	return find(ctx, s, "Count", req, req.GetSelection(), s.catalog.Count)
 }
 
-// Show returns one entity with its history. It leaves out the lanes from and to kinds that the caller has no
-// permission to read, because lanes name other entities. Only operators see tables; clients read them through
-// the kind's queries.
+// Show returns one entity with its history. It leaves out a lane if the caller has no permission to read the
+// kind at its other end, because a lane reveals the other entity's id. Only operators see the entity's tables;
+// clients read them through the kind's queries.
 func (s *CatalogService) Show(ctx context.Context, req *writv1.ShowRequest) (*writv1.ShowResponse, error) {
 	res, err := find(ctx, s, "Show", req, req.GetEntity(), s.catalog.Show)
 	if err != nil {

@@ -68,9 +68,9 @@ func writeEvent(w io.Writer, head string, data any) error {
 	return err
 }
 
-// askToReconnect answers a temporary refusal of an event stream with status 200 and an "end"
-// event, and reports whether it did. A browser's EventSource reconnects when a stream ends, but
-// gives up for good after any other status.
+// askToReconnect handles a request for server-sent events that was refused with a temporary error. It responds
+// with status 200 and an "end" event, and reports whether it did. A browser's EventSource reconnects when a
+// stream ends, but gives up for good after any status other than 200.
 func (a *API) askToReconnect(w http.ResponseWriter, r *http.Request, err error) bool {
 	if CallName(r) != "watch" || !strings.Contains(strings.ToLower(strings.Join(r.Header.Values("Accept"), ",")), eventStream) {
 		return false

@@ -35,9 +35,9 @@ func (s *Service) GetProjection(ctx context.Context, tenant string, req *writv1.
 	if err != nil {
 		return nil, err
 	}
-	// Read the ledger only after the shards have counted their remaining work. An entity that has lost
-	// journal entries reports them to the ledger before its work counts as done. The ledger that is read here
-	// therefore includes the losses of every entity that the shards counted as done.
+	// Read the ledger only after the shards have counted their remaining work, so that it misses no report of
+	// lost journal entries. An entity sends such a report to the ledger before its shard counts its work as
+	// done.
 	ledger, err := s.ledger(ctx, tenant, nil)
 	if err != nil {
 		return nil, err
@@ -45,8 +45,8 @@ func (s *Service) GetProjection(ctx context.Context, tenant string, req *writv1.
 	return reportedStatus(def, ledger, parts), nil
 }
 
-// reportedStatus returns the status of a read model that users see. It starts from [projectionStatus], which
-// is used to decide when to switch revisions, and adjusts that to match what reads return.
+// reportedStatus returns a read model's status as it is shown to users. It starts from the result of
+// [projectionStatus], which decides when revisions are switched, and adjusts it to match what reads return.
 func reportedStatus(def *entity.Definition, ledger *journalv1.Ledger, parts []*nodev1.ProjectionPart) *writv1.Projection {
 	p := projectionStatus(def, ledger, parts)
 	// Report a tenant without entities as CURRENT, because it has nothing to rebuild. It would otherwise stay
@@ -54,7 +54,8 @@ func reportedStatus(def *entity.Definition, ledger *journalv1.Ledger, parts []*n
 	if canSwitch(p) && p.GetEntities() == 0 {
 		p.State = writv1.Projection_CURRENT
 	}
-	// Report the revision that reads return, even if a forced recovery has lost the ledger's record of it.
+	// Report the revision that reads actually return. It can be higher than the serving revision in the
+	// ledger, because a forced recovery may have lost the ledger's latest changes.
 	p.ServingRevision = max(p.GetServingRevision(), highestShown(parts))
 	return p
 }
@@ -98,8 +99,8 @@ func (s *Service) ledger(ctx context.Context, tenant string, to *journalv1.Switc
 	}
 	ledger := &journalv1.Ledger{}
 	res, err := s.cfg.Forward(ctx, req)
-	// Return an empty ledger if the leader runs an older binary that lacks the ledger kind. The caller
-	// detects that binary from the revisions that the shards report.
+	// Return an empty ledger if the shard's leader runs an older binary that does not know the ledger's kind.
+	// The caller still notices the older binary, because each shard reports which revision its leader has.
 	if entity.ReasonOf(err) == entity.Invalid {
 		return ledger, nil
 	}
@@ -165,9 +166,9 @@ func (s *Service) projectionPart(shard uint32, store *persistence.Store, m journ
 // projectionStatus computes a read model's status from its ledger and the counts of some or all shards.
 func projectionStatus(def *entity.Definition, ledger *journalv1.Ledger, parts []*nodev1.ProjectionPart) *writv1.Projection {
 	newest, serving := journal.Newest(def), ledger.GetServing()[def.Name()]
-	// After a forced recovery, the ledger may be older than the entities, which may already have switched to
-	// a revision above this binary's. Treat that revision as serving. This prevents a switch to the binary's
-	// lower revision, to which entities never go back.
+	// After a forced recovery, the ledger may be out of date, and entities may already have switched to a
+	// higher revision than this binary has. If so, treat their revision as the serving one. Otherwise the
+	// ledger could be switched to the binary's lower revision, although entities never go back to a lower one.
 	if shown := highestShown(parts); shown > newest.Revision {
 		serving = max(serving, shown)
 	}

@@ -15,7 +15,7 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// maxWait is how long a replica holds a request for changes while there are none.
+// maxWait is how long a change stream's request waits at a replica for the next change.
 const maxWait = 3 * time.Second
 
 // Search answers a request for one shard from this node's replica.
@@ -190,7 +190,8 @@ func (s *Service) searchChanges(ctx context.Context, store *persistence.Store, t
 		}
 	}
 	res := &nodev1.SearchResponse{Entities: s.upgraded(of.Kind, p.entities), Place: protoPlace(at), CaughtUp: !more}
-	// Do not throttle a stream that follows new changes, because it might then never catch up.
+	// Throttle only the initial listing of a kind's entities. A stream that follows new changes might never
+	// catch up if it were throttled.
 	if from.GetNext() > 0 || of.ID != "" {
 		return res, nil
 	}

@@ -94,7 +94,8 @@ func encodeFiles(files []protoreflect.FileDescriptor) ([]byte, error) {
 	return proto.MarshalOptions{Deterministic: true}.Marshal(set)
 }
 
-// messagesOf returns the message types of an encoded FileDescriptorSet, in which a file follows its imports.
+// messagesOf returns the message types of an encoded FileDescriptorSet. Each file in the set must come after
+// the files that it imports.
 func messagesOf(descriptors []byte) (map[protoreflect.FullName]protoreflect.MessageType, error) {
 	set, files := &descriptorpb.FileDescriptorSet{}, &protoregistry.Files{}
 	if err := proto.Unmarshal(descriptors, set); err != nil {

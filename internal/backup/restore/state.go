@@ -40,7 +40,7 @@ func successor(m *Material, self cluster.Server, now time.Time) (s *nodev1.MetaS
 	}
 	active := max(s.GetActiveFormat(), format.Backups)
 	// If any shard has split, store the initial number of shards, and raise the format to one that supports
-	// splits. A meta state that was recovered from before the first split has neither.
+	// splits. Both are missing if the recovered meta state is older than the first split.
 	if initial := uint32(shardmap.Tree(s)); int(initial) != len(m.Shards) {
 		s.InitialShards, active = initial, max(active, format.Splits)
 	}
@@ -66,13 +66,13 @@ func successor(m *Material, self cluster.Server, now time.Time) (s *nodev1.MetaS
 	return s, err
 }
 
-// stableKeys reports whether a cluster derived the idempotency key of each sink call from the call's cause,
-// so that a call that is repeated after the restore has the same key.
+// stableKeys reports whether a sink call that is repeated after the restore gets the same idempotency key as
+// in the old cluster. That is so if the old cluster has sinks, and derived their keys from the events' causes.
 func stableKeys(s *nodev1.MetaState) bool {
 	return s.GetActiveFormat() >= format.Causes && len(s.GetSinks()) > 0
 }
 
-// everyKind is the kind name that pauses delivery to all destinations.
+// everyKind is the wildcard kind name in a PausedDestination. It pauses delivery to all destinations.
 const everyKind = "*"
 
 func pause(definitions map[string]*nodev1.Definition) (paused []string) {

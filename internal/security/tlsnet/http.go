@@ -10,8 +10,8 @@ import (
 
 type connKey struct{}
 
-// Guard makes the server of an [HTTP] port refuse requests without TLS. It exempts the paths of health
-// probes, which carry no secret and often cannot verify the certificate.
+// Guard makes the server of an [HTTP] port refuse requests without TLS. The given paths are exempt. They are
+// for health probes, which send no secrets and often cannot verify the server's certificate.
 func (n *Network) Guard(server *http.Server, probes ...string) {
 	if n == nil {
 		return

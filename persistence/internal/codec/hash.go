@@ -12,8 +12,8 @@ import (
 // incrementally, does not depend on the order of changes, and can be recomputed from the stored data. It
 // detects replicas that differ by accident, but is not collision-resistant.
 
-// PairHash returns the hash of one pair. It includes the key's length, so that the boundary between key and
-// value matters.
+// PairHash returns the hash of one key-value pair of a bucket. It also hashes the key's length, so that ("ab",
+// "c") and ("a", "bc") hash differently.
 func PairHash(d *xxhash.Digest, b Bucket, key string, value []byte) uint64 {
 	var header [1 + binary.MaxVarintLen64]byte
 	header[0] = byte(b)

@@ -29,13 +29,14 @@ const (
 // than any encoded timer, so it cannot be mistaken for one.
 func TimerDueValue() []byte { return []byte{1} }
 
-// IsTimerDue reports whether a pair of the timers bucket belongs to the index of due times.
+// IsTimerDue reports whether a key-value pair of the timers bucket is an entry in the index of due times,
+// rather than a timer.
 func IsTimerDue(key string, value []byte) bool {
 	return len(key) > 1+NumberSize && key[:1] == TimerDuePrefix && len(value) == 1
 }
 
-// TimerDueKey returns a timer's key in the index of due times. It returns false if the pair is not a timer,
-// or if the timer has no next attempt.
+// TimerDueKey takes a key-value pair of the timers bucket, and returns that timer's key in the index of due
+// times. It returns false if the pair is not a timer, or if the timer has no next attempt.
 func TimerDueKey(key string, value []byte) (due string, ok bool) {
 	if value == nil || len(key) == 0 || key[:1] == TimerDuePrefix {
 		return "", false
@@ -48,7 +49,8 @@ func TimerDueKey(key string, value []byte) (due string, ok bool) {
 	return string(append(AppendNumber(b, uint64(next)), key...)), true
 }
 
-// nextOf returns the time of the next attempt of the timer in an encoded Payload, or 0 if there is none.
+// nextOf reads a timer from an encoded Payload, and returns the time of its next attempt, or 0 if there is
+// none.
 func nextOf(payload []byte) int64 {
 	if string(wire.BytesField(payload, 1)) != TimerType {
 		return 0

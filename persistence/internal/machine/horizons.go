@@ -17,10 +17,10 @@ import (
 // other kinds look expired.
 
 const (
-	// maxAllowance is the most, in nanoseconds, that raiseHorizon adds to a key's acceptance time in case the
-	// client's clock is ahead. Otherwise a cancelled command from such a client could look new, and be
-	// executed, once the key that Cancel stored has expired. The added time is also limited to a quarter of
-	// the key's lifetime.
+	// maxAllowance limits the margin, in nanoseconds, that raiseHorizon adds to an idempotency key's
+	// acceptance time. The margin is also limited to a quarter of the key's lifetime. It allows for a client
+	// whose clock is ahead. Without it, a cancelled command from that client could look newer than the key
+	// horizon, and be executed once the key that Cancel stored has expired.
 	maxAllowance = 60e9
 	// timerCommands is the prefix of the command type in a timer's idempotency key. Such keys do not advance
 	// a key horizon, because no client can retry their commands.
@@ -59,8 +59,9 @@ func (sm *Machine) sharedHorizon() *recordv1.KeyHorizon {
 	return h
 }
 
-// horizonOfPlan returns the key horizon for the kind of the entity in sm.plan, and adds one to the header if
-// there is none.
+// horizonOfPlan returns the key horizon for the kind of the entity whose commit is being applied (sm.plan). It
+// adds a horizon to the shard's header if there is none. Commands without issued_at ("undated") have a
+// separate one.
 func (sm *Machine) horizonOfPlan(undated bool) *recordv1.KeyHorizon {
 	_, rest, _ := codec.CutPart(sm.plan.key) // cannot fail, because planEntity has built the key
 	kind, _, _ := codec.CutPart(rest)
@@ -75,8 +76,8 @@ func (sm *Machine) horizonOfPlan(undated bool) *recordv1.KeyHorizon {
 	return h
 }
 
-// advanceHorizons is called when the key generations up to and including number "through" expire. It moves
-// each kind's key horizon to the latest acceptance time that it has recorded for those generations.
+// advanceHorizons updates the key horizons when key generations expire, up to and including the given one.
+// Each kind's horizon moves to the latest acceptance time of that kind's keys in those generations.
 func (sm *Machine) advanceHorizons(through uint64) {
 	for _, h := range sm.Header.KeyHorizons {
 		n := 0

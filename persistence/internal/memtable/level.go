@@ -9,8 +9,8 @@ import (
 	"writ/persistence/internal/codec"
 )
 
-// Item is a value in memory. Once a level is shared with a reader or the flusher, its items do not
-// change.
+// Item is the value of one key in a [Level]. It must not change once its level is shared with a reader or with
+// the goroutine that flushes it.
 type Item struct {
 	Value []byte // nil if the key is deleted
 	Hash  uint64 // hash of the pair; 0 if the key is deleted
@@ -51,7 +51,8 @@ func (l *Level) Bytes() int64 {
 	return l.bytes + l.gaps.bytes
 }
 
-// Generations returns the generations of the level's idempotency keys. A nil level has none.
+// Generations returns the numbers of the key generations in which this level holds idempotency keys. A nil
+// level has none.
 func (l *Level) Generations() []uint64 {
 	if l == nil {
 		return nil
@@ -88,11 +89,11 @@ func (l *Level) Put(b codec.Bucket, key string, it Item) (stored, old *Item) {
 	return stored, l.Set(b, key, stored)
 }
 
-// transient reports whether most pairs of a bucket are deleted before the flush.
+// transient reports whether most of a bucket's keys are deleted before they are flushed to the file.
 func transient(b codec.Bucket) bool { return b == codec.OutboxBucket }
 
-// freed returns the bytes that a level gets back when it drops a value. That is 0 for a value in a slab,
-// because slabs live as long as the level.
+// freed returns how many bytes of memory are freed when a level drops a value. It returns 0 for a value that
+// was copied into one of the level's shared buffers (slabs), because those live as long as the level.
 func freed(b codec.Bucket, value []byte) int64 {
 	if transient(b) || len(value) > maxInSlab {
 		return int64(len(value))
@@ -112,8 +113,8 @@ func (l *Level) Get(b codec.Bucket, key string) (*Item, bool) {
 // Sorted returns the pairs of a bucket in key order. The result is valid until the next write.
 func (l *Level) Sorted(b codec.Bucket) *btree.Map[string, *Item] { return l.memtables[b].sorted() }
 
-// Change gives a new value to an item that Get has returned. It modifies the item in place, which saves a
-// second lookup, unless a snapshot shares the item.
+// Change gives a new value to an item that Get has returned. It normally modifies the item in place, which
+// saves a second lookup. If a snapshot may share the item, it stores a new item instead.
 func (l *Level) Change(b codec.Bucket, key string, it *Item, value []byte, hash uint64) {
 	if it.epoch != l.memtables[b].epoch {
 		l.Put(b, key, Item{Value: value, Hash: hash, Fresh: it.Fresh})
@@ -137,15 +138,15 @@ func (l *Level) Forget(b codec.Bucket, key string) {
 	if transient(b) {
 		l.bytes -= int64(len(key)) + itemOverhead
 	} else {
-		l.bytes += int64(len(key)) + itemOverhead // a removal is one more entry in the list of writes
+		l.bytes += int64(len(key)) + itemOverhead // the memtable's list of writes grows by an entry for the removal
 	}
 }
 
 // Snapshot returns a read-only, copy-on-write copy of the level. Nothing else may use the level during the
 // call.
 //
-// Snapshot first sorts the new writes to the buckets that are passed as arguments, so that later snapshots do
-// not repeat that work. Any other bucket is sorted separately by each copy that reads it.
+// The arguments name buckets to sort before copying, so that later snapshots need not sort the same writes
+// again. Any other bucket is sorted separately by each copy that reads it.
 func (l *Level) Snapshot(sorted ...codec.Bucket) *Level {
 	for _, b := range sorted {
 		l.Sorted(b)

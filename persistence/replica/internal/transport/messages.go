@@ -17,7 +17,8 @@ import (
 )
 
 const (
-	// chunkBytes is the amount of data that a peer must accept within IdleTimeout.
+	// chunkBytes is the most that is written to a connection at once. Each write must finish within
+	// IdleTimeout.
 	chunkBytes = 64 << 10
 	// redialPause is the pause after a failed dial. It does not grow, because a node that returns may be
 	// needed for a majority at once.
@@ -26,9 +27,9 @@ const (
 	maxKeptBuffer = 4 << 20
 )
 
-// Envelope is a Raft message with the group that it belongs to. On the wire it is a packet that holds the
-// shard, the epoch and the generations of sender and receiver as uvarints, followed by the message. The nodes
-// are known from the handshake.
+// Envelope is a Raft message with the group that it belongs to. On the wire it is a packet of four uvarints,
+// followed by the message: the shard, the epoch, and the replica generations of sender and receiver. The two
+// nodes are not included, because the connection's handshake identifies them.
 type Envelope struct {
 	Shard uint32
 	Epoch uint64
