@@ -96,13 +96,13 @@ const (
 	TimerRejected = timerqueue.Rejected
 )
 
-// TimerProblem classifies a timer that needs attention, and returns "" for any other. now is in Unix
-// nanoseconds.
+// TimerProblem returns why a timer needs attention, such as TimerRejected, or "" if it does not. The current
+// time is given in Unix nanoseconds.
 func TimerProblem(timer *recordv1.Timer, now int64) string { return timerqueue.Problem(timer, now) }
 
-// ClientsCall reports whether an entry of the InFlightJournal describes a client's command or query. Such a
-// call is refused once it has crashed the process too often. For an event or a timer's command, the lane or
-// the timer is parked instead.
+// ClientsCall reports whether an entry of the InFlightJournal describes a client's command or query, rather
+// than an event or a timer's command. This decides what happens to a message that has crashed the process too
+// often: a client's call is refused, whereas an event's lane or a timer is parked.
 func ClientsCall(what string) bool { return inflight.ClientsCall(what) }
 
 // Lease is the former name of [Leadership].

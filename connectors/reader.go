@@ -15,9 +15,9 @@ type Reader interface {
 	// nil.
 	Check(ctx context.Context) error
 	// Read passes the records that follow the given positions to the callback "take". While the system is
-	// healthy but idle, Read periodically passes no records. Read returns at the first error. It may also
-	// return nil, which tells the caller to call Read again. After an error that wraps [ErrStopped], Read
-	// must not be called again until an operator allows it.
+	// healthy but idle, Read periodically calls the callback with an empty list. Read returns at the first
+	// error. It may also return nil, which tells the caller to call Read again. After an error that wraps
+	// [ErrStopped], Read must not be called again until an operator allows it.
 	Read(ctx context.Context, positions map[string]string, take func([]Record) error) error
 }
 
@@ -27,8 +27,9 @@ type Seeker interface {
 	// Verify tests that Read could continue at the given positions. It returns the error that Read would get,
 	// or nil.
 	Verify(ctx context.Context, positions map[string]string) error
-	// Seek returns new positions at which reading continues at the given place. The place is "earliest",
-	// "latest", or a text in the reader's own notation. An empty position removes the stored one.
+	// Seek returns the positions to store so that reading continues at the target "to", which is "earliest",
+	// "latest", or a text in the reader's own notation. An empty position in the result means that the
+	// stream's stored position must be removed.
 	Seek(ctx context.Context, positions map[string]string, to string) (map[string]string, error)
 }
 
@@ -55,7 +56,7 @@ type Record struct {
 	// of the system, such as a partition, cannot be read. The reader then includes such a record in every
 	// batch until the failure ends.
 	Err error
-	// Headers are those of a Kafka record or a webhook. A webhook's names are in lower case.
+	// Headers holds the headers of a Kafka record or a webhook. A webhook's header names are in lower case.
 	Headers map[string]string
 }
 
@@ -68,8 +69,8 @@ func WithCaughtUp(ctx context.Context, notify func()) context.Context {
 }
 
 // CaughtUp calls the function given to [WithCaughtUp]. A reader calls CaughtUp each time it has read all
-// available records. The source's lag is the time since the latest call. After a restore, the cluster also
-// holds its timers until the first call.
+// available records. The source's lag is the time since the latest call. A restored cluster does not fire its
+// timers before the first call.
 func CaughtUp(ctx context.Context) {
 	if notify, ok := ctx.Value(caughtUpKey{}).(func()); ok {
 		notify()
@@ -78,9 +79,9 @@ func CaughtUp(ctx context.Context) {
 
 type restoreKey struct{}
 
-// WithRestore returns a context that tells a reader that the cluster was restored since the source was
-// created. A restore moves positions back, possibly to records that their system has deleted since.
-// The epoch is higher after each restore.
+// WithRestore returns a context that tells a reader that the cluster has been restored from a backup since
+// the source was created. A restore moves the stored positions back, possibly to records that the external
+// system has already deleted. The given epoch is higher after each restore.
 func WithRestore(ctx context.Context, epoch uint64) context.Context {
 	return context.WithValue(ctx, restoreKey{}, epoch)
 }

@@ -60,8 +60,9 @@ func (s *Store) DueEntities(logTime int64, limit int) (refs []entity.Ref, err er
 	return refs, err
 }
 
-// QueuedLanes calls yield for up to limit lanes that are closing, or whose destination has asked to close
-// them. It starts after the lane that the parameters "source" and "destination" name.
+// QueuedLanes calls yield for up to limit lanes that are queued for removal: those that are closing, and
+// those whose destination has asked to close them. It starts after the lane from the given source to the
+// given destination.
 func (s *Store) QueuedLanes(source, destination entity.Ref, limit int, yield func(source, destination entity.Ref)) error {
 	from := codec.PurgeLane + codec.LaneKey(source, destination) + "\x00"
 	return s.inSteps(codec.PurgeBucket, codec.PurgeLane, from, func(_ *shardfile.View, c *shardfile.Cursor) (string, error) {
@@ -90,8 +91,9 @@ func (s *Store) Peers(ref entity.Ref, limit int) (destinations, sources []entity
 	return destinations, sources, err
 }
 
-// Fence returns the lowest stamp (the sender's epoch, term and counter) that a delivery from the emitter
-// "source" needs in order to begin a new lane. It returns nil if every stamp is accepted.
+// Fence returns the lowest stamp with which a delivery from the given emitter can begin a new lane, or nil if
+// any stamp is accepted. A stamp is the sender's epoch, term and counter. The fence stops late copies of
+// events whose applied mark has been purged.
 func (s *Store) Fence(source entity.Ref) (fence []byte, err error) {
 	err = s.readPurge(func(v *shardfile.View) error {
 		if stamp := v.FenceAt(sharding.Hash(source)); string(stamp) != codec.NoFence {
@@ -102,8 +104,8 @@ func (s *Store) Fence(source entity.Ref) (fence []byte, err error) {
 	return fence, err
 }
 
-// KeyHorizon reports how far a kind's idempotency keys have expired. A command that was accepted up to the
-// returned time may no longer have its key. Times are in Unix nanoseconds, and are 0 if no key has expired.
+// KeyHorizon reports how far a kind's idempotency keys have expired: a command that was accepted at or before
+// a returned time may no longer have its key. Times are in Unix nanoseconds, and are 0 if no key has expired.
 //
 // There are three results, for three groups of keys. The result "dated" covers the kind's commands with
 // issued_at, and "undated" covers those without. Both include an allowance for the client's clock skew. The

@@ -36,7 +36,8 @@ type Selection struct {
 // Place is an entity's position in a selection. The zero value is the start.
 type Place struct{ Value, ID string }
 
-// Compare orders places as their keys are ordered: by value, then by the length of the id, then by id.
+// Compare orders two places as the store orders their keys: by index value, then by the length of the id,
+// then by id.
 func (p Place) Compare(q Place) int {
 	if len(p.ID) == len(q.ID) {
 		return cmp.Or(strings.Compare(p.Value, q.Value), strings.Compare(p.ID, q.ID))
@@ -67,7 +68,8 @@ func (e Selected) State() (message, data []byte) {
 // quickly. It must copy any bytes that it keeps.
 type Visitor func(Selected) bool
 
-// selected decodes an entity's record. It returns false if the entity has never had a state.
+// selected decodes an entity's stored record. The boolean result is false if the entity has never had a
+// state.
 func selected(at Place, record []byte) (Selected, bool, error) {
 	v, err := codec.ParseEntity(record)
 	return Selected{at, v.Version, v.Deleted, v.Indexed, v.State, v.Changed}, err == nil && (v.Deleted || v.State != nil), err
@@ -75,18 +77,20 @@ func selected(at Place, record []byte) (Selected, bool, error) {
 
 // Step is the result of one step of a listing.
 type Step struct {
-	// Last is the position from which the next step continues, if More is true.
+	// Last is the position after which the next call of Store.Select continues, if More is true.
 	Last Place
 	More bool
-	// Looked is the number of entities that the step has examined, and Count the number that matched.
+	// Looked is the number of entities that this call of Store.Select has examined, and Count is the number
+	// that matched.
 	Looked, Count int
 	// Unindexed counts the entities that are missing from the selection's index. Failed counts those among
 	// them for which the index function has failed.
 	Unindexed, Failed int64
 }
 
-// Select visits the next few entities of a selection after a position. With a nil visitor it only counts
-// them. Counting all entities of a kind takes only one call, because the store keeps that total.
+// Select visits the next few entities of a selection, starting after the given position. With a nil visitor
+// it only counts them. Counting all entities of a kind takes only one call, because the store keeps that
+// total.
 func (s *Store) Select(sel Selection, after Place, visit Visitor) (step Step, err error) {
 	kind := codec.KindKey(sel.Tenant, sel.Kind)
 	list := false
@@ -110,8 +114,8 @@ func (s *Store) Select(sel Selection, after Place, visit Visitor) (step Step, er
 	if err = s.read(count); err != nil || !list {
 		return step, err
 	}
-	// Run the count function again while the view is created, so that the counts and the listed entities are
-	// from the same moment.
+	// Read the counts again while the view of the store is created, so that they are from the same moment as
+	// the listed entities.
 	err = s.readDetached(count, func(v *shardfile.View) error {
 		if sel.Index.Name != "" {
 			return step.byIndex(v, kind, sel, after, visit)

@@ -55,10 +55,11 @@ func Project[S proto.Message](k *Kind[S], revision uint32, folds ...FoldRule[S])
 // FoldRule is the part of a projection that folds one journal into entities with state S.
 type FoldRule[S proto.Message] struct{ fold *JournalFold }
 
-// Fold says how [Project] uses a journal. route returns the id of the entity that an entry goes
-// to, or "" to leave the entry out. apply then runs in that entity as an event's handler does,
-// with the journal's entity as [Context.Source] and the entry's time as [Context.Time]. It may
-// use tables and [Context.Delete], but must not emit events or set timers.
+// Fold returns the rule by which a read model (see [Project]) applies the entries of a journal. The function
+// "route" returns the id of the entity that receives an entry, or "" to leave the entry out. The function
+// "apply" then runs in that entity like an event's handler. In it, [Context.Source] is the entity that owns
+// the journal, and [Context.Time] is the entry's time. It may use tables and [Context.Delete], but must not
+// emit events or set timers.
 //
 // Both functions must depend only on their arguments. The entries of one journal arrive in
 // order; those of different entities' journals arrive in any order.

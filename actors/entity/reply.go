@@ -166,14 +166,15 @@ func (c *Context) completed(name string) bool {
 //
 // Deprecated: Only Writ's runtime uses this.
 type ReplyChange struct {
-	// Name is the name of the completed reply's timer. It is empty if the change defers a reply.
+	// Name is the name of the timer that holds the pending reply which this change completes. It is empty if
+	// the change defers a reply instead.
 	Name string
 	// Reply is the completed reply, or the fallback reply of a deferral.
 	Reply     proto.Message
 	Rejection *Rejection
 
-	// The remaining fields are set when a reply is deferred. Command is nil if an event's handler tried to
-	// defer a reply.
+	// The remaining fields are set only if the change defers a reply. Command is the deferred command. It is
+	// nil if the handler that tried to defer a reply was handling an event.
 	Within  time.Duration
 	Command proto.Message
 	// If the command arrived wrapped in an event (see [Registry.Carry]), Carrier is that event and
@@ -209,7 +210,8 @@ func (c *Context) SetReplies(stored StoredReplies) { c.stored = stored }
 // Deprecated: Only Writ's runtime uses this.
 func (c *Context) Replies() []ReplyChange { return c.readRare().replies }
 
-// deferral returns the change that defers the current command's reply, or nil.
+// deferral returns the ReplyChange by which the handler has deferred the current command's reply, or nil if
+// it has not deferred it.
 func (c *Context) deferral() *ReplyChange {
 	if c == nil || c.rare == nil { // a query needs no context
 		return nil

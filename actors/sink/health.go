@@ -18,8 +18,8 @@ const (
 	// A sink is not ready after this many failed calls in a row.
 	failuresUnready = 3
 	// callFailureTTL is how long a failed call makes a sink count as not ready. It is longer than the longest
-	// backoff, so a call that keeps failing renews it in time. It runs out only if the call has stopped
-	// failing here, for example because the event was skipped or another node now sends it.
+	// backoff, so the sink stays not ready while a call keeps failing. The time runs out only if the call no
+	// longer fails on this node, for example because the event was skipped or another node now sends it.
 	callFailureTTL = maxBackoff + time.Minute
 	// probeInterval is how often an idle sink is checked, as long as its status is being requested.
 	probeInterval = time.Minute
@@ -42,7 +42,7 @@ type health struct {
 	checkError   string
 	verified     time.Time // time of the latest check or answered call
 	probeStart   time.Time
-	probing      chan struct{} // closed when the background check ends; nil without one
+	probing      chan struct{} // closed when the background check ends; nil if none is running
 }
 
 func (h *health) called(r connectors.Result) {

@@ -33,7 +33,8 @@ const (
 // definition is the validated definition of a source. It is immutable.
 type definition struct {
 	text, system string
-	// legacy is set if the source has the defaults of version 1. See legacy.go.
+	// legacy is set if the definition's "version" is 1, so that the defaults of earlier releases apply. See
+	// legacy.go.
 	legacy    bool
 	format    uint32 // the cluster's active format when the definition was parsed
 	intake    entity.Ref
@@ -209,8 +210,8 @@ func (s *Sources) checkWindows(d *definition, contract *nodev1.Contract) error {
 // CheckContract returns an error if contract, the cluster's deduplication settings, would forget idempotency
 // keys while the sender of one of the webhook sources may still retry.
 func (s *Sources) CheckContract(contract *nodev1.Contract, sources map[string]*nodev1.Definition) error {
-	// Use a format that supports declarations, so that routes declared in code are checked even before the
-	// cluster's format is raised.
+	// Parse the definitions as if the cluster's format already supported routes that are declared in code, so
+	// that those routes are checked even before the format is raised.
 	state := &nodev1.MetaState{Sources: sources, ActiveFormat: format.Declarations}
 	for name, stored := range sources {
 		if d, err := s.parse(state, name, s.Declarations().Complete(state, name, stored.GetJson())); err == nil {

@@ -12,7 +12,8 @@ import (
 // The definition of a source that was created before format 4 counts as version 1. It keeps the defaults of
 // that version until an operator adds "version": 2 to it.
 
-// legacyRisks describes the defaults of version 1 that can lose or misroute a record of this source.
+// legacyRisks returns a warning for each way in which this source can lose or misroute a record because its
+// definition has "version" 1 and so uses that version's defaults.
 func (d *definition) legacyRisks() (risks []string) {
 	if !d.legacy {
 		return nil

@@ -66,7 +66,7 @@ func (o *oneOrMany[T]) UnmarshalJSON(text []byte) error {
 	return errors.New("the list is empty")
 }
 
-// message is a record whose parts can be looked up.
+// message is a source's record together with its parsed body, so that values can be looked up in it.
 type message struct {
 	connectors.Record
 	body    *commandjson.Value
@@ -141,7 +141,7 @@ func textValue(text string, l location) (*commandjson.Value, error) {
 func errNothingAt(l location) error { return fmt.Errorf("it has nothing at %s", l) }
 
 // name returns the text at location l, for use as an entity's id or as part of an idempotency key. The
-// argument what says which of the two it is, for error messages.
+// parameter "what" names that use in error messages.
 func (m *message) name(l location, what string) (string, error) {
 	v, err := m.find(l)
 	switch {

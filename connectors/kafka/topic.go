@@ -235,7 +235,9 @@ func (t *topic) find(ctx context.Context, to place) (offsets map[int32]int64, er
 }
 
 func (t *topic) offsetsAt(ctx context.Context, at int64) (map[int32]int64, error) {
-	ends, err := t.offsets(ctx, latest, committed) // fetch the ends first, or a record that arrives in between would be skipped
+	// Fetch the end offsets first. They are used for partitions that have no record at or after the given
+	// time. If they were fetched second, a record that arrives between the two requests would be skipped.
+	ends, err := t.offsets(ctx, latest, committed)
 	if err != nil || at == latest {
 		return ends, err
 	}
@@ -248,8 +250,8 @@ func (t *topic) offsetsAt(ctx context.Context, at int64) (map[int32]int64, error
 	return offsets, err
 }
 
-// groupOffsets returns the offsets that a consumer group has committed. An empty partition needs no committed
-// offset.
+// groupOffsets returns the offsets that a consumer group has committed. For an empty partition without a
+// committed offset, it returns the partition's first offset.
 func (t *topic) groupOffsets(ctx context.Context, group string, firsts, ends map[int32]int64) (map[int32]int64, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()

@@ -33,7 +33,8 @@ type Version struct {
 	Definitions []entity.Definer
 }
 
-// Load validates a stored version. The runner may be nil; see [manifest.App.Kinds].
+// Load validates a version of an app as the meta state stores it, and builds the definitions of its kinds. If
+// the runner is nil, the kinds can decode data, but their handlers fail.
 func Load(stored *nodev1.AppVersion, runner manifest.Runner) (*Version, error) {
 	m := &appv1.Manifest{}
 	if err := proto.Unmarshal(stored.GetManifest(), m); err != nil {
@@ -71,8 +72,8 @@ func (b Builder) Build(versions ...*Version) (*entity.Registry, error) {
 				kinds = append(kinds, k)
 			}
 		}
-		// Several apps may define the same message. Use the definition that [manifest.App.Claim] ranks
-		// highest for JSON and for sinks.
+		// Several apps may define the same message type, but JSON conversion and sinks need a single
+		// definition. Use that of the app that [manifest.App.Claim] ranks highest.
 		for name, t := range v.Messages {
 			if d, err := protoregistry.GlobalFiles.FindDescriptorByName(name); err == nil && linked[d.ParentFile().Path()] {
 				continue
@@ -138,11 +139,13 @@ type view struct {
 	hashes        map[string][2]string // the current and the next hash of each app, even if they cannot be loaded
 	current, next map[string]*Version
 	problems      map[string]string
-	// lacking is the error to report if this node cannot load an app, whose kinds other nodes may serve.
+	// lacking is set if this node cannot load an app. It is the error to report for an unknown kind, because
+	// the kind may belong to that app, and other nodes may serve it.
 	lacking error
 }
 
-// NewSet returns a set that replaces the content of registry whenever the apps change.
+// NewSet returns an empty Set. Its Sync method replaces the content of the given registry whenever the apps
+// change.
 func NewSet(builder Builder, registry *entity.Registry, runner manifest.Runner) *Set {
 	s := &Set{Builder: builder, registry: registry, runner: runner}
 	s.view.Store(&view{})
@@ -215,14 +218,16 @@ func (s *Set) load(old *view, name string, stored *nodev1.AppVersion) (*Version,
 // Current returns the hash of an app's current version, or "".
 func (s *Set) Current(app string) string { return s.view.Load().hashes[app][0] }
 
-// Versions returns the current and the next version of each app.
+// Versions returns each app's current version and, if it has one, the version that waits to replace it.
 func (s *Set) Versions() []*Version {
 	v := s.view.Load()
 	return slices.AppendSeq(slices.Collect(maps.Values(v.current)), maps.Values(v.next))
 }
 
-// Problems says, by app, why this node does not serve it as deployed. The caller must not modify the map.
+// Problems returns the apps that this node does not serve as they were deployed, as a map from the app's name
+// to the reason. The caller must not modify the map.
 func (s *Set) Problems() map[string]string { return s.view.Load().problems }
 
-// Lacking returns NOT_EXECUTED if the node cannot load an app, and so cannot tell whether a kind exists.
+// Lacking returns a NOT_EXECUTED error if this node has failed to load an app, and nil otherwise. Such a node
+// cannot tell whether a kind that it does not know exists.
 func (s *Set) Lacking() error { return s.view.Load().lacking }

@@ -178,8 +178,8 @@ func (r *fileRun) send(whole context.Context, cl *client.Client) error {
 		close(s.order)
 	}()
 	m := r.NewMeter(r.check.lines, "sent")
-	// cutOff collects the lines that were not sent because of an interruption. They are reported only if a
-	// later line was sent.
+	// cutOff collects the lines that were not sent because the run was interrupted. They are reported only if
+	// a later line was sent, so that the results have no gaps.
 	var cutOff []*sending
 	for w := range s.outcomes(ctx) {
 		cutOff = append(cutOff, w)
@@ -225,8 +225,9 @@ func errInterrupted() error {
 	return &exitcode.StatusError{Err: errors.New("interrupted"), Status: exitcode.NotExecuted}
 }
 
-// feed passes lines to the sender. It fully validates each line of a pipe. The lines of a regular file have
-// already been validated, but it parses them again in case the file has changed since.
+// feed passes the input's lines to the sender. If the input is a pipe, feed fully validates each line. A
+// regular file has already been validated, so feed only parses each line again, which also catches lines that
+// have become malformed since.
 func (r *fileRun) feed(ctx context.Context, s *sender) error {
 	return r.file.each(func(o fileObject) error {
 		if o.line < r.From {

@@ -22,14 +22,13 @@ const (
 	poll = time.Second
 	// callTimeout limits a call that lists entities, and a call to the entity that stores the jobs.
 	callTimeout = 15 * time.Second
-	// maxListed is the number of ids that a job lists at once. A list asks every shard, so it is too expensive
-	// to do for each step.
+	// maxListed is the maximum number of entity ids that a job lists at once. Listing queries every shard, so
+	// it is too expensive to repeat for each step of the job.
 	maxListed = 10_000
 
-	// These constants throttle a job that has no rate limit. After each step, the job counts the changes in
-	// the cluster for the duration probe. At busyRate changes per second or more, the cluster counts as busy.
-	// The job then slows to one entity for every busyShare changes, but not below minRate entities per
-	// second.
+	// These constants throttle a job that has no rate limit. After each step, the job counts the cluster's
+	// changes for a short time (probe). If there are at least busyRate changes per second, the job slows down
+	// to one entity for every busyShare changes, but not below minRate entities per second.
 	probe     = 100 * time.Millisecond
 	busyRate  = 500
 	busyShare = 10
@@ -41,8 +40,8 @@ type runner struct {
 	*Service
 	key    string
 	cancel context.CancelFunc
-	// ahead caches ids that have been listed, but not yet added to a step. They follow the id in aheadOf. The
-	// field more is set if further ids may follow the cached ones.
+	// ahead caches entity ids that the job has listed but not yet added to a step. The field "aheadOf" is the
+	// id just before the first cached one. The field "more" is set if further ids may follow the last one.
 	ahead   []string
 	aheadOf string
 	more    bool
@@ -84,7 +83,7 @@ type Gauges struct {
 	Running, Paused int
 	// Stalled is the longest time for which a job that is not paused has made no progress.
 	Stalled time.Duration
-	// Outcomes counts the entities that the node's jobs have handled since it started.
+	// Outcomes counts, by outcome, the entities that jobs have handled on this node since the node started.
 	Outcomes map[string]uint64
 }
 
@@ -168,7 +167,9 @@ func (r *runner) step(ctx context.Context, s *nodev1.StoredJob, epoch uint64) *n
 		Key: r.key, StartedAt: job.GetStartedAt(), AfterSteps: s.GetSteps(), Epoch: epoch,
 		Counts: &nodev1.JobCounts{}, Last: job.GetState() == nodev1.Job_CANCELLING,
 	}
-	if epoch != s.GetEpoch() { // the restored entities may be ahead of the job's position, or behind it
+	// If the epoch has changed, the cluster was restored, and the entities may be ahead of the job's position
+	// or behind it. Attempt none of them: this step will end the job as interrupted.
+	if epoch != s.GetEpoch() {
 		step.Targets = s.GetTargets()
 		return step
 	}
@@ -211,7 +212,8 @@ func (r *runner) yield(ctx context.Context, calls int) {
 // nextPage returns up to size ids that follow the job's position.
 func (r *runner) nextPage(ctx context.Context, s *nodev1.StoredJob, size int) (_ *nodev1.JobPage, err error) {
 	spec, listed := s.GetJob().GetSpec(), maxListed
-	if rate := int(min(s.GetJob().GetRate(), maxListed)); rate > 0 { // two steps per second, and a list every ten seconds
+	// Size the page so that the job takes two steps per second, and list enough ids for ten seconds.
+	if rate := int(min(s.GetJob().GetRate(), maxListed)); rate > 0 {
 		size, listed = min(size, (rate+1)/2), min(listed, 10*rate)
 	}
 	if len(r.ahead) == 0 || r.aheadOf != s.GetAfter() {

@@ -9,7 +9,8 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// projections exports the state of the read models, as of the node's last maintenance round.
+// projections exports the state of the read models as metrics. The values are from the last time that the
+// node ran its periodic rebuild and retention work.
 type projections struct {
 	read            func() map[string]*query.ProjectionGauges
 	behind, tenants *prometheus.Desc

@@ -18,16 +18,18 @@ import (
 // idleHost returns a host without goroutines, for working on the directory of a stopped node.
 func idleHost(c Config) *Host { return &Host{config: c, logger: slog.New(slog.DiscardHandler)} }
 
-// idleMeta returns a replica of the meta group that does not run, for an idle host.
+// idleMeta returns a replica of the meta group that is not started. It is for a host from idleHost, which
+// works on the directory of a stopped node.
 func (h *Host) idleMeta(generation uint64) *Meta {
 	m := &Meta{dir: filepath.Join(h.config.Dir, metaDir, strconv.FormatUint(generation, 10), "snapshots")}
 	m.group = h.newGroup(raftlog.Key{Shard: metaShard, Epoch: metaEpoch, Generation: generation}, m, h.logger)
 	return m
 }
 
-// Seed initializes an empty directory for the only node of a cluster, as if every group had just installed a
-// snapshot. The parameter "self" is the node's replica of the meta group, and the meta state must place every
-// shard on that node. Seed moves the shard files, given in the order of the placement, into the directory.
+// Seed initializes an empty data directory for the only node of a cluster, as if every Raft group had just
+// installed a snapshot. The parameter "self" identifies the node's replica of the meta group. The meta state
+// must place every shard on that node. Seed moves the given shard files into the directory; they must be in
+// the same order as state.Shards.
 func Seed(dir string, self Server, state *nodev1.MetaState, files []string) error {
 	h := idleHost(Config{Dir: dir, Node: self.Node, Incarnation: self.Incarnation, ClusterID: state.GetClusterId()})
 	if err := h.prepareDir(); err != nil {

@@ -76,8 +76,8 @@ func (c *Controller) plan(now *situation) plan {
 }
 
 // place makes one update to the shard placement in the meta state, and reports whether it changed anything.
-// If a shard has elected its first leader, or its measured weight has changed, the update records that.
-// Otherwise it applies the planner's next steps.
+// If any shard has elected its first leader or has a new measured weight, the update records only those
+// facts. Otherwise the update applies the next steps of the placement plan.
 func (c *Controller) place(ctx context.Context, state *nodev1.MetaState, seen *observation) (more bool, err error) {
 	formed := func(p *nodev1.ShardPlacement) bool { return !p.GetFormed() && seen.led(p.GetShard()) }
 	weights := c.observer.reweigh(state)

@@ -36,7 +36,7 @@ type Clocks interface {
 	Reading() []byte
 	// Probed receives a member's answer to a probe. The reading is empty if the member attaches none.
 	Probed(member string, roundTrip time.Duration, reading []byte)
-	// Joined and Left report that another member has become alive, or has stopped or failed.
+	// Joined is called when another member has become alive, and Left when one has stopped or failed.
 	Joined(member string)
 	Left(member string)
 }
@@ -75,7 +75,8 @@ const (
 	resolveTimeout        = 3 * time.Second
 	maxNameBytes          = 128
 	// foreignNodeTTL is how long a node of another cluster is remembered, as a multiple of the rejoin
-	// interval. Such nodes are not probed, and are seen only when one side tries to join the other.
+	// interval. Gossip does not probe such a node, and hears of it only when one cluster tries to join the
+	// other.
 	foreignNodeTTL = 3
 )
 

@@ -6,8 +6,9 @@ import (
 )
 
 // redefined reports whether a deploy has added, changed or removed the entity's kind since the activation
-// started. It compares two snapshots of the registry. Comparing the registry with a.def would not work for a
-// sink's entity, whose definition is never in the registry.
+// started. It compares the kind's entry in the current registry with its entry in an earlier snapshot. It
+// cannot compare with the activation's own definition (a.def), because a sink's definition is never in the
+// registry.
 func (a *activation) redefined() bool {
 	kinds := entityext.Of(a.cfg.Registry).Load()
 	if kinds != a.kinds && kinds.Kinds[a.ref.Kind] == a.kinds.Kinds[a.ref.Kind] {
@@ -16,14 +17,15 @@ func (a *activation) redefined() bool {
 	return kinds != a.kinds
 }
 
-// errRedefined refuses a call that was decoded under another version of its kind.
+// errRedefined returns the error for a call that was decoded with a definition of its kind that a deploy has
+// since replaced.
 func errRedefined(def *entity.Definition) error {
 	return entity.Errorf(entity.NotExecuted, "a deploy has just changed the kind %q: retry with the same key", def.Name())
 }
 
-// unlessOutdated returns the given refusal once it has confirmed that def is still the kind's current
-// definition. Otherwise it returns NOT_EXECUTED, so that the client retries. A refusal based on an outdated
-// definition could be wrong: an earlier leader may have executed the call under a newer version of the app.
+// unlessOutdated returns the given refusal if def is still the kind's current definition. Otherwise it
+// returns NOT_EXECUTED, so that the client retries. A refusal based on an outdated definition could be wrong:
+// an earlier leader may have executed the call under a newer version of the app.
 func (n *Node) unlessOutdated(def *entity.Definition, refusal error) error {
 	catchUp := entityext.Of(n.cfg.Registry).CatchUp
 	if entityext.Of(def).App == "" || catchUp == nil {

@@ -13,8 +13,8 @@ import (
 	"writ/internal/util/truncate"
 )
 
-// unstored converts a handler's Invalid or NotYet error into the answer for the caller. These outcomes are
-// not stored. It returns nil for any other error.
+// unstored converts a handler's Invalid or NotYet error into the answer for the caller, and returns nil for
+// any other error. Unlike a rejection, these two errors are not stored as the command's outcome.
 func (n *Node) unstored(err error) *entity.Error {
 	if fields := entity.Fields(err); len(fields) > 0 {
 		return n.invalidFields(fields)

@@ -16,15 +16,17 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// Firing is the Work of an admission.Call that fires the timer called Name. Set is the entity version that
-// set the timer. If the timer has been set again since then, the call does nothing.
+// Firing is a request to an entity to fire the timer called Name. It is passed in the Work field of an
+// admission.Call. The field Set is the version of the entity that set the timer. If the timer has been set
+// again since that version, the request does nothing.
 type Firing struct {
 	Name string
 	Set  uint64
 }
 
-// EarliestFiring returns the earliest time at which a timer may fire in a term. For a timer that was set in
-// another term, it adds skew to allow for a difference between the two leaders' clocks.
+// EarliestFiring returns the earliest time at which the leader of the given term may fire a timer. If the
+// timer was set in another term, the result is later by the given skew, because the two leaders' clocks may
+// differ.
 func EarliestFiring(timer *recordv1.Timer, term uint64, skew time.Duration) int64 {
 	if timer.GetTerm() == term {
 		return timer.GetNext()
@@ -37,7 +39,7 @@ const (
 	maxFiring = 256
 	// timerPage is the number of timers read at once.
 	timerPage = 128
-	// retryTimer is the delay before a refused firing, or a pass that could not start, is tried again.
+	// retryTimer is the delay before the queue tries again to fire a timer or to read the due timers.
 	retryTimer = time.Second
 	// slowTimers is how long a pass over the due timers may be stalled because too many timers are still
 	// firing. The pass then stops waiting for the entity with the most firing timers (see relieve).
@@ -60,23 +62,24 @@ type Queue struct {
 	wake         *time.Timer
 	passing      bool
 	reading      bool
-	stalled      bool      // set while the pass waits for firing timers to finish
+	stalled      bool      // set while the pass over the due timers waits for firing ones to finish
 	since        time.Time // when the pass stalled
 	again        bool      // set if another pass must follow this one
 	position     string
 	earliestLeft int64 // the earliest due time among the timers that the pass has not fired
-	// firing holds the timers that are firing now. The value is true if a pass has skipped the timer because
-	// it was firing. The timer may have been moved or set again meanwhile, so another pass must follow when
-	// the firing ends.
+	// firing holds the timers that are firing now. A timer's value is true if a pass over the due timers has
+	// skipped it for that reason. Another pass must then follow when it has finished firing, because it may
+	// have been moved or set again meanwhile.
 	firing map[timerID]bool
-	// fires counts the firing timers of each entity. slow holds the entities that relieve has marked as slow.
-	// An entity's value in slow is true if a pass has skipped one of its timers.
+	// fires counts the firing timers of each entity. The map "slow" holds the entities that the queue has
+	// stopped waiting for (see Queue.relieve). An entity's value in that map is true if one of its due timers
+	// was skipped.
 	fires map[entity.Ref]int
 	slow  map[entity.Ref]bool
 	// uncompared holds the schedules that are declared in this binary and that have not been checked against
 	// their stored timers in this term.
 	uncompared map[timerID]struct{}
-	// kinds is the snapshot of the registry from which uncompared was filled.
+	// kinds is the snapshot of the registry from which the field "uncompared" got its schedules.
 	kinds *entityext.Snapshot[*entity.Definition]
 }
 
@@ -105,13 +108,14 @@ type Shard struct {
 // Message is a message that a shard actor receives on behalf of its timer queue.
 type Message interface{ term() ports.Leadership }
 
-// inTerm names the leadership that a message belongs to. Messages of other terms are ignored.
+// inTerm is embedded in each Message to say which term of leadership the message belongs to. The queue
+// ignores messages of other terms.
 type inTerm struct{ leadership ports.Leadership }
 
 func (m inTerm) term() ports.Leadership { return m.leadership }
 
 type (
-	// timerSet reports that a commit has set timers, the earliest of which is due at next.
+	// timerSet reports that a commit has set timers. Its field "next" is the earliest of their due times.
 	timerSet struct {
 		inTerm
 		next int64
@@ -134,12 +138,12 @@ type (
 	}
 )
 
-// TimerSet returns the message that tells a queue that a timer is due at next.
+// TimerSet returns the message that tells a queue that a timer is due at the given time.
 func TimerSet(leadership ports.Leadership, next int64) Message {
 	return &timerSet{inTerm{leadership}, next}
 }
 
-// Start returns the timer queue of a new term, and starts its first pass.
+// Start returns the timer queue of a new term, and starts its first pass over the due timers.
 func Start(cfg *config.Config, system *actorsystem.System, shard Shard) *Queue {
 	t := &Queue{
 		Shard: shard, cfg: cfg, system: system,
@@ -188,7 +192,7 @@ func (t *Queue) tell(message Message) { t.system.Send(t.Actor, message) }
 
 func (t *Queue) attr() slog.Attr { return slog.Uint64("shard", uint64(t.Number)) }
 
-// arm ensures that a pass starts no later than the given time.
+// arm ensures that a pass over the due timers starts no later than the given time.
 func (t *Queue) arm(at int64) {
 	if at == 0 || (t.next != 0 && t.next <= at) {
 		return
@@ -200,9 +204,9 @@ func (t *Queue) arm(at int64) {
 	t.wake = time.AfterFunc(time.Unix(0, at).Sub(t.cfg.Clock()), func() { t.tell(&timerDue{inTerm{t.Leadership}}) })
 }
 
-// checkDue starts a pass if a timer is due. The queue calls it at the planned time, and also at every tick,
-// because the clock can jump. If the clock has gone back, checkDue starts a pass at once. The planned time
-// may then be far away, and only the store knows what is due.
+// checkDue starts a pass over the due timers if the time planned for it has come. Because the clock can jump,
+// the queue also calls checkDue at every tick. If the clock has gone back, the pass starts at once, since the
+// planned time may now be far away and only the store knows what is due.
 func (t *Queue) checkDue() {
 	now := t.cfg.Clock().UnixNano()
 	back := now < t.lastNow
@@ -242,7 +246,8 @@ func (t *Queue) read() {
 	})
 }
 
-// timersRead fires a page of timers and continues the pass.
+// timersRead fires a page of due timers that was read from the store, and then continues or ends the pass
+// over the due timers.
 func (t *Queue) timersRead(p *timerRead, route func(*admission.Call)) {
 	t.reading = false
 	if p.err != nil {
@@ -264,7 +269,8 @@ func (t *Queue) timersRead(p *timerRead, route func(*admission.Call)) {
 	t.readOn()
 }
 
-// readOn reads the next page, or stalls the pass if too many timers are firing.
+// readOn reads the next page of due timers. If too many timers are firing, it marks the queue as stalled
+// instead.
 func (t *Queue) readOn() {
 	room := maxFiring - timerPage - len(t.firing)
 	for ref := range t.slow {
@@ -278,9 +284,10 @@ func (t *Queue) readOn() {
 	t.since = time.Now()
 }
 
-// relieve unblocks a pass that has been stalled for slowTimers. It marks the entity with the most firing
-// timers as slow. That entity's timers then stop counting against maxFiring, and its other timers are skipped
-// until the firing ones have finished. Otherwise one hanging handler would block all timers of the shard.
+// relieve unblocks a queue that has been waiting too long (slowTimers) for firing timers to finish. It marks
+// the entity with the most firing timers as slow. That entity's firing timers then stop counting against
+// maxFiring, and until they have finished, its other timers are skipped. Without this, one hanging handler
+// would block all timers of the shard.
 func (t *Queue) relieve(now time.Time) {
 	if !t.passing || !t.stalled || t.reading || now.Sub(t.since) < slowTimers {
 		return
@@ -379,8 +386,8 @@ func schedules(registry *entity.Registry) map[timerID]struct{} {
 	return all
 }
 
-// compareSchedules makes each entity of this shard that has a declared schedule check that its stored timer
-// matches the declaration. Each schedule is checked once per term.
+// compareSchedules asks this shard's entities to check their stored timers against the schedules that are
+// declared in code. Each schedule is checked once per term.
 func (t *Queue) compareSchedules(route func(*admission.Call)) {
 	for id := range t.uncompared {
 		switch owns, known := t.cfg.Owns(t.Number, id.ref); {

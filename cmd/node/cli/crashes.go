@@ -14,7 +14,8 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// crashesCommand groups the subcommands for work that has crashed a node.
+// crashesCommand groups the subcommands that list and clear the records of what a node was handling when it
+// crashed.
 type crashesCommand struct {
 	List   crashesListCommand   `cmd:"" default:"withargs" help:"List the work that was in progress when a node crashed, and the commands and queries that are blocked as a result."`
 	Forget crashesForgetCommand `cmd:"" help:"Clear crash records on all nodes, so that blocked work can run again."`

@@ -21,8 +21,8 @@ type keyFlags struct {
 	JSON        bool          `name:"json" help:"Print one JSON object: {\"state\",\"outcome\",\"rejection\",\"executed\",\"replayed\"}."`
 }
 
-// ask looks up or cancels the idempotency key in the flags, by running the parameter "call", which is
-// Client.Outcome or Client.Cancel. If the node refuses a short name in --command, ask tries again with the
+// ask looks up or cancels the idempotency key that the flags name. The given function, Client.Outcome or
+// Client.Cancel, determines which. If the node refuses a short name in --command, ask tries again with the
 // full message name.
 func (k keyFlags) ask(ctx context.Context,
 	call func(ctx context.Context, kind, id, key, command string, opts ...client.KeyOptions) (*client.KeyOutcome, error),

@@ -61,16 +61,17 @@ func (n *Node) spreadRoutes(ctx context.Context) {
 	}
 }
 
-// These are the intervals at which the gRPC health status is refreshed. A loss of readiness usually changes
-// the routes too, which triggers a refresh at once.
+// These are the intervals at which the gRPC health status is refreshed. A loss of readiness is usually
+// noticed sooner, because it comes with a change of shard leaders, which triggers a refresh at once.
 const (
 	unreadyCheck = 100 * time.Millisecond
 	readyCheck   = time.Second
 )
 
 // These are the service names for gRPC health checks. The empty name, which a probe sends by default, reports
-// liveness like healthAlive. If it reported readiness, a default liveness probe would restart any node that
-// is not ready. That would not restore a lost quorum, and would interrupt a replica that is catching up.
+// liveness, as healthAlive does. If it reported readiness, a default liveness probe would restart any node
+// that is not ready. Such a restart cannot restore a lost quorum, and interrupts replicas that are catching
+// up.
 const (
 	healthAlive = "liveness"
 	healthStart = "startup"
@@ -92,8 +93,8 @@ func (n *Node) syncHealth(ctx context.Context) {
 	}
 }
 
-// publishHealth updates the gRPC health service, and reports whether the node is ready. The protocol cannot
-// carry reasons; /readyz has them.
+// publishHealth updates the gRPC health service, and reports whether the node is ready. The gRPC health
+// protocol cannot say why a node is not ready; /readyz does.
 func (n *Node) publishHealth() (ready bool) {
 	r := n.Readiness()
 	n.server.SetServing("", !n.local.NeedsRestart())

@@ -23,8 +23,8 @@ type WatcherConfig struct {
 	Window, RetryHorizon time.Duration
 }
 
-// Watcher evaluates the preconditions of the guarantee once per second, and keeps this node's latest view of
-// them.
+// Watcher evaluates the preconditions of the exactly-once guarantee once per second, and keeps the latest
+// result.
 type Watcher struct {
 	node WatcherConfig
 
@@ -48,8 +48,8 @@ func NewWatcher(n WatcherConfig) *Watcher {
 	return w
 }
 
-// Run evaluates the preconditions once per second until the context ends. Each evaluation is followed by a
-// call to the given function.
+// Run evaluates the preconditions of the exactly-once guarantee once per second, until the context ends. It
+// calls the given function after each evaluation.
 func (w *Watcher) Run(ctx context.Context, after func()) {
 	tick := time.NewTicker(watchEvery)
 	defer tick.Stop()
@@ -66,7 +66,7 @@ func (w *Watcher) Run(ctx context.Context, after func()) {
 	}
 }
 
-// View returns this node's view of the guarantee. The caller must not modify it.
+// View returns this node's latest evaluation of the exactly-once guarantee. The caller must not modify it.
 func (w *Watcher) View() *writv1.Guarantee {
 	// Before the first tick, evaluate again on each call, because the node may have become ready since the
 	// first evaluation.
@@ -101,7 +101,7 @@ func (w *Watcher) findOldestEvents(ctx context.Context) {
 	w.oldest.Store(new(w.search.run(ctx, led)))
 }
 
-// observe collects the facts from which the preconditions are evaluated.
+// observe collects the facts from which the preconditions of the exactly-once guarantee are evaluated.
 func (w *Watcher) observe() guarantee.Observation {
 	n := w.node
 	o := guarantee.Observation{

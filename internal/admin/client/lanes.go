@@ -110,8 +110,9 @@ func KnowsShards(s *nodev1.StatusResponse) error {
 	return status.Errorf(codes.Unavailable, "node %s knows of no shards: name another one in --addr, or wait until it is ready (its /readyz shows what it is waiting for)", s.GetNode())
 }
 
-// CheckKinds returns an error for a kind that the node does not define, and ignores "". Call it only after a
-// filter has matched nothing, because stored events can belong to a kind that the binary lacks.
+// CheckKinds returns an error if one of the given kinds is not defined on the node. It ignores empty names.
+// Call it only to explain why a lane filter has matched nothing: a filter for an undefined kind can be valid,
+// because stored events can belong to a kind that the node's binary lacks.
 func CheckKinds(ctx context.Context, admin nodev1.AdminServiceClient, kinds ...string) error {
 	status, err := admin.Status(ctx, &nodev1.StatusRequest{})
 	if err != nil {
@@ -145,8 +146,8 @@ func EachLane(ctx context.Context, admin nodev1.AdminServiceClient, which *nodev
 		}
 		stream, err := admin.ListLanes(ctx, req)
 		return Drain(stream, err, func(l *nodev1.LaneInfo) error {
-			// Do not continue a listing from a lane that is being removed (closing), because such lanes are
-			// listed last and out of order.
+			// Do not remember a lane that is being removed (closing) as the place to continue the listing,
+			// because such lanes are listed last and out of order.
 			if !l.GetLane().GetClosing() {
 				last[shard] = l
 			}

@@ -89,9 +89,9 @@ func storedMessages(def *entity.Definition) messageSet {
 }
 
 // Misreads compares a kind in the registry with its recorded schema. It returns the changes that would alter
-// stored values, make them unreadable, or execute a retry twice. The parameter stored counts the kind's data.
-// If it is nil, Misreads assumes that data of every former type still exists, and so reports every removed
-// upgrade.
+// stored values, make them unreadable, or execute a retry twice. The parameter "stored" says how much data of
+// each type the kind has. If it is nil, Misreads assumes that data of every former type still exists, and so
+// reports the removal of any function that upgrades such data.
 func Misreads(record *nodev1.KindRecord, registry *entity.Registry, kind string, stored *nodev1.KindStorage) ([]Change, error) {
 	def := registry.Kind(kind)
 	k := &kindDiff{
@@ -135,9 +135,9 @@ func Misreads(record *nodev1.KindRecord, registry *entity.Registry, kind string,
 	return report.Changes, nil
 }
 
-// Removed returns the field and enum numbers that earlier binaries used and that def no longer uses. They are
-// stored in the KindRecord that replaces old. This lets [Misreads] detect a later binary that reuses one of
-// them, even if the proto file does not reserve it.
+// Removed returns the numbers of the proto fields and enum values that earlier binaries used and that the
+// given definition no longer uses. The caller stores them in the kind's new KindRecord. This lets [Misreads]
+// detect a later binary that reuses one of them, even if the proto file does not reserve it.
 func Removed(old *nodev1.KindRecord, def *entity.Definition) map[string]string {
 	recorded, _ := recordedMessages(old) // Misreads reports the error
 	removed, kept := members(recorded), members(storedMessages(def))
@@ -146,8 +146,9 @@ func Removed(old *nodev1.KindRecord, def *entity.Definition) map[string]string {
 	return removed
 }
 
-// members lists the fields of the messages, and the values of their enums. A key has the form "field 3 of
-// pkg.Message" or "value 1 of pkg.Enum". It maps to the name, and for a field also to the encoding.
+// members returns a map that describes the fields of the messages, and the values of their enums. Its keys
+// have the form "field 3 of pkg.Message" or "value 1 of pkg.Enum". Each key maps to the name and encoding of
+// the field, or to the name of the enum value.
 func members(messages messageSet) map[string]string {
 	all := map[string]string{}
 	for name, m := range messages {
@@ -163,7 +164,8 @@ func members(messages messageSet) map[string]string {
 	return all
 }
 
-// recordedMessages returns the stored messages of a record. It returns none if the record has no descriptors.
+// recordedMessages returns the message types that a KindRecord describes, which are those that the kind
+// stores. It returns none if the KindRecord has no descriptors.
 func recordedMessages(record *nodev1.KindRecord) (messageSet, error) {
 	set := &descriptorpb.FileDescriptorSet{}
 	if err := proto.Unmarshal(record.GetDescriptors(), set); err != nil {

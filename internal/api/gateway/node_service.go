@@ -39,7 +39,7 @@ type NodeConfig struct {
 	Executor route.Executor
 	Control  Control
 	Search   route.Search
-	// Credentials define the tenants that share the node.
+	// Credentials define the tenants among which the node's limits on calls are divided.
 	Credentials *auth.Credentials
 	Limits      apilimits.Limits
 	Logger      *slog.Logger
@@ -142,8 +142,8 @@ func (s *NodeService) check(clusterID string, shard uint32, ref entity.Ref) erro
 	if shards.Len() == 0 {
 		return route.NotFormed()
 	}
-	// Owns also accepts an ancestor or a descendant of the owning shard, because either node may have missed
-	// a split.
+	// The call is also accepted if it names an ancestor or a descendant of the entity's shard, because either
+	// the caller or this node may not know of a split yet.
 	if !shardmap.Owns(shards.Tree(), shard, ref) {
 		return entity.Errorf(entity.NotExecuted, "the caller puts the entity into shard %d, this node into shard %d of %d", shard, shards.Locate(ref), shards.Len())
 	}
@@ -171,7 +171,8 @@ func (s *NodeService) status(err error) error {
 	return grpcerr.ToStatus(err)
 }
 
-// Search answers another node's catalog query from the local replica.
+// Search answers another node's search of one shard, such as a list or a count of entities, from the local
+// replica.
 func (s *NodeService) Search(ctx context.Context, req *nodev1.SearchRequest) (*nodev1.SearchResponse, error) {
 	if s.cfg.Search == nil {
 		return s.UnimplementedNodeServiceServer.Search(ctx, req)

@@ -19,9 +19,9 @@ import (
 )
 
 const (
-	// minStreamsToShare is the lowest ConnectionStreams limit at which the server accepts shared streams,
-	// which carry the commands of many callers (see package mux). Shared streams are long-lived, so under a
-	// lower limit they would block other calls.
+	// minStreamsToShare is the lowest value of Limits.ConnectionStreams at which the server accepts shared
+	// streams. A shared stream carries the commands of many callers (see package mux) and stays open for a
+	// long time, so under a lower limit such streams would leave too few for other calls.
 	minStreamsToShare = 8
 )
 
@@ -97,8 +97,8 @@ func serveStream[Req streamRequest](wire grpc.ServerStream, calls streamCalls[Re
 			calls.answered(refusal, time.Now())
 			s.send(refusal)
 		case req.GetControl().GetHello() && first && limits.ConnectionStreams >= minStreamsToShare:
-			// Allow as many concurrent commands as a connection may have calls, because a shared stream
-			// replaces the connection's unary calls.
+			// This stream carries the commands of many callers, in place of unary calls. Allow it as many
+			// concurrent commands as a connection may have concurrent calls.
 			s.share(limits.ConnectionStreams, stopping, ended)
 		case req.GetControl().GetAbandon():
 			s.abandon(req.GetTag())

@@ -37,7 +37,9 @@ func (s *EntityService) SubmitStream(stream grpc.BidiStreamingServer[writv1.Subm
 // submitCalls implements streamCalls for a client's stream.
 type submitCalls struct {
 	service *EntityService
-	tenant  string // the tenant when the stream began, used only for routes
+	// tenant is the caller's tenant when the stream began. It is used only to tell the client which nodes
+	// lead the shards, never to authorize a command.
+	tenant string
 }
 
 func (submitCalls) request() *writv1.SubmitRequest { return new(writv1.SubmitRequest) }

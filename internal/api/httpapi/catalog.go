@@ -15,8 +15,9 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// kindRoute is a GET route that consists of /v1/{kind} and a suffix. The suffix begins with a colon, which
-// cannot occur in a kind's name. A slash would be ambiguous, because the word after it could be an id.
+// kindRoute is a GET route that consists of /v1/{kind} and an optional suffix, such as ":count". A suffix
+// begins with a colon, which cannot occur in a kind's name. A slash would be ambiguous, because the word
+// after it could be an entity's id.
 type kindRoute struct {
 	name, suffix, summary string
 	parameters            []string
@@ -61,7 +62,8 @@ func kindParameter(name string) (typ, text string) {
 	return p[0], p[1]
 }
 
-// search is a catalog request whose parameters have been validated.
+// search holds the validated parameters of a GET request on a kind, such as a request to list or count its
+// entities.
 type search struct {
 	kind string
 	url.Values

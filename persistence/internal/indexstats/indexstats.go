@@ -87,7 +87,8 @@ func (t *Table) At(i int) (_ Counts, ok bool) {
 	return n, true
 }
 
-// of returns the Counts for the kind with which a key begins, and creates them if necessary.
+// of returns the Counts for the tenant and kind that are encoded at the start of a storage key. It creates
+// the Counts if necessary.
 func (t *Table) of(key string) *Counts {
 	kind, _ := codec.CutKind(key)
 	if n := t.byKind[kind]; n != nil {
@@ -134,7 +135,7 @@ func (t *Table) TakeChanges(all bool) *btree.Map[string, *memtable.Item] {
 	return changes
 }
 
-// Load sets the Counts of one kind from a pair of the stats bucket.
+// Load sets the Counts of one kind from a key and value that were read from the stats bucket.
 func (t *Table) Load(key, value []byte) error {
 	stored := &recordv1.KindStats{}
 	err := proto.Unmarshal(value, stored)

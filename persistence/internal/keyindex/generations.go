@@ -15,8 +15,8 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// Generation summarizes the idempotency keys that expire within one interval of log time, whether they
-// are flushed or not. Generation n ends at n × width, so all its keys have expired by then.
+// Generation summarizes the idempotency keys that expire within one interval of log time, whether they are
+// flushed or not. The interval of generation n ends at n times the intervals' fixed width.
 type Generation struct {
 	Number       uint64
 	Keys         uint64

@@ -38,10 +38,11 @@ func partKey(part byte, run, n uint32) []byte {
 	return binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(key, run), n)
 }
 
-// partSeed returns the checksum seed of a generation, so that a part of another generation fails the check.
+// partSeed returns the seed for the checksums of the values (parts) in a key generation's bucket. It depends
+// on the generation, so that a value from another generation fails the check.
 func partSeed(generation uint64) uint32 { return uint32(generation)<<8 | uint32(codec.IdemBucket) }
 
-// parts reads and writes the bucket of one generation.
+// parts reads and writes the checksummed values in the bbolt bucket of one key generation.
 type parts struct {
 	bucket *boltcheck.Bucket
 	seed   uint32
@@ -69,8 +70,8 @@ func (p parts) outcomes(n uint32, visit Visitor) {
 	codec.Must(readOutcomes(p.get(outcomePart, 0, n), visit))
 }
 
-// Visitor receives an idempotency key as a tuple (the encoded entity name, command type and key), and its
-// encoded KeyRecord. It must not keep the tuple. It returns false to stop.
+// Visitor is called for one idempotency key at a time, and returns false to stop. The tuple is the encoded
+// entity name, command type and key, and must not be kept. The record is the key's encoded KeyRecord.
 type Visitor func(tuple, record []byte) bool
 
 // readOutcomes decodes a block of outcomes, and calls visit for each idempotency key in it. Each key is

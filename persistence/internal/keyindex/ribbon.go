@@ -5,22 +5,22 @@ import (
 	"math/bits"
 )
 
-// A segment's filter is a homogeneous Ribbon filter (Dillinger and Walzer, "Ribbon filter: practically
-// smaller than Bloom and Xor", 2021). It is a matrix of bits. A hash selects a subset of 64 consecutive rows,
-// and passes the filter if the XOR of those rows is zero. The matrix is computed so that every hash in the
-// segment passes. Any other hash passes by chance, with a probability of 1 in 2^filterColumns. A Bloom filter
-// of the same size has far more false positives.
+// Each segment of a sorted run of key hashes has a homogeneous Ribbon filter (Dillinger and Walzer, "Ribbon
+// filter: practically smaller than Bloom and Xor", 2021). The filter is a matrix of bits. A hash selects some
+// rows out of 64 consecutive ones, and passes the filter if the XOR of the selected rows is zero. The matrix
+// is computed so that every hash in the segment passes. Any other hash passes by chance, with a probability
+// of 1 in 2^filterColumns. A Bloom filter of the same size has far more false positives.
 //
 // The matrix is stored in bands of 64 rows, with one little-endian word per column.
 const (
 	filterColumns = 13
 	bandRows      = 64
 	bandBytes     = filterColumns * 8
-	// bandEntries is the number of hashes per band. It is less than the number of rows, because an overfull
-	// band would match every hash.
+	// bandEntries is the number of hashes for which a filter gets one band (64 rows of its matrix). It is
+	// less than the number of rows, because an overfull band would match every hash.
 	bandEntries = 60
-	// maxBands is the number of bands in the filter of a full segment. There is one extra band at the end,
-	// because the 64 rows of a hash can extend into the next band.
+	// maxBands is the number of bands (groups of 64 rows) in the largest filter, that of a full segment. It
+	// includes an extra band at the end, because the rows that a hash selects can extend into the next band.
 	maxBands = segmentEntries/bandEntries + 1
 )
 
@@ -53,7 +53,8 @@ func (p probe) firstRow(f ribbon) uint64 {
 	return p.place * uint64(len(f)/bandBytes-1) * bandRows >> 32
 }
 
-// newRibbon solves the equations of a segment's hashes by Gaussian elimination.
+// newRibbon builds the filter for the hashes in a segment. Each hash gives one equation over the rows of the
+// filter's matrix, and Gaussian elimination solves these equations.
 func newRibbon(s segment, probeOf func(hash uint64) probe) ribbon {
 	f := make(ribbon, filterSize(s.len()))
 	var equations [maxBands * bandRows]uint64 // indexed by their first row
@@ -90,7 +91,8 @@ func newRibbon(s segment, probeOf func(hash uint64) probe) ribbon {
 	return f
 }
 
-// mayHold returns true for every hash of the filter's segment, and rarely for any other.
+// mayHold tests a hash, given as its probe, against the filter. It returns true for every hash that the
+// filter was built from, and rarely for any other.
 func (f ribbon) mayHold(p probe) bool {
 	first := p.firstRow(f)
 	bands := (*[2 * bandBytes]byte)(f[first/bandRows*bandBytes:])
@@ -98,8 +100,8 @@ func (f ribbon) mayHold(p probe) bool {
 	sums := 0
 	for c := range filterColumns {
 		sums |= bits.OnesCount64(binary.LittleEndian.Uint64(bands[8*c:])&low ^ binary.LittleEndian.Uint64(bands[bandBytes+8*c:])&high)
-		// Test for an early return only once, after column 4. A single, well-predicted branch lets the CPU
-		// fetch the next filter while it waits for this one.
+		// Test for an early return only once, after column 4. With a single, well-predicted branch, the CPU
+		// can start to load the next filter while this one is still arriving from memory.
 		if c == 4 && sums&1 != 0 {
 			return false
 		}

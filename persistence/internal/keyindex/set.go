@@ -15,9 +15,9 @@ import (
 type Set struct {
 	indexes []*Index // in ascending order of generation
 	filters *filterCache
-	// misses remembers hashes that all filters have ruled out, which makes a second lookup cheap. A leader
-	// looks each new key up twice, before it runs the command and in Apply, and a full lookup costs a CPU
-	// cache miss per run.
+	// misses remembers key hashes that the filters of all runs have ruled out, which makes a second lookup
+	// cheap. A leader looks each new key up twice: before it executes the command, and in Apply. A full
+	// lookup costs a CPU cache miss for each sorted run of keys.
 	misses [256]atomic.Uint64
 }
 
@@ -61,9 +61,10 @@ func (s *Set) Index(generation uint64) *Index {
 	return nil
 }
 
-// Write appends a level's idempotency keys to their generations in the file, and merges runs. It drops the
-// generations up to and including number "expired". It returns a new Set, to be used once the transaction has
-// committed, and the changed indexes, whose headers the caller must store.
+// Write appends the idempotency keys of one flush (the given level) to their generations in the file, and
+// merges runs. It drops the generations whose number is at most the parameter "expired". It returns a new
+// Set, to be used once the transaction has committed, and the changed indexes, whose headers the caller must
+// store.
 func (s *Set) Write(idem *boltcheck.Bucket, level *memtable.Level, expired uint64) (next *Set, changed []*Index, err error) {
 	next = s.Empty()
 	next.indexes = slices.DeleteFunc(slices.Clone(s.indexes), func(x *Index) bool { return x.Generation <= expired })
@@ -95,8 +96,8 @@ func (s *Set) Write(idem *boltcheck.Bucket, level *memtable.Level, expired uint6
 // FilterBytes returns the size of the filters that are in memory.
 func (s *Set) FilterBytes() int64 { return s.filters.bytes.Load() }
 
-// TrimFilters recounts the filters in memory, leaving out runs that no longer exist. If they exceed
-// the limit, it drops those of the oldest generations.
+// TrimFilters recomputes how much memory the cached filters use, leaving out those of runs that no longer
+// exist. If the total exceeds the memory limit, it evicts the filters of the oldest generations.
 func (s *Set) TrimFilters() {
 	kept, limit := int64(0), s.filters.limit()
 	for _, x := range slices.Backward(s.indexes) {
@@ -130,16 +131,18 @@ func (s *Set) filter(idem func() *boltcheck.Bucket, x *Index, r *run, n int) rib
 	return stored
 }
 
-// candidate is a segment whose range of hashes includes the hash that Find looks for.
+// candidate is a segment (a piece of a sorted run of key hashes) whose range includes the hash that Set.Find
+// looks for.
 type candidate struct {
 	index  *Index
 	run, n uint32
 	filter ribbon
 }
 
-// Find returns the encoded KeyRecord of the idempotency key with the given tuple, or nil. It ignores
-// generations whose number is below the parameter "oldest". The function "idem" returns the file's bucket of
-// idempotency keys; Find calls it only if the filters in memory cannot rule the key out.
+// Find returns the encoded KeyRecord of an idempotency key, or nil. The tuple is the encoded entity name,
+// command type and key. Find ignores generations whose number is below the parameter "oldest". The function
+// "idem" returns the file's bucket of idempotency keys; Find calls it only if the filters in memory cannot
+// rule the key out.
 func (s *Set) Find(idem func() *boltcheck.Bucket, oldest uint64, tuple []byte) []byte {
 	hash := KeyHash(tuple)
 	miss := &s.misses[hash%uint64(len(s.misses))]

@@ -21,8 +21,8 @@ func (b Batch) Add(l *Log, w consensus.Write) { l.stage(b.writes, w) }
 // Put adds a named value of one log.
 func (b Batch) Put(l *Log, name string, value []byte) { l.set(b.writes, name, value) }
 
-// Full reports whether the batch should be committed before more is added. The watchdog could mistake the
-// commit of a larger batch for a hanging disk.
+// Full reports whether the batch should be committed before more is added. A larger batch could take so long
+// to commit that the node's watchdog would conclude that the disk hangs.
 func (b Batch) Full() bool { return b.writes.Len() > MemTableBytes/4 }
 
 // Commit writes the batch and syncs it. The batch must not be used afterwards.

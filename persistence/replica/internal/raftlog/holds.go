@@ -21,9 +21,9 @@ type Hold struct {
 	until time.Time
 }
 
-// HoldsForChild returns the holds that a child shard inherits from this log in a split. Each begins at the
-// index "first", the child's first entry. The backups that read this log will also need the child's log, but
-// do not know of the child yet.
+// HoldsForChild returns the holds (requests of backups to retain entries) that a child shard inherits from
+// this log in a split. Each begins at the given index, that of the child's first entry. The backups that read
+// this log will also need the child's log, but do not know of the child yet.
 func (l *Log) HoldsForChild(first uint64) map[string]Hold {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -34,8 +34,9 @@ func (l *Log) HoldsForChild(first uint64) map[string]Hold {
 	return inherited
 }
 
-// Keep retains the entries from the index "first" on, for the duration "life". The holder names the backup
-// that needs them, and the call replaces that holder's previous Hold. An index of 0 releases the Hold.
+// Keep retains the log entries from the given index onward, for the given duration. The parameter "holder"
+// names the backup that needs them. The call replaces that backup's previous Hold, and an index of 0 releases
+// it.
 func (l *Log) Keep(holder string, first uint64, life time.Duration) {
 	l.mu.Lock()
 	l.kept[holder] = Hold{first, time.Now().Add(life)}
@@ -43,9 +44,10 @@ func (l *Log) Keep(holder string, first uint64, life time.Duration) {
 	l.SaveHolds()
 }
 
-// SaveHolds removes the holds that have expired or were released. If the set of holders has changed since the
-// last save, it then stores the remaining holds, so that they still protect their entries after a restart.
-// The write needs no sync of its own, because the sync of the next log entries covers it.
+// SaveHolds removes the holds (requests of backups to retain entries) that have expired or were released. If
+// the set of backups with a hold has changed since the last save, it then stores the remaining holds, so that
+// they survive a restart. The write needs no sync of its own, because the sync of the next log entries covers
+// it.
 func (l *Log) SaveHolds() {
 	l.saving.Lock()
 	defer l.saving.Unlock()
@@ -78,8 +80,8 @@ func (l *Log) restoreHolds() {
 	}
 }
 
-// firstHeld returns the first entry that a backup needs, or the given index if that is lower. The caller
-// holds mu.
+// firstHeld returns the index of the first entry that a backup needs, or the given index if that is lower.
+// The caller must have locked l.mu.
 func (l *Log) firstHeld(index uint64) uint64 {
 	for _, k := range l.kept {
 		if time.Now().Before(k.until) && k.first >= l.first && k.first >= l.sizes.before(maxHeldLogs*l.limit) {
@@ -101,8 +103,8 @@ func (l *Log) Keeps(index uint64) bool {
 	return false
 }
 
-// Renew makes the Hold of the backup named by holder last for the duration "life" from now. It does nothing
-// if that backup has no Hold.
+// Renew sets the named backup's Hold to expire after the given duration from now. It does nothing if that
+// backup has no Hold.
 func (l *Log) Renew(holder string, life time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -111,7 +113,8 @@ func (l *Log) Renew(holder string, life time.Duration) {
 	}
 }
 
-// Inherit adds the holds that [Log.HoldsForChild] returned for the parent's log.
+// Inherit adds the holds that [Log.HoldsForChild] returned for the parent's log in a split, so that this
+// child's log retains its entries for the same backups.
 func (l *Log) Inherit(holds map[string]Hold) {
 	for holder, k := range holds {
 		l.Keep(holder, k.first, time.Until(k.until))
