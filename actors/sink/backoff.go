@@ -25,8 +25,8 @@ const (
 )
 
 // backoff returns the delay before the next attempt, which grows exponentially with the number of attempts so
-// far. If the receiver remembers idempotency keys only for p.KeyWindow, the delay is capped so that several
-// attempts fit into that time.
+// far. If attempts are recorded before they are made (p.OpenMark) and the receiver remembers idempotency keys
+// only for p.KeyWindow, the delay is capped so that several attempts fit into that time.
 func backoff(attempts uint32, p connectors.Promise) time.Duration {
 	d := min(firstBackoff<<min(attempts-1, 20), maxBackoff)
 	if p.OpenMark && p.KeyWindow > 0 {

@@ -92,7 +92,7 @@ func (t *tables) compose(commit *recordv1.Commit, d *decision) error {
 	case len(d.entries) == 0:
 		return nil
 	case changed > limits.Entries:
-		return entity.TooMany("changed entries of tables", config.LimitName("Entries"), len(d.entries), limits.Entries)
+		return entity.TooMany("changed entries of tables", config.LimitName("Entries"), changed, limits.Entries)
 	case t.a.cfg.Format() < format.Tables:
 		return errOldFormat("tables")
 	}
