@@ -333,6 +333,7 @@ func TestCrashesAreCountedTogether(t *testing.T) {
 	if err := s.submit(ctx, cl, "source", "good"); err != nil {
 		t.Fatal(err)
 	}
+	s.version(ctx, cl, "other", 1) // a crash during the event's handler would be counted against the event too
 	var err error
 	for { // while no process is up, or no quorum, the client may give up
 		err = s.submit(ctx, cl, "command", "exit")
@@ -378,11 +379,15 @@ func TestCrashesAreCountedTogether(t *testing.T) {
 		t.Errorf("refused everywhere, it has ended processes %d times more", again-deaths)
 	}
 	for i, name := range names {
-		admin := s.admin((i + 1) % 3)
+		admin, unknown := s.admin((i+1)%3), false
 		res, err := patiently(t, func(ctx context.Context) (*nodev1.ForgetCrashesResponse, error) {
-			return admin.ForgetCrashes(ctx, &nodev1.ForgetCrashesRequest{Node: name})
+			res, err := admin.ForgetCrashes(ctx, &nodev1.ForgetCrashesRequest{Node: name})
+			unknown = unknown || answerOf(err).reason == "OUTCOME_UNKNOWN"
+			return res, err
 		})
-		if err != nil || i == 0 && res.GetForgotten() != 1 || res.GetNode() != name { // the others may have none of their own
+		// An attempt with an unknown outcome may have left nothing for the next one to forget.
+		forgotten := res.GetForgotten() == 1 || unknown && res.GetForgotten() == 0
+		if err != nil || i == 0 && !forgotten || res.GetNode() != name { // the others may have none of their own
 			t.Errorf("forget on %s: %v, %v", name, res, err)
 		}
 	}

@@ -6,13 +6,15 @@ import (
 
 	"writ/actors/client"
 	"writ/cmd/node/node"
+	"writ/internal/util/wait"
 )
 
 func TestRequestMetrics(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 1, func(cfg *node.Config) { cfg.Web.API = "on" })
 	for _, unary := range []bool{false, true} {
-		cl, err := client.New(client.Config{Addresses: c.addresses(), Unary: unary})
+		// An attempt that times out could be counted in addition to its retry.
+		cl, err := client.New(client.Config{Addresses: c.addresses(), Unary: unary, AttemptTimeout: wait.Timeout})
 		if err != nil {
 			t.Fatal(err)
 		}

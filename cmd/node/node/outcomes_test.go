@@ -239,6 +239,7 @@ func TestInFlight(t *testing.T) {
 	wait := func(key string) *writv1.SubmitRequest {
 		return command(t, "actor", "a", key, &testingv1.Act{What: "wait", Text: key})
 	}
+	c.state("actor", "a") // wait until the shard accepts calls, because the next one is not retried
 	first := make(chan answer, 1)
 	go func() { first <- submit(t.Context(), cl, wait("k")) }()
 	<-acts.began
@@ -499,6 +500,7 @@ func TestOverloaded(t *testing.T) {
 	send := func(key, what string) {
 		answers <- submit(t.Context(), cl, command(t, "actor", "a", key, &testingv1.Act{What: what}))
 	}
+	c.state("actor", "a") // wait until the shard accepts calls, because the next one is not retried
 	go send("first", "wait")
 	<-acts.began
 	for i := range calls - 1 {

@@ -17,7 +17,11 @@ import (
 
 func (c *testCluster) setDefinition(class nodev1.Definition_Class, text string) {
 	c.t.Helper()
-	if _, err := c.admin().ChangeDefinitions(c.t.Context(), &nodev1.ChangeDefinitionsRequest{Class: class, Set: map[string]string{"edge": text}}); err != nil {
+	admin := c.admin()
+	_, err := patiently(c.t, func(ctx context.Context) (*nodev1.ChangeDefinitionsResponse, error) {
+		return admin.ChangeDefinitions(ctx, &nodev1.ChangeDefinitionsRequest{Class: class, Set: map[string]string{"edge": text}})
+	})
+	if err != nil {
 		c.t.Fatal(err)
 	}
 }

@@ -283,7 +283,9 @@ func TestSplitWhileANodeIsAway(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
-	c := newCluster(t, 3, func(cfg *node.Config) { cfg.Shards, cfg.DeadNodeGrace = 1, 25*time.Second }) // it is waited for 5 s
+	// A split waits for a node for a fifth of the grace period, and the cancel must arrive in that time. The
+	// second split must seal before the grace period ends, because a shard with a dead replica does not split.
+	c := newCluster(t, 3, func(cfg *node.Config) { cfg.Shards, cfg.DeadNodeGrace = 1, time.Minute })
 	load, admin := c.startPayers(), c.admin()
 	if err := c.nodes["n3"].Kill(); err != nil {
 		t.Fatal(err)

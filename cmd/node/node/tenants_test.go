@@ -134,7 +134,9 @@ func (g tenantCluster) limitedTokens(t *testing.T) {
 		}
 	}
 	for token, sees := range map[string]bool{"beta": true, "statements": false} {
-		res, err := writv1.NewCatalogServiceClient(conn).Show(g.as(t.Context(), token), &writv1.ShowRequest{Entity: &writv1.EntityRef{Kind: "statement", Id: "all"}})
+		res, err := patiently(t, func(ctx context.Context) (*writv1.ShowResponse, error) {
+			return writv1.NewCatalogServiceClient(conn).Show(g.as(ctx, token), &writv1.ShowRequest{Entity: &writv1.EntityRef{Kind: "statement", Id: "all"}})
+		})
 		if err != nil || len(res.GetIncoming()) > 0 != sees {
 			t.Errorf("the statement for %s: %v, %v", token, res, err)
 		}
@@ -144,7 +146,7 @@ func (g tenantCluster) limitedTokens(t *testing.T) {
 		calls = append(calls, webCall{"GET " + path, "", "", 401, ""},
 			webCall{"GET " + path, "Authorization: Bearer beta", "", 403, "view"}, webCall{"GET " + path, "Authorization: Bearer admin", "", 200, ""})
 	}
-	expectWeb(t, g.nodes["n1"].Addresses().HTTP, append(calls,
+	expectWebPatiently(t, g.nodes["n1"].Addresses().HTTP, append(calls,
 		webCall{"GET /v1/writ.problems:watch", "Authorization: Bearer beta\nAccept: text/event-stream", "", 403, ""},
 		webCall{"GET /metrics", "", "", 200, `writ_auth_refusals_total{reason="UNAUTHENTICATED"} 6`}))
 }
@@ -152,8 +154,9 @@ func (g tenantCluster) limitedTokens(t *testing.T) {
 func (g tenantCluster) definitions(t *testing.T) {
 	admin := nodev1.NewAdminServiceClient(g.conn(t, "n2"))
 	change := func(token string, req *nodev1.ChangeDefinitionsRequest) error {
-		_, err := admin.ChangeDefinitions(g.as(t.Context(), token), req)
-		return err
+		return second(patiently(t, func(ctx context.Context) (*nodev1.ChangeDefinitionsResponse, error) {
+			return admin.ChangeDefinitions(g.as(ctx, token), req)
+		}))
 	}
 	const sink = `"subscribe": {"account": ["writ.account.v1.Posted"]}, "discard": true, "http": {"url": "http://127.0.0.1:1/", "unknown": "park"}}`
 	const source = `"webhook": {"secret": "secret:s", "retry_horizon": "1h"}, "routes": {"*": {"kind": "account", "command": "Deposit", "id": "/id"}}}`
@@ -177,8 +180,10 @@ func (g tenantCluster) definitions(t *testing.T) {
 
 func (g tenantCluster) operatorsCommands(t *testing.T) {
 	const admin = "Authorization: Bearer admin\n"
-	calls := slices.Repeat([]webCall{{webDeposit, admin + webKey + "1", fiveEuros, 200, ""}}, 12)
-	expectWeb(t, g.nodes["n1"].Addresses().HTTP, append(calls, webCall{"GET /v1/account/bob", admin + "Writ-Tenant: beta", "", 200, ""}, webCall{"GET /v1/account/own", admin, "", 200, ""}))
+	addr := g.nodes["n1"].Addresses().HTTP
+	deposits := expectWebPatiently(t, addr, slices.Repeat([]webCall{{webDeposit, admin + webKey + "1", fiveEuros, 200, ""}}, 12))
+	reads := expectWebPatiently(t, addr, []webCall{{"GET /v1/account/bob", admin + "Writ-Tenant: beta", "", 200, ""}})
+	expectWebPatiently(t, addr, []webCall{{"GET /v1/account/own", admin, "", 200, ""}})
 	res, err := nodev1.NewSecurityServiceClient(g.conn(t, "n1")).ListOrders(g.as(t.Context(), "admin"), &nodev1.ListOrdersRequest{})
 	g.must(t, err)
 	var got []string
@@ -188,7 +193,8 @@ func (g tenantCluster) operatorsCommands(t *testing.T) {
 		}
 	}
 	if want := []string{
-		`root 127.0.0.1 Read entity="beta/account/bob" 1`, `root 127.0.0.1 Submit entity="shop/account/alice" command="writ.account.v1.Deposit" 12`,
+		fmt.Sprintf(`root 127.0.0.1 Read entity="beta/account/bob" %d`, reads),
+		fmt.Sprintf(`root 127.0.0.1 Submit entity="shop/account/alice" command="writ.account.v1.Deposit" %d`, deposits),
 	}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
@@ -205,7 +211,7 @@ func (g tenantCluster) idleConnections(t *testing.T) {
 			defer func() { _ = conn.Close() }()
 		}
 	}
-	expectWeb(t, at.HTTP, []webCall{{"GET /v1/account/a", "Authorization: Bearer beta\nConnection: close", "", 200, ""}})
+	expectWebPatiently(t, at.HTTP, []webCall{{"GET /v1/account/a", "Authorization: Bearer beta\nConnection: close", "", 200, ""}})
 	g.must(t, g.nodes["n2"].Stop(t.Context()))
 	delete(g.nodes, "n2")
 	g.restart("n2")

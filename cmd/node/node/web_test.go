@@ -3,6 +3,7 @@ package node_test
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -28,6 +29,9 @@ type webCall struct {
 	has     string // in headers or body
 }
 
+// errWebUnavailable marks an unexpected response with status 503.
+var errWebUnavailable = errors.New("unavailable")
+
 func (c webCall) try(ctx context.Context, addr string) (body string, err error) {
 	method, path, _ := strings.Cut(c.request, " ")
 	req, err := http.NewRequestWithContext(ctx, method, "http://"+addr+path, strings.NewReader(c.body))
@@ -47,6 +51,9 @@ func (c webCall) try(ctx context.Context, addr string) (body string, err error) 
 	text, err := io.ReadAll(res.Body)
 	if all := fmt.Sprint(res.Header) + string(text); res.StatusCode != c.status || !strings.Contains(all, c.has) {
 		err = fmt.Errorf("%s %q %.100q: %d %s; want %d with %s", c.request, c.headers, c.body, res.StatusCode, all, c.status, c.has)
+		if res.StatusCode == http.StatusServiceUnavailable {
+			err = fmt.Errorf("%w: %w", errWebUnavailable, err)
+		}
 	}
 	return string(text), err
 }
@@ -58,6 +65,26 @@ func expectWeb(t *testing.T, addr string, calls []webCall) {
 			t.Error(err)
 		}
 	}
+}
+
+// expectWebPatiently is like expectWeb, but repeats a call while its shard has no leader. It returns the
+// number of requests that it has sent.
+func expectWebPatiently(t *testing.T, addr string, calls []webCall) (sent int) {
+	t.Helper()
+	for _, c := range calls {
+		eventually(t, func(ctx context.Context) (any, error) {
+			sent++
+			_, err := c.try(ctx, addr)
+			if errors.Is(err, errWebUnavailable) {
+				return nil, err
+			}
+			if err != nil {
+				t.Error(err)
+			}
+			return nil, nil
+		})
+	}
+	return sent
 }
 
 const (
@@ -216,6 +243,7 @@ func TestWebAdmissionAndStop(t *testing.T) {
 	})
 	n := c.nodes["n1"]
 	addr, done := n.Addresses().HTTP, make(chan error, 2)
+	expectWebPatiently(t, addr, []webCall{{"GET /v1/till/1", "", "", 200, ""}}) // a node can be ready just before its shards accept calls
 	go func() {
 		_, err := webCall{"POST /v1/till/1/Act", webKey + "1", "{}", 200, ""}.try(t.Context(), addr)
 		done <- err
