@@ -62,7 +62,6 @@ func TestArchivedLogIsReadFromAReplicaThatHasIt(t *testing.T) {
 	skipIfShort(t)
 	c := operate(t, 4, account.Kinds, twoShards)
 	c.depositRound()
-	c.writ("cluster", "compact", "--purge-log") // a new replica then needs a snapshot
 	var askedFollower atomic.Bool
 	o := c.backupOptions(func(req any) {
 		if read, ok := req.(*nodev1.ReadLogRequest); ok && read.GetNode() != "" {
@@ -71,6 +70,9 @@ func TestArchivedLogIsReadFromAReplicaThatHasIt(t *testing.T) {
 	})
 	held := pauseNotes(&o)
 	archive, _ := archiveLog(t, o)
+	// After the purge, a new replica needs a snapshot. The purge also discards the copy of the shard file that
+	// was made for the backup, which the leader would otherwise reuse as that snapshot.
+	c.writ("cluster", "compact", "--purge-log")
 	s, err := nodev1.NewAdminServiceClient(c.conn()).Status(t.Context(), &nodev1.StatusRequest{})
 	noError(t, err)
 	replicas, spare := s.GetMeta().GetShards()[0].GetReplicas(), []string{"n1", "n2", "n3", "n4"}

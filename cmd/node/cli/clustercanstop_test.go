@@ -21,7 +21,12 @@ func TestCanStop(t *testing.T) {
 		return call(t, append([]string{"cluster", "can-stop", "--addr", c.Addresses("n1").GRPC}, args...)...)
 	}
 	canStop("n2", "--wait", "1m").says(t, 0, "n2 can stop")
-	canStop("n9").says(t, 1, "registered: n1, n2, n3")
+	var unknown result
+	wait.Until(t, "n1 to be in step with the meta group", func() bool { // otherwise it does not check the name
+		unknown = canStop("n9")
+		return !strings.Contains(unknown.out, "is not in step with the meta group")
+	})
+	unknown.says(t, 1, "registered: n1, n2, n3")
 	c.Kill("n3")
 	canStop("n3", "--wait", "1m", "--json").says(t, 0, `"can_stop": true`)
 	awaitText(t, func() string { // while a leadership moves, the reason is a different one

@@ -49,6 +49,8 @@ func (call caller) object(t *testing.T, status int, into any, args ...string) {
 func TestOrders(t *testing.T) {
 	t.Parallel()
 	call := startThree(t)
+	// A leadership that is still on its way to n2 could arrive after the drain has finished.
+	eventually(t, func() bool { return adminclient.LeadersSettled(call.status(t)) })
 	var n nodeResult
 	call.object(t, 0, &n, "cluster", "drain", "n2", "--wait", "0")
 	if n.Node != "n2" || n.State != "draining" || n.Done || n.Left != nil {
@@ -59,17 +61,10 @@ func TestOrders(t *testing.T) {
 	if n.Node != "n2" || n.State != "draining" || !n.Done || n.Left == nil || *n.Left != 0 {
 		t.Errorf("drained: %+v", n)
 	}
-	leads := func(name string) []uint32 {
-		var shards []uint32
-		for _, s := range call.status(t).GetShards() {
-			if s.GetLeader() == name {
-				shards = append(shards, s.GetShard())
-			}
-		}
-		return shards
-	}
-	if still := leads("n2"); len(still) > 0 {
-		t.Errorf("drained, and n2 leads %v", still)
+	if !call.anyReports(t, []string{"n1", "n2", "n3"}, func(s *nodev1.StatusResponse) bool {
+		return !slices.ContainsFunc(s.GetShards(), func(shard *nodev1.ShardStatus) bool { return shard.GetLeader() == "n2" })
+	}) {
+		t.Errorf("drained, and n2 leads some of %v", call.status(t).GetShards())
 	}
 	n = nodeResult{}
 	call.object(t, 0, &n, "cluster", "drain", "n2", "--undo")
@@ -118,15 +113,27 @@ func TestOrders(t *testing.T) {
 	if n.State != "removed" || !n.Done {
 		t.Errorf("removed: %+v", n)
 	}
-	if s := call.status(t); len(s.GetMetaVoters()) != 2 || slices.Contains(s.GetMetaVoters(), "n3") || len(s.GetMetaLearners()) > 0 {
+	if !call.anyReports(t, []string{"n1", "n2"}, func(s *nodev1.StatusResponse) bool {
+		return len(s.GetMetaVoters()) == 2 && !slices.Contains(s.GetMetaVoters(), "n3") && len(s.GetMetaLearners()) == 0
+	}) {
+		s := call.status(t)
 		t.Errorf("removed, and the meta group has the voters %v and the learners %v", s.GetMetaVoters(), s.GetMetaLearners())
 	}
 	call(t, "cluster", "remove", "n3").says(t, 0, "done")
 }
 
-func (call caller) status(t *testing.T) *nodev1.StatusResponse {
+// anyReports reports whether the status of at least one of the named nodes satisfies ok. A subcommand is done
+// as soon as the node that it polls says so, and the other nodes may learn of the change later.
+func (call caller) anyReports(t *testing.T, nodes []string, ok func(*nodev1.StatusResponse) bool) bool {
 	t.Helper()
-	r := call(t, "cluster", "status", "--json")
+	return slices.ContainsFunc(call.status(t).GetMembers(), func(m *nodev1.MemberStatus) bool {
+		return slices.Contains(nodes, m.GetName()) && ok(call.status(t, "--addr", m.GetGrpc()))
+	})
+}
+
+func (call caller) status(t *testing.T, flags ...string) *nodev1.StatusResponse {
+	t.Helper()
+	r := call(t, append([]string{"cluster", "status", "--json"}, flags...)...)
 	s := &nodev1.StatusResponse{}
 	if err := protojson.Unmarshal([]byte(r.out), s); err != nil || r.status != 0 {
 		t.Fatalf("%v: %v", err, r)

@@ -3,10 +3,13 @@ package cli
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -165,14 +168,30 @@ func TestOldClusterIsFenced(t *testing.T) {
 		t.Errorf("a command from between restore and resume: %v", err)
 	}
 
-	both, err := client.New(client.Config{Addresses: []string{old.Addresses("n1").GRPC, r.Addresses("n1").GRPC}})
+	// The client fails over if a connection is slow to open, so it can reach only the old cluster at first.
+	var reachesNew atomic.Bool
+	addresses := []string{old.Addresses("n1").GRPC, r.Addresses("n1").GRPC}
+	both, err := client.New(client.Config{Addresses: addresses, Dial: func(ctx context.Context, address string) (net.Conn, error) {
+		if address == addresses[1] && !reachesNew.Load() {
+			return nil, errors.New("the new cluster is not reachable yet")
+		}
+		return new(net.Dialer).DialContext(ctx, "tcp", address)
+	}})
 	noError(t, err)
 	defer func() { _ = both.Close() }()
 	entitytest.Call(t, both, account.Deposit, "first", euro) // at the old cluster, to which it opens a stream
-	for range 2 {                                            // lists go to the nodes in turn
-		for _, err := range client.List(t.Context(), both, entity.Name[*accountv1.Balance](account.AccountKind), client.ListOptions{}) {
+	reachesNew.Store(true)
+	listsNew := func() bool { // lists go to the nodes in turn, and only the old cluster has the account "first"
+		isNew := true
+		for e, err := range client.List(t.Context(), both, account.Accounts, client.ListOptions{}) {
 			noError(t, err)
+			isNew = isNew && e.ID != "first"
 		}
+		return isNew
+	}
+	wait.Until(t, "the new cluster to answer a list", listsNew)
+	if !listsNew() {
+		t.Error("the old cluster has answered a client that knows the new one")
 	}
 	for range 20 {
 		entitytest.Call(t, both, account.Deposit, "x", euro)
