@@ -2,6 +2,7 @@ package jobs_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"strings"
@@ -19,6 +20,7 @@ import (
 	"writ/cmd/node/cli"
 	"writ/cmd/node/nodetest"
 	"writ/internal/exitcode"
+	"writ/internal/util/wait"
 	nodev1 "writ/proto/writ/node/v1"
 	v1 "writ/proto/writ/testing/v1"
 )
@@ -67,6 +69,24 @@ func (c *cluster) expect(status int, line, text string, kinds ...entity.Definer)
 	c.t.Helper()
 	if out := c.writ(status, line, kinds...); !strings.Contains(strings.Join(strings.Fields(out), " "), text) {
 		c.t.Fatalf("writ %s: the output lacks %q:\n%s", line, text, out)
+	}
+}
+
+// check runs "writ check" until it prints a report, and requires an exit status and a text. The subcommand fails
+// without a report if a shard has no leader while it counts the stored data.
+func (c *cluster) check(status int, text string, kind entity.Definer) {
+	c.t.Helper()
+	var got int
+	report := wait.For(c.t, func(ctx context.Context) (string, error) {
+		var out, said strings.Builder
+		got = cli.Run(ctx, []string{"check", "--addr", c.Addresses(c.nodes[0]).GRPC}, &out, &said, kind)
+		if out.Len() == 0 {
+			return "", errors.New(said.String())
+		}
+		return out.String(), nil
+	})
+	if got != status || !strings.Contains(report, text) {
+		c.t.Fatalf("writ check: status %d, want %d and the text %q:\n%s", got, status, text, report)
 	}
 }
 
@@ -152,7 +172,7 @@ func TestJobMovesAListIntoATable(t *testing.T) {
 	c := start(t, listInState, "n1", "n2", "n3")
 	c.create(entities, &v1.Told{Text: "old-note"})
 	c.deploy(func() entity.Definer { return listInTable(true) })
-	c.expect(exitcode.Failed, "check", "stored as writ.testing.v1.Order", listInTable(false))
+	c.check(exitcode.Failed, "stored as writ.testing.v1.Order", listInTable(false))
 
 	loaded, stop := context.WithCancel(t.Context())
 	var load sync.WaitGroup
@@ -201,7 +221,7 @@ func TestJobMovesAListIntoATable(t *testing.T) {
 	if moved := strings.Count(strings.ReplaceAll(c.writ(0, "export --kind customer --tables"), " ", ""), `"text":"old-note"`); moved != entities {
 		t.Errorf("%d of %d notes are in the table", moved, entities)
 	}
-	c.expect(0, "check", "0 breaking changes", listInTable(false))
+	c.check(0, "0 breaking changes", listInTable(false))
 	c.Audit()
 }
 

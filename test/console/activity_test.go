@@ -27,7 +27,8 @@ func TestActivityAndNetwork(t *testing.T) {
 
 	b.press("Network")
 	b.look("network", "To n3", "direct", "No link between live nodes is broken")
-	b.holds("all six links are direct", `document.querySelectorAll("main .badge.good").length === 6`)
+	// The view reports no broken link for a node that is too slow to answer, so wait for all six.
+	b.await(`() => document.querySelectorAll("main .badge.good").length === 6`, "six direct links")
 
 	// No link can be cut on loopback: test/chaos does that. Here n1's answer is edited.
 	b.page.MustEval(`() => {

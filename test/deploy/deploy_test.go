@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/base64"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -23,6 +24,7 @@ import (
 	"writ/examples/billing/processor"
 	v1 "writ/examples/billing/proto/billing/v1"
 	"writ/examples/billing/report"
+	adminclient "writ/internal/admin/client"
 	"writ/internal/util/wait"
 	writv1 "writ/proto/writ/v1"
 	"writ/test/chaos"
@@ -75,8 +77,14 @@ func TestSecondDeploy(t *testing.T) {
 	b.holding.Store(true)
 	wait.Until(t, "an open call", func() bool { return b.held.Load() > 0 })
 
-	check, err := chaos.CLI{Binary: current}.Run(t.Context(), "check", "--addr", strings.Join(b.addrs, ","))
-	must(t, err)
+	// The check fails without a report if a shard has no leader while it counts the stored data.
+	check := wait.For(t, func(ctx context.Context) (chaos.Result, error) {
+		res, err := chaos.CLI{Binary: current}.Run(ctx, "check", "--addr", strings.Join(b.addrs, ","))
+		if err == nil && len(res.Stdout) == 0 {
+			err = fmt.Errorf("writ check exits with %d: %s", res.Code, res.Stderr)
+		}
+		return res, err
+	})
 	t.Logf("writ check exits with %d:\n%s%s", check.Code, check.Stdout, check.Stderr)
 	if !bytes.Contains(check.Stdout, []byte("currency_code")) {
 		t.Error("writ check does not report the renamed field")
@@ -108,6 +116,7 @@ func TestSecondDeploy(t *testing.T) {
 	for i := range customers {
 		entitytest.Call(t, b.client, kinds.Unsubscribe, customer(i), &v1.Unsubscribe{})
 	}
+	b.awaitQuiet()
 	audit, err := chaos.CLI{Binary: current}.Audit(t.Context(), strings.Join(b.addrs, ","))
 	must(t, err)
 	must(t, audit.Verdict())
@@ -231,6 +240,28 @@ func (b *business) awaitPaid(after time.Time) {
 			return false, fmt.Errorf("%s has the invoices %v (%w)", customer(i), all, err)
 		})
 	}
+}
+
+// awaitQuiet waits until the last charges have reached the books. It needs two equal counts, because a count
+// reads the shards one by one, and misses an event that moves to a shard that it has already read.
+func (b *business) awaitQuiet() {
+	b.t.Helper()
+	cluster := adminclient.NewCluster(adminclient.Config{Addresses: b.addrs})
+	defer cluster.Close()
+	admin := cluster.Admin()
+	var emitted uint64
+	wait.For(b.t, func(ctx context.Context) (bool, error) {
+		count, err := adminclient.Recount(ctx, admin, wait.Timeout)
+		if err != nil {
+			return false, err
+		}
+		before := emitted
+		emitted = count.Emitted
+		if count.OutboxPending > 0 || emitted != before {
+			return false, errors.New("events are still being emitted")
+		}
+		return true, nil
+	})
 }
 
 // checkBooks compares invoices, usage, the processor's records and the revenue.

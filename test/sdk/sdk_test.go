@@ -1,8 +1,12 @@
 package sdk
 
 import (
+	"bytes"
+	"context"
+	"fmt"
 	"io"
 	"log/slog"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
@@ -21,6 +25,7 @@ import (
 	"writ/cmd/node/node"
 	"writ/cmd/node/nodetest"
 	adminclient "writ/internal/admin/client"
+	"writ/internal/util/wait"
 	testingv1 "writ/proto/writ/testing/v1"
 	"writ/test/certs"
 )
@@ -157,6 +162,51 @@ func (d driver) proxy(serve func(n int, w http.ResponseWriter, r *http.Request, 
 	return []string{server.URL}
 }
 
+// loseResponse forwards a command until it is executed, and then breaks the client's connection. One attempt
+// is not enough, because a node refuses commands while their shard has no leader.
+func (d driver) loseResponse(r *http.Request, forward http.Handler) {
+	body, err := io.ReadAll(r.Body)
+	if err == nil {
+		err = wait.Poll(r.Context(), "executing the command", func(ctx context.Context) error {
+			attempt, res := r.Clone(ctx), httptest.NewRecorder()
+			attempt.Body = io.NopCloser(bytes.NewReader(body))
+			forward.ServeHTTP(res, attempt)
+			if res.Code != http.StatusOK {
+				return fmt.Errorf("status %d: %s", res.Code, res.Body)
+			}
+			return nil
+		})
+	}
+	if err != nil {
+		d.Log(err) // the client has given up, and the test checks what it reports
+	}
+	panic(http.ErrAbortHandler)
+}
+
+// closedPort returns the URL of a port that refuses connections. An accepted connection keeps the port in use,
+// so that the system does not give it to another server.
+func (d driver) closedPort() string {
+	d.Helper()
+	must := func(c net.Conn, err error) {
+		if err != nil {
+			d.Fatal(err)
+		}
+		d.Cleanup(func() { _ = c.Close() })
+	}
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		d.Fatal(err)
+	}
+	defer listener.Close()
+	must(net.Dial("tcp", listener.Addr().String()))
+	must(listener.Accept())
+	return "http://" + listener.Addr().String()
+}
+
+// shortTimeout is the timeout, in seconds, of a call that is meant to run out of time. It lets a driver on a busy
+// machine connect first, and is below the five seconds after which the clients begin another attempt.
+const shortTimeout = 4
+
 func lostResponses(d driver) {
 	id := d.name + "-lost"
 	seen := make(chan string, 100)
@@ -165,8 +215,7 @@ func lostResponses(d driver) {
 		seen <- r.Header.Get("Idempotency-Key") + r.URL.Query().Get("issued_at")
 		switch n {
 		case 1:
-			forward.ServeHTTP(httptest.NewRecorder(), r)
-			panic(http.ErrAbortHandler)
+			d.loseResponse(r, forward)
 		case 2:
 			http.Error(w, "<h1>Bad Gateway</h1>", http.StatusBadGateway)
 		default:
@@ -183,8 +232,7 @@ func lostResponses(d driver) {
 	doubtful := deposit(id, "doubtful", 1)
 	doubtful.Nodes = d.proxy(func(n int, w http.ResponseWriter, r *http.Request, forward http.Handler) {
 		if n == 1 {
-			forward.ServeHTTP(httptest.NewRecorder(), r)
-			panic(http.ErrAbortHandler)
+			d.loseResponse(r, forward)
 		}
 		r.URL.RawQuery += "&unknown=1"
 		forward.ServeHTTP(w, r)
@@ -195,10 +243,8 @@ func lostResponses(d driver) {
 	foreign.Nodes = d.proxy(func(_ int, w http.ResponseWriter, _ *http.Request, _ http.Handler) { _, _ = io.WriteString(w, "{}") })
 	d.want(foreign, "OutcomeUnknownError", "")
 
-	closed := httptest.NewServer(nil)
-	closed.Close()
 	unreachable := deposit(id, "", 1)
-	unreachable.Nodes, unreachable.Timeout = []string{closed.URL}, 1
+	unreachable.Nodes, unreachable.Timeout = []string{d.closedPort()}, shortTimeout
 	d.want(unreachable, "NotExecutedError", "")
 	d.equal("balance", d.balance(id), "2")
 }
@@ -222,7 +268,7 @@ func deferredReplies(d driver) {
 		"OutcomeUnknownError", "REPLY_TIMEOUT").Executed, "unknown")
 
 	impatient := act("-impatient", "1m")
-	impatient.Timeout = 1
+	impatient.Timeout = shortTimeout
 	d.want(impatient, "OutcomeUnknownError", "")
 	d.equal("query", d.ok(call{Op: "query", Kind: "waiter", ID: d.name + "-completed", Name: "Told", Fields: fields{"text": "it is "}}).Value.Text, "it is done")
 	d.equal("count by index", d.ok(call{Op: "count", Kind: "waiter", Index: "text", Value: "other"}).Count, 0)
