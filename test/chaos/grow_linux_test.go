@@ -28,9 +28,10 @@ var relayPoints = []string{"before-send", "after-send", "consumer-before-commit"
 func TestProcessGrow(t *testing.T) {
 	beside(t)
 	random := rand.New(rand.NewPCG(seed(t), 41))
-	ctx, began := within(t, pick(5*time.Minute, 30*time.Minute)), time.Now()
 	o := &original{in: newInbox(t)}
 	o.in.binary, o.in.shards = buildAlarm(t, "faults"), pick(2, 8)
+	// Start the time limit only now, because the build can take minutes on a busy machine.
+	ctx, began := within(t, pick(5*time.Minute, 30*time.Minute)), time.Now()
 	nodes, shards := pick(4, 7), pick(8, 64)
 	r := o.in.original(t, 3)
 	say := func(format string, args ...any) {
