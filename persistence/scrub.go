@@ -13,8 +13,8 @@ import (
 // a second. An error ends the work.
 type Pause func() error
 
-// Scrub checks the whole shard file, as [Open] does when it runs a full check, but Apply can continue
-// meanwhile. It does not fill the page cache. If it finds a *[CorruptionError], the store fails.
+// Scrub checks the whole shard file, like the full check of [Open], but without blocking Apply. It does not
+// fill the page cache. If it finds damage (a *[CorruptionError]), it also marks the store as failed.
 //
 // Flushes cannot reuse pages during a scrub, so a busy file grows. Once the file has grown by a quarter, the
 // scrub stops calling the pause function and finishes at full speed.

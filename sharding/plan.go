@@ -16,7 +16,8 @@ type Node struct {
 	// Draining nodes keep their replicas, get no new ones, and should not lead. If all replicas of a shard
 	// are on draining nodes, one of them is moved.
 	Draining bool
-	// Dead nodes have been unreachable for longer than the grace period.
+	// Dead is set if the node has been unreachable for longer than the grace period (5 minutes by default),
+	// after which its replicas are placed elsewhere.
 	Dead bool
 }
 
@@ -43,7 +44,8 @@ type Phase uint8
 const (
 	// Settled means that the Raft group's voters are exactly the replicas that the placement lists.
 	Settled Phase = iota
-	// Moving means that there is a leader, and that it is changing the configuration.
+	// Moving means that the shard's Raft group has a leader, which is changing the group's members to match the
+	// placement.
 	Moving
 	// Leaderless means that the group has no quorum, so it could not carry out a change of its placement.
 	Leaderless
@@ -78,7 +80,7 @@ type View struct {
 	// MaxMovingPerNode limits how many of the shards on any one node may be moving at the same time. Zero
 	// means no limit.
 	MaxMovingPerNode int
-	// Weights has the extra weight of each shard. A missing shard has only the base weight.
+	// Weights holds each shard's weight on top of [BaseWeight]. A shard that is not listed has only BaseWeight.
 	Weights map[uint32]Weight
 }
 
@@ -88,10 +90,10 @@ type Change struct {
 	Reason    string
 }
 
-// Initial places the shards 0 to shards-1 on the nodes that are neither draining nor dead. Each shard gets
-// min(replication, nodes) replicas, on different nodes and in as many zones as possible. Replicas and
-// preferred leaders are spread evenly, and the nodes form copysets. The result does not depend on the order of
-// the nodes, and is nil if no node is usable.
+// Initial places the given number of shards, numbered from 0, on the nodes that are neither draining nor
+// dead. Each shard gets min(replication, usable nodes) replicas, on different nodes and in as many zones as
+// possible. Replicas and preferred leaders are spread evenly, and the nodes form copysets. The result does
+// not depend on the order of the nodes, and is nil if no node is usable.
 func Initial(shards uint32, nodes []Node, replication int, nextGeneration func() uint64) []Placement {
 	nodes = slices.DeleteFunc(slices.Clone(nodes), func(n Node) bool { return n.Draining || n.Dead })
 	p := newPlanner(View{Nodes: nodes, Replication: replication, MaxMoving: exchangeMax}, exchangeMax)
@@ -147,8 +149,8 @@ func Next(v View, nextGeneration func() uint64) (Change, bool) {
 	return Change{}, false
 }
 
-// Steps is like [Next], but returns up to limit steps that can be under way together. They
-// must be applied in order.
+// Steps is like [Next], but returns several placement changes, no more than the given limit. The caller must
+// apply them in order, but need not wait for one change to finish before it applies the next.
 func Steps(v View, limit int, nextGeneration func() uint64) (changes []Change) {
 	if limit < 1 {
 		return nil

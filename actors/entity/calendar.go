@@ -10,16 +10,16 @@ import (
 	"writ/internal/util/cron"
 )
 
-// maxMonths is the largest value of Timer.Months. It ensures that a timer's second occurrence is still a time
-// that can be stored.
+// maxMonths is the largest value of Timer.Months. It keeps the time of a timer's second occurrence within the
+// range that can be stored.
 const maxMonths = 1200
 
 const (
 	maxCronBytes = 256
 	// Timer.Anchor must be within these years, because it is stored in Unix nanoseconds.
 	minAnchorYear, maxAnchorYear = 1700, 2261
-	// offsetRange is how far to look before and after a time for a change of the zone's UTC offset that could
-	// affect that time.
+	// offsetRange is how far before and after a given time to look for a change of the zone's UTC offset, such
+	// as the start of daylight saving time.
 	offsetRange = 24 * time.Hour
 )
 
@@ -50,8 +50,9 @@ type Calendar struct {
 	zone   *time.Location
 }
 
-// Calendar validates Cron, Months, Anchor and Zone, and returns nil if the timer has none of them. Months are
-// counted from Anchor if it is set, and otherwise from start.
+// Calendar validates the timer's Cron, Months, Anchor and Zone, and returns the [Calendar] that they
+// describe. It returns nil if none of them is set. Months are counted from Anchor if it is set, and otherwise
+// from the given start time.
 //
 // Deprecated: Only Writ's runtime uses this.
 func (t *Timer) Calendar(start time.Time) (*Calendar, error) {

@@ -54,8 +54,9 @@ func Fingerprints(command proto.Message) []byte {
 	return append(sum, (&walker{opaque: w.opened}).command(command)...)
 }
 
-// maxTypesTried limits the work of SameCommand. The binary that stored a fingerprint may have lacked some of
-// the types in the command's Any fields, so SameCommand tries every subset of up to this many types.
+// maxTypesTried limits the work of SameCommand. A fingerprint depends on which of the types in the command's
+// Any fields were linked into the binary that computed it. SameCommand therefore tries every combination of
+// missing types, but only among the first maxTypesTried types.
 const maxTypesTried = 4
 
 // SameCommand reports whether the stored fingerprint matches the command. The fingerprint may come from
@@ -201,10 +202,11 @@ func (w *walker) float(f float64) {
 	w.number(math.Float64bits(f))
 }
 
-// UnknownField looks for content that this binary does not know, at any depth: a field number that its
-// message type lacks, an enum value that is neither declared nor reserved, an Any whose bytes do not match
-// its type, or Anys that are nested too deeply to check. It returns the path, such as "lines[2].7" for field
-// 7 of the third line. An Any of a type that is not linked in does not count.
+// UnknownField searches a message, at any depth, for content that this binary does not know. That is an
+// undeclared field number, an enum value that is neither declared nor reserved, an Any whose bytes do not
+// match its type, or Anys that are nested too deeply to check. It returns the path to that content, such as
+// "lines[2].7" for field number 7 in the third element of "lines". It ignores an Any whose type is not linked
+// into the binary.
 //
 // Deprecated: Only Writ's runtime uses this.
 func UnknownField(m proto.Message) (path string, found bool) {

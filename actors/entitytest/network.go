@@ -34,12 +34,12 @@ type network struct {
 	mu sync.Mutex
 	// decided holds the commands whose outcomes are stored under an idempotency key.
 	decided []*nodev1.ForwardRequest
-	// postponed are the lanes whose last delivery was answered "not yet".
+	// postponed holds the lanes whose last delivery the destination's handler put off with entity.NotYet.
 	postponed map[persistence.LaneName]notYet
 }
 
 type notYet struct {
-	changes uint64 // the store's change count when the handler returned NotYet
+	changes uint64 // how many changes the store had applied when the handler returned NotYet
 	why     error
 }
 
@@ -53,7 +53,8 @@ func (n *network) serve() error {
 	if err != nil {
 		return err
 	}
-	// Use a plain gRPC server, because the keepalive pings of gateway.Server would make virtual days slow.
+	// Use a plain gRPC server. The keepalive pings of gateway.Server would slow down a test that advances the
+	// virtual clock by days.
 	server := grpc.NewServer(grpc.MaxRecvMsgSize(limits.Message), grpc.MaxSendMsgSize(limits.Message))
 	writv1.RegisterEntityServiceServer(server, entities)
 	writv1.RegisterCatalogServiceServer(server, gateway.NewCatalogService(entities, n.world.newCatalog(n.world.node.Load())))
@@ -76,15 +77,15 @@ func (n *network) connect() (*client.Client, error) {
 		Addresses: []string{"127.0.0.1:1"}, // never dialed, because Dial ignores it
 		Dial:      func(ctx context.Context, _ string) (net.Conn, error) { return n.listener.Load().DialContext(ctx) },
 		// Use unary calls, to avoid the pings of a shared stream. Keep the client's backoff shorter than any
-		// retry delay that a handler can request. The handler's delay then always wins, so the backoff's
-		// random jitter cannot change the run.
+		// retry delay that a handler can request. The client then always waits for the handler's delay, so the
+		// backoff's random jitter cannot affect the test.
 		Unary: true, BackoffMin: 5 * time.Millisecond, BackoffMax: 5 * time.Millisecond,
 	})
 }
 
-// reach waits until the scheduler lets the named call arrive, and then runs the function "call" on the
-// current node. If the node crashes meanwhile, reach repeats the call itself. Leaving the retry to the client
-// would make the run unrepeatable, because the client's backoff is random.
+// reach waits until the test's scheduler lets the named request arrive, and then runs the function "call" on
+// the current node. If the node crashes meanwhile, reach retries. Leaving the retry to the client would make
+// the test unrepeatable, because the client's backoff is random.
 func reach[R any](ctx context.Context, w *World, name string, call func(*node) (*R, error)) (*R, error) {
 	for {
 		if _, err := w.scheduler.travel(ctx, name, ""); err != nil {
@@ -103,8 +104,8 @@ func reach[R any](ctx context.Context, w *World, name string, call func(*node) (
 // Route implements gateway.Forwarder.
 func (n *network) Route(ctx context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
 	submit, read := req.GetSubmit(), req.GetRead()
-	// Name the call without its idempotency key. The scheduler orders calls by name, so a random key would
-	// make the run unrepeatable.
+	// Leave the idempotency key out of the call's name. The test's scheduler orders calls by name, so a random
+	// key would make the test unrepeatable.
 	name := fmt.Sprint("call ", req.GetTenant(), submit.GetEntity(), submit.GetCommand(), read)
 	return reach(ctx, n.world, name, func(at *node) (*nodev1.ForwardResponse, error) {
 		if read.GetConsistency() == writv1.Consistency_STALE {
@@ -132,8 +133,9 @@ func (n *node) deduplicates(req *writv1.SubmitRequest) bool {
 
 // DeliverBatch implements actors.Transport. It schedules each lane separately.
 func (n *network) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequest, answered func(int, *nodev1.DeliverResponse, error)) error {
-	// Cancel these deliveries when the current leadership ends. The next leader sends the same events again,
-	// and the scheduler, which orders deliveries by name, could not tell the two copies apart.
+	// Cancel these deliveries when the current leadership ends, because the next leader sends the same events
+	// again. The test's scheduler identifies a pending delivery by a name, and both copies would have the same
+	// one.
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(n.world.node.Load().leadership.Context(), cancel)()
@@ -163,8 +165,8 @@ func (n *network) carry(ctx context.Context, req *nodev1.DeliverRequest) (*nodev
 	if err != nil {
 		return nil, err
 	}
-	// In a shuffled run, deliver only a random prefix of the events. The emitter sends the rest again, which
-	// lets events of other lanes arrive in between.
+	// In a run with random delays (see [Shuffle]), deliver only a random prefix of the events. The emitter
+	// sends the rest again, which lets events of other lanes arrive in between.
 	answer, err := n.deliver(ctx, &nodev1.DeliverRequest{Rows: events[:len(events)-int(draw%uint64(len(events)))], Stamp: req.GetStamp()})
 	n.mu.Lock()
 	defer n.mu.Unlock()

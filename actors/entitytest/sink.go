@@ -31,11 +31,10 @@ func newReceiver(answer func(connectors.Event) *sinkv1.Answer) *Receiver {
 	return &Receiver{answer: answer, results: map[string]connectors.Result{}}
 }
 
-// Sink defines a sink, which must exist before a handler emits to it. answer is
-// called once for each event, on a goroutine other than the test's. Only Taken,
-// Status, Headers and Body of its result are used. If answer or its result is
-// nil, the event is accepted with status 200. To simulate an unavailable
-// receiver, use [World.Hold].
+// Sink defines a sink and returns its simulated receiver. Call it before a handler emits to that sink. The
+// function "answer" is called once for each event, on a goroutine other than the test's. Only the fields
+// Taken, Status, Headers and Body of its result are used. If the function is nil or returns nil, the event is
+// accepted with status 200. To simulate an unavailable receiver, use [World.Hold].
 func (w *World) Sink(name string, answer func(connectors.Event) *sinkv1.Answer) *Receiver {
 	w.t.Helper()
 	r, registry := newReceiver(answer), w.node.Load().registry
@@ -114,7 +113,8 @@ func (connector) Check(context.Context) error { return nil }
 func (connector) Close()                      {}
 
 func (c connector) Send(ctx context.Context, events []connectors.Event) (results []connectors.Result) {
-	// Turn a panic into a permanent failure, because the sink would otherwise retry for ever.
+	// Turn a panic in the test's answer function into a permanent failure, because the sink would otherwise
+	// retry forever.
 	defer func() {
 		if p := recover(); p != nil {
 			results = []connectors.Result{connectors.Unfit(fmt.Errorf("the test's answer panicked: %v", p))}

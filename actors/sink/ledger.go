@@ -77,12 +77,13 @@ func pending(l *sinkv1.Ledger, id string) (found *sinkv1.Call) {
 	return found
 }
 
-// pendingOf returns a copy of an event's pending call, or else a new call. The sink k may be nil.
+// pendingOf returns a copy of the ledger's pending call for an event, or a new call if there is none. The
+// sink k may be nil.
 func pendingOf(l *sinkv1.Ledger, s *nodev1.MetaState, k *sink, row *recordv1.Row) *sinkv1.Call {
 	fresh := newCall(s, k, row)
 	for _, call := range l.GetPending() {
-		// A stored call's id is either the event's id or its idempotency key, depending on the connector that
-		// made the first attempt, so accept both. Compare the emitter too, because several emitters can
+		// A stored call's id is either the event's id or the event's idempotency key, depending on the connector
+		// that made the first attempt, so accept both. Compare the emitter too, because several emitters can
 		// choose the same key.
 		if id := call.GetEventId(); sameEmitter(call, fresh) && (id == fresh.GetIdempotencyKey() || id == idOf(s, row)) {
 			return proto.CloneOf(call)
@@ -91,7 +92,8 @@ func pendingOf(l *sinkv1.Ledger, s *nodev1.MetaState, k *sink, row *recordv1.Row
 	return fresh
 }
 
-// newCall returns a call for an event, with the id under which the receiver knows it.
+// newCall returns the ledger entry for a new call that delivers an event. Its EventId is the id by which the
+// external system identifies the event.
 func newCall(s *nodev1.MetaState, k *sink, row *recordv1.Row) *sinkv1.Call {
 	call := &sinkv1.Call{
 		EventId: idOf(s, row), IdempotencyKey: idempotencyKey(s, row),
@@ -104,8 +106,8 @@ func newCall(s *nodev1.MetaState, k *sink, row *recordv1.Row) *sinkv1.Call {
 }
 
 // guarded reports whether repeating a call risks a duplicate: the call may already have taken effect, and its
-// receiver cannot always recognize a repetition. Such a call is repeated only if sink.repeatable allows it.
-// It stays in the ledger until its event is marked as applied.
+// receiver cannot always recognize a repetition. Such a call is repeated only if sink.repeatable allows it,
+// and stays in the sink's ledger until its event is marked as applied.
 func guarded(call *sinkv1.Call) bool { return call.GetInDoubt() && len(call.GetRequestSha256()) > 0 }
 
 // expendable reports whether a call can safely be dropped from the ledger, because nothing would be lost but
@@ -142,8 +144,8 @@ func (d draft) keep(call *sinkv1.Call) bool {
 	return true
 }
 
-// end moves a call from the ledger's pending calls to its list of ended calls. It drops the call's body and
-// its reason, because a receiver's error text may quote personal data and the entries of that list do not
+// end moves a call from the ledger's pending calls to its list of ended calls. It drops the call's Body and
+// Reason, because they may contain personal data, as a receiver's error text can, and ended calls do not
 // expire with time.
 func (d draft) end(call *sinkv1.Call, state sinkv1.Call_State) {
 	d.drop(call)
@@ -151,8 +153,8 @@ func (d draft) end(call *sinkv1.Call, state sinkv1.Call_State) {
 	d.Ended = append(d.Ended[max(0, len(d.Ended)+1-maxEnded):], call)
 }
 
-// decide counts a call that the receiver has accepted or has definitively refused, and moves it to the
-// ledger's list of ended calls.
+// decide records that the receiver has accepted or definitively refused a call. It updates the ledger's
+// counts, and moves the call to the ledger's list of ended calls.
 func (d draft) decide(call *sinkv1.Call, state sinkv1.Call_State) {
 	call.InDoubt = false
 	if state == sinkv1.Call_TAKEN {
@@ -181,8 +183,9 @@ func Settle(l *sinkv1.Ledger, req *nodev1.SettleCallRequest) (*sinkv1.Ledger, er
 	case call.GetState() != sinkv1.Call_UNKNOWN:
 		return nil, entity.Errorf(entity.Invalid, "the call of event %s is %s: only an unknown one can be settled", call.GetEventId(), call.GetState())
 	}
-	// Record the verdict. For a call that is settled as taken or refused, leave InDoubt set. That keeps a
-	// full ledger from evicting the call, and with it the verdict, before its event is marked as applied.
+	// Record the operator's verdict. If it says that the receiver accepted or refused the call, leave InDoubt
+	// set. Otherwise a full ledger could evict the call, and so lose the verdict, before the call's event is
+	// marked as applied.
 	call.State, call.Settled, call.NotBefore, call.Reason = state, true, 0, ""
 	if state == sinkv1.Call_OPEN {
 		call.InDoubt, call.FirstAt, call.LastAt, call.UnknownAttempts, call.Body = false, 0, 0, 0, nil

@@ -20,9 +20,9 @@ func (p *producer) Check(ctx context.Context) error {
 	return p.CheckSamples(ctx, []connectors.Event{{}})
 }
 
-// CheckSamples tests that the topic of each sample event exists and that the sink may write to it. If a
-// placeholder in the topic's name is not known in advance, any one topic that matches the rest of the name is
-// enough. It creates no topic.
+// CheckSamples tests that the topic of each sample event exists and that the sink may write to it. The
+// topic's name may contain a placeholder whose value is not known in advance, such as {date}. Any one
+// writable topic that matches the rest of the name is then enough. CheckSamples creates no topic.
 func (p *producer) CheckSamples(ctx context.Context, samples []connectors.Event) error {
 	client, err := p.ready()
 	if err != nil {

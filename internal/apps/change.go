@@ -69,8 +69,8 @@ func (r Rules) Change(s *nodev1.MetaState, req *nodev1.DeployRequest) error {
 	if len(s.GetApps()) > maxApps || size > maxBytes {
 		return fmt.Errorf("there would be %d apps with %d bytes of manifests, and the limits are %d and %d: remove an app", len(s.GetApps()), size, maxApps, maxBytes)
 	}
-	// Switch to the new version at once if the request asks to wait for no workers, or if the app is new and
-	// so has no running version to take over from.
+	// Switch to the new version at once if the app is new, and so has no running version to take over from. Do
+	// the same if the request does not ask to wait for workers (MinWorkers is 0).
 	if current == "" || req.GetMinWorkers() == 0 {
 		return r.Switch(s, name)
 	}

@@ -88,10 +88,10 @@ type Report struct {
 	DuplicatesMismatch int64                    `json:"duplicates_mismatched"`
 	Failed             int64                    `json:"failed"`
 	Audit              *adminclient.AuditReport `json:"audit"`
-	// Backlog is omitted if the load only reads or sends a file, or if the unacknowledged events could not be
-	// counted in time.
+	// Backlog holds the numbers of unacknowledged events at the start and end of the measurement. It is omitted
+	// if they could not be counted in time, if the load is read-only, or if its commands come from a file.
 	Backlog *Backlog `json:"backlog,omitempty"`
-	// Intervals lists the complete intervals of --every.
+	// Intervals holds the results of each full interval of the run. The flag --every sets their length.
 	Intervals []Interval `json:"intervals,omitempty"`
 }
 
@@ -110,7 +110,8 @@ type fdatasync struct {
 	AnswerRatio float64 `json:"answer_ratio"`
 }
 
-// newFdatasync averages the median sync times from before and after the load.
+// newFdatasync compares answerMS, the median latency of a call, with the time of a disk sync. That time is
+// the average of two medians, one measured before the load and one after it.
 func newFdatasync(answerMS float64, before, after time.Duration) fdatasync {
 	p50 := float64(before+after) / 2 / float64(time.Millisecond)
 	return fdatasync{P50MS: p50, AnswerRatio: answerMS / max(p50, 0.001)}
@@ -121,7 +122,8 @@ const (
 	lonePause    = time.Millisecond
 )
 
-// diskProbe holds the median times of back-to-back syncs and of isolated ones.
+// diskProbe holds two median times of a disk sync: one for syncs that run back to back, and one for syncs
+// with a pause between them.
 type diskProbe struct{ busy, lone time.Duration }
 
 // probeDisk asks the node to measure the sync time of its disk.

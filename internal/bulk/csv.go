@@ -28,7 +28,7 @@ type CSV struct {
 	// its value is read from the column that IDColumn or KeyColumn names.
 	ID, Key             string
 	IDColumn, KeyColumn string
-	// IssuedAt applies to every row, unless it is zero.
+	// IssuedAt, if not zero, is the "issued_at" time of every row's command.
 	IssuedAt time.Time
 	// Columns maps a command's field, such as "address.city", to the header of the column that sets it. A
 	// column that is not mapped here must be named after a field, or be listed in Skip.
@@ -58,7 +58,8 @@ type csvReader struct {
 	fields     []csvField
 }
 
-// csvField is a column that sets a field of the command. The last element of path is that field.
+// csvField maps a CSV column to the command field that it sets. Its path leads through any nested messages
+// and ends with that field.
 type csvField struct {
 	column int
 	path   []protoreflect.FieldDescriptor
@@ -67,7 +68,8 @@ type csvField struct {
 // maxTitleLines is the number of lines at the start of a file that are searched for the header.
 const maxTitleLines = 50
 
-// sameName reports whether two names are equal apart from case, spaces and punctuation.
+// sameName reports whether two names are equal apart from case, spaces, underscores, hyphens and byte order
+// marks.
 func sameName(a, b string) bool {
 	bare := func(name string) string {
 		return strings.Map(func(r rune) rune {
@@ -86,8 +88,9 @@ func newRowReader(r io.Reader, delimiter rune) *csv.Reader {
 	return rows
 }
 
-// open finds the header and the delimiter. The header is the first line that names the id column, or the key
-// column if all rows have the same id. Lines above it, such as a title, are skipped.
+// open finds a CSV file's header and delimiter, and returns a reader for its rows. The header is the first
+// line that contains the name of the id column. If one id was given for all rows, open looks for the name of
+// the idempotency key column instead. Lines above the header, such as a title, are skipped.
 func (l *csvLayout) open(text *bufio.Reader) (*csvReader, error) {
 	r := &csvReader{csvLayout: l, limit: &io.LimitedReader{R: &newlines{in: text}, N: maxObject}}
 	wanted, flag := l.IDColumn, "--id-column"
@@ -179,7 +182,7 @@ func (r *csvReader) mapColumns() error {
 	return r.checkOverlaps()
 }
 
-// checkOverlaps refuses a field that would get its value from two places.
+// checkOverlaps returns an error if two columns, or a column and --data, set the same field of the command.
 func (r *csvReader) checkOverlaps() error {
 	for i, f := range r.fields {
 		for _, other := range r.fields[:i] {

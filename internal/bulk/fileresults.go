@@ -110,7 +110,7 @@ func (r *resultsFile) add(w *sending) error {
 	})
 }
 
-// end writes to the results file the number of the line at which an interrupted run can resume.
+// end records in the results file why a run was interrupted, and at which input line it can resume.
 func (r *resultsFile) end(line int, why error) error {
 	if r == nil {
 		return nil
@@ -156,7 +156,8 @@ func (u *untimed) add(w *sending) {
 	}
 }
 
-// until returns the earliest time at which the cluster may forget the idempotency key of a tracked line.
+// until returns the earliest time at which the cluster may forget the idempotency key of any line that was
+// sent without "issued_at".
 func (u *untimed) until(c *writv1.Contract) (until time.Time) {
 	for kind, first := range u.first {
 		window := c.GetWindowByKind()[kind]

@@ -11,9 +11,9 @@ import (
 	"writ/internal/commandjson"
 )
 
-// Submit sends one command. The outcome is marked as replayed only if the command had been executed before
-// this call of Submit. It is not marked if Submit merely retried after losing the answer to its own attempt.
-// If "issued" is the zero time, the current time is used.
+// Submit sends one command. The outcome's Replayed field is set only if the command had been executed before
+// Submit was called. It is not set if Submit executed the command, lost the answer and retried. If "issued"
+// is the zero time, the current time is used.
 func Submit(ctx context.Context, cl *client.Client, kind, id, key string, command *anypb.Any, issued time.Time) (*client.Outcome, error) {
 	began := time.Now()
 	if issued.IsZero() {

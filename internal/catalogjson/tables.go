@@ -22,8 +22,8 @@ type Entry struct {
 // encoding/json can encode.
 type Message any
 
-// EntriesOf converts the table entries of a ShowResponse. The caller, which knows the message types, converts
-// the values.
+// EntriesOf converts the table entries of a ShowResponse to their JSON form. The function "value" converts
+// each entry's value, because only the caller knows the message types.
 func EntriesOf(res *writv1.ShowResponse, value func(*anypb.Any) any) []Entry {
 	return each(res.GetEntries(), func(e *writv1.ShowResponse_Entry) Entry { return Entry{KeyText(e.GetKey()), value(e.GetValue())} })
 }

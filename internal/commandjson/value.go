@@ -20,7 +20,8 @@ import (
 // Value is a JSON value as it was written. Numbers keep their digits, and objects keep the order of their
 // names.
 type Value struct {
-	// An object has Names and Members. A list has only Members.
+	// For an object, Names holds the members' names and Members their values. For a list, Members holds the
+	// elements.
 	Names   []string
 	Members []Value
 	// Raw is the JSON of the value.
@@ -109,8 +110,8 @@ func Body(body []byte) (*Value, error) {
 	return Parse(text)
 }
 
-// Cost estimates the memory, in bytes, that parsing a text needs. For a text with many small values, that is
-// a multiple of its size.
+// Cost estimates the memory, in bytes, that parsing a JSON text needs. A text with many small values needs
+// many times its own size.
 func Cost(text []byte) int {
 	const value = 128
 	return 3*len(text) + value*(bytes.Count(text, []byte(","))+bytes.Count(text, []byte("["))+bytes.Count(text, []byte("{")))

@@ -27,7 +27,8 @@ var validName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$`)
 // Catalog lists entities.
 type Catalog interface {
 	Count(ctx context.Context, tenant string, req *writv1.CountRequest) (*writv1.CountResponse, error)
-	// IDs returns up to limit ids that sort after the given one, and reports whether more may follow.
+	// IDs returns the ids of the selected entities that sort after the given id, no more than the given limit.
+	// It also reports whether more may follow.
 	IDs(ctx context.Context, tenant string, sel *writv1.Selection, after string, limit int) (ids []string, more bool, err error)
 	// Changes estimates how many changes to entities the cluster has applied. Jobs use its growth to tell
 	// whether the cluster is busy.

@@ -44,8 +44,8 @@ func parseRevisionKey(key string) (kind string, revision uint32) {
 	return kind, uint32(n)
 }
 
-// Journals returns one key for each journal that the given projection reads. The ledger counts the journal's
-// lost entries under that key.
+// Journals returns a name of the form "kind/journal" for each journal that the given projection reads. The
+// read models' ledger uses these names as keys when it counts lost journal entries.
 func Journals(p *entity.Projection) (keys []string) {
 	for _, f := range p.Folds {
 		keys = append(keys, journalKey(f.Kind, f.Journal))
@@ -124,8 +124,8 @@ func (t *Turn) report(lost map[string]*journalv1.Losses) {
 	}
 }
 
-// recoveryKey is the key under which the ledger stores the counts that [AddMismatches] records. The ledger
-// treats it like the key of a journal.
+// recoveryKey is the key in a read model's ledger under which [AddMismatches] stores its counts of mismatched
+// events. The counts are stored in the ledger's Journals map, as if they belonged to a journal.
 const recoveryKey = Hidden + "recovery"
 
 // AddMismatches records in a ledger that a revision of a read model no longer matches the journals that it was
@@ -139,9 +139,9 @@ func AddMismatches(l *journalv1.Ledger, kind string, revision uint32, events uin
 // Mismatches returns the largest number of mismatched events that [AddMismatches] has recorded for the given
 // revision of a read model or for any higher one. It also returns the highest such revision with mismatches.
 //
-// Higher revisions matter because the ledger may have switched reads to one of them, and a forced recovery can
-// lose that switch. An entity that saw the switch has stopped sending journal entries to the lower revisions,
-// so they are incomplete too.
+// Higher revisions matter because the ledger may have made one of them the serving revision, and a forced
+// recovery can lose that change. An entity that had learned of the change has stopped sending journal entries
+// to the lower revisions, so those are incomplete too.
 func Mismatches(l *journalv1.Ledger, kind string, revision uint32) (events uint64, highest uint32) {
 	for key, count := range l.GetJournals()[recoveryKey].GetAdjustments() {
 		if of, n := parseRevisionKey(key); of == kind && n >= revision && count > 0 {

@@ -15,9 +15,9 @@ func Latest(s *nodev1.MetaState) *nodev1.Restore {
 	return nil
 }
 
-// FenceTime returns the latest time at which the old cluster, which the restore r replaced, may still have
-// been running. That is when an operator resumed the restored cluster, or the time of the restore if nobody
-// has resumed it yet. The result is in Unix nanoseconds, or 0 if r is nil.
+// FenceTime returns the latest time at which the cluster that the restore r replaced may still have been
+// running. That is when an operator resumed the restored cluster, or the time of the restore if nobody has
+// resumed it yet. The result is in Unix nanoseconds, or 0 if r is nil.
 func FenceTime(r *nodev1.Restore) int64 {
 	return max(r.GetRestoredAt(), r.GetResumedAt())
 }

@@ -13,8 +13,9 @@ import (
 // shardCollector reads the local replicas at each scrape, and labels each series with the shard's number.
 //
 // Counters that only the leader exports are also labeled with the Raft term, so that each leadership starts a
-// new series. Otherwise a node that became the leader again would continue its old series, which would jump by
-// all that other leaders had counted meanwhile. A rate over the cluster would count that twice.
+// new series. Otherwise a node that became the leader again would continue its old series, and the value
+// would jump by everything that other leaders had counted meanwhile. A rate summed over the cluster would
+// then count those increments twice.
 type shardCollector struct {
 	node Sources
 }

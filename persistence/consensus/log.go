@@ -58,8 +58,8 @@ func Bootstrap(voters []sharding.Server) Write {
 	return Write{Vote: &Vote{Term: 1}, Entries: []Entry{{1, 1, KindConfiguration, Members{Voters: voters}.Encode()}}}
 }
 
-// Stored is a replica's state on disk at startup. Its user sets the fields, calls Add for every entry of the
-// log, and then calls Check.
+// Stored is a replica's state on disk at startup. To build one, set the exported fields, call Add for every
+// entry of the log, and then call Check.
 type Stored struct {
 	Vote     Vote
 	Snapshot Snapshot
@@ -79,7 +79,9 @@ func (s *Stored) Add(e Entry) error {
 		switch {
 		case e.Index == 1:
 			s.log.terms = []position{{}}
-		case e.Index <= s.Snapshot.Index: // the previous entry's term is unknown, so the readable log begins after this entry
+		case e.Index <= s.Snapshot.Index:
+			// To send an entry, Raft needs the term of the one before it. That term is unknown for e, so Raft
+			// can read only the entries after e.
 			s.log.terms = nil
 		}
 	} else if e.Index != s.log.last+1 {
@@ -115,12 +117,14 @@ type position struct{ index, term uint64 }
 // outline holds the terms and configurations of a log, without the commands. It includes the writes that are
 // still in progress.
 type outline struct {
-	// terms[0] is the base, which is the entry before the first readable one. Each further element is the
-	// first entry of a term. The applied index is always between the base and the last index, except while a
-	// snapshot is being installed.
+	// terms tells the term of every entry. terms[0] is the position of the base, which is the entry just before
+	// the first one that can still be read from the log. Each further element is the position of a term's first
+	// entry. The replica's applied index is always between the base and the last index, except while a snapshot
+	// is being installed.
 	terms []position
 	last  uint64
-	// configurations are ordered by index. The first one is committed, so no truncation removes it.
+	// configurations holds the group's membership configurations, ordered by log index. The first one is
+	// committed, so truncating the log never removes it.
 	configurations []Configuration
 }
 
@@ -162,8 +166,8 @@ func (o *outline) add(e Entry) error {
 	return err
 }
 
-// trim forgets the terms and configurations that precede the entry at index, which must have been applied.
-// That entry becomes the log's base: the entry just before the first readable one.
+// trim forgets the terms and configurations that precede the entry at the given index. That entry must have
+// been applied. It becomes the log's base, which means that only later entries can still be read.
 func (o *outline) trim(index uint64) {
 	o.terms = o.terms[o.above(index)-1:]
 	o.terms[0].index = index
@@ -176,7 +180,7 @@ func (o *outline) trim(index uint64) {
 const (
 	cacheEntries = 64
 	cacheBytes   = 4 << 20
-	minCache     = 2 // the minimum number of cached entries, regardless of size, because this many can be in flight
+	minCache     = 2 // this many entries stay cached even above cacheBytes, because that many can be in flight
 )
 
 // storage implements raft.Storage. The indexes and terms that it reports include entries that are not on disk
@@ -216,8 +220,9 @@ func (s *storage) LastIndex() (uint64, error)        { return s.last, nil }
 func (s *storage) Term(index uint64) (uint64, error) { return s.term(index), nil }
 
 // Snapshot implements raft.Storage. It returns no data, only the index and term of the entry just before the
-// first readable one. A snapshot must be at least that recent for a follower to catch up from the log. The
-// code that drives the [Core] sends the follower its current snapshot, which may be newer.
+// first one that can still be read from the log. A follower needs a snapshot at least that recent to catch up
+// from the log. The code that drives the [Core] supplies the data: it sends the leader's current snapshot,
+// which may be newer.
 func (s *storage) Snapshot() (*pb.Snapshot, error) {
 	return &pb.Snapshot{Metadata: &pb.SnapshotMetadata{Index: new(s.base()), Term: new(s.terms[0].term)}}, nil
 }

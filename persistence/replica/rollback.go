@@ -30,17 +30,19 @@ type rollbackDetector struct {
 	stamps  stamps
 	synced  uint64          // the newest stamp that is on disk
 	stamped time.Time       // when this process created its last stamp
-	unsaved bool            // w.stamps has changed since it was last added to a batch
-	cleared map[string]bool // the peers that have sent this node's stamp back, and revealed no rollback
+	unsaved bool            // the stamps have changed since they were last added to a batch of log writes
+	cleared map[string]bool // the peers whose copy of this node's stamp has passed the rollback check
 }
 
-// stamps holds the timestamps by which a rollbackDetector recognizes an older data directory: this node's
-// own, and the latest of each peer. It is stored as JSON under stableStamps. This is a disk format.
+// stamps holds this node's own timestamps, and the latest one from each peer. A rollbackDetector uses them to
+// detect that a data directory was replaced by an older copy. The struct is stored as JSON under the key
+// stableStamps, so it is part of the disk format.
 type stamps struct {
 	Last uint64
-	// Breaks lists the gaps that restarts have left between this node's stamps (see rollbackDetector). Each
-	// holds the last stamp before a restart and the first stamp after it. This directory got no stamp in
-	// between, so if a peer remembers one, the node must have written it to another copy of the directory.
+	// Breaks lists the gaps that restarts have left in this node's stamps (see rollbackDetector). Each gap is a
+	// pair: the last stamp before a restart and the first one after it. No stamp inside a gap was written to
+	// this data directory. If a peer remembers such a stamp, the node must have run on another copy of the
+	// directory.
 	Breaks [][2]uint64
 	Peers  map[string]peerStamp
 }
@@ -52,8 +54,9 @@ type peerStamp struct {
 
 const (
 	stableStamps = "writ/stamps"
-	// stampShard is the reserved shard number of an envelope that carries rollback-detection stamps instead
-	// of a Raft message. The stamps of the sender and the receiver are in the envelope's generation fields.
+	// stampShard is a reserved shard number. It marks an envelope that carries rollback-detection stamps
+	// instead of a Raft message. The sender's stamp is in From.Generation, and the receiver's, as the sender
+	// remembers it, is in To.Generation.
 	stampShard = metaShard - 1
 	// stampInterval is the minimum time between two rollback-detection stamps. A write that contains a vote
 	// gets a new stamp regardless.
@@ -111,16 +114,16 @@ type stampsSent struct {
 	stamp  uint64
 }
 
-// announce returns the envelope that sends two rollback-detection stamps to a peer: this node's latest, and
-// the peer's own as this node remembers it. It returns false if there is nothing new to send on the
-// connection. The parameter "before" tracks what was already sent there, and announce updates it.
+// announce returns an envelope that carries two rollback-detection stamps to a peer: this node's latest
+// stamp, and the latest one that it has received from that peer. It returns false if there is nothing new to
+// send on the connection. The parameter "before" tracks what was already sent there, and announce updates it.
 func (w *rollbackDetector) announce(to Server, before *stampsSent) (e transport.Envelope, ok bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	now := stampsSent{opened: true}
-	// Send a stamp only after the peer has sent back the last one that it got from this node, and that one
-	// has passed the rollback check. Otherwise a node that runs on an older copy of its directory could
-	// overwrite the peer's evidence with a new stamp, and the rollback would go undetected.
+	// Send this node's stamp only after the peer has reported the last stamp that it got from this node, and
+	// that stamp has passed the rollback check. Otherwise a node that runs on an older copy of its directory
+	// could replace the stamp that the peer remembers, and the rollback would go undetected.
 	if w.cleared[to.Node] {
 		now.stamp = w.synced
 	}
@@ -137,9 +140,10 @@ func (w *rollbackDetector) announce(to Server, before *stampsSent) (e transport.
 	}}, true
 }
 
-// observe handles an envelope with rollback-detection stamps, and ignores any other. It records the peer's
-// stamp, and checks the stamp that the peer remembers of this node. If this node has no record of that stamp,
-// observe marks the shared log as failed and returns the error.
+// observe handles an envelope with rollback-detection stamps, and ignores any other. The envelope holds the
+// peer's own stamp, which observe records, and the last stamp that the peer received from this node. If this
+// node has no record of the latter, its data directory is an older copy. In that case observe marks the
+// node's Raft log as failed and returns the error.
 func (w *rollbackDetector) observe(e transport.Envelope) error {
 	if e.Shard != stampShard || w.host == nil || w.host.log == nil {
 		return nil

@@ -46,9 +46,9 @@ func (g *group) beginSending(to Server, term uint64) {
 	})
 }
 
-// sendSnapshot sends a snapshot to a follower. If the transfer fails, it returns the snapshot's size, which
-// the caller passes as the parameter "refused" in the next attempt. That attempt first asks whether the
-// follower has space for a snapshot of that size, to avoid copying the whole shard file in vain.
+// sendSnapshot sends a snapshot to a follower. If the transfer fails, it returns the snapshot's size, and the
+// caller passes that size back as "refused" when it retries. The retry first asks whether the follower has
+// that much free space, to avoid copying the whole shard file in vain.
 func (g *group) sendSnapshot(to Server, term uint64, refused int64) (int64, error) {
 	ctx, cancel := context.WithCancel(g.ctx)
 	defer cancel()
@@ -126,7 +126,7 @@ func (g *group) receive(o *transport.Incoming) (err error) {
 		err = g.machine.verify(path, o.Head)
 	}
 	if raftlog.IsNewer(err) {
-		g.machine.fail(err) // fail the replica, because this binary can never read the snapshot
+		g.machine.fail(err) // fail the replica, because the snapshot's format is too new for this binary
 	}
 	if err != nil {
 		return err

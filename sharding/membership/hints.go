@@ -47,8 +47,9 @@ type hints struct {
 	ended  func(shard uint32) bool // reports whether a shard has split; may be nil
 }
 
-// RetireHints forgets the hints of the shards for which the given function returns true, and ignores later
-// hints for those shards. Otherwise the last leader of a shard that has split would repeat its hint forever.
+// RetireHints forgets the leader hints of the shards for which the given function returns true, and ignores
+// later hints for those shards. It is meant for shards that have split, whose last leader would otherwise
+// repeat its hint forever.
 func (g *Gossip) RetireHints(ended func(shard uint32) bool) {
 	t := g.hints
 	t.mu.Lock()

@@ -25,8 +25,8 @@ import (
 
 const (
 	causeBytes = 16
-	// maxCallKey limits the length of a key that a handler gives to an event. It is long enough to contain an
-	// entity's id.
+	// maxCallKey limits the length of an idempotency key that a handler gives to an event. The limit leaves
+	// room for an entity's id in the key.
 	maxCallKey = 1024
 )
 
@@ -49,8 +49,9 @@ func (a *activation) tracksCauses() bool {
 	return a.cfg.Sinks.Any() && a.cfg.Format() >= format.Causes
 }
 
-// withCause returns a copy of the given origin, with its cause set to a hash of the command being executed.
-// To avoid needless hashing, it is called only if the handler has emitted events or changed timers.
+// withCause returns a copy of the given origin, which describes the message being handled. If that message is
+// a command, the copy's cause is a hash of the command. To avoid needless hashing, withCause is called only
+// if the handler has emitted events or changed timers.
 func (a *activation) withCause(from origin) origin {
 	switch s := from.command; {
 	case s == nil || !a.tracksCauses():
@@ -63,7 +64,8 @@ func (a *activation) withCause(from origin) origin {
 	return from
 }
 
-// firingOrigin returns the origin of the events and timers that a firing timer produces.
+// firingOrigin describes a timer that fires, as the origin of its handler's run. The events and timers that
+// the handler produces inherit their cause and trace from the result.
 func (t *timers) firingOrigin(fired *firedTimer, now time.Time) origin {
 	timer := fired.timer
 	from := origin{acceptedAt: now.UnixNano(), trace: traceAfter(fired.span, timer.GetTrace()), hops: 1, awaited: timer.GetAwaited()}
@@ -81,9 +83,9 @@ func (t *timers) firingOrigin(fired *firedTimer, now time.Time) origin {
 // causedAt returns the value of Row.caused_at for the events that a handler emits. After a restore, a sink
 // uses that time to decide whether the old cluster may have emitted the same event.
 //
-// The value is normally inherited from the message being handled. The exception is a message that is an event
-// from the old cluster, but has a time later than the restore because that cluster's clock was fast. The
-// events that it leads to would look like new work, so causedAt returns the time of the backup instead.
+// The value is normally inherited from the message being handled. There is one exception: an event from the
+// old cluster can be dated after the restore, if that cluster's clock was fast. The events that it leads to
+// would then look like new work, so causedAt returns the time of the backup for them.
 func (a *activation) causedAt(from origin) int64 {
 	if from.cause == nil || from.causedAt != 0 || from.parent == nil || from.parent.GetEpoch() >= a.leadership.Epoch() {
 		return from.causedAt
@@ -96,10 +98,10 @@ func (a *activation) causedAt(from origin) int64 {
 
 // setCause copies the cause of the message being handled into a timer that the handler sets.
 //
-// It also chooses how the timer's occurrences are told apart in their causes. An occurrence must get the same
-// cause if a restored cluster reruns the handler at a later time. If fixedTimes is set, the due times do not
-// depend on when the handler ran, so the due time identifies an occurrence. Otherwise the time since the
-// timer's first due time identifies it.
+// Each time that the timer fires (an occurrence) needs a cause of its own, and that cause must be the same if
+// a restored cluster reruns the handler later. So setCause also chooses what identifies an occurrence. It is
+// the due time if fixedTimes is set, which means that the due times do not depend on when the handler ran.
+// Otherwise it is the time since the timer's first due time.
 func (t *timers) setCause(timer *recordv1.Timer, fixedTimes bool, now time.Time, from origin) {
 	timer.Cause = from.cause
 	if timer.Cause == nil {
@@ -113,9 +115,9 @@ func (t *timers) setCause(timer *recordv1.Timer, fixedTimes bool, now time.Time,
 	}
 }
 
-// moveTimerCause keeps the cause of a timer's next occurrence unchanged when the timer is about to get the
-// given due time. The cause is computed from the difference between the due time and timer.Anchor, so
-// moveTimerCause shifts the anchor by the same amount.
+// moveTimerCause prepares a timer for a new due time, so that the cause of its next occurrence stays the
+// same. That cause is computed from the difference between the due time and timer.Anchor, so moveTimerCause
+// shifts the anchor as far as the due time will move.
 func moveTimerCause(timer *recordv1.Timer, due int64) {
 	if timer.GetCause() != nil {
 		timer.Anchor += due - timer.GetDue()
@@ -133,7 +135,8 @@ func eventCause(event *recordv1.Row, nth uint64, from origin) []byte {
 		to.GetId(), event.GetEvent().GetType())
 }
 
-// setEventCause sets the cause of an emitted event, and its key if the handler has named one.
+// setEventCause sets the cause of an emitted event. If the handler gave the event an idempotency key, it sets
+// that too.
 func (a *activation) setEventCause(event *recordv1.Row, e entity.Emission, nth uint64, from origin) error {
 	event.CausedAt, event.Salvaged = a.causedAt(from), from.salvaged
 	record, carried := e.Event.(*sourcev1.Command)

@@ -40,9 +40,10 @@ func (sc *sinkCaller) isSink() bool {
 	return sc.calls != nil || sc.a.def == nil && sc.a.cfg.Sinks.MayBe(sc.a.ref.Kind)
 }
 
-// ledger returns the sink's record of its calls, which is stored as this entity's state. It reads the state
-// on first use, because the sink may not have been defined yet when the activation started. The activation
-// cannot have changed the state before that first use, so the store is up to date.
+// ledger returns the sink's record of its calls, which is stored as this entity's state. The state is read
+// from the store on the first call, not when the activation starts, because the sink may not have been
+// defined then. The store is still up to date at the first call, because the activation cannot have changed
+// the state yet.
 func (sc *sinkCaller) ledger() (*sinkv1.Ledger, error) {
 	a := sc.a
 	if sc.calls == nil {
@@ -99,10 +100,10 @@ func (sc *sinkCaller) deliver(c *admission.Call, d *Delivery) {
 	sc.carryOut(d.source, a.cfg.Sinks.Begin(ledger, events), []*admission.Call{c})
 }
 
-// carryOut does what the sink has decided to do next for one emitter's lane. It first proposes the changes in
-// step.Ledger, if any. Then, if step.Attempt is set, it starts the call to the external system. If
-// step.Trouble or step.Refusal is set instead, it fails the waiting deliveries. Otherwise it goes on to their
-// next events.
+// carryOut performs the step that the sink has chosen for one emitter's lane. It first proposes the changes
+// in step.Ledger, if any. Then, if step.Attempt is set, it starts the call to the external system. If
+// step.Trouble or step.Refusal is set instead, it fails the waiting deliveries. If none of the three is set,
+// it continues with the next event of each waiting delivery.
 func (sc *sinkCaller) carryOut(source entity.Ref, step sink.Step, waiting []*admission.Call) {
 	a := sc.a
 	s, err := a.inbox.lane(source)
@@ -181,8 +182,9 @@ func (sc *sinkCaller) abortCall(out *outCall) {
 	}
 }
 
-// record proposes the changes in a sink.Step as one commit. The commit holds the new ledger, the applied
-// marks of the finished events, and the events that carry the receiver's answers back to the emitters.
+// record proposes the changes in a sink.Step as one commit. The commit holds the sink's new ledger and the
+// applied marks for the events that the sink has finished with. It also emits the external system's answers
+// as events, back to the emitters.
 func (sc *sinkCaller) record(s *inboundLane, step sink.Step) error {
 	a := sc.a
 	commit, err := sc.composeStep(s, step)

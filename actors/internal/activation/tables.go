@@ -23,8 +23,8 @@ type tables struct {
 	pending *pendingEntries // the changes of commits in flight, or nil
 }
 
-// pendingEntries holds the table entries that commits in flight have written or deleted. They take precedence
-// over the store, which may have applied any number of those commits.
+// pendingEntries holds the table entries that commits in flight have written or deleted. Reads look here
+// before they look in the store, because the store may not have applied all of those commits yet.
 type pendingEntries struct {
 	byKey btree.Map[string, pendingEntry]
 	// dropped is the version at which the entity was last deleted. Until that deletion is committed, the
@@ -82,8 +82,8 @@ func (n *Node) unreadTable(ref entity.Ref, err error) error {
 func (t *tables) compose(commit *recordv1.Commit, d *decision) error {
 	limits, changed := &t.a.cfg.Limits, len(d.entries)
 	if journal.Newest(t.a.def) != nil {
-		// For a read model, do not count the bookkeeping entries that package journal adds. That package has
-		// already applied the limit to the entries that the projection itself has written.
+		// Package journal adds bookkeeping entries to a read model's tables, and these do not count toward
+		// limits.Entries. That package has already checked the projection's own entries against the limit.
 		changed -= journal.BookkeepingEntries
 	}
 	switch {
@@ -115,9 +115,9 @@ func errOldFormat(what string) error {
 }
 
 // checkDroppable refuses to delete an entity that has too many table entries, because every replica may have
-// to remove them all in one step. Before format 5, replicas always do so. Later formats remove them
-// gradually, unless the entity writes to a table again before the old entries are gone. Entries of commits in
-// flight are not counted, because the limits on proposals already bound them.
+// to remove them all in one step. That always happens before format 5. Later formats remove the entries
+// gradually, but remove the rest in one step if the entity writes to a table before they are gone. Entries
+// written by commits in flight are not counted, because the limits on proposals already bound their number.
 func (t *tables) checkDroppable() error {
 	a := t.a
 	limit := a.cfg.Limits.DroppedEntries
@@ -147,7 +147,8 @@ func (t *tables) proposed(p *proposal) {
 	}
 }
 
-// committed removes the pending entries that the store now holds.
+// committed forgets the in-memory copies of the table entries that the proposal p changed, because the store
+// now holds them. It keeps any entry that a later commit in flight has changed again.
 func (t *tables) committed(p *proposal) {
 	if t.pending == nil {
 		return

@@ -27,7 +27,7 @@ type Call struct {
 	Reply chan Answer
 	Done  func(Answer)
 
-	shard, entity *Gauge // the gauges that count this call; either may be nil
+	shard, entity *Gauge // the counters of work in progress that include this call; either may be nil
 	answered      bool
 }
 
@@ -79,8 +79,8 @@ func ErrAbandoned() *entity.Error {
 	return entity.Errorf(entity.NotExecuted, "the deadline passed, or the caller cancelled, before the call was started")
 }
 
-// EnterShard counts the call in g, one of the gauges of the shard with the given number. It returns an
-// overload error if the call would exceed the shard's limits.
+// EnterShard counts the call in g, one of its shard's counters of work in progress. If the call would exceed
+// the shard's limits, it returns an overload error that includes the given shard number.
 func (c *Call) EnterShard(g *Gauge, number uint32, limits *config.Limits) error {
 	full := g.enter(c.Size, Bound{"ShardCalls", int64(limits.ShardCalls)}, Bound{"ShardBytes", limits.ShardBytes})
 	if full != nil {
@@ -130,7 +130,7 @@ func Overloaded(full Bound, format string, args ...any) *entity.Error {
 	return entity.Overload(config.LimitName(full.Field), full.Max, format, args...).Retry(retryOverload)
 }
 
-// ErrCrowded returns the error for a call to an entity that has reached a limit.
+// ErrCrowded returns the error for a call to an entity that has reached a limit on its work in progress.
 func ErrCrowded(full Bound) *entity.Error {
 	return Overloaded(full, "the entity has too much work in progress")
 }

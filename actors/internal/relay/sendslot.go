@@ -12,25 +12,26 @@ const (
 	// batchDelay is the minimum time that an event waits before it is sent, unless Sender.hurry skips the
 	// wait. The delay leaves the CPUs free to answer the clients whose commands have just been committed.
 	batchDelay = time.Millisecond
-	// These three constants set the pause between batches. The pause is eventInterval for each event in the
-	// previous batch, but at least minInterval and at most maxInterval. Pausing lets more events share a call,
-	// a record and a sync, which leaves more capacity for commands. That gains little if there are few events.
-	// With a backlog, batches are large already, so the pause is then minInterval.
+	// These three constants set the pause between two rounds of batches to one node. The pause is eventInterval
+	// for each event in the largest batch just sent, but at least minInterval and at most maxInterval. Pausing
+	// lets more events share a call, a record and a sync, which leaves more capacity for commands. The pause is
+	// short if there are few events, because waiting then gains little. With a backlog it is minInterval,
+	// because the batches are large already.
 	minInterval   = 4 * time.Millisecond
 	maxInterval   = 12 * time.Millisecond
 	eventInterval = time.Millisecond
-	// A batch is open until its slowest lane is answered. If a route has more than maxOpenBatches open
-	// batches, each extra one delays its next batch by batchSlowdown. Slowing down is a compromise: with a
-	// hard limit, lanes that hang would block all others, and with no limit they would use up the streams of a
-	// connection.
+	// A batch is open until its slowest lane is answered. For each open batch beyond maxOpenBatches, a route
+	// (the queue of deliveries to one shard) delays its next batch by batchSlowdown. Slowing down is a
+	// compromise. With a hard limit, lanes that hang would block all others. With no limit, they would use up
+	// the streams of a connection.
 	maxOpenBatches = 32
 	batchSlowdown  = 500 * time.Microsecond
 )
 
-// sendSlot schedules the next network call to one node. Routes, each of which queues the deliveries to one
-// shard, wait in the slot, and the call carries one batch from each. A sendSlot is guarded by Sender.mu.
+// sendSlot schedules the next network call to one node. The call carries one batch from each route that is
+// waiting in the slot. A route is the queue of deliveries to one shard. A sendSlot is guarded by Sender.mu.
 type sendSlot struct {
-	node   string // the node that leads the destination shards, or "" if the slot is one route's own
+	node   string // the node that leads the destination shards, or "" if the slot serves a single route
 	routes []*route
 	next   time.Time   // the earliest time for the next call
 	timer  *time.Timer // set from when the call is scheduled until its batches are packed
@@ -55,10 +56,10 @@ func (s *Sender) plan(r *route) {
 	s.schedule(d, time.Duration(max(0, r.open-maxOpenBatches))*batchSlowdown)
 }
 
-// slotOf returns the sendSlot that schedules a route's next batch. Routes to shards with the same leader share
-// a slot, so that their batches go out in one call. A route gets its own slot if bundling is not available, if
-// the leader is unknown, or if the route has more than maxOpenBatches batches in flight. In the last case the
-// route is slowed down, which must not delay other routes.
+// slotOf returns the sendSlot that schedules the next batch of a route (a queue of deliveries to one shard).
+// Routes to shards with the same leader share a slot, so that their batches go out in one call. A route gets
+// its own slot if batches cannot be bundled or the leader is unknown. It also gets one if it has more than
+// maxOpenBatches batches in flight, because it is then slowed down, which must not delay other routes.
 func (s *Sender) slotOf(r *route) *sendSlot {
 	if s.bundler == nil || r.open > maxOpenBatches || s.cfg.Format() < format.Bundles {
 		return &r.alone
@@ -84,10 +85,10 @@ func (s *Sender) schedule(d *sendSlot, slowdown time.Duration) {
 	})
 }
 
-// hurry starts the send slot's scheduled call at once, skipping batchDelay and the interval between batches.
-// It is used when this node has only one delivery to send, so that there is nothing to batch it with. It does
-// nothing if the slot's last call carried several events, because more are then likely to follow. The caller
-// holds mu.
+// hurry starts the network call that d has scheduled, without waiting for batchDelay or the pause between
+// batches. It is used when this node has only one delivery to send, so that there is nothing to batch it
+// with. It does nothing if d's previous call carried several events, because more are then likely to follow.
+// The caller holds mu.
 func (s *Sender) hurry(d *sendSlot) {
 	if !d.shared && d.timer != nil && d.timer.Stop() {
 		d.timer.Reset(0)
@@ -147,7 +148,8 @@ func (s *Sender) dispatch(node string, batches []*batch) {
 	}
 }
 
-// Tidy removes idle routes and send slots, because their shards may have split and their nodes may have left.
+// Tidy removes idle routes (per-shard queues) and send slots (per-node schedules). Otherwise those of shards
+// that have split, and of nodes that have left, would stay forever.
 func (s *Sender) Tidy(now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

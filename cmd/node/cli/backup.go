@@ -66,7 +66,7 @@ func (c *backupFlags) with(ctx context.Context, std streams, cluster *adminclien
 }
 
 // pruneAndReport removes the old backups that the retention flags no longer keep. It then prints a summary of
-// the new backup, given by cut, and lists the removed ones.
+// the backup that has just been taken, and lists the removed ones.
 func (c *backupFlags) pruneAndReport(ctx context.Context, out io.Writer, archive *backup.Archive, cut *backup.Cut) error {
 	var pruned *backup.Pruned
 	rules, err := c.retention()

@@ -76,7 +76,8 @@ func printWarnings(w io.Writer, s *nodev1.StatusResponse) {
 	for _, warning := range s.GetWarnings() {
 		for _, reason := range warning.GetReasons() {
 			if warning.GetAdvisory() {
-				reason = strings.TrimPrefix(reason, s.GetNode()+": ") // drop the node's name, because the advice is not about one node
+				// An advisory warning is not about one node, so drop the node's name.
+				reason = strings.TrimPrefix(reason, s.GetNode()+": ")
 			}
 			fmt.Fprintf(w, "%s: %s\n", or(topics[warning.GetName()], warning.GetName()), oneLine(reason))
 		}

@@ -14,9 +14,8 @@ func (n *Node) newWorkers() *remote.Pool {
 	})
 }
 
-// workerAddresses returns the HTTP addresses of the live nodes, all of which a worker should connect to. It
-// returns nil if the API is not served on the HTTP port, because gossip spreads only that port's
-// address.
+// workerAddresses returns the HTTP addresses of the live nodes. A worker should connect to all of them. It
+// returns nil if the API has a port of its own, because gossip spreads only the address of the HTTP port.
 func (n *Node) workerAddresses() (nodes []workerproto.Node) {
 	if shared, _ := n.cfg.apiPlace(); !shared {
 		return nil

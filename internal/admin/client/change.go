@@ -13,7 +13,7 @@ type Change struct {
 	// GoOn restarts delivery on the lane after a skip, by replaying it if it is parked or resuming it if it
 	// is paused.
 	GoOn bool
-	// Because is the reason to store with a paused lane.
+	// Because is the operator's reason for pausing a lane. It is stored with the lane.
 	Because string
 }
 
@@ -47,9 +47,9 @@ func (c Change) Fits(l Lane) bool {
 // SkipsOnly reports whether the operation skips an event and leaves its lane stopped.
 func (c Change) SkipsOnly() bool { return c.Action == nodev1.ChangeLaneRequest_SKIP && !c.GoOn }
 
-// Apply performs the action on the lane l, and updates l with the result. A skip applies only to the event
-// that was first in the lane when l was listed. If a skip leaves the lane stopped, Apply returns a message
-// for the user, because the lane looks unchanged.
+// Apply performs c.Action on the lane l, and updates l with the result. A skip drops only the event that l
+// shows as the first waiting one, even if the lane has moved on since l was fetched. If a skip leaves the
+// lane stopped, Apply returns a message for the user, who might otherwise think that nothing happened.
 func (c Change) Apply(ctx context.Context, admin nodev1.AdminServiceClient, l *Lane) (note string, err error) {
 	req := &nodev1.ChangeLaneRequest{Verb: c.Action, Reason: c.Because, Lane: &nodev1.LaneName{Source: l.Info.GetSource(), Destination: l.Info.GetDestination()}}
 	if c.Action == nodev1.ChangeLaneRequest_SKIP {

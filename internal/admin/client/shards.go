@@ -13,7 +13,7 @@ import (
 // Shard is the health of a shard.
 type Shard struct {
 	Shard uint32 `json:"shard"`
-	// State is "healthy", "degraded" if it serves with a missing or faulty replica, or "down".
+	// State is "healthy", "degraded" or "down". A degraded shard serves, but has a missing or faulty replica.
 	State    string   `json:"state"`
 	Why      []string `json:"why"`
 	Leader   string   `json:"leader"`

@@ -65,8 +65,9 @@ func Inspect(store *persistence.Store, def *entity.Definition, ref entity.Ref, r
 	return err
 }
 
-// keyNames returns the command names under which the idempotency key in req may be stored. If req specifies
-// no command type, it returns the names for all commands of the kind def.
+// keyNames returns the command names under which to look up the idempotency key in req. A key is stored under
+// its command's name, or under the original name if the command was renamed. If req specifies no command
+// type, keyNames returns a name for every command of the kind.
 func keyNames(def *entity.Definition, req *nodev1.InspectRequest) []string {
 	names := []string{req.GetCommandType()}
 	if def == nil {
@@ -83,7 +84,7 @@ func keyNames(def *entity.Definition, req *nodev1.InspectRequest) []string {
 	return names
 }
 
-// findKey looks up the idempotency key of a request.
+// findKey returns the stored record of the idempotency key that req asks about.
 func findKey(store *persistence.Store, def *entity.Definition, ref entity.Ref, req *nodev1.InspectRequest) (*recordv1.KeyRecord, error) {
 	for _, name := range keyNames(def, req) {
 		if found, err := store.Key(ref, name, req.GetKey()); found != nil || err != nil {
@@ -185,7 +186,8 @@ func otherLanes(store *persistence.Store, source entity.Ref, known map[entity.Re
 	for _, l := range lanes {
 		known[protoref.Entity(l.GetDestination())] = true
 	}
-	// Read enough lanes to skip the known ones and fill the list, plus one to detect that there are more.
+	// Read enough lanes to fill the list even if all those in "known" are skipped. Read one more to detect
+	// whether the list is incomplete.
 	page, err := store.LanesFrom(persistence.LaneName{Source: source}, false, len(known)+limit-len(lanes)+1)
 	add(page)
 	return lanes, cut, err

@@ -10,9 +10,9 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// ask sends req to the named node. It uses the first callback if that node is the local one, and otherwise
-// the second, which makes the RPC. An empty name means that the caller knows no leader, and results in a
-// retryable error.
+// ask sends req to the named node. It calls "here" if that is the local node, and otherwise "there", which
+// makes the RPC. A caller that wants to reach a leader but knows of none passes an empty node name, and gets
+// a retryable error.
 func ask[Req, Resp any](ctx context.Context, n *Server, node string, req *Req,
 	here func(control, context.Context, *Req) (*Resp, error), there func(context.Context, string, *Req) (*Resp, error),
 ) (*Resp, error) {
@@ -80,8 +80,9 @@ func (c control) LookupLanes(ctx context.Context, req *nodev1.LookupLanesRequest
 	return verify.Ends(store, req)
 }
 
-// ReplicaStatus describes this node's replica of a shard. If the request names an audit, it waits until the
-// replica has applied that audit's checkpoint record, and also returns the state hash at that record.
+// ReplicaStatus describes this node's replica of a shard. If the request names an audit, ReplicaStatus first
+// waits until the replica has applied that audit's checkpoint, the log record at which replicas are compared.
+// It then also returns the hash of the replica's state at that record.
 func (c control) ReplicaStatus(ctx context.Context, req *nodev1.ReplicaStatusRequest) (*nodev1.ReplicaStatusResponse, error) {
 	if req.CaughtUpThrough != nil {
 		waiting, err := c.node.shardWaitsFor(ctx, req.GetShard(), req.GetCaughtUpThrough())

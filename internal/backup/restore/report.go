@@ -17,7 +17,8 @@ import (
 
 // Report describes the new cluster's data, the data that it may lack, and possible duplicates.
 type Report struct {
-	// Done is false in the report of a preview. Such a report also has no node, cluster id, epoch or time.
+	// Done is true if the restore was carried out, and false if it was only previewed. The report of a preview
+	// has no node, id, epoch or restore time for the new cluster.
 	Done            bool      `json:"done"`
 	Forced          bool      `json:"forced"`
 	FormerClusterID string    `json:"former_cluster_id"`

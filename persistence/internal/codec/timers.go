@@ -19,7 +19,8 @@ func IsReplyKey(key string) bool {
 // own key. No timer's key begins with a zero byte, because tenant names are not empty.
 const (
 	TimerDuePrefix = "\x00"
-	// TimerType is the payload type of timers. Payloads of other types are not indexed.
+	// TimerType is the type name in the Payload message that wraps a stored timer. Payloads of other types are
+	// left out of the index of due times.
 	TimerType = "writ.record.v1.Timer"
 	// timerNext is the field number of Timer.next.
 	timerNext = 3

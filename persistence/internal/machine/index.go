@@ -9,7 +9,8 @@ import (
 	"writ/persistence/internal/logentry"
 )
 
-// checkIndexed checks that the encoded index values can be stored for the entity in sm.plan.
+// checkIndexed checks that the encoded index values can be stored for the entity that the current record
+// changes (sm.plan).
 func (sm *Machine) checkIndexed(indexed []byte) error {
 	if sm.Header.Format < format.Catalog {
 		return refuse("index", "format %d has no indexes", sm.Header.Format)
@@ -26,8 +27,8 @@ func (sm *Machine) checkIndexed(indexed []byte) error {
 	return nil
 }
 
-// putEntity writes v as the record of the entity in sm.plan, and updates the indexes, the statistics and the
-// purge queue.
+// putEntity stores v as the new value of the entity that the current record changes (sm.plan). It also
+// updates the indexes, the statistics and the purge queue.
 func (sm *Machine) putEntity(v codec.Entity) {
 	p := &sm.plan
 	if v.State == nil {

@@ -40,9 +40,9 @@ func (sm *Machine) moveDue(due int64) {
 	}
 }
 
-// dueAfter returns the log time at which the entity changed by commit c is next due for removal, or 0 for
-// never. An entity with a state is due when it expires. An entity without a state is due to be purged once
-// all idempotency keys that it had at this commit have expired.
+// dueAfter returns the log time at which the entity that commit c changes is next due for removal, or 0 for
+// never. An entity that has a state is due when it expires. One that has none, such as a deleted entity, is
+// due once all the idempotency keys that it had at this commit have expired.
 func (sm *Machine) dueAfter(c *logentry.Commit, v codec.Entity) int64 {
 	if v.State != nil {
 		return max(0, c.ExpireAt)
@@ -75,7 +75,8 @@ func (sm *Machine) purge(r *logentry.Purge) error {
 		return err
 	}
 	p := &sm.plan
-	lane := string(codec.AppendName(bytes.Clone(p.name), r.Other)) // also the key of the entity's applied mark for r.Other
+	// This key names both the entity's lane to r.Other, and its applied mark for the lane from r.Other.
+	lane := string(codec.AppendName(bytes.Clone(p.name), r.Other))
 	if len(lane)+2*codec.NumberSize > codec.MaxKeySize || r.Due < 0 {
 		return refuse("size", "the names are too long, or the time is negative")
 	}
@@ -107,8 +108,9 @@ func (sm *Machine) purge(r *logentry.Purge) error {
 		}
 		v := p.value
 		if r.Due == 0 && v.IsLedger() && !sm.view.Cursor(codec.AppliedBucket, string(p.name)).First() {
-			// Keep the sink's ledger in the purge queue, or it would never be purged. A ledger is queued only
-			// when one of its applied marks is removed, and this one has none left.
+			// The record would take this sink's ledger out of the purge queue. Leave it there, or it would never be
+			// purged: a ledger is queued only when one of its applied marks is removed, and this one has no marks
+			// left.
 			return nil
 		}
 		v.Due = r.Due
@@ -148,7 +150,7 @@ func (sm *Machine) removeMark(key string, r *logentry.Purge) error {
 	case !old.Exists():
 		return nil
 	case bytes.Compare(mark.Opened, r.Fence) >= 0:
-		return nil // ignore a late duplicate of the request, because this mark belongs to a newer lane
+		return nil // the applied mark belongs to a newer lane, so this purge request is a late duplicate
 	case mark.Sequence != r.Number:
 		return refuse("applied", "the lane has confirmed %d events, applied are %d", r.Number, mark.Sequence)
 	case !r.Sources.Contains(sharding.Hash(r.Other.Ref())):
@@ -178,7 +180,8 @@ func (sm *Machine) removeLane(key string) error {
 	return nil
 }
 
-// ownsMore reports whether the entity in sm.plan has any lanes, applied marks, timers or table entries.
+// ownsMore reports whether the entity being purged (sm.plan) still has any lanes, applied marks, timers or
+// table entries.
 func (sm *Machine) ownsMore() bool {
 	for _, b := range [...]codec.Bucket{codec.LanesBucket, codec.AppliedBucket, codec.TimersBucket, codec.TablesBucket} {
 		if sm.view.Cursor(b, string(sm.plan.name)).First() {

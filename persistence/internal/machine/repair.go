@@ -33,7 +33,7 @@ func (e Editor) RaiseLane(source, destination entity.Ref, applied uint64) error 
 		return err
 	}
 	lane.Numbered, lane.Acked, lane.UsedAt = applied, applied, sm.useTime()
-	if lane.Status == recordv1.Lane_PARKED { // resume the lane, because the refused event has just been deleted
+	if lane.Status == recordv1.Lane_PARKED { // resume the lane: the event that parked it has just been deleted
 		lane.Status, lane.Reason = recordv1.Lane_ACTIVE, nil
 	}
 	sm.indexLane(key, &before, &lane)
@@ -72,7 +72,8 @@ func (e Editor) CountSkipped(source, destination entity.Ref, events uint64) {
 	sm.put(codec.LanesBucket, key, lane.Encode(), old)
 }
 
-// PutEntity overwrites an entity's record. It updates only the hash of the state bucket.
+// PutEntity overwrites an entity's stored record. It keeps the hash of the state bucket correct, but updates
+// nothing else that depends on the record.
 func (e Editor) PutEntity(ref entity.Ref, record []byte) {
 	key := codec.StateKey(ref)
 	e.sm.put(codec.StateBucket, key, record, e.sm.view.Get(codec.StateBucket, key))

@@ -34,9 +34,8 @@ func (l *Log) HoldsForChild(first uint64) map[string]Hold {
 	return inherited
 }
 
-// Keep retains the log entries from the given index onward, for the given duration. The parameter "holder"
-// names the backup that needs them. The call replaces that backup's previous Hold, and an index of 0 releases
-// it.
+// Keep retains the log entries from the given index onward, for the given duration, on behalf of the backup
+// that "holder" names. It replaces that backup's previous [Hold]. An index of 0 only releases that Hold.
 func (l *Log) Keep(holder string, first uint64, life time.Duration) {
 	l.mu.Lock()
 	l.kept[holder] = Hold{first, time.Now().Add(life)}
