@@ -10,12 +10,13 @@ import (
 	"writ/actors/internal/admission"
 )
 
-// An activation stops without losing work as follows. The shard actor sends Retire, and holds back new work
-// from then on. All earlier work is ahead of Retire in the mailbox. If the activation answers Busy, it keeps
-// running and receives the held work. If it answers Finished, it is stopped.
+// An activation is stopped without losing work, by the following exchange of messages. The shard actor sends
+// Retire, and holds back new work from then on. All earlier work is ahead of Retire in the activation's
+// mailbox. If the activation answers Busy, it keeps running and receives the held work. If it answers
+// Finished, it is stopped.
 //
-// An activation that fails reports Broken. Until Retire arrives, it returns each call that it receives to the
-// shard actor. It finishes once all of its proposed records have succeeded or failed.
+// An activation that fails sends Broken to the shard actor. Until Retire arrives, it passes every call back
+// to the shard actor. It finishes once all of its proposed records have succeeded or failed.
 //
 // The entity's next activation starts only after the shard actor has received Terminated for the old one.
 
@@ -24,9 +25,9 @@ const (
 	// rarely been used. The limit is small because a large cache would rarely be hit when there are far more
 	// entities than fit, and the garbage collector would still have to scan it.
 	probationSize = 512
-	// probationUses is the number of calls after which an entity counts as frequently used, and leaves the
-	// probation list. Two would be too few: among a million entities, a second call by chance or by a retry
-	// is common enough to double the size of the cache.
+	// probationUses is the number of calls after which an entity counts as frequently used. It then leaves
+	// the probation list, from which entities are evicted early. Two calls would be too few: among a million
+	// entities, so many get a second call, by chance or from a retry, that the cache would double in size.
 	probationUses = 3
 	// activationBytes is the approximate heap size of an idle activation without its state. stateFactor is
 	// the approximate ratio of a state's size in memory to its encoded size.
@@ -34,8 +35,9 @@ const (
 	stateFactor     = 3
 )
 
-// touch records that an entity has received a call. Once the entity is used often, touch moves it from the
-// short probation list to the main LRU list (s.used), where it stays in memory longer.
+// touch records that an entity has received a call. Rarely used entities are on the probation list, and leave
+// memory early. Once an entity is used often, touch moves it to the main LRU list (s.used), where it stays in
+// memory longer.
 func (s *shardActor) touch(e *entry) {
 	e.uses, e.recurs = min(e.uses+1, probationUses), e.recurs || !e.usedAt.Equal(s.now)
 	if e.uses == probationUses && e.recurs && e.state == serving && e.list == &s.probation {
@@ -48,8 +50,8 @@ func (s *shardActor) touch(e *entry) {
 }
 
 // excess is the amount by which the idle activations of a shard exceed their limits on number, state size and
-// memory. Busy activations are not counted. Otherwise those that keep retrying events to an unreachable
-// destination could cause all others to be evicted.
+// memory. Busy activations are not counted. If they were, activations that keep retrying events to an
+// unreachable destination could fill the limits, and all others would be evicted.
 type excess struct {
 	count          int
 	states, memory int64
@@ -106,7 +108,8 @@ func (s *shardActor) evictIfNeeded() {
 }
 
 // sweep asks idle activations to stop, least recently used first. It picks all that have not been used since
-// the given time, and as many others as are needed to get within the limits.
+// the given time, and as many others as are needed to meet the shard's limits on the number of activations
+// and on their memory.
 func (s *shardActor) sweep(oldest time.Time) {
 	over := s.excess()
 	for _, from := range []*list.List{&s.probation, &s.used} {
@@ -131,9 +134,10 @@ func (s *shardActor) sweep(oldest time.Time) {
 
 func (s *shardActor) retire(e *entry) {
 	e.state = ending
-	// Take the entry off its list, so that it is not picked for eviction again.
+	// Take the entity off its LRU list, so that it is not picked for eviction again.
 	e.list.Remove(e.place)
-	// Stop counting the entry as idle. Otherwise the next sweep would evict another entity in its place.
+	// Stop counting this entity as idle, since it is already being evicted. Otherwise the next sweep would
+	// still find too many idle entities, and would evict another one.
 	s.markBusy(e, true)
 	s.rt.system.Send(e.pid, activation.Retire{WithEvents: e.evicted})
 }

@@ -91,7 +91,7 @@ type Promise struct {
 // in every attempt.
 type Event struct {
 	ID                   string // a UUID in its usual form
-	Cluster              string // the emitting cluster's id, because clusters may have the same lane names
+	Cluster              string // the emitting cluster's id, since lane names are unique only within a cluster
 	Tenant               string
 	Sink, Key            string // the sink's name, and the id within that sink to which the event was emitted
 	SourceKind, SourceID string // the emitter
@@ -113,9 +113,9 @@ type Event struct {
 	// the event. Unlike ID, it is the same when a restored cluster emits the event again. It is printable
 	// ASCII of at most 255 bytes, and empty for events from before format 4.
 	IdempotencyKey string
-	// Lineage is an id that an original cluster shares with all clusters that were restored from it. Within a
-	// lineage, the cluster with the highest SenderEpoch has replaced the others. SenderEpoch is 0 for a
-	// cluster that was never restored.
+	// Lineage is an id that an original cluster shares with all clusters that were restored from it.
+	// SenderEpoch is the epoch of the sending cluster: it starts at 0, and each restore increases it. Within
+	// a lineage, the cluster with the highest SenderEpoch has replaced the others.
 	Lineage     string
 	SenderEpoch uint64
 }
@@ -158,8 +158,8 @@ type Result struct {
 	LaneOnly bool
 	// Throttled says that the receiver's rate limit was exceeded. The sink slows down.
 	Throttled bool
-	// Setup says that a refusal is due to the sink's settings or the receiver's configuration,
-	// not to the event. The sink is then reported as not ready.
+	// Setup is set if a refusal is due to the sink's settings or the receiver's configuration, not to the
+	// event. The sink is then reported as not ready.
 	Setup bool
 }
 
@@ -181,9 +181,9 @@ func (o Outcome) Because(format string, args ...any) Result {
 	return Result{Outcome: o, Reason: strings.ToValidUTF8(fmt.Sprintf(format, args...), "?")}
 }
 
-// OneByOne implements Send for a system that accepts one event at a time. It
-// starts no further event once a quarter of the timeout has passed, because an
-// event interrupted by the deadline would have an unknown outcome.
+// OneByOne implements Send for a system that accepts one event at a time. It starts no further event once it
+// has used a quarter of the time until the deadline of ctx, because an event that the deadline interrupted
+// would have an unknown outcome.
 func OneByOne(ctx context.Context, events []Event, send func(*Event) Result) []Result {
 	deadline, bounded := ctx.Deadline()
 	reserve := time.Until(deadline) / 4 * 3

@@ -9,9 +9,9 @@ import (
 	"strings"
 )
 
-// Secrets returns the named secret, without its file's trailing newline.
-// Connectors may call it for every event, so that a new value needs no restart.
-// The error for a missing secret is [io/fs.ErrNotExist].
+// Secrets is a function that reads the named secret from its file, and removes the trailing newline.
+// Connectors may call it for every event, so that a new value needs no restart. The error for a missing
+// secret is [io/fs.ErrNotExist].
 type Secrets func(name string) (string, error)
 
 // Secret is a connector setting that refers to a secret by name, and is written "secret:NAME". It cannot hold

@@ -16,16 +16,16 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// contents holds a shard's data behind one lock: the file, the state machine, and the in-memory levels
-// (memtables) with the changes that are not flushed yet. The Store uses it to read and to apply entries, and
-// the flusher replaces its file.
+// contents holds a shard's data behind one lock: the file, the state machine, and the memtables, which keep
+// the unflushed changes in memory. The Store reads and applies log entries through it, and only the flusher
+// replaces the file.
 type contents struct {
 	cfg Config
 	// scans is a lock that every long read holds in read mode. Code that reopens the file takes this lock
 	// before mu, so that it does not hold mu while it waits for those reads.
 	scans sync.RWMutex
-	// seal is a copy of the header's Seal record, which is nil until the shard splits. Callers can read it
-	// without holding mu.
+	// seal is a copy of the Seal record in the shard's header, or nil until the shard splits. Callers can
+	// read it without holding mu.
 	seal    atomic.Pointer[recordv1.Seal]
 	closing chan struct{} // closed by Close
 
@@ -136,8 +136,8 @@ func (c *contents) failIfCorrupt(err error) error {
 	return err
 }
 
-// checkSeal returns an error if the shard has been split (sealed). The store refuses all records and reads
-// with this error.
+// checkSeal returns an error if the shard has been split (sealed). From then on, the store refuses all
+// records and reads with this error.
 func (c *contents) checkSeal() error {
 	if c.seal.Load() == nil {
 		return nil
@@ -206,9 +206,11 @@ func (c *contents) detach(
 	return v, v.Pin()
 }
 
-// readDetached runs a short read without holding mu, on a view that contents.detach returns. It costs more
-// than contents.read, but does not block Apply while it waits for the disk, so it suits data that might not
-// be cached. The caller should pass the buckets that it will read. Their unflushed writes are then sorted
+// readDetached calls access for a short read, without holding mu. It costs more than contents.read, but does
+// not block Apply while it waits for the disk, so it suits data that might not be cached. For the callback
+// "locked", see contents.detach.
+//
+// The caller should pass the buckets that it will read. The unflushed writes to those buckets are then sorted
 // once, instead of again for each read.
 func (c *contents) readDetached(locked, access func(*shardfile.View) error, buckets ...codec.Bucket) error {
 	v, err := c.detach(locked, func(l *memtable.Level) *memtable.Level { return l.Snapshot(buckets...) })
@@ -251,8 +253,8 @@ func (c *contents) scanned(ctx context.Context, read func(*scan) error) error {
 	}
 }
 
-// beginScan takes a snapshot of the content. The scan ends early when ctx ends or the store is closed.
-// The caller must close it.
+// beginScan starts a long read on a snapshot of the shard's data. The scan ends early when ctx ends or the
+// store is closed. The caller must close the scan.
 func (c *contents) beginScan(ctx context.Context) (_ *scan, err error) {
 	c.scans.RLock()
 	defer func() {

@@ -15,8 +15,9 @@ var (
 	httpType   = regexp.MustCompile(`unexpected content-type "([^";]*)`)
 )
 
-// classifyForeign classifies a response from a proxy, or from a server that is not a Writ node. It uses the
-// HTTP status, which is more specific than the gRPC code, and it adds the cause to the message of e.
+// classifyForeign decides whether to retry after the error e, if e came from a proxy or from a server that is
+// not a Writ node. Otherwise ok is false. It decides by the HTTP status, which is more specific than the gRPC
+// code, and it adds the cause to the error's message.
 func classifyForeign(e *Error, sent bool) (v retryDecision, ok bool) {
 	found := httpAnswer.FindStringSubmatch(e.Message)
 	if found == nil {

@@ -57,7 +57,8 @@ func (s *Set) connectorNames() string {
 	return strings.Join(slices.Sorted(maps.Keys(s.cfg.Connectors)), ", ")
 }
 
-// parsePart is like parse, but does not require a connector, which a declaration may leave to the operator.
+// parsePart is like parse, but does not require the definition to name a connector. A kind that declares a
+// sink in code may leave that choice to the operator.
 func (s *Set) parsePart(text string) (definition, error) {
 	d := definition{tenants: []string{"default"}}
 	var fields map[string]json.RawMessage
@@ -96,8 +97,8 @@ func (s *Set) parsePart(text string) (definition, error) {
 	return d, errors.Join(errs...)
 }
 
-// checkNames returns an error if a sink's definition names a tenant, kind or event type that can never match.
-// The sink would silently miss the intended events, and they could not be recovered.
+// checkNames returns an error if a sink's definition names a tenant, kind or event type that no event can
+// match. Such a sink would silently miss the intended events, and they could not be recovered.
 func (s *Set) checkNames(d definition) error {
 	if len(d.tenants) == 0 {
 		return errors.New(`"tenants" is empty: name them, or write ["*"] for all`)
@@ -126,7 +127,7 @@ func (s *Set) checkNames(d definition) error {
 	return nil
 }
 
-// handled reports whether any kind handles a message as an event.
+// handled reports whether any kind has an event handler for the named message type.
 func (s *Set) handled(event string) bool {
 	for def := range s.cfg.Registry.All() {
 		if def.Event(event) != nil {
@@ -212,8 +213,8 @@ func (s *Set) Consequences(_, old, next string) []string {
 }
 
 // recordsCalls reports whether a sink with the given definition records each call in its ledger before
-// sending it. That depends on the connector. If the outcome of such a call is unknown, the call may be
-// repeated only with unchanged settings.
+// sending it, which depends on its connector. If the outcome of a recorded call is unknown, the sink may
+// repeat the call only with the settings that it first used.
 func (s *Set) recordsCalls(text string) bool {
 	_, connector, err := s.connect(text)
 	if err != nil {

@@ -64,9 +64,9 @@ func (s *Sources) listed(ctx context.Context, intake entity.Ref, in *sourcev1.In
 			next := older[len(older)-1].GetNumber() + 1
 			newer, err := s.readProblems(ctx, intake, &sourcev1.ListProblems{From: next})
 			if len(newer) > 0 && newer[0].GetNumber() > next && next <= last {
-				// Leave out the intake's newer problems for now, so that the list has no gap. Some problems
-				// that come before them are still in pages (the storage used before format 4) that have not
-				// been read yet.
+				// There is a gap between the older problems and the newer ones, so return only the older ones
+				// for now. The missing problems are still stored as they were before format 4, in pages that
+				// have not been read yet.
 				newer = nil
 			}
 			return append(older, newer...), err
@@ -100,7 +100,7 @@ func (s *Sources) readPages(ctx context.Context, intake entity.Ref, next, last u
 			return nil, err
 		}
 		found := slices.DeleteFunc(page.GetProblems(), func(p *sourcev1.Problem) bool { return p.GetNumber() < next })
-		if len(found) == 0 { // the remaining problems have not reached the entity that stores this page yet
+		if len(found) == 0 { // the remaining problems have not been delivered to the page's entity yet
 			break
 		}
 		problems, next = append(problems, found...), found[len(found)-1].GetNumber()+1
@@ -171,8 +171,8 @@ func (s *Sources) retry(ctx context.Context, d *definition, p *sourcev1.Problem)
 		return err
 	}
 	rejectedBefore := h.report.GetOutcome() == sourcev1.Report_REJECTED && h.report.GetReplayed() && p.GetRejected()
-	// If this retry has just revealed that the command's outcome is unknown, do not send the command again.
-	// The operator has not agreed to repeat a command that may have taken effect.
+	// This retry may be the first to report that the command's outcome is unknown. In that case do not send
+	// the command again, because the operator has not agreed to repeat one that may have taken effect.
 	newlyUnknown := OutcomeUnknown(h.report.GetProblem()) && !OutcomeUnknown(p)
 	if rejectedBefore && !newlyUnknown && h.command != nil && bytes.Equal(h.report.GetKey(), p.GetKey()) {
 		// The entity has a rejection stored under this idempotency key, and would only replay it. Have the
@@ -220,8 +220,8 @@ func (s *Sources) Forget(ctx context.Context, req *sourcev1.ForgetRequest) (*sou
 	return res, s.awaitForgotten(ctx, intake)
 }
 
-// awaitForgotten waits until the problems that a "forget all" covers have been deleted. The intake deletes a
-// long list in several steps, driven by its timer.
+// awaitForgotten waits until the intake has carried out a request to forget all of a source's problems. The
+// intake deletes a long list of problems in several steps, driven by its timer.
 func (s *Sources) awaitForgotten(ctx context.Context, intake entity.Ref) error {
 	for deadline := time.Now().Add(callTimeout); ; {
 		in, err := s.readIntake(ctx, intake)

@@ -27,12 +27,13 @@ type statement struct {
 // keyFormat is the first cluster format whose nodes know the parameter @idempotency_key.
 const keyFormat = 4
 
-// effectful matches a statement that begins with an allowed keyword, after any comments. Other statements,
-// such as "rollback", could break the transaction that must commit both the statement's effect and the row in
-// processed_events.
+// effectful matches a statement that begins with an allowed keyword, after any comments. The statement must
+// commit in one transaction with the row that marks the event as processed, in the table processed_events.
+// Other statements, such as "rollback", could break that transaction.
 var effectful = regexp.MustCompile(`(?is)^(\s|--[^\n]*\n|/\*.*?\*/)*(insert|update|delete|merge|select|with|call)\b`)
 
-// numbered finds parameters such as $1 outside of quotes. It matches quoted text only to skip it.
+// numbered finds parameters such as $1 outside of quotes. It also matches whole quoted strings, so that a $1
+// inside one is not matched by itself. The caller ignores those matches.
 var numbered = regexp.MustCompile(`'[^']*'|"[^"]*"|\B\$\d`)
 
 var errParameters = errors.New("the parameters are @id, @idempotency_key, @tenant, @key, @source_kind, @source_id, @type, @epoch, @sequence, @time and @body")

@@ -25,9 +25,9 @@ func (l *load) pacer() func(context.Context) time.Time {
 	return func(context.Context) time.Time { return time.Now() }
 }
 
-// rateLimiter returns the function that holds one client to its part of the configured rate. It is for a
-// closed loop, in which a client waits for each answer before it sends again. Clients start at random
-// offsets, and one that falls behind does not catch up.
+// rateLimiter returns a function that blocks as needed to keep one client within its share of the configured
+// rate. It is for a closed loop, in which a client waits for each answer before it sends again. Each client
+// starts after a random delay, and one that falls behind does not catch up.
 func (l *load) rateLimiter() func(context.Context) time.Time {
 	period := time.Duration(min(float64(maxPeriod), float64(time.Second)*float64(l.config.Clients)/l.config.Rate))
 	next := time.Now().Add(mrand.N(period))

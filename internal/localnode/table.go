@@ -49,8 +49,8 @@ func (t *Table) Observe(shard uint32, leader string, epoch, term uint64) {
 	t.local[shard] = leaderView{leader, epoch, term}
 }
 
-// forget removes what a local replica, now closed, had reported about its shard's leader. That entry would
-// never be updated, and would override the leader that gossip names for the same term.
+// forget removes what the shard's local replica had reported about the leader, once that replica is closed.
+// Otherwise the stale report would keep overriding the leader that gossip names for the same term.
 func (t *Table) forget(shard uint32) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -64,8 +64,8 @@ func (t *Table) Leader(shard uint32) (node string, term uint64) {
 	t.mu.Unlock()
 	hint, ok := t.gossip.Hint(shard)
 	if newer := ok && (hint.Epoch > own.epoch || (hint.Epoch == own.epoch && hint.Term > own.term)); !newer {
-		// Trust the local replica's leader even if gossip considers it dead, because the replica is in
-		// contact with it.
+		// Use the leader that the local replica names, even if gossip considers that node dead, because the
+		// replica is in contact with it.
 		return own.node, own.term
 	}
 	// Do not route to a leader that gossip considers dead. A successor is being elected.

@@ -24,8 +24,8 @@ const (
 	// own.
 	frameBytes = 1 << 20
 	// maxQueued is how long a task may wait to be sent to its worker. The sum of maxQueued and
-	// workerproto.AnswerTimeout must stay below ten seconds. After that time, the sender of a message gives
-	// up, and the message's handler counts as hung.
+	// workerproto.AnswerTimeout must stay below ten seconds, because after ten seconds the sender of a
+	// message gives up, and the message's handler counts as hung.
 	maxQueued = 3 * time.Second
 	// These constants control conn.window, the limit on the steps (handler calls) in one frame. The limit
 	// keeps many slow handlers in one frame from adding up to a timeout. It starts at firstWindow. It
@@ -33,8 +33,8 @@ const (
 	// frame takes more than twice that time.
 	firstWindow, maxWindow = 8, 512
 	quickFrame             = 250 * time.Millisecond
-	// controlBytes limits the size of a frame that a worker may send while none of its tasks is waiting for a
-	// result.
+	// controlBytes limits the size of a frame from a worker that has no unanswered tasks, and so has no
+	// results to send.
 	controlBytes = 4 << 10
 )
 
@@ -131,8 +131,8 @@ func (c *conn) signal() {
 	}
 }
 
-// close stops giving tasks to the worker, and makes [conn.write] return. It returns the error that was passed
-// to its first call.
+// close stops giving tasks to the worker, and makes [conn.write] return. It returns the reason for closing.
+// If close is called more than once, the reason from the first call is kept.
 func (c *conn) close(why error) error {
 	c.pool.mu.Lock()
 	defer c.pool.mu.Unlock()
@@ -311,7 +311,8 @@ func (c *conn) handle(f *workerproto.Frame) error {
 	return nil
 }
 
-// deliver hands the results to the tasks of the oldest frame. The caller holds the pool's mutex.
+// deliver hands the results in the worker's frame f to the tasks that wait for them, which are those of the
+// oldest unanswered frame. The caller holds the pool's mutex.
 func (c *conn) deliver(f *workerproto.Frame) error {
 	if len(c.sent) == 0 || len(f.Results) != len(c.sent[0].tasks) {
 		return errors.New("the worker's results do not match the tasks that it got")

@@ -224,9 +224,9 @@ func (h *call) changeJournal(j workerproto.JournalChange) error {
 	return nil
 }
 
-// complete gives a pending (deferred) reply the result that the worker has chosen. It looks the name up among
-// the entity's pending replies, and takes the reply's type from the stored command. A worker therefore cannot
-// choose that type, or pass off an ordinary timer as a pending reply.
+// complete gives a pending (deferred) reply the result that the worker has chosen. It looks up done.Name
+// among the entity's pending replies, and takes the reply's message type from the stored command. A worker
+// therefore cannot choose that type, or pass off an ordinary timer as a pending reply.
 func (h *call) complete(done workerproto.Completion) error {
 	if slices.ContainsFunc(h.c.Replies(), func(r entity.ReplyChange) bool { return r.Name == done.Name && r.Name != "" }) {
 		return nil // only the first completion counts

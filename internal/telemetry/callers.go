@@ -25,7 +25,8 @@ type Callers struct {
 	Connections map[string]*admission.Connections
 }
 
-// Describe implements prometheus.Collector. It describes nothing, because the series change with the tenants.
+// Describe implements prometheus.Collector. It sends no descriptors, because the set of time series changes
+// as tenants come and go.
 func (Callers) Describe(chan<- *prometheus.Desc) {}
 
 // Collect implements prometheus.Collector.

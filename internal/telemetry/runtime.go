@@ -15,7 +15,7 @@ type runtimeMetrics struct {
 	plain    map[actors.Counter]prometheus.Counter
 	labelled map[actors.Counter]*prometheus.CounterVec
 	lateness prometheus.Histogram // how late timers fire
-	pending  prometheus.Histogram // the histogram of how long keys are pending; this type adds deferred replies
+	pending  prometheus.Histogram // how long idempotency keys are in flight; shared with the type meter
 }
 
 // counterHelp returns each counter's help text, and the name of its label if it has one.

@@ -22,8 +22,8 @@ type machine interface {
 	snapshot() (transport.SnapshotHeader, io.ReadCloser, error)
 	// size returns the approximate size of a snapshot in bytes.
 	size() int64
-	// verify checks a snapshot file that was received from the leader. The method install then durably
-	// replaces the state with that file's content.
+	// verify checks a snapshot file that was received from the leader. Once the file has passed, the method
+	// install durably replaces the replica's state with the file's content.
 	verify(path string, announced transport.SnapshotHeader) error
 	install(path string, s consensus.Snapshot) error
 	// fail marks the replica as failed, so that it stops taking part in its Raft group. It does not block.
@@ -77,9 +77,10 @@ func (g *group) applyAll(entries []consensus.Committed) error {
 	return nil
 }
 
-// swapIn installs a snapshot in three steps: it records a marker in the log, replaces the state, and empties
-// the log. The Raft core allows no other write meanwhile. A crash between the first two steps leaves the
-// replica unchanged. After a crash between the last two, the next start finds the marker and empties the log.
+// swapIn installs a snapshot in three steps. First it notes in the Raft log that an install has begun, then
+// it replaces the state, and finally it empties the log. The Raft core allows no other write meanwhile. A
+// crash before the state is replaced leaves the replica unchanged. After a later crash, the next start finds
+// the note and empties the log.
 func (g *group) swapIn(r *received) error {
 	g.supersede(r.Term)
 	g.log.Installing(r.Index, g.machine.floor())
@@ -95,8 +96,8 @@ func (g *group) swapIn(r *received) error {
 	return nil
 }
 
-// supersede ends the group's Leadership if the given term is later than the Leadership's own. It must be
-// called before the state machine applies anything from that term.
+// supersede ends this node's leadership of the group if the given term is later than the term in which the
+// node leads. It must be called before the state machine applies anything from the given term.
 func (g *group) supersede(term uint64) {
 	if l := g.leadership.Load(); l != nil && term > l.term {
 		l.end(errSuperseded)

@@ -14,12 +14,13 @@ const (
 	// releases that work in its first iteration after the interval, so that it can share a packet and a sync
 	// with the other work of that iteration.
 	deferInterval = 20 * time.Millisecond
-	// maxDeferral is the longest that work is deferred (see deferral) if nothing else wakes the event loop. It
-	// also limits how long a stalled follower can delay a commit, because the entry is sent to the other
-	// followers after at most this time.
+	// maxDeferral is the longest that work is deferred (see deferral) if nothing else wakes the event loop. A
+	// leader first sends an entry only to the followers that it needs for a majority. If one of those stalls,
+	// the others get the entry after at most this time, which limits the delay of the commit.
 	maxDeferral = 30 * time.Millisecond
-	// deferBytes and deferEntries limit what one group holds back for a follower. They are well below the limits
-	// of the Raft core on data in flight, so that holding entries does not stop replication.
+	// deferBytes and deferEntries limit the log entries that the leader of one group holds back, to send them
+	// to a follower later in a batch. Both are well below the Raft core's limits on data in flight, so that
+	// holding entries back does not stop replication.
 	deferBytes   = 256 << 10
 	deferEntries = 64
 )
@@ -84,7 +85,7 @@ func (d *deferral) send(g *group, m consensus.Message, now time.Time) {
 }
 
 // emit queues a message to be sent at the end of the event loop's current iteration. It drops the message if
-// the local replica has stopped or is suspended. Such a replica has told its peers to stop waiting for it (see
+// the local replica has stopped or is suspended. Such a replica has told its peers that it is leaving (see
 // group.announceExit), and a later message would make them treat it as their leader again.
 func (d *deferral) emit(g *group, m consensus.Message, now time.Time) {
 	if g.ctx.Err() == nil && !g.suspended.Load() {
@@ -93,9 +94,9 @@ func (d *deferral) emit(g *group, m consensus.Message, now time.Time) {
 	}
 }
 
-// apply passes committed entries to the group's applier goroutine, together with any that were held earlier.
-// On a follower that expects more commits soon, it instead holds them all, up to deferBytes, so that they are
-// applied in one batch. A task that installs a snapshot is never held.
+// apply passes committed entries to the group's applier goroutine, together with any that were held back
+// earlier. On a follower that expects more commits soon, it instead holds the entries back, up to deferBytes,
+// so that they are applied in one batch. A task that installs a snapshot is never held back.
 func (d *deferral) apply(g *group, task applyTask) {
 	for _, e := range task.entries {
 		g.held.bytes += len(e.Data)
@@ -129,8 +130,9 @@ func (d *deferral) list(g *group) {
 	g.held.listed, d.groups = true, append(d.groups, g)
 }
 
-// finishTurn ends an iteration of the event loop. It releases the deferred work if deferInterval has passed
-// since the last release, and returns the messages to send.
+// finishTurn ends an iteration of the event loop, and returns the Raft messages to send. If deferInterval has
+// passed since the last release, it first releases the messages and log entries that were held back for
+// batching.
 func (d *deferral) finishTurn(now time.Time) (messages []transport.Envelope) {
 	if len(d.groups) > 0 && now.Sub(d.released) >= deferInterval {
 		for _, g := range d.groups {

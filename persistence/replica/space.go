@@ -44,7 +44,7 @@ type reservation struct {
 	left      int64
 }
 
-// use deducts bytes that are about to be written from the reservation.
+// use shrinks the reservation by the given number of bytes, which the caller is about to write.
 func (p *reservation) use(bytes int64) {
 	p.left -= bytes
 	p.diskSpace.give(bytes)
@@ -56,8 +56,8 @@ func (p *reservation) end() {
 	p.left = 0
 }
 
-// spaceWarning records why there is no space for a replica's file, so that the reason is logged only once
-// although the leader keeps retrying.
+// spaceWarning records why there is not enough disk space for a replica's file, so that the reason is logged
+// once instead of at every retry.
 type spaceWarning struct{ reason atomic.Pointer[string] }
 
 // note records the result of an attempt to reserve disk space, where a nil err means success. It logs only

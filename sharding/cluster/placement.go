@@ -30,8 +30,8 @@ func (s *situation) equal(other *situation) bool {
 	return other != nil && s.state == other.state && slices.Equal(s.nodes, other.nodes) && maps.Equal(s.phases, other.phases) && maps.Equal(s.broken, other.broken)
 }
 
-// phases returns the phase of each shard that is unformed, leaderless, moving or splitting. Shards whose Raft
-// group matches their placement are left out.
+// phases returns the phase of each shard that has never had a leader, has none now, is moving or is
+// splitting. All other shards are settled, and are left out.
 func phases(s *nodev1.MetaState, seen *observation) map[uint32]sharding.Phase {
 	all := map[uint32]sharding.Phase{}
 	for _, p := range s.GetShards() {

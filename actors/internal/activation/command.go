@@ -93,9 +93,9 @@ func (n *Node) OpenSubmit(c *admission.Call, req *nodev1.ForwardRequest, body *w
 	s.caller = entity.Caller{Client: req.GetClient(), Source: req.GetSource()}
 	s.caller.Job, s.dryRun = req.GetJob().GetName(), req.GetJob().GetDryRun()
 	if h.Admit(s.caller) != nil && !body.GetPrivate() {
-		// The command is private, and its caller is not known to be allowed. It may still come from an
-		// allowed source, because an older node omits the source when it forwards a command. Answer
-		// NOT_EXECUTED, because a retry may succeed once that node is upgraded.
+		// The command is private, and the request names no caller that may send it. The real caller may still
+		// be an allowed source, because an older node omits the source's name when it forwards a command.
+		// Answer NOT_EXECUTED, because a retry may succeed once that node is upgraded.
 		return entity.Errorf(entity.NotExecuted,
 			"command %s is private, and came through a node that runs another version: send it again after the deploy", name)
 	}
@@ -229,8 +229,8 @@ func errCancelled() *entity.Error {
 	return entity.Errorf(entity.Cancelled, "the key was cancelled: its command will not execute within the key's window")
 }
 
-// errRead returns the answer to a call that has failed to read something from the store, and logs
-// the cause.
+// errRead logs a failed read from the store, and returns the error to give to the client. The parameter
+// "what" names the data that could not be read.
 func (a *activation) errRead(what string, err error) error {
 	if shardmap.IsSealed(err) {
 		return err // the shard has split, so the caller retries on a child shard
@@ -240,12 +240,13 @@ func (a *activation) errRead(what string, err error) error {
 		"the %s could not be read: retry with the same key; the log of node %s says why", what, a.cfg.Node)
 }
 
-// mayBeForgotten reports whether a command whose idempotency key is not in the store may have been executed
-// so long ago that the key has expired. The argument is the command's issued_at, or zero if it has none.
+// mayBeForgotten reports whether a command may have been executed so long ago that its idempotency key has
+// expired. It is called when the key is not in the store. The argument is the command's issued_at, or zero if
+// it has none.
 //
-// The kind's key horizon is the acceptance time up to which keys may have been removed. mayBeForgotten
-// compares issued_at with that time. A command's acceptance time is never earlier than its issued_at (see the
-// method accepted), so the comparison finds every expired key, even if clocks are wrong.
+// It compares issued_at with the kind's key horizon: the keys of commands that were accepted up to that time
+// may have been removed. A command's acceptance time is never earlier than its issued_at (see
+// commands.accepted), so the comparison finds every expired key, even if clocks are wrong.
 func (cmds *commands) mayBeForgotten(at time.Time) bool {
 	if at.IsZero() {
 		return false
@@ -255,8 +256,8 @@ func (cmds *commands) mayBeForgotten(at time.Time) bool {
 	if undated != 0 {
 		// The value "undated" is the time up to which the keys of commands without issued_at may have
 		// expired. If it lies in the future, a clock is or was wrong, and every command would be refused
-		// until that time. Estimate it from the current time instead. That is acceptable because the
-		// exactly-once guarantee does not cover commands without issued_at.
+		// until then. In that case, replace it with an estimate from the current time. An estimate is
+		// acceptable because the exactly-once guarantee does not cover commands without issued_at.
 		if now := cfg.Clock(); undated > now.UnixNano() {
 			undated = nanos.Of(now.Add(cfg.Allowance(def) - cfg.WindowOf(def)))
 		}
@@ -276,7 +277,8 @@ func (cmds *commands) checkIssued(at time.Time) error {
 		return errExpired()
 	}
 	// Refuse a command whose outcome may have been lost in a restore. Skip that check if the command has no
-	// issued_at: a retry then looks like a new command, so the check would refuse all new commands too.
+	// issued_at. Without that time, a retry cannot be told from a new command, so the check would refuse new
+	// commands too.
 	if !at.IsZero() {
 		if err := cmds.lostInRestore(at); err != nil {
 			return err
@@ -502,11 +504,12 @@ func (cmds *commands) settled(p *proposal) {
 }
 
 // lostInRestore returns EXPIRED if the cluster was restored and the original cluster may have executed a
-// command after the backup was taken. issued is the command's issued_at, or zero.
+// command after the backup was taken. The parameter "issued" is the command's issued_at, or zero if it has
+// none.
 //
 // The original cluster is assumed to have run until the restore's fence time. Every command issued before
-// that time is affected, even one issued before the backup, which may still have been in transit. If issued
-// is zero, the result is EXPIRED until one idempotency window after the fence time.
+// that time is refused. That includes commands issued before the backup, because they may still have been in
+// transit. A command without an issued_at is refused until one idempotency window after the fence time.
 func (cmds *commands) lostInRestore(issued time.Time) error {
 	a := cmds.a
 	at := lineage.FenceTime(a.cfg.Restore())

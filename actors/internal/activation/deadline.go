@@ -13,8 +13,8 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// deadlineHandler returns the handler that the kind has defined for the deadline of a pending reply. It
-// returns nil if there is none, or if the timer does not hold a reply.
+// deadlineHandler returns the handler that the kind has defined for the deadline of the pending reply that
+// the timer represents. It returns nil if there is no such handler, or if the timer is an ordinary one.
 func (a *activation) deadlineHandler(timer *recordv1.Timer) *entity.Handler {
 	if timer.GetReply() == nil || a.def == nil {
 		return nil
@@ -27,7 +27,8 @@ func (a *activation) deadlineHandler(timer *recordv1.Timer) *entity.Handler {
 
 // fireDeadline runs h, the handler for a deferred reply that has reached its deadline, and completes the
 // reply in the same commit. If the handler fails, the reply stays pending and its timer is retried like any
-// other. Completing the reply anyway would mean that the handler's compensating actions never happen.
+// other. If the reply were completed despite the failure, the handler's compensating actions would never
+// happen.
 func (t *timers) fireDeadline(c *admission.Call, h *entity.Handler, fired *firedTimer, now time.Time, late int64) {
 	a := t.a
 	inFlightID := inflight.Command(a.ref, inflight.TimerCommands+fired.timer.GetMessage().GetType(), fired.name)
@@ -61,8 +62,8 @@ func (t *timers) fireDeadline(c *admission.Call, h *entity.Handler, fired *fired
 	t.conclude(c, d, commit, late)
 }
 
-// expiring returns the deferred reply that has reached its deadline, if that is why the handler ran.
-// Otherwise it returns the zero namedReply.
+// expiring returns the deferred reply whose deadline triggered this handler run. If something else triggered
+// the run, it returns the zero namedReply.
 func (d *decision) expiring() namedReply {
 	if d.fired == nil || d.fired.timer.GetReply() == nil {
 		return namedReply{}

@@ -47,8 +47,8 @@ type origin struct {
 	trace      string
 	parent     *recordv1.EventId
 	hops       uint32
-	// The next three fields correspond to the recordv1.Row fields of the same names. In the origin of a
-	// command, the cause is nil until activation.withCause computes it.
+	// The next three fields correspond to the recordv1.Row fields of the same names. If the message being
+	// handled is a command, the field "cause" is nil until activation.withCause computes it.
 	cause    []byte
 	causedAt int64
 	salvaged recordv1.Row_Salvaged
@@ -73,9 +73,11 @@ const (
 func (f *handlerError) Error() string { return f.text }
 
 // run calls a handler on a clone of the current state, and stores the result in d. While the handler runs,
-// the node's list of running handlers (the in-flight journal) holds inFlightID, so that a crash can be
-// attributed to this message. An error is one of three types: a *entity.Rejection that may be stored, a
-// *handlerError, or an *entity.Error to pass on to the caller.
+// inFlightID is kept in the node's list of running handlers, so that a crash can be attributed to this
+// message.
+//
+// A returned error has one of three types: a *entity.Rejection that may be stored, a *handlerError, or an
+// *entity.Error to pass on to the caller.
 func (a *activation) run(
 	d *decision, h *entity.Handler, ctx *entity.Context, message proto.Message, inFlightID string,
 ) error {
@@ -336,7 +338,8 @@ func (a *activation) advance(p *proposal) {
 	a.propose(p)
 }
 
-// applySpeculatively makes the result of a commit the state that the next message works on.
+// applySpeculatively updates the entity's in-memory state with a proposal that is not yet committed, so that
+// the next message can be handled without waiting for the commit.
 func (a *activation) applySpeculatively(p *proposal) {
 	a.current = p.after
 	a.out.proposed(p.commit.GetRows())

@@ -42,7 +42,8 @@ const (
 // replies is the part of an activation that keeps deferred replies and the calls that wait for them.
 type replies struct {
 	a *activation
-	// count is the number of pending replies, including the effect of commits in flight.
+	// count is the number of pending replies. It already reflects changes that are proposed but not yet
+	// committed.
 	count int
 	// closing holds the deferred replies whose completion has been proposed but not committed yet, by timer
 	// name. A retry must find them here, because their timers are already removed and their idempotency keys
@@ -137,13 +138,14 @@ func (rs *replies) awaited(awaited *recordv1.Awaited) ([]namedReply, error) {
 	case timer == nil:
 		return nil, nil
 	case timer.GetDue() != awaited.GetDeadline():
-		// The timer belongs to a later command, which reused the idempotency key after it had expired.
+		// The timer belongs to a later command, which reused the idempotency key after the key had expired.
 		return nil, nil
 	}
 	return []namedReply{{awaited.GetTimer(), timer}}, nil
 }
 
-// all returns the pending replies, oldest first. The list includes the effects of commits in flight.
+// all returns the entity's pending deferred replies, oldest first. The list already reflects changes that
+// have been proposed but not yet committed.
 func (rs *replies) all() (list []namedReply, _ error) {
 	a := rs.a
 	if rs.count == 0 {
@@ -168,9 +170,10 @@ func (rs *replies) all() (list []namedReply, _ error) {
 	return list, nil
 }
 
-// plan validates a handler's changes to deferred replies, and records them in the handler's result d. It
-// returns a reference to the pending reply whose command led to the current message, or nil if there is none.
-// The emitted events and new timers must carry that reference, so that a later handler can find the reply.
+// plan validates a handler's changes to deferred replies, and records them in the handler's result d. If the
+// current message is, or results from, a command whose reply is pending, plan returns a reference to that
+// reply. Otherwise it returns nil. The emitted events and new timers must carry the reference, so that a
+// later handler can find the reply.
 func (rs *replies) plan(d *decision, from origin) (*recordv1.Awaited, error) {
 	var deferral *entity.ReplyChange
 	for i, change := range d.replies {
@@ -199,8 +202,8 @@ func (rs *replies) plan(d *decision, from origin) (*recordv1.Awaited, error) {
 	case deferral != nil:
 		return rs.planDeferral(d, deferral, from)
 	case rs.a.def.Internal():
-		// Drop the reference to the pending reply. An internal entity forwards the work of many commands at
-		// once, so its events do not belong to any one reply.
+		// The message may refer to a pending reply, but do not pass that reference on. An internal entity
+		// forwards the work of many commands at once, so its events do not belong to any one reply.
 		return nil, nil
 	case rs.owns(awaited):
 		found, err := rs.awaited(awaited)
@@ -218,7 +221,8 @@ func (d *decision) replyChanges() *replyChanges {
 	return d.planned
 }
 
-// planDeferral validates a call of ReplyLater, and adds the timer of the new pending reply to d.
+// planDeferral validates a handler's call of ReplyLater. It adds the timer that represents the new pending
+// reply to the handler's result d.
 func (rs *replies) planDeferral(d *decision, change *entity.ReplyChange, from origin) (*recordv1.Awaited, error) {
 	a := rs.a
 	fallback := change.Reply != nil && change.Reply.ProtoReflect().IsValid()
@@ -233,7 +237,7 @@ func (rs *replies) planDeferral(d *decision, change *entity.ReplyChange, from or
 	case from.command != nil && from.command.handler.AtLeastOnce:
 		return nil, a.handlerFailed("it deferred its reply, but the command is AtLeastOnce, so a retry could not find the reply")
 	case a.cfg.Format() < format.Replies && fallback:
-		// The active format does not support deferred replies, so answer with the fallback at once.
+		// The cluster's active format does not support deferred replies, so answer with the fallback at once.
 		a.cfg.Metrics.Add(ports.RepliesCompleted, ReplyByDeadline, 1)
 		rs.report(d, change.Carrier, change.CarriedFrom, nil)
 		return nil, nil
@@ -244,8 +248,8 @@ func (rs *replies) planDeferral(d *decision, change *entity.ReplyChange, from or
 		err := admission.Overloaded(admission.Bound{Field: "PendingReplies", Max: int64(limit)},
 			"the entity has too many pending replies")
 		if from.command == nil {
-			// The command comes from a timer or a source. Make the error transient, so that the command is
-			// retried and the timer or lane is not parked.
+			// The command comes from a timer or a source, not from a client. Make the error transient, so
+			// that the command is retried instead of parking the timer, or the lane from the source.
 			err.Reason = entity.NotExecuted
 		}
 		return nil, err
@@ -262,8 +266,8 @@ func (rs *replies) planDeferral(d *decision, change *entity.ReplyChange, from or
 	if err != nil {
 		return nil, a.handlerFailed("its command: %v", err)
 	}
-	// Store the command under the type name that its idempotency keys use. If the command was renamed, that
-	// is its former name, so the stored command stays readable if the deploy is rolled back.
+	// Store the command under the type name that is recorded with its idempotency keys. If the command type
+	// was renamed, that is the old name, so the stored command stays readable if the deploy is rolled back.
 	command.Type = entityext.Of(a.def.Command(command.GetType())).KeyName
 	if fallback {
 		if reply.Outcome.Reply, err = a.encodeReply(change.Reply); err != nil {
@@ -334,8 +338,9 @@ func (rs *replies) abandon(d *decision) error {
 	return err
 }
 
-// fallBack completes a reply without a handler. It uses the reply's fallback if there is one, and the given
-// rejection otherwise.
+// fallBack completes the deferred reply r without running a handler. It uses the reply's fallback if there is
+// one, and the given rejection otherwise. The parameter "by" says what ended the reply, such as
+// ReplyByDeadline.
 func (rs *replies) fallBack(d *decision, r namedReply, by string, otherwise *entity.Rejection) error {
 	if fallback := r.timer.GetReply().GetOutcome().GetReply(); fallback != nil {
 		return rs.complete(d, r, by, fallback, nil)
@@ -343,8 +348,9 @@ func (rs *replies) fallBack(d *decision, r namedReply, by string, otherwise *ent
 	return rs.complete(d, r, by, nil, otherwise)
 }
 
-// complete records in d that the deferred reply r ends with the given reply message or rejection. The
-// command's idempotency key is stored with that outcome, and is remembered for a full window from now.
+// complete records in the decision d that the deferred reply r ends with the given reply message or
+// rejection. The command's idempotency key is stored with that outcome, and is remembered for a full window
+// from now.
 func (rs *replies) complete(
 	d *decision, r namedReply, by string, reply *recordv1.Payload, rejection *entity.Rejection,
 ) error {
@@ -385,7 +391,8 @@ func (rs *replies) report(d *decision, carrier proto.Message, source entity.Ref,
 }
 
 // addReplies adds to a commit the replies that it defers or completes. Pending replies are stored as timers,
-// so addReplies also updates the commit's timer changes. The commit must already have its events.
+// so addReplies also updates the commit's timer changes. Add the commit's events first, because a deferred
+// reply's outcome lists them.
 func addReplies(commit *recordv1.Commit, planned *replyChanges, changes *timerChanges) error {
 	changes.replies = planned
 	if planned == nil {

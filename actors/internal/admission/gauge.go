@@ -20,7 +20,8 @@ func (g *Gauge) enter(size int64, maxItems, maxBytes Bound) (full *Bound) {
 	n, sum := g.items.Add(1), g.bytes.Add(size)
 	switch {
 	case n > maxItems.Max:
-		// Copy the bound here instead of taking the parameter's address, so that only a refusal allocates.
+		// Return a pointer to a copy. Taking the parameter's address would move it to the heap on every call,
+		// not only on a refusal.
 		full = new(maxItems)
 	case sum > maxBytes.Max && n > 1:
 		full = new(maxBytes)

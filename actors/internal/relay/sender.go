@@ -30,8 +30,8 @@ const (
 	maxBatchBytes = 1 << 20
 	maxLaneEvents = 512
 	// smallLaneBytes is a size limit that saves memory in two ways. First, a queued delivery keeps its event
-	// in memory only if the event is no larger than this. Second, deliveries to a shard are limited to this
-	// size while the events in flight to it use half of the bytes that their queue (the route) is allowed.
+	// in memory only if the event is no larger than this. Second, once the events in flight to a shard reach
+	// a quarter of Limits.ShardBytes, each new delivery to that shard is limited to this size.
 	smallLaneBytes = 2 << 10
 )
 
@@ -51,13 +51,13 @@ type job struct {
 	attempt int             // 1 plus the number of failures and refusals since the lane's last success
 	events  []*recordv1.Row // if nil, the events are read when the batch is packed
 	single  bool            // set if the job carries the only event of a commit that has just succeeded
-	// outdated is set by the relay when an operator has changed the lane. An outdated job is not put into a
-	// batch. If it was already sent, its answer still advances Lane.applied, but a refusal does not count as
-	// a failed attempt.
+	// outdated is set by the relay when an operator has changed the lane after this delivery was created. An
+	// outdated delivery is not put into a batch. If it was already sent, its answer still advances
+	// Lane.applied, but a refusal does not count as a failed attempt.
 	outdated atomic.Bool
 
 	stamp     []byte
-	base      uint64 // the first event of the stored lane has the sequence number base+1
+	base      uint64 // the stored lane's sequence numbers begin at base+1
 	recipient *recipient
 	bytes     int64
 	spans     []trace.Span
@@ -112,7 +112,7 @@ type route struct {
 	recipients map[entity.Ref]*recipient // the recipients that have jobs queued or in flight
 	ready      []*recipient              // the recipients that can send a queued job, in round-robin order
 	open       int                       // number of batches in flight
-	planned    bool                      // set while the route waits in a sendSlot for its next network call
+	planned    bool                      // set while the route is scheduled for a network call (see sendSlot)
 	alone      sendSlot                  // schedules the route's batches when they are not bundled with those of other routes
 }
 
@@ -133,7 +133,7 @@ func NewSender(cfg *config.Config, system *actorsystem.System) *Sender {
 	}
 }
 
-// queue adds a job to the route of its destination's shard.
+// queue adds a delivery to the queue (the route) of its destination's shard.
 func (s *Sender) queue(j *job) {
 	key := routeKey{retry: j.attempt > 1, outside: s.cfg.Registry.Kind(j.to.Kind) == nil}
 	key.shard = s.cfg.ShardOf(j.to)
@@ -160,8 +160,9 @@ func (s *Sender) queue(j *job) {
 	}
 }
 
-// offer adds the recipient t to the ready list of the route r, if t has queued jobs and is below its limit of
-// deliveries in flight. It then schedules the route's next batch. The caller holds mu.
+// offer makes the destination entity t eligible for a batch, by adding it to the ready list of its shard's
+// route r. It does so only if t has queued jobs and is below its limit of deliveries in flight. In either
+// case it then schedules the route's next batch. The caller holds mu.
 func (s *Sender) offer(r *route, t *recipient) {
 	if limits := &s.cfg.Limits; !t.ready && len(t.jobs) > 0 && 4*t.lanes < limits.EntityCalls &&
 		4*t.bytes < limits.EntityBytes {
@@ -186,8 +187,8 @@ type batch struct {
 	bytes  int64
 }
 
-// pack takes the jobs for one batch from a route, and reads their events. The caller holds mu, which pack
-// releases during each read.
+// pack builds one batch from the deliveries that are queued in the route r, and reads their events from the
+// store. The caller holds mu, which pack releases during each read.
 func (s *Sender) pack(r *route) *batch {
 	p := &batch{route: r}
 	for len(p.jobs) < MaxBatchLanes && p.bytes < maxBatchBytes && s.sendable(r) {
@@ -208,7 +209,7 @@ func (s *Sender) pack(r *route) *batch {
 			p.events += len(j.events)
 			if p.bytes <= maxBatchBytes {
 				p.jobs = append(p.jobs, j)
-			} else { // send this job alone, because the batch could exceed the size of a message
+			} else { // send this job alone, or the batch could exceed the message size limit
 				r.open++
 				s.wg.Go(func() { s.send("", &batch{route: r, jobs: []*job{j}}) })
 			}
@@ -220,8 +221,8 @@ func (s *Sender) pack(r *route) *batch {
 	return p
 }
 
-// read loads a job's events from the store, unless the job already has them. A delivery cannot span epochs,
-// so read cuts the list off at the first event of another epoch.
+// read loads the events to deliver from the store, unless the job already has them. All events of a delivery
+// must have been emitted in the same cluster epoch, so read stops before the first event of another epoch.
 func (j *job) read(bytes int) error {
 	// Take the delivery's stamp, a logical timestamp that orders it relative to purges (see stamp.go), before
 	// checking that the relay is running. A relay must never send with a stamp that was taken after it
@@ -231,9 +232,9 @@ func (j *job) read(bytes int) error {
 		return context.Canceled
 	}
 	// Check in the store, after taking the stamp, that the first event is still unacknowledged. If it is
-	// acknowledged, a purge may already have removed the lane. The destination then recognizes a duplicate
-	// only by a stamp that is older than the purge. This delivery's stamp could be newer, so the event would
-	// be applied a second time.
+	// acknowledged, a purge may already have removed the destination's applied mark. The destination then
+	// recognizes a duplicate only if its stamp is older than the purge. This delivery's stamp could be newer,
+	// so the event would be applied a second time.
 	stored, err := j.relay.Store.Lane(j.relay.Ref, j.to)
 	if err != nil {
 		return fmt.Errorf("read the lane: %w", err)
@@ -256,8 +257,8 @@ func (j *job) read(bytes int) error {
 		}
 		j.events = events
 	}
-	// Check for an operator's change only after reading the events. Otherwise an event that was emitted after
-	// an operator paused the lane could be sent.
+	// Check whether an operator has changed the lane, but only after reading the events. Otherwise an event
+	// that was emitted after the operator paused the lane could be sent.
 	if j.outdated.Load() {
 		return context.Canceled
 	}
@@ -381,9 +382,9 @@ func (s *Sender) Close() {
 	s.wg.Wait()
 }
 
-// withOpening returns events with the Opens flag set in the first one, if that event starts a lane whose
+// withOpening returns the given events, with the Opens flag set in the first one if it starts a lane whose
 // numbering does not begin at 1. The flag tells the destination that no earlier events are missing. The flag
-// is set in a copy, because events are shared.
+// is set in a copy, because other code may hold the same events.
 func withOpening(events []*recordv1.Row, lane *recordv1.Lane) []*recordv1.Row {
 	if lane.GetBase() == 0 || events[0].GetLaneSequence() != lane.GetBase()+1 {
 		return events

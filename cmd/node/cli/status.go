@@ -25,8 +25,8 @@ func single(action string) bool {
 	return slices.Contains([]string{"submit", "read", "outcome", "cancel", "entities", "journal"}, action)
 }
 
-// wantsObject reports whether the arguments ask for JSON output, with a --json flag that has no value. In
-// "writ submit", --json can also take a value, which is then the command's body.
+// wantsObject reports whether the arguments ask for JSON output, which means that they contain --json without
+// a value. In "writ submit", --json can also take a value, which is then the command's body.
 func wantsObject(args []string) bool {
 	for i, arg := range args {
 		if arg == "--json" && (i+1 == len(args) || strings.HasPrefix(args[i+1], "-")) {

@@ -47,9 +47,9 @@ func (n *Node) reportMissing(ctx context.Context) {
 }
 
 const (
-	// resumeRest is the factor by which resumeLanes is throttled: for each second that a scan spent reading
-	// the store, the next periodic scan waits at least this many seconds. That limits the cost on shards with
-	// many parked lanes that cannot be resumed.
+	// resumeRest throttles the periodic scans of resumeLanes. For each second that a scan spent reading the
+	// store, the next scan waits at least this many seconds. That limits the cost on shards with many parked
+	// lanes that cannot be resumed.
 	resumeRest = 50
 	// resumedAtOnce is the number of lanes that are resumed concurrently, so that their records can share a
 	// commit.
@@ -57,8 +57,8 @@ const (
 )
 
 // resumeLanes resumes the lanes that were parked because their sink was not defined. It scans for them
-// whenever the set of sinks changes. It also scans periodically, because a scan misses lanes that are parked
-// just after it, and shards that this node begins to lead later.
+// whenever the set of sinks changes. It also scans periodically, because a lane may be parked just after a
+// scan, and because this node may begin to lead more shards.
 func (n *Node) resumeLanes(ctx context.Context, p *localnode.Parts) {
 	var names []string
 	again := time.NewTimer(retryInterval)
@@ -87,8 +87,9 @@ func (n *Node) resumeLanes(ctx context.Context, p *localnode.Parts) {
 	}
 }
 
-// resumeShard resumes those lanes of one shard that were parked for a sink that is now defined. It returns
-// the time that it spent reading the store. A lane that cannot be resumed stays parked until the next scan.
+// resumeShard resumes the lanes of one shard that were parked because their sink was not defined, if that
+// sink is defined by now. It returns the time that it spent reading the store. A lane that cannot be resumed
+// stays parked until resumeLanes scans the shard again.
 func (n *Node) resumeShard(ctx context.Context, p *localnode.Parts, shard uint32, store *persistence.Store) (reading time.Duration) {
 	for at := (persistence.LaneName{}); ctx.Err() == nil; {
 		began := time.Now()

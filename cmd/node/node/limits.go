@@ -87,8 +87,8 @@ func fieldNames(v any) string {
 	return strings.Join(names, ", ")
 }
 
-// Validate checks each limit, and checks that the limits are consistent: every component must be able to
-// handle the largest message that the component before it accepts.
+// Validate checks each limit, and checks that the limits are consistent: a message that one component accepts
+// must not be too large for the component that it is passed to.
 func (l Limits) Validate() error {
 	errs := []error{l.Entities.Validate(), l.Gateway.Validate(), entity.CheckLimit("store.Unflushed", l.Store.Unflushed)}
 	if l.Entities.Command < l.Gateway.Command {

@@ -97,8 +97,9 @@ type Reply struct {
 	Broken bool // the body broke off
 }
 
-// Do sends a request. If it gets no reply, the Result tells why. Its outcome is then connectors.Unknown if
-// the request may have reached the receiver, and connectors.Trouble if it certainly has not.
+// Do sends a request and returns the reply. If there is none, the Result tells why: its outcome is
+// connectors.Unknown if the request may have reached the receiver, and connectors.Trouble if it certainly has
+// not.
 func (c *Client) Do(r Request) (*Reply, connectors.Result) {
 	transport, err := c.current()
 	if err != nil {

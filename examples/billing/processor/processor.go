@@ -1,6 +1,6 @@
-// Package processor is a toy payment processor. It declines the card "empty", and loses its first
-// response for the card "flaky". Like a real one, it replays its response to a known idempotency
-// key, and refuses that key with another body.
+// Package processor is a toy payment processor. It declines the card "empty", and loses its first response
+// for the card "flaky". Like a real processor, it replays its response if an idempotency key is repeated, and
+// refuses a request that reuses a key with a different body.
 package processor
 
 import (

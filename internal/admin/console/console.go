@@ -23,8 +23,9 @@ import (
 //go:embed page
 var page embed.FS
 
-// policy is the Content-Security-Policy. It lets the page load only its own files. It also requires Trusted
-// Types but allows no Trusted Types policy, so the browser refuses to parse any string as HTML.
+// policy is the Content-Security-Policy. It lets the page load only its own files. It also enforces the
+// browser's Trusted Types feature, and lets no script create such values, so the browser refuses to parse any
+// string as HTML.
 const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
 	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
 

@@ -42,7 +42,8 @@ type Change struct {
 	// Subject names a kind, a message, an enum, a sink or a source, or is "cluster".
 	Subject string `json:"subject"`
 	Text    string `json:"text"`
-	// KeepsValues is set for a breaking change that alters no stored value, such as a missing "reserved".
+	// KeepsValues is set for a breaking change that alters no stored value, such as removing a protobuf field
+	// without reserving its number.
 	KeepsValues bool `json:"-"`
 	Amount
 }
@@ -102,5 +103,5 @@ func (d *diff) affect(breaks bool, amount Amount, format string, args ...any) {
 	d.changes = append(d.changes, Change{Breaks: breaks, Subject: d.subject, Text: fmt.Sprintf(format, args...), Amount: amount})
 }
 
-// keepsValues marks the latest change as one that alters no stored value.
+// keepsValues marks the most recently added change as one that alters no stored value.
 func (d *diff) keepsValues() { d.changes[len(d.changes)-1].KeepsValues = true }

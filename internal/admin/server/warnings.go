@@ -15,7 +15,7 @@ func (s *Server) warnings(ctx context.Context, p *localnode.Parts) (brokenLinks 
 	ctx, cancel := context.WithTimeout(ctx, reportWait)
 	defer cancel()
 	service := &guaranteeService{node: s}
-	views, _ := service.others(ctx, p) // ignore silent nodes, which the status lists anyway
+	views, _ := service.others(ctx, p) // ignore nodes that do not answer; the cluster status lists them anyway
 	all := guarantee.Merge(slices.Insert(views, 0, s.Guarantee()), nil, service.down, time.Now())
 	for _, pre := range all.GetPreconditions() {
 		slices.Sort(pre.GetReasons())

@@ -24,7 +24,8 @@ import (
 
 const keyHeader = "Idempotency-Key"
 
-// quoted matches a quoted string of RFC 9651, the form that the IETF draft prescribes for an idempotency key.
+// quoted matches a quoted string as defined by RFC 9651. The IETF draft for the Idempotency-Key header
+// prescribes that form for the header's value.
 var quoted = regexp.MustCompile(`^"([^"\\]|\\["\\])*"$`)
 
 // keyOf returns the idempotency key of a request, which may be bare or quoted.
@@ -67,7 +68,8 @@ type options struct {
 }
 
 func optionsOf(query string, allowed []string) (o options, err error) {
-	// Treat "+" literally: no value contains a space, and few clients escape the "+" of a time zone.
+	// Treat "+" literally, not as an encoded space: no value contains a space, and few clients escape the "+"
+	// in a time zone offset.
 	_, err = checkedParameters(strings.ReplaceAll(query, "+", "%2B"), allowed, o.set)
 	if err == nil && o.noWait && o.wait > 0 {
 		err = entity.Errorf(entity.Invalid, "the parameters wait and no_wait contradict each other: give one of them")
@@ -76,7 +78,7 @@ func optionsOf(query string, allowed []string) (o options, err error) {
 }
 
 // checkedParameters parses and validates a query string. It refuses unknown parameters, so that a misspelled
-// condition is not silently ignored.
+// one is not silently ignored.
 func checkedParameters(query string, allowed []string, check func(name, text string) error) (url.Values, error) {
 	values, err := url.ParseQuery(query)
 	if err != nil {
@@ -128,8 +130,8 @@ func (o *options) set(name, text string) (err error) {
 	return nil
 }
 
-// readBody reads a request's body up to a limit. It ignores the Content-Type, because curl -d labels JSON as
-// a form.
+// readBody reads a request's body, and refuses one of more than "maximum" bytes with an error that names the
+// given limit. It ignores the Content-Type, because curl -d labels JSON as a form.
 func readBody(r *http.Request, limit string, maximum int) ([]byte, error) {
 	if packed := r.Header.Get("Content-Encoding"); packed != "" && packed != "identity" {
 		return nil, invalid(http.StatusUnsupportedMediaType, "the body has the Content-Encoding %.32q: send it uncompressed", packed)

@@ -11,8 +11,8 @@ import (
 )
 
 // worker authorizes a worker process, and hands its connection to the worker pool. It returns when the
-// connection ends. Drain does not wait for these connections, which must stay open until the calls in
-// progress have finished.
+// connection ends. At shutdown, [API.Drain] waits for the calls in progress, but not for workers'
+// connections. Those must stay open until the calls have finished.
 func (a *API) worker(w http.ResponseWriter, r *http.Request, p Port) {
 	r = r.WithContext(gateway.WithPeer(r.Context(), r.RemoteAddr))
 	peer, err := a.admitWorker(w, r, p)
@@ -25,7 +25,8 @@ func (a *API) worker(w http.ResponseWriter, r *http.Request, p Port) {
 		a.fail(w, r, invalid(http.StatusBadRequest, "a worker must connect with HTTP/1.1"))
 		return
 	}
-	// Ignore a write error. The pool's first frame would fail too, and that ends the connection.
+	// Ignore a write error. The worker pool's first write on this connection would fail too, and the pool
+	// then closes it.
 	_, _ = io.WriteString(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: "+workerproto.Upgrade+"\r\n\r\n")
 	a.cfg.Workers.Serve(conn, buffered, peer)
 }

@@ -11,12 +11,12 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// entryScanCost is the cost of reading one table entry, as a multiple of the cost of scanning one entity in a
-// list.
+// entryScanCost is the weight, for throttling, of each item that a scan of stored data reads, such as a table
+// entry. One such item counts as this many entities scanned for a list query.
 const entryScanCost = 8
 
-// Usage returns the amount of data that each tenant stores. It reads every entity on some replica, in short
-// steps that yield to commands, so the figures are not a snapshot.
+// Usage returns the amount of data that each tenant stores. It scans one replica of each shard, in short
+// steps so that commands are not held up. The figures are therefore not a consistent snapshot.
 func (s *Service) Usage(ctx context.Context) (map[string]*nodev1.TenantStorage, error) {
 	shards, err := s.shards()
 	if err != nil {
@@ -63,8 +63,8 @@ func storageOf(all map[string]*nodev1.TenantStorage, tenant string) *nodev1.Tena
 	return all[tenant]
 }
 
-// usageScan measures how much each tenant stores in a shard. It holds the position and the totals of one
-// request, which covers only part of the shard.
+// usageScan measures how much each tenant stores in a shard. A shard is scanned in several requests, and a
+// usageScan holds the position and the totals of one of them.
 type usageScan struct {
 	store *persistence.Store
 	// The field "at" is the last entity that was counted. If that entity's tables are only partly counted, the
@@ -110,8 +110,8 @@ func kindsFrom(store *persistence.Store, at entity.Ref) (kinds []entity.Ref) {
 	return kinds
 }
 
-// kind scans the remaining entities of the tenant and kind in s.at, and adds them to the totals. It stops
-// early, and returns false, when the scan reaches the limit maxScanned.
+// kind continues the scan of one tenant's entities of one kind from the position s.at, and adds their storage
+// to the totals. It stops early, and returns false, when the scan reaches the limit maxScanned.
 func (s *usageScan) kind() (done bool, err error) {
 	type counted struct {
 		id      string

@@ -20,9 +20,9 @@ type stores struct {
 	// force is set if the shard files may come from different points in time, as in a forced recovery or a
 	// forced restore.
 	force bool
-	// floors holds, for each emitter with a repaired lane, its lane floor from before the repair, which
-	// raises the stored one. A lane floor is an upper bound on the sequence numbers that the emitter's
-	// removed lanes have used.
+	// floors holds the original lane floor of each emitter that has had a lane repaired. A lane floor is an
+	// upper bound on the sequence numbers that the emitter's removed lanes have used. A repair raises the
+	// stored floor, so the original is kept here.
 	floors map[entity.Ref]uint64
 }
 
@@ -32,9 +32,9 @@ func (all stores) of(ref entity.Ref) persistence.Orphan {
 }
 
 // reconcile repairs the lanes whose emitter or destination is in the given store, so that each lane's
-// sequence numbers satisfy acknowledged ≤ applied ≤ emitted. It always advances the end that lags, and never
-// rewinds the other end. A sequence number is therefore never used for two events, and a new event is never
-// mistaken for a duplicate.
+// sequence numbers satisfy acknowledged ≤ applied ≤ emitted. If the emitter and the destination disagree, it
+// advances the one that is behind, and never rewinds the other. A sequence number is therefore never used for
+// two events, and a new event is never mistaken for a duplicate.
 func (all stores) reconcile(ctx context.Context, store persistence.Orphan, r *Report) error {
 	removed, err := store.LanesRemovedThrough()
 	if err != nil {
@@ -88,9 +88,11 @@ const doubtReason = "POSSIBLY_APPLIED: the destination's recovered data is newer
 	"records whether the waiting events were applied: check the destination, then skip or replay each event"
 
 // settleRemovedMark repairs a lane whose destination has no applied mark, and reports whether it did. It acts
-// only if the destination's data is newer than the emitter's, so that the destination may have applied the
-// events and later removed the idle mark. It then counts the acknowledged events as applied. If the emitter
-// has unacknowledged events, it also parks the lane, because they may have been applied too.
+// only if the destination's data is newer than the emitter's. In that case the destination may have applied
+// the events, and later removed the mark because the lane was idle.
+//
+// The repair sets the mark to the last acknowledged event. If the emitter has unacknowledged events, it also
+// parks the lane, because those events may have been applied too.
 func (all stores) settleRemovedMark(end *nodev1.AuditLane, r *Report) (settled bool, err error) {
 	name := nameOf(end)
 	source, destination := all.of(name.Source), all.of(name.Destination)

@@ -221,8 +221,8 @@ func (e *Expression) parseValue(d domain, text string) (int, error) {
 // parse, such as 7 for Sunday, a full name, L or #.
 func (e *Expression) Extended() bool { return e.extended }
 
-// IsInterval reports whether the expression describes an interval instead of fixed times of day:
-// it matches every hour, or its minute field begins with "*".
+// IsInterval reports whether the expression describes an interval instead of fixed times of day. That is the
+// case if its hour field includes all 24 hours, or if its minute field begins with "*".
 func (e *Expression) IsInterval() bool { return e.interval }
 
 // Next returns the first matching time that is later than t, in UTC.

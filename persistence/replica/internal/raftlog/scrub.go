@@ -14,7 +14,8 @@ import (
 	"writ/persistence/replica/internal/syncutil"
 )
 
-// scrubPoll is the interval at which a scrub checks whether pebble has deleted its obsolete files.
+// scrubPoll is the interval at which a scrub of the log checks whether Pebble, the log's storage engine, has
+// deleted its obsolete files.
 const scrubPoll = 20 * time.Millisecond
 
 // scrubbing is the state that a [Store] shares with scrubFS, its file system wrapper, for [Store.Scrub].
@@ -47,7 +48,8 @@ func (l *Store) Scrub(ctx context.Context) error {
 		if err == nil {
 			err = l.db.Compact(ctx, []byte{}, bytes.Repeat([]byte{0xff}, logKeyLen+1), false)
 		}
-		// Wait until pebble has deleted the replaced tables, which it does in the background.
+		// Wait until Pebble has deleted the SSTable files that the compaction replaced. It does so in the
+		// background.
 		for err == nil && l.db.Metrics().Table.ObsoleteCount+l.db.Metrics().Table.ZombieCount > 0 {
 			pause.For(ctx, scrubPoll)
 			err = ctx.Err()
