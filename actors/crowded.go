@@ -33,8 +33,8 @@ func (c *crowded) full(ref entity.Ref, limit int) bool {
 func (c *crowded) add(e *entry, limit int) {
 	old := c.entries.Load()
 	if old != nil && (*old)[e.ref] == e {
-		// The entity is already listed as crowded. Forward can still let a call through to such an entity, if
-		// another call has just been answered.
+		// The entity is already listed as being at its limit of calls. A call can still get this far, because
+		// Runtime.Forward lets one through if another call to the entity has just been answered.
 		return
 	}
 	c.store(stillFull(old, limit, e))
@@ -62,8 +62,9 @@ func stillFull(old *map[entity.Ref]*entry, limit int, also ...*entry) map[entity
 	return entries
 }
 
-// forget removes a stopped activation from the set of crowded entities. The method tidy might never remove
-// it, because a stopped activation's count of calls may stay at the limit forever.
+// forget removes an entity from the set of those at their limit of calls, after its activation has stopped.
+// [crowded.tidy] might never remove it, because a stopped activation's count of calls may stay at the limit
+// forever.
 func (c *crowded) forget(e *entry) {
 	if old := c.entries.Load(); old != nil && (*old)[e.ref] == e {
 		entries := maps.Clone(*old)

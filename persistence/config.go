@@ -24,23 +24,24 @@ type Config struct {
 	// Keys that expire in the same interval form a generation, and are deleted together. Create stores the
 	// width in the file, and Open ignores this field.
 	GenerationWidth time.Duration
-	// QuickOpen is the file size in bytes from which Open skips most checks of a packed file (one with
-	// checksummed blocks). Open then checks only the headers, branch pages and free list, and the caller must
-	// run [Store.Scrub] to check the rest. With 0, every file is checked in full.
+	// QuickOpen is a file size in bytes. For a packed file (one with checksummed blocks) of at least that
+	// size, Open checks only the headers, branch pages and free list, and the caller must run [Store.Scrub]
+	// to check the rest. With 0, every file is checked in full.
 	QuickOpen int64
 	// FlushInterval is the time between two flushes, 1 s by default. Under load, a flush may be postponed by
 	// up to twenty intervals. FlushRecords is the number of unflushed records at which a flush begins at
 	// once, 40,000 by default.
 	FlushInterval time.Duration
 	FlushRecords  int
-	// FlushBytes is the size of unflushed data at which a flush begins at once. A flush also holds at most
-	// three times that size of changed pages in memory. That limit is clamped between minDirty and maxDirty.
+	// FlushBytes is the size of unflushed data at which a flush begins at once. It also limits the changed
+	// bbolt pages that a flush holds in memory: to three times FlushBytes, clamped between minDirty and
+	// maxDirty.
 	//
 	// FilterBytes limits the memory for the filters that speed up lookups of idempotency keys. Filters that
 	// do not fit are read from the file.
 	//
-	// CacheBytes is a file size. Once the shard file is larger, the store drops newly written command
-	// outcomes from the operating system's page cache, so that they do not displace entities.
+	// CacheBytes is the size of the shard file above which the store drops newly written command outcomes
+	// from the operating system's page cache, so that they do not displace entities.
 	//
 	// All three functions are called often, and their results may change at any time. Nil means no limit.
 	FlushBytes, FilterBytes, CacheBytes func() int64

@@ -11,7 +11,8 @@ import (
 	"writ/sharding"
 )
 
-// readPurge runs a short read of the purge bucket. It does nothing if that bucket is empty.
+// readPurge calls the given function, which must be quick, with a read-only view of the shard. It does not
+// call it if the purge bucket, which holds the bookkeeping for purges, is empty.
 func (s *Store) readPurge(access func(*shardfile.View) error) error {
 	if !s.UsesPurge() {
 		return nil
@@ -60,9 +61,9 @@ func (s *Store) DueEntities(logTime int64, limit int) (refs []entity.Ref, err er
 	return refs, err
 }
 
-// QueuedLanes calls yield for up to limit lanes that are queued for removal: those that are closing, and
-// those whose destination has asked to close them. It starts after the lane from the given source to the
-// given destination.
+// QueuedLanes calls yield for at most the given number of lanes that are queued for removal. A lane is queued
+// once a purge has closed it to new events, or its destination has asked for that. The listing starts after
+// the lane from the given source to the given destination.
 func (s *Store) QueuedLanes(source, destination entity.Ref, limit int, yield func(source, destination entity.Ref)) error {
 	from := codec.PurgeLane + codec.LaneKey(source, destination) + "\x00"
 	return s.inSteps(codec.PurgeBucket, codec.PurgeLane, from, func(_ *shardfile.View, c *shardfile.Cursor) (string, error) {
@@ -147,9 +148,9 @@ func (s *Store) NextDue() (due int64, err error) {
 	return due, err
 }
 
-// ScanDue calls yield with the expiry data of each entity for whose kind the function "wanted" returns true.
-// It starts at the key "from" ("" for the beginning), examines at most limit entities, and returns the key at
-// which to continue, or "" at the end.
+// ScanDue calls yield for each entity whose kind passes the given filter, with the data that determines when
+// the entity expires or is purged. It starts at the given key ("" for the beginning), and examines at most
+// the given number of entities. It returns the key at which to continue, or "" at the end.
 //
 // The yielded records have only Version, Due and UsedAt filled in. Their State is an empty, non-nil value if
 // the entity has a state.

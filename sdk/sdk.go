@@ -3,7 +3,8 @@ package sdk
 
 import "embed"
 
-// Sources has the directories python/writ and typescript/src.
+// Sources holds the embedded source files of the Python library (python/writ) and the TypeScript library
+// (typescript/src).
 //
 //go:embed python/writ/*.py python/writ/py.typed typescript/src/*.ts
 var Sources embed.FS

@@ -7,10 +7,11 @@ import (
 )
 
 const (
-	// exchangeMax is the largest number of moves in an exchange (see planner.regroup).
+	// exchangeMax is the largest number of moves in an exchange, which is a group of replica moves that start
+	// together and keep the hosts balanced (see planner.regroup).
 	exchangeMax = 3
-	// triesMax limits how many exchanges (groups of moves; see planner.regroup) are tested for one replica.
-	// It keeps planning fast if the shards' weights rule out most exchanges.
+	// triesMax limits how many exchanges (groups of moves) are tested in order to move one replica. It keeps
+	// planning fast if the shards' weights rule out most exchanges.
 	triesMax = 64
 )
 
@@ -79,18 +80,19 @@ func (l *layout) exchange(s *shard) []move {
 }
 
 // allowed reports whether a move can start now without worsening the spread over zones. A replica that is
-// already on one of its shard's target hosts may move only to another target host.
+// already on one of the hosts where its shard should end up (shard.home) may move only to another of them.
 func (l *layout) allowed(m move) bool {
 	s := m.shard
 	return (!slices.Contains(s.home, m.from) || slices.Contains(s.home, m.to)) && s.accepts(m.from, m.to) && l.free(m.to) && l.mayMove(s)
 }
 
 // completions yields lists of moves that begin with the given move. Each list as a whole leaves the replicas
-// spread over the hosts as evenly as they are now. The order is roughly by length, shortest first, and
-// prefers lists that move more replicas to their shards' target hosts (shard.home).
+// spread over the hosts as evenly as they are now. Shorter lists tend to come first, as do lists that move
+// more replicas to the hosts where their shards should end up (shard.home).
 func (l *layout) completions(first move) iter.Seq[[]move] {
 	// neutral reports whether replicas stay as evenly spread if the first host gains one and the second loses
-	// one. That holds if they are the same host, or if the two hosts merely swap their replica counts.
+	// one. That holds if they are the same host, or if the first has exactly one replica fewer than the
+	// second, so that the two merely swap their counts.
 	neutral := func(gains, loses *host) bool {
 		return gains == loses || l.level && gains.replicas.count < loses.replicas.count
 	}
@@ -123,9 +125,9 @@ func (l *layout) completions(first move) iter.Seq[[]move] {
 	}
 }
 
-// departures yields the allowed moves of replicas from the host "from" to any host in the given list. It
-// skips the shard "except". If "homeward" is true, it yields only moves that take a replica from outside its
-// shard's target hosts (shard.home) to one of them.
+// departures yields the allowed moves of replicas from one host to any host in the given list. It skips the
+// shard given as the last argument. If the flag "homeward" is true, it yields only moves that bring a replica
+// to one of the hosts where its shard should end up (shard.home), from a host that is not among them.
 func (l *layout) departures(from *host, targets []*host, homeward bool, except *shard) iter.Seq[move] {
 	return func(yield func(move) bool) {
 		for _, s := range from.shards {

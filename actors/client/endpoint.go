@@ -42,14 +42,15 @@ type endpoint struct {
 	monitor *dial.Monitor
 	service writv1.EntityServiceClient
 	stream  *sharedStream
-	// streamEpoch is the latest cluster epoch that the client knew when it opened this node's shared command
-	// stream. The stream is replaced once the client learns of a newer epoch, which means that the cluster was
-	// restored.
+	// streamEpoch is the cluster's epoch, as far as the client knew when it opened its shared command stream
+	// to this node. The client replaces the stream once it learns of a newer epoch, which means that the
+	// cluster was restored.
 	streamEpoch atomic.Pointer[string]
-	// name is the node's name, as last reported on the shared stream. It is nil until the first report.
+	// name is the name that the node last reported on the shared command stream. It is nil until the first
+	// report.
 	name atomic.Pointer[string]
-	// created is when the endpoint was created. The fields avoid and waitingSince hold nanoseconds since then
-	// on the monotonic clock, so that a jump of the wall clock cannot make a node look unresponsive.
+	// created is when the endpoint was created. The two times below are stored as nanoseconds since then on
+	// the monotonic clock, so that a jump of the wall clock cannot make a node look unresponsive.
 	created time.Time
 	// avoid is the time until which new calls skip this node, because it has failed.
 	avoid atomic.Int64

@@ -8,12 +8,14 @@ import (
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
-// maxBodies limits the total size of the bodies in a ledger, because every commit contains the whole ledger.
+// maxBodies limits the total size, in bytes, of the event bodies that a sink's ledger keeps for retries. It
+// is small because every commit contains the whole ledger.
 const maxBodies = 64 << 10
 
-// eventOf returns the event for a call's next attempt. It reuses the body of the first attempt, because a
-// deploy may have renamed or removed fields since then. However, if the call was refused and certainly had no
-// effect, the body is encoded again, because a deploy may have fixed the cause of the refusal.
+// eventOf returns the event to send in the next attempt of a sink's call. It reuses the body of the first
+// attempt, because a deploy may have renamed or removed fields since then. However, if the call was refused
+// and certainly had no effect, the body is encoded again, because a deploy may have fixed the cause of the
+// refusal.
 func (k *sink) eventOf(call *sinkv1.Call, row *recordv1.Row) (connectors.Event, error) {
 	if call.GetState() == sinkv1.Call_REFUSED && !call.GetInDoubt() {
 		call.Body = nil

@@ -15,9 +15,9 @@ import (
 const (
 	// defaultConcurrency limits a node's concurrent calls to one sink, and thereby its connections.
 	defaultConcurrency = 256
-	// horizon is how far in the future the rate limit may schedule a call's start. A call that would have to
-	// start later is not admitted yet, and its event stays in the outbox. That is safer, because a change of
-	// leader can leave the outcome of an admitted call unknown.
+	// horizon is how far in the future the rate limit may schedule the start of a sink's call. A call that
+	// would have to start later is not admitted yet, and its event stays in the outbox. Waiting there is
+	// safer, because once a call is admitted, a change of leader can leave its outcome unknown.
 	horizon = time.Second
 	// minQueue is the minimum capacity of the queue in which attempts wait while the sink is at its
 	// "concurrency" limit. The queue lets the next call start as soon as one ends. Lanes that find the queue
@@ -57,11 +57,11 @@ type limiter struct {
 	capacity int           // maximum number of admitted attempts; 0 for no limit
 
 	mu sync.Mutex
-	// These two schedules enforce the rate limit twice: when an attempt is admitted, and again when it is
-	// sent. In between, the attempt waits for a commit. Without the second check, attempts would pile up
-	// behind a slow commit, and then all be sent at once.
+	// These two fields each enforce the rate limit: the first when an attempt to call the sink is admitted,
+	// the second when the call is sent. In between, the attempt waits for a commit. Without the second check,
+	// attempts would pile up behind a slow commit, and then all be sent at once.
 	admitted, sent schedule
-	tickets        map[*Attempt]time.Time // the admitted attempts; those not yet sent have an expiry time
+	tickets        map[*Attempt]time.Time // admitted attempts; an unsent one loses its place at the given time
 }
 
 // sharers returns the number of nodes among which the limits are divided.
@@ -80,9 +80,9 @@ func (k *sink) newLimiter() *limiter {
 		slots = max(1, k.concurrency/k.nodes)
 		l.capacity = slots + max(slots, minQueue)
 		if k.promise.OpenMark && k.promise.KeyWindow == 0 {
-			// Admit only a few attempts in advance. This sink must not repeat a call whose outcome is unknown.
-			// After a change of leader, any admitted attempt might have been sent, so its lane has to be
-			// parked.
+			// This sink must not repeat a call whose outcome is unknown. A new leader cannot tell whether an
+			// admitted attempt was sent, so it has to park that attempt's lane. To keep such lanes few, admit
+			// only a few attempts in advance.
 			l.capacity = 2 * slots
 		}
 		if k.concurrency < k.nodes {

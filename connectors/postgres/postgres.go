@@ -30,10 +30,10 @@ const (
 		where not exists (select from %[1]s where lane = $1 and position >= $2)
 		on conflict (lane, position) do nothing`
 
-	// fenceSQL blocks writes from an old cluster after a restore has replaced it. It returns a row if the
-	// table holds a higher epoch than the sender's ($2), which means that a more recently restored cluster
-	// has written here. If the sender's epoch is the highest so far and is not zero, it stores that epoch in
-	// the position column, under the reserved lane name $1.
+	// fenceSQL detects that the sending cluster has been replaced by a restored one, and must no longer
+	// write. It returns a row if the table holds a higher epoch than the sender's ($2). If the sender's epoch
+	// is instead the highest so far and is not zero, the statement stores it in the "position" column of a
+	// row with the reserved lane name $1.
 	fenceSQL = `with latest as (select coalesce(max(position), '') as epoch from %[1]s where lane = $1),
 		raised as (insert into %[1]s (lane, position, id) select $1::text, $2::text, $3::uuid from latest
 			where epoch < $2 and ltrim($2, '0') <> '' on conflict (lane, position) do nothing)
@@ -105,9 +105,9 @@ func (w *writer) Send(ctx context.Context, events []connectors.Event) []connecto
 	})
 }
 
-// transact runs the statement for the events in one transaction, and returns a result for each. It may leave
-// out the last events if time runs short. If the transaction fails, it returns a single result with the
-// reason.
+// transact runs the sink's SQL statement once per event, all in one transaction, and returns a result for
+// each event. If time runs short, it may leave out the last events and their results. If the transaction
+// fails, it returns a single result with the reason.
 func (w *writer) transact(ctx context.Context, conn *pgconn.PgConn, events []connectors.Event) []connectors.Result {
 	defer rollback(ctx, conn)
 	switch replaced, err := w.begin(ctx, conn, &events[0]); {
@@ -183,9 +183,9 @@ func rollback(ctx context.Context, conn *pgconn.PgConn) {
 	}
 }
 
-// failure converts an error into a result. The outcome is Refused if the event itself caused the error, and
-// the outcome given as the second argument in all other cases. A missing table or permission does not count
-// as Refused, so that lanes keep retrying and continue by themselves once an operator has fixed it.
+// failure converts an error into a result. If the event itself caused the error, the outcome is Refused. In
+// all other cases it is the second argument. A missing table or permission does not count as Refused, so that
+// lanes keep retrying, and continue by themselves once an operator has fixed the problem.
 func failure(err error, otherwise connectors.Outcome) connectors.Result {
 	state := sqlState(err)
 	switch state[:min(len(state), 2)] {

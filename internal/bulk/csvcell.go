@@ -26,7 +26,8 @@ var (
 	ambiguousNumber = regexp.MustCompile(`^-?[1-9][0-9]{0,2}[.,][0-9]{3}$`)
 )
 
-// cellText returns a cell's text, unless the spreadsheet has evidently corrupted it.
+// cellText returns the text of a CSV cell. It fails if the text is not UTF-8, or was evidently corrupted by a
+// spreadsheet program, such as a long number that was rounded.
 func cellText(cell string) (string, error) {
 	switch {
 	case !utf8.ValidString(cell):

@@ -22,7 +22,7 @@ import (
 type fileCheck struct {
 	types  *adminclient.Types
 	client *client.Client
-	// private is set if the file may hold private commands.
+	// private is set if the file is allowed to contain commands declared entity.Private (the flag --private).
 	private bool
 	// timeout bounds one request to the cluster.
 	timeout time.Duration
@@ -51,7 +51,8 @@ type askError struct{ error }
 
 func (e *askError) Unwrap() error { return e.error }
 
-// file validates a whole file before any line is sent.
+// file validates a whole file before any line is sent. It calls the given function after each line, valid or
+// not, to report progress.
 func (c *fileCheck) file(ctx context.Context, f *commandFile, passed func()) error {
 	twice := map[string]position{}
 	err := f.each(func(o fileObject) error {
@@ -88,10 +89,12 @@ func (c *fileCheck) file(ctx context.Context, f *commandFile, passed func()) err
 	})
 }
 
-// maxRepeatedKeys limits the number of repeated keys for which the check finds the line numbers.
+// maxRepeatedKeys limits how many duplicate idempotency keys in a file are traced back to the line on which
+// they first appeared.
 const maxRepeatedKeys = 1000
 
-// line validates one line. The error describes what is wrong with the line, or is an *askError.
+// line parses and validates one line of the file. If the cluster could not be asked about the line, the error
+// is an *askError. Any other error describes what is wrong with the line.
 func (c *fileCheck) line(ctx context.Context, o fileObject) (*commandLine, error) {
 	c.lines++
 	l, err := parseLine(c.types, o)
@@ -176,7 +179,8 @@ func (c *fileCheck) warn(l *commandLine) {
 	}
 }
 
-// maxAccents limits the number of texts that are remembered to compare their Unicode normalization.
+// maxAccents limits how many non-ASCII texts are remembered in order to detect texts that look the same but
+// are encoded differently.
 const maxAccents = 100_000
 
 func (c *fileCheck) compareAccents(at position, t fieldText) {
@@ -208,7 +212,8 @@ const (
 	keyFilters = 16
 )
 
-// again reports whether a key has been seen before, and remembers it.
+// again reports whether a combination of entity, command type and idempotency key (see commandLine.scope) has
+// been seen before, and remembers it.
 func (f *keyFilter) again(scope []byte) bool {
 	if f.n%keyFilterSize == 0 {
 		f.begin()

@@ -38,15 +38,15 @@ type Journal struct {
 	saving  sync.Mutex // held while the file is written
 	mu      sync.Mutex
 
-	closed  bool // guarded by saving; after Close, another process may own the directory
+	closed  bool // guarded by j.saving; once set, another process may own the directory
 	free    []int
-	crashes map[string]*crashCount // this node's own counts, which only Open increases
+	crashes map[string]*crashCount // crashes per message on this node; only Open increases a count
 	unsaved bool
 	// cleared holds the messages whose crash count this node has reset. This node's copy of the meta state
 	// may still have counts for them, which are ignored.
 	cleared map[string]bool
-	// shared holds the meta group's crash counts by message, as [Journal.others] last computed them. The next
-	// field is the meta state from which they were computed.
+	// shared caches the result of [Journal.others]: the crash counts, by message, that were taken from the
+	// meta state. The field "seen" is the meta state from which they were computed.
 	shared map[string]int
 	seen   *nodev1.MetaState
 }
@@ -54,7 +54,8 @@ type Journal struct {
 // crashCount records how often the process has crashed while it handled one message.
 type crashCount struct {
 	Crashes int `json:"crashes"`
-	// Counted is how many of these crashes have been recorded as failed attempts in a shard's Raft log.
+	// Counted is how many of the message's crashes have been recorded in a shard's Raft log, as failed
+	// attempts to handle it.
 	Counted int       `json:"counted"`
 	Last    time.Time `json:"last"`
 	// Told is set when the crash count has been sent to the meta group, and is cleared by the next crash.
@@ -133,8 +134,9 @@ func short(what string) string {
 	return fmt.Sprintf("%s…%016x", strings.ToValidUTF8(what[:maxText-24], ""), xxhash.Sum64String(what))
 }
 
-// Take implements actors.InFlightJournal. It records in a free slot of the file that a handler has started.
-// If more handlers are running than there are slots, the excess ones are not recorded.
+// Take implements actors.InFlightJournal. It writes the description of a message that is about to be handled
+// into a free slot of the file, and returns a function that frees the slot. If more handlers are running than
+// there are slots, the excess ones are not recorded.
 func (j *Journal) Take(what string) (leave func()) {
 	what = short(what)
 	j.mu.Lock()

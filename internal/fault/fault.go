@@ -5,7 +5,8 @@ import "errors"
 // Name identifies a fault point.
 type Name string
 
-// These are the fault points, in the order in which a command and then an event pass them.
+// These are the fault points: the places in the code where a test can inject a crash, a delay or an error.
+// They are listed in the order in which a command, and then an event, reaches them.
 const (
 	// BeforePropose is reached when the records of a log entry are ready, before they are proposed to Raft.
 	BeforePropose Name = "before-propose"
@@ -20,8 +21,8 @@ const (
 	BeforeFlush Name = "before-flush"
 	// AfterFlush is reached after applied changes were written to the shard file.
 	AfterFlush Name = "after-flush"
-	// MergeRuns is reached when a flush has merged sorted indexes (runs) of idempotency keys, but has not
-	// committed.
+	// MergeRuns is reached when a flush has merged sorted indexes (runs) of idempotency keys, before it
+	// commits its transaction on the shard file.
 	MergeRuns Name = "merge-runs"
 	// Compacting is reached when a compaction has copied a part of the shard file.
 	Compacting Name = "compacting"
@@ -49,11 +50,14 @@ const (
 	ConsumerBeforeCommit Name = "consumer-before-commit"
 	// ConsumerAfterCommit is reached when an event is applied, before it is acknowledged to its emitter.
 	ConsumerAfterCommit Name = "consumer-after-commit"
-	// MidBatch is reached when one lane of a batch has been answered, while others might still be waiting.
+	// MidBatch is reached when the destination has answered the delivery of one lane in a batch. The batch's
+	// other lanes may still be waiting for their answers.
 	MidBatch Name = "mid-batch"
-	// BeforeCall is reached before a sink calls its receiver. The ledger may already record the attempt.
+	// BeforeCall is reached before a sink calls the external system. The attempt may already have been
+	// committed to the sink's ledger.
 	BeforeCall Name = "before-call"
-	// AfterCall is reached when the receiver has answered, before the answer is committed.
+	// AfterCall is reached when the external system has answered a sink's call, before the answer is
+	// committed.
 	AfterCall Name = "after-call"
 	// ReplyDeferred is reached when a command with a deferred reply is committed, before its events are sent.
 	ReplyDeferred Name = "reply-deferred"

@@ -22,12 +22,13 @@ const (
 var errNoFold = errors.New("this binary's revision does not fold that journal: when you remove a fold, raise the revision")
 
 // fold applies the feed's journal entries, in order, to one revision of a read model's entity, and removes
-// the applied entries from the feed. The parameter "slot" describes that revision. It stops before an entry
-// that fails or that does not fit into the commit. It returns a [*StuckError] if the first entry fails, or if
-// this binary cannot decode the feed.
+// the applied entries from the feed. The parameter "slot" describes that revision. Folding stops before an
+// entry that fails or that does not fit into the commit. The result is a [*StuckError] if the first entry
+// fails, or if this binary cannot decode the feed.
 //
-// If the parameter "parks" is true, an error or panic of the fold function at any entry reaches the caller
-// instead, so that the feed's lane is parked. The caller must then discard all changes in t.
+// The parameter "parks" changes how a failure of the projection's fold function is handled. If it is true,
+// the function's error or panic is passed on to the caller, whichever entry caused it, so that the feed's
+// lane is parked. The caller must then discard all changes in t.
 func (t *Turn) fold(shown proto.Message, slot *journalv1.Slot, feed *journalv1.Feed, parks bool) error {
 	a := attempt{Turn: t, feed: feed, shown: shown, state: shown, parks: parks}
 	if err := a.decode(); err != nil {
@@ -67,17 +68,17 @@ func (t *Turn) fold(shown proto.Message, slot *journalv1.Slot, feed *journalv1.F
 	return nil
 }
 
-// attempt folds journal entries tentatively. Its changes are added to the [Turn] only if all entries succeed
-// and fit into the commit. A fold depends only on its arguments, so a failed attempt can be repeated with
-// fewer entries.
+// attempt is one try at folding a feed's journal entries. Its changes become part of the entity's commit (see
+// [Turn]) only if all entries succeed and the changes fit into that commit. A fold depends only on its
+// arguments, so a failed attempt can be repeated with fewer entries.
 type attempt struct {
 	*Turn
 	feed   *journalv1.Feed
 	rule   *entity.JournalFold
 	events []proto.Message
 	parks  bool
-	// The fold functions modify "state", and reads of the entity return "shown". The two are the same message
-	// if the entries are folded into the revision that reads currently see.
+	// The field "state" is the message that the fold functions modify, and "shown" is the one that reads of
+	// the entity return. They are the same message if the entries are folded into the serving revision.
 	state, shown proto.Message
 
 	// These fields hold the results of the latest call of attempt.run.
@@ -150,7 +151,8 @@ func (a *attempt) run(slot *journalv1.Slot, n int) (int, error) {
 	}
 }
 
-// apply calls the fold function for one journal entry. The function sees only the tables of its own revision.
+// apply calls the projection's fold function for one journal entry. That function sees only the tables that
+// belong to its revision of the projection.
 func (a *attempt) apply(c *entity.Context, event proto.Message) (err error) {
 	prefix := tablesPrefix(a.slot)
 	c.SetTables(Reader(a.changes.FirstEntry).under(prefix))
@@ -194,8 +196,8 @@ func (a *attempt) apply(c *entity.Context, event proto.Message) (err error) {
 // checkSize returns an error if folding the first n journal entries has made the state or the commit too
 // large.
 func (a *attempt) checkSize(n int) error {
-	// Skip the size estimate if there is a single entry and a failure would park the lane anyway. The runtime
-	// checks the exact size later, and refuses the event if the commit is too large.
+	// Skip the size estimate if the feed has a single journal entry, and a failure would park its lane. The
+	// runtime checks the exact size later, and refuses the event if the commit is too large.
 	if a.parks && len(a.events) == 1 {
 		return nil
 	}

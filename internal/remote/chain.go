@@ -15,8 +15,9 @@ const (
 	// message counts as its own size plus the size of the entity's state, because its result may contain a
 	// new state.
 	chainBytes = 256 << 10
-	// maxKeptFrame limits the size of a worker's response whose results are kept for later messages (see
-	// chain). From a larger response, only the first result is used.
+	// maxKeptFrame is the size of the largest worker response that is kept for its results, which were
+	// computed in advance for queued messages (see chain). From a larger response, only the first result is
+	// used.
 	maxKeptFrame = 1 << 20
 	// chainTime is how long a result that a worker has computed in advance stays usable. The limit is short
 	// because the result is committed with the timestamp that the worker was given, not with the current
@@ -46,8 +47,8 @@ type chain struct {
 }
 
 // newChain returns a chain with all results of the task t except the first, which the caller uses at once.
-// The last two arguments identify the entity's state (see encoded.stamp) before the task's first message, and
-// after that message if it succeeds.
+// The last two arguments identify states of the entity (see encoded.stamp). One is the state before the
+// task's first message, and the other is the state that this message produces if it succeeds.
 func newChain(t *task, upcoming []entityext.Upcoming, before, after uint64) *chain {
 	c := &chain{kind: t.kind, now: t.now, frame: t.frame, messages: upcoming, results: t.results, base: before, limit: workerproto.MaxSteps - 1}
 	if len(t.results) < t.offered {
@@ -60,8 +61,9 @@ func newChain(t *task, upcoming []entityext.Upcoming, before, after uint64) *cha
 	return c
 }
 
-// advance drops the chain's first result, which has been used. If that result was a success, it has produced
-// a new state. The argument identifies that state (see encoded.stamp), and is stored in c.base.
+// advance drops the chain's first result, after it has been used. A successful result changes the entity's
+// state, so in that case advance sets c.base to the argument, which identifies the new state (see
+// encoded.stamp).
 func (c *chain) advance(stamp uint64) {
 	if c.results[0].Succeeded() {
 		c.base = stamp
@@ -74,9 +76,10 @@ func (c *chain) advance(stamp uint64) {
 }
 
 // takePrepared returns the result that a worker has computed in advance for the current message, and removes
-// it from the entity's chain. It also returns a new stamp, the number that identifies the resulting state. If
-// there is no usable result, it returns nil, and the number of queued messages that the caller may add to its
-// request to the worker.
+// it from the entity's chain. It also returns a new stamp, the number that identifies the resulting state.
+//
+// If there is no usable result, it returns nil, and the caller must ask the worker. The last return value is
+// then the maximum number of queued messages that the caller may add to that request.
 func (h *call) takePrepared(ahead entityext.Lookahead) (result *workerproto.Result, stamp uint64, limit int) {
 	if ahead == nil {
 		return nil, 0, 0
@@ -96,8 +99,8 @@ func (h *call) takePrepared(ahead entityext.Lookahead) (result *workerproto.Resu
 	return result, stamp, 0
 }
 
-// is reports whether u is the message being handled, or has the same content, role and sender, so that a
-// worker would compute the same result for both.
+// is reports whether a worker would compute the same result for the given queued message as for the message
+// being handled. Both must have the same content, the same sender and the same role (command or event).
 func (h *call) is(u entityext.Upcoming) bool {
 	s := upcomingStep(h.c.Tenant(), u)
 	return s.role == h.role && s.caller == h.c.Caller() && s.source == h.c.Source() && h.c.Due().IsZero() &&

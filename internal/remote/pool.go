@@ -71,8 +71,8 @@ type Worker struct {
 	Since                        time.Time
 	// Leaving is set once the worker has asked to stop.
 	Leaving bool
-	// Waiting is the number of tasks that the worker has not answered yet. Steps is the number of messages
-	// that it has handled.
+	// Waiting is the number of tasks (requests to run handlers) that the worker has not answered yet. Steps
+	// is the total number of messages for which the worker has run a handler.
 	Waiting int
 	Steps   uint64
 }
@@ -93,8 +93,8 @@ func (p *Pool) Workers() (list []Worker) {
 	return list
 }
 
-// Count returns the number of workers that have an app's manifest and accept tasks. It counts only those whose
-// token allows all the given kinds.
+// Count returns the number of workers that run the given manifest of an app and accept tasks. It counts only
+// workers whose token allows all the given kinds.
 func (p *Pool) Count(app, manifest string, kinds ...string) (n int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -34,15 +34,15 @@ type Directory interface {
 	Members() []Member
 }
 
-// Founders makes the calls with which a node forms or joins a cluster. It addresses nodes by name, and
-// returns refusals as *entity.Error with their details.
+// Founders makes the calls with which a node forms or joins a cluster. It addresses nodes by name. If a node
+// refuses a call, the error is an *entity.Error that includes the Details which that node sent.
 type Founders interface {
 	Promise(ctx context.Context, node string, req *nodev1.PromiseRequest) (*nodev1.PromiseResponse, error)
 	Register(ctx context.Context, node string, req *nodev1.RegisterRequest) (*nodev1.RegisterResponse, error)
 }
 
-// Reporter asks another node about all its shard replicas. The answer lists voters and learners by node name,
-// from the committed configuration.
+// Reporter asks another node for the status of all its shard replicas. Each status lists the shard's voters
+// and learners by node name, according to the committed Raft configuration.
 type Reporter interface {
 	Shards(ctx context.Context, node string) ([]*nodev1.ShardStatus, error)
 }
@@ -74,8 +74,9 @@ type MetaMembers interface {
 	TransferLeadership(ctx context.Context, to string) error
 }
 
-// Placements gives the reconciler access to this node's copy of the meta state. Ready reports whether that
-// copy includes every change that the meta group had committed when this node started.
+// Placements provides this node's copy of the meta state to the reconciler, the loop that makes the replicas
+// match the placement. Its method Ready reports whether that copy includes every change that the meta group
+// had committed when this node started.
 type Placements interface {
 	State() *nodev1.MetaState
 	Ready() (ok bool, reason string)
@@ -96,13 +97,13 @@ type ReplicaConfig struct {
 }
 
 // ErrOutOfDate means that the node was told to open a replica that it has already dropped. That happens if
-// its copy of the meta state is older than the one that made it drop the replica.
+// the instruction comes from an older copy of the meta state than the copy that caused the drop.
 var ErrOutOfDate = errors.New("the placement known here is out of date")
 
 // Replicas manages this node's shard replicas. Calls for different shards can be concurrent.
 type Replicas interface {
-	// Open opens or creates a replica. A corrupt replica is reported as quarantined. Open returns
-	// ErrOutOfDate for a replica that this node has dropped before.
+	// Open opens or creates a replica. If the replica is corrupt, Open succeeds, and the replica's status
+	// shows it as quarantined. Open returns ErrOutOfDate for a replica that this node has dropped before.
 	Open(c ReplicaConfig) error
 	// Reopen closes a failed replica and opens it again, and reports whether it did. It does nothing if
 	// reopening cannot fix the failure, for example if the data needs a newer binary.

@@ -22,7 +22,8 @@ type delegate struct{ g *Gossip }
 // NodeMeta returns this node's encoded metadata.
 func (d delegate) NodeMeta(int) []byte { return *d.g.entry.Load() }
 
-// NotifyMsg handles a leader hint or an instance message from another node.
+// NotifyMsg handles a gossip message from another node. The message is either a hint about who leads a shard,
+// or a question or answer about which process uses a node name (see the type instance).
 func (d delegate) NotifyMsg(b []byte) {
 	if len(b) == 0 {
 		return
@@ -140,16 +141,16 @@ func (d delegate) NotifyAlive(n *memberlist.Node) error {
 	return nil
 }
 
-// NotifyMerge refuses a sync if all of the peer's live members belong to another cluster. If only some do, it
-// allows the sync, and NotifyAlive filters the members individually.
+// NotifyMerge refuses to merge a peer's member list if all live members in it belong to another cluster. If
+// only some do, it allows the merge, and NotifyAlive filters the members individually.
 func (d delegate) NotifyMerge(peers []*memberlist.Node) error {
 	var refusal error
 	admissible := false
 	for _, n := range peers {
-		// If the peer still lists this node at its address from before a restart, schedule another sync by
-		// setting g.contested. The peer accepts the new address only after it has marked the old entry as
-		// dead, and only in a later sync. NotifyConflict does not cover this case, because memberlist calls
-		// it only while the old entry is alive.
+		// If the peer still lists this node at the address that it had before a restart, schedule another
+		// exchange of member lists by setting g.contested. The peer accepts the new address only in a later
+		// exchange, after it has marked the old entry as dead. NotifyConflict does not cover this case,
+		// because memberlist calls it only while the old entry is alive.
 		if n.Name == d.g.name && n.Address() != d.g.address.String() {
 			d.g.contested.Store(true)
 		}

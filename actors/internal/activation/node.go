@@ -27,8 +27,8 @@ type Node struct {
 	storeOf func(shard uint32) ports.Store
 	running running.Set[*Shard]
 	// replyWaits counts the calls that wait for a deferred reply. Their number is limited per node, because
-	// each also uses gateway capacity. Without the limit, they could crowd out the calls that would complete
-	// the replies.
+	// each also counts toward the gateway's limit on calls in progress. Too many waiting calls could
+	// otherwise crowd out the calls that would complete the replies.
 	replyWaits admission.Gauge
 	// unsetSchedules holds the scheduleIDs of the declared schedules whose timers could not be set, so that
 	// each failure is logged only once.
@@ -86,7 +86,7 @@ type Supervisor interface {
 	Bounce(*admission.Call)
 	// TimerSet reports that a commit has set timers. The parameter "next" is the earliest of their due times.
 	TimerSet(leadership ports.Leadership, next int64)
-	// Finished reports that nothing is in flight, so the supervisor can stop the actor.
+	// Finished reports that the activation has ended its work, so the shard actor can stop it.
 	Finished(Exit)
 }
 
@@ -101,8 +101,9 @@ type Exit struct {
 	Failed bool
 }
 
-// Messages from a shard actor to an activation, in addition to calls. After Retire or Revoke the
-// shard actor sends no more work, unless the activation answers Busy.
+// These are the messages, other than calls, that a shard actor sends to an activation. After Retire or
+// Revoke, the shard actor sends no more work, unless the activation declines to stop by calling
+// Supervisor.Busy.
 type (
 	// Retire asks the activation to stop if it is idle. If WithEvents is set, the activation stops even if it
 	// still has events to send.

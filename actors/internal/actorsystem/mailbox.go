@@ -22,7 +22,7 @@ type mailbox struct {
 	mu           sync.Mutex
 	system, user small.Queue[any]
 	scheduled    bool // set while the mailbox is queued in the dispatcher or running
-	suspended    bool // set while user messages wait for the supervisor's decision
+	suspended    bool // set after a failure; user messages wait until the supervisor has dealt with it
 }
 
 // RegisterHandlers implements actor.Mailbox.
@@ -89,7 +89,8 @@ func (m *mailbox) run() {
 	}
 }
 
-// next returns the next message. If there is none, it marks the mailbox as not scheduled and returns nil.
+// next returns the next message to deliver. If there is none, it returns nil, and marks the mailbox as no
+// longer running, so that a new message schedules it again.
 func (m *mailbox) next() (message any, system bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -15,21 +15,22 @@ const (
 	CommandPrefix = "command "
 	// QueryPrefix starts the entry for a query.
 	QueryPrefix = "query "
-	// TimerCommands is put before the command type in the idempotency key of a command that a timer sends. No
-	// protobuf message name starts with this prefix, so a client's key cannot collide with a timer's.
+	// TimerCommands is a prefix that marks a command as sent by a timer. It is put before the command type,
+	// which is part of the idempotency key. No protobuf message name starts with this prefix, so a client's
+	// key cannot collide with a timer's.
 	TimerCommands = "timer "
 )
 
-// ClientsCall reports whether an entry of the in-flight journal describes a client's command or query. If
-// such a call has crashed the node too often, it is refused. If an event or a timer's command has done so,
-// its lane or timer is parked instead.
+// ClientsCall reports whether an entry of the in-flight journal (the record of messages being handled)
+// describes a client's command or query. A client's call that has crashed the node too often is refused. For
+// an event or a timer's command, the lane or the timer is parked instead.
 func ClientsCall(what string) bool {
 	return strings.HasPrefix(what, QueryPrefix) ||
 		strings.HasPrefix(what, CommandPrefix) && !strings.HasPrefix(what, CommandPrefix+TimerCommands)
 }
 
-// Command returns the text that identifies a command in the in-flight journal. It includes the command's
-// idempotency key.
+// Command returns the text that identifies a command in the in-flight journal, which records the messages
+// being handled. The text includes the command's idempotency key.
 func Command(ref entity.Ref, commandType, key string) string {
 	b := append(make([]byte, 0, 256), CommandPrefix...)
 	b = append(b, commandType...)
@@ -38,15 +39,16 @@ func Command(ref entity.Ref, commandType, key string) string {
 	return string(appendEntity(append(b, " of "...), ref))
 }
 
-// Call returns the text that identifies a query, or a command without an idempotency key, in the
-// in-flight journal. It includes the fingerprint of the payload in place of a key.
+// Call returns the text that identifies a query, or a command without an idempotency key, while it is being
+// handled (see ports.InFlightJournal). The text includes the payload's fingerprint in place of a key.
 func Call(prefix string, ref entity.Ref, name string, fingerprint []byte) string {
 	b := append(append(make([]byte, 0, 256), prefix...), name...)
 	b = hex.AppendEncode(append(b, ' '), fingerprint)
 	return string(appendEntity(append(b, " of "...), ref))
 }
 
-// Event returns the text that identifies an event in the in-flight journal.
+// Event returns the text that identifies an event in the in-flight journal, which records the messages being
+// handled so that the cause of a crash can be found.
 func Event(ref entity.Ref, event *recordv1.Row) string {
 	b := appendEntity(append(make([]byte, 0, 256), "event "...), protoref.Entity(event.GetSource()))
 	b = strconv.AppendUint(append(b, '#'), event.GetEpoch(), 10)

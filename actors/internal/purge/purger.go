@@ -35,16 +35,16 @@ import (
 // continue. These steps bypass the activations. If an activation continues the numbering of a removed lane,
 // its next record is refused, and a new activation reads the entity from the store again.
 const (
-	// maxPage limits how many entities one purge pass handles, and how many lanes it takes from the queue of
-	// lanes to close.
+	// maxPage limits how many entities one purge pass handles. It also limits how many lanes the pass takes
+	// from the store's queue of lanes that are waiting to be removed.
 	maxPage = 2048
 	// maxPeers limits how many of an entity's lanes, and how many of its applied marks, one pass handles.
 	maxPeers = 256
-	// maxDropSteps limits the number of records that one pass proposes to remove the table entries of deleted
+	// maxDropSteps limits how many records one purge pass proposes in order to empty the tables of deleted
 	// entities.
 	maxDropSteps = 256
-	// An idle shard commits its log time periodically (see mustCommitLogTime). The interval normally lies
-	// between minLogTimeLag and maxLogTimeLag.
+	// minLogTimeLag and maxLogTimeLag are the usual bounds of the interval at which an idle shard commits a
+	// record only to advance its log time (see mustCommitLogTime).
 	minLogTimeLag = 2 * time.Second
 	maxLogTimeLag = 10 * time.Minute
 	// warnEvery is the interval between two log lines about a purge that keeps failing.
@@ -52,9 +52,9 @@ const (
 	// maxExpiring limits the number of idle entities that are being deleted at once.
 	maxExpiring = 128
 	// fenceAge is how long a purge waits between creating a fence (see relay/stamp.go) and sending it to the
-	// destinations. A destination that has the fence lets no delivery that is older than the fence start a
-	// lane, even a lane unrelated to the purge. The wait lets such deliveries arrive first, so that they need
-	// not be sent again.
+	// destinations. Once a destination has the fence, it refuses any older delivery that would start a lane,
+	// even a lane unrelated to the purge. The wait lets such deliveries arrive first, so that they need not
+	// be sent again.
 	fenceAge = 500 * time.Millisecond
 	// minPurgeRetry and maxPurgeRetry bound the delay before the purger retries an entity that it could not
 	// remove because the entity still has lanes. Within these bounds, the delay is the kind's idempotency
@@ -68,8 +68,8 @@ type Shard struct {
 	Number     uint32
 	Store      ports.Store
 	Leadership ports.Leadership
-	// Actor is the shard actor. It must route the calls that it receives from the purger, and pass every
-	// Message to Purger.Receive.
+	// Actor is the shard actor. The purger sends it two types of messages. It must handle an admission.Call
+	// like any other call to the shard, and pass a *Message to Purger.Receive.
 	Actor *actor.PID
 	// Failures receives the reasons why lanes could not be removed.
 	Failures *Failures
@@ -86,8 +86,8 @@ type Purger struct {
 	expiring bool // an Expire record is in flight
 	// cancel stops the running pass. It is nil if no pass is running.
 	cancel context.CancelFunc
-	// resume is the position in the queue of lanes to close at which the next pass starts. Passes do not
-	// always start at the front, because lanes whose destination is down would then starve the others.
+	// resume is where the next pass starts to read the store's queue of lanes that are waiting to be removed.
+	// If every pass started at the front, lanes whose destination is down would starve the others.
 	resume  laneName
 	review  review
 	sweeper sweeper
@@ -104,11 +104,12 @@ type Purger struct {
 	failingSince time.Time
 }
 
-// Message is a message that a shard actor receives on behalf of its purger.
+// Message tells a purger that some of its background work has finished. It is sent to the shard actor, which
+// passes it to Purger.Receive.
 type Message struct {
 	from *Purger
-	// pass is set if the message reports the end of a purge pass. If both pass and sweep are nil, the message
-	// reports that the proposal of an Expire record has finished.
+	// pass is the purge pass whose end this message reports, or nil. If the field "sweep" is nil too, the
+	// message reports that a proposal to remove expired idempotency keys has finished.
 	pass *pass
 	// sweep is set if the message reports progress of a sweep, the periodic scan for idle lanes. It holds the
 	// page of the scan that has just been processed.
@@ -140,7 +141,8 @@ func (p *Purger) readKinds() {
 	}
 }
 
-// Tick starts whatever removal is due. The shard actor calls it at each of its own ticks.
+// Tick starts removing whatever is due, such as expired idempotency keys and deleted entities. The shard
+// actor calls it periodically.
 func (p *Purger) Tick() {
 	p.expireKeys()
 	p.startPass()
@@ -165,8 +167,9 @@ func (p *Purger) Receive(m *Message) {
 	}
 }
 
-// report records the result of a purge pass or sweep page. It counts a failure in the metrics and, while
-// failures continue, logs a warning once per warnEvery.
+// report records the result of one unit of the purger's background work, which the last argument names for
+// the log. It counts each failure in the metrics and, while failures continue, logs a warning once per
+// warnEvery.
 func (p *Purger) report(err error, failingSince *time.Time, work string) {
 	if err == nil || shardmap.IsSealed(err) {
 		*failingSince = time.Time{}

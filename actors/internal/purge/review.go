@@ -17,10 +17,11 @@ import (
 // pass. It corrects due times that are missing or too late. A due time that is too early is corrected by
 // planEntity when that time comes.
 
-// maxReviewed is the number of entities whose due times the purger checks in one pass.
+// maxReviewed is the number of entities for which one purge pass checks the stored time of expiry or purge.
 const maxReviewed = 1024
 
-// review tracks how far a new leader has got in checking the due times of its shard's entities.
+// review tracks a new leader's progress in checking each entity's stored due time (when it expires or is
+// purged) against the current options of its kind.
 type review struct {
 	needed   bool   // set if any kind has ExpireIdle or PurgeDeleted
 	position string // where the next page begins
@@ -37,8 +38,8 @@ func removes(def *entity.Definition) bool {
 	return def != nil && (def.PurgesDeleted() || def.IdleExpiry() > 0)
 }
 
-// reviewPage checks when the next page of entities is due to expire or to be purged, and corrects the times
-// that are missing or too late.
+// reviewPage reads the next page of the shard's entities, and checks the stored time at which each is to
+// expire or be purged. It corrects the times that are missing or too late.
 func (p *pass) reviewPage(ctx context.Context) error {
 	active := p.cfg.Format()
 	if !p.review.pending(active) {
@@ -66,7 +67,8 @@ func (p *pass) reviewPage(ctx context.Context) error {
 }
 
 // correctedDue returns the log time at which an entity should expire or be purged under its kind's current
-// options. It returns 0 if the stored time needs no correction.
+// options. It returns 0 if the due time stored in the entity's record needs no correction. The last argument
+// is the cluster's active format.
 func (p *pass) correctedDue(def *entity.Definition, rec *recordv1.EntityRecord, active uint32) int64 {
 	switch {
 	case rec.GetState() == nil && def.PurgesDeleted() && rec.GetDue() == 0: // PurgeDeleted was added

@@ -46,7 +46,7 @@ func (w *devWorker) start(ctx context.Context) error {
 	w.running.Go(func() {
 		for last := seen; pause.For(ctx, 300*time.Millisecond); {
 			now := w.sources()
-			if now != seen && now == last { // wait until an editor or compiler has finished writing
+			if now != seen && now == last { // reload only once the files have stopped changing
 				seen = now
 				fmt.Fprintln(w.std.err, "a source file has changed: reloading the worker")
 				if err := w.reload(ctx); err != nil && ctx.Err() == nil {

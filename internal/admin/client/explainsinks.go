@@ -22,9 +22,9 @@ func (x *explainer) ledger(l *sinkv1.Ledger) {
 	}
 }
 
-// calls writes how a sink's receiver answered a range of events in one lane. The parameter source is the
-// lane's emitter, and the range is [first, last]. The answers come from the sink's ledger l. If the
-// destination is not a sink, l is nil and nothing is written.
+// calls writes how a sink's receiver answered the events at positions [first, last] of the lane from the
+// given emitter. It takes the answers from l, the sink's ledger. If the lane's destination is not a sink, l
+// is nil and nothing is written.
 func (x *explainer) calls(depth int, hop *Hop, maybe bool, l *sinkv1.Ledger, source *recordv1.Ref, first, last uint64) {
 	found := false
 	for _, call := range slices.Concat(l.GetEnded(), l.GetPending()) {

@@ -34,8 +34,8 @@ func ShellWord(text string) string {
 	if text != "" && strings.IndexFunc(text, func(r rune) bool { return !plain(r) }) < 0 {
 		return text
 	}
-	// Use the shell's $'...' quoting for text with control characters. Such characters are escaped for
-	// display, and within plain quotes the shell would take the escapes literally.
+	// Use the shell's $'...' quoting for text with control characters. They must be printed as escapes such
+	// as \n, which the shell would take literally within plain single quotes.
 	if userjson.OneLine(text) != text {
 		quoted := strconv.Quote(text)
 		return "$'" + strings.ReplaceAll(quoted[1:len(quoted)-1], "'", `\'`) + "'"

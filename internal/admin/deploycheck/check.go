@@ -52,7 +52,7 @@ func (c *check) unchecked() {
 	c.report.Add(d.changes...)
 }
 
-// waitingMessages reports the timers and waiting events that the binary could not handle.
+// waitingMessages reports the stored timers and undelivered events that the new binary could not handle.
 func (c *check) waitingMessages() {
 	for t, amount := range c.waiting {
 		change, def := Change{Breaks: true, Subject: t.message, Amount: amount}, c.registry.Kind(t.kind)
@@ -104,8 +104,8 @@ func (c *check) kinds() error {
 }
 
 // guessState guesses whether a kind's state type has changed. The guess is needed for nodes of version 0.1.0,
-// which do not report that type. It looks at the message types that the new binary can read as the kind's
-// state, and reports a change if the deployed binary defines none of them.
+// which do not report that type. It lists the message types that the new binary can read as the kind's state.
+// If the deployed binary defines none of those types, it reports a change.
 func (k *kindDiff) guessState() error {
 	for _, name := range readableStates(k.next) {
 		if d, err := k.cluster.Message(protoreflect.FullName(name)); d != nil || err != nil {

@@ -57,7 +57,8 @@ func compareMessage(old, next protoreflect.MessageDescriptor) []Change {
 	return d.changes
 }
 
-// firstUnreserved returns the first field number in the given range that a message neither reserves nor uses.
+// firstUnreserved returns the first field number in the half-open range that the message m neither reserves
+// nor uses. It returns false if there is none.
 func firstUnreserved(numbers [2]protoreflect.FieldNumber, m protoreflect.MessageDescriptor) (protoreflect.FieldNumber, bool) {
 	for n := numbers[0]; n < numbers[1]; n++ {
 		if m.Fields().ByNumber(n) == nil && !m.ReservedRanges().Has(n) {

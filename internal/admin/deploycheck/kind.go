@@ -35,7 +35,8 @@ func (k *kindDiff) compare() {
 	}
 }
 
-// readableStates returns the state messages that a kind can read.
+// readableStates returns the names of the message types that a kind can read as its state: the former types
+// that it upgrades, and the current one.
 func readableStates(s *nodev1.KindSchema) []string {
 	return append(slices.Clone(s.GetFormerStates()), s.GetState())
 }
@@ -117,7 +118,8 @@ func (k *kindDiff) tables() {
 	}
 }
 
-// upgradesTable reports whether a kind converts the entries of a table that are stored as the given message.
+// upgradesTable reports whether a kind declares an entity.UpgradeTable that converts the table's entries from
+// the named message type.
 func upgradesTable(kind *nodev1.KindSchema, table, message string) bool {
 	return slices.Contains(kind.GetOptions().GetTableUpgrades(), table+"/"+message)
 }
@@ -160,9 +162,9 @@ func keyNames(s *nodev1.KindSchema) map[string]string {
 	return names
 }
 
-// successor takes the name of a deployed command, and returns the full name of the command that would receive
-// its retries in the new binary, or "" if there is none. The two can be in different proto packages, because
-// HTTP clients and the routes of sources name a command without its package.
+// successor returns the full name of the command type in the new binary that would receive retries of the
+// given deployed command type, or "" if there is none. The two types can be in different proto packages,
+// because HTTP clients and the routes of sources name a command without its package.
 func successor(def *entity.Definition, deployed string) string {
 	if h := def.Command(deployed); h != nil {
 		return string(h.Type.Descriptor().FullName())
@@ -174,8 +176,8 @@ func successor(def *entity.Definition, deployed string) string {
 	return ""
 }
 
-// commands reports the commands whose stored idempotency keys the new binary would not find, and those that
-// start to require a key.
+// commands reports each command type whose stored idempotency keys the new binary would not find, so that a
+// retry would execute again. It also reports each command type that needs a key only in the new binary.
 func (k *kindDiff) commands() {
 	for name, was := range keyNames(k.old) {
 		next := successor(k.def, name)
@@ -183,8 +185,8 @@ func (k *kindDiff) commands() {
 		case next == "" || is == was:
 		case was == "":
 			k.add(false, "command %s is no longer AtLeastOnce; clients that send no key are refused, and after a rollback a retry executes it again", name)
-		// The command is AtLeastOnce in the new binary. The deployed nodes are too old to report options, so
-		// the command may be AtLeastOnce there too. Report nothing.
+		// The command is AtLeastOnce in the new binary. The deployed nodes are too old to tell us their
+		// kinds' options, so it may be AtLeastOnce there too. Do not report a change.
 		case is == "" && k.old.GetOptions() == nil:
 		case is == "":
 			k.add(true, "command %s becomes AtLeastOnce, so a retry executes it again", name)
@@ -197,7 +199,8 @@ func (k *kindDiff) commands() {
 	}
 }
 
-// handlers reports the commands, queries and events that the binary no longer handles, and changed replies.
+// handlers reports the commands, queries and events that the new binary no longer handles. It also reports
+// changes to the types of replies.
 func (k *kindDiff) handlers() {
 	for name, reply := range k.old.GetCommands() {
 		k.handler("command", name, reply, k.def.Command(name))

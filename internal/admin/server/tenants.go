@@ -53,8 +53,9 @@ func lacks(text, field string) bool {
 	return true
 }
 
-// visibleTo returns the part of a report on Writ's guarantee that the caller may see. Only operators get the
-// evidence and the reasons, because these can name nodes, secrets and other tenants' sinks.
+// visibleTo returns the part of a report on Writ's guarantee that the caller may see. Only operators get each
+// clause's Evidence and each precondition's Reasons, because these can name nodes, secrets and other tenants'
+// sinks.
 func visibleTo(id auth.Identity, g *writv1.Guarantee) *writv1.Guarantee {
 	// Return the whole report to an operator. If the operator lacks the permission View, the gateway redacts
 	// it afterwards.

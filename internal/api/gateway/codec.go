@@ -8,12 +8,12 @@ import (
 )
 
 // lenient wraps a message that is received from a stream. If the message cannot be decoded, lenientCodec
-// stores the error here instead of returning it to gRPC. gRPC would end the stream, and the responses to all
-// other commands on it would be lost.
+// stores the error here instead of returning it to gRPC. Otherwise gRPC would end the stream, and the
+// responses to all other commands on it would be lost.
 type lenient struct {
 	message proto.Message
 	err     error
-	tag     uint64 // if err is set, the message's field "tag", or 0 if that cannot be read either
+	tag     uint64 // set with err: the undecodable message's field "tag", or 0 if that is unreadable too
 }
 
 // lenientCodec extends gRPC's protobuf codec to decode into a *lenient.

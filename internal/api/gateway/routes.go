@@ -13,7 +13,8 @@ const (
 	// routesInterval is the minimum time between two updates of the routes on a stream. The routes tell the
 	// client which nodes lead the shards.
 	routesInterval = 250 * time.Millisecond
-	// maxRoutesRepeat is the longest time before unchanged routes are sent again on a busy stream.
+	// maxRoutesRepeat is the longest interval at which a busy client stream is sent the routes (the shards'
+	// leaders) again, even though they have not changed.
 	maxRoutesRepeat = 32 * time.Second
 )
 

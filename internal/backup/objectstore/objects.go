@@ -34,7 +34,8 @@ type Info struct {
 const Unfinished = durable.TempSuffix
 
 // Open returns the store for a directory path or for s3://BUCKET/PREFIX, without accessing it. For S3, it
-// reads the standard AWS variables through env, and uses AWS's credential chain if they have no keys.
+// reads the standard AWS environment variables with the given function. If those hold no access keys, it uses
+// AWS's credential chain.
 func Open(place string, env func(string) string) (Store, error) {
 	switch scheme, rest, isURL := strings.Cut(strings.TrimSpace(place), "://"); {
 	case isURL && strings.EqualFold(scheme, "s3"):

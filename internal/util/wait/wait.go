@@ -49,7 +49,8 @@ func Until(tb testing.TB, what string, condition func() bool) {
 	}
 }
 
-// Poll calls check until it succeeds, it returns a [FinalError], or ctx ends.
+// Poll calls the given function repeatedly until it returns nil or a [FinalError], or until ctx ends. The
+// string describes what is awaited, and is the prefix of any error that Poll returns.
 func Poll(ctx context.Context, what string, check func(context.Context) error) error {
 	if err := poll(ctx, callInterval, check); err != nil {
 		return fmt.Errorf("%s: %w", what, err)
@@ -89,7 +90,8 @@ func (e *FinalError) Error() string { return e.Err.Error() }
 // is set, as it is by "make timing", a nightly stage that has the machine to itself.
 func Timed() bool { return os.Getenv("WRIT_TIMING") != "" }
 
-// AtMost logs how long something took. If [Timed], it fails the test when that exceeds limit.
+// AtMost logs how long something took. If it took longer than the limit, and timing checks are enabled (see
+// [Timed]), AtMost also fails the test.
 func AtMost(tb testing.TB, what string, took, limit time.Duration) {
 	tb.Helper()
 	report := tb.Logf

@@ -11,7 +11,7 @@ import (
 	"writ/persistence/internal/codec"
 )
 
-// Checker verifies the blocks and chunks of a whole file.
+// Checker verifies all blocks of a shard file, and the chunks into which large values are cut.
 type Checker struct {
 	chunks *boltcheck.Bucket
 	// bounds holds, for each bucket, the upper key bound of the last block that was read. Buckets are
@@ -29,8 +29,9 @@ func NewChecker(root *boltcheck.Bucket) *Checker {
 	return &Checker{chunks: root.Bucket([]byte(ChunksName)), bounds: map[uint32][]byte{}}
 }
 
-// Block checks the next block of a bucket, and calls visit for each of its pairs. The blocks must cover
-// all keys without a gap, and each must hold only keys of its own range.
+// Block checks the next block of a bucket, and calls the given function for each key and value in it.
+// Together, a bucket's blocks must cover the whole key space without a gap, and each must hold only keys of
+// its own range.
 func (c *Checker) Block(seed uint32, bound, stored []byte, visit func(key, value []byte)) error {
 	var r reader
 	if err := r.open(seed, bound, stored); err != nil {
@@ -87,7 +88,8 @@ func (c *Checker) Garbage(key, stored []byte) error {
 // identified by its checksum seed.
 func (c *Checker) Complete(seed uint32) bool { return string(c.bounds[seed]) == lastBound }
 
-// Finish returns an error unless every chunk belongs to exactly one value or garbage entry.
+// Finish returns an error unless every chunk (a piece of a large value) has exactly one owner. The owner is
+// either a stored value, or an entry in the list of chunks that are waiting to be deleted.
 func (c *Checker) Finish() error {
 	if c.unclaimed != 0 {
 		return errors.New("the chunks do not match the values that refer to them")

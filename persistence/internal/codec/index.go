@@ -12,7 +12,7 @@ import (
 // Index functions are user code, so only the leader runs them. Their results are replicated with the entity's
 // state, and stored in the entity's record. Apply also adds a key to the indexes bucket for each result.
 
-// Index names a secondary index of a kind. Each revision is a separate index.
+// Index names a secondary index of a kind. Two revisions of the same name are stored as separate indexes.
 type Index struct {
 	Name     string
 	Revision uint32
@@ -25,7 +25,7 @@ type IndexValue struct {
 	Failed bool
 }
 
-// ParseIndexed decodes and validates an Indexed message.
+// ParseIndexed decodes and validates the protobuf message Indexed, which holds one entity's index values.
 func ParseIndexed(b []byte) (values []IndexValue, err error) {
 	all := wire.Scanner{Rest: b}
 	for all.Next() {
@@ -74,9 +74,9 @@ func (i Index) Prefix(kind string) string {
 	return string(binary.AppendUvarint(AppendPart([]byte(kind), i.Name), uint64(i.Revision)))
 }
 
-// IndexKeys returns an entity's keys in the indexes bucket. The arguments are the key of the entity's record
-// (see [StateKey]) and its encoded index values. Each returned key identifies the entity by ending with the
-// record's key, without the tenant and kind.
+// IndexKeys returns an entity's keys in the indexes bucket. The arguments are the entity's state key (see
+// [StateKey]) and its encoded index values. To identify the entity, each returned key ends with the part of
+// the state key that follows the tenant and kind.
 func IndexKeys(key string, indexed []byte) (keys []string) {
 	values, _ := ParseIndexed(indexed) // validated by Apply
 	for _, v := range values {

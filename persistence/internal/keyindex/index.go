@@ -25,7 +25,8 @@ type Index struct {
 	merged []uint32
 }
 
-// Header returns the generation's summary as it is stored in a packed file.
+// Header returns the key generation's header as it is stored in a packed file. The argument is the latest
+// time at which one of the generation's keys was accepted.
 func (x *Index) Header(acceptedLast int64) *recordv1.Generation {
 	header := &recordv1.Generation{
 		Keys: x.Keys, Hash: x.Hash, AcceptedLast: acceptedLast, Blocks: x.Blocks, Merged: x.merged,
@@ -76,8 +77,8 @@ func (x *Index) KeysOf(idem *boltcheck.Bucket, name []byte, visit func(record []
 	return true
 }
 
-// write appends this generation's idempotency keys from the in-memory level to the file, and adds a run that
-// indexes them. If there are no new keys, it merges x.runs[from:] instead.
+// write appends this generation's unflushed idempotency keys, which the memtable.Level holds, to the file. It
+// then adds a run that indexes them. If there are no new keys, it merges x.runs[from:] instead.
 func (x *Index) write(idem *boltcheck.Bucket, level *memtable.Level, from int) (err error) {
 	prefix := codec.AppendNumber(nil, x.Generation)
 	w := outcomeWriter{parts: parts{seed: partSeed(x.Generation)}, index: x}

@@ -16,11 +16,13 @@ const (
 	filterColumns = 13
 	bandRows      = 64
 	bandBytes     = filterColumns * 8
-	// bandEntries is the number of hashes for which a filter gets one band (64 rows of its matrix). It is
-	// less than the number of rows, because an overfull band would match every hash.
+	// bandEntries is the number of hashes per band. A filter has one band (64 rows of its matrix) for every
+	// bandEntries hashes that it holds. The number is below 64, because an overfull band would match every
+	// hash.
 	bandEntries = 60
-	// maxBands is the number of bands (groups of 64 rows) in the largest filter, that of a full segment. It
-	// includes an extra band at the end, because the rows that a hash selects can extend into the next band.
+	// maxBands is the number of bands (groups of 64 rows) in the largest filter, which holds segmentEntries
+	// hashes. It includes an extra band at the end, because the rows that a hash selects can extend into the
+	// next band.
 	maxBands = segmentEntries/bandEntries + 1
 )
 
@@ -28,8 +30,8 @@ type ribbon []byte
 
 func filterSize(entries int) int { return ((entries+bandEntries-1)/bandEntries + 1) * bandBytes }
 
-// probe describes the rows of a filter's matrix that a hash selects. The same probe works for filters of any
-// size.
+// probe describes which rows of a ribbon filter's bit matrix a hash selects. It is computed once per hash,
+// and works for filters of any size.
 type probe struct {
 	place uint64 // position of the first row, as a fraction of 2^32
 	rows  uint64 // one bit for the first row and each following one
@@ -100,8 +102,9 @@ func (f ribbon) mayHold(p probe) bool {
 	sums := 0
 	for c := range filterColumns {
 		sums |= bits.OnesCount64(binary.LittleEndian.Uint64(bands[8*c:])&low ^ binary.LittleEndian.Uint64(bands[bandBytes+8*c:])&high)
-		// Test for an early return only once, after column 4. With a single, well-predicted branch, the CPU
-		// can start to load the next filter while this one is still arriving from memory.
+		// Any column with odd parity rules the hash out, but test for that early only once, after column 4.
+		// With a single, well-predicted branch, the CPU can start to load the next filter while this one is
+		// still arriving from memory.
 		if c == 4 && sums&1 != 0 {
 			return false
 		}

@@ -14,17 +14,18 @@ const MinTrailing = 64
 // CatchUpLimit returns the lowest index from which a follower should catch up by reading the log. For a
 // follower that is further behind, it is cheaper to send a snapshot, whose size is snapshotBytes.
 //
-// The entries after that index add up to more than a snapshot. So if a follower's link is faster than the
-// rate of writes, the follower is still within the limit after receiving a snapshot, and needs no second one.
+// The index is chosen so that the entries after it are larger in total than a snapshot. If a follower's link
+// is faster than the rate of writes, less than that is written while it receives a snapshot. It can then
+// catch up from the log, and needs no second snapshot.
 func (l *Log) CatchUpLimit(snapshotBytes int64) uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.sizes.before(snapshotBytes + maxHeldLogs*l.limit)
 }
 
-// FirstNeeded returns the index of the oldest entry that must stay when the log is trimmed. The parameter
-// "keep" is the number of newest entries that must stay, and "floor" is the first index that a restart would
-// replay. Entries that a snapshot's receiver or a backup needs must stay too.
+// FirstNeeded returns the index of the oldest entry that must stay when the log is trimmed. The given number
+// of newest entries stay. So do all entries from the given floor on, which is the first index that a restart
+// would replay, and those that a backup or the receiver of a snapshot still needs.
 func (l *Log) FirstNeeded(keep, floor uint64) uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -57,8 +58,8 @@ type logSizes struct {
 	marks []sizeMark // ascending
 }
 
-// sizeMark describes a range of log entries that ends at index, and begins after the index of the previous
-// sizeMark. It holds their total size.
+// sizeMark holds the total size of a range of log entries. The range begins just after the previous mark's
+// index, and ends at this mark's index.
 type sizeMark struct {
 	index uint64
 	bytes int64
@@ -76,8 +77,8 @@ func (s *logSizes) add(last uint64, bytes int64) {
 	s.marks = append(s.marks, sizeMark{last, bytes})
 }
 
-// before returns the highest index that is followed by at least the given number of bytes of entries, or 0 if
-// there is no such index.
+// before returns the highest log index such that the entries after it add up to at least the given number of
+// bytes. It returns 0 if there is no such index.
 func (s *logSizes) before(keep int64) uint64 {
 	above := int64(0)
 	for _, mark := range slices.Backward(s.marks) {
