@@ -51,9 +51,9 @@ var (
 	ErrRestored = errors.New("the shard was restored since")
 )
 
-// Changes calls visit with the current state of the next few entities that have changed after the position
-// "at", and advances that position. The parameter "of" selects one entity, or all entities of a kind if its
-// id is empty.
+// Changes calls visit with the current state of the next few entities that have changed after the given
+// position, and advances that position. The given Ref selects one entity, or all entities of a kind if its id
+// is empty.
 func (s *Store) Changes(of entity.Ref, at *ChangePlace, visit Visitor) (step Step, err error) {
 	kind := codec.KindKey(of.Tenant, of.Kind)
 	changed := func(e Selected) bool { return e.Changed < at.Next || visit(e) }
@@ -140,10 +140,10 @@ func (st *Step) recentlyChanged(v *shardfile.View, r *recent, kind []byte, at *C
 	return nil
 }
 
-// AwaitChange blocks until [Store.Changes] may have more to report after the position "at", or until ctx
-// ends. Call it once Changes has nothing left to report. AwaitChange also advances the position past the
-// changes to other entities. Otherwise the position could become older than the changes that are kept in
-// memory, and Changes would have to list all entities.
+// AwaitChange blocks until [Store.Changes] may have more to report after the given position, or until ctx
+// ends. Call it once Changes has nothing left to report. AwaitChange also advances the position past changes
+// to entities that the given Ref does not select. Otherwise the position could become older than the changes
+// that are kept in memory, and Changes would have to list all entities.
 func (s *Store) AwaitChange(ctx context.Context, of entity.Ref, at *ChangePlace) {
 	key := codec.KindKey(of.Tenant, of.Kind)
 	if of.ID != "" {

@@ -77,8 +77,8 @@ func (s *Store) TimersAfter(
 }
 
 // DueTimers yields up to limit timers whose next attempt is at or before the given time, earliest first. It
-// begins after the given position, or at the start if that is "". If it has yielded all due timers, the result
-// "next" is the time of the earliest timer that is not due yet, or 0 if there is none.
+// begins after the given position, or at the start if that is "". It returns the time of the earliest timer
+// that is not due yet. It returns 0 if there is no such timer, or if the limit left some due timers out.
 func (s *Store) DueTimers(
 	after string, until int64, limit int,
 	yield func(position string, ref entity.Ref, name string, t *recordv1.Timer),

@@ -11,7 +11,8 @@ import (
 // command's rejection and the text of CreditRefused.reason.
 type Reason string
 
-// These are the rules that can be broken. The empty Reason means that none is.
+// These constants name the rules that a command or a credit can break. The empty Reason means that no rule is
+// broken.
 const (
 	AmountNotPositive Reason = "AMOUNT_NOT_POSITIVE"
 	CurrencyMalformed Reason = "CURRENCY_MALFORMED"
@@ -24,10 +25,11 @@ const (
 	TransferToSelf    Reason = "TRANSFER_TO_SELF"
 )
 
-// maxReceiver is the maximum length of any entity's id, in bytes. An event cannot be sent to a longer id.
+// maxReceiver is the maximum length, in bytes, of the id of a transfer's receiver. It equals Writ's limit on
+// entity ids, because an event cannot be sent to a longer id.
 const maxReceiver = 255
 
-// maxReference is the maximum length of a command's reference, in bytes.
+// maxReference is the maximum length, in bytes, of the free text in a command's Reference field.
 const maxReference = 4096
 
 // money is any command or event that has an amount and a currency.
@@ -44,8 +46,8 @@ func credit(b *accountv1.Balance, m money) Reason {
 	if b.GetCurrency() != "" && b.GetCurrency() != m.GetCurrency() {
 		return OtherCurrency
 	}
-	// The subtraction cannot overflow, because every earlier credit has passed this same check. The balance
-	// plus the money in flight therefore fits in an int64.
+	// The subtraction cannot overflow, because every earlier credit has passed this same check. That keeps
+	// the sum of the balance and the money in unfinished transfers within an int64.
 	if m.GetAmountMinor() > math.MaxInt64-b.GetAmountMinor()-b.GetInFlightMinor() {
 		return Overflow
 	}

@@ -18,8 +18,8 @@ import (
 )
 
 // A consistent cut is computed from the logs, without pausing the cluster. Shards depend on each other
-// through lanes, and through the switches of read models (see addSwitches). A cause is always committed
-// before its effect is proposed:
+// through lanes, and when a read model switches to a new revision (see addSwitches). A cause is always
+// committed before its effect is proposed:
 //
 //	the emitter numbers an event → a sink records it, or an entity applies it → the emitter removes or skips it
 //
@@ -60,9 +60,9 @@ type step struct {
 // emitter closes the lane, the destination removes its applied mark, and the emitter removes the lane.
 const purgeSequence = math.MaxUint64
 
-// idleRemoval returns the step in which an emitter removes an idle lane. The destination's removal of its
-// applied mark for that lane depends on this step. The step's sequence number is purgeSequence minus the
-// lane's position, so that it cannot collide with the number of a real event.
+// idleRemoval returns the step in which an emitter removes an idle lane. The destination removes its applied
+// mark for that lane only afterwards, so that removal depends on this step. The step's sequence number is
+// purgeSequence minus the lane's position, so that it cannot collide with the number of a real event.
 func idleRemoval(lane *recordv1.IdleLane) step {
 	source, destination := protoref.Entity(lane.GetSource()), protoref.Entity(lane.GetDestination())
 	return step{source, destination, purgeSequence - lane.GetPosition(), false}
@@ -74,9 +74,10 @@ type position struct {
 	index uint64
 }
 
-// causes records the dependencies between log entries: which steps (see the type step) each entry performs,
-// and which it depends on. For each shard, it covers only the entries after the first log index that the
-// shard reported to this backup ("note 1" at the top of this file).
+// causes records the dependencies between log entries, in terms of steps. A step is the numbering or the
+// applying of one event. An entry can perform steps, and can depend on the steps of other entries. For each
+// shard, causes covers only the entries after the first log index that the shard reported to this backup
+// ("note 1" at the top of this file).
 type causes struct {
 	done  map[step]position // the last entry that may have performed each step
 	needs map[position][]step
@@ -89,7 +90,8 @@ func newCauses() *causes {
 	return &causes{map[step]position{}, map[position][]step{}, map[step][]position{}}
 }
 
-// add records the steps of a log entry. The entries of each shard must be added in order.
+// add records what a log entry does to events, and which steps of other entries it depends on. The entries of
+// each shard must be added in order.
 func (c *causes) add(shard int, e *nodev1.LogEntry) error {
 	at, entry := position{shard, e.GetIndex()}, &recordv1.Entry{}
 	if err := errors.Join(proto.Unmarshal(e.GetData(), entry), format.Check("the log", entry.GetFormat())); err != nil {
@@ -146,8 +148,9 @@ func (c *causes) add(shard int, e *nodev1.LogEntry) error {
 	return nil
 }
 
-// addSwitches records the dependencies that arise when a read model switches to a new revision. They link the
-// read model's entities to its ledger, the entity that records which revision serves reads, without a lane:
+// addSwitches records the dependencies that arise when a read model switches to a new revision. They run
+// between the read model's entities and its ledger, which is the entity that records the serving revision. No
+// lane carries these dependencies:
 //
 //	entities build a revision → the ledger switches to it → entities switch, and drop the older revisions
 //
@@ -188,8 +191,8 @@ func (c *causes) addSwitches(at position, commit *recordv1.Commit) error {
 	return nil
 }
 
-// cut returns the log index at which to cut each shard. The argument holds the indexes that each shard has
-// reported, one per round of the backup's requests. The cut starts at the indexes of round 2, and advances
+// cut returns the log index at which to cut each shard. The backup has asked every shard for its log index in
+// four rounds, and the argument holds the answers. The cut starts at the indexes of round 2, and advances
 // just enough to include the causes of all included entries. The error is errUnproven if a shard would have
 // to advance past its index of round 3.
 func (c *causes) cut(noted [][notes]uint64) ([]uint64, error) {

@@ -20,12 +20,13 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// Cut is a restorable state of a cluster. Its JSON form is the manifest, which is a stored format.
+// Cut describes a state of a cluster that can be restored. An archive stores it as a JSON file, the manifest,
+// so its JSON encoding must stay compatible.
 type Cut struct {
 	Format uint32 `json:"format"`
-	// ID identifies the cut. A cut is either a backup, or a recovery point that continues a backup. The field
-	// Backup holds the id of that backup, so it equals ID in the first case. In a recovery point, the field
-	// After holds the id of the previous cut.
+	// ID identifies the cut. A cut is either a backup or a recovery point, which extends a backup with later
+	// log entries. In a backup, the field Backup equals ID. In a recovery point, Backup is the id of the
+	// backup that it extends, and the field After is the id of the previous cut.
 	ID      string `json:"id"`
 	Backup  string `json:"backup"`
 	After   string `json:"after,omitempty"`
@@ -38,9 +39,9 @@ type Cut struct {
 	Key string `json:"key,omitempty"`
 	// InitialShards is the number of shards that the cluster started with, or 0 if no shard has split.
 	InitialShards uint32 `json:"initial_shards,omitempty"`
-	// Shards lists the cut's shards, whose ranges together cover every hash exactly once. The field Sealed
-	// lists those of their ancestors that a restore must split again, in order to recreate shards that have
-	// no file of their own. Both lists are sorted by shard number.
+	// Shards lists the cut's shards, whose ranges together cover every hash exactly once. A shard that came
+	// from a split may have no file of its own. A restore recreates such a shard by splitting its ancestors
+	// again, and the field Sealed lists those ancestors. Both lists are sorted by shard number.
 	Shards   []ShardCut `json:"shards"`
 	Sealed   []ShardCut `json:"sealed,omitempty"`
 	Logs     []Log      `json:"logs,omitempty"`
@@ -54,9 +55,9 @@ type ShardCut struct {
 	Shard uint32 `json:"shard"`
 	Epoch uint64 `json:"epoch"`
 	Index uint64 `json:"index"`
-	// Entry is the checksum of the log entry at Index. If the cluster's log has a different entry there, its
-	// later entries cannot be added to this cut. That happens if a node is restarted from an old copy of its
-	// data directory.
+	// Entry is the checksum of the log entry at Index. If the cluster's log now has a different entry at that
+	// index, the log has diverged from this cut and cannot be used to extend it. A log can diverge if a node
+	// is restarted from an old copy of its data directory.
 	Entry []byte `json:"entry"`
 	// HashIndex is the log index at which the leader computed Hash, the hash of the shard's state. It is
 	// Index or shortly before it.
@@ -77,8 +78,8 @@ type File struct {
 	SHA256 string `json:"sha256"`
 }
 
-// Log is an archived file of Raft log entries. It may hold entries of other shards than those in Shards, but
-// these do not belong to the cut.
+// Log is an archived file of Raft log entries. Only the entries of the shards in Log.Shards belong to the
+// cut, although the file may also hold entries of other shards.
 type Log struct {
 	File
 	Shards []uint32 `json:"shards"`
@@ -99,7 +100,7 @@ func (c *Cut) Files() []File {
 }
 
 // forget removes a shard's file and log entries from the cut, so that the shard has to be copied again. It
-// also removes the shard's ancestors, unless another shard derives from them.
+// also removes the shard's ancestors from c.Sealed, except those that are needed to restore another shard.
 func (c *Cut) forget(shard uint32) {
 	s := c.shard(shard)
 	*s = ShardCut{Shard: shard, Epoch: s.Epoch}

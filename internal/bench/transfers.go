@@ -14,7 +14,7 @@ import (
 
 func (l *load) transfers() bool { return l.config.Load == "transfers" || l.config.Load == "events" }
 
-// command returns the load's command for the account with the given number.
+// command returns the command that the configured workload sends to the account with the given number.
 func (l *load) command(account int, key, text string) proto.Message {
 	transfer := &accountv1.Transfer{AmountMinor: 1, Currency: "EUR", Reference: text}
 	switch n := l.config.Entities; l.config.Load {

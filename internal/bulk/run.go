@@ -45,7 +45,8 @@ type Config struct {
 type Meter interface {
 	// Add counts one command.
 	Add()
-	// Aside hides the display while the given function prints to the same terminal.
+	// Aside clears the progress display and then calls the given function, so that the function can print to
+	// the same terminal.
 	Aside(write func())
 	End()
 }
@@ -178,8 +179,8 @@ func (r *fileRun) send(whole context.Context, cl *client.Client) error {
 		close(s.order)
 	}()
 	m := r.NewMeter(r.check.lines, "sent")
-	// cutOff collects the lines that were not sent because the run was interrupted. They are reported only if
-	// a later line was sent, so that the results have no gaps.
+	// cutOff collects the input lines that were not sent because the run was interrupted. Normally they are
+	// left out of the results. If a later line was sent, they are reported, so that the results have no gaps.
 	var cutOff []*sending
 	for w := range s.outcomes(ctx) {
 		cutOff = append(cutOff, w)
@@ -255,7 +256,7 @@ func (r *fileRun) feed(ctx context.Context, s *sender) error {
 	})
 }
 
-// cutShort extends err with the line at which the interrupted run can resume.
+// cutShort adds to err the number of the input line from which the interrupted run can be resumed.
 func (r *fileRun) cutShort(err error) error {
 	r.sum.GoOnFrom = cmp.Or(r.sum.failedFirst, r.sum.last, r.From, 1)
 	err = fmt.Errorf("%w: continue with --from %d, or send the whole file again; commands that were executed are replayed", err, r.sum.GoOnFrom)
@@ -265,7 +266,7 @@ func (r *fileRun) cutShort(err error) error {
 // maxShown limits the number of failed lines that are printed.
 const maxShown = 1000
 
-// show prints a line that failed or whose outcome is unknown.
+// show logs an input line whose command failed or has an unknown outcome. It stops after maxShown lines.
 func (r *fileRun) show(w *sending) {
 	r.shown++
 	switch {

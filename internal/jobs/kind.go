@@ -159,8 +159,8 @@ func advance(c *entity.Context, all *nodev1.JobList, step *nodev1.JobStep) (*nod
 }
 
 // bounded sorts a job's problems and truncates the list to maxProblems. Problems with an unknown outcome come
-// first, because an operator needs them to find the entities to inspect. For the same reason, they are kept
-// beyond maxProblems, up to maxTargets, but those extra problems have their Message cleared.
+// first, because an operator needs them to find the entities to inspect. For the same reason, such problems
+// may extend the list up to a length of maxTargets. Those beyond maxProblems have their Message cleared.
 func bounded(problems []*nodev1.JobProblem) []*nodev1.JobProblem {
 	rank := func(p *nodev1.JobProblem) int {
 		return slices.Index([]string{outcomeUnknown, outcomeFailed, outcomeRejected}, p.GetOutcome())
@@ -173,8 +173,8 @@ func bounded(problems []*nodev1.JobProblem) []*nodev1.JobProblem {
 	return problems[:kept]
 }
 
-// giveUp ends a job early. It counts the entities that are still in progress as unknown, because an earlier
-// attempt may have reached them.
+// giveUp ends a job early. It records an unknown outcome for each entity that is still in progress, because
+// the job may already have sent that entity its command.
 func giveUp(s *nodev1.StoredJob, state nodev1.Job_State, why string) {
 	job := s.GetJob()
 	for _, t := range s.GetTargets() {
@@ -184,7 +184,8 @@ func giveUp(s *nodev1.StoredJob, state nodev1.Job_State, why string) {
 	job.State, job.Problems, s.Targets = state, bounded(job.GetProblems()), nil
 }
 
-// retire lists a job as finished, and forgets the oldest one if there are too many.
+// retire moves a job to the list of finished jobs. If that list then has more than maxFinished jobs, retire
+// deletes the oldest one.
 func retire(c *entity.Context, all *nodev1.JobList, key string) {
 	all.Unfinished = slices.DeleteFunc(all.GetUnfinished(), func(other string) bool { return other == key })
 	all.Finished = append(all.Finished, key)

@@ -26,9 +26,10 @@ const (
 	// it is too expensive to repeat for each step of the job.
 	maxListed = 10_000
 
-	// These constants throttle a job that has no rate limit. After each step, the job counts the cluster's
-	// changes for a short time (probe). If there are at least busyRate changes per second, the job slows down
-	// to one entity for every busyShare changes, but not below minRate entities per second.
+	// These constants throttle a job that has no rate limit. After each step, the job counts the changes that
+	// are committed in the cluster during a short interval, whose length is the constant probe. At busyRate
+	// or more changes per second, the job slows down to one entity for every busyShare changes, but not below
+	// minRate entities per second.
 	probe     = 100 * time.Millisecond
 	busyRate  = 500
 	busyShare = 10
@@ -167,8 +168,9 @@ func (r *runner) step(ctx context.Context, s *nodev1.StoredJob, epoch uint64) *n
 		Key: r.key, StartedAt: job.GetStartedAt(), AfterSteps: s.GetSteps(), Epoch: epoch,
 		Counts: &nodev1.JobCounts{}, Last: job.GetState() == nodev1.Job_CANCELLING,
 	}
-	// If the epoch has changed, the cluster was restored, and the entities may be ahead of the job's position
-	// or behind it. Attempt none of them: this step will end the job as interrupted.
+	// If the epoch has changed, the cluster was restored, so the job's record of which entities it has
+	// handled may be wrong in either direction. Make no attempt on any entity: this step will end the job as
+	// interrupted.
 	if epoch != s.GetEpoch() {
 		step.Targets = s.GetTargets()
 		return step
@@ -209,10 +211,11 @@ func (r *runner) yield(ctx context.Context, calls int) {
 	}
 }
 
-// nextPage returns up to size ids that follow the job's position.
+// nextPage returns the ids of the next entities for a job to handle, at most "size" of them.
 func (r *runner) nextPage(ctx context.Context, s *nodev1.StoredJob, size int) (_ *nodev1.JobPage, err error) {
 	spec, listed := s.GetJob().GetSpec(), maxListed
-	// Size the page so that the job takes two steps per second, and list enough ids for ten seconds.
+	// If the job has a rate limit, give each step half a second's worth of entities. When more ids must be
+	// fetched from the shards, fetch enough for ten seconds.
 	if rate := int(min(s.GetJob().GetRate(), maxListed)); rate > 0 {
 		size, listed = min(size, (rate+1)/2), min(listed, 10*rate)
 	}

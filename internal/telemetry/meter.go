@@ -74,7 +74,8 @@ func (m *meter) oldestPending() time.Duration {
 	return oldest
 }
 
-// leadership wraps a leadership so that its proposals are measured.
+// leadership returns a wrapper around l that measures the latency and the refusals of the records that are
+// proposed through it.
 func (m *meter) leadership(l *replica.Leadership, shard uint32) *meteredLeadership {
 	metered := &meteredLeadership{Leadership: l, meter: m}
 	m.mu.Lock()
@@ -151,8 +152,9 @@ func (l *meteredLeadership) oldest() (since time.Time, ok bool) {
 	return l.pending[0], true
 }
 
-// countRefused counts a proposal if the state machine has refused its record. The metric's label is the name
-// of the failed check, from a fixed list in package persistence.
+// countRefused counts a proposal if err says that Apply has refused its record. The metric's label is the
+// name of the failed check, from a fixed list in package persistence. The parameter "mark" is true for a
+// record that updates a lane. Such a record is also counted in a metric of its own.
 func (m *meter) countRefused(err error, mark bool) {
 	var e *entity.Error
 	if err == nil || !errors.As(err, &e) {

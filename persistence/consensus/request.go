@@ -8,8 +8,8 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 )
 
-// These are the errors of a request. A request that fails with ErrUnknown may still take effect. A request
-// that fails with one of the other two errors was never added to a log.
+// These are the errors with which a proposal or a read can fail. A proposal that fails with ErrUnknown may
+// still take effect. A proposal that fails with one of the other two errors was never added to a log.
 var (
 	ErrNotLeader = errors.New("this replica is not the leader")
 	ErrBusy      = errors.New("leadership or membership is changing")
@@ -34,7 +34,7 @@ type requests struct {
 }
 
 type request struct {
-	position // a proposal's entry, or the last entry before a read
+	position // of a proposal's own log entry; for a read, of the last entry before it
 	round    uint64
 	token    any
 }

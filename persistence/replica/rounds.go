@@ -37,13 +37,14 @@ const (
 	pacedEntries    = 8
 )
 
-// rounds implements group commit across the shards that a node leads. On a busy node, the shards propose
-// their entries together once the previous entries are answered. They then share one sync on each node and
-// one packet to each peer. Rounds affect only performance. The zero value is ready for use.
+// rounds implements group commit across the shards that a node leads. On a busy node, the shards wait until
+// their previous log entries have been answered, and then propose their next entries together, as one round.
+// The entries of a round share one disk sync on each node, and one packet to each peer. Rounds affect only
+// performance. The zero value is ready for use.
 type rounds struct {
 	mu sync.Mutex
-	// current is the round in progress. The round that waits for it, next, is non-nil only while current has
-	// entries in flight.
+	// current is the round in progress, and next is the round that begins after it. The field next is non-nil
+	// only while the current round has entries in flight.
 	current, next *round
 	// fastest estimates how long a commit takes when it does not have to wait behind others. It is 0 before
 	// the first commit.

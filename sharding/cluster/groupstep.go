@@ -20,9 +20,10 @@ func (p *pass) lead(place *nodev1.ShardPlacement, here *nodev1.ShardStatus) (boo
 		return false, nil
 	}
 	voters, learners := group.Members()
-	// Check whether the group has a member that this node's meta state does not know yet. If so, the meta
-	// state is stale and must not be used to remove members. Normally the node just waits for a newer state.
-	// But if its replica of the meta group is not ready, it hands the shard's leadership to another node.
+	// Check whether the shard's Raft group has a member that this node's meta state does not know yet. If so,
+	// the meta state is stale and must not be used to remove members. Normally the node just waits for a
+	// newer meta state. But if the node's replica of the meta group is not ready, the node hands the shard's
+	// leadership to another node.
 	old := slices.ContainsFunc(slices.Concat(voters, learners), func(s Server) bool { return p.older(s.Generation) })
 	if len(voters) == 0 || old && fit && p.ready {
 		return false, nil
@@ -80,8 +81,8 @@ func (p *pass) lead(place *nodev1.ShardPlacement, here *nodev1.ShardStatus) (boo
 }
 
 // mayTransfer reports whether the shard's leadership may be transferred now, and if so records the attempt.
-// Attempts must be at least TransferPause apart, unless the meta state's version has changed in between, so
-// that an operator's request takes effect at once.
+// Attempts must be at least TransferPause apart. That pause is skipped if the meta state's version has
+// changed since the last attempt, so that an operator's request takes effect at once.
 func (r *Reconciler) mayTransfer(shard uint32, version uint64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -164,8 +165,8 @@ func nextGroupStep(v groupView) groupStep {
 	}
 	unwanted := v.unwantedVoters()
 	if ready := slices.IndexFunc(v.learners, func(s Server) bool { return v.health(s) == caughtUp }); ready >= 0 {
-		// Remove an unreachable voter before promoting its successor. Promoting first would raise the quorum
-		// while one of the voters cannot answer.
+		// Remove an unreachable voter before promoting the learner that replaces it. Promoting first would
+		// raise the quorum while one of the voters cannot answer.
 		for _, s := range unwanted {
 			if v.health(s) == unseen && v.mayRemove(s) {
 				return groupStep{groupRemove, s}
@@ -267,9 +268,9 @@ func (v groupView) transferLeadership() groupStep {
 }
 
 // preferredLeader returns a step that transfers the leadership to the preferred node. If that node is
-// unreachable or lagging and this node is draining, it picks any caught-up voter that is not draining
-// instead. The step is empty until the chosen node has been reachable for the duration
-// ReconcilerConfig.Steady.
+// unreachable or lagging, and this node is draining, the step's target is instead any caught-up voter that is
+// not draining. preferredLeader returns an empty step if the target has not yet been reachable for as long as
+// ReconcilerConfig.Steady requires.
 func (v groupView) preferredLeader() groupStep {
 	if v.preferred == v.self.Node {
 		return groupStep{}

@@ -21,9 +21,10 @@ import (
 // name, its incarnation and its cluster. The incarnation is generated when the directory is first used, so a
 // node with a new disk is a new incarnation.
 //
-// A node starts without a cluster. It then promises to form one or joins one, and stays a member permanently.
-// While a cluster is being formed, its first node also stores the servers to bootstrap. A member that loses
-// its log becomes a new incarnation, and waits for its cluster to admit it.
+// A node starts without a cluster. It then either joins an existing cluster, or promises to form a new one
+// with other nodes. Once it is a member, it stays one permanently. While a cluster is being formed, its first
+// node also stores the initial members of the meta group. A member that loses its Raft log becomes a new
+// incarnation, and waits for its cluster to admit it.
 //
 // Every change is atomic, and is on disk before the method returns. Identity is safe for concurrent use.
 type Identity struct {
@@ -42,7 +43,7 @@ type identityRecord struct {
 	Incarnation string   `json:"incarnation"`
 	ClusterName string   `json:"cluster_name,omitempty"`
 	ClusterID   string   `json:"cluster_id,omitempty"`
-	ListHash    string   `json:"list_hash,omitempty"` // the hash of the promised list of initial nodes, in hex
+	ListHash    string   `json:"list_hash,omitempty"` // in hex, the hash of the list of nodes that are to form the cluster
 	Member      bool     `json:"member,omitempty"`
 	Bootstrap   []Server `json:"bootstrap,omitempty"`
 	// ActiveFormat is the newest active format that the node has seen. The directory may hold data of this
@@ -50,7 +51,8 @@ type identityRecord struct {
 	ActiveFormat uint32 `json:"active_format,omitempty"`
 	HeldData     bool   `json:"held_data,omitempty"`
 	Loss         *loss  `json:"loss,omitempty"` // replaced as a whole, never modified
-	// ReplacedBy is the id of the restored cluster that has replaced this node's.
+	// ReplacedBy is set if this node's cluster has been replaced by a restored cluster. It is the id of the
+	// restored cluster.
 	ReplacedBy string `json:"replaced_by,omitempty"`
 }
 
@@ -61,8 +63,8 @@ const (
 )
 
 // OpenIdentity locks the data directory and reads its identity. It creates the directory and the identity if
-// they do not exist. It refuses a directory that another process uses, that belongs to a node of another
-// name, that a newer binary has written, that cannot be written, or that holds data but no identity.
+// they do not exist. It fails if the directory is in use by another process, belongs to a node of another
+// name, was written by a newer binary, is not writable, or holds data but no identity.
 func OpenIdentity(dir, name string) (*Identity, error) {
 	id, err := lockDir(dir)
 	if err != nil {
@@ -168,11 +170,12 @@ func (id *Identity) NoteFormat(active uint32) error {
 	})
 }
 
-// ClusterID returns the cluster that the node belongs to or has promised to form, or "".
+// ClusterID returns the id of the cluster that the node belongs to, or that it has agreed to form with other
+// nodes. It returns "" if there is neither.
 func (id *Identity) ClusterID() string { return id.snapshot().ClusterID }
 
-// Member reports whether the node has become a member of its cluster. It is false if the node has only
-// promised to form one.
+// Member reports whether the node has become a member of its cluster. It is false if the node has agreed to
+// form a new cluster with other nodes, but has not joined that cluster yet.
 func (id *Identity) Member() bool { return id.snapshot().Member }
 
 // HeldData reports whether the node has created a Raft log since it got its current incarnation. If it
@@ -191,7 +194,7 @@ func (id *Identity) NoteData() error {
 
 // InPlace returns an error if the data directory was deleted, moved or replaced after it was opened. Further
 // writes would then go to files that the next start cannot find. To detect a replacement, InPlace checks that
-// the lock file is still the file that it opened.
+// the lock file in the directory is still the one that OpenIdentity opened.
 func (id *Identity) InPlace() error {
 	opened, err := id.lock.Stat()
 	if err != nil {

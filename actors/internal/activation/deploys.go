@@ -6,9 +6,9 @@ import (
 )
 
 // redefined reports whether a deploy has added, changed or removed the entity's kind since the activation
-// started. It compares the kind's entry in the current registry with its entry in an earlier snapshot. It
-// cannot compare with the activation's own definition (a.def), because a sink's definition is never in the
-// registry.
+// started. It looks the kind up in the current registry and in an earlier snapshot of the registry (a.kinds),
+// and compares the two. Comparing with the activation's own definition (a.def) would not work for a sink,
+// whose definition is never in the registry.
 func (a *activation) redefined() bool {
 	kinds := entityext.Of(a.cfg.Registry).Load()
 	if kinds != a.kinds && kinds.Kinds[a.ref.Kind] == a.kinds.Kinds[a.ref.Kind] {
@@ -17,8 +17,7 @@ func (a *activation) redefined() bool {
 	return kinds != a.kinds
 }
 
-// errRedefined returns the error for a call that was decoded with a definition of its kind that a deploy has
-// since replaced.
+// errRedefined returns the error for a call whose kind was changed by a deploy after the call was decoded.
 func errRedefined(def *entity.Definition) error {
 	return entity.Errorf(entity.NotExecuted, "a deploy has just changed the kind %q: retry with the same key", def.Name())
 }

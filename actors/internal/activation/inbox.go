@@ -92,7 +92,8 @@ func (n *Node) OpenDelivery(c *admission.Call, req *nodev1.DeliverRequest) error
 	}
 	c.Ref = destination
 	if step := req.GetPurge(); step != nil {
-		// This is a purge request. Its event is empty, and serves only to identify the lane.
+		// This request is a step in purging the lane. The event that it carries is empty, and serves only to
+		// identify the lane.
 		c.Work = &purge.Request{Step: step, From: source}
 		return nil
 	}
@@ -206,9 +207,9 @@ func (in *inbox) deliver(c *admission.Call, d *Delivery) {
 }
 
 // postpone answers a delivery whose event at index i has failed with a transient error. It normally refuses
-// the whole delivery. But if the event's handler returned NotYet, postpone acknowledges the events before it,
-// if there are any. Otherwise they would stay in the emitter's outbox while the lane waits, and an operator
-// would mistake one of them for the event that blocks the lane.
+// the whole delivery. But if the event's handler returned NotYet, postpone acknowledges the delivery's
+// earlier events, if there are any. Unacknowledged, those events would stay in the emitter's outbox while the
+// lane waits, and an operator would mistake one of them for the event that blocks the lane.
 func (in *inbox) postpone(c *admission.Call, d *Delivery, i int, err error) {
 	if i == 0 || entity.ReasonOf(err) != entity.NotYet {
 		c.Refuse(err)
@@ -323,9 +324,10 @@ func (in *inbox) apply(s *inboundLane, event *recordv1.Row, span trace.Span) (*n
 	return nil, nil
 }
 
-// derived returns the origin to record in the events that a handler emits while it handles the given event.
-// The new events get their sequence numbers from this entity's own counters, not from the given event. That
-// is safe because the given event is applied only once, so its redelivery cannot emit them again.
+// derived returns the details that an incoming event passes on to the events that its handler emits, such as
+// the cause and the trace. Sequence numbers are not among them: the new events are numbered from this
+// entity's own counters. That is safe because the incoming event is applied only once, so its redelivery
+// cannot emit them again.
 func derived(event *recordv1.Row) origin {
 	from := origin{
 		acceptedAt: event.GetAcceptedAt(),
@@ -367,13 +369,14 @@ func (in *inbox) openEvent(event *recordv1.Row, inFlightID string) (*entity.Hand
 		return nil, nil, refusal(nodev1.Refusal_REJECTED, "the event's bytes are not a %s", name)
 	}
 	if path, found := entity.DropReserved(message); found {
-		// A newer node wrote the field, and dropping it would lose information.
+		// The event has an unknown field, which a newer node wrote. Dropping it would lose information.
 		return nil, nil, refusal(nodev1.Refusal_UNKNOWN_KIND, "event %s has a field that node %s does not know: %s%s",
 			name, a.cfg.Node, truncate.UTF8(path, 256), reserveHint)
 	}
 	if a.cfg.Hands.Count(inFlightID) {
-		// The handler has crashed the process on this event. Refuse the event once per crash, so that its
-		// emitter records a failed attempt before it sends the event again.
+		// The process has crashed earlier while it was handling this event. Refuse the event once for each
+		// such crash, so that the emitter counts the crash as a failed attempt before it sends the event
+		// again.
 		return nil, nil, refusal(nodev1.Refusal_CRASHED, "%s", a.crashReason())
 	}
 	return h, message, nil
@@ -431,8 +434,9 @@ func (in *inbox) laneOf(c *admission.Call, d *Delivery) *inboundLane {
 	} else if err == nil {
 		// The lane has no applied mark, possibly because a purge removed it. A late delivery from before that
 		// purge must not begin the lane again. So read the purge's fence, which is the lowest delivery stamp
-		// that may begin a lane (see relay/stamp.go). Read it only after the applied mark. A purge removes
-		// the mark and raises the fence atomically, so a fence that was read first could be out of date.
+		// that may begin a lane (see relay/stamp.go). The fence must be read after the applied mark.
+		// Otherwise a purge between the two reads could remove the mark and raise the fence, and the fence
+		// that was read would be out of date.
 		if fence, err = in.a.shard.Store.Fence(d.source); fence != nil {
 			s.opened, d.opens = d.stamp, true
 		}

@@ -21,9 +21,9 @@ type keyFlags struct {
 	JSON        bool          `name:"json" help:"Print one JSON object: {\"state\",\"outcome\",\"rejection\",\"executed\",\"replayed\"}."`
 }
 
-// ask looks up or cancels the idempotency key that the flags name. The given function, Client.Outcome or
-// Client.Cancel, determines which. If the node refuses a short name in --command, ask tries again with the
-// full message name.
+// ask looks up or cancels the idempotency key that the flags name, by calling the given function:
+// Client.Outcome or Client.Cancel. If --command is a message name without its package and the node refuses
+// it, ask tries again with the full name.
 func (k keyFlags) ask(ctx context.Context,
 	call func(ctx context.Context, kind, id, key, command string, opts ...client.KeyOptions) (*client.KeyOutcome, error),
 ) (*client.KeyOutcome, error) {
@@ -122,7 +122,8 @@ func (c *outcomeCommand) Run(ctx context.Context, std streams, cl *client.Client
 	return c.print(std, types, res)
 }
 
-// cancelCommand prevents a key from being executed.
+// cancelCommand is the subcommand that cancels an idempotency key, so that no command with that key can be
+// executed later.
 type cancelCommand struct {
 	tenantTarget   `embed:""`
 	keyFlags       `embed:""`

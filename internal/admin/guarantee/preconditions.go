@@ -11,7 +11,7 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// clause is one of the five clauses of the guarantee.
+// clause names one of the five parts of Writ's exactly-once guarantee (see docs/concepts/guarantee.md).
 type clause string
 
 const (
@@ -42,7 +42,8 @@ func promises() []struct {
 	}
 }
 
-// Observation is a snapshot of everything that one node needs to evaluate the preconditions.
+// Observation is a snapshot of everything that one node needs to evaluate the preconditions of the
+// exactly-once guarantee.
 type Observation struct {
 	Meta      string // why the meta group does not answer, or ""
 	Contract  *nodev1.Contract
@@ -88,7 +89,7 @@ type precondition struct {
 	unmet func(Observation) string
 }
 
-// These are the preconditions that "writ cluster status" also shows.
+// These constants name the preconditions of the guarantee that also appear in "writ cluster status".
 const (
 	NodesConnected  = "nodes_connected"
 	ClocksAgree     = "clocks_agree"
@@ -133,7 +134,8 @@ func shorten(items []string) []string {
 	return items
 }
 
-// found returns a check that fails while the auditor has findings of the given classes.
+// found returns the check for a precondition. The check fails while the audit of any shard reports an
+// inconsistency in one of the given classes.
 func found(kinds ...verify.Class) func(Observation) string {
 	return func(o Observation) string {
 		var reasons []string

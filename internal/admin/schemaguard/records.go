@@ -18,10 +18,11 @@ const (
 	maxPredecessors = 32
 )
 
-// successor returns the schema record to store for a kind: a copy of this binary's record "own", which
-// replaces the stored record "old" (nil if there is none). After a compatible change, the result lists the
-// earlier schemas as its predecessors, which allows a rollback. After an incompatible change it lists none,
-// because the earlier binaries would misread what the new one stores.
+// successor returns the schema record that replaces a kind's stored record. The parameter "old" is the stored
+// record, or nil if there is none. The result is a copy of "own", which describes the kind in this binary.
+// After a compatible change, the result lists the earlier schemas as its predecessors, which allows a
+// rollback. After an incompatible change it lists none, because the earlier binaries would misread what the
+// new one stores.
 func successor(old, own *nodev1.KindRecord, compatible bool) *nodev1.KindRecord {
 	next := proto.CloneOf(own)
 	if old != nil && compatible {
@@ -45,10 +46,11 @@ func fit(req *nodev1.RecordKindsRequest) {
 	}
 }
 
-// Apply stores a request's schema records in the meta state. If a new record takes their total size above
-// maxRecordBytes, Apply drops data until they fit: first the records of kinds that are not in the registry,
-// then the new record's descriptors, and finally the new record itself. It returns the kinds whose new record
-// has no descriptors or was dropped.
+// Apply stores a request's schema records, one per kind, in the meta state. If a new record takes the total
+// size of the stored records above maxRecordBytes, Apply drops data until they fit. It first drops the
+// records of kinds that are neither in the registry nor in the request, then the new record's protobuf
+// descriptors, and finally the new record itself. It returns the kinds whose new record has no descriptors or
+// was dropped.
 func Apply(state *nodev1.MetaState, req *nodev1.RecordKindsRequest, registry *entity.Registry) (incomplete []string, err error) {
 	if req.GetClusterId() != state.GetClusterId() || state.GetActiveFormat() < format.KindRecords {
 		return nil, entity.Errorf(entity.NotExecuted, "schemas are recorded only by nodes of this cluster, from format %d on", format.KindRecords)

@@ -62,8 +62,9 @@ func (a *admin) Deploy(ctx context.Context, req *nodev1.DeployRequest) (*nodev1.
 	})
 }
 
-// allowApp returns DENIED unless the token may deploy every kind, sink and source that the given app versions
-// define or use. Otherwise the token's holder could deploy an app to reach kinds that the token excludes.
+// allowApp checks that a token may deploy the given app versions. It returns DENIED if they define or use a
+// kind, sink or source that the token does not cover. Without this check, the token's holder could deploy an
+// app to reach kinds that the token excludes.
 func allowApp(id auth.Identity, versions ...*nodev1.AppVersion) error {
 	for _, stored := range versions {
 		if stored == nil || id.Kinds == nil {
@@ -147,8 +148,8 @@ func hashOf(v *nodev1.AppVersion) *nodev1.AppVersion {
 }
 
 // ownApps builds the report of this node's workers that other nodes ask for. It first updates the registry
-// from the meta state. The receiver, which is also told this node's version of the meta state, can then be
-// sure that this node serves the apps of that version.
+// from the meta state. The asking node is told the version of this node's meta state along with the report,
+// and can thus be sure that this node serves the apps of that version.
 func (s *Server) ownApps(p *localnode.Parts) *nodev1.NodeApps {
 	s.SyncApps(p)
 	report := &nodev1.NodeApps{Workers: map[string]uint32{}, Problems: s.Apps.Problems()}

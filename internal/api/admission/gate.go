@@ -66,8 +66,9 @@ const (
 	// waitShare limits reads that wait for an entity to reach a version: they may use 1/waitShare of the
 	// gate's limit on calls. The version may never come, so such reads could otherwise lock out commands.
 	waitShare = 4
-	// maxTenantBytes limits the total size of one tenant's requests in progress. It is low enough that the
-	// tenant's local and forwarded requests together stay below the default limit for one shard
+	// maxTenantBytes limits the total size of one tenant's requests in progress in one gate. A node has one
+	// gate for its own clients, and another for requests that other nodes forward. The limit is low enough
+	// that a tenant's requests in both gates together stay below the default limit for one shard
 	// (entities.ShardBytes).
 	maxTenantBytes = 24 << 20
 	// maxIdleTenants is the number of idle tenants whose counters are kept.
@@ -98,8 +99,9 @@ func newGate(what string, limits apilimits.Limits, credentials *auth.Credentials
 // ForClients returns a gate for the commands and reads of clients.
 func ForClients(limits apilimits.Limits, credentials *auth.Credentials) *Gate {
 	a := newGate("client calls", limits, credentials)
-	// A tenant may hold byteShare times the bytes that are still free. Choose that factor so that a tenant on
-	// an otherwise idle node can hold maxTenantBytes, but never let it exceed the default, fairShare.
+	// A tenant's requests in progress may take up byteShare times the bytes that are still free in the gate.
+	// Choose byteShare so that this works out to maxTenantBytes on an otherwise idle node. But never let the
+	// factor exceed its default, fairShare.
 	a.byteShare = min(fairShare, maxTenantBytes/float64(max(1, limits.InFlightBytes-maxTenantBytes)))
 	return a
 }
@@ -111,8 +113,8 @@ func ForNodes(limits apilimits.Limits, credentials *auth.Credentials) *Gate {
 	return a
 }
 
-// ForLists returns a gate for catalog calls, such as lists and counts. These calls activate no entity, and
-// are charged for the size of their responses.
+// ForLists returns a gate for calls that search the stored entities, such as lists and counts. These calls
+// activate no entity. The size of their responses counts toward the gate's memory limit.
 func ForLists(limits apilimits.Limits, credentials *auth.Credentials) *Gate {
 	return newGate("lists", limits, credentials)
 }
@@ -138,8 +140,9 @@ type charge struct {
 	// decoding is true if the charge covers only the memory for decoding a request. The call itself is
 	// admitted separately afterwards.
 	decoding bool
-	// alwaysWaits is true for a call that may block and has no option to return immediately. The gate refuses
-	// such a call while a limit is nearly reached.
+	// alwaysWaits is true for a call that may block, and that cannot be told to return immediately instead.
+	// While a limit on calls or bytes is nearly reached, the gate refuses such a call unless its tenant has
+	// no other call in progress.
 	alwaysWaits bool
 	// noWait names a limit outside the gate, such as the connection limit, that is nearly reached. If it is
 	// not empty, the call must not wait for a deferred reply or a version.
@@ -185,7 +188,8 @@ func (a *Gate) admit(c charge) (leave func(), noWait string, err error) {
 	noWait = cmp.Or(c.noWait, a.nearlyFull(t, c))
 	err = a.checkTotal(c)
 	// While a limit is nearly reached, refuse a call that might block. Make an exception if the tenant has no
-	// other call in progress, because with a limit of 1 the call could otherwise never run.
+	// other call in progress. Otherwise the call could never run under a limit of 1, which is always nearly
+	// reached.
 	if err == nil && c.alwaysWaits && noWait != "" && t.calls > 0 {
 		err = entity.Errorf(entity.Overloaded, "this call may have to wait, and the rest of limit %s is kept for calls that do not: retry", noWait).
 			With("limit", noWait)
@@ -250,8 +254,9 @@ func (a *Gate) checkTotal(c charge) error {
 	return nil
 }
 
-// checkTenant applies the tenant's own limits and its fair share. It checks the rate limit last, because a
-// call that passes that check is counted against the rate.
+// checkTenant returns an error if a call would exceed its tenant's own limits, or the tenant's fair share of
+// the gate's capacity. It checks the rate limit last, because a call that passes that check is counted
+// against the rate.
 func (a *Gate) checkTenant(t *tenantLoad, c charge) error {
 	name, maximum := "tenant.in_flight", t.limits.InFlight
 	if a.streams {

@@ -13,8 +13,8 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// retryWithoutWait is the retry delay that is suggested to a client whose command could not wait for its
-// deferred reply, because a limit was nearly reached.
+// retryWithoutWait is the retry delay to suggest to a client that was not allowed to wait for a deferred
+// reply. That happens when a limit on open calls is nearly reached.
 const retryWithoutWait = time.Second
 
 // execute sends a call with the given function. The parameter noWait is "", or the name of a limit on open

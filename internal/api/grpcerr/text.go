@@ -51,8 +51,8 @@ func fitHeader(s string, limit, encodedLimit int) string {
 			end = i + size
 		}
 	}
-	// All of s fits. It may still have been cut before the loop, and then have shrunk below the limit when
-	// its invalid bytes were replaced. In that case it needs the ellipsis too.
+	// What is left of s fits. But if s was cut before the loop, text is missing, so the ellipsis is still
+	// needed. A string that was cut can fit because replacing its invalid bytes has made it shorter.
 	if long {
 		return s[:end] + ellipsis
 	}

@@ -38,8 +38,8 @@ const (
 	candidatesPerCheck = 2
 )
 
-// OutageAfter is how long a port must be unreachable before that counts as a network fault. If the node has
-// merely stopped, gossip has usually declared it dead by then.
+// OutageAfter is how long a peer's port must be unreachable before that counts as a network fault. The delay
+// rules out a peer that has merely stopped, because gossip has usually declared such a peer dead by then.
 const OutageAfter = 10 * time.Second
 
 // Peer is another node and its addresses.
@@ -76,7 +76,7 @@ type endpoint struct {
 	address string
 }
 
-// link is the path to an endpoint. Its fields are guarded by Mesh.mu.
+// link is the path, direct or tunneled, to one port of a peer. Its fields are guarded by Mesh.mu.
 type link struct {
 	endpoint
 	state nodev1.Link_State
@@ -203,9 +203,8 @@ func (m *Mesh) Run(ctx context.Context) {
 	}
 }
 
-// refresh adds links for new peers and removes those of dead peers. It returns the links that are ready for a
-// check, because none is in progress, and marks them as being checked. It also returns the total number of
-// links.
+// refresh adds links for new peers and removes those of dead peers. It returns the links that are not being
+// checked at the moment, and marks them as being checked. It also returns the total number of links.
 func (m *Mesh) refresh() (due []*link, all int) {
 	live := map[endpoint]bool{}
 	for _, p := range m.peers() {
@@ -267,7 +266,8 @@ func (m *Mesh) check(ctx context.Context, l *link) {
 	}
 }
 
-// works probes an address directly, or through another node.
+// works reports whether an address accepts connections. It connects through the node named "via", or directly
+// if that name is empty.
 func (m *Mesh) works(ctx context.Context, via, address string) bool {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()

@@ -26,8 +26,9 @@ type stream[Req proto.Message, Resp Response] struct {
 
 	mu   sync.Mutex
 	work sync.Cond // wakes the writer
-	// waiting holds the calls in progress, at most stream.window of them. Its key is the tag that matches a
-	// response to its request. The goroutine that removes a call from the map sets the call's result.
+	// waiting holds the calls in progress, up to the limit that the node has announced (stream.window). Its
+	// key is the tag that matches a response to its request. The goroutine that removes a call from the map
+	// sets the call's result.
 	waiting map[uint64]*call[Resp]
 	window  int
 	// queue[head:] is what the writer has yet to send.
@@ -36,8 +37,8 @@ type stream[Req proto.Message, Resp Response] struct {
 	// retired is set once the stream accepts no more calls. The stream then ends when its last call has
 	// finished.
 	retired bool
-	// finish starts a timer that cancels the stream after a grace period (the constant linger), in case the
-	// other side does not end it.
+	// finish gives the other side a short time (the constant linger) to end the stream, and then cancels the
+	// stream. It does not block.
 	finish func()
 }
 
@@ -101,8 +102,8 @@ func (s *stream[Req, Resp]) greet(ctx context.Context) bool {
 		return false
 	}
 	s.budget.Store(math.MaxInt64)
-	// If the stream passes through a proxy, limit the total bytes sent on it (see proxyBytes). A node sends
-	// none of the headers below, so any of them reveals a proxy.
+	// If the stream passes through a proxy, limit the total bytes sent on it (see proxyBytes). A node never
+	// sends the headers Server, Date or Via, so any of them reveals a proxy.
 	if header, _ := s.wire.Header(); len(header["server"])+len(header["date"])+len(header["via"]) > 0 {
 		s.budget.Store(proxyBytes)
 	}

@@ -29,7 +29,8 @@ const (
 	partBytes   = 16 << 20
 	equalParts  = 9000
 	doubleEvery = 125
-	// A request that may succeed later is tried again, with pauses that double.
+	// maxAttempts limits the attempts at a request that fails with a transient error. The pause between
+	// attempts starts at firstPause, and doubles each time.
 	maxAttempts    = 6
 	firstPause     = 200 * time.Millisecond
 	requestTimeout = 5 * time.Minute

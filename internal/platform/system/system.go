@@ -6,8 +6,8 @@ import (
 	"os"
 )
 
-// fill rewrites the first size bytes of a file with their current content. That allocates disk blocks for
-// holes and beyond the end of the file.
+// fill makes the file system allocate disk blocks for the first "size" bytes of a file, by writing those
+// bytes back unchanged. Holes, and any part beyond the end of the file, are written as zeros.
 func fill(f *os.File, size int64) error {
 	block := make([]byte, min(size, 1<<20))
 	for at := int64(0); at < size; at += int64(len(block)) {

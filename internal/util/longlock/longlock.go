@@ -1,7 +1,7 @@
 // Package longlock has locks that may be held while their holder waits for the network or a timer. Under
-// testing/synctest, virtual time stands still while a goroutine waits for a sync.Mutex or a sync.Once, so
-// such a holder would never finish. Virtual time does advance while a goroutine waits for one of this
-// package's locks.
+// testing/synctest, virtual time stands still while a goroutine waits for a sync.Mutex or a sync.Once. A
+// holder that is waiting for a timer would then never release the lock. Virtual time does advance while a
+// goroutine waits for one of this package's locks.
 package longlock
 
 import "sync"

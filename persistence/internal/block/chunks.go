@@ -123,9 +123,10 @@ func (w *ChunkWriter) store(b codec.Bucket, key, value []byte) (_ Reference, err
 	return r, nil
 }
 
-// discard lists a value's chunks in the garbage bucket, for Sweep to delete later. The entry's key is the
-// last chunk's number plus 1, and the entry's value is the number of chunks left to delete. After deleting
-// the first few chunks, Sweep thus only has to lower that number, and can keep the key.
+// discard adds an entry for a value's chunks to the garbage bucket, so that Sweep deletes them later. The
+// entry's key is the last chunk's number plus 1, and the entry's value is the number of chunks left to
+// delete. The key marks the end of the range so that it need not change when Sweep deletes only the first few
+// chunks.
 func (w *ChunkWriter) discard(r Reference) (err error) {
 	if w.garbage == nil {
 		if w.garbage, err = w.root.Writable([]byte(GarbageName)); err != nil {
@@ -177,7 +178,7 @@ func Sweep(root *boltcheck.Bucket, limit uint64) (more bool, err error) {
 	return false, nil
 }
 
-// parseGarbage returns the number of chunks in an entry of the garbage bucket.
+// parseGarbage decodes an entry of the garbage bucket, and returns how many of its chunks are left to delete.
 func parseGarbage(key, stored []byte) (uint64, error) {
 	body, err := Verify(garbageSeed, key, stored)
 	if err != nil {

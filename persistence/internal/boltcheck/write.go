@@ -33,7 +33,8 @@ func (b *Bucket) Delete(key []byte) error {
 	return b.writable.Delete(key)
 }
 
-// DeleteBucket removes a bucket inside b, which must not contain further buckets. It reads every leaf.
+// DeleteBucket removes the named bucket from b. The named bucket must not contain further buckets.
+// DeleteBucket reads all of its leaf pages.
 func (b *Bucket) DeleteBucket(name []byte) error {
 	b.validateForDelete(name)
 	b.Bucket(name).ReadAll()
@@ -51,8 +52,8 @@ func (b *Bucket) ReadAll() {
 	}
 }
 
-// validateForDelete validates the path to a key, and the neighbors of each page on it. After a deletion,
-// bbolt may merge those pages with their neighbors.
+// validateForDelete validates the pages on the path from the bucket's root to a key, and the neighbors of
+// each of those pages. The neighbors are included because bbolt may merge a page with one after a deletion.
 func (b *Bucket) validateForDelete(key []byte) {
 	c := Cursor{bucket: b}
 	c.descend(key)

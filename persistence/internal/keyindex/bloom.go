@@ -4,8 +4,8 @@ import "github.com/bits-and-blooms/bloom/v3"
 
 // These constants size the Bloom filters of plain (not packed) shard files. A filter uses about 15 bits per
 // key, and has one false positive per thousand absent keys. Each false positive costs a lookup in the file.
-// The rate must be this low because a new key is tested against every layer of every key generation's filter,
-// so the false positives add up.
+// The rate must be this low because a new key is tested against many filters, whose false positives add up:
+// every key generation has a filter, and each filter grows by adding further ones as layers.
 const (
 	minBloomKeys = 1 << 12
 	bloomRate    = 0.001
@@ -14,8 +14,8 @@ const (
 	BloomBytesPerKey = 2
 )
 
-// AddToBloom adds a key to the Bloom filter of its generation. A new filter is sized for the number
-// of keys in the previous generation, so that it needs only one layer under steady load.
+// AddToBloom adds a key to the Bloom filter of its generation. A new filter is sized for the number of keys
+// in the previous generation, so that it does not have to grow under steady load.
 func (gs Generations) AddToBloom(g *Generation, tuple []byte) {
 	if len(g.seen.layers) == 0 {
 		if i, _ := gs.Find(g.Number); i > 0 {
@@ -58,7 +58,7 @@ type bloomFilter struct {
 	last   uint64 // capacity of the last layer, in keys
 }
 
-// reserve adds a layer for the given number of keys.
+// reserve grows the filter by one layer, which is sized for the given number of keys.
 func (f *bloomFilter) reserve(keys uint64) {
 	f.last = max(keys, minBloomKeys)
 	f.free = f.last

@@ -18,9 +18,9 @@ import (
 // of similar size are merged (merge.go).
 //
 // A run is divided into segments. Each has a filter that, like a Bloom filter, rules out most absent keys
-// (ribbon.go). With one day's worth of key generations, one new key in 250 is a false positive in some
-// filter. A second, independent filter, which is not kept in memory, then rules the key out with one page
-// read. Reading the segment itself would take four page reads.
+// (ribbon.go). If a shard holds one day's worth of key generations, one new key in 250 is a false positive in
+// at least one filter. The segment's second, independent filter then rules the key out. That filter is not
+// kept in memory, but costs only one page read, where the segment itself would cost four.
 //
 // The runs differ between replicas, because they depend on when a replica flushed. The state hash, by which
 // replicas are compared, therefore covers the keys but not the runs.
@@ -69,12 +69,12 @@ func KeyHash(tuple []byte) uint64 {
 	return entityHash(tuple[:codec.NameSize(tuple)]) | xxhash.Sum64(tuple)>>32
 }
 
-// entityHash returns the part of KeyHash that depends on the entity, in the upper 32 bits. It takes them from
-// the lower half of the hash of the entity's name. The upper half selects the shard, and so varies less among
-// the entities of one shard.
+// entityHash returns the upper 32 bits of KeyHash, which depend only on the entity. They are the lower 32
+// bits of the hash of the entity's name, shifted up. The upper bits of the name's hash would be a poor
+// choice: they select the shard, and so vary less among the entities of one shard.
 func entityHash(name []byte) uint64 { return xxhash.Sum64(name) << 32 }
 
-// run holds the data about a run that is kept in memory.
+// run is the in-memory part of a run, a sorted index of idempotency keys. Its entries stay in the file.
 type run struct {
 	id      uint32
 	entries int
@@ -84,9 +84,9 @@ type run struct {
 	cached  atomic.Int64 // total size of the loaded filters
 }
 
-// cachedFilter holds the filter of one segment. It is an array, because a slice would cost each lookup
-// another CPU cache miss per run. The fixed size wastes little memory, since only the last segment of a run
-// has a smaller filter.
+// cachedFilter holds the Bloom-like filter of one segment of a run. It is an array, because a slice would add
+// a CPU cache miss for every run that a lookup searches. The fixed size wastes little memory, since only the
+// last segment of a run has a smaller filter.
 type cachedFilter [maxBands * bandBytes]byte
 
 // readRun loads the run with the given id. It reads only the run's fencesPart, which holds the number of

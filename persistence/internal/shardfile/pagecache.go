@@ -6,9 +6,9 @@ import (
 	"writ/internal/platform/system"
 )
 
-// keptOutcomes is the number of blocks of command outcomes that EvictOutcomes leaves in the page cache for
-// each key generation. The newest blocks are kept, because the next flush appends to the page that holds
-// them.
+// keptOutcomes is the number of blocks per key generation that EvictOutcomes leaves in the page cache. These
+// blocks hold the outcomes of commands. The newest ones are kept, because the next flush appends to the page
+// that holds them.
 const keptOutcomes = 8
 
 // EvictOutcomes drops recently written command outcomes from the page cache, if the file is larger than
@@ -22,7 +22,7 @@ func (f *File) EvictOutcomes(before *File, cacheBytes int64) {
 	if v.tx.Size() <= cacheBytes {
 		return
 	}
-	var blocks [][]byte // collected first, because moving a cursor reads pages
+	var blocks [][]byte // collected before any is evicted, because moving a cursor reads pages into the cache
 	for _, x := range f.keys.All() {
 		var from uint32
 		if old := before.keys.Index(x.Generation); old != nil {
