@@ -95,8 +95,9 @@ func (f *flusher) do(task func() error) error {
 	}
 }
 
-// These constants set how long a flush is postponed on a busy shard. Postponing saves work, because the cost
-// of a flush depends on the pages that it touches, and a busy shard touches the same pages in every interval.
+// These constants set how long a flush is postponed on a busy shard. A flush is normally due once per flush
+// interval. Postponing it saves work, because its cost depends on the pages that it touches, and a busy shard
+// touches the same pages in every interval.
 //
 // A flush is postponed only while new records keep arriving. It may wait one interval for every 256 KiB that
 // the last flush wrote, and 5 more if at least 200 records arrived in the last interval. It never waits more
@@ -117,8 +118,8 @@ const (
 	dirtyFactor = 3
 	minDirty    = 4 << 20
 	maxDirty    = 64 << 20
-	// minOldDirty is the lower limit on the total size of the pages that one transaction may change, in place
-	// of minDirty, while the file's format is below 5. See flusher.full for the reason.
+	// minOldDirty replaces minDirty while the file's format is below 5. It is higher because a flush must
+	// then fit into a single transaction (see flusher.full).
 	minOldDirty = 16 << 20
 	// A store is backlogged when its unflushed data reaches backlogFactor times Config.FlushBytes, or
 	// minBacklog if that is larger.
@@ -197,12 +198,13 @@ func (f *flusher) flush() {
 	}
 }
 
-// flushNow writes a batch even if it is empty. An error fails the store.
+// flushNow writes to the shard file even if there are no unflushed changes. An error fails the store.
 func (f *flusher) flushNow() {
 	f.mu.RLock()
 	expired := f.machine.Header.ExpiredGeneration
 	f.mu.RUnlock()
-	// Ignore an error from preloading these pages. The write below reads the same pages, and will report it.
+	// Preload the pages of the expired idempotency keys. Ignore an error, because the write below reads the
+	// same pages, and will report it.
 	_ = shardfile.Guard(f.cfg.Path, func() error {
 		f.file.PrepareExpiry(expired)
 		return nil
@@ -332,7 +334,8 @@ func (f *flusher) publish(file *shardfile.File, at position) {
 	file.Keys().TrimFilters()
 }
 
-// useFile switches to another file without changing the content. The caller holds mu.
+// useFile makes the store read from the given file. The data that readers see stays the same. The caller
+// holds mu.
 func (f *flusher) useFile(file *shardfile.File) {
 	f.file = file
 	if file.Packed() {

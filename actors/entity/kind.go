@@ -149,9 +149,9 @@ func (h *Handler) name() protoreflect.FullName {
 	return h.Type.Descriptor().FullName()
 }
 
-// Call runs the handler. It modifies the state in place, so pass a copy. An error that comes from a method of
-// c, such as [Context.Reject], is the handler's deliberate answer. Any other error means that the handler
-// failed.
+// Call runs the handler. It modifies the state in place, so pass a copy. If the returned error was created by
+// a method of the Context, such as [Context.Reject], it is the handler's deliberate answer. Any other error
+// means that the handler failed.
 func (h *Handler) Call(c *Context, state, message proto.Message) (proto.Message, error) {
 	return h.call(c, state, message)
 }
@@ -206,7 +206,8 @@ func (d *Definition) Schema() uint32 { return d.schema }
 // cluster's.
 func (d *Definition) Window() time.Duration { return d.window }
 
-// Command returns the handler of the command with the given full message name or [FormerName], or nil.
+// Command returns the handler of a command, or nil if there is none. The name is the full name of the
+// command's message, or a name that was declared with [FormerName].
 func (d *Definition) Command(name string) *Handler {
 	if h := d.commands[protoreflect.FullName(name)]; h != nil {
 		return h
@@ -345,8 +346,9 @@ func validKindName(name string) bool {
 	return true
 }
 
-// messageType returns the type of a message, given its zero value. It returns nil for an interface and for a
-// dynamic message, whose zero value panics when asked for its type.
+// messageType returns the protobuf type of a message, given the zero value of its Go type. It returns nil if
+// the Go type is an interface. It also returns nil for a dynamic message, whose zero value panics when asked
+// for its type.
 func messageType(zero proto.Message) (t protoreflect.MessageType) {
 	if zero == nil {
 		return nil
@@ -418,7 +420,7 @@ func (r *Registry) Find(name string) (*Definition, error) {
 		return def, nil
 	}
 	// The kind may have been deployed a moment ago, and another node may already have executed its commands.
-	// Catch up before reporting that it does not exist.
+	// Catch up with the cluster's latest deploys before reporting that the kind does not exist.
 	if catchUp := entityext.Of(r).CatchUp; catchUp != nil {
 		if err := catchUp(); err != nil {
 			return nil, err

@@ -12,12 +12,12 @@ import (
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
-// originCluster returns the cluster that emitted an event, and the event's epoch there. The event's id
-// derives from these, so that a receiver recognizes it after a restore.
+// originCluster returns the id and the epoch of the cluster that emitted an event. The event's id is derived
+// from these, so that it stays the same after a restore and a receiver still recognizes the event.
 //
 // There is one exception. A forced recovery can keep an event that the old cluster never committed, and the
-// old cluster may have given the same id to a different event. To get an id of its own, the kept event counts
-// as emitted by the recovered cluster.
+// old cluster may have given the same id to a different event. The kept event therefore counts as emitted by
+// the recovered cluster, which gives it an id of its own.
 func originCluster(s *nodev1.MetaState, row *recordv1.Row) (cluster string, epoch uint64) {
 	epoch, salvaged := row.GetEpoch(), row.GetSalvaged() == recordv1.Row_ITSELF
 	for _, r := range s.GetRestores() {
@@ -39,11 +39,13 @@ func repeated(row *recordv1.Row, r *nodev1.Restore) bool {
 	return row.GetEpoch() >= r.GetEpoch() && at <= lineage.FenceTime(r)
 }
 
-// earliestCall returns the earliest time at which the old cluster, before it was replaced by the given
-// restore, could have made the sink call for an event. That is normally the time of the event's cause, but
-// never earlier than the backup, because the restored ledger would contain an earlier call. If the cause is a
-// command that arrived after the restore, the result is the time of the backup, because the command may be a
-// retry of one that the old cluster received at any time.
+// earliestCall returns the earliest time at which the old cluster could have made the sink call for an event.
+// The old cluster is the one that the restore r replaced.
+//
+// The result is normally the time of whatever caused the event. It is never before the backup, because a call
+// from before the backup would be in the sink's restored ledger. If the cause is a command that arrived after
+// the restore, the result is the time of the backup, because the command may be a retry of one that the old
+// cluster received at any time.
 func earliestCall(row *recordv1.Row, r *nodev1.Restore) int64 {
 	if row.GetCausedAt() == 0 && row.GetAcceptedAt() > r.GetRestoredAt() {
 		return r.GetCutAt()
@@ -52,11 +54,12 @@ func earliestCall(row *recordv1.Row, r *nodev1.Restore) int64 {
 }
 
 // markInDoubt sets call.InDoubt if the cluster was restored, and the old cluster may have made the same call
-// after the backup was taken. It does so only once per restore, so that it does not undo an operator's
-// verdict.
+// after the backup was taken. It does so only once per restore, so that the call is not in doubt again after
+// an operator has settled it.
 //
-// Sometimes a call is unsafe even if the receiver remembers idempotency keys, for example because the old
-// cluster would have used another key. markInDoubt then returns the reason, and the lane must be parked.
+// Sometimes making the call risks a duplicate even if the receiver remembers idempotency keys, for example
+// because the old cluster would have used another key. markInDoubt then returns the reason, and the lane must
+// be parked.
 func (k *sink) markInDoubt(restores []*nodev1.Restore, call *sinkv1.Call, row *recordv1.Row) (park string) {
 	for _, r := range restores {
 		waited := row.GetEpoch() < r.GetEpoch()
@@ -92,8 +95,8 @@ func (k *sink) markInDoubt(restores []*nodev1.Restore, call *sinkv1.Call, row *r
 		}
 	}
 	if park != "" {
-		// Store a request hash that can never match, so that the lane is parked again if an operator replays
-		// it.
+		// A call that is in doubt is repeated only if its request still has the stored hash. Store a hash
+		// that can never match, so that the lane is parked again if an operator replays the lane.
 		call.RequestSha256 = make([]byte, sha256.Size)
 	}
 	return park

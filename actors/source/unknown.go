@@ -23,8 +23,9 @@ func OutcomeUnknown(p *sourcev1.Problem) bool {
 	return p.GetRejected() && storedUnfinished.MatchString(p.GetReason())
 }
 
-// markRejected marks the problem p as rejected. If the cluster's active format has the field for it, it also
-// records whether the rejection leaves the command's outcome unknown.
+// markRejected marks the problem p as rejected. If the cluster's active format supports p.OutcomeUnknown, it
+// sets that field too. The outcome is unknown if the rejection says that a deferred reply ended without a
+// result.
 func markRejected(p *sourcev1.Problem, rejection *entity.Rejection, active uint32) *sourcev1.Problem {
 	p.Rejected = true
 	if active >= format.UnknownOutcomes {

@@ -16,10 +16,12 @@ import (
 const (
 	pollEvery   = 200 * time.Millisecond
 	pollTimeout = 30 * time.Second
-	// maxHeld is how long rows may wait for an older transaction before the source reports a failure.
+	// maxHeld is how long an older, unfinished transaction may keep committed rows from being read before the
+	// source reports a failure.
 	maxHeld = time.Minute
-	// outboxStream is the key of the stored position. It is a constant instead of the table's name, so that
-	// renaming the table does not make the source read it again from the start.
+	// outboxStream is the name under which the source stores its read position in the table. It is a constant
+	// instead of the table's name, so that renaming the table does not make the source read it again from the
+	// start.
 	outboxStream = "outbox"
 )
 
@@ -46,8 +48,9 @@ func OpenReader(settings []byte, secrets connectors.Secrets) (connectors.Reader,
 	return openReader(settings, secrets, false)
 }
 
-// OpenTxidReader is like [OpenReader], but reads in the order of (txid, id), and stores positions that
-// version 0.2.0 can continue from. That order can differ from commit order even under a row lock.
+// OpenTxidReader is like [OpenReader], but reads rows in the order of (txid, id), and stores positions that
+// Writ 0.2.0 can continue from. That order can differ from commit order, even for rows that were written
+// under the same row lock.
 func OpenTxidReader(settings []byte, secrets connectors.Secrets) (connectors.Reader, error) {
 	return openReader(settings, secrets, true)
 }
@@ -128,8 +131,8 @@ func (r *reader) refresh(ctx context.Context, c *cursor) error {
 	// Avoid named prepared statements, because a connection pooler in transaction mode does not keep them.
 	config.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeExec
 	if c.conn != nil {
-		// Close the old connection before opening the new one, because the user may be limited to one
-		// connection.
+		// Close the old connection before opening the new one, because the database user may be limited to
+		// one connection.
 		c.close(ctx)
 	}
 	conn, err := pgx.ConnectConfig(ctx, config.ConnConfig)
@@ -181,7 +184,7 @@ func (r *reader) Read(ctx context.Context, positions map[string]string, take fun
 			if !c.full {
 				snapshots++
 			}
-			// Report that the reader has caught up only after it has read all rows of two transaction
+			// Report that the reader has caught up only after it has finished reading two transaction
 			// snapshots. One is not enough, because the first may be an old snapshot that was resumed from
 			// the stored position.
 			if !c.full && snapshots > 1 && err == nil {

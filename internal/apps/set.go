@@ -23,7 +23,7 @@ import (
 // Builder builds registries from a binary's kinds and from apps.
 type Builder struct {
 	Compiled []entity.Definer
-	// NewRegistry validates kinds, and adds Writ's internal ones.
+	// NewRegistry builds a registry from the given kinds, which it validates, and from Writ's internal kinds.
 	NewRegistry func(...entity.Definer) (*entity.Registry, error)
 }
 
@@ -73,7 +73,7 @@ func (b Builder) Build(versions ...*Version) (*entity.Registry, error) {
 			}
 		}
 		// Several apps may define the same message type, but JSON conversion and sinks need a single
-		// definition. Use that of the app that [manifest.App.Claim] ranks highest.
+		// definition. Use the definition that [manifest.App.Claim] ranks highest.
 		for name, t := range v.Messages {
 			if d, err := protoregistry.GlobalFiles.FindDescriptorByName(name); err == nil && linked[d.ParentFile().Path()] {
 				continue
@@ -139,8 +139,8 @@ type view struct {
 	hashes        map[string][2]string // the current and the next hash of each app, even if they cannot be loaded
 	current, next map[string]*Version
 	problems      map[string]string
-	// lacking is set if this node cannot load an app. It is the error to report for an unknown kind, because
-	// the kind may belong to that app, and other nodes may serve it.
+	// lacking is nil unless this node has failed to load an app. It is the error to return when a request
+	// names an unknown kind, because the kind may belong to that app, and other nodes may serve it.
 	lacking error
 }
 

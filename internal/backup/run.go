@@ -20,8 +20,8 @@ import (
 )
 
 const (
-	// announceInterval limits how often recovery points are reported to the cluster, so that they do not fill
-	// the meta group's log.
+	// announceInterval limits how often the time of the latest recovery point is reported to the cluster, so
+	// that these reports do not fill the meta group's log.
 	announceInterval = time.Minute
 	// The pause after a failed backup doubles from minRetryPause up to maxRetryPause.
 	minRetryPause, maxRetryPause = 5 * time.Second, 10 * time.Minute
@@ -132,7 +132,8 @@ type fatalError struct{ err error }
 
 func (e fatalError) Error() string { return e.err.Error() }
 
-// fatalCause returns the error that has ended a run, or nil if its caller has stopped it.
+// fatalCause returns the error with which [Archive.Run] has cancelled its own context, ctx. It returns nil if
+// the context was ended by Run's caller instead.
 func fatalCause(ctx context.Context) error {
 	fatal, _ := errors.AsType[fatalError](context.Cause(ctx))
 	return fatal.err
@@ -172,12 +173,12 @@ func refused(err error) bool {
 	return code == codes.Unauthenticated || code == codes.PermissionDenied || code == codes.InvalidArgument
 }
 
-// follow starts archiving recovery points in the background, at the given interval. If the log has a gap,
-// archiving ends and the reason is sent on the returned channel. The callback "check" is called whenever the
-// cluster rejects a call.
+// follow starts archiving recovery points (the log entries since the previous cut) in the background, at the
+// given interval. If the archived log cannot be continued without a gap, archiving ends and the reason is
+// sent on the returned channel. The callback "check" is called whenever the cluster rejects a call.
 //
-// The returned function "stop" ends the archiving, and tells the nodes that they may trim their logs. It does
-// not tell them if the context has ended, because the backup process may be restarting, and would then still
+// The returned function "stop" ends the archiving, and tells the nodes that they may trim their logs. If the
+// context has ended, it does not tell them, because the backup process may be restarting and would then still
 // need the logs.
 func (c *client) follow(running context.Context, every time.Duration, check func(context.Context)) (_ <-chan error, stop func()) {
 	if every == 0 {
@@ -218,8 +219,8 @@ func (c *client) follow(running context.Context, every time.Duration, check func
 // point archives a new recovery point, which consists of the log entries since the previous cut. After an
 // error, c.cut is unchanged.
 func (c *client) point(ctx context.Context) error {
-	// Check that the backup still exists. Another process may have pruned it, and its recovery points would
-	// then be useless.
+	// Check that the backup that this recovery point extends still exists. Another process may have pruned
+	// the backup, and a recovery point is useless without it.
 	if _, err := c.archive.readManifest(ctx, c.cut.Backup, c.cut.Backup); err != nil {
 		return err
 	}
@@ -229,8 +230,8 @@ func (c *client) point(ctx context.Context) error {
 		return err
 	}
 	// Check that each shard's log still has the entry at which the previous cut ended. Do this after
-	// next.advance, because the cluster may have restarted from older data directories while that call was
-	// waiting for it.
+	// next.advance and not before, because that call can wait for the cluster. Meanwhile, the cluster may
+	// restart from older data directories, which lack the entry.
 	if err := parallel(ctx, len(c.cut.Shards), func(ctx context.Context, i int) error {
 		before := c.cut.Shards[i]
 		if now := next.cut.shard(before.Shard); now.Index == before.Index && bytes.Equal(now.Entry, before.Entry) {

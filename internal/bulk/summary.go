@@ -33,7 +33,8 @@ type Summary struct {
 	Message string `json:"message,omitempty"`
 	// GoOnFrom is the line at which to resume an interrupted run. All earlier lines are done.
 	GoOnFrom int `json:"go_on_from,omitempty"`
-	// SendAgainUntil is the time until which lines without "issued_at" can safely be sent again.
+	// SendAgainUntil is the time until which input lines that have no "issued_at" field can safely be sent
+	// again. After that, their idempotency keys may be forgotten, and the commands would be executed again.
 	SendAgainUntil time.Time `json:"send_again_until,omitzero"`
 
 	status int

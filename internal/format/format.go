@@ -9,8 +9,9 @@ const (
 	Batches uint32 = 2
 	// Edge is the first format with sinks and sources.
 	Edge uint32 = 2
-	// Fingerprints is the first format in which an idempotency key may be stored with two fingerprints
-	// (hashes of its command's payload).
+	// Fingerprints is the first format in which an idempotency key may be stored with a second fingerprint
+	// (hash of its command's payload), for commands that contain a google.protobuf.Any. See
+	// entity.Fingerprints.
 	Fingerprints uint32 = 2
 	// Catalog is the first format with indexes. It also numbers each change to an entity, for change streams.
 	Catalog uint32 = 3

@@ -50,9 +50,9 @@ func (t *Turn) record() error {
 		before := j.GetLast() - uint64(n)
 		for _, to := range t.targets(j) {
 			// Send up to twice as many entries as were appended, so that a busy entity also works off its
-			// backlog. But do not start a rebuild: if the journal has older entries, skip a revision that has
-			// received none of them. Rebuilds are left to background maintenance, which first waits until all
-			// leaders run a binary with that revision.
+			// backlog. But skip a revision of a read model that has received none of the journal's earlier
+			// entries, because sending them would start a rebuild of the read model. Rebuilds are left to
+			// background maintenance, which first waits until all leaders run a binary with that revision.
 			limit := 2 * n
 			if deleted {
 				limit = max(limit, batchEntries)
@@ -64,10 +64,11 @@ func (t *Turn) record() error {
 			if err := t.send(j, to, at, limit); err != nil && !isStuck(err) {
 				return err
 			}
-			// Call awaitDelivery if this commit has sent the last of the journal's older entries, or has
-			// reported lost entries to the ledger. The revision must not serve reads until those events have
-			// arrived. Do not call it for every commit: a busy entity would always be waiting for its newest
-			// event, and would never count as caught up.
+			// Call awaitDelivery if this commit has sent the last of a backlog of journal entries, or has
+			// told the read model's ledger that entries were removed before they could be sent. This revision
+			// of the read model must not serve reads until those events have arrived. Do not call
+			// awaitDelivery for every commit: a busy entity would always be waiting for its newest event, and
+			// would never count as caught up.
 			if gap || replays && at.GetSent() == j.GetLast() {
 				t.awaitDelivery(at)
 			}
@@ -134,8 +135,8 @@ func (t *Turn) targets(j *journalv1.Journal) (targets []Target) {
 	return targets
 }
 
-// retire removes the positions that track how much of the journal was sent to obsolete revisions of read
-// models. A revision is obsolete once a newer one serves reads.
+// retire makes the journal j forget how far it was sent to each obsolete revision of a read model. A revision
+// is obsolete once a newer one serves reads.
 func (t *Turn) retire(j *journalv1.Journal) {
 	j.Positions = slices.DeleteFunc(j.GetPositions(), func(at *journalv1.Position) bool {
 		serving := t.serving(at.GetKind())
@@ -159,15 +160,17 @@ func (t *Turn) position(j *journalv1.Journal, to Target) *journalv1.Position {
 	return at
 }
 
-// awaitDelivery marks the entity as not caught up with one revision of a read model until all events that the
-// entity has emitted so far have been applied. The revision cannot begin to serve reads before then. The mark
-// is stored in the given position, which tracks how much of a journal was sent to that revision.
+// awaitDelivery records that one revision of a read model must wait for the events that the entity has
+// emitted so far. Until they have all been applied, the entity does not count as caught up, and the revision
+// cannot begin to serve reads. The parameter "at" is the journal's send position for that revision, and
+// stores the number of the last event to wait for.
 func (t *Turn) awaitDelivery(at *journalv1.Position) {
 	at.Unconfirmed = t.Sequence + uint64(len(t.Context.Emitted()))
 }
 
 // send emits up to limit entries of the journal j to one revision of a read model, or fewer if the commit is
-// full. It continues from the given position, which tracks the last entry sent, and advances that position.
+// full. The parameter "at" records the last entry that was sent to that revision. send starts after that
+// entry, and updates "at".
 func (t *Turn) send(j *journalv1.Journal, to Target, at *journalv1.Position, limit int) error {
 	c := t.Context
 	if at.GetSent() < j.GetRemoved() {

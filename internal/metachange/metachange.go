@@ -25,8 +25,8 @@ func Encode(base, next *nodev1.MetaState) (_ []byte, err error) {
 		return nil, nil
 	}
 	next.Version = base.GetVersion() + 1
-	// A command that raises the active format is encoded in the old format, so that an older node can still
-	// read it and report why it must stop.
+	// A command that raises the active format is encoded in the previous format. A node whose binary is too
+	// old for the new format can then still read the command, and report that as its reason for stopping.
 	command := &nodev1.MetaCommand{BaseVersion: base.GetVersion(), Format: max(base.GetActiveFormat(), format.Base)}
 	if command.Format >= format.MetaPatches {
 		if command.Patch, err = diff(base.ProtoReflect(), next.ProtoReflect()); err != nil {

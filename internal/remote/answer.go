@@ -33,8 +33,9 @@ func (k *Kind) sink(name string, request protoreflect.FullName) *Sink {
 	return nil
 }
 
-// answerStep fills in s, one message of a worker's task, so that it carries a sink's answer. Like
-// entity.Sink.OnAnswer, it rejects an answer that the kind does not handle or whose body cannot be decoded.
+// answerStep puts a sink's answer into s, which is one of the messages that are sent to a worker, and returns
+// s. Like entity.Sink.OnAnswer, it rejects the answer if the kind does not handle it, or if its body cannot
+// be decoded.
 func (h *call) answerStep(s step, raw *sinkv1.Answer) (step, error) {
 	request := raw.GetEvent().MessageName()
 	sink := h.kind.sink(s.source.Kind, request)

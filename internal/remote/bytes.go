@@ -14,9 +14,9 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 )
 
-// BytesType returns a message type whose values stay encoded in memory. Marshaling and cloning them is cheap,
-// and unmarshaling only validates the bytes. Reflection works, but decodes them at each call. The type suits
-// the states that a node passes to and from workers without reading them, for which dynamicpb would be
+// BytesType returns a message type whose values stay encoded in memory. Marshaling and cloning a value is
+// cheap, and unmarshaling only validates the bytes. Reflection works, but decodes the bytes at each call. The
+// type is meant for entity states that a node only passes to and from workers, where dynamicpb would be
 // expensive.
 func BytesType(of protoreflect.MessageDescriptor) protoreflect.MessageType { return bytesType{of} }
 
@@ -32,9 +32,9 @@ func (t bytesType) Descriptor() protoreflect.MessageDescriptor { return t.desc }
 type encoded struct {
 	desc protoreflect.MessageDescriptor
 	data []byte // immutable, and shared with clones
-	// stamp identifies this value of an entity's state. Clones share the stamp, and a change assigns a new
-	// one. A [chain] uses it to recognize the state that a worker's result was computed from. It is 0 for the
-	// initial state.
+	// stamp is a number that identifies the current content of an entity's state. Clones share the stamp, and
+	// a change assigns a new one. A [chain] uses it to check that a result that a worker computed in advance
+	// is based on the entity's current state. It is 0 for the initial state.
 	stamp uint64
 	// The field "changed" holds the decoded message once it has been modified through reflection. The field
 	// "data" is then no longer used.

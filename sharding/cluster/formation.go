@@ -207,8 +207,8 @@ func (f *Formation) begin(ctx context.Context, r identityRecord) (bool, error) {
 }
 
 // collect asks every other initial node to promise that it will form this cluster and no other. When all have
-// promised, it stores the meta group's first configuration in the node's identity. The meta group must not
-// start before that.
+// promised, it stores the meta group's first Raft configuration in this node's identity file, and returns
+// true. The meta group must not start before that.
 func (f *Formation) collect(ctx context.Context, r identityRecord) (bool, error) {
 	hash, err := hex.DecodeString(f.listHash)
 	if err != nil {

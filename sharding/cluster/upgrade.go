@@ -20,8 +20,8 @@ func activeFormat(s *nodev1.MetaState) uint32 { return max(s.GetActiveFormat(), 
 // base format.
 func formatMax(announced uint32) uint32 { return max(announced, format.Base) }
 
-// readByAll returns the newest format that all nodes can read. That includes a removed node for as long as a
-// shard is still placed on it.
+// readByAll returns the newest format that all nodes can read. A removed node still counts for as long as a
+// shard is placed on it.
 func readByAll(s *nodev1.MetaState) uint32 {
 	lowest := uint32(0)
 	for name := range s.GetNodes() {

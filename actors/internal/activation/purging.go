@@ -13,8 +13,8 @@ import (
 // has been idle for too long.
 type purging struct {
 	a *activation
-	// floor is where event numbering starts if the store had no record of the entity. The entity's first
-	// event gets the sequence number floor+1.
+	// floor is the number after which a new entity's events are numbered: its first event gets the sequence
+	// number floor+1. It is set only if the store had no record of the entity.
 	floor uint64
 	// stateless is set if the entity is deleted or has never had a state. Only then can it be purged.
 	stateless bool

@@ -30,8 +30,8 @@ type reads struct {
 	waits []*versionWait // the reads that wait for a version
 }
 
-// read is the Work of an admission.Call for a linearizable read. The activation answers with a snapshot of
-// the state, and the query then runs in the caller's goroutine.
+// read is a request for a linearizable read, which is passed to an activation in admission.Call.Work. The
+// activation answers with a snapshot of the state, and the query then runs in the caller's goroutine.
 type read struct{ minVersion uint64 }
 
 // Query is a validated and decoded read request. It computes the response from a snapshot of the entity's
@@ -46,8 +46,8 @@ type Query struct {
 	model   bool // set if the kind is a read model
 }
 
-// OpenRead validates and decodes a read request, and sets up the call c to fetch the entity's state. Once c
-// is answered, pass that answer to the returned Query's Answer method.
+// OpenRead validates and decodes a read request, and sets up the call c to fetch the entity's state from its
+// activation. When c returns that state, pass it to [Query.Answer] to build the response.
 func (n *Node) OpenRead(c *admission.Call, shard uint32, tenant string, body *writv1.ReadRequest) (*Query, error) {
 	q, err := n.newQuery(shard, tenant, body)
 	if err != nil {
@@ -182,7 +182,8 @@ func (n *Node) ReadStale(number uint32, tenant string, body *writv1.ReadRequest)
 	}
 	var index uint64
 	var age time.Duration
-	// Get the freshness before reading the entity, so that the data is at least as fresh as reported.
+	// Get the log index and the age that the response reports before reading the entity, so that the data is
+	// at least as fresh as reported.
 	if n.cfg.Freshness != nil {
 		index, age = n.cfg.Freshness(number)
 	}
@@ -272,8 +273,8 @@ func (rs *reads) expire(w *versionWait) {
 	w.call.Refuse(versionNotReached(rs.a.committed.version, w.want))
 }
 
-// serveWaits answers the reads whose version has been reached. They need no barrier, because the commit that
-// reached the version completed after they began.
+// serveWaits answers the waiting reads whose minimum version the entity has now reached. They need no barrier
+// to be linearizable, because the commit of that version completed after the reads began.
 func (rs *reads) serveWaits() {
 	if len(rs.waits) == 0 {
 		return

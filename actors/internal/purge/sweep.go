@@ -34,9 +34,9 @@ import (
 const (
 	// maxSwept is the number of lanes or applied marks that one page of a sweep reads.
 	maxSwept = 8192
-	// maxRewritten limits the work of one Raft record that removes idle lanes. Removing lanes rewrites the
-	// stored records of their emitters. Once those add up to this many bytes, further lanes go into the next
-	// Raft record.
+	// maxRewritten limits the work of one Raft record that removes idle lanes. Removing a lane rewrites the
+	// stored data of its emitter. Once the rewritten data adds up to this many bytes, further lanes go into
+	// the next Raft record.
 	maxRewritten = 1 << 20
 	// sweepsPerWindow sets how often sweeps for idle lanes begin. The interval is the shortest idempotency
 	// window of any kind, divided by this number.
@@ -99,8 +99,9 @@ func (p *Purger) sweepInterval() time.Duration {
 	return max(shortest/sweepsPerWindow, minPurgeRetry)
 }
 
-// endSweepPage continues or ends the sweep after a page has been processed. If that page had little to
-// remove, the next page waits for the next tick. This limits the cost of scanning lanes that are in use.
+// endSweepPage continues or ends the sweep for idle lanes after one page has been processed. If that page had
+// little to remove, the next page waits for the next call of Tick. This limits the cost of scanning lanes
+// that are in use.
 func (p *Purger) endSweepPage(page *sweepPage) {
 	s := &p.sweeper
 	s.cancel = nil
@@ -182,8 +183,8 @@ func (s *sweepPage) removeMarks(ctx context.Context, marks []*recordv1.IdleLane)
 	return failed
 }
 
-// ask asks the given shard, which holds the lanes' emitters, which of the lanes it has removed. It returns
-// the purge step that removes the applied marks of those lanes from the local shard.
+// ask finds out which of the given lanes have been removed, by calling the shard that holds their emitters.
+// It returns a Purge record that removes the applied marks of those lanes from the local shard.
 func (s *sweepPage) ask(ctx context.Context, shard uint32, lanes []*recordv1.IdleLane) (*recordv1.Purge, error) {
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.SendTimeout)
 	defer cancel()
@@ -194,9 +195,9 @@ func (s *sweepPage) ask(ctx context.Context, shard uint32, lanes []*recordv1.Idl
 	return answer.GetPurge(), err
 }
 
-// commit proposes a purge step and waits for its result. Proposing one step at a time lets clients' commands
-// be committed in between. The last argument is a metric label that says which end of the lanes is removed:
-// "source" or "destination".
+// commit proposes one Purge record and waits for its result. Proposing one record at a time lets clients'
+// commands be committed in between. The last argument is a metric label that says which end of the lanes is
+// removed: "source" or "destination".
 func (s *sweepPage) commit(ctx context.Context, step *recordv1.Purge, end string) error {
 	result := make(chan error, 1)
 	s.Leadership.Propose(&recordv1.Record{Body: &recordv1.Record_Purge{Purge: step}}, func(err error) { result <- err })
@@ -212,9 +213,10 @@ func (s *sweepPage) commit(ctx context.Context, step *recordv1.Purge, end string
 	}
 }
 
-// findRemoved answers the call c from a destination's shard, which asks which of the given lanes this shard
-// has removed. The answer includes a fence, with which the destination can refuse late copies of those lanes'
-// events (see relay/stamp.go). findRemoved may run in any goroutine.
+// findRemoved answers the call c, in which a destination's shard asks which of the given lanes this shard has
+// removed. The answer includes a fence: a delivery stamp below which the destination must not let a delivery
+// begin a lane. That stops late copies of the removed lanes' events (see relay/stamp.go). findRemoved may run
+// in any goroutine.
 func (p *Purger) findRemoved(c *admission.Call, lanes []*recordv1.IdleLane) {
 	own := p.Store.Range()
 	step := &recordv1.Purge{Step: recordv1.Purge_REMOVE_IDLE_MARKS, SourceFirst: own.First, SourceLast: own.Last}

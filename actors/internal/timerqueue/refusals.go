@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// maxRefusals limits the number of timers per shard whose refusal is remembered.
+	// maxRefusals limits for how many timers a shard remembers why they could not be fired.
 	maxRefusals = 1024
 	// warnAfter is how long the attempts to fire a timer must keep being refused before a warning is logged.
 	// Brief refusals are normal under load and during a change of leader.

@@ -71,8 +71,8 @@ func (c definitionsDeploy) compare(deployed *nodev1.DefinitionInfo) {
 	for _, warning := range info.GetWarnings() {
 		c.add(false, name, warning)
 	}
-	// An invalid definition is a breaking change only if it is valid now. A deployed definition without a
-	// type is already invalid.
+	// A definition that this binary finds invalid is a breaking change only if the running cluster finds it
+	// valid. If the cluster reports no type for the definition, it is already invalid there.
 	if len(info.GetProblems()) > 0 {
 		c.add(deployed.GetType() != "", name, "its definition is not valid for this binary: "+info.GetProblems()[0])
 		return

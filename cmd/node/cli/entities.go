@@ -32,8 +32,8 @@ type entitiesCommand struct {
 	Commands entitiesCommandsCommand `cmd:"" help:"Search the remembered commands of a kind by key, time and outcome."`
 }
 
-// anyKind is the name of a kind with any state type. The command line uses it because this binary may not
-// have the Go type of the kind's state.
+// anyKind names a kind without specifying the Go type of its state. The command line uses it because this
+// binary may not have that type.
 type anyKind = entity.Name[proto.Message]
 
 // selectionFlags select entities of a kind.

@@ -15,9 +15,9 @@ import (
 // the trace context.
 const envelopeBytes = 64 << 10
 
-// Limits holds the maximum sizes and numbers of the calls that a node accepts. Its field Message applies to
-// requests, responses and messages between nodes, so it must be large enough for the largest command, event
-// or state.
+// Limits bounds the size and the number of the calls that a node accepts. Limits.Message applies to requests
+// and responses, and also to messages between nodes, so it must be large enough for the largest command,
+// event or state.
 type Limits struct {
 	// Command is the maximum payload of a command or query, in bytes.
 	Command int

@@ -17,11 +17,12 @@ import (
 // the token table.
 type Permission string
 
-// These are the permissions. View and those declared after it are for operators. Each of those, except Deploy
-// and Work, implies View and applies to all tenants and kinds. Every token implicitly has Read.
+// These are the permissions. View and all that are declared after it are operator permissions. An operator
+// permission implies View and applies to all tenants and kinds, unless it is Deploy or Work. Every token
+// implicitly has Read.
 //
-// Tokens with Operate are the exception to both implicit grants. Such a token has View only if it lists View,
-// and has Read only if it lists Read, Write or View.
+// A token with Operate gets neither View nor Read implicitly. It has View only if it lists View, and has Read
+// only if it lists Read, Write or View.
 const (
 	Anybody Permission = "anybody" // no token is needed
 	Nodes   Permission = "nodes"   // only other nodes, never a token
@@ -38,8 +39,9 @@ const (
 	ManageCrashes     Permission = "crashes"
 	ManageBackups     Permission = "backup"
 	// Deploy allows deploying and removing apps. Work allows connecting as a worker, which handles the
-	// entities of its kinds in all tenants. A token's "kinds" list can restrict both, because neither implies
-	// View, which covers all kinds.
+	// entities of its kinds in all tenants. A token's "kinds" list can restrict both permissions to some
+	// kinds. That is possible because, unlike the other operator permissions, they do not imply View, which
+	// covers all kinds.
 	Deploy Permission = "deploy"
 	Work   Permission = "work"
 	// Repair allows changing stored data in ways that clients cannot: repairing entities, sending private
@@ -98,9 +100,9 @@ func (id Identity) AllowMethod(method string, request proto.Message) error {
 	return nil
 }
 
-// allowDeletion returns DENIED unless the token may delete the entities of a tenant. The tenant must be in
-// the token's "tenants" list, or be the token's own tenant. In the second case the token also needs Write,
-// because every token has a tenant of its own, even one that is meant only to drain nodes.
+// allowDeletion returns DENIED unless the token may delete the entities of a tenant. It may if the tenant is
+// in the token's "tenants" list, or if the tenant is the token's own and the token has Write. Write is
+// required because every token has a tenant of its own, even a token that is meant only to drain nodes.
 func (id Identity) allowDeletion(tenant string) error {
 	if id.lists(tenant) || tenant == id.own && id.May(Write) {
 		return nil

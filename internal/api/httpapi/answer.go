@@ -86,7 +86,8 @@ func rejectionStatus(code entity.Code) int {
 	return http.StatusPaymentRequired
 }
 
-// statusOf returns the HTTP status and the value of "executed" for an error's reason.
+// statusOf maps an error's reason to an HTTP status, and to the value of the response's field "executed",
+// which tells the client whether its command was executed.
 func statusOf(reason entity.Reason) (status int, executed string) {
 	switch reason {
 	case entity.Invalid:

@@ -43,11 +43,12 @@ type Response interface {
 type Config[Req proto.Message, Resp Response] struct {
 	// Open begins a stream.
 	Open func(ctx context.Context) (grpc.ClientStream, error)
-	// Wrap builds the stream message for a request. The request is nil for a pure control message.
+	// Wrap builds the stream message for a request. The tag is the number that matches the request to its
+	// response. The request is nil if the message only controls the stream, for example to abandon a call.
 	Wrap func(req Req, tag uint64, control *writv1.StreamControl) proto.Message
 	// New returns an empty response.
 	New func() Resp
-	// Routes, if set, receives the routes that the node sends. It must not block.
+	// Routes, if set, is called whenever the node sends its list of shard leaders. It must not block.
 	Routes func(*writv1.Routes)
 }
 
@@ -78,8 +79,11 @@ const (
 	Sent
 )
 
-// Call sends a request and waits for its response. Its error is a gRPC status: CANCELLED or DEADLINE_EXCEEDED
-// if ctx has ended, or UNAVAILABLE if the stream broke. The request may be reused once Call has returned.
+// Call sends a request on the current stream and waits for its response. If the request was not sent, for
+// example because there is no stream or ctx has already ended, Call returns Declined and no error.
+//
+// Otherwise it returns Sent, and any error is a gRPC status: CANCELLED or DEADLINE_EXCEEDED if ctx ended
+// during the wait, or UNAVAILABLE if the stream broke. The request may be reused once Call has returned.
 func (c *Client[Req, Resp]) Call(ctx context.Context, req Req) (resp Resp, sendStatus SendStatus, err error) {
 	s, size := c.current.Load(), proto.Size(req)
 	if s == nil || ctx.Err() != nil || size > MaxRequestBytes {
@@ -108,14 +112,15 @@ func (c *Client[Req, Resp]) replace(s *stream[Req, Resp]) {
 		c.next = time.Time{}
 	}
 	c.mu.Unlock()
-	// Retire the stream only after the swap above. A retired stream without calls ends at once and clears
-	// c.current. The swap could then fail, and c.next would still delay the next stream.
+	// Retire the stream only after the CompareAndSwap above. A retired stream without calls ends at once and
+	// clears c.current. If that happened first, the CompareAndSwap would fail and c.next would not be reset,
+	// which would delay the next stream.
 	s.retire()
 }
 
-// Prepare opens a new stream in the background. It does nothing until the current stream's lifetime, or the
-// pause after a failure, has passed. Call it after a unary call has succeeded, which shows that the node is
-// reachable and that there is traffic.
+// Prepare opens a new stream in the background if one is due. A stream is due once the previous one has
+// reached its lifetime or was replaced, or, after a failure, once the backoff delay has passed. Call Prepare
+// after a unary call has succeeded, which shows that the node is reachable and that there is traffic.
 func (c *Client[Req, Resp]) Prepare() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

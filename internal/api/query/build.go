@@ -23,9 +23,10 @@ const (
 	checkInterval   = time.Minute
 	buildRetryPause = time.Second
 	// keepRemoved is how long a leader keeps a stored index that its binary does not define. The index is not
-	// dropped at once because, during a deploy, the leader may still run the old binary.
+	// dropped at once because it may be new: during a deploy, this leader may still run the old binary.
 	keepRemoved = 10 * time.Minute
-	// sampleSize is the number of entities per kind on which a new leader tests its index functions.
+	// sampleSize is the number of entities per kind whose index values a new leader recomputes, to detect
+	// index functions that have changed.
 	sampleSize = 32
 	// indexCost estimates the CPU time to run the index functions on one entity, and reindexCost the time to
 	// store their values.
@@ -85,8 +86,9 @@ type builder struct {
 	kinds *entityext.Snapshot[*entity.Definition] // a deploy replaces the builder
 	// changed holds the kinds whose index functions return values that differ from the stored ones.
 	changed map[string]bool
-	// tried is true once this builder has completed its first build. Only that build reindexes the kinds in
-	// the field "changed", and retries the entities for which an index function had failed.
+	// tried is true once a call of build has succeeded. Two tasks are done only until then: reindexing the
+	// kinds whose index functions have changed (b.changed), and retrying the entities for which an index
+	// function had failed.
 	tried bool
 }
 
@@ -264,8 +266,10 @@ func (w *walk) next(store *persistence.Store, limit int) (records []*recordv1.Re
 // keepStored returns the index values for an entity whose state this binary cannot decode. It keeps the
 // values that are already stored, because a newer binary may have computed them correctly. Marking them as
 // failed instead would break all index queries during a deploy. An index that has no stored value is marked
-// as failed. If the result contains a failed value, keepStored also returns the decoding error, which the
-// caller passes as "unread".
+// as failed.
+//
+// The parameter "unread" is the error from decoding the state. keepStored returns that error too if any of
+// the returned values is marked as failed.
 func keepStored(def *entity.Definition, stored []byte, unread error) (indexed []byte, failure error) {
 	var had, kept recordv1.Indexed
 	_ = proto.Unmarshal(stored, &had) // the store has validated these bytes

@@ -19,7 +19,8 @@ const (
 	maxScanned = 8192
 )
 
-// partialResult collects the entities of one response from a replica.
+// partialResult collects the entities that a scan of one shard finds, such as one page of a list. It also
+// counts the work done, for throttling.
 type partialResult struct {
 	limit, maxBytes int
 	states          bool

@@ -30,10 +30,11 @@ func (m ReadModel) String() string {
 	return fmt.Sprintf("%q of tenant %q: deploy it with revision %d or higher", m.Kind, m.Tenant, m.Revision+1)
 }
 
-// markReadModels finds the read models that are destinations of the repaired lanes in r.Lanes, and adds them
-// to the report. It also records each one in its tenant's ledger of read models, so that its status is
-// "incomplete" until it is rebuilt. A restore does not know the application's kinds, so it recognizes a read
-// model by the revisions in its stored data.
+// markReadModels finds the read models that must be rebuilt, and adds them to the report. These are the
+// destinations of the lanes in r.Lanes, whose two ends disagreed about some events. It also records each read
+// model in its tenant's ledger of read models, so that its status is "incomplete" until it is rebuilt. A
+// restore does not know the application's kinds, so it recognizes a read model by the revision numbers in its
+// stored data.
 func (all stores) markReadModels(r *Report) error {
 	events, revisions := map[journal.Model]uint64{}, map[journal.Model]map[uint32]bool{}
 	for _, l := range r.Lanes {

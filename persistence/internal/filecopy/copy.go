@@ -22,8 +22,8 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// Copy is a copy in progress. Except for Bytes, its methods must be called by the goroutine that
-// flushes the source file.
+// Copy is an operation in progress that copies a shard file into one or two new files. Except for Bytes, its
+// methods must be called by the goroutine that flushes the source file.
 type Copy struct {
 	targets []*target
 	// middle is the highest entity hash that belongs to the first of two targets.
@@ -57,7 +57,7 @@ func New(path string, step int64) *Copy {
 	return &Copy{targets: []*target{{path: path}}, step: step, bucket: codec.Buckets[0]}
 }
 
-// NewSplit prepares a copy into the files of two children.
+// NewSplit is like New, but prepares a copy that divides a shard file between the two children of a split.
 func NewSplit(children [2]codec.Child, step int64) *Copy {
 	c := New(children[0].Path, step)
 	c.targets, c.middle = append(c.targets, &target{path: children[1].Path}), children[0].Range.Last
@@ -70,11 +70,12 @@ func NewSplit(children [2]codec.Child, step int64) *Copy {
 // Splits reports whether the copy has two targets.
 func (c *Copy) Splits() bool { return len(c.targets) == 2 }
 
-// Started reports whether Mirror has been called. The caller needs to know, because the first batch that it
-// passes to Mirror must hold the Stats of all kinds, not only those that have changed.
+// Started reports whether Mirror has been called. The caller needs to know, because the first shardfile.Batch
+// that it passes to Mirror must hold the statistics (Stats) of all kinds. Later batches need only the
+// statistics that have changed.
 func (c *Copy) Started() bool { return c.last != nil }
 
-// Done reports whether the targets hold everything that was flushed.
+// Done reports whether the copy is complete: the target files hold all data that was flushed to the source.
 func (c *Copy) Done() bool { return int(c.bucket) > codec.BucketCount }
 
 // Bytes returns the current size of the target files.
@@ -220,8 +221,8 @@ func (c *Copy) verify(source *shardfile.File, header *recordv1.ShardMeta) error 
 	return nil
 }
 
-// end returns how many blocks of the key generation x must be copied by Step. Mirror writes the keys that
-// were added later.
+// end returns how many blocks of the key generation x must be copied by Step. Idempotency keys that were
+// added after the copy began are written by Mirror instead.
 func (c *Copy) end(x *keyindex.Index) uint32 {
 	if c.blocks == nil { // the source was empty when the copy began, and has become a packed file since
 		return x.Blocks

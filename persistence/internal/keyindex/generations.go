@@ -15,8 +15,9 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// Generation summarizes the idempotency keys that expire within one interval of log time, whether they are
-// flushed or not. The interval of generation n ends at n times the intervals' fixed width.
+// Generation summarizes the idempotency keys that expire within one interval of log time. It covers both
+// flushed and unflushed keys. All intervals have the same width, and that of generation n ends at the log
+// time n * width.
 type Generation struct {
 	Number       uint64
 	Keys         uint64

@@ -20,13 +20,13 @@ import (
 // and are deleted without being read.
 const dropStep = 512
 
-// Drop describes table entries of one entity that applying the current log entry may remove.
+// Drop says how many of one entity's table entries may be removed when the current log entry is applied.
 type Drop struct {
 	// Name is the entity's encoded name. Entries is the maximum number of table entries that are removed.
 	Name    string
 	Entries int
-	// IfDropped is true if the removal is conditional: it happens only if an earlier deletion of the entity
-	// has left entries behind, and so has marked its tables as dropped.
+	// IfDropped is true if the entries are removed only when the entity's tables are marked as dropped. That
+	// mark means that an earlier deletion of the entity has left table entries behind.
 	IfDropped bool
 }
 

@@ -21,11 +21,11 @@ type memtable struct {
 	// in a snapshot, and for a bucket that is scanned constantly.
 	hashed bool
 	writes []keyedItem // oldest first; snapshots share them
-	// latest maps the hash of a key to the last write with that hash, as a position in m.writes that is
-	// counted from 1. The map holds no pointers, so the garbage collector does not scan it.
+	// latest maps the hash of a key to the position in m.writes of the last write with that hash. Positions
+	// are counted from 1. The map holds no pointers, so the garbage collector does not scan it.
 	latest map[uint64]int32
-	// epoch counts the snapshots taken of this memtable. An item that was written before the latest one may
-	// be shared with a snapshot, and must not be modified.
+	// epoch counts the snapshots taken of this memtable. An item that was written before the latest snapshot
+	// may be shared with a snapshot, and must not be modified.
 	epoch uint32
 
 	mu     sync.Mutex // held by readers while they sort

@@ -45,8 +45,9 @@ type fileCursor interface {
 // levelCursor is a position in a level's tree.
 type levelCursor struct {
 	iter btree.MapIter[string, *memtable.Item]
-	// gaps is the level (layer of unflushed changes) that iter reads. It is set only in the tables bucket,
-	// where the cursor asks it which key ranges are empty, and jumps over them.
+	// gaps lets the cursor jump over key ranges that are known to be empty. It is the level (layer of
+	// unflushed changes) that iter reads, which records those ranges. It is nil except in the bucket of
+	// entity tables.
 	gaps *memtable.Level
 	used bool // the level has pairs in this bucket
 	ok   bool // false after the last pair
@@ -104,7 +105,8 @@ func (c *Cursor) Seek(key string) bool {
 	return c.settle()
 }
 
-// seekFrom moves c.levels[level], all older levels and the file cursor to the first pair at or after key.
+// seekFrom moves some of the merged cursors to the first pair at or after key: c.levels[level], the cursors
+// of all older levels (layers of unflushed changes), and the file's cursor.
 func (c *Cursor) seekFrom(level int, key string) {
 	for i := level; i < len(c.levels); i++ {
 		if l := &c.levels[i]; l.used {
@@ -190,8 +192,8 @@ func (c *Cursor) settle() bool {
 	}
 }
 
-// skipDeleted moves past a key that is marked as deleted in the given in-memory level. If that level knows
-// that the key lies in an empty range, it moves past the whole range.
+// skipDeleted moves past a key that is marked as deleted in the given level (a layer of unflushed changes).
+// If that level has recorded that a whole range around the key holds no entries, it moves past the range.
 func (c *Cursor) skipDeleted(level int, key string) {
 	if level < len(c.levels) && c.levels[level].gaps != nil {
 		if end, ok := c.levels[level].gaps.GapEnd(key); ok {

@@ -58,12 +58,12 @@ const (
 type File struct {
 	path string
 	db   *bolt.DB
-	// raw is the file underneath db. Long reads use it to avoid filling the page cache.
+	// raw is the operating system's file that db has open. A Scan uses it to avoid filling the page cache.
 	raw *os.File
 	// MapSize is the size of the memory map.
 	MapSize int
-	// The channel "closing" is closed to tell the long reads of db to stop. Closing db would otherwise have
-	// to wait for them to finish.
+	// The channel "closing" is closed to stop every long-running read (see Scan). Otherwise db.Close would
+	// have to wait for those reads to finish.
 	closing chan struct{}
 
 	packed bool
@@ -75,7 +75,8 @@ type File struct {
 	// The next two fields are copies of Format and ExpiredGeneration in the file's header.
 	format  uint32
 	expired uint64
-	// garbage is true if the file holds expired keys or discarded chunks. See sweep.go.
+	// garbage is true if the file holds data that Sweep has yet to delete: expired idempotency keys, or the
+	// chunks (pieces) of discarded large values.
 	garbage   bool
 	savepoint *savepointLock
 	// written is the size of the pages that the last flush wrote.
@@ -195,8 +196,8 @@ func mapFor(path string) int {
 }
 
 // OutgrowsMap reports whether a packed file has grown enough that it should be reopened with a larger memory
-// map. Once the map is full, bbolt remaps the file for each further GiB. Each remap blocks Apply until all
-// long reads have ended.
+// map. Otherwise, once the file fills the map, bbolt would remap it for each further GiB. Each remap blocks
+// Apply until every long-running read (see [Scan]) has ended.
 func (f *File) OutgrowsMap() bool { return f.packed && mapFor(f.path) > 2*f.MapSize }
 
 // Reopen closes the file and opens it with a memory map that fits its size. The caller must ensure that
@@ -278,7 +279,8 @@ func Create(path string, header *recordv1.ShardMeta) error {
 }
 
 // CreateTarget creates and opens an empty file into which f can be copied. The first write to the new file
-// makes it a packed shard file. The two files share one memory limit for their filters of idempotency keys.
+// makes it a packed shard file. The two files share one memory limit for the filters that speed up lookups of
+// idempotency keys (see package keyindex).
 func (f *File) CreateTarget(path string) (*File, error) {
 	if err := os.WriteFile(path, nil, fileMode); err != nil {
 		return nil, err
