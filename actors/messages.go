@@ -11,7 +11,8 @@ import (
 
 // Messages to a shard actor, in addition to calls and the actor system's own messages.
 type (
-	// The message lead gives the shard actor a new Leadership, and leadershipEnded reports the loss of one.
+	// The message "lead" tells the shard actor that this node has become the shard's leader. The message
+	// leadershipEnded tells it that this leadership is over.
 	lead            struct{ leadership Leadership }
 	leadershipEnded struct{ leadership Leadership }
 

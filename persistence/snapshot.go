@@ -84,8 +84,9 @@ func (f *flusher) replaceFile(path string) error {
 	return f.swap(opened.File, func() { _ = fault.Point(fault.Restored) }, func() { f.adopt(opened) })
 }
 
-// swap renames a file over the shard file, calls the function "adopt" while holding mu, and closes the old
-// file. An error after the rename fails the store, because the old file is gone.
+// swap renames the given file over the shard file, and closes the old file. It calls the function "renamed"
+// right after the rename, and then the function "adopt", with f.mu held, to start using the new file. An
+// error in syncing the directory after the rename fails the store, because the old file is gone.
 func (f *flusher) swap(file *shardfile.File, renamed, adopt func()) error {
 	old := f.file
 	if err := file.Rename(f.cfg.Path); err != nil {

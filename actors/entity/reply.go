@@ -22,7 +22,7 @@ const MaxReplyDelay = 24 * time.Hour
 const (
 	// ReplyTimeout means that the deadline has passed.
 	ReplyTimeout = "REPLY_TIMEOUT"
-	// ReplyAbandoned means that the entity was deleted.
+	// ReplyAbandoned means that the entity was deleted while the reply was still pending.
 	ReplyAbandoned = "REPLY_ABANDONED"
 )
 
@@ -166,15 +166,15 @@ func (c *Context) completed(name string) bool {
 //
 // Deprecated: Only Writ's runtime uses this.
 type ReplyChange struct {
-	// Name is the name of the timer that holds the pending reply which this change completes. It is empty if
-	// the change defers a reply instead.
+	// Name identifies the pending reply that this change completes, by the name of the timer that holds it.
+	// Name is empty if the change defers a reply instead.
 	Name string
 	// Reply is the completed reply, or the fallback reply of a deferral.
 	Reply     proto.Message
 	Rejection *Rejection
 
-	// The remaining fields are set only if the change defers a reply. Command is the deferred command. It is
-	// nil if the handler that tried to defer a reply was handling an event.
+	// The remaining fields are set only if the change defers a reply. Within is the time until the reply's
+	// deadline. Command is the deferred command, or nil if a handler of an event tried to defer a reply.
 	Within  time.Duration
 	Command proto.Message
 	// If the command arrived wrapped in an event (see [Registry.Carry]), Carrier is that event and
@@ -224,9 +224,9 @@ func (c *Context) deferral() *ReplyChange {
 	return nil
 }
 
-// DeferCarried reports whether the command that [Context.Try] has just run deferred its reply. The argument
-// is the event that wrapped the command (see [Registry.Carry]). If the reply was deferred, DeferCarried saves
-// that event, so that [Registry.Report] can later tell the command's sender the outcome.
+// DeferCarried is called after [Context.Try] has run a command that arrived wrapped in the given event (see
+// [Registry.Carry]). It reports whether the command deferred its reply. If so, it saves the event, so that
+// [Registry.Report] can later tell the command's sender the outcome.
 //
 // Deprecated: Only Writ's runtime uses this.
 func (c *Context) DeferCarried(event proto.Message) bool {

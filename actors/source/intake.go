@@ -113,8 +113,8 @@ func (in *intake) takeBatch(b *sourcev1.Batch) error {
 			in.add(conflict(c))
 		case keyNew:
 			in.Commands++
-			// An earlier copy of this record may have been unreadable and left an open problem. Executing the
-			// command resolves that problem.
+			// The source may have received this record before, failed to read it, and listed it as a problem.
+			// If that problem is still open, executing the command resolves it.
 			var earlier *sourcev1.Problem
 			if c.GetKey() != nil {
 				earlier = in.findOpen(c.GetKey(), c.GetIdentity())
@@ -236,8 +236,9 @@ func (in *intake) report(r *sourcev1.Report) (*sourcev1.ReportReply, error) {
 		} else if own.GetNumber() != listed.GetProblem() {
 			in.resolve(own, sourcev1.Problem_DUPLICATE)
 		} else if isOpen(own) && OutcomeUnknown(r.GetProblem()) && !OutcomeUnknown(own) {
-			// The outcome is unknown, but the stored problem does not say so yet, because the earlier report
-			// was lost. Record it now.
+			// This replayed rejection says that the command may have taken effect, but the stored problem
+			// does not. The report of the webhook delivery that first got this rejection must have been lost,
+			// so update the problem now.
 			in.update(own, r.GetProblem())
 		}
 	}

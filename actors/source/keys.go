@@ -65,9 +65,9 @@ func (in *intake) useKey(c *sourcev1.Command, retried *sourcev1.Problem) keyUse 
 	return keyConflict
 }
 
-// freeForRetry reports whether an idempotency key that an earlier command has used may be used again when an
-// operator retries a failed record (a problem). It may if the entity refused the earlier command. If the
-// earlier command's outcome is unknown, only a retry of that same command may reuse the key.
+// freeForRetry reports whether an operator's retry of a failed record (a problem) may use an idempotency key
+// that an earlier command has used. The key is free if the entity refused the earlier command. If the earlier
+// command's outcome is unknown, the key is free only for a retry of that same command.
 func (in *intake) freeForRetry(key []byte, seen *sourcev1.SeenKey, retried *sourcev1.Problem) bool {
 	if OutcomeUnknown(retried) && bytes.Equal(key, retried.GetKey()) {
 		return true
@@ -82,9 +82,9 @@ func (in *intake) markKeyRefused(key []byte, problem uint64) {
 	}
 }
 
-// ageKeys advances KeyClock, the clock by which stored idempotency keys expire, and removes expired keys. Its
-// argument is the number of keys that the caller is about to store. It removes at most two more than that
-// number, which bounds the work and still lets the table shrink.
+// ageKeys advances KeyClock, the clock by which stored idempotency keys expire, and removes expired keys. The
+// parameter "adding" is the number of keys that the caller is about to store. ageKeys removes at most
+// adding+2 keys, which bounds the work and still lets the table of keys shrink.
 func (in *intake) ageKeys(adding int) {
 	if in.GetRetention() == nil {
 		return
@@ -95,8 +95,8 @@ func (in *intake) ageKeys(adding int) {
 	case elapsed >= time.Second:
 		in.KeyClock, in.KeyClockAt = in.GetKeyClock()+uint64(min(elapsed, maxClockStep)/time.Second), in.now()
 	}
-	// Add a second to the window. The key clock advances in whole seconds, so a key can be up to a second
-	// younger than the clock says.
+	// Add a second to the idempotency window. KeyClock advances in whole seconds, so without it a key could
+	// be removed up to a second too early.
 	window := uint64(in.GetRetention().GetKeys().GetSeconds()) + 1
 	if in.GetKeyClock() <= window {
 		return

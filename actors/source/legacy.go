@@ -9,8 +9,8 @@ import (
 	"writ/internal/format"
 )
 
-// The definition of a source that was created before format 4 counts as version 1. It keeps the defaults of
-// that version until an operator adds "version": 2 to it.
+// A source's definition has a field "version", which selects the defaults of its settings. A definition that
+// was created before format 4 counts as version 1, until an operator adds "version": 2 to it.
 
 // legacyRisks returns a warning for each way in which this source can lose or misroute a record because its
 // definition has "version" 1 and so uses that version's defaults.

@@ -244,8 +244,8 @@ func (r *rebuild) checkReached(ctx context.Context, shard uint32) error {
 	}
 	children := persistence.ChildrenOf(parent.Seal())
 	for i, child := range children {
-		// Write to a temporary name, so as not to overwrite a file of this child that was downloaded from the
-		// archive.
+		// Write the child's file under a temporary name. The archive may have its own copy of this child,
+		// which must not be overwritten if it has already been downloaded.
 		children[i].Path, children[i].Generation = ShardPath(r.dir, child.Shard)+".child", 1
 	}
 	delete(r.stores, shard)

@@ -56,7 +56,9 @@ func (a *Archive) Salvage(ctx context.Context, p Point, dir string, progress fun
 	}
 	s := &Salvaged{}
 	chosen, err := a.resolve(ctx, l, m.backup, m.id)
-	if IsDamage(err) || errors.Is(err, fs.ErrNotExist) { // the recovery point is unreadable, so use the backup that it builds on
+	if IsDamage(err) || errors.Is(err, fs.ErrNotExist) {
+		// The chosen recovery point is unreadable. It consists of a backup and the log archived after it, so
+		// fall back to that backup alone.
 		s.Damage = append(s.Damage, err.Error())
 		chosen, err = a.resolve(ctx, l, m.backup, m.backup)
 	}
@@ -116,8 +118,9 @@ func (s *Salvaged) rebuild(ctx context.Context, a *Archive, c *Cut, shard uint32
 	return nil
 }
 
-// firstIntact tries to read from each cut in turn. It returns the id of the first cut that succeeds, or "" if
-// none does. It records each damaged cut in s.Damage, under a label such as "shard 3".
+// firstIntact calls the function "read" for each cut in turn, until a call succeeds. It returns the id of
+// that cut, or "" if there is none. It adds each damaged cut to s.Damage, labelled with the parameter "part",
+// such as "shard 3".
 func (s *Salvaged) firstIntact(a *Archive, cuts []*Cut, part string, read func(*Cut) error) (string, error) {
 	for _, c := range cuts {
 		err := a.checkKey(c)

@@ -14,13 +14,14 @@ import (
 	"writ/internal/exitcode"
 )
 
-// sender sends the lines of each entity in order, and different entities concurrently. The
-// capacity channel bounds how many lines it holds in memory.
+// sender sends the lines of a file of commands. It sends each entity's lines in order, and those of different
+// entities concurrently. The channel sender.capacity limits how many lines it holds in memory.
 type sender struct {
 	client  *client.Client
 	clients int
 	timeout time.Duration
-	// keepGoing is set if a refused or rejected line does not block its entity's later lines.
+	// keepGoing makes the sender continue with an entity's later input lines after one of its lines was
+	// refused or rejected. Otherwise those later lines are not sent.
 	keepGoing bool
 	// answered is called for each line that gets an answer from the cluster.
 	answered func()
@@ -34,13 +35,13 @@ type sender struct {
 
 	mu   sync.Mutex
 	last map[[2]string]*sending // each entity's latest line that is still in progress
-	// failed maps an entity's hash to the line that blocks its later lines. Hashes are used because
-	// the names might not fit in memory.
+	// failed maps the hash of an entity's name to the input line whose failure blocks that entity's later
+	// lines. It stores hashes because the names might not fit in memory.
 	failed map[uint64]blocker
 	seed   maphash.Seed
-	// These two fields track the recent input lines, by the strings in their commands. If such a string is an
-	// entity's ID, the line may send events to that entity, so later lines for that entity wait for it. The
-	// slice lists the lines oldest first, and the map indexes them by string.
+	// These two fields hold the recent input lines, which may still be sending events. Any string in a line's
+	// command could be the ID of an entity that the line sends events to, so later lines for that entity wait
+	// for it. The slice lists the lines oldest first, and the map indexes them by those strings.
 	naming []*sending
 	named  map[string][]*sending
 	ended  bool
@@ -71,9 +72,9 @@ type sending struct {
 	// later lines that wait for this one to finish.
 	waits int
 	next  []*sending
-	// dependents are the later input lines that must wait until this line's events have been applied. If this
-	// line has itself waited in vain for the events of an earlier line, the field late holds the position of
-	// that earlier line.
+	// dependents are the later input lines that must wait until this line's events have been applied. The
+	// field late is set if this line's own wait for an earlier line's events has timed out or failed. It
+	// holds that earlier line's position in the input.
 	dependents []*sending
 	late       position
 
@@ -170,14 +171,15 @@ func (s *sender) addDependencies(ctx context.Context, w *sending) {
 	}
 }
 
-// sends reports whether the line's events may still be in flight. If an earlier run executed the line more
-// than namedFor ago, its events are assumed to have arrived.
+// sends reports whether an input line has been executed and its events may still be in flight. If an earlier
+// run executed the line more than namedFor ago, its events are assumed to have arrived.
 func (w *sending) sends() bool {
 	return w.result.Executed == "yes" && (!w.result.Replayed || time.Since(w.accepted) < namedFor)
 }
 
-// arrive waits until w's entity has applied the events that the earlier input line has sent to it, or until
-// the timeout. It then calls release, so that w no longer waits for that line.
+// arrive waits until the events of an earlier input line (parameter "from") have been applied by the entity
+// of line w, or until the timeout. In both cases, it then records that w no longer waits for the earlier
+// line.
 func (s *sender) arrive(ctx context.Context, from, w *sending) {
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
@@ -234,8 +236,8 @@ func (s *sender) outcomes(ctx context.Context) iter.Seq[*sending] {
 			}
 		}
 		s.mu.Lock()
-		// Keep take from queuing more lines, because s.ready is about to be closed. If the input is a pipe,
-		// its reader may still be running.
+		// Stop sender.take from queuing more lines, because s.ready is about to be closed. If the input is a
+		// pipe, the goroutine that reads it may still be calling that method.
 		s.ended = true
 		close(s.ready)
 		s.mu.Unlock()

@@ -38,9 +38,9 @@ func tablesPrefix(s *journalv1.Slot) string {
 	return numbered(revisionPrefix(s.GetRevision())+"t", s.GetScope())
 }
 
-// BuiltRevision reports whether a table key is one that the rebuild of a read model writes, and if so,
-// returns the revision that is being rebuilt. Such a key holds either that revision's state, which queries do
-// not see yet, or a feed that waits to be folded into it.
+// BuiltRevision reports whether a table key belongs to the rebuild of a read model, and if so, returns the
+// revision that is being rebuilt. Such a key holds one of two things: the entity's state in that revision,
+// which queries do not see yet, or a feed that waits to be folded into that state.
 func BuiltRevision(key []byte) (revision uint32, ok bool) {
 	rest, ok := bytes.CutPrefix(key, []byte(Hidden+"r"))
 	if !ok || len(rest) <= 8 || rest[8] == 't' {
@@ -70,8 +70,8 @@ func (r Reader) read(key string, into proto.Message) error {
 	return proto.Unmarshal(e.Data, into)
 }
 
-// Header returns the table entry in which an entity tracks its journals or, in a read model, its revisions.
-// It returns an empty header if the entity has none.
+// Header reads the internal table entry in which an entity tracks its journals. An entity of a read model
+// tracks its revisions there. Header returns an empty header if the entity has no such entry.
 func (r Reader) Header() (*journalv1.Header, error) {
 	h := &journalv1.Header{}
 	e, err := r.get(headerKey)
@@ -133,8 +133,8 @@ func put(c *entity.Context, key string, m proto.Message) error {
 
 func remove(c *entity.Context, key string) { c.SetEntry(&entity.Entry{Key: key}) }
 
-// decode decodes the event in a journal entry. It fails if the event is not of the type that the fold
-// expects, or has fields that this binary does not know.
+// decode decodes the event in a journal entry, for the fold function f. It fails if the event is not of the
+// type that f expects, or has fields that this binary does not know.
 func decode(f *entity.JournalFold, e *journalv1.Entry) (proto.Message, error) {
 	if want := string(f.Type.Descriptor().FullName()); e.GetType() != want {
 		return nil, fmt.Errorf("it is a %s, not a %s: a journal's message type cannot change", e.GetType(), want)

@@ -91,7 +91,8 @@ func (n *Node) Replicas() []*replica.Replica {
 	return nil
 }
 
-// Leads reports whether this node leads the shard of an entity, and the schema guard allows it to serve.
+// Leads reports whether this node leads the shard of an entity. It returns false while package schemaguard
+// keeps the node from serving, which it does if the binary would misread stored data.
 func (n *Node) Leads(ref entity.Ref) bool {
 	p, shards := n.Parts(), n.Table.Map()
 	if p == nil || shards.Len() == 0 || !n.Schemas.Admitted() {

@@ -9,8 +9,8 @@ import (
 	"writ/sharding"
 )
 
-// routes holds the placement of one meta state, updated with the splits that this node has learned of since.
-// It is immutable, so that every call can read it without a lock.
+// routes holds the shard map and the placement from one version of the meta state. The map also includes any
+// later splits that this node has learned of. A routes value is immutable, so it can be read without a lock.
 type routes struct {
 	state  *nodev1.MetaState
 	shards sharding.Map
@@ -94,8 +94,8 @@ func (t *Table) current() *routes {
 	return r
 }
 
-// withSeal returns a map in which the given shard is replaced by its children. If the map still lists an
-// ancestor in the shard's place, it first splits that ancestor down to the shard.
+// withSeal returns a map in which the given shard is replaced by its children. If the map is so old that it
+// lists only an ancestor of the shard, withSeal also applies the splits that lead from there to the shard.
 func withSeal(m sharding.Map, shard uint32) sharding.Map {
 	for m.Len() > 0 && m.Tree().CanSplit(shard) && !shardmap.HasSplit(m, shard) {
 		m = m.Split(m.LocateHash(m.Tree().Range(shard).First))

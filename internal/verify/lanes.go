@@ -16,9 +16,10 @@ import (
 	"writ/sharding"
 )
 
-// The two ends of a lane can be in different shards, which cannot be read at one instant. The comparison
-// is correct even while events are in flight, because the auditor reads the local end first, and then asks
-// the other end after a read barrier. These conditions must hold:
+// The audit compares the two ends of each lane: the local end, in the shard being audited, and the remote
+// end, which can be in another shard. Two shards cannot be read at one instant. The comparison is still
+// correct while events are in flight, because the auditor reads the local end first, and the remote end
+// afterwards, behind a read barrier. These conditions must hold:
 //
 //	acknowledged (local) ≤ applied (remote), or events were lost
 //	applied (local) ≤ numbered (remote), or events were applied that were never emitted
@@ -95,8 +96,9 @@ func (p *pass) step(ctx context.Context, w *laneWalk) (err error) {
 	return nil
 }
 
-// compare looks up the other end of each lane, and records a finding if that end has fewer events than this
-// end expects. If one shard does not answer, compare still asks the others.
+// compare takes the ends of lanes in the shard being audited, and looks up the other end of each. It records
+// a finding if the other end is behind the position that [Claimed] requires. If one shard does not answer,
+// compare still asks the others.
 func (p *pass) compare(ctx context.Context, here map[laneEnd]*nodev1.AuditLane) (failed error) {
 	type question struct {
 		shard uint32
@@ -148,7 +150,8 @@ func (e laneEnd) other() entity.Ref {
 	return e.Destination
 }
 
-// lookUpOwners reads the other ends of lanes from a shard, or from its descendants if it has split.
+// lookUpOwners takes lanes that have one end in the shard being audited, and reads their other ends from the
+// given shard. If that shard has split, it reads each end from the descendant that now owns it.
 func (p *pass) lookUpOwners(ctx context.Context, tree sharding.Tree, shard uint32, class Class, names []persistence.LaneName) (map[persistence.LaneName]*nodev1.AuditLane, error) {
 	ends := make(map[persistence.LaneName]*nodev1.AuditLane, len(names))
 	return ends, shardwalk.Descend(ctx, tree, shard, func(shard uint32) error {

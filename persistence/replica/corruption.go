@@ -40,9 +40,8 @@ func asLogCorruption(err error) error {
 	return &LogCorruptionError{Reason: strings.ReplaceAll(err.Error(), "\n", "; "), InUse: errors.Is(err, syncutil.ErrEnded)}
 }
 
-// openLog opens the shared log and checks that it belongs to this node and is
-// not truncated. After a *LogCorruptionError the host keeps running, with its
-// replicas quarantined.
+// openLog opens the Raft log that the node's replicas share, and checks that it belongs to this node and is
+// not truncated. If it returns a *LogCorruptionError, the host keeps running, with its replicas quarantined.
 func (h *Host) openLog() error {
 	dir := filepath.Join(h.config.Dir, logDir)
 	log, err := raftlog.Open(dir, h.config.fs, h.logger)

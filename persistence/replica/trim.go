@@ -32,8 +32,9 @@ func (g *group) runTrimmer() {
 	}
 }
 
-// spread returns a random duration of about one to two intervals. The duration is rounded so that it ends at
-// one of a few fixed moments per interval, which lets the groups of an idle node wake up together.
+// spread returns a random duration of about one to two times the given interval. The duration is rounded so
+// that it ends at one of a few fixed moments per interval, which lets the Raft groups of an idle node wake up
+// together.
 func spread(interval time.Duration) time.Duration {
 	const moments = 4
 	now := time.Now()

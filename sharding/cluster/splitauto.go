@@ -201,8 +201,8 @@ func newShardUsage(s *nodev1.MetaState, seen *observation) shardUsage {
 	return u
 }
 
-// divisibleBytes returns the size of a shard, excluding the data that presumably belongs to a few large
-// entities.
+// divisibleBytes estimates how many of a shard's bytes a split could divide between its children. That is the
+// shard's size, minus the data that presumably belongs to a few large entities.
 func (u shardUsage) divisibleBytes(shard uint32) int64 {
 	if u.shards == 1 && u.seen.leader(shard).GetQuieterHalfPercent() < minQuieterHalf {
 		// There is no other shard to compare with, and most writes go to one half of the hash range. Assume

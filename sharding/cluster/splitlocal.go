@@ -23,8 +23,8 @@ type LocalSplits interface {
 }
 
 // splits tells the local replicas which splits are running, and deletes the parent shards of finished splits.
-// It returns the placements of the child shards that are open on this node while their split is still
-// running. The caller reconciles those like any other shard, so that a failed child is reopened.
+// It returns placements for the children of running splits that are already open on this node. The caller
+// treats those children like any other placed shard, so that a failed child is reopened.
 func (p *pass) splits() (children []*nodev1.ShardPlacement, err error) {
 	local := p.r.config.Splits
 	if local == nil {

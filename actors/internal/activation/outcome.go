@@ -73,9 +73,9 @@ func (cmds *commands) outcome(c *admission.Call, o *outcome) {
 	cmds.a.barrier(func(err error) { cmds.neverSeen(c, o, err) })
 }
 
-// answerPending handles a request for an idempotency key's outcome if the key's command still owes a deferred
-// reply, and reports whether it has handled the request. If the request is a cancellation, it waits for that
-// reply, because the command has already taken effect and cannot be stopped.
+// answerPending handles a request for an idempotency key's outcome if the key's command has a pending reply.
+// It reports whether it has handled the request. The answer is IN_FLIGHT, except that a cancellation waits
+// for the pending reply, because the command has already taken effect and cannot be stopped.
 func (cmds *commands) answerPending(c *admission.Call, o *outcome) bool {
 	switch r, err := cmds.a.replies.find(o.id); {
 	case err != nil:
@@ -122,7 +122,8 @@ func (cmds *commands) neverSeen(c *admission.Call, o *outcome, err error) {
 	}
 }
 
-// cancel commits a key as cancelled, without changing the entity's state.
+// cancel stores the outcome "cancelled" for an idempotency key, so that its command can no longer be
+// executed. The entity's state does not change.
 func (cmds *commands) cancel(c *admission.Call, o *outcome) {
 	a := cmds.a
 	if err := a.checkCapacity(); err != nil {
@@ -134,7 +135,8 @@ func (cmds *commands) cancel(c *admission.Call, o *outcome) {
 		CommandType: o.id.commandType, Key: []byte(o.id.key), FingerprintAlgorithm: entity.FingerprintAlgorithm,
 		AcceptedAt: a.cfg.Clock().UnixNano(), ExpiresAt: a.expiry(),
 	}
-	// Keep the acceptance time close to the client's issued_at, as for a command (see commands.accepted).
+	// Compute the key's acceptance time from the time at which the client issued the command (issued_at), by
+	// the same rule as for an executed command. The method commands.accepted explains that rule.
 	if !o.issuedAt.IsZero() {
 		commit.Key.AcceptedAt = cmds.accepted(commit.GetKey().GetAcceptedAt(), nanos.Of(o.issuedAt))
 	}

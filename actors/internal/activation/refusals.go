@@ -24,8 +24,8 @@ func (n *Node) unstored(err error) *entity.Error {
 		return nil
 	}
 	reason := entity.NotYet
-	// Do not return NotYet while the cluster may have older nodes, because an older node that forwards the
-	// call would report NotYet as an unknown outcome.
+	// Until the cluster's format is format.Tables, it may have nodes that do not know NotYet. Such a node
+	// would report NotYet as an unknown outcome when it forwards the call, so return NotExecuted instead.
 	if n.cfg.Format() < format.Tables {
 		reason = entity.NotExecuted
 	}

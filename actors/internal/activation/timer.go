@@ -40,8 +40,8 @@ const LogTimerRejected = "a timer's command was rejected"
 
 // timerKey returns the idempotency key under which the outcome of a timer's command is stored. The key
 // includes the entity version at which the timer was set (parameter "set"), so it differs each time that the
-// timer is set. The parameter "reuse" is normally 0. The method unusedKey increases it to get a different key
-// if a purged entity with the same id has already used this one.
+// timer is set. The parameter "reuse" is normally 0. If the resulting key is already stored, left over from a
+// purged entity with the same id, the method unusedKey increases "reuse" to get a different key.
 func timerKey(command, name string, set uint64, reuse int) keyID {
 	if reuse > 0 {
 		return keyID{inflight.TimerCommands + command, fmt.Sprintf("%d.%d/%s", set, reuse, name)}
@@ -89,8 +89,8 @@ func (t *timerChanges) put(name string, timer *recordv1.Timer) {
 	t.byName[name] = timer
 }
 
-// then merges the changes in the parameter "later" into t, overriding t's changes to the same timers, and
-// returns the result. Either may be nil.
+// then merges a later set of changes into t, and returns the result. If both change the same timer, the later
+// change wins. Either set may be nil.
 func (t *timerChanges) then(later *timerChanges) *timerChanges {
 	if t == nil || later == nil {
 		return cmp.Or(t, later)
@@ -115,8 +115,9 @@ func (t *timers) get(name string) (*recordv1.Timer, error) {
 	return t.a.shard.Store.Timer(t.a.ref, name)
 }
 
-// compose adds a handler's timer changes to a commit. If a timer has fired, compose first rearms or removes
-// it, so that the handler can override that by setting or cancelling the same timer.
+// compose adds a handler's timer changes to a commit. If the commit results from a timer that fired, compose
+// first sets that timer's next due time or removes it. The handler's changes come second, so they take
+// precedence if they set or cancel the same timer.
 func (t *timers) compose(commit *recordv1.Commit, d *decision, from origin) error {
 	a := t.a
 	changes := &timerChanges{}
@@ -201,7 +202,9 @@ func (t *timers) changed(
 	moveTimerCause(timer, nanos.Due(change.MoveTo))
 	timer.Due, timer.Attempts, timer.Reason = nanos.Due(change.MoveTo), 0, ""
 	timer.Next = timer.GetDue()
-	timer.SetAt = 0 // the new date may be intended, so never report a moved one-off timer as set by a fast clock
+	// SetAt is used to detect timers whose due time was computed from a clock that ran ahead. Clear it for a
+	// one-off timer, because the handler has chosen the new time and may intend it.
+	timer.SetAt = 0
 	if occurrence.Repeats(timer) {
 		timer.SetAt = now.UnixNano()
 	}
@@ -348,8 +351,8 @@ type firedTimer struct {
 	rejection string // the reason, if its command was rejected
 }
 
-// plan computes f.following, the next due time of a repeating timer. If the timer skips missed occurrences,
-// plan also changes f.timer to fire the most recent occurrence instead of the oldest missed one.
+// plan computes f.following, the next due time of a repeating timer. If several occurrences are overdue and
+// the timer is configured to skip missed ones, plan also moves f.timer's due time to the most recent of them.
 func (f *firedTimer) plan(now int64) error {
 	if !occurrence.Repeats(f.timer) {
 		return nil
@@ -386,8 +389,8 @@ func (t *timers) fire(c *admission.Call, f *timerqueue.Firing) {
 	now := a.cfg.Clock()
 	switch held := a.cfg.TimersHeld(); {
 	case held != "":
-		// Check again whether timers are held, because the clock may have stepped since the timer queue
-		// checked.
+		// This node must not fire timers now. The timer queue has checked that too, but the wall clock may
+		// have jumped since then.
 		c.Refuse(entity.Errorf(entity.NotExecuted, "%s", held))
 		return
 	case timer.GetSet() != f.Set || timer.GetNext() == 0:
@@ -423,8 +426,8 @@ func (t *timers) fire(c *admission.Call, f *timerqueue.Firing) {
 	}
 }
 
-// tooEarly reports whether it is too early to fire a timer. A timer that was set in another term waits an
-// additional skew, because it may have been set by a different node's clock.
+// tooEarly reports whether it is too early to fire a timer. If the timer was set in another term, possibly by
+// a node with a different clock, it must wait beyond its due time by the given clock skew.
 func tooEarly(timer *recordv1.Timer, term uint64, now time.Time, skew time.Duration) bool {
 	return now.UnixNano() < timerqueue.EarliestFiring(timer, term, skew)
 }
@@ -519,9 +522,9 @@ func (t *timers) fireCommand(c *admission.Call, fired *firedTimer, now time.Time
 		fired.rejection = truncate.UTF8(timerqueue.RejectedPrefix+result.GetReason()+": "+result.GetMessage(),
 			a.cfg.Limits.Text)
 		if h.Private() && !occurrence.Repeats(timer) {
-			// Park the timer, because no client would see the rejection of this private command. The
-			// rejection is not stored as an outcome, so the handler runs again if an operator retries the
-			// timer.
+			// The command is declared with entity.Private, so no client would see its rejection. Park the
+			// timer to make the rejection visible. The rejection is not stored as an outcome, so the handler
+			// runs again if an operator retries the timer.
 			endSpan(fired.span, nil)
 			t.fail(c, fired, now, fired.rejection, true)
 			return
@@ -583,8 +586,8 @@ func (t *timers) awaitUpgrade(c *admission.Call, fired *firedTimer, now time.Tim
 	t.fail(c, fired, now, reason, true)
 }
 
-// conclude proposes the commit of a timer that has fired. It first adds the rearming or removal of the timer
-// to the commit, unless compose has already done so.
+// conclude proposes the commit that results from firing a timer. That commit must also set the timer's next
+// due time or remove the timer, so conclude calls the method compose unless that has already been done.
 func (t *timers) conclude(c *admission.Call, d *decision, commit *recordv1.Commit, late int64) {
 	a := t.a
 	fired := d.fired

@@ -36,8 +36,8 @@ type deployCommand struct {
 	Command commandLine   `arg:"" optional:"" help:"The command that starts the app's worker, after \"--\". It is run to print the manifest."`
 }
 
-// commandLine is a program with its arguments. It is a named type because the Kong parser would give a plain
-// []string only one argument at a time.
+// commandLine is a program with its arguments. It is a named type because a plain []string would be parsed by
+// listsAsWritten, which reads only one argument at a time.
 type commandLine []string
 
 // deployOptions holds the flags of a deploy.
@@ -99,8 +99,8 @@ func manifestOf(ctx context.Context, std streams, argv []string) ([]byte, error)
 	return manifestLine(out, "the output of "+argv[0])
 }
 
-// manifestLine returns the last line that looks like a JSON object, because an application may print other things
-// while it loads.
+// manifestLine finds the manifest in an app's output. It returns the last line that looks like a JSON object,
+// because the app may print other things while it loads.
 func manifestLine(text []byte, where string) ([]byte, error) {
 	for _, line := range slices.Backward(bytes.Split(text, []byte("\n"))) {
 		line = bytes.TrimSuffix(line, []byte("\r"))
@@ -186,9 +186,9 @@ func changeApp(ctx context.Context, cluster *adminclient.Cluster, std streams, r
 	return err
 }
 
-// awaitSwitch waits for up to --wait until the cluster has made v the app's current version, and prints the
-// result. If the switch is still pending, it returns an error only if --wait was given. It also returns an
-// error if another deploy has replaced v.
+// awaitSwitch waits until the cluster has made v the app's current version, and prints the result. It waits
+// for at most the duration of the flag --wait. If v is still not current by then, that is an error only if
+// the flag was given. It is always an error if another deploy has replaced v.
 func awaitSwitch(ctx context.Context, cluster *adminclient.Cluster, std streams, v *apps.Version, o deployOptions) error {
 	const poll = 250 * time.Millisecond
 	for end := time.Now().Add(o.Wait); ; {

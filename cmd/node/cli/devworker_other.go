@@ -7,5 +7,5 @@ import (
 	"os/exec"
 )
 
-// runGroup runs cmd alone, because this system has no process groups.
+// runGroup runs cmd. Unlike on Unix, it does not put cmd in a process group, because this system has none.
 func runGroup(_ context.Context, cmd *exec.Cmd) error { return cmd.Run() }

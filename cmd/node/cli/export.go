@@ -36,8 +36,8 @@ type exportCommand struct {
 	Scratch string  `placeholder:"DIR" help:"With --from: directory in which the shards are temporarily unpacked, unencrypted. Default: the system's temporary directory."`
 }
 
-// Validate refuses flags that would be ignored or are empty, so that the wrong data is not exported by
-// mistake. It also checks --timeout.
+// Validate returns an error for a flag that has an empty value or would be ignored, so that the wrong data is
+// not exported by mistake. It also checks that --timeout is positive.
 func (c *exportCommand) Validate() error {
 	switch {
 	case c.From == nil && (c.Backup != nil || c.At != nil || c.Scratch != ""):

@@ -143,9 +143,9 @@ func changeTimers(ctx context.Context, admin nodev1.AdminServiceClient, req *nod
 			return err
 		}
 		for _, t := range list {
-			// If a name is given, skip timers with other names. For "writ timers reset", the list has timers
-			// with all types of problem, so also skip all but those that are scheduled too far in the future
-			// ("ahead").
+			// If a name is given, skip timers with other names. "writ timers reset" requests the timers with
+			// any problem (AllProblems), but must change only those that were scheduled too far in the
+			// future, whose problem is "ahead".
 			if name != "" && t.GetName() != name || req.GetAllProblems() && t.GetProblem() != "ahead" {
 				continue
 			}

@@ -40,8 +40,8 @@ type Config struct {
 	Cluster      string
 	GossipKey    string
 	Tokens       string
-	// GossipKeyFile replaces GossipKey with a file of keys that can be rotated. Like the token and TLS files,
-	// it is reloaded when it changes.
+	// GossipKeyFile is an alternative to GossipKey: the path of a file of gossip keys, which can be rotated.
+	// Like the token and TLS files, it is reloaded when it changes.
 	GossipKeyFile string
 	TLS           TLSConfig
 	// Shards is the number of shards of a new cluster. The default is 8. It has no effect once the cluster is

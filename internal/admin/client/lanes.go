@@ -146,8 +146,8 @@ func EachLane(ctx context.Context, admin nodev1.AdminServiceClient, which *nodev
 		}
 		stream, err := admin.ListLanes(ctx, req)
 		return Drain(stream, err, func(l *nodev1.LaneInfo) error {
-			// Do not remember a lane that is being removed (closing) as the place to continue the listing,
-			// because such lanes are listed last and out of order.
+			// A listing continues after last[shard]. Do not store a lane there that is being removed
+			// (closing), because such lanes are listed last and out of order.
 			if !l.GetLane().GetClosing() {
 				last[shard] = l
 			}
@@ -215,9 +215,9 @@ func Drain[M any](stream interface{ Recv() (*M, error) }, err error, visit func(
 	}
 }
 
-// SkippedFirst returns a message for the user if the lane l is still stopped after its first event was
-// skipped, and "" otherwise. Show that message instead of the lane's stored reason, which refers to the
-// skipped event.
+// SkippedFirst checks whether the first event of the lane l was skipped and the lane is still parked or
+// paused. If so, it returns a message that tells the user how to restart the lane, and otherwise "". Show
+// that message instead of the lane's stored reason for stopping, which refers to the skipped event.
 func SkippedFirst(ctx context.Context, admin nodev1.AdminServiceClient, l Lane) (string, error) {
 	lane := l.Info.GetLane()
 	if lane.GetStatus() == recordv1.Lane_ACTIVE || lane.GetSkipped() == 0 {

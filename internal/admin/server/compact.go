@@ -29,8 +29,9 @@ func (a *admin) CompactReplica(ctx context.Context, req *nodev1.CompactReplicaRe
 	if r == nil {
 		return nil, grpcerr.ToStatus(entity.Errorf(entity.Invalid, "node %s has no replica of shard %d: see \"writ cluster shards\"", a.node.ID, req.GetShard()))
 	}
-	// If the shard is still in an older format, audit it first. An idle shard adopts a new format only when
-	// it applies a log entry, and the audit writes one.
+	// If the shard is still in an older format, run an audit of it, only to make it switch to the active
+	// format. A shard switches when it applies a log entry. An idle shard has none to apply, and the audit
+	// writes one.
 	if store := r.Store(); store != nil && store.Format() < p.Host.ActiveFormat() {
 		ctx := metadata.NewIncomingContext(ctx, withoutHop(ctx))
 		if _, err := a.AuditShard(ctx, &nodev1.AuditShardRequest{Shard: req.GetShard()}); err != nil {

@@ -19,8 +19,8 @@ const (
 	pageTimers  = 256
 )
 
-// timerAt is a timer that was read from the store, together with its entity and name. Its position is the
-// cursor for listing the timers that follow it.
+// timerAt is a timer that was read from the store, together with its entity and name. To continue a listing
+// after this timer, pass the field "position" to timerPage.
 type timerAt struct {
 	position string
 	ref      entity.Ref

@@ -19,8 +19,9 @@ import (
 )
 
 const (
-	// anonymousIdle is how long a connection without a valid token may stay idle. It differs from the usual
-	// intervals of health checks, so that a check does not race with the close.
+	// anonymousIdle is how long a connection without a valid token may stay idle before it is closed. It
+	// differs from the usual intervals of health checks, so that a connection is not closed just as the next
+	// check arrives on it.
 	anonymousIdle = 7 * time.Second
 	// reclaimIdle is the minimum time that a client's connection must have been idle before the node may
 	// close it to admit a new connection.
@@ -102,8 +103,8 @@ type listener struct {
 	set *Connections
 }
 
-// Accept returns the next connection. At the limit it closes a connection instead of blocking, so that a
-// refused caller can try another node.
+// Accept returns the next connection. If there are too many anonymous connections, it closes the oldest of
+// them instead of blocking, so that the caller on that connection can try another node.
 func (l listener) Accept() (net.Conn, error) {
 	for {
 		raw, err := l.Listener.Accept()
@@ -121,8 +122,9 @@ func (l listener) Accept() (net.Conn, error) {
 	}
 }
 
-// add registers a new connection. If it returns a connection, the caller must close that one. It returns the
-// oldest anonymous connection if there are too many of those, and the new connection after StopAccepting.
+// add registers a new connection as anonymous. It returns a connection that the caller must close, or nil.
+// After StopAccepting, that is the new connection itself. Otherwise it is the oldest anonymous connection, if
+// there are too many of them.
 func (cs *Connections) add(c *Conn) (surplus *Conn) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
@@ -331,8 +333,8 @@ func (c *Conn) ClaimFor(who Owner) error {
 	return err
 }
 
-// Identify assigns an anonymous connection to an owner. It returns OVERLOADED if the limits leave no space
-// for the connection.
+// Identify records which tenant or node uses a connection that was anonymous so far. It returns OVERLOADED if
+// the limits leave no space for the connection.
 func (c *Conn) Identify(who Owner) error {
 	surplus, err := c.set.assign(c, who)
 	if surplus != nil {

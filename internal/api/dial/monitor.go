@@ -208,8 +208,8 @@ func (c *monitoredConn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// Close closes the connection and records a failure. A close counts as a failure because it is how gRPC
-// reacts to unanswered keepalive pings.
+// Close closes the connection and records it as failed with the cause NoAnswer. It does so because gRPC
+// closes a connection when its keepalive pings go unanswered.
 func (c *monitoredConn) Close() error {
 	c.fail(NoAnswer, net.ErrClosed)
 	return c.Conn.Close()

@@ -29,7 +29,8 @@ func (s forwardService) ForwardStream(stream nodev1.ForwardService_ForwardStream
 func (forwardService) request() *nodev1.ForwardStreamRequest { return new(nodev1.ForwardStreamRequest) }
 
 func (s forwardService) answer(ctx context.Context, req *nodev1.ForwardStreamRequest) (proto.Message, error) {
-	// Check the secret for each call, so that a removed gossip key stops working on open streams.
+	// Check the sending node's secret on each call, not only when the stream opens. The secret comes from a
+	// gossip key, and removing that key must also take effect on open streams.
 	if s.secret.Check(ctx) != nil {
 		return nil, entity.Errorf(entity.NotExecuted, "the gossip key of the node that took the call has been removed on the leader: see \"writ security status\"")
 	}

@@ -54,9 +54,9 @@ func (s *NodeService) deliver(ctx context.Context, req *nodev1.DeliverBatchReque
 	if err != nil {
 		return err
 	}
-	// Release the batch's capacity in the admission gate as soon as the first lane is answered. By then, the
-	// runtime's own limits cover every lane of the batch. If the release waited for the last lane, one hanging
-	// lane would hold the whole batch's capacity, and forwarded commands need that capacity too.
+	// The admission gate limits the requests in progress on this node. Release the batch's share of that
+	// limit as soon as the first lane is answered, because by then the runtime's own limits cover all of its
+	// lanes. Otherwise one hanging lane would hold the whole share, which forwarded commands need too.
 	left := sync.OnceFunc(leave)
 	defer left()
 	return s.cfg.Executor.DeliverBatch(ctx, req, func(lane int, answer *nodev1.DeliverResponse, err error) {

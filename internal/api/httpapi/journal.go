@@ -34,7 +34,8 @@ func (rt kindRoute) offered(def *entity.Definition) bool {
 	return (rt.name != "journal" || len(def.Journals()) > 0) && (rt.name != "projection" || len(def.Projections()) > 0)
 }
 
-// content returns the schema of the states or events in a route's response.
+// content returns the schema of the data that a route returns for a kind. For the journal route, that data is
+// the events of the kind's journals. For any other route, it is the kind's state.
 func (s schemas) content(def *entity.Definition, rt kindRoute) object {
 	if rt.name != "journal" {
 		return s.message(def.NewState().ProtoReflect().Descriptor())

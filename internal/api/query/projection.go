@@ -35,9 +35,9 @@ func (s *Service) GetProjection(ctx context.Context, tenant string, req *writv1.
 	if err != nil {
 		return nil, err
 	}
-	// Read the ledger only after the shards have counted their remaining work, so that it misses no report of
-	// lost journal entries. An entity sends such a report to the ledger before its shard counts its work as
-	// done.
+	// Read the ledger only after the shards have counted their remaining work. An entity that finds journal
+	// entries missing reports that to the ledger before its work counts as done. In this order, the status
+	// therefore cannot show the work as done and yet omit the missing entries.
 	ledger, err := s.ledger(ctx, tenant, nil)
 	if err != nil {
 		return nil, err
@@ -46,7 +46,8 @@ func (s *Service) GetProjection(ctx context.Context, tenant string, req *writv1.
 }
 
 // reportedStatus returns a read model's status as it is shown to users. It starts from the result of
-// [projectionStatus], which decides when revisions are switched, and adjusts it to match what reads return.
+// [projectionStatus], on which Writ bases the decision to switch revisions. It then adjusts that status to
+// match what reads return.
 func reportedStatus(def *entity.Definition, ledger *journalv1.Ledger, parts []*nodev1.ProjectionPart) *writv1.Projection {
 	p := projectionStatus(def, ledger, parts)
 	// Report a tenant without entities as CURRENT, because it has nothing to rebuild. It would otherwise stay
@@ -166,9 +167,10 @@ func (s *Service) projectionPart(shard uint32, store *persistence.Store, m journ
 // projectionStatus computes a read model's status from its ledger and the counts of some or all shards.
 func projectionStatus(def *entity.Definition, ledger *journalv1.Ledger, parts []*nodev1.ProjectionPart) *writv1.Projection {
 	newest, serving := journal.Newest(def), ledger.GetServing()[def.Name()]
-	// After a forced recovery, the ledger may be out of date, and entities may already have switched to a
-	// higher revision than this binary has. If so, treat their revision as the serving one. Otherwise the
-	// ledger could be switched to the binary's lower revision, although entities never go back to a lower one.
+	// Entities may already have switched to a revision that is higher than any in this binary. After a forced
+	// recovery, the ledger may not know that, so treat the entities' revision as the serving one. Otherwise
+	// the ledger could be switched to the binary's lower revision, which those entities would never go back
+	// to.
 	if shown := highestShown(parts); shown > newest.Revision {
 		serving = max(serving, shown)
 	}

@@ -49,13 +49,14 @@ type Config struct {
 	Sealed func(shard uint32) bool
 	// Format returns the cluster's active format.
 	Format func() uint32
-	// CaughtUp returns false while the node is starting and Format may still return an outdated value. If
+	// CaughtUp reports whether Format is up to date, which it may not be while the node is starting. If
 	// CaughtUp is nil, the node counts as caught up.
 	CaughtUp func() bool
 	Replica  func(shard uint32) Replica
 	// Route sends a request to a node that can answer it. If it is nil, all shards are on this node.
 	Route func(ctx context.Context, req *nodev1.SearchRequest, local Search) (*nodev1.SearchResponse, error)
-	// Admit returns an error while a shard should not be written to. It may be nil.
+	// Admit is called before index values are written to a shard, and returns an error if the shard should
+	// not take writes now. It may be nil.
 	Admit func(shard uint32) error
 	// Journals must be the same journal.Keeper that the node's runtime uses. If it is nil, New creates one.
 	Journals *journal.Keeper
@@ -75,7 +76,8 @@ type Config struct {
 // Callers must validate the names in their requests. Each error is an *[entity.Error] or the context's error.
 type Service struct {
 	cfg Config
-	// bytes limits the size of a page or a batch, unless a single entity is larger.
+	// bytes limits the size of one page of results or one batch of a change stream. A single entity that is
+	// larger is still returned.
 	bytes             int
 	reading, building *pace.Pacer
 	poked             chan struct{}
@@ -144,7 +146,8 @@ func (s *Service) sealed(shard uint32) bool { return s.cfg.Sealed != nil && s.cf
 
 func (s *Service) ask(ctx context.Context, req *nodev1.SearchRequest) (*nodev1.SearchResponse, error) {
 	req.ClusterId = s.cfg.ClusterID()
-	if s.cfg.Route == nil || s.sealed(req.GetShard()) { // a sealed shard may have no replica left to route to
+	// If the shard has split, do not route the request, because the shard may have no replica left.
+	if s.cfg.Route == nil || s.sealed(req.GetShard()) {
 		return s.Search(ctx, req)
 	}
 	return s.cfg.Route(ctx, req, s.Search)

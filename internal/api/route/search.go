@@ -9,16 +9,16 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// Search answers a request of package query, such as a list or a count, from this node's replica of one
-// shard.
+// Search is a function that answers a request from this node's replica of one shard. The requests come from
+// the package "query", and ask for a list or a count, for example.
 type Search = func(context.Context, *nodev1.SearchRequest) (*nodev1.SearchResponse, error)
 
 // searchTimeout limits one attempt of a search, after which another replica is tried. A change stream's
 // request waits on the replica while there are no changes, and this timeout must be longer than that wait.
 const searchTimeout = 5 * time.Second
 
-// Search sends a request of package query to its shard's leader, or to any replica if the request allows
-// that.
+// Search sends a request that reads one shard, such as a list or a count, to that shard's leader. If the
+// request does not require the leader, any replica may answer it.
 func (r *Router) Search(ctx context.Context, req *nodev1.SearchRequest, local Search) (res *nodev1.SearchResponse, err error) {
 	send := func(ctx context.Context, at candidate) (*nodev1.SearchResponse, error) {
 		if at.node == r.cfg.Node {

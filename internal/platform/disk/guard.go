@@ -15,8 +15,8 @@ import (
 	"writ/internal/platform/system"
 )
 
-// A node reacts long before its disk is full, because a store that cannot write stays out of its Raft group
-// until the process is restarted.
+// A node starts to refuse commands long before its disk is full, because a store that fails to write stays
+// out of its Raft group until the process is restarted.
 const (
 	// freeMinDefault is the default free space below which a node refuses commands.
 	freeMinDefault = 256 << 20
@@ -109,7 +109,7 @@ func (g *Guard) check() {
 func (g *Guard) createBallast() {
 	f, err := os.OpenFile(g.ballast(), os.O_CREATE|os.O_EXCL|os.O_RDWR, 0o600)
 	if err != nil {
-		return // either the file exists already, or the next check will try again
+		return // the file exists already, or cannot be created now; Guard.check will try again
 	}
 	err = system.Allocate(f, int64(g.freeMin/ballastShare))
 	if err = errors.Join(err, f.Close()); err != nil {

@@ -27,8 +27,8 @@ type Log struct {
 	oversize chan struct{}
 
 	mu sync.Mutex
-	// The fields first and last are the indexes of the first and last entry that the store has once the batch
-	// in progress is committed. Both are 0 in an empty log.
+	// The fields first and last are the indexes of the log's first and last entry. They already include the
+	// effect of a write batch that is still being committed. Both are 0 in an empty log.
 	first, last uint64
 	sizes       logSizes
 	// pinned is the index of the oldest entry that must be kept for a follower that is receiving a snapshot.
@@ -41,7 +41,8 @@ type Log struct {
 	saved  map[string]uint64 // the stored value of stableHolds
 }
 
-// Log opens one replica's log. A limit other than 0 is the size above which [Log.Oversize] is signalled.
+// Log opens one replica's log. [Log.Oversize] is signalled when the log grows beyond the given limit, in
+// bytes. A limit of 0 means no limit.
 func (l *Store) Log(key Key, limit int64) *Log {
 	log := &Log{node: l, key: key, limit: limit, oversize: make(chan struct{}, 1), kept: map[string]Hold{}}
 	l.must("find log", func() error {
@@ -134,7 +135,9 @@ func (l *Log) Load(at consensus.Snapshot) (*consensus.Stored, error) {
 	return stored, nil
 }
 
-// Read implements consensus.Config.Read. A missing entry in the meta group's log fails the whole store.
+// Read returns the entries in [from, to), and stops early once they reach the given size. It implements
+// consensus.Config.Read. If an entry of the meta group's log is missing, Read fails the [Store] that all of
+// the node's replicas share.
 func (l *Log) Read(from, to uint64, bytes int) (entries []consensus.Entry, err error) {
 	err = syncutil.Isolate(func() error {
 		return l.Scan(from, to, func(e consensus.Entry) bool {
@@ -193,9 +196,9 @@ func (l *Log) stage(b *pebble.Batch, w consensus.Write) {
 	}
 }
 
-// Reset empties the log after the snapshot with the given index has been installed. At startup, a shard file
-// may be ahead of the log only if it is recorded as an installed snapshot. Reset therefore records the new
-// file, and clears the record of the file that it replaced (stableReplaced).
+// Reset empties the log after a snapshot with the given index has replaced the shard file. It also records
+// that index, because at startup a shard file may be ahead of the log only if it is a known snapshot. The
+// previous snapshot's file is gone by now, so Reset clears its index (stableReplaced).
 func (l *Log) Reset(index uint64) {
 	b := l.node.db.NewBatch()
 	l.setNumber(b, stableInstalled, index)
