@@ -46,7 +46,7 @@ type shard struct {
 	// crowded holds the entities that have reached their limit of calls in progress. The shard actor writes
 	// it, and Runtime.route reads it.
 	crowded crowded
-	// These tell operators why timers do not fire and why lanes cannot be purged.
+	// These fields record, for operators, why timers do not fire and why lanes cannot be purged.
 	timerRefusals timerqueue.Refusals
 	purgeFailures purge.Failures
 	// latestLeadership is this node's most recent leadership of the shard, which may have ended. It is nil

@@ -96,9 +96,10 @@ func (c *contents) prefetchTables(drop machine.Drop) {
 	})
 }
 
-// PinEntity returns an entity's record and its tables as of one moment, while Apply continues. The tables can
-// be read until ctx ends, and are then released even if the handler that reads them hangs. The caller must
-// end ctx soon, because the file cannot be reopened or closed until then.
+// PinEntity returns an entity's record and its tables as of one moment. Apply continues meanwhile, but does
+// not affect the result. The tables can be read until ctx ends, and are then released even if the handler
+// that reads them hangs. The caller must end ctx soon, because the shard file cannot be reopened or closed
+// until then.
 func (s *Store) PinEntity(ctx context.Context, ref entity.Ref) (*recordv1.EntityRecord, entity.Entries, error) {
 	s.scans.RLock()
 	var record []byte

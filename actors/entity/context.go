@@ -32,7 +32,7 @@ type Context struct {
 }
 
 // rareChanges holds the results that few handlers produce. They are allocated separately to keep Context
-// small, because every message allocates one.
+// small, because a Context is allocated for every message.
 type rareChanges struct {
 	logged    []slog.Record
 	replies   []ReplyChange

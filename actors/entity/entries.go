@@ -29,9 +29,9 @@ type Entries interface {
 	First(from, to string) (*Entry, error)
 }
 
-// FirstOver returns the first entry with from ≤ key < to in a merged view: a set of changes laid over the
-// underlying entries. The underlying entries, the second argument, may be nil. An underlying entry that a
-// change replaces or removes is never read.
+// FirstOver returns the first entry with from ≤ key < to that a table would have after the given changes. The
+// second argument holds the table's entries before the changes, and may be nil. An entry that a change
+// replaces or removes is never read.
 //
 // Deprecated: Only Writ's runtime uses this.
 func FirstOver(changes, below Entries, from, to string) (*Entry, error) {

@@ -33,7 +33,7 @@ func (w *World) newCatalog(n *node) *query.Service {
 	})
 }
 
-// buildIndexes starts the goroutines that build indexes and read models, which run until the leadership of n
+// buildIndexes starts the goroutines that build indexes and read models. They run until the node's leadership
 // ends. It starts nothing if no kind has an index or a journal, because the goroutines wake up every virtual
 // minute, which slows down tests that advance the clock.
 func (w *World) buildIndexes(n *node) {

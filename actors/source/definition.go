@@ -194,8 +194,8 @@ func (s *Sources) checkWindows(d *definition, contract *nodev1.Contract) error {
 	if d.verifier == nil {
 		return nil
 	}
-	// Require a window that covers the sender's retries and also the time for which a signature is valid,
-	// because anyone who has seen a request can repeat it during that time.
+	// Idempotency keys must be remembered while the webhook's sender may retry, plus the time for which a
+	// signature is valid. Anyone who has seen a request can repeat it until its signature expires.
 	horizon := time.Duration(d.verifier.RetryHorizon)
 	need := horizon + 2*webhook.Tolerance
 	for _, r := range d.allRoutes() {
@@ -267,7 +267,7 @@ func (s *Sources) Consequences(name, old, next string) []string {
 		return []string{"another tenant has its own positions and keys: what was taken already may be executed there, too"}
 	}
 	// Check the record types of both the old and the new definition. Adding a route for a type can change
-	// where its records go, because they may have used the catch-all route "*" before.
+	// where its records go, because those records may have matched the catch-all route "*" before.
 	for _, t := range slices.AppendSeq(slices.Collect(maps.Keys(was.routes)), maps.Keys(now.routes)) {
 		for _, r := range was.routesOf(t) {
 			sameScope := func(n *route) bool {

@@ -22,7 +22,7 @@ import (
 // anyType is the catch-all record type. Its routes apply to every type that has no routes of its own.
 const anyType = "*"
 
-// route converts the records of one type to commands.
+// route is a rule in a source's definition that converts the source's records of one type to commands.
 type route struct {
 	types commandjson.Types
 
@@ -92,9 +92,9 @@ func isCompound(v commandjson.Value) bool {
 	return v.Sort == commandjson.List || v.Sort == commandjson.Object
 }
 
-// hold reports whether all conditions are true for a record. If no condition is false but one cannot be
-// evaluated, because its value is missing or has another type, hold returns an error. Without that error, a
-// wrong location in a definition would silently make the source ignore every record.
+// hold reports whether a source's record meets all conditions. A condition cannot be evaluated if the
+// record's value is missing or has the wrong type. That is an error unless another condition is false.
+// Without the error, a wrong location in a definition would silently make the source ignore every record.
 func (c conditions) hold(m *message) (bool, error) {
 	var undecided error
 	for _, one := range c {

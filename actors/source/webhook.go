@@ -61,7 +61,7 @@ func (s *Sources) receive(ctx context.Context, state *nodev1.MetaState, name str
 	switch {
 	case errors.Is(err, webhook.ErrUnsigned):
 		return nil, entity.Errorf(entity.Unauthenticated, "%v", err)
-	case err != nil: // the error names files, so it is hidden from the unauthenticated caller
+	case err != nil: // hide the error from the unauthenticated caller, because it contains file names
 		return nil, entity.Errorf(entity.NotExecuted, `the source does not work on this node: "writ sources check" says why`)
 	case state.GetSources()[name].GetPaused():
 		return nil, entity.Errorf(entity.NotExecuted, "the source is paused").Retry(time.Minute)
@@ -75,7 +75,7 @@ func (s *Sources) receive(ctx context.Context, state *nodev1.MetaState, name str
 	if p := h.report.GetProblem(); extended(state) {
 		err = s.submit(ctx, d.intake, "", h.report, reply)
 	} else if p != nil {
-		// Before format 4, the intake (the entity that tracks the source) is told only about webhooks that
+		// Before format 4, the intake (the entity that tracks the source) is told about a webhook only if it
 		// caused a problem. Derive an idempotency key from the webhook's id, so that the problem is listed
 		// only once.
 		key := fmt.Sprintf("%t:%x", p.GetRejected(), sha256.Sum256([]byte(id)))
@@ -97,8 +97,8 @@ func (s *Sources) receive(ctx context.Context, state *nodev1.MetaState, name str
 
 var credentialHeader = regexp.MustCompile(`auth|cookie|signature|hmac|token|secret|password|key|jwt|cert`)
 
-// headers returns a webhook's headers in the form that may be stored with a problem. It omits possible
-// credentials unless a route reads them.
+// headers returns a webhook's headers for storing in the source's list of problems. It omits headers that may
+// hold credentials, unless a route reads them.
 func (d *definition) headers(h http.Header) map[string]string {
 	kept := map[string]string{}
 	for name := range h {
@@ -114,9 +114,9 @@ func (d *definition) headers(h http.Header) map[string]string {
 
 // hook is the result of delivering a webhook.
 type hook struct {
-	// The field "answer" is the entity's response to the command. The field "refusal" is the error if the
-	// webhook could not be turned into a valid command. The sender gets one of the two, or neither if the
-	// webhook is ignored.
+	// The field "answer" is the entity's response to the command. The field "refusal" says why the webhook
+	// could not be turned into a valid command. The webhook's sender gets one of the two, or neither if the
+	// source ignores the webhook.
 	answer  *writv1.SubmitResponse
 	refusal error
 	// command is nil unless the webhook could be read.
@@ -152,8 +152,8 @@ func (s *Sources) deliver(ctx context.Context, d *definition, id string, record 
 	}
 	h.refusal = err
 	if err != nil && t.addressed {
-		// The webhook cannot be turned into a valid command now, but the sender may have sent it before, and
-		// it may have been executed before the routes were changed. If so, answer with that earlier outcome.
+		// The webhook cannot be turned into a valid command now, but an earlier copy may have been executed
+		// before the source's routes were changed. If so, answer with that copy's outcome.
 		if h.answer, err = s.earlierOutcome(ctx, d.intake.Tenant, t, key); err != nil {
 			return nil, err
 		}
@@ -171,10 +171,10 @@ func (s *Sources) deliver(ctx context.Context, d *definition, id string, record 
 	return h, nil
 }
 
-// describe fills in the outcome and the problem of h.report, which tells the source's intake entity what
+// describe sets Outcome and Problem in h.report, the message that tells the source's intake entity what
 // happened to the webhook. ownKey is true if the route supplied the idempotency key. Unlike a key made from
-// the webhook's id, such a key may be shared by other webhooks. The parameter "active" is the cluster's
-// active format.
+// the webhook's id, a route's key may be the same for several webhooks. The parameter "active" is the
+// cluster's active format.
 func (h *hook) describe(record connectors.Record, ownKey bool, active uint32) {
 	r, refusal := h.report, h.refusal
 	if h.answer != nil {
@@ -232,7 +232,7 @@ func (s *Sources) earlierOutcome(ctx context.Context, tenant string, t translati
 		Entity: &writv1.EntityRef{Kind: t.route.Kind, Id: t.id}, CommandType: t.route.Command, IdempotencyKeyBytes: []byte(key),
 	}}})
 	if unreadable(err) {
-		// The key or the id is invalid, so no earlier command can have been executed with it.
+		// The idempotency key or the entity id is invalid, so no earlier command can have used it.
 		return nil, nil
 	}
 	if err != nil || res.GetOutcome().GetState() == writv1.OutcomeResponse_IN_FLIGHT {

@@ -13,7 +13,7 @@ import (
 	"writ/internal/workerproto"
 )
 
-// encoder adds messages to a frame, and keeps the first error.
+// encoder adds protobuf messages to a frame that the worker will send to a node, and keeps the first error.
 type encoder struct {
 	out *workerproto.Frame
 	err error
@@ -40,8 +40,9 @@ func (e *encoder) message(m proto.Message) *workerproto.Message {
 	return &workerproto.Message{Type: string(proto.MessageName(m)), Data: *e.span(m)}
 }
 
-// stored adds the value of a table entry or journal entry to the frame, given the name of its message type
-// and its bytes. An empty name stands for a removed entry, for which it adds nothing and returns nil.
+// stored adds the encoded value of a table entry or journal entry to the outgoing frame, and returns a
+// reference to it. The name is that of the value's message type. If it is empty, the entry was removed, so
+// the method adds nothing and returns nil.
 func (e *encoder) stored(name string, data []byte) *workerproto.Message {
 	if name == "" {
 		return nil
@@ -50,7 +51,7 @@ func (e *encoder) stored(name string, data []byte) *workerproto.Message {
 }
 
 // succeeded builds the result of a handler that returned no error. It also applies the handler's changes to
-// r, so that the task's next step sees them.
+// the taskRun, so that the next handler in the same task sees them.
 func (r *taskRun) succeeded(c *entity.Context, role workerproto.Role, state, reply proto.Message) (workerproto.Result, error) {
 	e := &encoder{out: r.out}
 	result := workerproto.Result{Delete: c.Deleted(), Logs: logLines(c)}

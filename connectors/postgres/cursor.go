@@ -32,23 +32,24 @@ type cursor struct {
 	at     position
 	stored string // the position as it was last reported
 	sought bool
-	// last is the id at which paging through the current snapshot ends. It is the highest id among the rows
-	// committed between the snapshots c.at.done and c.at.reading. It is valid only if c.bounded is set.
+	// last is the highest id of the rows that the cursor is now paging through, and so marks their end. Those
+	// rows were committed between two PostgreSQL snapshots, c.at.done and c.at.reading. The field is valid
+	// only if c.bounded is set.
 	last    int64
 	bounded bool
-	// identity is the SQL select list that identifies the server and its position in the write-ahead log. If
-	// the database user is not permitted to execute one of its expressions, the list has 0 in that place.
+	// identity is the SQL select list that identifies the server and its position in the write-ahead log. An
+	// expression that the database user may not execute is replaced with 0.
 	identity string
 	// lock is the SQL that locks the table, or empty if the user may not lock it.
 	lock string
 	// url is the connection string of conn, and connected is when conn was opened.
 	url       string
 	connected time.Time
-	// doubts holds signs of lost rows that are not certain enough to stop the source. The method next reports
+	// doubts holds signs of lost rows that are not certain enough to stop the source. cursor.next reports
 	// them together as one problem.
 	doubts []error
-	// full is true if the current snapshot may have more rows to read, because the last call of cursor.next
-	// stopped early, for example at a full page.
+	// full is true if the last call of cursor.next stopped early, for example at a full page. The PostgreSQL
+	// snapshot that is being read may then have more rows.
 	full bool
 }
 

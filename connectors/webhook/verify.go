@@ -138,7 +138,7 @@ func (k key) accepts(c claim, body []byte) bool {
 	return slices.ContainsFunc(c.signatures, func(s string) bool { return hmac.Equal([]byte(s), want) })
 }
 
-// claim holds the unverified id, time and signatures of a request.
+// claim holds the id, timestamp and signatures that a webhook request presents, before they are verified.
 type claim struct {
 	id, timestamp, needs string
 	signatures           []string
@@ -172,7 +172,8 @@ func stripeClaim(h http.Header, body []byte) claim {
 	return c
 }
 
-// plainClaim reads an HMAC of the body in hex or base64, with or without the prefix "sha256=".
+// plainClaim extracts the id and signature of a request whose sender signs only the body. The signature is an
+// HMAC in hex or base64, and may have the algorithm as a prefix, such as "sha256=".
 func (v *Verifier) plainClaim(h http.Header, body []byte) claim {
 	c := claim{id: h.Get(v.IDHeader), needs: "the headers " + v.Header + " and " + v.IDHeader}
 	if v.IDHeader == "" {

@@ -11,8 +11,8 @@ import (
 // cpuTimes maps each process to its CPU time so far. Several nodes may share a process.
 type cpuTimes map[string]time.Duration
 
-// cpuTimesOf fetches the CPU times of the nodes whose addresses the client was given. It returns nil if it
-// gets no time for some live node of the cluster, because a partial sum would look like the total.
+// cpuTimesOf fetches the CPU times of the nodes whose addresses the client was given. It returns nil if the
+// time of any live node of the cluster is missing, because a partial sum would look like the total.
 func cpuTimesOf(ctx context.Context, cluster *adminclient.Cluster) cpuTimes {
 	times, asked := cpuTimes{}, map[string]bool{}
 	var members []*nodev1.MemberStatus

@@ -75,7 +75,8 @@ func FromBackup(ctx context.Context, from Backup, sel Selection, w *Writer) erro
 	})
 }
 
-// eachKind opens each file in turn, and visits the kinds that have entities of the selected tenants in it.
+// eachKind opens each shard file in turn. It calls visit for each selected tenant and each kind of which that
+// tenant has entities in the file.
 func (r *backupReader) eachKind(files []string, visit func(tenant, kind string) error) (err error) {
 	for _, file := range files {
 		if r.store, err = persistence.OpenOrphan(file); err != nil {
@@ -97,7 +98,8 @@ func (r *backupReader) eachKind(files []string, visit func(tenant, kind string) 
 
 func (r *backupReader) kind(ctx context.Context, tenant, kind string) (err error) {
 	for step := (persistence.Step{More: true}); step.More; {
-		// Collect a page first, and read the tables afterwards, because the store is locked during the visit.
+		// Collect a page of entities first, and read their tables afterwards, because the store is locked
+		// while Select runs the callback.
 		var page []item
 		size := 0
 		step, err = r.store.Select(persistence.Selection{Tenant: tenant, Kind: kind}, step.Last, func(e persistence.Selected) bool {

@@ -16,7 +16,8 @@ import (
 	"writ/sharding"
 )
 
-// These constants limit the data in flight. A single entry may exceed them.
+// These constants limit the log entries that are being sent to followers or applied. A single entry may
+// exceed the byte limits.
 const (
 	messageBytes   = 1 << 20
 	flightBytes    = 2 << 20 // for each follower, and for the state machine
@@ -64,7 +65,7 @@ type Output struct {
 	// Behind lists the followers that need a snapshot. The driver sends each one a snapshot, and calls
 	// SnapshotSent whether or not that succeeds.
 	Behind []Lagging
-	// Answers holds the results of reads, and of proposals that will not appear in Apply.
+	// Answers holds the results of reads, and of proposals whose entries will not appear in Output.Apply.
 	Answers []Answer
 }
 
@@ -120,17 +121,17 @@ type Core struct {
 	raft    *raft.RawNode
 	log     *storage
 	servers []sharding.Server // the server for each id of the Raft library; index 0 (raft.None) is the zero Server
-	tracked Members           // the members that the library knows; equal to log.configuration between calls
+	tracked Members           // the Raft library's member list; equals log.configuration between Core calls
 	vote    Vote              // the latest vote that was added to the disk queue
 	status  Status
 	out     Output
 
-	// disk holds the writes that are not synced yet, in order. The driver has been given disk[:issued]. A
-	// snapshot installation is never issued together with another step.
+	// disk holds the writes that are not synced yet, in order. Those in disk[:issued] have been handed to the
+	// caller in an Output. A snapshot installation is never outstanding at the same time as another write.
 	disk     []diskStep
 	issued   int
 	offered  *diskStep     // set only during Offer
-	applying []*pb.Message // responses to pass to the library once their entries are applied
+	applying []*pb.Message // responses to pass to the Raft library once their entries are applied
 	// acked holds, for each connected follower, the tick at which that follower last accepted entries.
 	acked map[uint64]int
 
@@ -238,7 +239,7 @@ func (c *Core) Applied(index uint64) {
 	c.advance()
 }
 
-// Trim deletes the entries below an index. The state machine must be durable up to that index.
+// Trim deletes the entries below an index. The state machine must already have written their effects to disk.
 func (c *Core) Trim(index uint64) {
 	index = min(index, c.raft.BasicStatus().Applied)
 	if index > c.log.base() {
@@ -316,9 +317,8 @@ func (c *Core) SnapshotSent(to sharding.Server) {
 	c.advance()
 }
 
-// advance processes all pending output of the Raft library. That includes telling the library the members of
-// the latest configuration in the log. Every method calls advance last, so that those members are never
-// stale.
+// advance processes all pending output of the Raft library. It also updates the library's member list from
+// the latest configuration in the log. Every method calls advance last, so that this list is never stale.
 func (c *Core) advance() {
 	for c.raft.HasReady() {
 		ready := c.raft.Ready()
@@ -370,8 +370,9 @@ func (c *Core) store(ready *raft.Ready) {
 	if w.Vote != nil || w.Entries != nil {
 		c.disk = append(c.disk, diskStep{write: w})
 	}
-	// Queue the snapshot after the vote, so that its term is written first. If the shard file had a later
-	// term than the stored vote, the next start would conclude that the replica has lost its votes.
+	// Queue the snapshot after the vote, so that the vote's term reaches the disk first. Otherwise a crash
+	// could leave the shard file with a later term than the stored vote, and the replica would conclude at
+	// its next start that it has forgotten how it voted.
 	if !raft.IsEmptySnap(ready.Snapshot) {
 		c.log.reset(c.offered.snapshot)
 		c.log.cache, c.log.cached = nil, 0
@@ -423,9 +424,9 @@ func (c *Core) send(m *pb.Message) {
 }
 
 // dropCommitNotices removes the empty append messages from c.out.Send[from:]. Such a message usually only
-// announces a new commit index. If it had another purpose, the next heartbeat serves that purpose instead.
-// Nothing is removed if Config.Eager is set. Nor is anything removed until this leader has committed an entry
-// that is of its own term and comes after the latest configuration entry.
+// announces a new commit index. Dropping one is safe, because the next heartbeat has the same effect. Nothing
+// is removed if Config.Eager is set. Nor is anything removed until this leader has committed an entry of its
+// own term, and the commit index has passed the latest configuration entry.
 func (c *Core) dropCommitNotices(from int) {
 	if !c.eager && c.committedInTerm() > c.log.configuration().Index {
 		kept := slices.DeleteFunc(c.out.Send[from:], func(m Message) bool { return m.Appends() && len(m.raft.GetEntries()) == 0 })

@@ -55,8 +55,8 @@ func (m Message) Acknowledged() uint64 {
 }
 
 // Merge returns one message that has the effect of m followed by next. That is possible if both replicate
-// entries to the same follower in the same term, and next continues where m ends. Neither may be used
-// afterwards if ok is true.
+// entries to the same follower in the same term, and next continues where m ends. After a successful merge,
+// neither of the two original messages may be used.
 func (m Message) Merge(next Message) (merged Message, ok bool) {
 	if !m.Appends() || !next.Appends() || m.To != next.To || m.raft.GetTerm() != next.raft.GetTerm() ||
 		m.raft.GetIndex()+uint64(m.Len()) != next.raft.GetIndex() {

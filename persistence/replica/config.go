@@ -19,8 +19,8 @@ type Config struct {
 	// Node and Incarnation identify this node and its data directory. ClusterID is the cluster that it
 	// permanently belongs to.
 	Node, Incarnation, ClusterID string
-	// Dir holds the shared log (log), the shard files (shards), the meta group's
-	// snapshots (meta) and temporary files (tmp). It belongs to one host.
+	// Dir is the data directory, which only one Host may use. Its subdirectories hold the shared Raft log
+	// (log/), the shard files (shards/), the meta group's snapshots (meta/) and temporary files (tmp/).
 	Dir string
 	// HeldLog is set if a Raft log was created in Dir at an earlier start. NewHost then refuses to start if
 	// the log is gone, because the node would have forgotten how it voted and which entries it acknowledged.
@@ -46,8 +46,8 @@ type Config struct {
 	CheckSpace func(bytes int64) error
 	// OnLeadership is called each time this node begins to lead a shard. By then, the shard's previous
 	// Leadership has ended and answered all its proposals. OnLeader is called with the node that a replica
-	// believes to be the leader, or "". For one replica, the calls of each function never overlap. Both
-	// functions must return quickly.
+	// believes to be the leader, or "". Neither function is called concurrently with itself for the same
+	// replica. Both functions must return quickly.
 	OnLeadership func(shard uint32, leadership *Leadership)
 	OnLeader     func(shard uint32, node string, epoch, term uint64)
 	// BeforeSeal is called on a leader that is about to seal its shard, and may delay that briefly. The

@@ -32,8 +32,8 @@ func (f *Formation) Promise(_ context.Context, req *nodev1.PromiseRequest) (*nod
 	}
 	if req.GetClusterId() != "" {
 		if err := id.promise(req.GetClusterId(), f.listHash); err != nil {
-			// The promise was not stored, because the node has just made another one or the disk cannot be
-			// written.
+			// The node could not store its promise to join this cluster. Either it has just promised to join
+			// another cluster, or the disk cannot be written.
 			return nil, entity.Errorf(entity.NotExecuted, "%v", err)
 		}
 	}
@@ -50,7 +50,7 @@ func (f *Formation) checkPromise(r identityRecord, req *nodev1.PromiseRequest) e
 	case r.ClusterID != "" && r.ClusterID != req.GetClusterId():
 		return f.refuse(r, "it belongs to cluster %s", r.ClusterID)
 	case req.GetClusterId() == "":
-		return nil // the caller only asked whether this node has joined or promised a cluster, and it has not
+		return nil // the caller only asked whether this node is already bound to a cluster, and it is not
 	case !sameList || !f.first(req.GetFrom()) || !f.listed(r.Name):
 		return f.refuse(r, "it was started with another list of initial nodes")
 	case r.ClusterID == "":
@@ -78,8 +78,8 @@ func (f *Formation) refuse(r identityRecord, format string, args ...any) error {
 func (f *Formation) listed(name string) bool { return slices.Contains(f.list, name) }
 
 // elsewhere looks for a live node that belongs to a different cluster than the given one. It returns that
-// cluster's id, or "" if there is no such node. It ignores the nodes in the list of initial nodes, because
-// they may have promised to form a cluster that was never formed.
+// cluster's id, or "" if there is no such node. It ignores the initial nodes, because the cluster id of such
+// a node may be only a promise to join a cluster that was never formed.
 func (f *Formation) elsewhere(except string) string {
 	for _, m := range f.config.Directory.Members() {
 		if m.Alive && m.ClusterID != "" && m.ClusterID != except && !f.listed(m.Name) {

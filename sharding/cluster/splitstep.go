@@ -44,8 +44,8 @@ func (x *splitter) forget() {
 	x.notice.set("")
 }
 
-// stepSplits advances every split as far as the replicas allow, and starts new ones. soon is true if a split
-// is likely to reach its next phase shortly.
+// stepSplits advances every split as far as the replicas allow, and starts new ones. The result "soon" is
+// true if a split is likely to reach its next phase shortly.
 func (c *Controller) stepSplits(ctx context.Context, state *nodev1.MetaState, seen *observation) (changed, soon bool, err error) {
 	now := time.Now()
 	wanted := c.wantedSplits(state, seen, now)
@@ -104,8 +104,8 @@ func (p *splitPass) run(wanted []wantedSplit) error {
 		if !running(split) {
 			continue
 		}
-		// Mark the parent's nodes as occupied even if this split finishes now. Their reports were collected
-		// before it finished, so they must not be used to start another split.
+		// Keep the parent's nodes from starting another split in this pass, even if this split finishes now.
+		// Their status reports were collected before it finished, and so are out of date.
 		parent := placeOf(p.s, split.GetParent())
 		p.occupy(parent)
 		if err := p.advance(split, parent); err != nil {
@@ -137,8 +137,8 @@ func (p *splitPass) approachTarget() {
 			p.start(addSplit(p.s, place.GetShard(), reason, p.now), place)
 		}
 	}
-	// If none of the splits that the operator asked for can start, queue one anyway, so that the status and
-	// the alert show that the request is stuck.
+	// If none of the splits that the operator asked for can start, queue one anyway, so that the cluster's
+	// status and alerts show that the request is stuck.
 	if len(p.s.GetSplits()) == 0 && len(p.events) == 0 {
 		p.note(addSplit(p.s, candidates[0].GetShard(), reason, p.now), "queued")
 	}
@@ -161,7 +161,8 @@ func (p *splitPass) start(split *nodev1.Split, parent *nodev1.ShardPlacement) {
 	p.note(split, "preparing")
 }
 
-// needsRepair reports whether a shard has a replica that the planner wants to replace.
+// needsRepair reports whether a shard has a replica that must be replaced. That is the case if the replica is
+// broken, or if its node is dead, was removed or has lost its data.
 func needsRepair(s *nodev1.MetaState, seen *observation, place *nodev1.ShardPlacement) bool {
 	return slices.ContainsFunc(place.GetReplicas(), func(r *nodev1.ReplicaPlacement) bool {
 		e := s.GetNodes()[r.GetNode()]
@@ -180,7 +181,7 @@ func (p *splitPass) advance(split *nodev1.Split, parent *nodev1.ShardPlacement) 
 		}
 		finishSplit(p.s, split)
 		p.note(split, "finished")
-	case needsRepair(p.s, p.seen, parent): // queue the split again, because replicas cannot be replaced while it runs
+	case needsRepair(p.s, p.seen, parent): // requeue the split, because a running split blocks the repair
 		split.Phase, split.Children, split.Since = nodev1.Split_QUEUED, nil, p.now.UnixNano()
 		p.note(split, "queued again until the shard is repaired")
 	case p.prepared(split, parent):
@@ -211,9 +212,9 @@ func (p *splitPass) prepared(split *nodev1.Split, parent *nodev1.ShardPlacement)
 }
 
 // childrenEstablished reports whether the two children of a split are ready for the parent shard to be
-// dropped. Each child must have a leader, which proves that a majority of its replicas have it on disk. Its
-// other replicas on reachable nodes must be open too, unless the wait for them has timed out. A replica that
-// is too late starts empty, and receives a snapshot.
+// dropped. Each child must have a leader, which proves that a majority of the child's replicas exist on disk.
+// Its other replicas on reachable nodes must be open too, unless the wait for them has timed out. A replica
+// that is not open before the parent is dropped starts empty, and receives a snapshot.
 func (p *splitPass) childrenEstablished(split *nodev1.Split) bool {
 	all := true
 	for _, child := range split.GetChildren() {

@@ -18,16 +18,16 @@ import (
 	journalv1 "writ/proto/writ/journal/v1"
 )
 
-// feedBytes limits the size of the journal entries that one commit sends to read models. A larger entry is
-// sent alone.
+// feedBytes limits the total size of the journal entries that one commit sends to read models. An entry that
+// exceeds the limit by itself is sent alone.
 const feedBytes = 512 << 10
 
 // journals is the part of an activation that maintains the entity's journals and projections.
 type journals struct {
 	a *activation
-	// maintainAfter is the version of the latest commit in flight that leaves work for the background
-	// maintenance of journals, or 0 if there is none. Until that version is committed, every successful
-	// commit wakes the maintenance.
+	// maintainAfter is the latest uncommitted version of the entity that creates work for the background
+	// maintenance of journals, or 0 if there is none. Every successful commit up to and including that
+	// version wakes the maintenance.
 	maintainAfter uint64
 }
 
@@ -117,8 +117,8 @@ func (j *journals) feedHandler(event string) *entity.Handler {
 	}
 	return entity.NewHandler(func(ctx *entity.Context, state proto.Message, feed *journalv1.Feed) error {
 		err := j.turn(ctx).Take(state, feed)
-		// Pass these errors through Abort, which preserves their reason. That matters for NotExecuted, which
-		// is a failure of this node and must not count as a failed attempt to deliver the event.
+		// Report NotExecuted and TooLarge through Abort, which preserves an error's reason. NotExecuted in
+		// particular is a failure of this node, and must not count as a failed attempt to deliver the event.
 		if reason := entity.ReasonOf(err); reason == entity.NotExecuted || reason == entity.TooLarge {
 			ctx.Abort(err)
 		}
@@ -126,8 +126,9 @@ func (j *journals) feedHandler(event string) *entity.Handler {
 	})
 }
 
-// delivered reports whether the entity's events up to the given source sequence number have been committed,
-// and those addressed to the given kinds have been acknowledged. It implements journal.Turn.Delivered.
+// delivered reports whether the entity's events to the given kinds have all been committed and acknowledged,
+// up to the given source sequence. It returns false until the entity has committed that sequence. It
+// implements journal.Turn.Delivered.
 func (j *journals) delivered(through uint64, kinds ...string) (bool, error) {
 	a := j.a
 	store := a.shard.Store
@@ -148,9 +149,9 @@ func (j *journals) delivered(through uint64, kinds ...string) (bool, error) {
 	return err == nil, a.node.unreadTable(a.ref, err)
 }
 
-// maintain does one step of background work on the entity's journals or projection. The value with which it
-// answers the call c is either a bool, which says whether anything was committed, or an error, which says why
-// the work cannot proceed.
+// maintain does one step of background work on the entity's journals or projection. It answers the call with
+// a bool that says whether anything was committed. If the work cannot proceed, the answer's value is an error
+// that says why.
 func (j *journals) maintain(c *admission.Call, work *journalv1.Maintenance) {
 	a := j.a
 	inFlightID := inflight.Command(a.ref, string(proto.MessageName(work)), work.GetKind())
@@ -220,8 +221,8 @@ func (q *Query) shownSnapshot(s snapshot) (snapshot, error) {
 		ctx, unpin := context.WithCancel(context.Background())
 		defer unpin()
 		rec, tables, err := store.PinEntity(ctx, q.ref)
-		// If the store is ahead of the snapshot, use the store's state too, so that the state and the read
-		// model's header come from the same version.
+		// If the store has a newer version of the entity than the snapshot s, use the stored state. The state
+		// must have the same version as the read model's header, which is read from the store below.
 		if err == nil && rec.GetVersion() > s.version {
 			s, err = decodeState(q.node.cfg.Registry.Kind(q.ref.Kind), rec)
 		}

@@ -10,7 +10,8 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// firstDue returns the first due time of a new timer, and its calendar if it has one.
+// firstDue returns the first due time of a new timer, and its calendar. The calendar is the rule by which a
+// timer with Cron or Months repeats, and is nil for other timers.
 func (t *timers) firstDue(set *entity.Timer, now time.Time) (int64, *recordv1.Timer_Calendar, error) {
 	at := set.At
 	if at.IsZero() {

@@ -60,7 +60,7 @@ func Key(req Keyed) string {
 	return cmp.Or(req.GetIdempotencyKey(), string(req.GetIdempotencyKeyBytes()))
 }
 
-// Traceparent returns a W3C traceparent header, or "" if the header is too long or not printable.
+// Traceparent returns the given W3C traceparent header unchanged, or "" if it is too long or not printable.
 func Traceparent(header string) string {
 	const limit = 128
 	if len(header) > limit || strings.ContainsFunc(header, func(r rune) bool { return r < ' ' || r > '~' }) {

@@ -14,8 +14,9 @@ import (
 // maxFailures limits, per shard, the number of lanes for which a failed removal is remembered.
 const maxFailures = 1024
 
-// Failures remembers, for operators, why lanes of a shard could not be removed at their destinations after the
-// purge had closed them. The zero value is empty. It is safe for concurrent use.
+// Failures remembers, for operators, why the purge could not remove some of a shard's lanes. The purge first
+// closes a lane at its emitter and then removes it at its destination. These are failures of the second step.
+// The zero value is empty. It is safe for concurrent use.
 type Failures struct {
 	mu     sync.Mutex
 	byLane map[laneName]string

@@ -14,19 +14,19 @@ import (
 // attempts, parking, and operators' changes. The result of a delivery is recorded only after the delivery has
 // happened. If the next delivery depends on that record, it waits until the record is committed.
 
-// written is the message that carries the commit result of a lane's record.
+// written is the message that tells a relay whether its update of a lane was committed.
 type written struct {
 	lane   *Lane
 	update *recordv1.LaneUpdate
 	err    error
 }
 
-// ackDue is the message that reports that a lane's delayed acknowledgement is due.
+// ackDue is the message that tells a relay to write the acknowledgement that it has postponed for a lane.
 type ackDue struct{ lane *Lane }
 
-// write proposes the next change to a lane's record, if there is one and none is in flight. Acknowledgements
-// come first, because a failed attempt or a skip can be recorded only for the first unacknowledged event of a
-// lane.
+// write proposes the next change to a lane's stored state, if there is one and none is in flight.
+// Acknowledgements come first, because a failed attempt or a skip can be recorded only for the first
+// unacknowledged event of a lane.
 func (r *relay) write(l *Lane) {
 	switch {
 	case l.writing:
@@ -64,13 +64,13 @@ func (l *Lane) stopAckTimer() {
 	}
 }
 
-// settle proposes the change to the lane's record that the destination's answer requires, as described by d:
-// skipping the event, counting one more failed attempt, or parking the lane.
+// settle proposes a change to a lane's stored state after the destination has refused an event. Depending on
+// the verdict, the change skips the event, counts one more failed attempt, or parks the lane.
 func (r *relay) settle(l *Lane, d *verdict) {
 	switch {
 	case l.state.status != recordv1.Lane_ACTIVE || d.sequence <= l.state.acked && !d.park:
-		// The change is no longer needed. An earlier record, whose commit result was unknown, has already
-		// made it.
+		// The lane is no longer active, or the event has left the outbox, so there is nothing to propose. An
+		// earlier proposal, whose result was unknown, has taken effect.
 		l.verdict = nil
 	case d.skip:
 		r.propose(l, &recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Skip{Skip: d.sequence}})
@@ -91,7 +91,7 @@ func (r *relay) maxAttempts(d *verdict) int {
 	return r.cfg.MaxAttempts
 }
 
-// propose submits a change of a lane's record to the log.
+// propose submits a change of a lane's stored state to the Raft log.
 func (r *relay) propose(l *Lane, u *recordv1.LaneUpdate) {
 	l.writing = true
 	r.records++
@@ -110,7 +110,7 @@ func (r *relay) propose(l *Lane, u *recordv1.LaneUpdate) {
 // log entry. It requests a barrier, because that makes the leader propose everything that is queued.
 func (r *relay) flushNow() { r.Leadership.Barrier(func(error) {}) }
 
-// written handles the commit result of a lane's record.
+// written handles the result of proposing a lane update: either it was committed, or there is an error.
 func (r *relay) written(m *written) {
 	l := m.lane
 	l.writing = false
@@ -124,14 +124,14 @@ func (r *relay) written(m *written) {
 		r.cfg.Logger.Debug("a lane update failed", r.attr(), slog.Any("error", m.err))
 		r.backOff(l, 0).transient = true
 		l.writeFailed = true
-		// Read the lane again, because the record may have taken effect despite the error.
+		// Read the lane's state from the store again, because the update may have taken effect despite the
+		// error.
 		r.reload(l)
 	}
 	r.step(l)
 }
 
-// committed applies u, which has just been committed to the lane's stored record, to the lane's state in
-// memory.
+// committed changes the lane's state in memory to match an update that has just been committed.
 func (r *relay) committed(l *Lane, u *recordv1.LaneUpdate) {
 	switch d := l.verdict; change := u.GetChange().(type) {
 	case *recordv1.LaneUpdate_Confirm:
@@ -155,7 +155,8 @@ func (r *relay) committed(l *Lane, u *recordv1.LaneUpdate) {
 	}
 }
 
-// acknowledged records that the events up to and including through have left the outbox.
+// acknowledged records that a lane's events have left the outbox, up to and including the given lane
+// sequence.
 func (r *relay) acknowledged(l *Lane, through uint64) {
 	if through <= l.state.acked {
 		return

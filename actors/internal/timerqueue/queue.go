@@ -17,8 +17,8 @@ import (
 )
 
 // Firing is a request to an entity to fire the timer called Name. It is passed in the Work field of an
-// admission.Call. The field Set is the version of the entity that set the timer. If the timer has been set
-// again since that version, the request does nothing.
+// admission.Call. The field Set is the version that the entity had once it had set the timer. If the timer
+// has been set again since that version, the request does nothing.
 type Firing struct {
 	Name string
 	Set  uint64
@@ -49,9 +49,9 @@ const (
 // Queue finds the due timers of one shard during one term. Its methods must be called by the shard actor.
 //
 // The queue learns the next due time from the store at the start of the term, and from commits afterwards. It
-// reads the store only when a timer is due, so a shard without timers costs nothing. A pass visits all due
-// timers in order of their time. It skips those that are still firing, and checks them again when they have
-// finished.
+// reads the store only when a timer is due, so a shard without timers costs nothing. When one is due, the
+// queue makes a pass over all due timers, earliest first. The pass skips those that are still firing, and
+// checks them again when they have finished.
 type Queue struct {
 	Shard
 	cfg    *config.Config
@@ -66,20 +66,20 @@ type Queue struct {
 	since        time.Time // when the pass stalled
 	again        bool      // set if another pass must follow this one
 	position     string
-	earliestLeft int64 // the earliest due time among the timers that the pass has not fired
-	// firing holds the timers that are firing now. A timer's value is true if a pass over the due timers has
-	// skipped it for that reason. Another pass must then follow when it has finished firing, because it may
-	// have been moved or set again meanwhile.
+	earliestLeft int64 // the earliest due time of the timers that the current pass over them has not fired
+	// firing holds the timers that are firing now. The value is true if a pass over the due timers has
+	// skipped the timer because it was already firing. When that timer finishes, another pass is needed,
+	// because the timer may have been moved or set again meanwhile.
 	firing map[timerID]bool
-	// fires counts the firing timers of each entity. The map "slow" holds the entities that the queue has
-	// stopped waiting for (see Queue.relieve). An entity's value in that map is true if one of its due timers
-	// was skipped.
+	// fires counts the firing timers of each entity. The map "slow" holds the entities whose timers are
+	// taking so long that they no longer count against maxFiring (see Queue.relieve). The value in that map
+	// is true if another due timer of the entity has been skipped meanwhile.
 	fires map[entity.Ref]int
 	slow  map[entity.Ref]bool
-	// uncompared holds the schedules that are declared in this binary and that have not been checked against
-	// their stored timers in this term.
+	// uncompared holds the declared schedules that the queue has not yet compared with their stored timers in
+	// this leader's term.
 	uncompared map[timerID]struct{}
-	// kinds is the snapshot of the registry from which the field "uncompared" got its schedules.
+	// kinds is the snapshot of the kind registry that was used to fill Queue.uncompared with schedules.
 	kinds *entityext.Snapshot[*entity.Definition]
 }
 
@@ -160,7 +160,8 @@ func (t *Queue) Stop() {
 	}
 }
 
-// Receive handles a message. It calls route with each call that an entity must execute.
+// Receive handles a message to the queue. For each timer that must fire, it passes a call for the timer's
+// entity to the given route function.
 func (t *Queue) Receive(message Message, route func(*admission.Call)) {
 	if message.term() != t.Leadership {
 		return
@@ -325,7 +326,8 @@ func (t *Queue) conclude() {
 	}
 }
 
-// fire sends a due timer to its entity, unless the timer is already firing or must wait.
+// fire sends a due timer to its entity, unless the timer is already firing, its entity is marked as slow (see
+// Queue.relieve), or the time from EarliestFiring has not come yet.
 func (t *Queue) fire(due dueTimer, route func(*admission.Call)) {
 	if _, fires := t.firing[due.timerID]; fires {
 		t.firing[due.timerID] = true

@@ -79,7 +79,8 @@ func (c *readCommand) query(ctx context.Context, cl *client.Client, types *admin
 		return nil, usage("--data: %w; give the query's fields in single quotation marks", err)
 	}
 	query, err := commandjson.Command(types, c.Query, fields)
-	// The query's name may lack its package. Send it anyway, because the node's error reveals the full name.
+	// The user may have given the query's name without its protobuf package. Send a query with that name
+	// anyway, because the node's error reveals the full name.
 	if adminclient.IsUnknownType(err) {
 		_, refusal := cl.Read(ctx, c.Kind, c.ID, client.ReadOptions{Query: &anypb.Any{TypeUrl: "type.googleapis.com/" + c.Query}, Stale: c.Stale})
 		full, ok := fullName(c.Query, refusal)

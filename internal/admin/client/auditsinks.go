@@ -8,14 +8,16 @@ import (
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
-// SinkAudit compares the number of calls in a sink's ledgers with the number of events that its lanes have
+// SinkAudit compares the number of calls in a sink's ledgers with the number of events that the sink has
 // applied.
 type SinkAudit struct {
 	Sink string `json:"sink"`
-	// Taken counts the calls that the receiver has finally accepted or declined.
+	// Taken counts the calls that have a final answer from the receiver, whether it accepted or declined
+	// them.
 	Taken    uint64 `json:"taken"`
 	Declined uint64 `json:"declined"`
-	// Marked counts the events that the sink's lanes have applied, except those that operators have dropped.
+	// Marked counts the events that the sink has applied according to its applied marks, except those that
+	// operators have dropped.
 	Marked  uint64  `json:"marked"`
 	Dropped uint64  `json:"dropped"`
 	Ratio   float64 `json:"ratio"`
@@ -26,9 +28,9 @@ func (s SinkAudit) String() string {
 }
 
 // compareSinks checks that each sink has made one call per applied event. The maps "marks" and "skips" hold
-// each sink's numbers of applied and skipped events. Calls were counted twice, before and after the events
-// were counted. Because events may be in flight, the check passes if the number of applied events lies
-// between the two call counts.
+// each sink's numbers of applied and skipped events. The maps "before" and "after" hold its numbers of calls,
+// read before and after the events were counted. Because events may be in flight, the check passes if the
+// number of applied events lies between the two call counts.
 func (r *AuditReport) compareSinks(before, after map[string]*sinkv1.Counts, marks, skips map[string]uint64) {
 	for _, name := range slices.Sorted(maps.Keys(after)) {
 		first, last := before[name], after[name]

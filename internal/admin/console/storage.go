@@ -8,7 +8,8 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// storage returns each node's disk use, and the times of the latest backup and of the archived log.
+// storage returns each node's disk use, the time of the latest backup, and the time up to which the log has
+// been archived.
 func (c *console) storage(ctx context.Context, _ url.Values) (any, error) {
 	cluster, err := c.status(ctx)
 	if err != nil {
@@ -34,8 +35,8 @@ func momentOf(nanos int64) *moment {
 	return &moment{at, time.Since(at).Seconds()}
 }
 
-// tenants lists the tenants. With the parameter "load_only" it reads no shard, and so finds only the tenants
-// that have made calls or have limits.
+// tenants lists the tenants. With the URL parameter "load_only" it reads no shard, and so finds only the
+// tenants that have made calls or have limits.
 func (c *console) tenants(ctx context.Context, q url.Values) (any, error) {
 	res, err := nodev1.NewTenantServiceClient(c.Conn).ListTenants(ctx, &nodev1.ListTenantsRequest{LoadOnly: q.Has("load_only")})
 	return message{res}, err

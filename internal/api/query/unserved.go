@@ -68,8 +68,8 @@ func (s *Service) checkServing(ctx context.Context, m journal.Model) error {
 		return entity.Errorf(entity.NotExecuted, "cannot tell whether read model %q serves: %v", m.Kind, err)
 	}
 	p := projectionStatus(s.cfg.Registry.Kind(m.Kind), ledger, parts)
-	// A shard's leader reports revision 0 if its binary lacks the read model. The entity counts in p are then
-	// incomplete.
+	// A shard's leader reports revision 0 if its binary lacks the read model. The status p then lacks that
+	// shard's entities, so its counts may be too low.
 	counted := !slices.ContainsFunc(parts, func(part *nodev1.ProjectionPart) bool { return part.GetRevision() == 0 })
 	var verdict error
 	if !counted || p.GetEntities() > 0 || p.GetState() == writv1.Projection_INCOMPLETE {
@@ -80,7 +80,7 @@ func (s *Service) checkServing(ctx context.Context, m journal.Model) error {
 }
 
 // errUnserved returns the error for reading a read model that has no serving revision. The error tells the
-// caller to retry, unless the status shows that an operator has to act first.
+// caller to retry, unless the read model's status shows that an operator has to act first.
 func errUnserved(p *writv1.Projection) error {
 	reason := p.GetReason()
 	if reason == "" {
@@ -93,8 +93,8 @@ func errUnserved(p *writv1.Projection) error {
 	return e.With("projection", p.GetState().String())
 }
 
-// checkSwitched returns an error if the shard has an entity of the read model whose state is still empty,
-// because the entity has not yet switched to showing the results of a revision.
+// checkSwitched returns an error if any of the read model's entities in this shard does not yet show the
+// results of a revision. Such an entity's state is still empty.
 func (s *Service) checkSwitched(ctx context.Context, store *persistence.Store, m journal.Model) error {
 	plan := s.hidden(m.Kind)
 	if plan == nil || !plan.IsModel() {

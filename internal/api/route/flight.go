@@ -10,16 +10,15 @@ import (
 )
 
 // DefaultSupersededGrace is how long to keep waiting for a node's response
-// after another node has taken over the shard. In a planned transfer, the old
-// leader finishes its calls in progress. A frozen one never responds, although
-// its connection seems alive.
+// after another node has taken over the shard. The wait lets the old leader finish its calls after a planned
+// transfer. It is limited because a frozen node never responds, although its connection seems alive.
 const DefaultSupersededGrace = 250 * time.Millisecond
 
 // flight is a call in progress at another node.
 type flight struct {
 	at     candidate
 	cancel context.CancelCauseFunc
-	timer  *time.Timer // guarded by Router.mu; cancels the call; set once another node has taken over the shard
+	timer  *time.Timer // cancels the call; nil until another node takes over the shard; guarded by Router.mu
 }
 
 // supersededError wraps the OUTCOME_UNKNOWN error of a call that was cancelled because the called node no
@@ -54,7 +53,8 @@ func (r *Router) register(f *flight) {
 	r.mu.Lock()
 	r.flights[f] = struct{}{}
 	r.mu.Unlock()
-	// Check at once for a newer leader, because the table may have changed since the target node was chosen.
+	// Check at once for a newer leader, because the routing table may have changed since the target node was
+	// chosen.
 	r.supersede(f)
 }
 

@@ -16,8 +16,8 @@ import (
 )
 
 // Describe returns the manifest of kinds that are written in Go, as a line of JSON without its newline. The
-// manifest includes the proto files that define the kinds' messages and the extra messages that are passed
-// in.
+// manifest includes the proto file of each message that the kinds use, and of each extra message that is
+// passed in.
 func Describe(app string, kinds []entity.Definer, emitsTo []string, messages ...proto.Message) ([]byte, error) {
 	if _, err := entity.NewRegistry(kinds...); err != nil {
 		return nil, err

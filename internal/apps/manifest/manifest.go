@@ -38,9 +38,10 @@ var validName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$`)
 // App is a valid manifest with its message types. It is immutable.
 type App struct {
 	Name, Hash string
-	// Manifest is the stored form, which has descriptors and no proto sources.
+	// Manifest is the manifest as the cluster stores it: with compiled protobuf descriptors in place of proto
+	// source files.
 	Manifest *appv1.Manifest
-	// Messages holds the types that the manifest's own files define.
+	// Messages holds the message types that are defined in the manifest's own proto files.
 	Messages map[protoreflect.FullName]protoreflect.MessageType
 }
 
@@ -201,7 +202,7 @@ const (
 	Deadline = entityext.Deadline
 )
 
-// Func is the function of a handler. It modifies the state in place.
+// Func is the signature of an app's handlers. A handler modifies the state in place.
 type Func = func(c *entity.Context, state, message proto.Message) (reply proto.Message, err error)
 
 // Runner runs the handlers of apps.
@@ -209,7 +210,8 @@ type Runner interface {
 	// StateType returns the message type in which a kind's states are held in memory. The result must have
 	// the same descriptor as the argument.
 	StateType(dynamic protoreflect.MessageType) protoreflect.MessageType
-	// Handlers returns, for each role, a function that calls a worker of this version of the app.
+	// Handlers returns a function that gives the kind's handler for a [Role], such as commands or events.
+	// Each handler calls a worker that runs this version of the app.
 	Handlers(app *App, kind string) func(Role) Func
 }
 
@@ -248,9 +250,9 @@ func (noWorkers) Handlers(app *App, _ string) func(Role) Func {
 	}
 }
 
-// Claim ranks this app's definition of a message, to choose among apps that define the same one. The highest
-// rank wins: 2 if the message is in the app's own package, 1 if the app's kinds store or handle the message,
-// and 0 otherwise.
+// Claim returns the rank of this app's definition of a message type. If several apps define the same type,
+// the highest rank wins. The rank is 2 if the message's proto package has the app's name, 1 if the app's
+// kinds store or handle the message, and 0 otherwise.
 func (a *App) Claim(message protoreflect.FullName) int {
 	if t := a.Messages[message]; t != nil && string(t.Descriptor().ParentFile().Package()) == a.Name {
 		return 2

@@ -73,9 +73,11 @@ type Shard struct {
 // Config names the first node of the new cluster.
 type Config struct {
 	Node, Dir string
-	// Preview only produces the report. It needs as much free space in Dir as a real run.
+	// Preview makes [Run] produce its report without creating a cluster. That needs as much free space in Dir
+	// as a real run.
 	Preview bool
-	// Force allows restoring a backup in which the two ends of some lanes disagree.
+	// Force allows restoring a backup in which the emitter and the destination of a lane disagree about its
+	// events.
 	Force bool
 	// EmptyShards allows lost shards to be replaced with empty ones.
 	EmptyShards bool
@@ -138,7 +140,9 @@ func Run(ctx context.Context, c Config, source Source) (_ *Report, err error) {
 	return r, directory.Finish(r.ClusterID, state.GetActiveFormat())
 }
 
-// examine repairs the lanes whose ends disagree, audits the shard files, and returns the report.
+// examine looks for lanes whose emitter and destination disagree, audits the shard files, and returns the
+// restore's report. It repairs such lanes in a forced recovery or if force is true, and otherwise fails on
+// them.
 func examine(ctx context.Context, m *Material, shards sharding.Map, force bool) (r *Report, err error) {
 	all := stores{shards: shards}
 	defer func() {

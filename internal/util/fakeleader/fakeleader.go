@@ -110,8 +110,8 @@ func (l *Leadership) Take(hold func(*recordv1.Record) bool) (taken []Proposal) {
 	return taken
 }
 
-// Cancel ends the context that [Leadership.Context] returns. It fails no proposals, and new ones are still
-// queued.
+// Cancel ends the context that [Leadership.Context] returns. Pending proposals do not fail, and new ones are
+// still queued.
 func (l *Leadership) Cancel() { l.cancel() }
 
 // Close fails the queued proposals with err, in order. Any later proposal fails with err immediately.

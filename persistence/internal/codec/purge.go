@@ -11,21 +11,22 @@ import "encoding/binary"
 // range of the emitter's shard. Because fences name hashes instead of shards, they stay valid when the
 // emitter's or the destination's shard splits.
 
-// NoFence is the stored value for a range of emitters whose deliveries are all allowed to begin a lane. It
-// sorts before every delivery stamp.
+// NoFence is the value that is stored for a hash range of emitters that has no purge fence, so that any of
+// their deliveries may begin a lane. It sorts before every delivery stamp.
 const NoFence = "\x00"
 
-// FenceKey returns the key of the fence for the hash range that ends at the given hash.
+// FenceKey returns the storage key of a purge fence (see PurgeFence). Each fence applies to the emitters in
+// one hash range, and the argument is the end of that range.
 func FenceKey(hash uint64) string { return string(AppendNumber([]byte(PurgeFence), hash)) }
 
 // The purge bucket holds the pending work for removing deleted entities, and the few facts that must outlive
 // them. The runtime in package actors drives that work. Each key begins with one of these tags.
 const (
-	// PurgeDue is the prefix of the purge queue. It is followed by a log time and the key of an entity. At
-	// that time, the leader checks whether to expire or remove the entity.
+	// PurgeDue is the prefix of the purge queue. The prefix is followed by a log time and the key of an
+	// entity. At that time, the leader checks whether to expire or remove the entity.
 	PurgeDue = "d"
-	// PurgeLane is a key prefix. It is followed by the key of a lane that is closing, or whose destination
-	// has asked to close it.
+	// PurgeLane is a key prefix. It is followed by the key of a lane that is being closed for removal, or
+	// that its destination has asked the emitter to close.
 	PurgeLane = "l"
 	// PurgeTables is a key prefix. It is followed by the name of a deleted entity that still has table
 	// entries to remove.
@@ -41,15 +42,17 @@ const (
 	// PurgeTotalsKey is the key of the PurgeTotals.
 	PurgeTotalsKey = "t"
 	// PurgeIdleAppliedKey is the key of a counter. When the applied mark of an idle lane is removed, the
-	// number of events applied from that lane is added to it. PurgeTotals.Applied includes these events too.
+	// counter increases by the number of events that were applied from that lane. PurgeTotals.Applied
+	// includes these events too.
 	PurgeIdleAppliedKey = "a"
-	// PurgeOwnHorizonKey is the key of a log time. No lane that this shard has removed as idle was used after
-	// that time.
+	// PurgeOwnHorizonKey is a key whose value is a log time. Every lane that this shard has removed as idle
+	// was last used at or before that time.
 	PurgeOwnHorizonKey = "h"
 	// PurgeSourceHorizon is a key prefix. It is followed by the hash range (first and last hash) of a shard
-	// that sends events to this one. The value is a copy of the sending shard's PurgeOwnHorizonKey time,
-	// taken when that shard last allowed this one to remove applied marks. A forced recovery uses the time to
-	// tell whether a missing applied mark may have been removed because its lane was idle.
+	// that sends events to this one. The value is a log time: none of the lanes that the sending shard had
+	// removed as idle was used after it. It is copied from the sender's PurgeOwnHorizonKey when the sender
+	// allows this shard to remove applied marks. If a forced recovery finds an applied mark missing, this
+	// time tells it whether the lane may just have been removed as idle.
 	PurgeSourceHorizon = "g"
 )
 

@@ -13,9 +13,9 @@ import (
 // this size takes 32 MiB.
 const maxRun = 1 << 21
 
-// mergePolicy decides when the newest runs (sorted indexes) of a key generation are merged. A merge combines
-// at least p.runs runs. The oldest of them may be at most p.multiple times as large as the others together,
-// which limits how often an entry is rewritten.
+// mergePolicy decides when the newest runs (sorted indexes) of a key generation are merged. The field "runs"
+// is the fewest runs that a merge combines. The oldest of those runs may be at most "multiple" times as large
+// as the others together, which limits how often an entry is rewritten.
 type mergePolicy struct {
 	runs     int
 	multiple float64
@@ -26,12 +26,11 @@ type mergePolicy struct {
 func growing() mergePolicy { return mergePolicy{runs: 4, multiple: 0.5} }
 
 // finished returns the merge policy for a key generation that receives no more keys. The policy aims for a
-// single run, so that a lookup tests only one filter per generation.
+// single run, because a lookup must test the filter of every run.
 func finished() mergePolicy { return mergePolicy{runs: 2, multiple: 32} }
 
-// from chooses the runs to merge with the given number of new entries, and returns the index of the oldest
-// one. That run, all later runs and the new entries become one run. The result is len(runs) if no merge is
-// due.
+// from returns the index of the oldest run to merge when the given number of new entries is added. That run,
+// all later runs and the new entries become one run. The result is len(runs) if no merge is due.
 func (p mergePolicy) from(runs []*run, entries int) int {
 	from, count := len(runs), min(entries, 1)
 	for i, r := range slices.Backward(runs) {
@@ -47,8 +46,7 @@ func (p mergePolicy) from(runs []*run, entries int) int {
 	return from
 }
 
-// addRun merges new entries with the runs from the given position on, and writes the result as a run that
-// replaces them.
+// addRun merges new entries with x.runs[from:], and writes the result as one run that replaces those runs.
 func (x *Index) addRun(p parts, entries []runEntry, from int) error {
 	w := runWriter{parts: p, run: &run{}}
 	if n := len(x.runs); n > 0 {

@@ -8,7 +8,8 @@ import (
 
 // Formats 1 to 3 use the plain layout: each key and value is stored directly in bbolt, without a checksum. An
 // idempotency key is stored under its entity name, command type and key. A store keeps writing this layout as
-// long as its cluster can be rolled back to a version that needs it. Afterwards a compaction packs the file.
+// long as its cluster can be rolled back to a version that needs it. Afterwards a compaction rewrites the
+// file in checksummed blocks.
 
 func (w *writer) writePlainBuckets() error {
 	for _, b := range codec.Buckets {
@@ -47,7 +48,7 @@ func (w *writer) writePlain(b codec.Bucket, put func(to *boltcheck.Bucket, key s
 
 // writePlainKeys writes the new idempotency keys, and the headers of their generations.
 func (w *writer) writePlainKeys() error {
-	var parent, to *boltcheck.Bucket // this transaction's idem bucket, and its sub-bucket for one key generation
+	var parent, to *boltcheck.Bucket // this transaction's IdemBucket, and its sub-bucket for one key generation
 	current := ""
 	return w.writePlain(codec.IdemBucket, func(idem *boltcheck.Bucket, key string, value []byte) (err error) {
 		generation, n := key[:codec.NumberSize], codec.ReadNumber(key)
