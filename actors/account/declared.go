@@ -21,8 +21,8 @@ var (
 	Day      = entity.NewQuery[*accountv1.DayQuery, *accountv1.DayTotals](Statements)
 )
 
-// These variables declare events that any kind may emit, not only this package's. An account answers
-// CreditOffered by sending an event back to the emitter, whatever the emitter's kind.
+// These variables declare events that any kind may emit, including the kinds of other packages. An account
+// answers CreditOffered by sending an event back to the emitter, whatever the emitter's kind.
 //
 //nolint:gochecknoglobals // declarations, never changed
 var (

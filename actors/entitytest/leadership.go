@@ -25,8 +25,8 @@ type proposal struct {
 	commitResult error
 }
 
-// Load always returns zero, so that the runtime never refuses work as overloaded. Records queue up here only
-// because they wait for the scheduler.
+// Load always returns zero, so that the runtime never refuses work as overloaded. Queued records are no sign
+// of load here: they only wait for the test's scheduler to commit them.
 func (l *leadership) Load() (records, bytes int) { return 0, 0 }
 
 func (l *leadership) take() (round []*proposal) {
@@ -85,8 +85,8 @@ func (w *World) commit() bool {
 		}
 	}
 	// Tell each actor the results of its proposals, in order. Tell the relays (the actors that deliver
-	// events) first. Otherwise an entity that learns of its commit would notify its relay, and that message
-	// would race with the relay's own result.
+	// events) first. An entity notifies its relay when it learns of a commit, and that notification would
+	// otherwise race with the result of the relay's own proposal.
 	for _, relays := range []bool{true, false} {
 		for _, p := range round {
 			if (p.Record.GetLane() != nil) == relays {
@@ -99,9 +99,9 @@ func (w *World) commit() bool {
 }
 
 // crashes decides whether to simulate a crash. If so, it crashes and restarts the node, and returns true. It
-// is called just before and just after each record is applied, and counts these commit boundaries. The run's
-// seed determines at which of them the node crashes. Random crashes become rarer over time, so that a long
-// test makes progress.
+// is called at each commit boundary (just before and just after a record is applied), and counts the
+// boundaries. The run's seed determines at which of them the node crashes. In a run with random crashes, they
+// become rarer over time, so that a long test makes progress.
 func (w *World) crashes(round []*proposal, where string) bool {
 	w.boundaries++
 	crash := w.boundaries == w.seed

@@ -48,7 +48,8 @@ func Explore(t *testing.T, kinds func() []entity.Definer, test func(*testing.T, 
 	Shuffle(t, kinds, test)
 }
 
-// Shuffle makes only the shuffled runs of [Explore].
+// Shuffle runs a test several times with random crashes and delays. It is like [Explore], without the run for
+// each commit boundary or the first run without crashes.
 func Shuffle(t *testing.T, kinds func() []entity.Definer, test func(*testing.T, *World)) {
 	t.Helper()
 	if seed, chosen := setting(t, "ENTITYTEST_SEED"); chosen {
@@ -74,9 +75,9 @@ func setting(t *testing.T, name string) (value uint64, set bool) {
 	return value, text != ""
 }
 
-// runSeed runs test with one seed, and returns the number of commit boundaries (possible crash points) that
-// the run passed. It deliberately creates no subtest. With subtests, "go test -run" could skip the first run,
-// whose count determines the later ones, and the test would pass without running anything.
+// runSeed runs a test with one seed, and returns the number of commit boundaries (possible crash points) that
+// the run passed. It deliberately creates no subtest. Explore repeats a test once per boundary of its first
+// run. If "go test -run" filtered out that first run, the test would pass without running anything.
 func runSeed(t *testing.T, seed uint64, kinds func() []entity.Definer, test func(*testing.T, *World)) (boundaries uint64) {
 	t.Helper()
 	pattern := "^" + strings.ReplaceAll(regexp.QuoteMeta(t.Name()), "/", "$/^") + "$"

@@ -18,10 +18,12 @@ const (
 	// A sink is not ready after this many failed calls in a row.
 	failuresUnready = 3
 	// callFailureTTL is how long a failed call makes a sink count as not ready. It is longer than the longest
-	// backoff, so the sink stays not ready while a call keeps failing. The time runs out only if the call no
-	// longer fails on this node, for example because the event was skipped or another node now sends it.
+	// backoff, so the sink stays not ready while a call keeps failing. A failure therefore expires only when
+	// the call no longer fails on this node, for example because the event was skipped or another node now
+	// sends it.
 	callFailureTTL = maxBackoff + time.Minute
-	// probeInterval is how often an idle sink is checked, as long as its status is being requested.
+	// probeInterval is how often an idle sink is checked. Checks run only while something asks for the sink's
+	// status.
 	probeInterval = time.Minute
 	probeTimeout  = 10 * time.Second
 	// probeWait is how long a listing of the sinks waits for the result of a background check, counted from
@@ -85,8 +87,9 @@ func (h *health) problem() string {
 	return cmp.Or(h.checkError, h.callFailure)
 }
 
-// probe starts a background check unless the sink has a recent result. It returns a channel that is closed
-// when the running check ends, or nil if none is running.
+// probe starts a background check of the sink, unless the sink has a recent result. It returns a channel that
+// is closed when the running check ends, and that check's start time. The channel is nil if no check is
+// running.
 func (s *Set) probe(k *sink) (done <-chan struct{}, start time.Time) {
 	if k.discard || k.stored.GetPaused() || k.unready() != nil {
 		return nil, start

@@ -13,13 +13,13 @@ import (
 	sourcev1 "writ/proto/writ/source/v1"
 )
 
-// An intake keeps its problems (records that had no effect, or whose outcome is unknown) in its own tables. A
-// retry can therefore update a problem and emit its command in one commit.
+// An intake keeps its problems (records that had no effect, or whose outcome is unknown) in its own tables.
+// To retry a record, it can therefore update the problem and emit the record's command in one commit.
 const (
 	problemTable entity.Table[*sourcev1.Problem] = "problems"
 	recordTable  entity.Table[*sourcev1.Record]  = "records"
-	// problemIndex maps two hashes to a problem's number: the hash that identifies its record (Identity), and
-	// the hash of its idempotency key (Key).
+	// problemIndex maps a hash to a problem's number. A problem has up to two entries: one for the hash that
+	// identifies its record (Identity), and one for the hash of its idempotency key (Key).
 	problemIndex entity.Table[*wrapperspb.UInt64Value] = "problem-index"
 
 	// If a source exceeds one of these limits, its oldest problems are removed.
@@ -79,7 +79,8 @@ func (in *intake) insert(p *sourcev1.Problem) {
 	in.store(p)
 }
 
-// store writes an open problem with its record and its index entries.
+// store writes an open problem to the intake's tables, with its index entries and, if it has one, the
+// source's original record.
 func (in *intake) store(p *sourcev1.Problem) {
 	key, before := ordered(p.GetNumber()), p.GetSize()
 	if p.GetOriginal() != nil {
@@ -116,9 +117,9 @@ func (in *intake) update(listed, latest *sourcev1.Problem) {
 	in.store(listed)
 }
 
-// addOrUpdate records a failed attempt (the second argument), and returns the resulting problem. If the first
-// argument is nil, it adds a new problem. Otherwise the first argument is the existing problem, which gets
-// the attempt's details if it is still open.
+// addOrUpdate records a failed attempt to process a source's record, and returns the resulting problem. Its
+// arguments are the record's existing problem and the attempt. If there is no existing problem (nil), it adds
+// one. Otherwise it copies the attempt's details into the existing problem, if that is still open.
 func (in *intake) addOrUpdate(listed, latest *sourcev1.Problem) *sourcev1.Problem {
 	if listed == nil {
 		return in.add(latest)
@@ -198,8 +199,8 @@ func (in *intake) remove(p *sourcev1.Problem) {
 	in.listChanged = true
 }
 
-// trim removes the oldest problems, as long as they have expired, an operator has asked to forget them, or
-// the list exceeds its limits. It sets a timer for the next removal.
+// trim removes problems, oldest first. It removes one if it has expired, if an operator has asked to forget
+// it, or if the list of problems exceeds its limits. It sets a timer for the next removal.
 func (in *intake) trim() {
 	list, now := in.GetList(), in.c.Time()
 	var next time.Time
@@ -207,8 +208,8 @@ func (in *intake) trim() {
 	for _, p := range problemTable.Range(in.c, "", "") {
 		listed := p.GetAt().AsTime()
 		if created := list.GetCreatedAt().AsTime(); listed.Before(created) {
-			// The problem is older than the list, so it was migrated from the storage used before format 4.
-			// Start its retention period at the creation of the list.
+			// The problem is older than the intake's list of problems, so it was migrated from the storage
+			// used before format 4. Start its retention period at the creation of the list.
 			listed = created
 		}
 		due, forgotten := listed.Add(in.GetRetention().GetProblems().AsDuration()), p.GetNumber() <= list.GetForgetThrough()
@@ -235,9 +236,10 @@ func (in *intake) trim() {
 	}
 }
 
-// sweep handles the intake's timer. It marks the list of problems as changed, so that trim removes the
-// expired ones. It also continues the migration of older problems. Before format 4, these were stored in
-// separate entities, one per page, and sweep asks the next few of those to send their problems to the intake.
+// sweep handles the intake's timer. It marks the list of problems as changed, so that intake.trim removes the
+// expired ones. It also continues the migration of the problems from before format 4, which are stored in
+// separate entities, one per page. It asks the next few of those entities to send their problems to the
+// intake.
 func (in *intake) sweep(*sourcev1.Sweep) error {
 	list := in.GetList()
 	for end := min(list.GetPages(), list.GetPagesAsked()+uint64(in.GetRetention().GetStep())); list.GetPagesAsked() < end; list.PagesAsked++ {
@@ -321,8 +323,8 @@ func pageKind(options []entity.KindOption) entity.Definer {
 		return nil
 	})
 	// This entity holds one page of problems from before format 4. On a Sweep event, it sends them to the
-	// intake and deletes itself. No new problem can reach it afterwards, because the intake's events arrive
-	// in order and Sweep is the last one.
+	// intake and deletes itself. No new problem can reach the entity afterwards, because events from the
+	// intake arrive in order, and Sweep is the last one that the intake sends to it.
 	entity.On(k, func(c *entity.Context, s *sourcev1.Problems, _ *sourcev1.Sweep) error {
 		c.Emit(entity.To(intakeKind, c.Source().ID), proto.CloneOf(s))
 		c.Delete()

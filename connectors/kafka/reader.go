@@ -199,7 +199,8 @@ func (r *reader) resume(ctx context.Context, t *topic, positions map[string]stri
 	return offsets, marks, nil
 }
 
-// poll passes records to take until it is time to fetch the topic's metadata again.
+// poll fetches records and passes them to the given callback. It returns when it is time to fetch the topic's
+// metadata again.
 func (t *topic) poll(ctx context.Context, take func([]connectors.Record) error) error {
 	ctx, cancel := context.WithTimeout(ctx, metadataInterval)
 	defer cancel()
@@ -244,8 +245,8 @@ func (t *topic) poll(ctx context.Context, take func([]connectors.Record) error) 
 		}
 	}
 	if idle {
-		// No record arrived during the whole interval, so there is nothing to read before the end offsets
-		// that t.backlog is still waiting for. Count the reader as caught up.
+		// No record arrived during this whole call of poll. The reader has not reached the end offsets in
+		// t.backlog, but there is nothing left to read before them, so count it as caught up.
 		clear(t.backlog)
 	}
 	return nil

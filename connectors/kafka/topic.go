@@ -21,7 +21,7 @@ const (
 	// These are the special timestamps and the isolation levels of a ListOffsets request.
 	earliest, latest       = -2, -1
 	uncommitted, committed = 0, 1
-	// positionForm is the format of a stored position: the next offset, the leader's epoch and the topic's
+	// positionForm is the format of a stored position: the next offset, Kafka's leader epoch and the topic's
 	// id. The epoch lets the reader detect that the log was truncated below the offset. The id lets it detect
 	// that the topic was recreated.
 	positionForm = "offset %d epoch %d topic %x"
@@ -93,8 +93,8 @@ func (t *topic) mark(partition int32, next int64, epoch int32) connectors.Record
 	return connectors.Record{Stream: t.stream(partition), Position: fmt.Sprintf(positionForm, next, epoch, t.id)}
 }
 
-// parsePosition returns the offset and the leader's epoch in a stored position. Both are -1 if nothing is
-// stored.
+// parsePosition parses a stored position into the next offset to read and Kafka's leader epoch. Both are -1
+// if nothing is stored.
 func (t *topic) parsePosition(stored string) (next int64, epoch int32, err error) {
 	if stored == "" {
 		return -1, -1, nil

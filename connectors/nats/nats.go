@@ -152,8 +152,9 @@ func (p *publisher) Send(ctx context.Context, events []connectors.Event) []conne
 		switch {
 		case err == nil && ack.Duplicate && ack.Sequence == 0, refused && refusal.ErrorCode == duplicateInProcess:
 			// The stream reports a duplicate, but has not stored the message. A replicated stream records an
-			// id before it stores the message, and NATS 2.10 keeps the id if storing fails. Keep retrying,
-			// because the message is stored once the duplicate window has passed.
+			// id before it stores the message, and NATS 2.10 keeps the id if storing fails. Keep retrying:
+			// the stream forgets the id when its duplicate window has passed, and a retry can then store the
+			// message.
 			return connectors.Unknown.Because("the stream knows the message's id but has not stored it, perhaps because it is full: retrying until its duplicate window has passed")
 		case err == nil && ack.Duplicate:
 			return connectors.Result{Outcome: connectors.Replayed}
@@ -166,9 +167,9 @@ func (p *publisher) Send(ctx context.Context, events []connectors.Event) []conne
 		case refused:
 			return connectors.Trouble.Because("%v", err)
 		}
-		// Report the connection's last error, unless a request of the Check method caused it. When a
-		// permission is missing, the server says so only on the connection, and leaves the request
-		// unanswered.
+		// Prefer the connection's last error to the error of the publish. When a permission is missing, the
+		// server reports that only on the connection, and the publish just gets no answer. Ignore the
+		// connection's error if a request of the Check method caused it.
 		if !deniedCheck(conn) {
 			err = cmp.Or(conn.LastError(), err)
 		}

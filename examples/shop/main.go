@@ -1,4 +1,4 @@
-// Shop is the program writ with the kinds of a shop, and a flag of its own. Run it, and a
+// Shop is the writ binary with the kinds of a shop and one extra flag, --pay-within. Start it, and then run a
 // customer in another terminal:
 //
 //	go run ./examples/shop dev --pay-within 10s

@@ -23,9 +23,9 @@ type failover struct {
 
 	mu sync.Mutex
 	// current holds the index of the connection in use for each target. A call's target is the name of the
-	// node that it is addressed to, or "" if it is not addressed to one. Each target fails over separately,
-	// so failed calls to a node that is down do not move other calls to a new connection. Likewise, calls to
-	// a node that is cut off from the cluster can stay on the direct connection to it.
+	// node that must answer it, or "" if any node can. Each target fails over separately, so failed calls for
+	// a node that is down do not move other calls to a new connection. Likewise, calls for a node that is cut
+	// off from the cluster can keep using the direct connection to that node while other calls move on.
 	current map[string]int
 }
 

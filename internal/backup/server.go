@@ -20,7 +20,8 @@ import (
 const (
 	// frameBytes is the number of bytes that are compressed into one frame.
 	frameBytes = 512 << 10
-	// keepTimeout is how long a node keeps its logs after a backup's last KeepLog request.
+	// keepTimeout is how long a node keeps Raft log entries for a backup after that backup's last KeepLog
+	// request.
 	keepTimeout = time.Minute
 	// maxCopyPause is the longest pause between two messages while a shard file is streamed to a backup. It
 	// is short because the backup process must keep archiving Raft logs meanwhile, and can do that only when
@@ -28,8 +29,8 @@ const (
 	maxCopyPause = 500 * time.Millisecond
 )
 
-// compress returns one Zstandard frame. Concatenated frames form a valid file, so the archive stores a node's
-// frames unchanged, with the checksums that the node computed.
+// compress compresses data into one Zstandard frame. Concatenated frames form a valid file, so the archive
+// stores a node's frames unchanged, with the checksums that the node computed.
 func compress(plain []byte) []byte { return encoder().EncodeAll(plain, nil) }
 
 var encoder = sync.OnceValue(func() *zstd.Encoder { //nolint:gochecknoglobals // its tables are large
@@ -72,11 +73,11 @@ func (s *Server) KeepLog(ctx context.Context, req *nodev1.KeepLogRequest) {
 			r.RenewLog(req.GetHolder(), keepTimeout)
 		}
 	}
-	_ = s.pacer.Throttle(ctx, 0) // samples the load, so that the pacer knows it when a copy starts
+	_ = s.pacer.Throttle(ctx, 0) // measure the load now, so that a later copy is throttled from its start
 }
 
-// CopyShard streams a shard's file. On a busy node, it pauses between frames to limit its CPU use. The
-// parameter "share" is that limit, in percent of one CPU.
+// CopyShard streams a shard's file as compressed frames. On a busy node, it pauses between frames to limit
+// its CPU use. The parameter "share" is that limit, in percent of one CPU.
 func (s *Server) CopyShard(ctx context.Context, r *replica.Replica, share uint32, send func(*nodev1.CopyShardResponse) error) error {
 	began := time.Now()
 	file, index, size, err := r.Copy()
@@ -84,8 +85,8 @@ func (s *Server) CopyShard(ctx context.Context, r *replica.Replica, share uint32
 		return err
 	}
 	defer file.Close()
-	// Refuse to copy a file whose applied log index is 0, because the backup process uses that index to mean
-	// that a copy has not begun.
+	// Refuse to copy a file whose applied log index is 0, because the backup process takes an index of 0 to
+	// mean that a copy has not begun.
 	if index == 0 {
 		return errors.New("nothing has reached the shard file yet")
 	}

@@ -34,13 +34,15 @@ type Cluster struct {
 	Timeout time.Duration
 }
 
-// item is a line that has not been written yet, and the protobuf message that becomes its value.
+// item is a line of the export that has not been written yet, with the protobuf message that becomes the
+// line's value.
 type item struct {
 	line    Line
 	message proto.Message
 }
 
-// clusterReader reads a cluster, and sends the lines to the goroutine that writes them.
+// clusterReader reads a cluster's data for an export, and sends it, one item per output line, to the
+// goroutine that writes the export.
 type clusterReader struct {
 	Cluster
 	sel   Selection

@@ -33,7 +33,7 @@ type armed struct {
 	over   chan struct{} // closed when the point is disarmed or armed again
 }
 
-// board holds the armed points and the clock offset of this process.
+// board holds this process's armed fault points, and the offset that is added to its wall clock.
 type board struct {
 	mu     sync.Mutex
 	armed  map[Name]*armed
@@ -86,7 +86,7 @@ func (b *board) arm(name Name, action Action, delay time.Duration, hit int) erro
 	return nil
 }
 
-// hit is the action to take when a point is reached.
+// hit is the action to take when a fault point is reached.
 type hit struct {
 	action Action
 	delay  time.Duration
@@ -113,7 +113,8 @@ func (b *board) take(name Name) hit {
 	return hit{a.action, a.delay, quiet, a.over}
 }
 
-// Point performs the action that is armed for the point, if any.
+// Point marks a place in the code where a test can inject a fault. It performs the action, such as a crash,
+// that is armed under the given name, if there is one.
 func Point(name Name) error {
 	met := current().take(name)
 	if met.action != None && !met.quiet {

@@ -13,9 +13,9 @@ const (
 	// maxKills is the number of workers that may die or hang while running one message. After that many, the
 	// node refuses the message.
 	maxKills = 3
-	// suspectTime is how long a message stays suspected of killing workers. The suspicion must expire,
-	// because a fix does not always clear it: it is tied to the hash of the app's manifest, which stays the
-	// same if only the worker's code changes.
+	// suspectTime is how long a message stays suspected of killing workers. A deploy clears the suspicion
+	// only if it changes the hash of the app's manifest. A fix to the worker's code alone does not change
+	// that hash, so the suspicion must also expire.
 	suspectTime = 10 * time.Minute
 	maxSuspects = 16_384
 )
@@ -42,8 +42,8 @@ func idOf(t *task, s *step) suspectID {
 	return sha256.Sum256(append(fmt.Appendf(nil, "%q %q %q ", t.kind.Manifest, t.ref, s.name), s.data...))
 }
 
-// find returns how many workers have died or hung while running the message s, and whether that message is
-// currently suspected of killing workers.
+// find returns how many workers have died or hung while running the given message of a task, and whether that
+// message is currently suspected of killing workers.
 func (all *suspects) find(t *task, s *step) (kills int, found bool) {
 	if all.until.Load() == 0 {
 		return 0, false
@@ -87,8 +87,8 @@ func (all *suspects) add(t *task) {
 	all.until.Store(now.Add(suspectTime).UnixNano())
 }
 
-// clear stops suspecting a task's first message of killing workers. Call it when a worker has answered the
-// task.
+// clear removes a task's first message from the messages that are suspected of killing workers. Call it when
+// a worker has answered the task.
 func (all *suspects) clear(t *task) {
 	id := idOf(t, &t.steps[0])
 	all.mu.Lock()

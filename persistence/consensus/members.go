@@ -50,8 +50,8 @@ func (m Members) WithLearner(s sharding.Server) Members {
 	return m
 }
 
-// StoredMembers is the disk format of members: MessagePack in log entries and shard
-// files, JSON in snapshots of the meta group.
+// StoredMembers is the disk format of [Members]. It is encoded as MessagePack in log entries and shard files,
+// and as JSON in snapshots of the meta group.
 type StoredMembers struct{ Servers []storedServer }
 
 type storedServer struct {

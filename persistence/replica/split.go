@@ -78,9 +78,10 @@ const (
 // SplitStatus describes a replica's part in the split of its shard.
 type SplitStatus struct {
 	Phase SplitPhase
-	// Percent estimates how much of the file is copied.
+	// Percent estimates how much of the shard file has been copied into the children's files.
 	Percent uint32
-	// Problem is why the last attempt failed, or "". The replica keeps retrying.
+	// Problem is the error of the replica's last attempt at its current step of the split, or "". The replica
+	// keeps retrying.
 	Problem string
 }
 
@@ -91,9 +92,10 @@ func (r *Replica) SplitStatus() SplitStatus {
 	return r.splitter.status
 }
 
-// SetSplits gives the host the list of all running splits. It is idempotent and does not wait for any copy. A
-// split that is no longer listed is cancelled, unless its shard is sealed. SetSplits also reopens the
-// children that were created here before a restart; nothing else may open them until the split has finished.
+// SetSplits gives the host the list of all running splits. It is idempotent, and does not wait for shard
+// files to be copied. A split that is no longer listed is cancelled, unless its shard is sealed. SetSplits
+// also reopens the child replicas that this node created before a restart. Nothing else may open them until
+// the split has finished.
 func (h *Host) SetSplits(splits []Split) error {
 	var errs []error
 	wanted := make(map[uint32]*Split, len(splits))
@@ -151,8 +153,8 @@ type splitter struct {
 	sealAt  time.Time // the earliest time at which a leader may propose the seal
 	running bool
 	status  SplitStatus
-	// retiring is the time at which Retire first had to postpone deleting the replica because a backup still
-	// needs it.
+	// retiring is the time at which Host.Retire first postponed deleting this replica of the parent shard,
+	// because a backup still needed its log.
 	retiring time.Time
 
 	childFiles *persistence.Split // used only by the splitter's goroutine; nil until the files are ready
@@ -252,7 +254,7 @@ func (s *splitter) ends() bool {
 	return !s.running
 }
 
-// step does the next piece of work, and returns how long to pause after it.
+// step does the next piece of work of the split, and returns how long to pause after it.
 func (s *splitter) step() (rest time.Duration, err error) {
 	wanted, sealAt := s.order()
 	switch seal := s.replica.store.Seal(); {

@@ -13,7 +13,7 @@ import (
 )
 
 // register applies a node's registration to the registry, or refuses it. The parameter "alive" is true if the
-// incarnation that is currently registered under that name is running.
+// registry already has an incarnation under the node's name, and that incarnation is running.
 func register(s *nodev1.MetaState, req *nodev1.RegisterRequest, alive bool) error {
 	name, incarnation := req.GetNode(), req.GetIncarnation()
 	if name == "" || incarnation == "" {
@@ -90,9 +90,9 @@ func anyActiveBut(s *nodev1.MetaState, name string) bool {
 	return false
 }
 
-// moveShard applies an operator's request to move a shard's replica from one node to another. If the request
-// has no From node, it moves only the leadership. If From and To both hold a replica already, it returns an
-// error instead of moving the leadership, because the caller would wait forever for the replica to leave
+// moveShard applies an operator's request to move a shard's replica from one node (From) to another (To). If
+// From is empty, it moves only the leadership. If both nodes hold a replica already, it returns an error.
+// Moving just the leadership in that case would leave the caller waiting forever for the replica to leave
 // From.
 func moveShard(s *nodev1.MetaState, req *nodev1.MoveShardRequest) error {
 	place := placeOf(s, req.GetShard())

@@ -32,7 +32,7 @@ func (g *Gossip) rejoin(ctx context.Context) {
 
 type joiner struct {
 	g    *Gossip
-	sync bool // whether the next round also exchanges state with all live members
+	sync bool // whether the next round of join attempts also exchanges gossip state with all live members
 
 	attempts sync.WaitGroup
 	running  sync.Map // the seeds and addresses for which an attempt is in progress
@@ -41,9 +41,9 @@ type joiner struct {
 	seen map[string]string // the state that was last logged for each seed
 }
 
-// fastRejoinInterval is the time between attempts to join when joining is urgent (see joiner.urgent). An
-// example is a node that has found no other node yet, or that others still list at its address from before a
-// restart.
+// fastRejoinInterval is the time between attempts to join when joining is urgent (see joiner.urgent). It is
+// urgent, for example, if this node has found no other node yet, or if it has restarted and others still list
+// its old address.
 const fastRejoinInterval = time.Second
 
 // returnWindow is how long this node keeps syncing with a member that has just come back, while other members
@@ -117,7 +117,9 @@ func (j *joiner) round(ctx context.Context, first bool) {
 		attempt("seed "+seed, func() { j.logSeed(ctx, seed, j.seed(ctx, seed, present, first)) })
 	}
 	addresses := append(j.g.table.missing(), j.returned()...)
-	if j.sync { // sync with all live members, because each forgets this node's old address at a different time
+	// Sync with all live members, not just one. If this node's address has changed, each of them forgets the
+	// old address at a different time.
+	if j.sync {
 		addresses = append(addresses, j.g.table.aliveSince(time.Time{})...)
 	}
 	for _, addr := range addresses {

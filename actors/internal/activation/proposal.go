@@ -12,7 +12,7 @@ type proposal struct {
 	commit *recordv1.Commit // nil for a barrier
 	after  snapshot         // the state after the commit
 	timers *timerChanges    // nil if the commit changes no timer
-	// then holds the callbacks that wait for the result, in order.
+	// then is the list of callbacks to run, in order, when the proposal's result has arrived.
 	then []func(error)
 	next *proposal
 	key  keyID // the idempotency key that the commit stores, if any
@@ -92,8 +92,8 @@ func (a *activation) commitResult(p *proposal) func(error) {
 	}
 }
 
-// settle records that the result of p has arrived. It then removes the proposals that have a result from the
-// front of the queue, and acts on their results in order. It stops at the first proposal that has none yet.
+// settle records that the result of the given proposal has arrived. It then removes proposals from the front
+// of the queue and acts on their results, until it reaches one whose result has not arrived.
 func (a *activation) settle(p *proposal) {
 	p.settled = true
 	for {
@@ -109,8 +109,8 @@ func (a *activation) settle(p *proposal) {
 	}
 }
 
-// conclude acts on a commit result. A successful commit becomes the committed
-// state; a failed one also fails all later proposals.
+// conclude acts on the result of a proposal. If a commit has succeeded, the entity's state after it becomes
+// the committed state. If it has failed, all later proposals fail too.
 func (a *activation) conclude(p *proposal) {
 	err := p.err
 	switch {

@@ -65,8 +65,9 @@ const rootPrefix = "shard-"
 
 // SpawnRoot starts an actor that has no parent.
 func (s *System) SpawnRoot(a actor.Actor) (*actor.PID, error) {
-	// Give the root actor a spawner of its own instead of a pooled one. protoactor restarts a failed root
-	// actor by calling its spawner's producer function again, so the spawner must not be reused.
+	// Give the root actor a spawner (a reusable actor.Props) of its own instead of one from the pool.
+	// protoactor restarts a failed root actor by asking the spawner for the actor again, so the spawner must
+	// not be reused for another actor.
 	own := s.newSpawner()
 	own.next = a
 	return s.proto.Root.SpawnNamed(own.props, rootPrefix+s.name())

@@ -47,8 +47,8 @@ type Config struct {
 	ClockSuspect func() bool
 	// Courier carries events to other shards.
 	Courier ports.Transport
-	// HoldBack is called before a lane's events are accepted. An error postpones the delivery as a transient
-	// failure. It may be nil.
+	// HoldBack is called on the destination's node before a lane's events are accepted. If it returns an
+	// error, the delivery fails transiently and the emitter retries it. HoldBack may be nil.
 	HoldBack func(lane *nodev1.DeliverRequest) error
 	// Restore describes the restore that created the cluster. It returns nil if the cluster was not restored.
 	// The field itself may also be nil.
@@ -98,7 +98,8 @@ type Config struct {
 	// DiskCapped is called after a command's handler has run. If it returns an error, the command is refused
 	// unless it frees space. It may be nil.
 	DiskCapped func() error
-	// Freshness supplies the log index and age that STALE reads report. If it is nil, they report zero.
+	// Freshness returns the log index that a shard's local store has applied, and how long ago the store was
+	// known to be up to date. Reads with STALE consistency report both values, or zero if Freshness is nil.
 	Freshness ports.Freshness
 	// Hands records which messages are being handled, so that a crash can be attributed to one of them after
 	// a restart. If it is nil, nothing is recorded.
@@ -217,13 +218,14 @@ func (c *Config) WindowOf(def *entity.Definition) time.Duration {
 // idempotency window. The limit is generous, because the leader's clock may be the wrong one.
 //
 // The limit must still stay well below the window. Once a command's key has expired, all commands with the
-// same or an earlier issued_at are refused as too old. An issued_at that was almost a window ahead would be
-// close to the current time by then, so new commands would be refused too.
+// same or an earlier issued_at are refused as too old. If a command's issued_at could be almost a window
+// ahead, it would be close to the current time when the key expires, so new commands would be refused too.
 func (c *Config) Slack(def *entity.Definition) time.Duration { return c.WindowOf(def) / 4 }
 
 // Allowance returns how far a client's clock may be ahead without weakening deduplication. A command is
-// refused as too old if it was issued before the kind's key horizon (the time up to which keys may have
-// expired). The allowance moves that horizon later, to cover an issued_at from a fast clock.
+// refused as too old if its issued_at is before the kind's key horizon (the time up to which keys may have
+// expired). A fast clock makes a command look newer than it is, so the horizon is moved later by the
+// allowance.
 //
 // For example, a client cancels a key, the cancellation expires, and then the delayed command arrives. The
 // command is still refused, provided that the client's clock is ahead by no more than the allowance.
@@ -257,7 +259,7 @@ const DefaultMaxCrashes = 3
 
 // TimersHeld returns the reason why this node must not fire timers, time out replies or expire entities now,
 // or "" if it may. Read the clock first and call TimersHeld afterwards. In the other order, the clock could
-// step after the check, and the caller would use a wrong time.
+// jump after TimersHeld has found it trustworthy, and the caller would use a wrong time.
 func (c *Config) TimersHeld() string {
 	switch {
 	case c.ClockIsSuspect():

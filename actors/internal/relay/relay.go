@@ -35,15 +35,15 @@ type Counts struct {
 	// Pending counts unacknowledged events, including those of commits in flight. The activation adds
 	// the events that it numbers, and the relay subtracts those that are acknowledged.
 	Pending atomic.Int64
-	// Relaying is the number of busy lanes plus the number of the activation's messages that the relay has not
-	// handled yet. Only the activation raises it from 0, so an activation that reads 0 can stop without
-	// leaving events undelivered.
+	// Relaying counts the relay's outstanding work: its busy lanes, plus the messages from the activation
+	// that it has not handled yet. Only the activation raises the count from 0, so an activation that reads 0
+	// can stop without leaving events undelivered.
 	Relaying atomic.Int64
 }
 
-// These are the messages that a relay accepts. It also accepts a *recordv1.Commit with newly committed events,
-// and a *Change, which is an operator's request for a lane. The relay commits each Change, and sends it back
-// to the activation with the result.
+// These are messages that a relay accepts. It accepts two more: a *recordv1.Commit with newly committed
+// events, and a *Change, which is an operator's request to change a lane. The relay commits each Change, and
+// sends it back to the activation with the result.
 type (
 	// WaitingLanes lists the destinations of the undelivered events that an activation found at its start.
 	WaitingLanes []entity.Ref
@@ -131,7 +131,7 @@ func (r *relay) Receive(c actor.Context) {
 	}
 }
 
-// work handles a message that may lead to deliveries and records.
+// work handles a message that may make the relay send deliveries or propose records.
 func (r *relay) work(message any) {
 	switch m := message.(type) {
 	case WaitingLanes:
@@ -257,7 +257,9 @@ func (r *relay) grow(events []*recordv1.Row) {
 		case l.quiescent(): // the lane is idle: the event is already delivered, or it restarts a removed lane
 			l.state, _ = r.read(l.to)
 			l.applied = l.state.acked
-		case n > l.state.numbered: // the lane was removed before the relay heard of its last acknowledgement
+		case n > l.state.numbered:
+			// The event's number does not follow the last one in memory. The stored lane was removed before
+			// the relay heard of the lane's last acknowledgement, and this event starts it again.
 			r.reload(l)
 		}
 	}
@@ -267,7 +269,8 @@ func (r *relay) grow(events []*recordv1.Row) {
 }
 
 // step advances a lane: it proposes the lane's next record and queues its next delivery, if either is due. It
-// must be called after every change of the lane.
+// must be called after every change of the lane. The optional events are ones that were just committed, and
+// can save a read of the store.
 func (r *relay) step(l *Lane, fresh ...*recordv1.Row) {
 	if r.stopped() {
 		return

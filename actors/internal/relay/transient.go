@@ -7,8 +7,8 @@ import (
 	"writ/internal/util/truncate"
 )
 
-// TransientErrors holds the latest transient error of each lane that a shard's relays are retrying. Operators
-// need it because transient errors are not recorded in the Raft log. It is safe for concurrent use.
+// TransientErrors holds the latest transient error of each lane that a shard's relays are retrying. It lets
+// operators see these errors, which are not recorded in the Raft log. It is safe for concurrent use.
 type TransientErrors struct {
 	mu sync.Mutex
 	by map[laneKey]transientError

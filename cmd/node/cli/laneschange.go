@@ -45,8 +45,8 @@ func (c *lanesReplayCommand) Run(ctx context.Context, std streams, admin nodev1.
 	return c.change(ctx, std, admin, "replay", "parked", adminclient.Change{Action: nodev1.ChangeLaneRequest_REPLAY})
 }
 
-// Run implements the subcommand. It skips only the event that was first when the lane was listed, even if the
-// lane has advanced since.
+// Run implements "writ lanes skip". It lists the matching lanes, and skips the event that was first in each
+// at that time. If a lane has advanced since, no later event is skipped in its place.
 func (c *lanesSkipCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
 	return c.change(ctx, std, admin, "skip the first event of", "parked or paused", adminclient.Change{Action: nodev1.ChangeLaneRequest_SKIP, GoOn: c.Replay})
 }
@@ -67,10 +67,10 @@ func (c *lanesResumeCommand) Run(ctx context.Context, std streams, admin nodev1.
 	return c.change(ctx, std, admin, "resume", "paused", adminclient.Change{Action: nodev1.ChangeLaneRequest_RESUME})
 }
 
-// destination pauses or resumes a whole destination, including lanes to it that are created later. It needs
-// --yes, and a filter that names only a destination. "resume --all" also qualifies, and resumes all
-// destinations. It runs before the existing lanes are changed, so that no lane that appears meanwhile is
-// missed.
+// destination pauses or resumes a whole destination, including lanes to it that are created later. It does
+// nothing unless --yes is given and the filter names only a destination. The exception is "resume --all
+// --yes", which needs no filter and resumes all destinations. Call it before changing the existing lanes, so
+// that a lane that appears meanwhile is not missed.
 func (c laneAction) destination(ctx context.Context, std streams, admin nodev1.AdminServiceClient, req *nodev1.PauseDestinationRequest) error {
 	filter, err := c.resolve(ctx, c.cluster)
 	if err != nil {

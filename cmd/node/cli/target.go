@@ -6,7 +6,7 @@ import (
 
 	"writ/actors/client"
 	adminclient "writ/internal/admin/client"
-	_ "writ/proto/writ/account/v1" // link in the example's messages, so that they need no server reflection
+	_ "writ/proto/writ/account/v1" // link in the example's types, so the CLI need not ask a node for them
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -51,7 +51,8 @@ func (*target) ProvideAdmin(c *adminclient.Cluster) nodev1.AdminServiceClient { 
 // ProvideClient returns the client for commands and queries.
 func (*target) ProvideClient(c *adminclient.Cluster) (*client.Client, error) { return c.Client() }
 
-// ProvideTypes returns the resolver for message types that this binary may lack.
+// ProvideTypes returns a resolver of protobuf message types. It asks the cluster about types that this binary
+// lacks.
 func (*target) ProvideTypes(ctx context.Context, c *adminclient.Cluster) *adminclient.Types {
 	return c.Types(ctx)
 }

@@ -151,9 +151,9 @@ func (p *Endpoint) Request(ctx context.Context, secrets connectors.Secrets, body
 	return r, err
 }
 
-// minToken is the minimum length of a part of a secret, such as a URL's path, for that part to be redacted
-// even where it appears alone. Redacting a short path such as "/v1" would corrupt answers and protect
-// nothing.
+// minToken is the minimum length at which a part of a secret, such as the path of a secret URL, is also
+// redacted where it appears without the rest. Redacting a short path such as "/v1" would corrupt the
+// receiver's answers and protect nothing.
 const minToken = 12
 
 func (r *Request) set(secrets connectors.Secrets, name, prefix string, text connectors.Text) error {
@@ -175,7 +175,8 @@ func (r *Request) set(secrets connectors.Secrets, name, prefix string, text conn
 }
 
 // Apply adds the event's method, path and headers to a request. An emitter may build these from user input,
-// so Apply refuses any that would leave the endpoint's URL or override its headers and parameters.
+// so Apply refuses a path that leads outside the endpoint's URL, and anything that would override the
+// endpoint's headers or query parameters.
 func (p *Endpoint) Apply(r Request, e *connectors.Event) error {
 	r.Method = strings.ToUpper(cmp.Or(e.Method, r.Method))
 	if err := connectors.OneOf("method", r.Method, "POST", "PUT", "PATCH", "DELETE", "GET"); err != nil {
@@ -221,8 +222,9 @@ func extend(u *url.URL, reference string) error {
 	return nil
 }
 
-// Check reads the secrets, gets a token, and sends OPTIONS * to the host. Any response counts as success. The
-// request omits the path, because some receivers act on every request to it.
+// Check reads the secrets, gets an OAuth token if one is configured, and sends "OPTIONS *" to the host. Any
+// response counts as success. The request omits the URL's path, because some receivers act on every request
+// to that path.
 func (p *Endpoint) Check(ctx context.Context, secrets connectors.Secrets, client *Client) error {
 	r, err := p.Request(ctx, secrets, nil)
 	if err != nil {

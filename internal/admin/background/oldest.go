@@ -27,8 +27,8 @@ type oldestSearch struct {
 }
 
 // run returns, for each shard, the time at which its oldest undelivered event was accepted, or the zero time
-// if it has no such event. Searches are throttled: until s.next, a shard that still has undelivered events
-// keeps its previous result, if it has one.
+// if it has no such event. Searches are throttled: each is followed by a pause, which ends at s.next. During
+// the pause, run reuses a shard's previous result, unless the shard no longer has undelivered events.
 func (s *oldestSearch) run(ctx context.Context, shards map[uint32]outbox) map[uint32]time.Time {
 	oldest, began := map[uint32]time.Time{}, time.Now()
 	paused := began.Before(s.next)

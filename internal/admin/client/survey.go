@@ -18,10 +18,10 @@ import (
 )
 
 const (
-	// maxSurveyed is the maximum number of lanes that a survey reads from one shard. The limit applies
-	// separately to stopped lanes and to active lanes.
+	// maxSurveyed is the maximum number of lanes that SurveyLanes reads from one shard. The limit applies
+	// separately to stopped (parked or paused) lanes and to active lanes.
 	maxSurveyed = 2000
-	// shardWait is how long a survey waits for a shard.
+	// shardWait is how long a query of all shards, such as SurveyLanes, waits for a shard to answer.
 	shardWait = 5 * time.Second
 )
 
@@ -30,14 +30,16 @@ const (
 type Survey struct {
 	// Lanes is sorted by state, the most serious first.
 	Lanes []Lane
-	// Missed describes the shards that did not answer. Cut is set if there are more lanes than were read.
+	// Missed has an error message for each shard that failed or did not answer. Cut is set if the list of
+	// lanes is truncated, because a shard has more lanes than SurveyLanes reads.
 	Missed []string
 	Cut    bool
 }
 
 var errEnough = errors.New("enough lanes")
 
-// SurveyLanes surveys the lanes of all shards concurrently.
+// SurveyLanes reads a sample of the lanes that are stopped or have waiting events, from all shards
+// concurrently.
 func SurveyLanes(ctx context.Context, admin nodev1.AdminServiceClient, cluster *nodev1.StatusResponse, filter *nodev1.LaneFilter) (s Survey) {
 	var cut atomic.Bool
 	s.Lanes, s.Missed = gather(ctx, cluster, func(ctx context.Context, shard uint32) (lanes []Lane, err error) {
@@ -102,7 +104,7 @@ func gather[T any](ctx context.Context, cluster *nodev1.StatusResponse, ask func
 	return slices.Concat(lists...), missed
 }
 
-// Group summarizes the lanes that have the same state and lead to the same kind.
+// Group summarizes the lanes that have the same state and the same destination kind.
 type Group struct {
 	State         State
 	Destination   string
@@ -111,7 +113,7 @@ type Group struct {
 	Examples []Lane
 }
 
-// Groups groups the lanes, the most serious state first.
+// Groups returns a summary of the lanes for each state and destination kind, the most serious state first.
 func (s Survey) Groups() (groups []*Group) {
 	var g *Group
 	known := map[string]bool{}

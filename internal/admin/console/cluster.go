@@ -14,7 +14,8 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// caller returns the token's identity and permissions, and the kinds, indexes and queries that it can use.
+// caller returns the identity and permissions of the request's token, and the kinds, indexes and queries that
+// the token gives access to.
 func (c *console) caller(ctx context.Context, _ url.Values) (any, error) {
 	who, err := c.security.WhoAmI(ctx, &nodev1.WhoAmIRequest{})
 	indexes, queries, journals := map[string][]string{}, map[string][]string{}, map[string][]string{}
@@ -62,7 +63,8 @@ func (c *console) overview(ctx context.Context, _ url.Values) (any, error) {
 	markRefusing(o.Nodes, g)
 	ctx, cancel := context.WithTimeout(ctx, keysWait)
 	defer cancel()
-	// Ignore an error, because the overview already names the nodes that do not answer.
+	// Ignore an error in fetching the nodes' keys, because the overview already names the nodes that do not
+	// answer.
 	keys, _ := c.security.Keys(ctx, &nodev1.KeysRequest{})
 	if texts := slices.Concat(keys.GetProblems(), keys.GetUnfinished()); len(texts) > 0 && len(g.GetSilent()) == 0 {
 		o.Warnings = append(o.Warnings, adminclient.Warning{Title: "Keys, tokens or certificates need attention", Text: strings.Join(texts, "; ")})
@@ -74,8 +76,8 @@ func (c *console) overview(ctx context.Context, _ url.Values) (any, error) {
 }
 
 // markRefusing sets the state "refuses to serve" for each node whose binary would misread stored data. Such a
-// node would otherwise look healthy. The guarantee's precondition kinds_compatible identifies these nodes:
-// when it is not met, each of its reasons begins with a node's name.
+// node would otherwise look healthy. The nodes are found through kinds_compatible, one of the preconditions
+// of the exactly-once guarantee. If it is not met, each reason that it lists begins with a node's name.
 func markRefusing(nodes []adminclient.Node, g *writv1.Guarantee) {
 	for _, p := range g.GetPreconditions() {
 		for i, n := range nodes {

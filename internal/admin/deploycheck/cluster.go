@@ -14,7 +14,7 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// Cluster holds what a check needs to know about a running cluster.
+// Cluster holds what "writ check" needs to know about a running cluster.
 type Cluster struct {
 	// Kinds has the schema of each deployed kind. Nodes of version 0.1.0 report nil schemas, and nodes up to
 	// version 0.3.0 report schemas without options.
@@ -58,8 +58,8 @@ func Read(ctx context.Context, admin nodev1.AdminServiceClient, types *adminclie
 	return c, adminclient.EachShard(ctx, admin, func(shard uint32) error { return c.readWaiting(ctx, admin, shard) })
 }
 
-// Count counts the cluster's stored data, which requires reading every entity. If the nodes are too old to
-// count, Count returns no error, and the report says what was not checked.
+// Count counts the cluster's stored data, which requires reading every entity. If the nodes run a version
+// that cannot count, Count returns no error, and stores the reason in c.Uncounted.
 func (c *Cluster) Count(ctx context.Context, tenants nodev1.TenantServiceClient) error {
 	res, err := tenants.CountStored(ctx, &nodev1.CountStoredRequest{})
 	switch st := status.Convert(err); {

@@ -35,11 +35,12 @@ func (s *EntityService) Authenticate(ctx context.Context, get func(name string) 
 	return ctx, id, err
 }
 
-// Admit reserves the memory for decoding a request, within the limit on bytes in flight. An admitted caller
-// must call leave once.
+// Admit reserves the memory for decoding a request, within the limit on bytes in flight. If it succeeds, the
+// caller must call the returned function once, to release the reservation.
 func (s *EntityService) Admit(bytes int) (leave func(), err error) { return s.AdmitAs("", bytes) }
 
-// AdmitAs is like Admit, and also counts the memory toward a tenant's share.
+// AdmitAs is like Admit, and also counts the memory toward the tenant's share of the limit on bytes in
+// flight.
 func (s *EntityService) AdmitAs(tenant string, bytes int) (leave func(), err error) {
 	return s.gate.Reserve(tenant, bytes)
 }

@@ -34,7 +34,7 @@ func (s *EntityService) SubmitStream(stream grpc.BidiStreamingServer[writv1.Subm
 	return serveStream(stream, submitCalls{s, id.Tenant}, s.limits, s.stopping, s.log)
 }
 
-// submitCalls implements streamCalls for a client's stream.
+// submitCalls is the streamCalls implementation for SubmitStream, on which a client sends commands.
 type submitCalls struct {
 	service *EntityService
 	// tenant is the caller's tenant when the stream began. It is used only to tell the client which nodes

@@ -41,16 +41,18 @@ type watch struct {
 	tree   sharding.Tree
 	scope  scope
 	cursor *nodev1.ChangeCursor
-	// placedIn and caughtUp have one element per cursor position: its shard number, and whether the stream
+	// placedIn[i] is the shard that the cursor's ith position refers to. caughtUp[i] is true if the stream
 	// has read all of that shard's changes.
 	placedIn    []uint32
 	caughtUp    []bool
 	changeBatch chan changeBatch
-	// start starts a goroutine that follows the nth cursor position.
+	// start starts a goroutine that polls the shard of the cursor's nth position for changes. If "opening" is
+	// true, its first request goes to the shard's leader.
 	start func(nth int, opening bool)
 }
 
-// changeBatch is a response from one of a stream's shards. A nil response means that the shard has split.
+// changeBatch is a response from one of the shards that a change stream watches. If its SearchResponse is
+// nil, the shard has split.
 type changeBatch struct {
 	nth     int
 	opening bool
@@ -171,9 +173,9 @@ func (w *watch) beginNow(ctx context.Context, shards sharding.Map, existing bool
 	return nil
 }
 
-// move sets the nth position of the cursor. It omits the position's shard number if that equals nth, which is
-// always the case until a shard splits. Until then, the cursor stays readable by earlier versions of Writ,
-// whose cursors have no shard numbers.
+// move sets the nth position of the cursor. It omits the position's shard number if that equals the index
+// nth, as it always does until a shard splits. Earlier versions of Writ have no shard numbers in their
+// cursors, so they can read this cursor until the first split.
 func (w *watch) move(nth int, to *nodev1.ChangePlace) {
 	to.Shard = 0
 	if w.of.ID == "" && w.placedIn[nth] != uint32(nth) {
@@ -250,8 +252,9 @@ func (w *watch) follow(ctx context.Context, nth int, shard uint32, place *nodev1
 	return nil
 }
 
-// next waits until there are changes, the stream catches up or falls behind, or maxQuiet has passed. It
-// returns one batch with all the shards' responses that are ready, and advances the cursor.
+// next returns the stream's next batch, and advances the cursor. It waits until there are changes, until the
+// stream's caught-up status changes, or until maxQuiet has passed. The batch combines the shards' responses
+// that are ready by then.
 func (w *watch) next(ctx context.Context) *writv1.WatchResponse {
 	before, size := !slices.Contains(w.caughtUp, false), 0
 	batch := &writv1.WatchResponse{CaughtUp: before}

@@ -46,7 +46,7 @@ const (
 type Budget struct {
 	bytes  uint64 // 0 if there is no budget
 	log    *slog.Logger
-	shrunk atomic.Int64 // by how many steps the caches have shrunk; at the maximum (const full), they are empty
+	shrunk atomic.Int64 // how many steps the caches have shrunk, from 0 (not at all) to 64 (emptied)
 
 	cycle     uint64    // number of the last collection that was acted on
 	collected time.Time // when that collection was noticed
@@ -64,8 +64,8 @@ func (b *Budget) IdleBytes() int64 { return b.scaled(idleShare) }
 // UnflushedBytes returns the memory that the unflushed data of all stores may use.
 func (b *Budget) UnflushedBytes() int64 { return b.scaled(unflushedShare) }
 
-// FilterBytes returns the memory that the filters of idempotency keys may use. They are expensive to reload,
-// so they shrink last.
+// FilterBytes returns the memory that the Bloom filters of idempotency keys may use. The filters are
+// expensive to reload, so their share shrinks only once the other caches have been emptied.
 func (b *Budget) FilterBytes() int64 {
 	switch {
 	case b.bytes == 0:
@@ -77,7 +77,7 @@ func (b *Budget) FilterBytes() int64 {
 }
 
 // CacheBytes estimates how much of the operating system's page cache is available to the shard files. By
-// default the budget takes half of the memory, which leaves about as much again for the page cache. The shard
+// default the budget is half of the memory, so the page cache is about as large as the budget. The shard
 // files share that cache with the Raft log, so the estimate is half of the budget.
 func (b *Budget) CacheBytes() int64 {
 	if b.bytes == 0 {
@@ -111,10 +111,11 @@ func sample() (live, cycle uint64) {
 	return samples[0].Value.Uint64() + samples[1].Value.Uint64(), samples[2].Value.Uint64()
 }
 
-// Measure resizes the caches according to the size of the live heap. It returns a memory usage in bytes,
-// which the caller compares with the budget to decide whether to refuse commands. That usage is the live heap
-// scaled up, so that a live heap at refusePercent of the budget counts as the whole budget. Call Measure a
-// few times per second.
+// Measure resizes the caches according to the size of the live heap. Call it a few times per second.
+//
+// It returns a number of bytes, which the caller compares with the budget to decide whether to refuse
+// commands. That number is the size of the live heap, scaled up so that it equals the budget when the heap
+// reaches refusePercent of the budget.
 func (b *Budget) Measure() uint64 {
 	now := time.Now()
 	live, cycle := sample()

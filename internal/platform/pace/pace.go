@@ -7,14 +7,15 @@ import (
 )
 
 const (
-	// busyRate is the number of changes per second from which a node counts as busy.
+	// busyRate is the rate of applied changes, per second, at or above which a node counts as busy.
 	busyRate = 500
 	// measureEvery is the minimum time between two measurements of the rate of changes. A measurement that
 	// spans more than staleAfter is ignored, because it says little about the current load.
 	measureEvery = 100 * time.Millisecond
 	staleAfter   = 5 * time.Second
-	// maxRest limits how long one call to Throttle waits. Each call also waits out the pauses of earlier
-	// calls, so without a limit, many concurrent workers would wait long enough to time out.
+	// maxRest limits how long one call to Throttle waits. Pauses add up: a call's own pause begins only when
+	// those of earlier calls have ended. Without a limit, many concurrent workers would wait long enough to
+	// time out.
 	maxRest = time.Second
 )
 
@@ -53,7 +54,7 @@ func (p *Pacer) charge(worked time.Duration) time.Duration {
 	defer p.mu.Unlock()
 	now := time.Now()
 	if since := now.Sub(p.measured); since >= measureEvery {
-		// The count can decrease, which happens when a replica is removed.
+		// The total number of applied changes can decrease, which happens when a replica is removed.
 		n := p.changes()
 		p.busy = since < staleAfter && n > p.counted && float64(n-p.counted) >= busyRate*since.Seconds()
 		p.measured, p.counted = now, n

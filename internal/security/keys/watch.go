@@ -21,7 +21,7 @@ const (
 	hangUpPause = 250 * time.Millisecond
 )
 
-// Cluster gives access to the keys of all nodes, including this one.
+// Cluster fetches a description of each node's certificates, gossip keys and tokens, including this node's.
 type Cluster interface {
 	Names() []string
 	KeysOf(ctx context.Context, node string) (*nodev1.NodeKeys, error)
@@ -95,7 +95,8 @@ func pause(ctx context.Context, d time.Duration, wake <-chan struct{}) bool {
 	return ctx.Err() == nil
 }
 
-// Compare fetches the keys of all nodes and compares them. The caller must not change the result.
+// Compare asks all nodes to describe their certificates, gossip keys and tokens, and compares the answers.
+// The caller must not change the result.
 func (w *Watch) Compare(ctx context.Context) *nodev1.KeysResponse {
 	asking, cancel := context.WithTimeout(ctx, answerWithin)
 	defer cancel()
@@ -121,8 +122,8 @@ func (w *Watch) Compare(ctx context.Context) *nodev1.KeysResponse {
 	return res
 }
 
-// Remarks returns the problems and the unfinished rotations of keys, certificates or tokens that the last
-// comparison found.
+// Remarks returns what the last [Watch.Compare] found: problems with the nodes' certificates, gossip keys or
+// tokens, and unfinished rotations of them.
 func (w *Watch) Remarks() []string {
 	last := w.last.Load()
 	return slices.Concat(last.GetProblems(), last.GetUnfinished())

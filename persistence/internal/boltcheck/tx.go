@@ -22,7 +22,8 @@ type Tx struct {
 	file     *File
 	branches map[uint64]page
 
-	// validated holds the pages that were checked in full. It is nil in a read-only transaction.
+	// validated holds the ids of the pages that have passed checkLayout. It is nil in a read-only
+	// transaction, which skips that check.
 	validated map[uint64]bool
 	dirty     int64
 	// prepared is the id of the leaf that validateForDelete checked last, so that further deletions from that
@@ -130,7 +131,7 @@ func (b *Bucket) rootPage() page {
 	return b.tx.node(b.root, nil)
 }
 
-// Cursor iterates over the pairs of a bucket. Its methods return a nil key after the last pair.
+// Cursor iterates over the key-value pairs of a bucket. Its methods return a nil key after the last pair.
 type Cursor struct {
 	bucket *Bucket
 	// path holds the first six pages on the way from the root to the current leaf, and c.deep holds the rest.
@@ -138,8 +139,8 @@ type Cursor struct {
 	path  [6]step
 	deep  []step
 	depth int
-	// Ahead is the number of bytes that the caller is about to read. A cursor that reads through a File
-	// then fetches adjacent pages together.
+	// Ahead is a read-ahead hint: the number of bytes that the caller is about to read. A cursor that reads
+	// through a File, not the memory map, uses it to fetch adjacent pages together.
 	Ahead uint64
 }
 
@@ -194,7 +195,8 @@ func (c *Cursor) descend(key []byte) bool {
 	return false
 }
 
-// current returns the pair at the cursor's position. At the end of a leaf, it first moves to the next one.
+// current returns the key and value at the cursor's position. At the end of a leaf, it first moves to the
+// next leaf.
 func (c *Cursor) current() (key, value []byte) {
 	for c.depth > 0 {
 		switch s := c.at(c.depth - 1); {

@@ -6,8 +6,8 @@ import (
 )
 
 // CorruptionError reports that a shard file is truncated, unreadable, not a shard file, or the file of
-// another shard. The replica must not serve or vote with such a file. It is replaced by a new replica
-// with a new generation.
+// another shard. A replica must not serve or vote with such a file. The replica is replaced by a new one,
+// with a new replica generation.
 type CorruptionError struct {
 	// Path is the file's path.
 	Path string

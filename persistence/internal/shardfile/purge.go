@@ -8,7 +8,8 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// PurgeTotals returns the sums of the counters of all purged entities, lanes and applied marks.
+// PurgeTotals returns the totals of the counters, such as versions and event counts, that were removed with
+// purged entities, lanes and applied marks. The audit adds these totals to its recount.
 func (v *View) PurgeTotals() (totals codec.PurgeTotals) {
 	if stored := v.Get(codec.PurgeBucket, codec.PurgeTotalsKey).Value; stored != nil {
 		_, err := binary.Decode(stored, binary.BigEndian, &totals)
@@ -33,13 +34,13 @@ func (v *View) FenceAt(hash uint64) []byte {
 	return []byte(codec.NoFence)
 }
 
-// PurgeNumber returns the number that the purge bucket holds under a key, or 0.
+// PurgeNumber returns the number stored under a key in codec.PurgeBucket, or 0 if there is none.
 func (v *View) PurgeNumber(key string) uint64 {
 	return codec.ReadNumber(string(v.Get(codec.PurgeBucket, key).Value))
 }
 
-// LaneFloor returns a number that is at least as high as every sequence number in an emitter's removed lanes.
-// It returns 0 if the emitter has certainly had no lane removed. The emitter is identified by its
+// LaneFloor returns an upper bound on the sequence numbers that an emitter has used in lanes that were since
+// removed. It returns 0 if the emitter has certainly had no lane removed. The emitter is identified by its
 // codec.StateKey.
 func (v *View) LaneFloor(stateKey string) uint64 {
 	stored := v.Get(codec.StateBucket, stateKey)
@@ -54,9 +55,9 @@ func (v *View) LaneFloor(stateKey string) uint64 {
 	return record.Sequence
 }
 
-// TablesDropped reports whether the entity with the given encoded name was deleted and still has table
-// entries that wait to be removed. Readers must ignore such entries. The header must be the shard's header as
-// of this view.
+// TablesDropped reports whether an entity was deleted and still has table entries that wait to be removed.
+// Readers must ignore such entries. The arguments are the shard's header as of this view, and the entity's
+// encoded name.
 func (v *View) TablesDropped(header *recordv1.ShardMeta, name string) bool {
 	return codec.HashOf(header, codec.PurgeBucket) != 0 && v.Get(codec.PurgeBucket, codec.PurgeTables+name).Exists()
 }

@@ -35,8 +35,9 @@ type Offer struct {
 	Epoch, LeaderTerm uint64
 	From, To          sharding.Server
 	Head              SnapshotHeader
-	// DryRun only asks whether a snapshot of this size would be accepted. An older receiver ignores the
-	// field, gives the same answer, and then finds the connection closed.
+	// DryRun is set if the sender only wants to know whether a snapshot of this size would be accepted. A
+	// receiver of an older version ignores the field. It answers as for a real offer, and then finds the
+	// connection closed.
 	DryRun bool `json:",omitempty"`
 }
 
@@ -101,8 +102,8 @@ func (in *Incoming) Accept(w io.Writer) error {
 // Abort closes the connection, which interrupts [Incoming.Accept].
 func (in *Incoming) Abort() { _ = in.conn.Close() }
 
-// receiveSnapshot reads an offer and passes it to the handler. Its result is sent to the peer as the final
-// answer.
+// receiveSnapshot reads the offer of a snapshot and passes it to the transport's handler. The result of
+// receiveSnapshot is sent to the peer as the final answer, which says whether the transfer succeeded.
 func (t *Transport) receiveSnapshot(conn idleTimeoutConn) error {
 	var packet bytes.Buffer
 	in := &Incoming{conn: conn}
