@@ -28,8 +28,8 @@ func (s *shardActor) maxBacklog() int {
 }
 
 // rotateBacklog limits the number of entities that are in memory only to retry undelivered events. If there
-// are too many, it evicts those that have been retrying for at least turnTicks, so that others can be
-// started. It runs at every tick.
+// are too many, it evicts some that have had no call for turnTicks ticks, so that other entities get a turn
+// to send. It runs at every tick.
 func (s *shardActor) rotateBacklog() {
 	limit := s.maxBacklog()
 	if len(s.entries) < limit && s.takeover.resumed == 0 {

@@ -51,8 +51,8 @@ type entry struct {
 	ref   entity.Ref
 	pid   *actor.PID
 	owner *shardActor
-	// calls and events count the entity's calls and event deliveries that are in progress. The code that
-	// answers one of them also subtracts it from the count.
+	// calls and events count the entity's calls and event deliveries that are in progress. Whichever
+	// goroutine answers a call or delivery also decrements the matching count.
 	calls  admission.Gauge
 	events admission.Gauge
 	activation.Usage
@@ -63,17 +63,17 @@ type entry struct {
 	bounced      []*admission.Call // calls that the activation handed back; older than those in e.held
 	usedAt       time.Time         // time of the activation's last call, or of its last check for idleness
 	workedAt     time.Time         // time of the activation's last call, or of its start
-	list         *list.List        // probation or used
+	list         *list.List        // the shard actor's LRU list that holds this entry: "probation" or "used"
 	place        *list.Element
 	uses         uint8 // number of calls, up to probationUses
 	recurs       bool  // set if the activation has received a call after the tick in which it started
-	starting     bool  // set while the takeover waits for this activation to load its state; see maxStarts
+	starting     bool  // set until the state is loaded, if the activation was started only to send its events
 	busy         bool  // set if the activation is stopping, or declined to stop and has had no call since
 	countedBytes int64 // the state size that this entry has added to shardActor.busyBytes
-	resumed      bool  // set while takeover.resumed counts the activation as started only to send its events
+	resumed      bool  // set if the activation was started only to send events, and counts in takeover.resumed
 	evicted      bool  // set if the activation was asked to stop although it has events to send
 	again        bool  // set if the entity must be activated again after this activation has stopped
-	later        bool  // set if the restart that e.again asks for must be delayed
+	later        bool  // set if the entity's next activation (see the field "again") must wait for retryStart
 }
 
 // entryState determines what the shard actor does with calls for an entity.
@@ -82,8 +82,8 @@ type entryState int
 const (
 	// serving means that calls are passed to the activation. The next state is "ending" or "orphaned".
 	serving entryState = iota
-	// ending means that calls are held back until the activation has stopped. The entry returns to serving if
-	// the activation declines to stop.
+	// ending means that the activation has been asked to stop, and calls are held back until it has. If it
+	// declines to stop, the state returns to "serving".
 	ending
 	// orphaned means that the activation belongs to an earlier term, and the shard actor only waits for it to
 	// stop.
@@ -187,8 +187,8 @@ func (s *shardActor) begin(leadership Leadership) {
 	}
 	s.leadership, s.epoch, s.term = leadership, epoch, term
 	s.shard.latestLeadership.Store(&leadership)
-	// The callback needs no cleanup, because every Leadership ends. Its message is ignored if a later term
-	// has begun or the shard actor has stopped.
+	// Tell the shard actor when this Leadership ends. Every Leadership does end, so the callback never needs
+	// to be unregistered. The message is ignored if a later term has begun or the shard actor has stopped.
 	context.AfterFunc(leadership.Context(), func() { s.rt.system.Send(s.shard.shardActor, &leadershipEnded{leadership}) })
 	s.takeover.begin(s)
 	cfg, system, number, store, self := &s.rt.cfg, s.rt.system, s.shard.Number, s.shard.Store, s.shard.shardActor
@@ -216,7 +216,8 @@ func (s *shardActor) endTerm(now bool) {
 		s.rt.system.Send(e.pid, activation.Revoke{Now: now})
 		s.refuseHeld(e)
 	}
-	// Also tell the activations of earlier terms, which may still be waiting for their records.
+	// Make the activations of earlier terms stop at once too. They may still be waiting for their proposed
+	// records to commit.
 	if now {
 		for _, e := range s.children {
 			s.rt.system.Send(e.pid, activation.Revoke{Now: true})
@@ -346,7 +347,7 @@ func (s *shardActor) onTerminated(c actor.Context, who *actor.PID) {
 	}
 }
 
-// stopIfDrained stops a closing shard actor once its last child has terminated.
+// stopIfDrained stops the shard actor if it is shutting down and all of its activations have terminated.
 func (s *shardActor) stopIfDrained(c actor.Context) {
 	if !s.closing || len(s.children) > 0 {
 		return

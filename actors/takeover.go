@@ -13,7 +13,8 @@ const (
 	// retryStart is the delay before an entity is started again after it could not be read or its relay
 	// failed.
 	retryStart = 5 * time.Second
-	// maxStarts limits the number of activations that a takeover is starting at any time.
+	// maxStarts limits how many activations can be loading their state at once, among those that are started
+	// only to send undelivered events (see the type takeover).
 	maxStarts = 64
 	// pageSize is the number of entities that are read from the store at once.
 	pageSize = 256
@@ -29,8 +30,8 @@ type takeover struct {
 	due      time.Time
 	starting int
 	resumed  int        // number of entities that the takeover has started and that may still be sending
-	rescan   bool       // set if entities with undelivered events were evicted, so the store is searched again
-	after    entity.Ref // the position after which the next page begins
+	rescan   bool       // set if entities with undelivered events were evicted, so they must be found in the store again
+	after    entity.Ref // the last entity read from the store; the next page begins after it
 	reading  bool
 	read     bool // set when all pages have been read
 }
@@ -41,7 +42,8 @@ func (t *takeover) begin(s *shardActor) {
 	t.nextPage(s)
 }
 
-// nextPage reads the next page of entities in a separate goroutine.
+// nextPage reads the next page of entities with undelivered events from the store. It does so in a separate
+// goroutine, which sends the page to the shard actor.
 func (t *takeover) nextPage(s *shardActor) {
 	if t.reading || t.read {
 		return
@@ -95,15 +97,16 @@ func (t *takeover) pump(s *shardActor, c actor.Context) {
 	}
 }
 
-// started records that an activation has loaded its state, which lets the takeover start the next one.
+// started records that an activation has loaded its state. It then no longer counts against maxStarts, so the
+// next entity with undelivered events can be started.
 func (s *shardActor) started(c actor.Context, e *entry) {
 	if !e.starting {
 		return
 	}
 	e.starting = false
 	if e.state == orphaned {
-		// Do not decrement takeover.starting. This entry was counted by the takeover of an earlier term, not
-		// by the current one.
+		// Do not decrement takeover.starting. This activation was started in an earlier term, and the count
+		// has been reset since then.
 		return
 	}
 	s.takeover.starting--
@@ -112,8 +115,8 @@ func (s *shardActor) started(c actor.Context, e *entry) {
 	}
 }
 
-// release stops counting the entity e in t.resumed, so that the takeover can start another one. That count
-// covers the entities that were started only to send their events. It reports whether e had been counted.
+// release removes an entity from t.resumed, the count of entities that were started only to send their
+// events. This makes room to start another one. It reports whether the entity had been counted.
 func (t *takeover) release(e *entry) bool {
 	if !e.resumed {
 		return false
@@ -140,7 +143,8 @@ func (t *takeover) add(s *shardActor, c actor.Context, ref entity.Ref, later boo
 	t.pump(s, c)
 }
 
-// retry queues the delayed entities that are due, and resumes the takeover. It runs at every tick.
+// retry queues the entities whose start was delayed, if the delay is over. It then continues to find and
+// start entities with undelivered events. It runs at every tick.
 func (t *takeover) retry(s *shardActor, c actor.Context) {
 	if len(t.later) > 0 && !s.now.Before(t.due) {
 		t.queue = append(t.queue, t.later...)

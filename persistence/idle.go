@@ -78,9 +78,9 @@ func (s *Store) ScanIdle(
 	return next, err
 }
 
-// restingPosition decodes a stored lane or applied mark, and returns the position of its last event and the
-// log time of its last use. The position is 0 for a lane that has waiting events, is parked or paused, or is
-// closing.
+// restingPosition decodes a stored lane or applied mark. It returns the position of the last event, and the
+// log time at which the lane or mark was last used. Both are 0 for a lane that has waiting events, is parked
+// or paused, or is being purged.
 func restingPosition(isMark bool, value []byte) (position uint64, usedAt int64, err error) {
 	if isMark {
 		mark, err := codec.ParseMark(value)

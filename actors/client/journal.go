@@ -36,7 +36,8 @@ type JournalEntry[E proto.Message] struct {
 // JournalPage holds consecutive entries of a journal.
 type JournalPage[E proto.Message] struct {
 	Entries []JournalEntry[E]
-	// Cursor continues after this page, even if it is empty.
+	// Cursor resumes reading after this page when it is passed in [JournalOptions]. A page without entries
+	// has a cursor too.
 	Cursor string
 	// First and Last are the sequence numbers of the oldest and the newest entry that the journal currently
 	// holds. Entries before First were removed.

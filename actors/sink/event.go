@@ -44,7 +44,8 @@ func idOf(s *nodev1.MetaState, row *recordv1.Row) string {
 // maxKey is the longest idempotency key that common receivers accept.
 const maxKey = 255
 
-// idempotencyKey returns a key that depends on the event's cause, so that a restored cluster derives the same
+// idempotencyKey returns the key by which an external receiver recognizes a repeated event. It is derived
+// from the key that the handler chose, or else from the event's cause, so a restored cluster derives the same
 // key. It is empty for an event without a cause. Receivers remember these keys, so the derivation must never
 // change.
 func idempotencyKey(s *nodev1.MetaState, row *recordv1.Row) string {
@@ -142,8 +143,8 @@ const (
 	// maxEcho is the size of the largest event whose data is included in the answer that a sink sends back to
 	// the event's emitter.
 	maxEcho = entity.MaxAnsweredRequest
-	// maxAnswers limits the events in one batch whose emitter wants an answer from the sink. This many answers
-	// fit into one log record, even if each has the maximum size.
+	// maxAnswers limits how many events in one batch can ask the sink for an answer, which tells the emitter
+	// how the call ended. This many answers fit into one log record, even if each has the maximum size.
 	maxAnswers = 16
 )
 

@@ -14,8 +14,8 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// arrivals checks whether an entity's events have been applied at their destination. The answer
-// to a command only covers the command's own entity.
+// arrivals checks whether an entity's events have been applied at their destination. A command's reply does
+// not show that, because it is sent as soon as the command's own entity has committed.
 type arrivals struct {
 	cluster *adminclient.Cluster
 	conn    *adminclient.Conn
@@ -63,7 +63,8 @@ func (a *arrivals) await(ctx context.Context, from, to [2]string) bool {
 		case code == codes.InvalidArgument: // the lane does not exist, so no event was sent
 			return true
 		case code == codes.PermissionDenied, code == codes.Unauthenticated, code == codes.Unimplemented:
-			// Wait for a fixed time instead, because the token lacks permission to view lanes.
+			// The token may not view lanes, or the node does not support that. Wait for a fixed time instead
+			// of checking.
 			return pause.For(ctx, arrivalsGrace)
 		}
 	}

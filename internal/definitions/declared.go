@@ -76,7 +76,8 @@ func overlay(declared, given map[string]any, parent string) (overridden []string
 	return overridden
 }
 
-// Missing returns the sorted names that are declared but not defined. It returns none if s is nil.
+// Missing returns the sorted names of the sinks or sources that are declared in code, but that no operator
+// has defined. It returns none if the meta state is nil.
 func (d Declarations) Missing(s *nodev1.MetaState, class nodev1.Definition_Class) []string {
 	if s == nil {
 		return nil

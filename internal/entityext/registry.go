@@ -21,7 +21,8 @@ type Registry[D any] struct {
 // Snapshot is the content of a registry between two deploys. It is immutable once it is in use.
 type Snapshot[D any] struct {
 	Kinds map[string]D
-	// Sinks and Sources hold the declared settings, as JSON objects by name.
+	// Sinks and Sources hold the settings that kinds declare in code, as one JSON object per sink or source
+	// name.
 	Sinks, Sources map[string]string
 	// Messages holds the message types of the deployed apps.
 	Messages map[protoreflect.FullName]protoreflect.MessageType

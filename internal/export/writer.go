@@ -65,10 +65,10 @@ type Types interface {
 // Summary counts what an export has written.
 type Summary struct {
 	States, TableEntries, JournalEntries uint64
-	// Undecoded counts, by type, the messages that were written as bytes.
+	// Undecoded counts, by type, the messages that could not be decoded and were written as raw bytes.
 	Undecoded map[string]uint64
-	// Unserved counts, by kind, the entities of read models that were left out of the export because they do
-	// not serve reads from any revision of their projection yet.
+	// Unserved counts, by kind, the entities of read models that were left out of the export. Such an entity
+	// has no data to show yet, because no revision of its projection serves its reads.
 	Unserved map[string]uint64
 }
 

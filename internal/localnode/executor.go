@@ -68,9 +68,9 @@ func (h Executor) Execute(ctx context.Context, req *nodev1.ForwardRequest) (*nod
 	}
 	admitted := h.node.Schemas.Admitted()
 	res, err := p.Runtime.Forward(ctx, req)
-	// Make an INVALID error retryable until the schema guard has confirmed that this binary's kinds are
-	// compatible with the cluster's. Until then the error may be wrong, because the runtime validates a call
-	// against this binary's kinds even if another node leads the shard.
+	// Make an INVALID error retryable until this node has confirmed that its binary's kinds are compatible
+	// with the cluster's. Until then the error may be wrong, because the runtime validates a call against
+	// this binary's kinds even if another node leads the shard.
 	if !admitted && err != nil && entity.ReasonOf(err) == entity.Invalid {
 		err = entity.Errorf(entity.NotExecuted, "%s", cmp.Or(h.node.Schemas.Reason(), "node "+h.node.ID+" does not serve yet: retry"))
 	}
@@ -100,7 +100,7 @@ func (h Executor) redirected(shard uint32, err error) error {
 	if leader == "" || leader == h.node.ID {
 		return err
 	}
-	named := *refused // copy it, because several callers may share the error
+	named := *refused // copy the error, because several callers may share it
 	named.Details = maps.Clone(refused.Details)
 	return named.With("leader", leader).With("term", strconv.FormatUint(term, 10))
 }

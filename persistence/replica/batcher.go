@@ -192,7 +192,8 @@ func (b *batcher) empty() bool {
 	return len(b.queue) == 0
 }
 
-// take removes the next entry's items from the queue.
+// take removes as many items from the front of the queue as fit into one log entry, and returns them as a
+// batch.
 func (b *batcher) take() *batch {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -232,7 +233,8 @@ func (b *batcher) encode(next *batch) []byte {
 	return out
 }
 
-// append adds a record that the batcher itself has created, such as a Note, to the encoded entry in out.
+// append encodes a record and appends it to the log entry in the given buffer. It is for records that the
+// batcher itself creates, which have no caller waiting for a result.
 func (b *batcher) append(out []byte, rec *recordv1.Record) []byte {
 	rec.Epoch, rec.Term = b.leadership.epoch, b.leadership.term
 	encoded, _ := proto.Marshal(rec) // cannot fail: the record has no string that could be invalid UTF-8
@@ -265,8 +267,8 @@ func (b *batcher) drain(done chan struct{}) {
 	}
 }
 
-// deliverQueued refuses all queued items, and reports whether there were any. If there were none, it sets
-// b.closed.
+// deliverQueued refuses all queued items after leadership is lost, and reports whether there were any. If
+// there were none, it sets b.closed, so that batcher.add starts a new goroutine to refuse later items.
 func (b *batcher) deliverQueued() bool {
 	b.mu.Lock()
 	left := &batch{items: b.queue}
@@ -286,8 +288,9 @@ func (b *batcher) deliverQueued() bool {
 	return true
 }
 
-// wait waits for a proposed batch, and returns the results of its records. If the whole batch has failed, it
-// sets next.err. If that error means that leadership was lost, it also ends the Leadership.
+// wait waits for a proposed batch, and returns the results of its records. If the whole batch has failed,
+// wait stores the error in the batch's err field. If that error means that this node no longer leads, wait
+// also ends the Leadership.
 func (b *batcher) wait(next *batch) []error {
 	r := next.request
 	if r == nil {

@@ -15,13 +15,13 @@ type Timing struct {
 	// election. The actual wait is random, from 1 to 1.4 times this value. In this time a leader sends ten
 	// heartbeats, or two or three if its group is idle.
 	ElectionTimeout time.Duration
-	// RPC is how long a peer may be silent, or take to receive one chunk,
-	// before its connection is closed.
+	// RPC is how long a peer may be silent, or take to accept one write of up to 64 KiB, before its
+	// connection is closed.
 	RPC time.Duration
 	// Dial limits connecting and the handshake.
 	Dial time.Duration
-	// Stall is how long one write to the log may take. After that, this node's replicas are suspended until
-	// the write ends.
+	// Stall is how long one write to the log may take. If a write takes longer, this node's replicas are
+	// suspended until it ends.
 	Stall time.Duration
 	// FlushStall is how long one flush of a shard file may take. After that, the shard's leader is suspended
 	// until the flush ends. It can be long, because the log already holds the data.
@@ -29,8 +29,8 @@ type Timing struct {
 
 	// TrailingLogs is the number of entries kept for slow followers.
 	TrailingLogs uint64
-	// SnapshotThreshold is the number of new entries after which a log is trimmed. It is checked at random
-	// intervals of one to two times SnapshotInterval.
+	// SnapshotThreshold is the number of new entries after which a log is trimmed. Each log is checked
+	// against this threshold at random intervals of one to two times SnapshotInterval.
 	SnapshotThreshold uint64
 	SnapshotInterval  time.Duration
 	// LogBytes is the size above which a group's log is trimmed to about half that size, regardless of

@@ -38,7 +38,7 @@ func (h *Host) watchGroups(slept time.Duration, appendingFor func() time.Duratio
 		}
 	}
 	groups, flushes, log := h.groups(), 0, appendingFor()
-	for _, r := range h.Replicas() { // include failed replicas, whose flushes still hold the flushSlot semaphore
+	for _, r := range h.Replicas() { // include failed replicas, because their hung flushes still hold up others
 		if writing, _ := r.flushes.age(); writing > h.config.Timing.FlushStall {
 			flushes++
 		}
@@ -132,9 +132,9 @@ func (g *group) hangs() string {
 	return ""
 }
 
-// flushWatch times the current flush of a replica's file. It records when the flush began to wait for the
-// node's flushSlot semaphore, and when it began to write. Both times are in nanoseconds since the field
-// "started", and are 0 unless the flush is in that stage.
+// flushWatch times the current flush of a replica's file. A flush has two stages: it waits for the node's
+// flushSlot semaphore, and then it writes. The fields "waiting" and "writing" hold the time at which that
+// stage began, in nanoseconds since f.started. Each is 0 while the flush is not in that stage.
 type flushWatch struct {
 	started          time.Time
 	waiting, writing atomic.Int64

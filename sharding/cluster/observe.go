@@ -51,8 +51,9 @@ type site struct {
 	shard uint32
 }
 
-// corruption describes a quarantined replica: its generation, when it was first seen, and whether its predecessor
-// on the same node was also quarantined shortly before.
+// corruption describes a quarantined replica. It holds the replica's generation and the time at which the
+// quarantine was first seen. The field "again" is set if the node's previous replica of that shard was also
+// quarantined shortly before.
 type corruption struct {
 	generation uint64
 	since      time.Time
@@ -100,8 +101,8 @@ func (o *observer) observe(ctx context.Context, c ControllerConfig, state *nodev
 		}
 		gossip := slices.IndexFunc(members, func(m Member) bool { return m.Name == n.Name && m.Alive })
 		alive := gossip >= 0 && members[gossip].Incarnation == n.Incarnation
-		// If gossip sees a different incarnation under this node's name, the answer may have come from that
-		// incarnation, so it does not show that this node is alive.
+		// If gossip sees a different incarnation under this node's name, that incarnation may be the one that
+		// answered the Report call. The answer then does not show that the registered incarnation is alive.
 		other := gossip >= 0 && !alive
 		seen.dead[n.Name] = o.since(n.Name+"#"+n.Incarnation, alive || (answered[i] && !other)) > c.Grace
 	}
@@ -136,7 +137,8 @@ func unreachableNodes(nodes []sharding.Node, answers []*nodev1.ReportResponse) m
 	return unreachable
 }
 
-// allNodes is like planNodes, but includes removed nodes, which may still have replicas to drop.
+// allNodes returns all registered nodes. Unlike planNodes, it includes removed nodes, which may still have
+// replicas to drop.
 func allNodes(state *nodev1.MetaState) []sharding.Node {
 	nodes := planNodes(state, nil)
 	for _, name := range slices.Sorted(maps.Keys(state.GetNodes())) {
@@ -147,9 +149,9 @@ func allNodes(state *nodev1.MetaState) []sharding.Node {
 	return nodes
 }
 
-// since returns how long ago the node identified by key was last seen. The caller passes true for "now" if it
-// has just seen the node. In that case, and on the first call for a node, the method records the current time
-// and returns 0.
+// since returns how long ago the node identified by key was last seen. If the parameter "now" is true, which
+// means that the caller has just seen the node, it records the current time and returns 0. It does the same
+// on the first call for a node.
 func (o *observer) since(key string, now bool) time.Duration {
 	o.mu.Lock()
 	defer o.mu.Unlock()

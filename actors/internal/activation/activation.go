@@ -36,7 +36,7 @@ type activation struct {
 	ref        entity.Ref
 	name       *recordv1.Ref                           // a.ref in protobuf form, shared by the entity's records
 	def        *entity.Definition                      // nil if the kind is not defined on this node
-	kinds      *entityext.Snapshot[*entity.Definition] // the registry version that a.def was last checked against
+	kinds      *entityext.Snapshot[*entity.Definition] // all kinds, as of the last check whether a deploy changed a.def
 	self       *actor.PID
 
 	// current is the state that the next message works on. It includes the commits in flight.
@@ -65,7 +65,7 @@ type activation struct {
 	loadErr error // reason why the state could not be read
 	phase   phase
 	idle    bool // set if the activation stops because it is not used
-	// announce is set if the supervisor must be told when the state has been read.
+	// announce is set if the activation must tell the shard actor when it has read the entity's state.
 	announce bool
 	// half says which half of the shard's hash range contains the entity: 0 or 1.
 	half uint8
@@ -326,7 +326,7 @@ func (a *activation) stopAccepting() {
 }
 
 // retire handles the shard actor's request to stop. A healthy activation declines the request if it still has
-// work. If withEvents is set, events that remain to be sent do not count as work.
+// work. Undelivered events count as work unless withEvents is true.
 func (a *activation) retire(withEvents bool) {
 	switch {
 	case a.phase == breaking:

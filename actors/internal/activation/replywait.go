@@ -25,9 +25,9 @@ import (
 const (
 	// maxReplyWait limits how long a call waits for a reply, even if its deadline is later or it has none.
 	maxReplyWait = 30 * time.Second
-	// replyMargin is how long before a call's deadline the call stops waiting for a deferred reply. If a tenth
-	// of the call's remaining time is shorter, that is used instead. The caller then learns that the reply is
-	// pending, instead of timing out and suspecting that the node has failed.
+	// replyMargin is how long before a call's deadline the call stops waiting for a deferred reply. Stopping
+	// early lets the caller learn that the reply is pending, instead of timing out and suspecting that the
+	// node has failed. The margin is capped at a tenth of the call's remaining time.
 	replyMargin = 250 * time.Millisecond
 	// retryCrowded is the retry delay suggested to a caller when too many calls are already waiting.
 	retryCrowded = time.Second
@@ -65,7 +65,9 @@ func (rs *replies) find(id keyID) (r namedReply, err error) {
 	return r, err
 }
 
-// attach handles a retry of a command whose reply is pending. It returns false for any other command.
+// attach checks whether a command's key already has a pending deferred reply, and returns false if it has
+// none. Otherwise it makes the call wait for that reply, or refuses the call if its payload differs from the
+// original's or the store cannot be read.
 func (rs *replies) attach(c *admission.Call, s *submit) bool {
 	switch r, err := rs.find(s.id); {
 	case err != nil:

@@ -31,8 +31,8 @@ func (g *sinkGate) leave() { g.open.Add(-1) }
 
 const sinkGatePoll = 2 * time.Millisecond
 
-// HoldSinkCalls blocks new calls to sinks until release is called, and waits for the open ones until
-// ctx ends. It returns the number that are still open.
+// HoldSinkCalls prevents the shard from making new calls to sinks until the returned function is called. It
+// waits until the calls in progress have finished or ctx ends, and returns how many are still in progress.
 func (s *Shard) HoldSinkCalls(ctx context.Context) (open int, release func()) {
 	s.sinkCalls.holds.Add(1)
 	poll := time.NewTicker(sinkGatePoll)
@@ -47,8 +47,8 @@ func (s *Shard) HoldSinkCalls(ctx context.Context) (open int, release func()) {
 // because they are used only to judge whether a split would divide the load.
 type halfLoads [2]atomic.Uint32
 
-// halvesWindow is the threshold for decaying a halfLoads. When either count reaches it, both are divided by
-// two, so that old changes lose weight.
+// halvesWindow limits the two counts of recent changes in a halfLoads. When either count reaches it, both are
+// divided by two, so that old changes lose weight.
 const halvesWindow = 1 << 13
 
 // count adds a commit to the count for the given half of the hash range. A busy entity applies hundreds of
@@ -70,7 +70,8 @@ func halfOf(cfg *config.Config, shard uint32, ref entity.Ref) uint8 {
 	return uint8(tree.At(tree.Depth(shard)+1, sharding.Hash(ref)) & 1)
 }
 
-// QuieterHalf returns the percentage of recent changes that went to the less busy half of the range.
+// QuieterHalf returns the percentage of recent changes that went to the less busy half of the shard's hash
+// range.
 func (s *Shard) QuieterHalf() uint32 {
 	a, b := s.changes[0].Load(), s.changes[1].Load()
 	return 100 * min(a, b) / max(1, a+b)

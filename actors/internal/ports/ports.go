@@ -55,8 +55,8 @@ type Store interface {
 	// ReplyTimers returns the names of the timers that hold pending replies.
 	ReplyTimers(ref entity.Ref) ([]string, error)
 	// DueTimers yields up to limit timers that are due by the given time, earliest first. It starts after the
-	// given position. If it yields fewer than limit, it returns the due time of the next timer, or 0 if there
-	// is none.
+	// given position. If it yields fewer than limit, it returns the due time of the first timer that is not
+	// due yet, or 0 if there is none.
 	DueTimers(after string, until int64, limit int, yield func(position string, ref entity.Ref, name string, t *recordv1.Timer)) (next int64, err error)
 	Expirable(logTime int64) (throughGeneration uint64, ok bool)
 	// KeyHorizon returns the acceptance times up to which idempotency keys may have expired, for three groups
@@ -83,9 +83,9 @@ type Store interface {
 	// NextDue returns the earliest log time at which an entity is due to expire or to be purged, or 0 if
 	// there is none.
 	NextDue() (int64, error)
-	// ScanDue yields up to limit entities of the wanted kinds, each with a partial record that says when the
-	// entity is due to expire or to be purged. It returns the position at which to continue, or "" at the
-	// end.
+	// ScanDue yields up to limit entities of the wanted kinds. Each comes with its entity record, which says
+	// when it is due to expire or to be purged, but omits the content of the state. ScanDue returns the
+	// position at which to continue, or "" at the end.
 	ScanDue(from string, limit int, wanted func(kind string) bool, yield func(entity.Ref, *recordv1.EntityRecord)) (string, error)
 	// DroppedTables returns up to limit deleted entities whose table entries are not all removed yet.
 	DroppedTables(limit int) ([]entity.Ref, error)
@@ -197,8 +197,9 @@ type InFlightJournal interface {
 	// since it was last handled successfully. It includes the crashes on other
 	// nodes that this node knows of.
 	Crashes(what string) int
-	// Count reports whether the given message has caused a crash of this node that Count has not reported
-	// before. If it returns true, the caller must record a failed attempt in the Raft log.
+	// Count reports whether the given message has caused a crash of this node that is not counted yet, and
+	// marks one such crash as counted. If it returns true, the caller must record a failed attempt to handle
+	// the message in the Raft log.
 	Count(what string) bool
 }
 

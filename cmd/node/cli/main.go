@@ -81,9 +81,9 @@ var errSilent = errors.New("")
 // definers are the kinds that this binary's nodes host.
 type definers []entity.Definer
 
-// Main runs the subcommand named in the process's arguments, and exits. The status is 0 on success, 2 if the
-// arguments do not parse, or another positive number on failure; --help lists them. Nodes that it starts host
-// the given kinds. SIGINT and SIGTERM shut it down gracefully.
+// Main runs the subcommand named in the process's arguments, and exits. The exit status is 0 on success, 2 if
+// the arguments do not parse, or another positive number on failure; --help lists the statuses. A node that
+// the subcommand starts hosts the given kinds. SIGINT and SIGTERM stop the subcommand gracefully.
 func Main(kinds ...entity.Definer) { withKinds(kinds).main() }
 
 func (e embedder) main() {
@@ -168,8 +168,9 @@ func parse(parser *kong.Kong, args []string) error {
 	return adminclient.Readable(parsed.Run())
 }
 
-// negative matches the parser's error for a negative number, which it mistakes for a flag. The parser advises
-// writing "=", but that would not help: no flag accepts a negative number.
+// negative matches the parser's error for a flag value that is a negative number, which the parser mistakes
+// for another flag. That error advises writing --flag=value, which would not help, because no flag accepts a
+// negative number.
 var negative = regexp.MustCompile(`^(--[a-z-]+): expected (?:duration|u?int|float) value but got "(-[0-9][^"]*)" .*`)
 
 // actionOf returns the name of the subcommand that caused the parse error err, followed by a space. It

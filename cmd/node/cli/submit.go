@@ -131,7 +131,8 @@ func (f *jsonFlag) Decode(ctx *kong.DecodeContext) error {
 // IsBool implements kong.BoolMapperValue: the flag may stand alone.
 func (f *jsonFlag) IsBool() bool { return true }
 
-// resolve builds the command's message. If its short name is ambiguous or unknown, it asks a node for the full name.
+// resolve builds the command's message. If --command is a short type name that is ambiguous or unknown,
+// resolve asks a node for the full name.
 func (c *submitCommand) resolve(ctx context.Context, std streams, cl *client.Client, types *adminclient.Types) (*anypb.Any, error) {
 	command, err := c.command(types, std)
 	if err != nil {

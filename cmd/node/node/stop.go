@@ -24,8 +24,8 @@ var ErrUnfinished = errors.New("the stop did not finish in time")
 
 // Stop shuts the node down gracefully. It marks the node as not ready, transfers its leaderships, finishes
 // the calls in progress, leaves gossip and closes the files. It may be called several times; each call waits
-// for the same shutdown until its own context ends. After ErrUnfinished, the node must not be started again
-// in this process.
+// for the same shutdown until its own context ends. If Stop returns ErrUnfinished, the node must not be
+// started again in this process.
 func (n *Node) Stop(ctx context.Context) error {
 	n.stopOnce.Do(func() {
 		n.stopped = make(chan struct{})
@@ -89,11 +89,13 @@ func (n *Node) stop(ctx context.Context) error {
 	n.cancel()
 	n.step.Store(stepFiles)
 	closed := n.local.Parts()
-	// Close the files without a deadline. The caller's deadline only limits how long Stop waits for this.
+	// Close the files without a deadline. If the caller's deadline passes, Stop returns, but the closing
+	// continues.
 	unbounded := context.WithoutCancel(ctx)
 	err := n.close(unbounded)
 	n.wg.Wait()
-	// If the node joined its cluster during this stop, close the components that Node.form opened meanwhile.
+	// If the node joined its cluster during this stop, joining has opened components that n.close may have
+	// missed. Close them now.
 	if p := n.local.Parts(); p != nil && closed == nil {
 		err = errors.Join(err, p.Close(unbounded))
 	}

@@ -14,7 +14,7 @@ import (
 func row(month uint32) string { return fmt.Sprintf("%010d", month) }
 
 func (o Options) subscription() entity.Definer {
-	k := Subscriptions.Kind(entity.Window(4 * 24 * time.Hour)) // keep keys for longer than the processor retries a webhook
+	k := Subscriptions.Kind(entity.Window(4 * 24 * time.Hour)) // keep keys for longer than the payment processor retries a webhook
 	Postings.Keep(k)
 	invoices.Keep(k)
 	usage.Keep(k)

@@ -83,8 +83,9 @@ func EffectiveJSON(info *nodev1.DefinitionInfo) string {
 	return cmp.Or(info.GetEffectiveJson(), info.GetDefinition().GetJson())
 }
 
-// DefinitionState describes the state of a sink or source in a few words. A sink does not count as ready while
-// one of its lanes in the given Survey is blocked. For a source, pass an empty Survey.
+// DefinitionState describes the state of a sink or source in a few words. The Survey is a sample of the
+// cluster's lanes. A sink does not count as ready if the sample shows a lane to it that is blocked, such as a
+// parked one. For a source, pass an empty Survey.
 func DefinitionState(info *nodev1.DefinitionInfo, lanes Survey) string {
 	var words []string
 	if info.GetMissing() {

@@ -26,8 +26,9 @@ func (k *kindDiff) options() {
 		k.add(false, "it gets the option PurgeDeleted; an id that is used again after its purge begins at version 0")
 	}
 	for name, is := range next.GetRetentions() {
-		// Skip a journal that had no retention setting, but only if it has no stored entries. Even if the
-		// deployed binary does not keep the journal, entries may remain from an earlier binary.
+		// Skip a journal if the deployed binary has no retention setting for it and no entries are stored.
+		// The first condition alone is not enough: even if the deployed binary does not keep the journal,
+		// entries may remain from an earlier binary.
 		was := old.GetRetentions()[name]
 		if was == nil && k.entries(name).JournalEntries == 0 {
 			continue
@@ -42,8 +43,8 @@ func (k *kindDiff) options() {
 	}
 }
 
-// window returns the idempotency window that the kind has in this cluster. An operator's setting for the kind
-// overrides its option, which overrides the cluster's default.
+// window returns the idempotency window that the kind has in this cluster. That is the operator's setting for
+// the kind if there is one, else the window in the given options, else the cluster's default.
 func (k *kindDiff) window(o *nodev1.KindOptions) time.Duration {
 	contract := k.cluster.Contract
 	return time.Duration(cmp.Or(contract.GetWindowByKind()[k.def.Name()], o.GetWindow(), contract.GetWindow()))

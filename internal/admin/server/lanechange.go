@@ -33,7 +33,7 @@ func atSource[Resp any](ctx context.Context, a *admin, name *nodev1.LaneName, an
 }
 
 // laneOf reads a lane from the shard of its emitter, after a read barrier. If this node does not lead that
-// shard, it reads nothing and returns nil for p.
+// shard, it reads nothing and returns a nil *localnode.Parts.
 func (a *admin) laneOf(ctx context.Context, shard uint32, at persistence.LaneName) (p *localnode.Parts, lane *recordv1.Lane, err error) {
 	p, leadership, err := a.leading(shard)
 	if err != nil || leadership == nil {

@@ -35,8 +35,8 @@ func (s *EntityService) allow(ctx context.Context, call Call) (auth.Identity, er
 }
 
 // Authorize returns DENIED if the caller may not make the call, and NOT_EXECUTED if this node does not serve
-// the kind. It records two types of calls by operators in the audit log: all commands, and any read outside
-// the operator's own tenant.
+// the kind. If the caller is an operator, Authorize records every command in the audit log, and also every
+// read outside the operator's own tenant.
 func (s *EntityService) Authorize(ctx context.Context, id auth.Identity, call Call) error {
 	if err := s.permit(id, call.Permission, call.Entity.GetKind()); err != nil {
 		return err

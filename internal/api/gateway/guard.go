@@ -28,8 +28,8 @@ import (
 // inProcess is what net.Addr.Network returns for a caller within this process.
 const inProcess = "pipe"
 
-// AuditLog records operators' calls. The parameter "who" is the name of the caller's token, or empty if the
-// caller has no known token. The request may be nil.
+// AuditLog records operators' calls. In its methods, "who" is the name of the caller's token, or empty if the
+// caller has no known token, and "request" may be nil.
 type AuditLog interface {
 	// Allowed records an authorized call of the client API. It calls describe, to get the caller's address
 	// and a summary of the request, only if it records the call in detail.
@@ -38,8 +38,8 @@ type AuditLog interface {
 	Refused(who, from, method string, request proto.Message, reason string)
 }
 
-// guard intercepts every call: it checks the permission table, records admin
-// operations, and recovers from panics in handlers.
+// guard intercepts every gRPC call. It checks that the caller has the permission that the method requires,
+// records admin operations, and recovers from panics in the method's implementation.
 type guard struct {
 	credentials *auth.Credentials
 	secret      *auth.NodeSecret
@@ -122,8 +122,8 @@ func (g guard) redactor(ctx context.Context, method string) func(proto.Message) 
 		return nil
 	}
 	id, err := g.credentials.Bearer(ctx)
-	// If the token has just been removed, hide as much as from a token that has only the permission
-	// auth.Operate.
+	// If the token has just been removed, treat the caller as having only the permission auth.Operate, so
+	// that customers' data is hidden.
 	if err != nil {
 		id = auth.Identity{Permissions: []auth.Permission{auth.Operate}}
 	}
@@ -201,8 +201,8 @@ func (g guard) admit(ctx context.Context, method string, request proto.Message) 
 // noteRefusal counts and logs a call that failed authentication or authorization. It must be deferred.
 func (g guard) noteRefusal(ctx context.Context, method string, err *error) {
 	if code := status.Code(*err); code == codes.Unauthenticated || code == codes.PermissionDenied {
-		// Pass on the error's reason too, because the status code alone does not distinguish Writ's refusal
-		// from a handler's rejection.
+		// Pass on the error's reason too. A handler's rejection can have the same status code as a failed
+		// permission check, and only the reason tells them apart.
 		st := status.Convert(*err)
 		g.refusals.note(ctx, method, entity.Reason(grpcerr.Info(st.Proto()).GetReason()), st.Message())
 	}
@@ -217,7 +217,7 @@ func (g guard) finish(method string, end func(string), err *error) {
 	case end == nil:
 	case st.Code() == codes.OK:
 		end("OK")
-	default: // record only the reason, because the message may quote the request
+	default: // record only the error's reason, because its message may quote the request
 		end(cmp.Or(grpcerr.Info(st.Proto()).GetReason(), string(entity.OutcomeUnknown)))
 	}
 }
@@ -263,8 +263,8 @@ func (s guardedStream) RecvMsg(m any) error {
 	return cmp.Or(s.ServerStream.RecvMsg(m), grpcerr.ToStatus(s.ctx.Err()))
 }
 
-// recovered logs a handler's panic and returns the error for the caller. The outcome is unknown, because the
-// handler may have had an effect before it panicked.
+// recovered logs a panic in a gRPC method, and returns the error for the caller. That error is
+// OUTCOME_UNKNOWN, because the method may have had an effect before it panicked.
 func recovered(log *slog.Logger, method string, p any) error {
 	log.Error("call panicked", slog.String("method", method), slog.Any("panic", p), slog.String("stack", string(debug.Stack())))
 	return entity.Errorf(entity.OutcomeUnknown, "internal error in the node, see its log: retry with the same key")

@@ -135,9 +135,9 @@ func classes(n persistence.IndexStats, index string) (byClass map[uint32]int64, 
 }
 
 // withHidden appends an entity's values for the hidden (internal) indexes to its other encoded index values.
-// It computes them from the entity's journal header, which may be newer than the state that the caller has
-// read. Such a mismatch is never stored, because Apply refuses a reindex record if the entity has changed
-// since its state was read.
+// It computes them from the stored header that describes the entity's journals. That header may be newer than
+// the state from which the caller computed the other values. Such a mix of versions is never stored, because
+// Apply refuses new index values if the entity has changed since its state was read.
 func withHidden(indexed []byte, plan *journal.Plan, store *persistence.Store, ref entity.Ref) ([]byte, error) {
 	if plan == nil {
 		return indexed, nil

@@ -18,32 +18,33 @@ import (
 )
 
 const (
-	// maintenancePage limits how many entities of one job can have events in flight, so that a rebuild sends
-	// journal entries no faster than the read model can process them.
+	// maintenancePage is the number of entities that one background job (see the type job) works on at once.
+	// It limits how many of them have events in flight, so that a rebuild sends journal entries no faster
+	// than the read model can process them.
 	maintenancePage = 256
-	// pageTimeout is how long a job retries a page of entities that make no progress, before it moves on to
-	// the next page.
+	// pageTimeout is how long background work is retried on a page of entities that make no progress, before
+	// it moves on to the next page.
 	pageTimeout     = 2 * time.Second
 	maintenanceCost = 50 * time.Microsecond
 )
 
-// job identifies a set of entities that need the same background work. They have the same shard, tenant and
-// kind. They are also in the same class of an internal index, which groups entities by the work that they
-// need (see the function classes).
+// job identifies a set of entities that need the same background work on a journal or a read model. It is
+// unrelated to users' batch jobs. The entities have the same shard, tenant and kind, and are found through an
+// internal index that groups entities by the work that they need (see the function classes).
 type job struct {
 	shard        uint32
 	tenant, kind string
 	index        persistence.Index
-	// model and revision name the revision of a read model that the job brings up to date. Two other types of
-	// job exist. One switches entities to the serving revision, and sets only j.model. The other trims
-	// journals, and sets neither field.
+	// model and revision say what the job does. If both are set, it brings that revision of that read model
+	// up to date. If only j.model is set, it switches the read model's entities to the serving revision. If
+	// neither is set, it trims journals.
 	model    string
 	revision uint32
 }
 
-// progress records where a job reads its next page of entities. An entity drops out of the job when its work
-// is done, so reading from the same position usually returns new entities. The position advances only to skip
-// entities that are stuck.
+// progress records the index position from which a background job reads its next page of entities. An entity
+// leaves that part of the index when its work is done, so reading from the same position usually returns new
+// entities. The position advances only to skip entities that are stuck.
 type progress struct {
 	after   persistence.Place
 	moved   time.Time
@@ -76,8 +77,8 @@ func (r *round) jobsOf(shard uint32, plan *journal.Plan, n persistence.IndexStat
 	return jobs
 }
 
-// run reads the next page of a job's entities, asks each of them to do its background work, and records any
-// problem.
+// run reads the next page of the entities that need the background work j. It asks each of them to do that
+// work, and records any problem.
 func (r *round) run(ctx context.Context, j job, h tenantShard) {
 	p := r.rebuilder.jobs[j]
 	if p == nil {
@@ -108,8 +109,9 @@ func (r *round) run(ctx context.Context, j job, h tenantShard) {
 	}
 }
 
-// blocks reports whether a problem in this job means that its read model is stuck. A problem in an older
-// revision does not count, because the newest revision may have been deployed to fix it.
+// blocks reports whether a failure of the background work j means that its read model is stuck. A failure in
+// an older revision of the projection does not count, because the newest revision may have been deployed to
+// fix it.
 func (r *round) blocks(j job) bool {
 	return j.model != "" && (j.revision == 0 || j.revision == journal.Newest(r.cfg.Registry.Kind(j.model)).Revision)
 }

@@ -17,9 +17,10 @@ func (s *Service) upgradedTables(kind string) []string {
 	return slices.Sorted(maps.Keys(entityext.Of(def).TableUpgrades))
 }
 
-// mixedTables finds the message types in those tables of the current entity that can mix several types (see
-// upgradedTables). It reads all their entries, starting at s.entry, and counts each type once per table. If
-// it reaches the limit maxScanned, it saves its position in s.entry and returns false.
+// mixedTables records which message types are stored in the tables of the entity being scanned. It covers
+// only the tables that can mix several types (see upgradedTables). It reads all their entries, starting at
+// s.entry, and counts each type once per table. If the scan reaches the limit maxScanned, mixedTables leaves
+// its position in s.entry and returns false.
 func (s *storedScan) mixedTables() (done bool, _ error) {
 	for _, table := range s.upgraded(s.at.Kind) {
 		for s.entry = max(s.entry, table+"\x00"); s.entry < table+"\x01"; s.scanned++ {

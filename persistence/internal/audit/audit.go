@@ -18,8 +18,8 @@ import (
 // omitted.
 const maxFindings = 100
 
-// Report is the result of recounting one shard at one index. Unless noted, all numbers are counted from the
-// buckets.
+// Report is the result of recounting one shard at one Raft log index. Unless noted, the numbers are counted
+// from the stored data, not taken from the shard's counters.
 type Report struct {
 	Index uint64
 	Term  uint64
@@ -31,12 +31,14 @@ type Report struct {
 	// their lanes.
 	Purged   uint64
 	KeysLive uint64
-	// KeysExpired is taken from the header, because expired keys cannot be counted.
+	// KeysExpired is the number of idempotency keys that have expired. It is taken from the shard's counters,
+	// because the keys themselves are gone.
 	KeysExpired uint64
 	// Effects is the number of commands that have had an outcome stored, summed over all entities. In a
 	// consistent shard it is KeysLive + KeysExpired.
 	Effects uint64
-	// These fields count the events of all lanes: numbered, acknowledged, skipped, and waiting in the outbox.
+	// These fields count the events of all lanes. Numbered counts every event that was added to a lane. The
+	// others count those that were acknowledged, were skipped, or still wait in the outbox.
 	Numbered  uint64
 	Confirmed uint64
 	Skipped   uint64
@@ -225,9 +227,9 @@ func (a *auditor) strayEvent(c *shardfile.Cursor) {
 	a.find("event %q is in no lane", c.Key())
 }
 
-// addSource adds the event count of one lane to the running total for the lane's emitter. An emitter's lanes
-// are stored next to each other, so its total is complete when a call names a different emitter. addSource
-// then checks that total against the number of emitted events in the previous emitter's entity record.
+// addSource adds one lane's number of events to a running total for the lane's emitter. An emitter's lanes
+// are stored next to each other, so the total is complete once addSource is called for a different emitter.
+// It then checks the total against the event count in the previous emitter's entity record.
 func (a *auditor) addSource(source entity.Ref, numbered uint64) {
 	if source != a.source {
 		if a.source != (entity.Ref{}) {
@@ -270,7 +272,7 @@ func (a *auditor) tables() error {
 	return a.every(codec.TablesBucket, "", func(string, []byte) error { return nil })
 }
 
-// conclude compares the recount with the counters and hashes in the header.
+// conclude compares the recount with the counters and hashes that are stored in the shard file's header.
 func (a *auditor) conclude() {
 	n := a.Header.Counters
 	for _, c := range []struct {
@@ -324,8 +326,9 @@ func (a *auditor) indexes() error {
 	return err
 }
 
-// purges adds the totals of purged entities, lanes and applied marks to the recount. It also checks that the
-// purge queue matches the due times in the entities' records.
+// purges adds to the recount what purged entities, lanes and applied marks had counted before they were
+// removed. It also checks the queue of entities that are due to expire or be purged against the due times in
+// the entities' records.
 func (a *auditor) purges() error {
 	due := uint64(0)
 	err := a.every(codec.PurgeBucket, "", func(key string, value []byte) error {

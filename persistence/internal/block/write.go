@@ -61,7 +61,7 @@ func (w *Writer) Write(to *boltcheck.Bucket, seed uint32, created bool, change *
 	from.Reset(to, seed)
 	var joined [][]byte
 	for more = true; more; {
-		if created { // start from an empty block, because reads do not see the one that Create wrote
+		if created { // start from an empty block, because this transaction cannot read Create's block yet
 			from.block, from.bound = reader{}, []byte(lastBound)
 		} else {
 			w.key = append(w.key[:0], change.Key()...)
@@ -72,9 +72,9 @@ func (w *Writer) Write(to *boltcheck.Bucket, seed uint32, created bool, change *
 			if more, err = w.merge(change, more); err != nil {
 				return false, err
 			}
-			// Stop here, unless this block is so small that the next one should be joined to it. The last
-			// block has nothing to join. Also stop if the transaction is full: w.merge may have left out some
-			// changes, and those sort before the next block's pairs.
+			// Stop merging unless the merged block is so small that the next block should be joined to it.
+			// Never join if there is no next block, or if the transaction is full. In a full transaction,
+			// w.merge may have left out changes that sort before the next block's pairs.
 			if n := len(w.merged.pairs); n >= minBlock || string(from.bound) == lastBound || n > 0 && more && w.full() {
 				break
 			}
@@ -131,7 +131,8 @@ func (w *Writer) merge(change *Changes, more bool) (_ bool, err error) {
 	return more, err
 }
 
-// add appends a pair to w.merged, and moves its value into chunks if it is large.
+// add appends a key-value pair to w.merged. If the value is large and w.Chunks is set, the value is stored
+// outside the block, in chunks, and the pair holds only a reference to it.
 func (w *Writer) add(key, value []byte, chunked bool) error {
 	if w.Chunks != nil && len(value) > maxInline {
 		ref, err := w.Chunks.store(codec.Bucket(w.seed), key, value)

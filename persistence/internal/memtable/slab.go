@@ -2,9 +2,10 @@ package memtable
 
 import "strings"
 
-// slabs allocates the keys, values and items of one Level from large buffers, called slabs. All this data
-// lives until the flush, and as separate objects it would cause most of the garbage collector's work. Nothing
-// in a slab is freed or overwritten before the Level is dropped.
+// slabs allocates keys, values and items from large buffers, called slabs. It serves one Level, which holds
+// the writes between two flushes. All this data lives until it is flushed, and as separate objects it would
+// cause most of the garbage collector's work. Nothing in a slab is freed or overwritten before the Level is
+// dropped.
 type slabs struct {
 	keys   strings.Builder
 	values []byte
@@ -15,7 +16,7 @@ type slabs struct {
 }
 
 const (
-	// maxInSlab is the size above which a key or value is not copied into a slab.
+	// maxInSlab is the size of the largest key or value that is copied into a slab (a large shared buffer).
 	maxInSlab = 512
 	maxSlab   = 32 << 10
 )
