@@ -45,10 +45,10 @@ func (e *Event) IsRequest() bool { return e.Type == "writ.sink.v1.Request" }
 const KeyHeader = "writ-idempotency-key"
 
 // Fence returns a fencing token, with which a receiver can refuse events from a cluster that a restore has
-// replaced. The token is a name and an epoch, which is the event's SenderEpoch as a sortable string. The
-// receiver uses the name as the key under which it stores the highest epoch that it has seen, and refuses
-// events with a lower epoch. The name never equals a lane's name, so the receiver can keep it in the same
-// place as the positions of lanes.
+// replaced. The token has two parts. The epoch is the event's SenderEpoch as a sortable string. The name is
+// the key under which the receiver stores the highest epoch that it has seen, so that it can refuse events
+// with a lower one. The name never equals a result of [Event.Lane], so a receiver that stores a position for
+// each lane can keep the epoch in the same place.
 func (e *Event) Fence() (name, epoch string) {
 	return "fence/" + Escape(e.Lineage, "."), fmt.Sprintf("%020d", e.SenderEpoch)
 }

@@ -17,14 +17,15 @@ const (
 	// hashesKept is the number of recent entries whose state hash is remembered, for comparison with
 	// the hash of a new leader.
 	hashesKept = 64
-	// differencesKept limits how many hash mismatches between this replica and a new leader are remembered.
+	// differencesKept limits how many mismatches between this replica's state hash and a new leader's are
+	// remembered.
 	differencesKept = 16
 )
 
 // audits holds the state hashes that a store remembers for comparison with other replicas. It is kept in
 // memory only, and is not part of the shard's replicated data.
 type audits struct {
-	due         []string // names of the audits for which the current entry has a checkpoint
+	due         []string // the audits that have a Checkpoint record in the log entry being applied
 	checkpoints []checkpoint
 	hashes      [hashesKept]checkpoint // by index, modulo hashesKept
 	differences []string
@@ -36,8 +37,9 @@ type checkpoint struct {
 	hash  uint64
 }
 
-// remember records the shard's state hash as it is after the log entry with the given index. If that entry
-// has Checkpoint records, it also saves the hash for their audits, and returns true.
+// remember records the hash of the shard's state after the log entry with the given index. The entry may
+// contain Checkpoint records, by which audits request that hash. In that case, remember also saves the hash
+// under the name of each such audit, and returns true.
 func (a *audits) remember(index, hash uint64) bool {
 	a.hashes[index%hashesKept] = checkpoint{index: index, hash: hash}
 	if len(a.due) == 0 {

@@ -124,8 +124,9 @@ func (c *contents) marks(prefix string, at LaneName, limit int) (list []MarkStat
 type laneVisitor func(v *shardfile.View, first, second entity.Ref, at *shardfile.Cursor) error
 
 // walk calls visit once for each lane that has keys with the given prefix in bucket b, for up to limit lanes.
-// It starts after the lane whose key consists of the entities "first" and "second". It reads a few lanes at a
-// time, so lanes may change during the walk. The parameter "also" lists other buckets that the visitor reads.
+// A lane's keys begin with its two entities, and the walk starts after the lane of the entities "first" and
+// "second". It reads a few lanes at a time, so lanes may change during the walk. The parameter "also" lists
+// other buckets that visit reads.
 func (c *contents) walk(
 	b codec.Bucket, prefix string, first, second entity.Ref, limit int, visit laneVisitor, also ...codec.Bucket,
 ) error {
@@ -149,8 +150,9 @@ func (c *contents) walk(
 	}, also...)
 }
 
-// OldestEvent returns the earliest acceptance time of any waiting event in an active lane, in Unix nanoseconds,
-// or 0 if there is none. It reads the first event of each such lane, in steps that do not block Apply.
+// OldestEvent returns the time at which the oldest event in the shard's outboxes was accepted, in Unix
+// nanoseconds, or 0 if there is none. It ignores parked and paused lanes. It reads the first event of every
+// other lane, in short steps that do not block Apply.
 func (s *Store) OldestEvent(ctx context.Context) (acceptedAt int64, err error) {
 	err = s.inSteps(codec.OutboxBucket, "", "", func(v *shardfile.View, c *shardfile.Cursor) (string, error) {
 		lane := c.Key()[:len(c.Key())-codec.NumberSize]

@@ -8,12 +8,13 @@ import (
 
 // These constants limit how many other nodes a node shares shards with, when copysets have to overlap.
 const (
-	// overlapMax limits how many copysets a host joins. Once a host is in this many, the layout puts it into
-	// the next copyset and tries to assign all its remaining replicas there, so that this one is its last.
+	// overlapMax limits how many copysets a host joins. If a host is in this many and still needs replicas,
+	// the layout makes it join one last copyset, and tries to assign all its remaining replicas there.
 	overlapMax = 3
-	// openMax limits the number of unfinished copysets: those with a host that still needs replicas. The
-	// limit falls to overlapMax as the layout runs out of unused hosts. That is because the hosts that still
-	// need replicas at the end share all remaining shards, so there should be few of them.
+	// openMax limits the number of unfinished copysets, which are those with a host that still needs
+	// replicas. The limit drops to overlapMax as the layout runs out of hosts that are in no copyset. The
+	// reason is that all hosts that still need replicas when the layout ends must share the remaining shards
+	// with each other, so there should be few such hosts.
 	openMax = 8
 )
 
@@ -171,8 +172,8 @@ func (l *layout) invent(must *host, large bool, zones []zoneNeed) (hosts []*host
 	return hosts
 }
 
-// zoneNeed is the range for the number of replicas that are yet to be assigned to the hosts of a zone. The
-// minimum is what those hosts must get. The maximum adds the leftover replicas that they may get (see
+// zoneNeed says how many more replicas the hosts of a zone must get (least) and may get (most). The
+// difference consists of replicas that are left over after an even division among all hosts (see
 // layout.need).
 type zoneNeed struct{ least, most int64 }
 

@@ -23,15 +23,15 @@ import (
 // up. The cause is often a message that is too large, which a retry cannot fix.
 const maxExhausted = 3
 
-// failoverDelay is the minimum delay before a call moves on from a node that was just lost. Jitter can double
-// it. The delay lets the other nodes notice the loss. Until they do, they forward the call to the dead node,
-// which makes its outcome unknown.
+// failoverDelay is the minimum delay before a call tries another node, after its node has just become
+// unreachable. Jitter can double the delay. The other nodes need this time to notice the failure. Until they
+// do, they forward the call to the dead node, which makes the call's outcome unknown.
 const failoverDelay = 15 * time.Millisecond
 
-// lastAttempt is the time that a retry after a NOT_YET response must have left before the call's deadline.
-// With less, the client does not retry: the deadline could interrupt the attempt, and the caller would get an
-// unknown outcome instead of knowing that the command was not executed. If the client's delay before the
-// retry is shorter than lastAttempt, the required time is reduced to the length of that delay.
+// lastAttempt is the time that must remain until the call's deadline when a retry after NOT_YET starts. If
+// less would remain, the client does not retry: the deadline could interrupt the attempt, and the caller
+// would get an unknown outcome instead of knowing that the command was not executed. If the wait before the
+// retry is shorter than lastAttempt, only as much time as that wait must remain.
 const lastAttempt = 250 * time.Millisecond
 
 // attempt is one try of a call on one node.
@@ -41,8 +41,8 @@ type attempt func(ctx context.Context, service writv1.EntityServiceClient, opts 
 type call struct {
 	client *Client
 	try    attempt
-	// search, if set, makes one attempt of a call to the catalog service, and is used instead of call.try.
-	// Each such attempt is limited by call.timeout or by Config.AttemptTimeout, whichever is longer.
+	// search is set for a call to the catalog service, such as List. It makes one attempt, in place of the
+	// field "try". The attempt is limited by call.timeout or by Config.AttemptTimeout, whichever is longer.
 	search  func(context.Context, writv1.CatalogServiceClient) error
 	timeout time.Duration
 	// entity is set if the call concerns one entity. The call is then sent to that entity's leader if
@@ -178,8 +178,8 @@ func (k *call) once(ctx context.Context, node *endpoint) (*answer, retryDecision
 	return &a, classify(a, sent)
 }
 
-// send uses the shared stream if it can, and else a unary call. It reports whether the
-// request may have left this process.
+// send sends the request to a node. If possible, it uses the stream that this client's commands share, and
+// otherwise it makes a unary call. It reports whether the request may have left this process.
 func (k *call) send(ctx context.Context, node *endpoint) (bool, error) {
 	shares := k.shares(ctx)
 	if shares {
@@ -216,9 +216,10 @@ func (k *call) givesUp(a answer, v retryDecision) bool {
 }
 
 // pause waits before the next attempt, and returns false if the call's deadline comes first. It normally
-// waits for the backoff delay or the node's retry hint, whichever is longer. The exception is a node that has
-// failed while another is still untried. The wait is then failoverDelay plus jitter if the failed node was
-// reachable earlier. If it was not, there is no wait.
+// waits for the backoff delay or the node's retry hint, whichever is longer.
+//
+// If the node or its connection has failed and another node is still untried, the call moves on sooner. It
+// waits failoverDelay plus jitter if the failed node was reachable earlier, and otherwise does not wait.
 func (k *call) pause(ctx context.Context, v retryDecision, hint time.Duration) bool {
 	if ctx.Err() != nil {
 		return false

@@ -85,10 +85,11 @@ func (d *Definition) DecodeState(message string, data []byte) (state proto.Messa
 	return state, nil
 }
 
-// UpgradeTable is [Upgrade] for the entries of a table, which the kind must declare with [Table.Keep]. It
-// converts entries that were stored as the message type Old whenever a handler or a query reads them. An
-// entry is stored in the new type when a handler puts it, or by "writ entities rewrite". If a table has had
-// several types, call UpgradeTable for each. The function must depend on nothing but its argument.
+// UpgradeTable is like [Upgrade], but for the entries of a table, which the kind must declare with
+// [Table.Keep]. Whenever a handler or a query reads an entry that was stored as the message type Old, fn
+// converts it. The stored entry changes to the new type only when a handler puts it, or when you run "writ
+// entities rewrite". If a table has had several earlier types, call UpgradeTable for each. The function fn
+// must depend on nothing but its argument.
 func UpgradeTable[Old, V proto.Message](k Definer, table Table[V], fn func(Old) V) {
 	d := k.Definition()
 	if d.registered.Load() {

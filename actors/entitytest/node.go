@@ -52,8 +52,8 @@ func (w *World) start() error {
 		// Give up on a failed event at once. A real node would retry it, or wait for an upgrade that can
 		// handle it.
 		MaxAttempts: 1, UpgradePatience: time.Nanosecond,
-		// Minimize the runtime's own delays, so that only the scheduler decides the timing. Tick rarely, so
-		// that advancing the clock by a day is fast.
+		// Minimize the runtime's own delays, so that only this package's scheduler decides when things
+		// happen. Use a long tick interval, so that advancing the clock by a day is fast.
 		Retry:       actors.Retry{First: 20 * time.Millisecond, Most: time.Minute, Steady: true},
 		SendTimeout: never, ConfirmInterval: time.Nanosecond, TimerSkew: -1, Tick: 10 * time.Minute,
 	})
@@ -77,8 +77,8 @@ func (w *World) lead(n node) error {
 	return err
 }
 
-// stop shuts the node down as in a crash. The parameter "round" holds the proposals that the scheduler was
-// committing. They fail with an unknown outcome, even those that were already applied.
+// stop shuts the node down as in a crash. The parameter "round" holds the proposed records that were being
+// committed at that moment. They fail with an unknown outcome, even those that were already applied.
 func (w *World) stop(round []*proposal) {
 	n := w.node.Load()
 	if n == nil {

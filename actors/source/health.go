@@ -15,8 +15,9 @@ import (
 
 // Listings, checks, the console and the metrics all take a source's health from this file.
 
-// healthTimeout limits how long Health waits to read a source's stored state. The console makes two such
-// reads, and both must end before its own timeout so that it can show the error.
+// healthTimeout limits how long Health waits to read a source's stored state. It is short because the console
+// makes two such reads for one request. Both must time out before that request does, so that the console can
+// show their error.
 const healthTimeout = 2 * time.Second
 
 // localFault returns the reason why this node cannot serve a source, or nil. It makes no network calls.
@@ -37,9 +38,10 @@ func (s *Sources) localFault(state *nodev1.MetaState, name string) error {
 	return nil
 }
 
-// currentFailure returns the failure of the source's reader, as stored in the intake. For a webhook source or
-// a paused source it returns "", because no reader is running and a stored failure would be out of date. A
-// paused source does still report a failure that only an operator can clear (see isStop).
+// currentFailure returns the failure that the intake has stored for the source's reader, which fetches
+// records from Kafka or PostgreSQL. For a webhook source or a paused source it returns "", because no reader
+// is running and a stored failure would be out of date. As an exception, a failure that only an operator can
+// clear (see isStop) is returned for a paused source too.
 func currentFailure(d *definition, stored *nodev1.Definition, in *sourcev1.Intake) string {
 	if d.verifier != nil || stored.GetPaused() && !isStop(in.GetFailure()) {
 		return ""
@@ -102,8 +104,8 @@ func (s *Sources) Check(ctx context.Context, name string) error {
 	return nil
 }
 
-// refusals remembers when this node last refused each source's webhooks, so that listings of sources show a
-// warning whenever the alert WritWebhooksRefused fires.
+// refusals holds the times at which this node recently refused each source's webhooks. Listings of sources
+// use it to show a warning under the same condition as the Prometheus alert WritWebhooksRefused.
 type refusals struct {
 	mu    sync.Mutex
 	times map[[2]string][]time.Time // by source and outcome

@@ -85,7 +85,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 			out <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, value, name)
 		}
 		d, _ := s.definition(state, name)
-		if d.verifier != nil { // export 0, or Prometheus would not see the first refusal as an increase
+		if d.verifier != nil { // a webhook source: export 0, so that its first refused webhook shows as an increase
 			s.webhooks.WithLabelValues(name, unsigned)
 			s.webhooks.WithLabelValues(name, failed)
 		}

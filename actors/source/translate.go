@@ -55,8 +55,8 @@ func (d *definition) translate(record connectors.Record, limits Limits) (t trans
 	return t, nil
 }
 
-// choose returns the route, the rule of the source's definition, that applies to a record. It returns nil if
-// the record is ignored.
+// choose returns the route that applies to a record. A route is one of the rules in the source's definition
+// that map records to commands. The result is nil if the record is ignored.
 func (d *definition) choose(m *message) (*route, error) {
 	recordType, err := d.typeOf(m)
 	if err != nil {

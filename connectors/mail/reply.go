@@ -30,9 +30,9 @@ const (
 	afterData // the server may have accepted the mail
 )
 
-// failure converts an SMTP error into a result. The mail itself counts as declined only if the server's reply
-// is about a recipient or about the mail's size. Other refusals count as transient, or as a misconfiguration
-// of the sink.
+// failure converts an SMTP error into a result. The result blames this particular mail only if the server has
+// permanently refused a recipient or the mail's size. Any other refusal counts as transient, or as a
+// misconfiguration of the sink.
 func failure(err error, at stage) connectors.Result {
 	reply, replied := errors.AsType[*textproto.Error](err)
 	if !replied || reply.Code < 400 {

@@ -77,8 +77,8 @@ func (a *Archive) Create(ctx context.Context, o Options) (*Cut, error) {
 	return t.cut, nil
 }
 
-// create makes a backup, and returns a client that can extend it with recovery points. The nodes retain the
-// log entries that follow the backup's cut, which those recovery points need.
+// create makes a backup, and returns a client that can extend it with recovery points: later cuts that can be
+// restored too. Those need the log entries that follow the backup's cut, so the nodes retain these entries.
 func (a *Archive) create(ctx context.Context, o Options) (_ *client, err error) {
 	meta, err := o.readMeta(ctx, 0)
 	if err != nil {
@@ -184,8 +184,8 @@ func (a *Archive) newest(ctx context.Context, o Options, meta *nodev1.MetaState)
 	case last.Key != "" && a.keys.public == "":
 		return nil, nil, fmt.Errorf("the backups in %q are encrypted: give --key-file, or another directory for plain ones", a.url)
 	}
-	// Build on the newest backup, even if an older backup has been extended to a later recovery point. The
-	// newest backup may have been made precisely to replace the older one's files.
+	// Build on the newest backup, even if an older one reaches a later point in time because more of the log
+	// was archived for it. The newest backup may have been made precisely to replace the older one's files.
 	var m moment
 	for _, at := range l.cuts {
 		if at.backup == l.Backups[len(l.Backups)-1].ID {
@@ -227,9 +227,9 @@ type creation struct {
 	gaps    map[uint32]int
 }
 
-// reuseShards decides which shard files of the previous backup the new one reuses. It reuses a file if the
-// log from that file to the present is complete and still short. It does not reuse the file of a shard that
-// has split: the children are copied instead, so that the parent's file can be pruned.
+// reuseShards decides which shard files of the previous backup the new one reuses. It reuses a file if all
+// log entries written since that file are available, and they are still small in total. It does not reuse the
+// file of a shard that has split: the children are copied instead, so that the parent's file can be pruned.
 func (c *creation) reuseShards(ctx context.Context) error {
 	placed, err := shardmap.Of(c.cut.Meta)
 	if err != nil {
@@ -318,8 +318,9 @@ func (c *creation) copy(ctx context.Context, shard uint32) error {
 	return nil
 }
 
-// fetchLogs archives the new log entries once per fetchInterval, so that the nodes need not keep them during
-// a long copy.
+// fetchLogs archives the new log entries, so that the nodes need not keep them while shard files are being
+// copied. It does so at most once per fetchInterval. The parameter "copying" is the shard whose file is being
+// copied.
 func (c *creation) fetchLogs(ctx context.Context, copying uint32) error {
 	if time.Since(c.fetched) < fetchInterval {
 		return nil
@@ -334,8 +335,8 @@ func (c *creation) fetchLogs(ctx context.Context, copying uint32) error {
 	if err := c.fetch(ctx, to); err != nil {
 		return err
 	}
-	// Replace each shard that has split with its children in the cut, except the shard that is being copied.
-	// That copy may still fail, so the shard's children cannot be derived from it yet.
+	// In the cut, replace each shard that has split by its children. Skip the shard that is being copied: the
+	// copy may still fail, so its children cannot be derived from it yet.
 	return c.followSplits(ctx, slices.DeleteFunc(sealed, func(shard uint32) bool { return shard == copying }))
 }
 

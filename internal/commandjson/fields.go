@@ -16,9 +16,9 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 )
 
-// These patterns check numbers and durations more strictly than protojson does. It reads 12.00, "1.000" and
-// 1.2e3 as the integers 12, 1 and 1200. Writ refuses such forms for an integer, because the author may have
-// meant a decimal amount, or may have written "1.000" for one thousand.
+// These patterns check numbers and durations more strictly than protojson does. For example, protojson reads
+// 12.00, "1.000" and 1.2e3 as the integers 12, 1 and 1200. Writ refuses such forms for an integer, because
+// the author may have meant a decimal amount, or may have written "1.000" for one thousand.
 var (
 	wholeNumber = regexp.MustCompile(`^-?(0|[1-9][0-9]*)$`)
 	duration    = regexp.MustCompile(`^-?[0-9]+(\.[0-9]{1,9})?s$`)

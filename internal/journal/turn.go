@@ -21,9 +21,10 @@ const (
 )
 
 // BookkeepingEntries is the number of table entries that a commit of a read model may change in addition to
-// [Limits.Entries]. The allowance is for this package's own data: the entity's header, the states of two
-// revisions, and two queued batches of journal entries. A fold function can therefore change as many entries
-// during a rebuild as it can in normal operation.
+// [Limits.Entries]. The allowance is for the entries in which this package keeps its own data: one for the
+// entity's journalv1.Header, two for its state in two revisions, and two for queued batches of journal
+// entries. A fold function can therefore change as many entries during a rebuild as it can in normal
+// operation.
 const BookkeepingEntries = 5
 
 // Turn does the journal and read model work that belongs to one handler call. It is used for entities that
@@ -39,7 +40,7 @@ type Turn struct {
 	// LogTime is the shard's own clock, which is used to measure the age of journal entries. Unlike the wall
 	// clock, it never runs ahead of real time.
 	LogTime int64
-	// StoresLogTime is true if the cluster's format lets an entry store its log time.
+	// StoresLogTime is true if the cluster's format lets a journal entry store the log time of its commit.
 	StoresLogTime bool
 	// Delivered reports whether the entity's events to the given kinds have all been applied. It considers
 	// only the events up to the given sequence number.
@@ -95,9 +96,9 @@ func (t *Turn) serving(kind string) uint32 {
 // Finish stores the journal entries that the handler has appended, and sends them to the read models. It must
 // be called after every successful handler.
 //
-// The argument holds the entity's encoded index values. Finish returns it with more values appended, for the
-// internal indexes that find entities with background work. It also reports whether this entity has such work
-// left after the commit.
+// The argument holds the entity's encoded index values. Finish returns these, followed by the values of this
+// package's internal indexes, which are used to find entities that have background work. It also reports
+// whether this entity has such work left after the commit.
 func (t *Turn) Finish(indexed []byte) (_ []byte, work bool, err error) {
 	if err := t.load(); err != nil {
 		return nil, false, err
@@ -110,8 +111,9 @@ func (t *Turn) Finish(indexed []byte) (_ []byte, work bool, err error) {
 	return t.Plan.Indexed(indexed, t.header), t.Plan.hasWork(t.header, t.LogTime), t.save()
 }
 
-// Maintain does a part of the entity's background work. Even if it returns a [*StuckError], any changes that
-// it has made in the context are valid, and the caller should commit them.
+// Maintain does one commit's worth of the entity's background work: sending, trimming or folding journal
+// entries. Even if it returns a [*StuckError], the changes that it has made in t.Context are valid, and the
+// caller should commit them.
 func (t *Turn) Maintain(state proto.Message, work *journalv1.Maintenance) error {
 	if err := t.load(); err != nil {
 		return err

@@ -54,7 +54,8 @@ func (r *Replicas) OpenChild(c replica.ShardConfig) {
 // The shard keeps serving commands meanwhile.
 const sinkCallsWait = 5 * time.Second
 
-// BeforeSeal waits for a shard's open calls to sinks, and blocks new ones until release is called.
+// BeforeSeal waits up to sinkCallsWait for a shard's sink calls in progress to finish. It blocks new sink
+// calls until release is called.
 func (p *Parts) BeforeSeal(ctx context.Context, shard uint32) (release func()) {
 	ctx, cancel := context.WithTimeout(ctx, sinkCallsWait)
 	defer cancel()
@@ -133,9 +134,9 @@ func (n *Node) MissingChild(shard uint32) string {
 	return reason
 }
 
-// awaitedCopy returns a reason to report a replica as not ready if its shard is about to be sealed for a
-// split, but the replica has not finished copying its data for the children. The children would then start
-// without this node. In all other cases, awaitedCopy returns "".
+// awaitedCopy checks whether a replica's shard is about to be sealed for a split although the replica has not
+// finished copying its data for the children. The children would then start without this node, so the replica
+// must be reported as not ready, and awaitedCopy returns the reason to report. Otherwise it returns "".
 func awaitedCopy(state *nodev1.MetaState, r *replica.Replica) string {
 	sealing := slices.ContainsFunc(state.GetSplits(), func(split *nodev1.Split) bool {
 		return split.GetParent() == r.Shard() && split.GetPhase() == nodev1.Split_SEALING

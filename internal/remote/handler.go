@@ -18,7 +18,8 @@ import (
 // Role says which of a kind's handlers a message is for.
 type Role = workerproto.Role
 
-// These are the roles of handlers. A handler with the role Answer gets a *sinkv1.Answer as its message.
+// These are the roles of handlers. A handler with the role Answer handles a sink's answer, and gets a
+// *sinkv1.Answer as its message.
 const (
 	Command  = workerproto.Command
 	Event    = workerproto.Event
@@ -172,8 +173,9 @@ func (h *call) newTask(first step, ahead entityext.Lookahead, chainLimit int) (*
 	return t, h.extend(t, ahead, chainLimit), t.checkRead()
 }
 
-// exchange sends a task to a worker, and waits for the results. If the handler of the task's first message
-// asks for table entries or pending replies that the task lacks, exchange adds them and sends the task again.
+// exchange sends a task, which holds messages for one entity, to a worker and waits for the results. The
+// handler of the first message may ask for table entries or pending replies that the task does not include.
+// In that case, exchange adds them and sends the task again.
 func (h *call) exchange(t *task) error {
 	p, began := h.pool, time.Now()
 	for {
@@ -212,14 +214,15 @@ func (h *call) exchange(t *task) error {
 	}
 }
 
-// maxSlowReads is the number of table pages that a handler may request, even if fetching them takes longer
-// than readTime. A handler that exceeds both limits fails with TOO_LARGE. If a handler is slow but stays
-// within maxSlowReads, the workers are assumed to be busy, and a timeout is retryable.
+// maxSlowReads is the number of pages of table entries that a worker may fetch for one message even after
+// readTime has passed. A handler that exceeds both maxSlowReads and readTime fails with TOO_LARGE, because it
+// reads too much. If it exceeds only readTime, the delay is blamed on busy workers, and a timeout is
+// retryable.
 const maxSlowReads = 64
 
-// unavailable returns the retryable error for a message that no worker has answered. The reason is normally
-// NOT_YET, because NOT_EXECUTED would make the router try other nodes. A timer's message gets NOT_EXECUTED
-// instead, because postponing a timer with NOT_YET takes a commit.
+// unavailable returns the retryable error for a message that no worker has answered. The error's reason is
+// normally NOT_YET, because NOT_EXECUTED would make the router try other nodes. A message from a timer gets
+// NOT_EXECUTED instead, because NOT_YET would postpone the timer, and that costs a commit.
 func (h *call) unavailable(why error) error {
 	if errors.Is(why, errNoWorker) {
 		h.pool.count(h.kind.App, NoWorker)

@@ -86,7 +86,8 @@ func (m *sinkMetrics) Collect(out chan<- prometheus.Metric) {
 	m.calls.Collect(out)
 }
 
-// maxParkedCounted is the maximum number of lanes per shard that a scrape examines.
+// maxParkedCounted is the maximum number of parked or paused lanes per shard that one scrape of the metrics
+// examines.
 const maxParkedCounted = 10_000
 
 // parkedLanes counts the parked lanes by sink, separately for unknown outcomes and for refusals.

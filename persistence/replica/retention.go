@@ -11,9 +11,9 @@ import (
 	"writ/persistence/replica/internal/syncutil"
 )
 
-// This file limits how long data stays in the Raft log. Without it, old data could stay for two reasons.
-// Trimming by count and size never removes the entries of a quiet shard. And Pebble, which stores the log,
-// keeps trimmed entries in its files until it happens to rewrite them.
+// This file limits how long data stays in the Raft log. Without this limit, old data could stay for two
+// reasons. First, the usual trimming by count and size never removes the entries of a quiet shard. Second,
+// Pebble, which stores the log, keeps trimmed entries in its files until it happens to rewrite those files.
 
 const (
 	// DefaultLogRetention is the default of Config.LogRetention. It is long enough for a daily backup to find
@@ -23,9 +23,9 @@ const (
 	// than the maximum interval at which a continuous backup archives the log, which is one minute.
 	purgeWait = 70 * time.Second
 	purgePoll = 20 * time.Millisecond
-	// ageSaves is how often a log's age is saved to disk in each expiry period, which is half of LogRetention
-	// (see Host.expireLogs). With the default retention, that is every ten minutes. A restart loses the time
-	// since the last save.
+	// ageSaves is the number of times per expiry period that the age of a log's entries is saved to disk. The
+	// period is half of LogRetention (see Host.expireLogs), so by default the age is saved every ten minutes.
+	// After a restart, the time since the last save does not count toward the age.
 	ageSaves = 144
 )
 
@@ -163,9 +163,9 @@ func (h *Host) purge(ctx context.Context) error {
 	return fmt.Errorf("the logs of shards %v keep old entries for a follower or a backup that is behind: try again when it has caught up", held)
 }
 
-// purge discards the latest cached copy of the shard file. Followers receive such copies as snapshots, and the
-// log keeps the entries that they need afterwards. Unless an older copy is still being read, purge allows
-// those entries to be trimmed. At worst, a follower that has just received a copy will need another one.
+// purge discards the latest cached copy of the shard file. Followers receive such copies as snapshots, so the
+// log retains the entries that follow a copy. Unless an older copy is still being read, purge allows those
+// entries to be trimmed. At worst, a follower that has just received a copy will need another one.
 func (c *copies) purge() {
 	c.making.Lock()
 	defer c.making.Unlock()

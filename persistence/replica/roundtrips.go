@@ -16,14 +16,14 @@ const (
 	forgetPeer = time.Minute
 )
 
-// roundTrips measures, for each node, the time from sending it an entry until it has acknowledged that entry.
-// That includes the node's distance, disk and load.
+// roundTrips measures, for each node, the time from sending it a log entry until it has acknowledged that
+// entry. This time reflects the network distance to the node, the speed of its disk and its load.
 type roundTrips map[string]*roundTrip
 
 // roundTrip is the measurement of one node. It times one entry at a time.
 type roundTrip struct {
 	average time.Duration
-	spare   bool // set if the latest entry for the node was not needed for a majority
+	spare   bool // set if the latest entry could reach a majority without this node
 	sent    time.Time
 	shard   uint32
 	index   uint64 // 0 if no entry is being timed
@@ -48,7 +48,8 @@ func (r roundTrips) sent(shard uint32, m consensus.Message, now time.Time) {
 	t.sent, t.shard, t.index = now, shard, m.LastIndex()
 }
 
-// received records a round trip if the message acknowledges the entry that is being timed for its sender.
+// received records a round trip if the message acknowledges the entry that is being timed for the node that
+// the message came from.
 func (r roundTrips) received(shard uint32, m consensus.Message) {
 	if t := r[m.From.Node]; t != nil && t.index != 0 && t.shard == shard && m.Acknowledged() >= t.index {
 		t.observe(time.Now())
@@ -72,14 +73,14 @@ func (r roundTrips) faster(a, b string, now time.Time) bool {
 	return cmp.Or(cmp.Compare(r[a].cost(now), r[b].cost(now)), cmp.Compare(a, b)) < 0
 }
 
-// cost returns the value by which nodes are ranked for speed. It is the average round trip, with two
-// adjustments:
+// cost returns the value by which nodes are ranked for speed; lower is faster. It is the average round trip,
+// with two adjustments:
 //
 //   - While an entry is unacknowledged, the cost is at least half the time since it was sent. A node that has
 //     stalled thus loses its rank after about three round trips.
-//   - If commits do not need the node for a majority, its cost is raised by half. It must then be a third
-//     faster to overtake another node, so jitter does not change the ranking. That matters because entries
-//     for such a node are held back, and each change of the ranking sends them all.
+//   - The cost of a spare node, one that commits do not need for a majority, is multiplied by 1.5, so that
+//     jitter does not let it overtake a needed node. Entries for a spare node are held back and sent in
+//     batches, and each change of the ranking would send them early.
 func (t *roundTrip) cost(now time.Time) time.Duration {
 	cost := t.average
 	if t.index != 0 {

@@ -98,7 +98,7 @@ func (r *Reconciler) State() string { return r.notice.text() }
 // or promoting a learner. It reports whether there may be more to do immediately. Errors are transient: the
 // next Step tries again.
 func (r *Reconciler) Step(ctx context.Context) (more bool, err error) {
-	ready, _ := r.config.Placements.Ready() // call Ready before State, so that the state is at least as new as this answer
+	ready, _ := r.config.Placements.Ready() // call Ready first, so that State cannot return an older state than the one found ready
 	state := r.config.Placements.State()
 	if state.GetClusterId() == "" {
 		return false, nil
@@ -156,9 +156,9 @@ func (p *pass) own() []*nodev1.ShardPlacement {
 	return r.own
 }
 
-// meet contacts the node of each given server, unless that node is already known to be reachable. A node can
-// receive a leadership only after it has been reachable for the duration ReconcilerConfig.Steady. Contacting
-// it now starts that period early, so that a later transfer is not delayed.
+// meet contacts the node of each given Raft server, unless that node is already known to be reachable.
+// Leadership is transferred only to a node that has been reachable for the duration ReconcilerConfig.Steady.
+// Contacting the node now starts that period early, so that a later transfer is not delayed.
 func (p *pass) meet(servers []Server) {
 	for _, s := range servers {
 		p.r.mu.Lock()
@@ -170,7 +170,8 @@ func (p *pass) meet(servers []Server) {
 	}
 }
 
-// report asks a node about its replicas, once per pass. It returns nil if the node does not answer.
+// report asks a node about its replicas, and caches the answer for the rest of this Step. It returns nil if
+// the node does not answer.
 func (p *pass) report(node string) *nodev1.ReportResponse {
 	p.mu.Lock()
 	ask := p.asked[node]

@@ -8,8 +8,8 @@ import (
 	"writ/internal/util/protoref"
 )
 
-// logOnCommit arranges for a handler's log lines to be written if its proposal is committed. It must be
-// called before the proposal is merged with others.
+// logOnCommit arranges for a handler's log lines to be written if p, the proposal that holds the handler's
+// changes, is committed. It must be called before p is merged with other proposals into one record.
 func (a *activation) logOnCommit(p *proposal, d *decision) {
 	if len(d.logged) == 0 {
 		return

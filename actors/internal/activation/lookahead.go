@@ -13,8 +13,8 @@ import (
 // to a worker together with the current one. See entityext.Lookahead.
 type lookahead struct {
 	mailbox actorsystem.Waiting
-	// events holds the remaining events of the delivery that is being handled, and calls holds the remaining
-	// deliveries of its batch.
+	// The field "events" holds the remaining events of the delivery that is being handled. The field "calls"
+	// holds the remaining deliveries of the same batch.
 	events   []*recordv1.Row
 	calls    []*admission.Call
 	prepared any
@@ -83,10 +83,10 @@ func (cmds *commands) isRetry(s *submit) bool {
 	return stored != nil || cmds.keys.Get(s.id) != nil
 }
 
-// listInFlight adds a message to the in-flight journal, which records the running handlers so that a crash
-// can be traced to a message. Calling the returned function removes the message again. A message whose
-// handler runs in a worker is not added: it cannot crash this process, and would occupy a slot of the journal
-// while the node waits for the worker.
+// listInFlight adds a message to the node's list of running handlers, by which a crash can be traced to a
+// message. Calling the returned function removes the message again. A message whose handler runs in a worker
+// is not added: it cannot crash this process, and would occupy a slot of the list while the node waits for
+// the worker.
 func (n *Node) listInFlight(id string, state proto.Message) (leave func()) {
 	if _, remote := state.(entityext.RemoteState); remote {
 		return func() {}

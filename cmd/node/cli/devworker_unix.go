@@ -15,10 +15,10 @@ import (
 // npm does not pass signals on. The group gets SIGTERM when cmd's context ends or cmd exits. Once cmd has
 // exited, the group's other processes have cmd.WaitDelay to exit too, and are then killed.
 func runGroup(ctx context.Context, cmd *exec.Cmd) error {
-	// Start a shell as the leader of the process group. It sends SIGTERM to the group when its standard
-	// input, a pipe from this process, is closed. The pipe also closes if this process is killed or loses its
-	// terminal. The worker therefore stops in those cases too, although the terminal does not signal its
-	// group.
+	// Start a shell as the leader of the process group. The shell sends SIGTERM to the group when its
+	// standard input, a pipe from this process, is closed. The pipe also closes if this process is killed or
+	// loses its terminal. So cmd stops in those cases too, even though signals from the terminal do not reach
+	// the new group.
 	ctx = context.WithoutCancel(ctx)
 	leader := exec.CommandContext(ctx, "/bin/sh", "-c", "read -r line; kill -TERM 0")
 	leader.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}

@@ -119,13 +119,13 @@ func (c *Cluster) Client() (*client.Client, error) {
 	return cl, err
 }
 
-// Answered records that a call has succeeded. It cancels the pending "still trying" message about that call's
-// earlier attempts, if there is one.
+// Answered tells the Cluster that a call has succeeded. If earlier attempts of that call failed, a "still
+// trying" message may be waiting to be printed, and Answered cancels it.
 func (c *Cluster) Answered() { c.notice.cancel() }
 
-// WithTimeout returns a context that limits one call made with [Cluster.Client]. A timeout of 0 means one
-// minute, which is long enough for an election. With that default, the context already ends after
-// ConnectTimeout if no node answers at all.
+// WithTimeout returns a context that limits one call made with [Cluster.Client]. A timeout of 0 selects the
+// default: one minute, which is long enough for an election, or only ConnectTimeout if no node answers at
+// all.
 func (c *Cluster) WithTimeout(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
 	if timeout != 0 {
 		return context.WithTimeout(ctx, timeout)

@@ -1,7 +1,8 @@
 package client
 
-// Retries is the service config with which gRPC repeats an admin call while a shard changes its
-// leader. Every admin call is idempotent. Status is excluded, because it is used to probe nodes.
+// Retries is the gRPC service config that retries admin calls, so that they survive a change of a shard's
+// leader. That is safe because every admin call is idempotent. The Status call is not retried, because it is
+// used to probe whether a node answers.
 const Retries = `{"methodConfig": [{
 	"name": [{"service": "writ.node.v1.AdminService", "method": "Status"}]
 }, {

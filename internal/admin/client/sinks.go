@@ -80,8 +80,9 @@ type UnknownCall struct {
 	Lane Lane
 }
 
-// UnknownCalls lists a sink's calls whose outcome is unknown. It includes settled calls whose lane is still
-// parked, so that an interrupted settlement can be repeated.
+// UnknownCalls lists a sink's calls whose outcome is unknown. It includes a call that has been settled if its
+// lane is still parked. [UnknownCall.Settle] was then interrupted before it replayed the lane, and can be
+// repeated.
 func UnknownCalls(ctx context.Context, admin nodev1.AdminServiceClient, name string) (calls []UnknownCall, err error) {
 	if _, err := admin.ListDefinitions(ctx, &nodev1.ListDefinitionsRequest{Class: nodev1.Definition_SINK, Name: name}); err != nil {
 		return nil, err

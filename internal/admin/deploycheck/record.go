@@ -88,10 +88,11 @@ func storedMessages(def *entity.Definition) messageSet {
 	return all
 }
 
-// Misreads compares a kind in the registry with its recorded schema. It returns the changes that would alter
-// stored values, make them unreadable, or execute a retry twice. The parameter "stored" says how much data of
-// each type the kind has. If it is nil, Misreads assumes that data of every former type still exists, and so
-// reports the removal of any function that upgrades such data.
+// Misreads compares a kind in the registry with the schema that was recorded for it earlier. It returns the
+// changes that would alter stored values, make them unreadable, or cause a retried command to execute twice.
+// The parameter "stored" says how much data the kind has in each message type. If it is nil, Misreads assumes
+// that data still exists in every type that the kind used before. It then reports the removal of any function
+// that upgrades from such a type.
 func Misreads(record *nodev1.KindRecord, registry *entity.Registry, kind string, stored *nodev1.KindStorage) ([]Change, error) {
 	def := registry.Kind(kind)
 	k := &kindDiff{
@@ -171,7 +172,7 @@ func recordedMessages(record *nodev1.KindRecord) (messageSet, error) {
 	if err := proto.Unmarshal(record.GetDescriptors(), set); err != nil {
 		return nil, err
 	}
-	// Allow unresolved imports, because a record has only the files that define stored messages.
+	// Allow unresolved imports, because a KindRecord holds only the proto files that define stored messages.
 	files, err := protodesc.FileOptions{AllowUnresolvable: true}.NewFiles(set)
 	if err != nil {
 		return nil, err

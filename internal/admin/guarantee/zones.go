@@ -13,9 +13,10 @@ import (
 // minRedundant is the smallest number of replicas that can lose one and keep a majority.
 const minRedundant = 3
 
-// zonesRedundant checks that no zone's loss would cost a shard its majority, and returns a description of the
-// zones for which it would. The description also names the nodes that have no zone, but only if the cluster
-// has enough nodes for zones to influence where replicas are placed.
+// zonesRedundant checks that every shard would keep its majority if one zone were lost. It returns a
+// description of the zones that fail this check, or "" if nothing is wrong. The description also names the
+// nodes that have no zone, but only in a cluster of more than minRedundant nodes, where zones influence the
+// placement of replicas.
 func zonesRedundant(o Observation) string {
 	var reasons, zoneless []string
 	nodes := 0

@@ -27,9 +27,9 @@ func CountCalls(ctx context.Context, store *persistence.Store, sinks *sink.Set) 
 	return res, err
 }
 
-// eachLedger calls visit for each entity of the selected kinds. It passes the entity's record of sink calls
-// (its ledger), which is nil unless the entity belongs to a sink. It finds the entities through their applied
-// marks, so it skips those that have never applied an event. Their ledgers have no finished calls.
+// eachLedger calls visit for each entity of the selected kinds, with the entity's ledger of sink calls. The
+// ledger is nil unless the entity belongs to a sink. Entities are found through their applied marks, so one
+// that has never applied an event is skipped. Such an entity has no finished calls in its ledger.
 func eachLedger(ctx context.Context, store *persistence.Store, selected func(kind string) bool,
 	visit func(entity.Ref, *recordv1.EntityRecord, *sinkv1.Ledger) error,
 ) error {

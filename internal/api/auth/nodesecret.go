@@ -30,9 +30,9 @@ func NewNodeSecret(key []byte) (*NodeSecret, error) {
 	return s, s.Use([][]byte{key})
 }
 
-// Use replaces the secrets. It derives one from each gossip key with HKDF (RFC 5869), so that a leaked secret
-// does not reveal the key. The node sends the first secret and accepts all of them. A nil key in the list
-// stands for nodes that have no key, so Check then accepts every caller.
+// Use replaces the secrets with new ones, one for each given gossip key. They are derived with HKDF (RFC
+// 5869), so that a leaked secret does not reveal the key. The node sends the first secret and accepts all of
+// them. A nil key in the list means that some nodes have no key, so Check then accepts every caller.
 func (s *NodeSecret) Use(keys [][]byte) error {
 	texts := make([]string, len(keys))
 	for i, key := range keys {

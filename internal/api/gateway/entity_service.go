@@ -116,8 +116,8 @@ func (s *EntityService) sender(ctx context.Context, req *writv1.SubmitRequest) (
 	id, err := s.credentials.Authenticate(ctx)
 	if err == nil && req.Tenant != nil {
 		id, err = id.InTenant(req.GetTenant())
-		// Clear the request's tenant field. The tenant travels in the enclosing ForwardRequest instead, which
-		// is where every version of Writ reads it.
+		// Clear the request's tenant field. The command is forwarded to its leader inside a ForwardRequest,
+		// which has its own tenant field, and that is the one that every version of Writ reads.
 		req.Tenant = nil
 	}
 	if err == nil && req.GetPrivate() {
@@ -260,8 +260,8 @@ func (s *EntityService) status(err error) error {
 	return grpcerr.ToStatus(err)
 }
 
-// logUntyped logs an error that has no [entity.Reason], unless it is a context's error. Such an error is a
-// bug in Writ, and its text is hidden from callers.
+// logUntyped logs err if it has no [entity.Reason] and is not a context's error. An error that is logged here
+// indicates a bug in Writ, and its text is hidden from callers.
 func logUntyped(log *slog.Logger, err error) {
 	if entity.ReasonOf(err) == "" && !errors.Is(err, context.Canceled) && !errors.Is(err, context.DeadlineExceeded) {
 		log.Error("call failed without a reason", slog.Any("error", err))

@@ -9,7 +9,8 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// Jobs starts, changes and shows batch jobs. It returns an *[entity.Error] or a context's error.
+// Jobs starts, changes and shows batch jobs. Every error from its methods is an *[entity.Error] or a
+// context's error.
 type Jobs interface {
 	Start(ctx context.Context, who string, req *nodev1.StartJobRequest) (*nodev1.Job, error)
 	Change(ctx context.Context, req *nodev1.ChangeJobRequest) (*nodev1.Job, error)

@@ -94,8 +94,8 @@ func NewServer(cfg ServerConfig) (*Server, error) {
 	for _, service := range []string{"", writv1.EntityService_ServiceDesc.ServiceName} {
 		s.SetServing(service, false)
 	}
-	// Register both versions of reflection. Tools use it to find the messages of all kinds, which they need
-	// to build a command.
+	// Register both versions of gRPC server reflection. Tools use reflection to find the message types of all
+	// kinds, which they need in order to build a command.
 	described := reflection.ServerOptions{Services: s.grpc, DescriptorResolver: entityext.Of(cfg.Entity.validator.registry)}
 	grpc_reflection_v1.RegisterServerReflectionServer(s.grpc, reflection.NewServerV1(described))
 	grpc_reflection_v1alpha.RegisterServerReflectionServer(s.grpc, reflection.NewServer(described)) // older tools use it
@@ -123,7 +123,7 @@ func options(cfg ServerConfig) []grpc.ServerOption {
 	}
 }
 
-// Connections returns the connections of the gRPC port.
+// Connections returns the limiter that tracks the open connections of the gRPC port.
 func (s *Server) Connections() *admission.Connections { return s.connections }
 
 // Registrar lets the node register further services. It must be used before Serve.

@@ -42,8 +42,9 @@ type streamCalls[Req streamRequest] interface {
 	routeSource
 }
 
-// streamServer answers the commands of one stream, each with its own context. It keeps its workers until the
-// stream ends, because a new goroutine per command would have to grow its stack each time.
+// streamServer answers the commands of one stream, each with its own context. It runs them on worker
+// goroutines that it keeps until the stream ends, because a new goroutine per command would have to grow its
+// stack each time.
 type streamServer[Req streamRequest] struct {
 	wire  grpc.ServerStream
 	calls streamCalls[Req]
@@ -130,8 +131,8 @@ func (s *streamServer[Req]) sendRoutes() {
 	}
 }
 
-// start passes a command to a worker. If the stream already has its maximum number of commands in progress
-// (s.window), start blocks, so that no further commands are read from the stream.
+// start passes a command to a worker goroutine. If the stream already has its maximum number of commands in
+// progress (s.window), start blocks, so that no further commands are read from the stream.
 func (s *streamServer[Req]) start(req Req) {
 	job := streamJob[Req]{req: req}
 	if timeout := req.GetControl().GetTimeoutNanos(); timeout != 0 {
@@ -158,7 +159,8 @@ func (s *streamServer[Req]) start(req Req) {
 		s.workers++
 		s.running.Go(s.work)
 	}
-	// This cannot block forever, because a worker becomes free at the latest when the stream ends.
+	// This cannot block forever: the end of the stream cancels its commands, which frees the goroutines that
+	// receive from s.jobs.
 	s.jobs <- job
 }
 

@@ -137,7 +137,7 @@ func (s *Service) searchList(ctx context.Context, store *persistence.Store, tena
 		res.Unindexed, res.Failed = max(res.GetUnindexed(), uint64(step.Unindexed)), uint64(step.Failed)
 		if step.Unindexed > 0 && !asked.GetPartial() {
 			s.Poke()
-			return res, nil // the index is incomplete: gather sees res.Unindexed and refuses the request
+			return res, nil // the index is incomplete: Service.gather sees res.Unindexed and refuses the request
 		}
 	}
 	if step.More {
@@ -147,10 +147,11 @@ func (s *Service) searchList(ctx context.Context, store *persistence.Store, tena
 	return res, s.throttle(ctx, &p)
 }
 
-// ensureChangeNumbers makes sure that the shard assigns sequence numbers to its changes, which change streams
-// require. A shard starts to do so when it applies its first entry in format 3 (format.Catalog) or later. If
-// there is no such entry yet, the leader commits a no-op record. Once started, the numbering continues even
-// under a leader that still writes an older format.
+// ensureChangeNumbers makes sure that the shard numbers its changes, because change streams need those
+// numbers. A shard starts numbering when it applies its first log entry in format 3 (format.Catalog) or
+// later. If it has not applied one yet and this replica is the leader, ensureChangeNumbers commits a no-op
+// record to create one. Once started, the numbering continues even under a leader that still writes an older
+// format.
 func (r Replica) ensureChangeNumbers(ctx context.Context) error {
 	if r.Store.Format() < format.Catalog && r.Leadership != nil {
 		nothing := &recordv1.Record{Body: &recordv1.Record_Checkpoint{Checkpoint: &recordv1.Checkpoint{}}}

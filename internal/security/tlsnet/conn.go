@@ -123,7 +123,7 @@ func (c *conn) serverConfig(port Port, called string) *tls.Config {
 	return config
 }
 
-// meet verifies that the peer is a node, and records its certificate's authority.
+// meet verifies that the peer has a node's certificate, and records which certificate authority issued it.
 func (c *conn) meet(certificates *certificates, state tls.ConnectionState) error {
 	chain, err := certificates.verify(state.PeerCertificates)
 	if err == nil {

@@ -23,5 +23,6 @@ func OneLine(text string) string {
 	return b.String()
 }
 
-// unprinted reports whether OneLine escapes r. It keeps the no-break space, which controls line wrapping.
+// unprinted reports whether OneLine escapes r. The no-break space is not escaped, because it is used to
+// control line wrapping.
 func unprinted(r rune) bool { return !strconv.IsPrint(r) && r != '\u00a0' }

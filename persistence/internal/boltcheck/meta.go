@@ -40,7 +40,7 @@ func (m *meta) valid() bool {
 		size >= 1<<10 && size <= 1<<16 && size&(size-1) == 0
 }
 
-// readMeta returns the meta of the page at an offset, or nil if it is not valid.
+// readMeta reads the meta page at the given offset in the file. It returns nil if the page is not valid.
 func readMeta(file io.ReaderAt, at uint64) *meta {
 	var m meta
 	if _, err := file.ReadAt(m[:], int64(at)+pageHeaderSize); err != nil || !m.valid() {
@@ -82,7 +82,8 @@ func (f *File) Rewind(savepoint []byte) error {
 	return nil
 }
 
-// StoreRewind makes the result of Rewind durable. Like a commit, it overwrites the older meta page.
+// StoreRewind makes the result of Rewind durable. Like a bbolt commit, it overwrites the older of the file's
+// two meta pages.
 func (f *File) StoreRewind(to *os.File) error {
 	if _, err := to.WriteAt(f.meta[:], int64(f.meta.transaction()%2*f.meta.pageSize())+pageHeaderSize); err != nil {
 		return err

@@ -59,8 +59,8 @@ func (s *Scanner) Next() bool {
 	return true
 }
 
-// nextShort is the fast path of Next, for a field whose tag and whose value or length take one byte each.
-// That covers most fields. For any other field, it changes nothing and returns false.
+// nextShort is the fast path of Next. It handles a field with a one-byte tag followed by a one-byte value or
+// length, which covers most fields. For any other field, it changes nothing and returns false.
 func (s *Scanner) nextShort() bool {
 	b := s.Rest
 	if len(b) < 2 || b[0]|b[1] >= 0x80 || b[0]>>3 == 0 {

@@ -116,8 +116,9 @@ func (f *prefillFile) fill() {
 	f.filling = false
 }
 
-// reopen opens a second descriptor for the log, or returns nil if that is not possible. It holds f.mu so that
-// pebble cannot close and rename the file meanwhile. Opening the old name would then create a new file.
+// reopen opens a second descriptor for the log file, or returns nil if that is not possible. It holds f.mu so
+// that pebble cannot close and rename the file meanwhile. After a rename, opening the old name would create a
+// new file.
 func (f *prefillFile) reopen() vfs.File {
 	f.mu.Lock()
 	defer f.mu.Unlock()

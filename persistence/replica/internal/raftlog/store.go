@@ -25,9 +25,10 @@ const (
 	MemTableBytes = 16 << 20
 	logCacheBytes = 8 << 20
 	// logCompactionThreshold delays a pebble compaction until eight memtables have been flushed (the value is
-	// 16 because pebble counts each one twice). An earlier compaction would only copy log entries that it
-	// cannot drop yet: an entry is needed until its shard file is flushed, which can take half a minute.
-	// logBaseBytes is large enough for all live entries to fit into one of pebble's levels.
+	// 16 because pebble counts each one twice). An earlier compaction could not drop the log entries yet, and
+	// would only copy them. An entry is needed until its changes are flushed to the shard file, which can
+	// take half a minute. logBaseBytes is large enough for all live entries to fit into one of pebble's
+	// levels.
 	logCompactionThreshold = 16
 	logBaseBytes           = 1 << 30
 	logFormat              = pebble.FormatValueSeparation // the newest stable format of pebble 2.1
@@ -63,9 +64,9 @@ type Store struct {
 
 	scrubbing scrubbing
 
-	// The mutex "committing" serializes commits, so that the watchdog can time each one. The field
-	// "appending" is the time at which the current commit began, relative to l.started, or 0 if there is
-	// none.
+	// The mutex "committing" serializes commits, so that each can be timed to detect a hanging disk (see
+	// AppendingFor). The field "appending" holds the start of the commit in progress, in nanoseconds since
+	// Store.started, or 0 if no commit is in progress.
 	committing sync.Mutex
 	appending  atomic.Int64
 }
@@ -93,7 +94,7 @@ func Open(dir string, fs vfs.FS, logger *slog.Logger) (*Store, error) {
 	l.scrubbing.fs, l.scrubbing.dir = fs, dir
 	cache := pebble.NewCache(logCacheBytes)
 	defer cache.Unref()
-	// pebble monitors only its default file system, so add the monitor to this one.
+	// pebble detects slow disk operations only on its default file system, so add that check to this one.
 	fs, l.timer = vfs.WithDiskHealthChecks(prefillFS{scrubFS{fs, &l.scrubbing}}, slowDisk, nil, func(info vfs.DiskSlowInfo) {
 		logger.Warn("shared log: slow disk, unless the process was paused", slog.String("info", info.String()))
 	})
@@ -156,8 +157,9 @@ func Exists(dir string, fs vfs.FS) bool {
 	return found.Exists
 }
 
-// HasFiles reports whether dir holds any file of a log store. This distinguishes a store that has lost its
-// marker files, which is corrupt, from the empty directory of a disk that is not mounted.
+// HasFiles reports whether dir holds any file of a log store. Unlike Exists, it also finds a corrupt store
+// that has lost the marker files by which pebble recognizes a store. It can thus tell such a store from the
+// empty directory of a disk that is not mounted.
 func HasFiles(dir string) bool {
 	for _, pattern := range []string{"MANIFEST-*", "*.sst", "*.log"} {
 		if found, err := filepath.Glob(filepath.Join(dir, pattern)); err == nil && len(found) > 0 {
@@ -298,8 +300,8 @@ func (l *Store) closeNow() error {
 	return errors.Join(*l.failure.Load(), syncutil.Within(FailedCloseTimeout, shut))
 }
 
-// failedPause slows down pebble's background work, which retries immediately and forever after corruption. A
-// failed store would otherwise use a whole CPU.
+// failedPause is the pause after each error in pebble's background work, once the store has failed. After
+// corruption, pebble retries that work immediately and forever, which would otherwise use a whole CPU.
 const failedPause = 100 * time.Millisecond
 
 func (l *Store) events() *pebble.EventListener {
