@@ -21,7 +21,7 @@
 //
 // The shard actor counts the calls in progress per entity and publishes which
 // entities are at their limit, so that [Runtime.Forward] can refuse further
-// calls without involving it.
+// calls without sending a message to the shard actor.
 //
 //	Forward, DeliverBatch ─► shard actor ─► activation ─► Leadership.Propose ─► (committed) ─► answer
 //	                                            └─ relay ─► sender ─► another shard actor
@@ -32,17 +32,17 @@
 //     [Leadership]. Its activations stop when the leadership ends, so nothing
 //     in memory survives a term.
 //   - At most one activation of an entity takes work in a term. A new one
-//     starts only after every record of the one before is committed or has
-//     failed.
-//   - An activation is pipelined: the next command works on the speculative
-//     state while records before it are in flight. No response is sent before
+//     starts only after every record of the previous activation is committed
+//     or has failed.
+//   - An activation is pipelined: the next command works on the uncommitted
+//     state while earlier records are in flight. No response is sent before
 //     the last record that it depends on is committed. A response that depends
 //     on something being absent also waits for a barrier, which confirms that
 //     this node is still the leader.
-//   - If a record fails, all later ones in flight of the entity fail with it
+//   - If a record fails, the entity's later records in flight fail with it,
 //     and the activation is dropped.
-//   - An event is always sent before it is acknowledged. A refused attempt is
-//     committed to the log before the event is sent again.
+//   - An event is always sent before it is acknowledged. If its destination
+//     refuses it, that attempt is committed before the event is sent again.
 //   - No actor blocks while it receives: sends and scans run in goroutines of
 //     the runtime, which waits for them on Close. Handlers are the exception:
 //     they run inside their entity's actor, and block only that entity.
@@ -51,24 +51,24 @@
 //
 // Activations are a cache of the store. An entity that is rarely used is evicted
 // soon, and idle ones stay within Config.IdleBytes (passivation.go). A relay
-// exists only while there are events to send. If more entities wait for a
-// destination than fit into memory, they take turns (backlog.go).
+// exists only while there are events to send. If the entities with undelivered
+// events do not all fit into memory, they take turns (backlog.go).
 //
 // # Failures
 //
-// If a command handler panics, returns an error that its context did not
-// create, or produces an invalid result, the caller gets HANDLER_PANIC. Nothing
-// is stored, which a barrier confirms, and the state is reloaded for the next
-// command. If an event handler fails in the same way, the event is refused and
-// its emitter counts an attempt. If the commit result of a record is unknown,
-// the caller gets OUTCOME_UNKNOWN, and can learn the outcome later with the
-// same key.
+// If a command handler panics, returns an error that was not created through
+// its entity.Context, or produces an invalid result, the caller gets
+// HANDLER_PANIC. Nothing is stored, so the response waits for a barrier instead
+// of a commit. The state is reloaded for the next command. If an event handler
+// fails in the same way, the event is refused and its emitter counts an attempt.
+// If the commit result of a record is unknown, the caller gets OUTCOME_UNKNOWN,
+// and can learn the outcome later with the same key.
 //
 // # Goroutines
 //
-// The runtime owns one ticker, one goroutine for each batch in flight, and per
-// shard actor one goroutine each for reading timers, for purging, and for
-// finding undelivered events after a takeover.
+// The runtime owns one ticker, and one goroutine for each batch in flight. It
+// also owns three goroutines per shard actor: one reads timers, one purges, and
+// one finds undelivered events after this node becomes the shard's leader.
 //
 // Actors run on the runtime's own worker pool (internal/actorsystem), so an
 // idle actor has no goroutine.

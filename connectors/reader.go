@@ -27,14 +27,14 @@ type Seeker interface {
 	// Verify tests that Read could continue at the given positions. It returns the error that Read would get,
 	// or nil.
 	Verify(ctx context.Context, positions map[string]string) error
-	// Seek returns the positions to store so that reading continues at the target "to", which is "earliest",
-	// "latest", or a text in the reader's own notation. An empty position in the result means that the
-	// stream's stored position must be removed.
+	// Seek returns the positions that the caller must store for reading to continue at a target. The target
+	// "to" is "earliest", "latest", or a text in the reader's own notation. The maps are keyed by stream, such
+	// as a Kafka partition. An empty position in the result tells the caller to remove the stored one.
 	Seek(ctx context.Context, positions map[string]string, to string) (map[string]string, error)
 }
 
-// ErrStopped marks a failure, such as a replaced server, after which further reading could skip or repeat
-// records even if the symptom goes away.
+// ErrStopped marks a reader's failure that must not be retried automatically, for example because the server
+// was replaced. Reading on could skip or repeat records, even if the error no longer occurs.
 var ErrStopped = errors.New("stopped")
 
 // Stop returns an error that wraps [ErrStopped].
@@ -47,14 +47,14 @@ type Record struct {
 	// Stream names the partition or table that the record comes from. Position is where to continue reading
 	// that stream after this record.
 	Stream, Position string
-	// Name tells an operator where to find the record. A record without a name
-	// only advances the position.
+	// Name tells an operator where to find the record. A record without a name produces no command, and only
+	// advances the source's stored position.
 	Name      string
 	Key, Type string
 	Body      []byte
-	// Err says why the record's content could not be read. If Name is empty, Err instead reports that a part
-	// of the system, such as a partition, cannot be read. The reader then includes such a record in every
-	// batch until the failure ends.
+	// Err says why the record's content could not be read. In a record without a Name, Err instead reports
+	// that a part of the external system, such as a partition, cannot be read. The reader repeats that record
+	// in every batch until the failure ends.
 	Err error
 	// Headers holds the headers of a Kafka record or a webhook. A webhook's header names are in lower case.
 	Headers map[string]string
@@ -69,8 +69,8 @@ func WithCaughtUp(ctx context.Context, notify func()) context.Context {
 }
 
 // CaughtUp calls the function given to [WithCaughtUp]. A reader calls CaughtUp each time it has read all
-// available records. The source's lag is the time since the latest call. A restored cluster does not fire its
-// timers before the first call.
+// available records. The source's lag is measured as the time since the latest such call. A restored cluster
+// holds back its timers until the reader of each running source has called CaughtUp.
 func CaughtUp(ctx context.Context) {
 	if notify, ok := ctx.Value(caughtUpKey{}).(func()); ok {
 		notify()

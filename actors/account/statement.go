@@ -44,7 +44,7 @@ func day(_ *entity.Context, s *accountv1.Statement, q *accountv1.DayQuery) (*acc
 }
 
 // add adds a posting to the total of its currency. The total stays exact even if it overflows 64 bits. An
-// overflow cannot be an error, because the money has already moved.
+// overflow must not make the handler fail, because the account has already committed the posting.
 func add(totals map[string]*accountv1.Total, p *accountv1.Posted) {
 	total := totals[p.GetCurrency()]
 	if total == nil {

@@ -109,8 +109,8 @@ func (m *message) find(l location) (*commandjson.Value, error) {
 	return m.body.At(l.pointer, m.embedded), nil
 }
 
-// connectStruct matches a key with one field, as Kafka Connect's StringConverter writes it. Keys with several
-// fields are ambiguous, because values are not quoted.
+// connectStruct matches a Kafka key with one field, such as Struct{id=7}, as Kafka Connect's StringConverter
+// writes it. It does not match keys with several fields, which are ambiguous because values are not quoted.
 var connectStruct = regexp.MustCompile(`^Struct\{(\w+)=([^,{}]*)\}$`)
 
 func (m *message) findInKey(l location) (*commandjson.Value, error) {
@@ -150,8 +150,8 @@ func (m *message) name(l location, what string) (string, error) {
 	case v == nil || v.Sort == commandjson.Null:
 		return "", fmt.Errorf("its %s is missing: %w", what, errNothingAt(l))
 	case v.Text == "" || v.Sort == commandjson.Number && strings.ContainsAny(v.Text, ".eE"):
-		// Refuse an empty value, and a number with a fraction or an exponent, because 7.0 and 7 would name
-		// different entities.
+		// Refuse an empty value. Also refuse a number with a fraction or an exponent, because the equal
+		// numbers 7.0 and 7 would name different entities.
 		return "", fmt.Errorf("the %s at %s must be a text or a whole number", what, l)
 	}
 	return v.Text, nil

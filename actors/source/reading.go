@@ -72,7 +72,7 @@ func (s *Sources) Run(ctx context.Context) {
 }
 
 // Behind returns the name of a running source that this node has not yet read to its end, or "" if there is
-// none. It considers only the sources whose intake entity passes the given filter.
+// none. It ignores webhook sources, and sources whose intake entity does not pass the given filter.
 func (s *Sources) Behind(among func(entity.Ref) bool) string {
 	state := s.cfg.Meta()
 	for _, name := range slices.Sorted(maps.Keys(state.GetSources())) {
@@ -100,9 +100,9 @@ func (s *Sources) serve(ctx context.Context, state *nodev1.MetaState, name strin
 		if err != nil {
 			continue
 		}
-		// Store the definition's retention settings in the intake if they have changed. Skip that for a
-		// webhook source whose intake has no stored problems, because the Report command that follows each
-		// webhook carries the settings anyway.
+		// If the source's settings for retaining problems have changed, store them in the intake. A webhook
+		// source without stored problems can skip this, because after each webhook its intake gets a Report
+		// command, which carries the settings anyway.
 		if extended(state) && broken == nil && !proto.Equal(in.GetRetention(), d.retention) && (d.reader != nil || problemCount(in) > 0) {
 			if s.submit(ctx, d.intake, "", &sourcev1.Report{Retention: d.retention}, nil) != nil {
 				continue
@@ -118,8 +118,8 @@ func (s *Sources) serve(ctx context.Context, state *nodev1.MetaState, name strin
 		r := &reading{sources: s, definition: d, extended: extended(state), batches: in.GetBatches(), failure: in.GetFailure()}
 		if err = broken; err == nil {
 			notifying := connectors.WithCaughtUp(withRestore(ctx, state, in), func() {
-				// Count the source as caught up only if it has no failure. The reader can reach the end
-				// despite a failure, if one of the source's partitions cannot be read.
+				// Count the source as caught up only if it has no failure. If one partition cannot be read,
+				// the reader can still reach the end of the others and call this function.
 				if r.failure == "" {
 					s.caughtUp.Store(name, true)
 					atEnd.reset()
@@ -180,20 +180,20 @@ func failureOf(name string, err error) string {
 	return short(err.Error())
 }
 
-// stopMark is the prefix of a failure message in the intake that means that the source is stopped. The source
-// stays stopped until an operator chooses a new read position. The prefix is stored, so it must not change,
-// and only failureOf writes it.
+// stopMark begins the intake's failure message if the source is stopped. The source stays stopped until an
+// operator chooses a new read position. This prefix is stored, so it must not change. Only failureOf writes
+// it.
 const stopMark = "stopped: "
 
-// isStop reports whether an intake's failure message means that the source is stopped until an operator lets
-// it continue. That is marked by a prefix in the message instead of by a separate field, so that it can be
-// stored in every cluster format. isStop also recognizes the wording that version 0.2.0 used.
+// isStop reports whether an intake's failure message marks the source as stopped until an operator lets it
+// continue. The mark is a prefix of the message, not a separate field, so that every cluster format can store
+// it. isStop also recognizes the wording that version 0.2.0 used.
 func isStop(failure string) bool {
 	return strings.HasPrefix(failure, stopMark) || strings.Contains(failure, " is not the one that was read so far")
 }
 
-// reading holds the state of one call of a reader's Read method. It turns the records that are read into
-// batches, and commits them to the intake.
+// reading holds the state of one call of a reader's Read method. It groups the reader's records into batches,
+// and commits those to the intake.
 type reading struct {
 	sources    *Sources
 	definition *definition

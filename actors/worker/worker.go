@@ -3,8 +3,8 @@
 //
 //	func main() { worker.Main(worker.App{Name: "shop.v1", Kinds: shop.Kinds()}) }
 //
-// The kinds are the same definitions that can be compiled into a node. A worker cannot run entity.Upgrade,
-// projections or entity.Index; use entity.IndexField instead of the last.
+// A kind is defined in the same way for a worker as for a node. However, a worker cannot run entity.Upgrade,
+// projections or entity.Index. For an index, use entity.IndexField instead.
 package worker
 
 import (
@@ -34,12 +34,13 @@ type App struct {
 	// EmitsTo lists the kinds and sinks to which the app sends events. The app's own kinds, and the sinks
 	// that they declare, need not be listed.
 	EmitsTo []string
-	// Messages adds proto files to the app's manifest. List one message from each file that the handlers use
-	// but that the kinds' declarations do not mention, such as the file of an event for another app.
+	// Messages adds proto files to the app's manifest, which already has the files of the message types that
+	// the kinds declare. If a handler uses a type from any other file, such as an event for another app, list
+	// that type here. One message per file is enough.
 	Messages []proto.Message
 }
 
-// Manifest returns the description of the app that "writ deploy" stores, as one line of JSON.
+// Manifest describes the app in one line of JSON. "writ deploy" stores this description in the cluster.
 func (a App) Manifest() ([]byte, error) {
 	return manifest.Describe(a.Name, a.Kinds, a.EmitsTo, a.Messages...)
 }
@@ -80,8 +81,9 @@ func Run(ctx context.Context, cfg Config, app App) error {
 	return w.run(ctx)
 }
 
-// Main is the main function of a worker. Under "writ deploy", it prints the app's manifest. Otherwise it runs
-// until SIGINT or SIGTERM, with the settings in WRIT_URL (separated by commas), WRIT_TOKEN and WRIT_CA.
+// Main is the main function of a worker. When "writ deploy" starts the binary, Main prints the app's
+// manifest. Otherwise it runs until SIGINT or SIGTERM. It reads its settings from the environment variables
+// WRIT_URL (a comma-separated list), WRIT_TOKEN and WRIT_CA.
 func Main(app App) {
 	if err := runMain(app); err != nil {
 		fmt.Fprintln(os.Stderr, "worker:", err)

@@ -49,8 +49,9 @@ func (w *writer) Check(ctx context.Context) error {
 	return nil
 }
 
-// plan parses a statement, and tests its permissions with EXPLAIN. It ignores other errors from EXPLAIN,
-// because EXPLAIN does not accept CALL and all parameters are null here.
+// plan has the server parse a statement, and uses EXPLAIN to test that the user has permission to run it. It
+// ignores all other errors from EXPLAIN, because a valid statement can cause them: EXPLAIN does not accept
+// CALL, and plan passes null for every parameter.
 func plan(ctx context.Context, conn *pgconn.PgConn, sql string, types []uint32) error {
 	parsed, err := conn.Prepare(ctx, "", sql, types)
 	if err != nil {

@@ -69,8 +69,8 @@ func (s snapshot) outside() string {
 // origin identifies the table that a position belongs to. A field is zero if its value is unknown.
 type origin struct {
 	server, database, table int64
-	// These fields reveal events on the server that may be harmless, or may have lost commits. A failover
-	// changes "timeline", a restart changes "started", and a rewrite of the table changes "file".
+	// A change in one of these fields means that the server may have lost commits, though it need not have. A
+	// failover changes "timeline", a restart changes "started", and a rewrite of the table changes "file".
 	timeline, started, file int64
 }
 
@@ -93,9 +93,9 @@ func (a *anchor) sameContent(row anchor) bool {
 	return a.payload == row.payload && (a.routing == 0 || a.routing == row.routing)
 }
 
-// position records which rows have been read. It holds two snapshots: p.done, and the later p.reading. A row
-// has been read if its transaction is in p.done, or if its transaction is in p.reading and its id is at most
-// p.id.
+// position records which rows have been read. It holds two PostgreSQL snapshots, which are sets of finished
+// transactions: p.done, and the later p.reading. All rows of the transactions in p.done have been read. The
+// rows of the other transactions in p.reading have been read up to the row id p.id.
 type position struct {
 	done, reading snapshot
 	id            int64
@@ -103,19 +103,19 @@ type position struct {
 	// highest identifies the row with the highest id that was read. latest identifies the row that was read
 	// last.
 	highest, latest anchor
-	// byTxid is set if rows are read in the order of (txid, id), one transaction at a time. p.done then holds
-	// all transactions before the one that is being read, and p.reading holds that one as well.
+	// byTxid is set if rows are read in the order of (txid, id), one transaction at a time. The snapshot "done"
+	// then holds all transactions before the current one, and the snapshot "reading" adds the current one.
 	byTxid bool
 	// wal is the end of the server's write-ahead log when the latest row was read, or 0 if unknown.
 	wal int64
-	// epoch is the epoch of the restored Writ cluster for which checkAfterRestore last looked for missing
-	// rows. It makes that check run only once per restore.
+	// epoch is the Writ cluster's epoch at the time that checkAfterRestore last looked for missing rows. Each
+	// restore increases the epoch, so storing it makes that check run only once per restore.
 	epoch uint64
 }
 
-// These are the formats of the parts of a stored position. Writ 0.2.0 reads only the first part, basicForm.
-// That is enough for it to continue from the position, provided that rows were read in the order of (txid,
-// id).
+// A position is stored as text in several parts, and these are their format strings. Writ 0.2.0 reads only
+// the first part, basicForm. That part is enough to resume reading, provided that rows were read in the order
+// of (txid, id).
 const (
 	basicForm    = "txid %d id %d table %d"
 	originForm   = " server %d database %d timeline %d started %d file %d highest %d/%d/%x latest %d/%d/%x"
@@ -153,15 +153,15 @@ func parsePosition(text string) (position, error) {
 	return p, fmt.Errorf("%.200q is not a position in a table", text)
 }
 
-// moveTo sets p to just after a row, in the order of (txid, id).
+// moveTo moves the position to just after the given row. Rows are taken to be ordered by (txid, id).
 func (p *position) moveTo(txid, id int64) {
 	p.done, p.reading, p.id, p.byTxid = snapshot{next: txid}, snapshot{next: txid + 1}, id, true
 }
 
 func (p *position) String() string {
-	// The stored position begins with a txid, and users may delete all rows with a lower txid. The reader
-	// still needs the rows p.highest and p.latest to detect lost commits, so the stored txid must not be
-	// higher than the txid of either row.
+	// The stored position begins with a txid, which tells users that they may delete all rows with a lower
+	// txid. The reader still needs the rows p.highest and p.latest, to check that the server has not lost
+	// commits. The stored txid must therefore not be higher than the txid of either row.
 	txid, snapshots := p.done.oldest(), ""
 	if !p.byTxid {
 		snapshots = fmt.Sprintf(snapshotForm, p.done, p.reading)

@@ -58,7 +58,7 @@ func RemoteKind(app *manifest.App, name string) *remote.Kind {
 	return k
 }
 
-// appTypes finds only the messages that an app's workers may send.
+// appTypes resolves protobuf message types by name, but only those that an app's workers may send.
 type appTypes struct{ app *manifest.App }
 
 func (t appTypes) FindMessageByName(name protoreflect.FullName) (protoreflect.MessageType, error) {

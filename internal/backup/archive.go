@@ -34,8 +34,8 @@ type Archive struct {
 	keys  keys
 }
 
-// Open returns the archive at a location, and reads its keys. It does not access the location, which need not
-// exist yet.
+// Open returns the archive at a location, and reads the encryption keys from the key file. It does not access
+// the location itself, which need not exist yet.
 func Open(_ context.Context, p Place) (*Archive, error) {
 	store, err := objectstore.Open(p.URL, os.Getenv)
 	if err != nil {

@@ -1,16 +1,16 @@
 // Package backup backs up a running cluster to an archive, which is a directory
-// or an S3 bucket, and archives its log for point-in-time recovery. Package
-// restore, below it, creates a cluster from an archive.
+// or an S3 bucket, and archives its log for point-in-time recovery. The
+// subpackage restore creates a cluster from an archive.
 //
 // A consistent cut is one log index for each shard, chosen so that no shard
 // reflects something that another has not done yet (cut.go). The archive holds
-// each shard as a copy of its file and the log from there to the cut. The same
-// representation serves full backups, incremental backups (which reuse the
-// files of the previous cut) and recovery points in the archived log.
+// a copy of each shard's file, and the log entries between that copy and the
+// cut. The same representation serves full backups, incremental backups (which
+// reuse the files of the previous cut) and recovery points in the archived log.
 //
-//	ID/backup.json    a backup's manifest, which names all that it needs; written last
-//	ID/point-ID.json  a later cut: it names the one before, and the log between them
-//	ID/shard-*.zst    a shard file; with a key this and the next two end in .age
+//	ID/backup.json    a backup's manifest, which lists all files that the backup needs; written last
+//	ID/point-ID.json  a later cut: names the previous cut, and the log files between the two
+//	ID/shard-*.zst    a shard file; if encrypted, this and the next two end in .age
 //	ID/log-*.zst      entries of several shards
 //	ID/meta-*.zst     the state of the meta group
 //	ID/running        the backup is being made

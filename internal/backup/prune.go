@@ -22,7 +22,7 @@ type Retention struct {
 type Pruned struct {
 	Removed []string `json:"removed"`
 	Bytes   int64    `json:"freed_bytes"`
-	// Deferred says why some files were left for the next run.
+	// Deferred says why some files were not removed, and are left for the next call of Prune.
 	Deferred string `json:"deferred,omitempty"`
 }
 
@@ -30,8 +30,8 @@ type Pruned struct {
 // kept.
 func (r Retention) Expired(l *Listing) []string {
 	expired, complete, reached := []string{}, 0, false
-	// Measure ages from the time of the newest backup, which was checked against the cluster's clock, rather
-	// than from now. Otherwise backups would be removed early if this machine's clock is ahead.
+	// Measure ages from the time of the newest backup, not from now. That time was checked against the
+	// cluster's clock, whereas this machine's clock may be ahead, which would remove backups early.
 	now := time.Now()
 	if n := len(l.Backups); n > 0 && l.Backups[n-1].Until.Before(now) {
 		now = l.Backups[n-1].Until
@@ -58,10 +58,10 @@ func (r Retention) mayReuse(l *Listing, id string) bool {
 
 // Prune removes expired backups with their recovery points, and the files of abandoned backups.
 //
-// Prune can run at the same time as a backup that reuses the files of earlier backups. The backup writes its
-// "running" marker file before it reads their manifests. Prune removes the expired manifests before it looks
-// for markers, and removes nothing more if it finds one. So either the backup does not see an expired
-// manifest, or Prune sees the marker and leaves that manifest's files.
+// Prune can run at the same time as a new backup that reuses the files of earlier backups. The new backup
+// writes its "running" marker file before it reads any manifest. Prune removes the expired manifests before
+// it looks for markers, and removes nothing more if it finds one. So either the new backup does not see an
+// expired manifest, or Prune sees the marker and keeps the files that the manifest listed.
 func (a *Archive) Prune(ctx context.Context, r Retention) (*Pruned, error) {
 	before, err := a.List(ctx)
 	if err != nil {

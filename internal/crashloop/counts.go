@@ -98,9 +98,9 @@ func (j *Journal) share(ctx context.Context) error {
 	return nil
 }
 
-// others returns the crash counts that are stored in the meta group, summed by message, without the expired
-// and cleared ones. If j.crashes has this node's count for a message, the meta group's copy of that count is
-// left out too, so that callers can add the two. The caller holds mu.
+// others returns the crash counts that are stored in the meta group, summed by message. It leaves out expired
+// and cleared counts. It also leaves out this node's own count for a message if j.crashes has that count, so
+// that callers can add j.crashes to the result without counting a crash twice. The caller holds mu.
 func (j *Journal) others() map[string]int {
 	if s := j.meta.State(); s != j.seen {
 		j.seen = s
@@ -165,8 +165,8 @@ func (j *Journal) List() (list []*nodev1.Crash) {
 	return list
 }
 
-// Forget clears the crash counts of the named message, or of all messages if the name is empty. It returns
-// how many messages it has cleared.
+// Forget clears the count of crashes that occurred while the named message was being handled. An empty name
+// selects all messages. Forget returns the number of messages whose counts it has cleared.
 func (j *Journal) Forget(ctx context.Context, what string) (forgotten int, err error) {
 	j.mu.Lock()
 	for _, name := range j.names() {

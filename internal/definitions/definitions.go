@@ -36,9 +36,8 @@ type Monitor interface {
 	Health(ctx context.Context, info *nodev1.DefinitionInfo)
 }
 
-// Legacy reports whether the named sink or source uses the old default settings, from before
-// [format.SafeDefaults]. If it is not defined, Legacy reports whether it would use them if it were defined
-// now.
+// Legacy reports whether the named sink or source uses the default settings of the formats before
+// [format.SafeDefaults]. For a name that is not defined, the answer applies to a definition created now.
 func Legacy(s *nodev1.MetaState, class nodev1.Definition_Class, name string) bool {
 	return createdFormat(s, (*stored(s, class))[name]) < format.SafeDefaults
 }
@@ -64,7 +63,7 @@ var validName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$`)
 // Noun returns "sink" or "source".
 func Noun(class nodev1.Definition_Class) string { return strings.ToLower(class.String()) }
 
-// Parse splits a file into its definitions, by name.
+// Parse splits a file of sink or source definitions, and returns the text of each, keyed by its name.
 func Parse(file []byte) (map[string]string, error) {
 	var parts map[string]json.RawMessage
 	if err := decode(file, &parts); err != nil {
@@ -130,8 +129,8 @@ func errUndefined(s *nodev1.MetaState, class nodev1.Definition_Class, name strin
 	return fmt.Errorf("%s %.64q is not defined; defined: %s", Noun(class), name, strings.Join(names, ", "))
 }
 
-// Change sets, removes, pauses or resumes definitions of sinks or sources in the meta state s. It modifies s
-// only if the response has Done set, which it lacks if the operator must first confirm warnings.
+// Change sets, removes, pauses or resumes definitions of sinks or sources in the meta state s, and sets Done
+// in the response. If the operator must first confirm warnings, it leaves s unchanged and does not set Done.
 func Change(s *nodev1.MetaState, class Class, req *nodev1.ChangeDefinitionsRequest) (*nodev1.ChangeDefinitionsResponse, error) {
 	noun := Noun(req.GetClass())
 	if s.GetActiveFormat() < format.Edge {
@@ -241,7 +240,8 @@ func List(ctx context.Context, s *nodev1.MetaState, class Class, secrets func(st
 	return list, nil
 }
 
-// examine adds a valid definition's health to info. If check is set, it also contacts the external system.
+// examine adds the current problems and warnings of a sink or source to info. Its definition must be valid.
+// If the flag "check" is set, examine also contacts the external system.
 func examine(ctx context.Context, class Class, info *nodev1.DefinitionInfo, check bool) {
 	// Run the check before reading the health, because a successful check may clear a known problem.
 	if check {

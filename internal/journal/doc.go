@@ -7,9 +7,9 @@
 // fold applies each entry to the state of one such entity. Each version of a read model's folds is a
 // revision. Several revisions can exist at once, but only one, the serving revision, answers reads.
 //
-// Entries travel to a read model in events that are called feeds. Each entity has a header, a table entry
-// that stores how far its journals have been sent to each revision. That position is committed together with
-// the feeds, and lanes apply each event once, so each entry is folded once (source.go).
+// Entries travel to a read model in events that are called feeds. A value in each entity's tables, called its
+// header, stores how far the entity's journals have been sent to each revision. That position is committed
+// together with the feeds, and lanes apply each event once, so each entry is folded once (source.go).
 //
 // An entity of a read model keeps separate data, called a slot, for each revision. The slot of the serving
 // revision is shown as the entity's state. The other slots are hidden in the entity's tables (model.go,

@@ -51,8 +51,8 @@ func (n *Node) Readiness() Readiness {
 	return r
 }
 
-// lostMajority reports whether the local replica of a shard is healthy, and has no leader
-// because too many of the other voters are down.
+// lostMajority reports whether a shard has no leader because too many of its other voters are down. It
+// returns false if this node has no healthy replica of the shard.
 func (n *Node) lostMajority(p *Parts, place *nodev1.ShardPlacement) bool {
 	r := p.Host.Replica(place.GetShard())
 	if r == nil {
@@ -63,7 +63,7 @@ func (n *Node) lostMajority(p *Parts, place *nodev1.ShardPlacement) bool {
 		return false
 	}
 	voters := ServerNodes(st.Voters)
-	// Use the placement if the replica is new and has not received its group's configuration yet.
+	// A new replica has not received its Raft group's list of voters yet, so take them from the placement.
 	if len(voters) == 0 {
 		for _, placed := range place.GetReplicas() {
 			voters = append(voters, placed.GetNode())
@@ -134,17 +134,17 @@ func (n *Node) unready() Readiness {
 }
 
 // awaitsVote reports whether a node is a learner in a meta group with fewer than three voters. Such a group
-// cannot afford to lose a voter, so the learner counts as not ready. Otherwise an operator who replaces disks
-// one by one would go on to the next node, and the group could lose its majority. With three or more voters,
-// a learner counts as ready, because most nodes of a large cluster never become voters.
+// cannot afford to lose a voter, so the learner counts as not ready. If it counted as ready, an operator who
+// replaces disks one by one would go on to the next node, and the group could lose its majority. With three
+// or more voters, a learner does count as ready, because most nodes of a large cluster never become voters.
 func awaitsVote(node string, voters, learners []string) bool {
 	const tolerateOneFailure = 3
 	return len(voters) < tolerateOneFailure && slices.Contains(learners, node)
 }
 
 // needed returns the nodes whose addresses this node must learn from gossip to be ready: all leaders, and the
-// voters of the meta group. The local replicas can be healthy without these addresses, because the leaders
-// open the Raft connections to this node.
+// voters of the meta group. Healthy local replicas do not prove that these addresses are known, because it is
+// the leaders that open the Raft connections to this node.
 func (n *Node) needed(p *Parts) (leaders, voters []string) {
 	if p == nil {
 		return nil, nil
@@ -208,9 +208,9 @@ type Readiness struct {
 	Shards  map[uint32]string
 }
 
-// NeedsRestart reports whether the shared log has failed although the disk has free space, in which case a
-// restart helps. Nothing else fails the liveness check, because a restart fixes neither a lost majority nor a
-// full disk.
+// NeedsRestart reports whether the node's Raft log has failed although the disk has free space, in which case
+// a restart helps. This is the only condition that makes the liveness check fail, because a restart fixes
+// neither a lost majority nor a full disk.
 func (n *Node) NeedsRestart() bool {
 	p := n.Parts()
 	return p != nil && p.Host.LogFailed() && n.Disk.Reason() == ""

@@ -8,8 +8,8 @@ import (
 	"writ/sharding/cluster"
 )
 
-// Position returns the cluster's epoch, which each restore increases, and the id of the original cluster from
-// which it descends.
+// Position returns the cluster's place in a chain of restores: the id of the first cluster in that chain, and
+// the epoch, which each restore increases.
 func (n *Node) Position() lineage.Position {
 	if own := lineage.Of(n.MetaState()); own.ID != "" {
 		return own
@@ -28,8 +28,8 @@ func (n *Node) AnnounceResumed() error {
 	return n.Gossip.SetPosition(lineage.Of(state).String())
 }
 
-// hasReplaced reports whether this cluster was restored from the cluster with the given id, and has been
-// resumed.
+// hasReplaced reports whether this cluster has taken over from the cluster with the given id. That means that
+// it was restored from that cluster, and that an operator has ended the pause that follows a restore.
 func (n *Node) hasReplaced(id string) bool {
 	return slices.ContainsFunc(n.MetaState().GetRestores(), func(r *nodev1.Restore) bool { return r.GetFormerClusterId() == id && !r.GetPaused() })
 }

@@ -16,9 +16,9 @@ type task struct {
 	state  []byte
 	pages  []page
 	steps  []step
-	// These fields hold the pending deferred replies that are sent to the worker with the task's first
-	// message. The field "pending" has only the reply to the command that caused that message, and allPending
-	// has all of the entity's replies. Each is nil if it is not sent.
+	// These fields hold deferred replies that the entity has yet to give. They are sent to the worker with the
+	// task's first message. The field allPending has all such replies, and "pending" has only the reply to the
+	// command that led to that message. A nil field is not sent.
 	pending, allPending []entity.StoredReply
 	// extraBytes is the size of the table entries and pending replies that are sent with the task.
 	extraBytes int
@@ -58,7 +58,7 @@ func (t *task) size() int {
 	return n
 }
 
-// encode returns the task in its wire form, and adds its payloads to f.
+// encode returns the task in its wire form, and adds its payloads to the given frame.
 func (t *task) encode(f *workerproto.Frame) workerproto.Task {
 	out := workerproto.Task{
 		Tenant: t.ref.Tenant, Kind: t.ref.Kind, ID: t.ref.ID, Time: t.now.UnixMicro(), Exists: t.exists, State: f.Add(t.state),

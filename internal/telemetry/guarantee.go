@@ -61,8 +61,8 @@ func (c guaranteeCollector) Collect(out chan<- prometheus.Metric) {
 		gauge(d.diskTotal, float64(total))
 	}
 	for _, pre := range n.Guarantee().GetPreconditions() {
-		// Export zone redundancy as a separate metric, because it is only advisory. If it were exported with
-		// the other preconditions, their alert would eventually page an operator whenever it is unmet.
+		// Export zone redundancy as a separate metric, because it is only advisory. The other preconditions
+		// share one metric, whose alert pages an operator if any of them stays unmet.
 		if pre.GetName() == guarantee.ZonesRedundant {
 			gauge(d.zoneRisk, boolToFloat(!pre.GetMet()))
 		} else {

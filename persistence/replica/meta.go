@@ -26,19 +26,19 @@ import (
 // metaEpoch is the epoch of the meta group.
 const metaEpoch = 1
 
-// metaLogShare is the number by which a shard's log size limit is divided to get the meta group's. The meta
-// group's log is kept small because every node stores it, and replays it at each start.
+// metaLogShare limits the meta group's log to 1/metaLogShare of the size that is allowed for a shard's log.
+// The meta group's log is kept small because every node stores it, and replays it at each start.
 const metaLogShare = 8
 
 // MetaConfig says which replica of the meta group a host should open.
 type MetaConfig struct {
 	Generation uint64
-	// Bootstrap is the group's first configuration: see ShardConfig.
+	// Bootstrap lists the initial members of the Raft group. The rules of ShardConfig.Bootstrap apply.
 	Bootstrap []Server
 }
 
-// Meta is the node's replica of the meta group: a small state, held in memory and
-// changed by compare-and-set. It is safe for concurrent use.
+// Meta is the node's replica of the meta group. The meta state is small, is held in memory, and is changed by
+// compare-and-set. Meta is safe for concurrent use.
 type Meta struct {
 	*group
 	dir     string // the directory of its snapshots
@@ -111,8 +111,8 @@ func (m *Meta) open(bootstrap []Server) error {
 	return nil
 }
 
-// openDir checks or creates the replica's directory. As with a shard's file, the directory must exist if, and
-// only if, the log has a record of the replica.
+// openDir checks or creates the meta replica's directory. The directory must exist if, and only if, the
+// node's Raft log records that the replica was created. The same rule applies to a shard's file.
 func (m *Meta) openDir(dir string) error {
 	_, statErr := os.Stat(dir)
 	switch exists := !errors.Is(statErr, os.ErrNotExist); {
@@ -126,9 +126,9 @@ func (m *Meta) openDir(dir string) error {
 	return durable.MkdirAll(m.dir, 0o750)
 }
 
-// missing returns the error for a meta replica whose directory is gone, although the log has a record of that
-// replica. Normally the error reports corruption. If the parent directory is empty or missing too, it is an
-// ordinary error instead, because the parent may be a disk that is not mounted.
+// missing returns the error for a meta replica that the Raft log knows of, but whose directory is gone.
+// Normally the error reports corruption. If the parent directory is empty or missing too, the cause may be a
+// disk that is not mounted, so missing returns an ordinary error instead.
 func missing(dir string) error {
 	above := filepath.Dir(dir)
 	beside, err := os.ReadDir(above)
@@ -214,7 +214,7 @@ func (m *Meta) tryUpdate(ctx context.Context, fn func(*nodev1.MetaState) error) 
 		e, _ := answerTo(err)
 		return false, e
 	}
-	return len(r.results) == 0, nil // the only result that an entry can have is metachange.ErrOutdated, which means a conflict
+	return len(r.results) == 0, nil // the results are empty unless the entry conflicted (metachange.ErrOutdated)
 }
 
 // metaShard is the shard number of the meta group in keys and messages.

@@ -14,8 +14,8 @@ import (
 	"writ/persistence/replica/internal/syncutil"
 )
 
-// ErrDropped means that this generation of the replica was dropped on this node. The caller's placement is
-// out of date.
+// ErrDropped means that this node has deleted the replica with the requested replica generation. The caller
+// is acting on an outdated placement.
 var ErrDropped = errors.New("this replica was dropped: a new one needs a new generation")
 
 // begin opens the replica unless it has been closed already.
@@ -63,7 +63,7 @@ func (r *Replica) open() error {
 	return nil
 }
 
-// openStore opens the shard file, or creates it for a replica that has no history.
+// openStore opens the shard file, or creates it if the replica is new.
 func (r *Replica) openStore() error {
 	created, err := r.adoptChildFile()
 	if err != nil {
@@ -93,8 +93,9 @@ func (r *Replica) openStore() error {
 	return wrap("create", err)
 }
 
-// drop deletes a stopped replica. It first deletes the log, and in the same write marks the generation as
-// dropped. If a crash leaves the file behind, the next start removes it.
+// drop deletes a stopped replica. It first deletes the replica's Raft log, and in the same write marks its
+// replica generation as dropped. It then deletes the shard file. If a crash prevents that, the node removes
+// the file when it next starts.
 func (h *Host) drop(key raftlog.Key) error {
 	if h.log != nil {
 		err := syncutil.Isolate(func() error {
@@ -105,7 +106,7 @@ func (h *Host) drop(key raftlog.Key) error {
 			return fmt.Errorf("delete log: %w", err)
 		}
 	}
-	// Forget the replica even if its file cannot be deleted, so that its successor can be opened.
+	// Forget the replica even if its file cannot be deleted, so that a new replica of the shard can be opened.
 	h.openedBefore.Delete(key)
 	h.mu.Lock()
 	h.kept = slices.DeleteFunc(h.kept, func(k raftlog.Key) bool { return k == key })
@@ -113,7 +114,8 @@ func (h *Host) drop(key raftlog.Key) error {
 	return wrap("delete shard file", removeIfThere(h.shardPath(key)))
 }
 
-// finishDrops removes leftover files of dropped replicas, and records the other replicas in h.kept.
+// finishDrops removes any shard files that are left of the replicas that the log marks as dropped. It adds
+// the log's other replicas to h.kept.
 func (h *Host) finishDrops(log *raftlog.Store) error {
 	kept, dropped := log.Replicas()
 	h.kept = append(h.kept, kept...)

@@ -14,8 +14,8 @@ import (
 )
 
 // joinAny joins the cluster that the live nodes in gossip belong to, if there is exactly one such cluster.
-// Otherwise it only updates the status message. If there is no cluster yet, a node on the list of initial
-// nodes keeps waiting until the first node of that list asks it to form one.
+// Otherwise it only updates the status message. It never forms a cluster: if there is none yet, and this node
+// is one of the initial nodes, it waits for the first of those nodes to start the formation.
 func (f *Formation) joinAny(ctx context.Context, r identityRecord) (bool, error) {
 	clusters := map[string]bool{}
 	for _, m := range f.config.Directory.Members() {

@@ -64,9 +64,9 @@ func (r *Registrar) Step(ctx context.Context) (more bool, err error) {
 	case errors.As(err, &refusal) && refusal.Reason == entity.Denied:
 		r.notice.set("the registry refuses this node: " + refusal.Message)
 	case known:
-		// Report no problem, because this node is already in the registry. It knows no leader of the meta
-		// group, so it sent the request only to find out whether it has been removed from the cluster. The
-		// request was not denied, so there is no sign of a removal.
+		// This node is already in its own copy of the node registry. It asked to register again only because
+		// it knows no leader of the meta group, which could mean that it was removed from the cluster. The
+		// request was not denied, so there is no sign of a removal, and no problem to report.
 		r.notice.set("")
 		return false, nil
 	case err != nil:

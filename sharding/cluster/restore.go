@@ -27,8 +27,8 @@ func checkRestored(dir string) error {
 	return nil
 }
 
-// Restoring is a data directory that is being filled for the first node of a new cluster. No
-// node starts on it before Finish.
+// Restoring is a data directory into which a restore is writing the first node of a new cluster. No node can
+// start on that directory until Finish has been called.
 type Restoring struct {
 	// Self is the node's replica of the meta group.
 	Self Server
@@ -95,9 +95,9 @@ func (r *Restoring) Finish(clusterID string, activeFormat uint32) error {
 	return r.unmark()
 }
 
-// Withdraw ends a restore that was only a preview, and so has written only to the scratch directory. It
-// removes restoringDir, which marks a restore as unfinished. If an earlier, unfinished restore had left that
-// directory, Withdraw keeps it.
+// Withdraw cleans up after a preview of a restore, which writes only temporary files. It removes
+// restoringDir, the directory that marks a restore as unfinished. It keeps that directory if an earlier,
+// unfinished restore had created it.
 func (r *Restoring) Withdraw() error {
 	if r.again {
 		return nil

@@ -100,7 +100,7 @@ const maxRepairedKey = 2048
 func (r *repair) run(a *activation, c *admission.Call) {
 	p, res, err := r.plan(a)
 	if err != nil || r.ifVersion == nil {
-		// Wait for the commits in flight, because the answer depends on them.
+		// The answer was computed from the entity's uncommitted state, so wait for the commits in flight.
 		a.barrier(func(failed error) {
 			if failed != nil {
 				err = asNotExecuted(failed)
@@ -114,7 +114,8 @@ func (r *repair) run(a *activation, c *admission.Call) {
 	a.advance(p)
 }
 
-// plan builds the repair's commit without changing the activation.
+// plan builds the proposal that replaces the entity's data, and the response. It leaves the activation
+// unchanged.
 func (r *repair) plan(a *activation) (*proposal, *nodev1.RepairEntityResponse, error) {
 	if r.ifVersion != nil && *r.ifVersion != a.current.version {
 		return nil, nil, entity.Errorf(entity.VersionMismatch, "the entity is at version %d, not %d: review the difference again", a.current.version, *r.ifVersion)
@@ -193,7 +194,7 @@ func (r *repair) changedEntries(a *activation, res *nodev1.RepairEntityResponse)
 	return changed, nil
 }
 
-// entryPayload returns the value of an entry, or nil if the entry stands for a deletion.
+// entryPayload returns the value of a table entry, or nil if the entry stands for a deletion.
 func entryPayload(e *entity.Entry) *recordv1.Payload {
 	if e.Type == "" {
 		return nil

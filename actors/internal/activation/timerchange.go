@@ -32,20 +32,20 @@ func (t *timers) change(c *admission.Call, req *nodev1.ChangeTimerRequest) {
 		t.reset(c, req.GetName(), timer)
 		return
 	}
-	// Make the timer fire now by changing Next, and leave Due as it is. The handler then sees the original
-	// due time, and a repeating timer keeps its schedule.
+	// Make the timer fire now by changing Next, the time of its next attempt. Leave Due as it is, so that the
+	// handler sees the original due time, and a repeating timer keeps its schedule.
 	timer = proto.CloneOf(timer)
 	timer.Next, timer.Term, timer.Attempts, timer.Reason = nanos.Due(t.a.cfg.Clock()), t.a.leadership.Term(), 0, ""
 	t.replace(c, req.GetName(), timer, nil)
 }
 
 // reset reschedules a repeating timer to its first occurrence after the current time. For a timer that does
-// not repeat, it starts the delay again.
+// not repeat, it counts the timer's original delay again from now.
 func (t *timers) reset(c *admission.Call, name string, timer *recordv1.Timer) {
 	now := t.a.cfg.Clock().UnixNano()
 	timer = proto.CloneOf(timer)
-	// If the timer's calendar starts in the future, make it start now. A monthly timer has no occurrences
-	// before its start, so the reset could not otherwise bring it forward.
+	// If the timer repeats by the calendar and its start time is in the future, move the start to now. A
+	// monthly timer never fires before its start time, so a reset could not otherwise make it fire earlier.
 	if calendar := timer.GetCalendar(); calendar.GetStart() > now {
 		calendar.Start = now
 	}

@@ -144,7 +144,7 @@ func (l Limits) Validate() error {
 		errs = append(errs, fmt.Errorf("limit entities.EntityCalls (%d) is above limit entities.ShardCalls (%d)",
 			l.EntityCalls, l.ShardCalls))
 	}
-	// A key in the store combines several names and an idempotency key, and may have at most 32 KiB.
+	// The store builds a database key from several names and an idempotency key, and it must fit in 32 KiB.
 	if l.Name > 4096 || l.Key > 4096 {
 		errs = append(errs, errors.New("limits entities.Name and entities.Key must be at most 4096"))
 	}
@@ -172,6 +172,6 @@ func ValidName(s string, limit int) bool { return s != "" && len(s) <= limit && 
 // may be addressed to an undefined kind, and its lane is then parked.
 const MaxKindName = 64
 
-// JournalEntry returns the size limit of a journal entry. It leaves room for the messages that wrap an entry
-// in a table and in an event.
+// JournalEntry returns the size limit of a journal entry. It is well below the limits for a table entry and
+// for an event, because a journal entry is stored in the first and sent in the second, with added fields.
 func (l Limits) JournalEntry() int { return min(l.State, l.Event) / 4 }

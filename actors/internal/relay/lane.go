@@ -30,13 +30,14 @@ const maxRetryAfter = 5 * time.Minute
 //
 // Invariants:
 //
-//   - state.acked ≤ applied ≤ state.numbered, and none of them decreases.
-//   - applied increases only with an answer of the destination, and only over events that were sent.
+//   - state.acked ≤ applied ≤ state.numbered. These are the numbers of the last event that was
+//     acknowledged, applied and emitted. None of them decreases.
+//   - The field "applied" increases only when the destination answers, and never past the last event sent.
 //   - At most one delivery is in flight, and it starts at applied + 1. Events therefore never overtake
 //     each other, which a destination could not detect at a change of epoch.
 //   - At most one record is in flight. While there is none, state equals the stored record, except
 //     that the store may have more events. An idle lane can therefore be dropped and read again.
-//   - Nothing is sent while a verdict or an operator's change waits to be committed.
+//   - Nothing is sent while a failed attempt, a skip, a parking or an operator's change is uncommitted.
 type Lane struct {
 	to      entity.Ref
 	state   laneState // the committed record
@@ -45,7 +46,7 @@ type Lane struct {
 	sending *job // the delivery that is queued or in flight, or nil
 
 	writing     bool        // set while a record is in flight
-	writeFailed bool        // set after a proposal has failed; delays acknowledgements until the pause ends
+	writeFailed bool        // set after a failed proposal; holds back acknowledgements while the lane backs off
 	verdict     *verdict    // the uncommitted change that a refused or skipped event requires, or nil
 	changes     []*Change   // operators' changes, oldest first
 	ackedAt     time.Time   // when the last acknowledgement was proposed
@@ -106,8 +107,8 @@ type verdict struct {
 	skip     bool // record that the destination has skipped the event
 }
 
-// awaited reports whether the lane must not send until a change to its record is committed. That change is
-// either l.verdict or an operator's request.
+// awaited reports whether a change to the lane's record is waiting to be committed, in which case the lane
+// must not send. Such a change results from a refused or skipped event, or from an operator's request.
 func (l *Lane) awaited() bool { return l.verdict != nil || len(l.changes) > 0 }
 
 // quiescent reports whether the lane has nothing to do and nothing in flight.
@@ -150,14 +151,15 @@ func (r *relay) sent(j *job) {
 	if n := j.answer.GetSkipped(); n > l.state.acked && n <= j.last {
 		skipped, j.err = unrecordedSkip(r.Store, r.Ref, l.to, n)
 	}
-	// Ignore the position in an answer that reports a gap, because none of the events were applied.
+	// If the destination reports a gap in the lane, it has applied none of these events, so ignore the applied
+	// mark in its answer.
 	if j.err == nil && !j.answer.GetGap() {
 		// Do not advance beyond the last event of this delivery. After a restore, the destination may report
 		// a higher number, because it applied those events before the restore.
 		through := min(j.answer.GetApplied(), j.last)
 		if skipped != 0 {
-			// Stop before the skipped event. The skip must be committed before that event is acknowledged, or
-			// the skip would not be counted.
+			// Advance only to just before the event that the destination has skipped. The lane's record must
+			// count the skip before that event is acknowledged, or the skip would never be counted.
 			through = min(through, skipped-1)
 		}
 		l.applied = max(l.applied, through)
@@ -187,9 +189,9 @@ func (r *relay) sent(j *job) {
 	}
 }
 
-// unrecordedSkip checks whether the emitter still has to record that the destination has skipped an event. It
-// returns the event's sequence number if so, and 0 otherwise. Recording a skip removes the event's payload
-// from the outbox, so the skip is unrecorded if the payload is still there.
+// unrecordedSkip takes the sequence number of an event that the destination has skipped. It returns that
+// number if the emitter has not recorded the skip yet, and 0 otherwise. Recording a skip removes the event's
+// payload from the outbox, so the skip is unrecorded if the payload is still there.
 func unrecordedSkip(store ports.Store, source, destination entity.Ref, sequence uint64) (uint64, error) {
 	events, err := store.Rows(source, destination, sequence, 1, 0)
 	switch {
@@ -294,7 +296,7 @@ func (r *relay) awaitUpgrade(l *Lane, reason string) bool {
 // decide sets d as the lane's verdict, which is the next change to commit to the lane's record. The lane
 // sends nothing until that change is committed.
 func (r *relay) decide(l *Lane, d *verdict) {
-	// Clear the lane's transient error, because the lane's record will hold the reason for the verdict.
+	// Clear the lane's transient error, because the lane's stored record will say why the event failed.
 	r.Errors.forget(r, l)
 	l.verdict = d
 	if l.writing {

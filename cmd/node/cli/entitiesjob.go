@@ -86,7 +86,8 @@ func (c *entitiesSendCommand) Run(ctx context.Context, std streams, cluster *adm
 	return c.start(ctx, std, cluster, &nodev1.JobSpec{Command: command})
 }
 
-// entitiesRewriteCommand starts a job that stores upgraded states and table entries.
+// entitiesRewriteCommand starts a job that converts stored states and table entries from a former message
+// type to the current one.
 type entitiesRewriteCommand struct {
 	jobFlags `embed:""`
 }

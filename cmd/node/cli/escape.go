@@ -9,8 +9,8 @@ import (
 )
 
 // escaping is a writer that replaces control characters with \uXXXX, so that users' ids, reasons and payloads
-// cannot control the terminal. The escape has the same meaning inside a JSON string. Newlines pass through,
-// so callers must also pass each value through oneLine.
+// cannot control the terminal. JSON output stays valid, because JSON strings use the same escape. Newlines
+// are not replaced, so callers must also pass each value through oneLine.
 type escaping struct {
 	to io.Writer
 

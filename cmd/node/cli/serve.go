@@ -114,8 +114,8 @@ func (c *serveCommand) Run(ctx context.Context, kinds definers, std streams) err
 	var last time.Time
 	for {
 		recreate, err := c.serve(ctx, config)
-		// Restart the node within this process if it has stopped because its log is corrupt. There may be no
-		// supervisor that would restart the process.
+		// If a corrupt log has stopped the node, start the node again within this process. Exiting instead
+		// would rely on a supervisor to restart the process, and there may be none.
 		if !recreate || ctx.Err() != nil || time.Since(last) < recreateDelay {
 			return err
 		}

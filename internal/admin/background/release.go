@@ -19,14 +19,13 @@ const (
 	cleanPasses = 2
 )
 
-// Backlog checks whether a shard has caught up after a restore. It returns the name of the first source that
-// still has input to read, or of the first lane that still holds an old event, or "" if there is neither. An
-// event is old if it was emitted at or before the time "through". If that time is 0, only sources are
-// checked.
+// Backlog checks whether a shard has caught up after a restore, and returns "" if it has. Otherwise it names
+// the first source that still has input to read, or the first lane that still holds an event emitted at or
+// before the time "through". If that time is 0, only sources are checked.
 type Backlog func(ctx context.Context, shard uint32, through int64) (string, error)
 
-// ReleaseTimers lets the timers of a restored cluster fire again after an operator has resumed it. It first
-// waits until the sources have read their backlog, and then until all events emitted by that time have been
+// ReleaseTimers lets timers fire again after an operator has resumed a restored cluster. It first waits until
+// the sources have read their backlog, and then until all events emitted up to that moment have been
 // delivered. It acts only while this node leads the meta group, and returns when the timers are released or
 // the context ends. Call it only after n.Parts has become non-nil.
 func ReleaseTimers(ctx context.Context, n *localnode.Node, backlog Backlog) {

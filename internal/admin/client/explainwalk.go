@@ -24,8 +24,8 @@ func (x *explainer) emitted(ctx context.Context, ref *recordv1.Ref, seen *nodev1
 		x.say(1, "They went to too many lanes for the stored outcome to list, so they cannot be followed.")
 		return
 	}
-	// Walk the lanes twice, because an event can move on to an entity that the walk has already visited. If
-	// no entity has emitted anything between the two walks, no event was missed.
+	// Walk the lanes twice, because one walk can miss an event that reaches an entity after the walk has
+	// visited that entity. If no entity has emitted anything between the two walks, no event was missed.
 	quiet := &explainer{admin: x.admin, out: io.Discard, now: x.now}
 	before := quiet.walk(ctx, ref, seen, outcome)
 	w := x.walk(ctx, ref, seen, outcome)
@@ -75,8 +75,8 @@ func (x *explainer) walk(ctx context.Context, ref *recordv1.Ref, seen *nodev1.In
 		}
 		x.onward(ctx, 2, to, there, w)
 	}
-	// Remove the sink calls that later commands caused from this command's tree of effects. The walk finds
-	// such calls if a cycle of events leads it back to the lanes that this command used.
+	// This command's tree of effects may include sink calls that later commands caused. Remove them. The walk
+	// finds such calls if a cycle of events leads it back to the lanes that this command used.
 	for hop, last := range own {
 		hop.Next = slices.DeleteFunc(hop.Next, func(call *Hop) bool { return call.position > last })
 	}
@@ -129,10 +129,10 @@ const (
 	few = 3
 )
 
-// onward reports on all outgoing lanes of an entity that the command's events have reached, and then follows
-// those lanes recursively. It covers all of the entity's events, because an acknowledged event leaves no
-// record of which command caused it. If they are all acknowledged, then so are the ones that this command
-// caused.
+// onward reports on all outgoing lanes of an entity, and then follows those lanes recursively. It is called
+// for each entity that the explained command's events have reached. It covers all events that the entity has
+// emitted, because an acknowledged event leaves no record of which command caused it. If all of them are
+// acknowledged, then so are the ones that this command caused.
 func (x *explainer) onward(ctx context.Context, depth int, at *recordv1.Ref, seen *nodev1.InspectResponse, w *walk) {
 	if w.seen[NameOf(at)] {
 		return

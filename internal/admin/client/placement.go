@@ -113,7 +113,8 @@ type Move struct {
 	From, To string
 }
 
-// Planned reports whether the placement still contains the move.
+// Planned reports whether the placement still assigns the replica or the leadership to the move's target. For
+// a replica, the placement must also no longer list the node that it moves from.
 func (c Move) Planned(s *nodev1.StatusResponse) bool {
 	for _, p := range s.GetMeta().GetShards() {
 		if p.GetShard() != c.Shard {

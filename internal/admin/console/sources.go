@@ -37,9 +37,9 @@ func (c *console) sources(ctx context.Context, _ url.Values) (any, error) {
 	return list, err
 }
 
-// sourceStatus returns a source's status with one page of its problems. The page starts at the problem number
-// in a URL parameter, whose name is the last argument. If the URL lacks that parameter, the page holds the
-// latest problems.
+// sourceStatus returns a source's status with one page of its problems. The last argument names the URL
+// parameter that holds the number of the page's first problem. If the URL lacks that parameter, the page
+// holds the latest problems.
 func (c *console) sourceStatus(ctx context.Context, q url.Values, number string) (*sourcev1.StatusResponse, error) {
 	from, err := numberOf(q, number)
 	if err != nil {
@@ -126,7 +126,7 @@ func (c *console) previewRetry(ctx context.Context, q url.Values) (*preview, err
 	return p, nil
 }
 
-// retry retries a source's problems, and reports those that are still open.
+// retry retries the selected problems of a source, and reports those that the retry did not resolve.
 func (c *console) retry(ctx context.Context, o operation) (any, error) {
 	if o.RepeatUnknown {
 		if len(o.Problems) != 1 {

@@ -23,7 +23,7 @@ type Judge struct {
 	states map[string]conditionState
 }
 
-// NewJudge makes a judge that logs when a precondition changes.
+// NewJudge returns a Judge that logs whenever a precondition of Writ's guarantee becomes met or unmet.
 func NewJudge(node string, log *slog.Logger) *Judge {
 	return &Judge{node: node, log: log, states: map[string]conditionState{}}
 }
@@ -34,7 +34,8 @@ type conditionState struct {
 	since  time.Time
 }
 
-// View evaluates all preconditions and clauses for an observation.
+// View returns this node's view of Writ's guarantee, given what the node has observed: which preconditions
+// are met, and therefore which clauses of the guarantee hold.
 func (j *Judge) View(o Observation, now time.Time) *writv1.Guarantee {
 	g := &writv1.Guarantee{Nodes: []string{j.node}, Contract: contractView(o)}
 	for _, pre := range preconditions() {
@@ -164,8 +165,8 @@ func conclude(g *writv1.Guarantee, evidence map[clause][]string) {
 					since = at
 				}
 				c.Evidence = append(c.Evidence, pre.about)
-			// Set the start time of a violated clause to the earliest time at which one of its preconditions
-			// became unmet.
+			// This precondition is unmet, so the guarantee's clause is violated. The violation dates from the
+			// earliest time at which one of the clause's preconditions became unmet.
 			case c.Held || at.Before(since):
 				since = at
 				c.Held = false

@@ -74,8 +74,8 @@ func atLeader[Req, Resp any](ctx context.Context, s *backupService, of *nodev1.S
 	return fromReplica(s, of, r, store, here)
 }
 
-// fromReplica answers a call from a local replica, if that replica belongs to the cluster and epoch that the
-// backup expects.
+// fromReplica uses a local replica to answer a call, if that replica belongs to the cluster and epoch that
+// the backup expects.
 func fromReplica[Resp any](s *backupService, of *nodev1.ShardHistory, r *replica.Replica, store *persistence.Store, here func(*replica.Replica) (*Resp, error)) (*Resp, error) {
 	if meta := store.Meta(); meta.GetClusterId() != of.GetClusterId() || meta.GetEpoch() != of.GetEpoch() {
 		return nil, grpcerr.ToStatus(s.errOtherCluster())
@@ -129,9 +129,10 @@ func (s *backupService) readLocalLog(req *nodev1.ReadLogRequest) (*nodev1.ReadLo
 		return &nodev1.ReadLogResponse{Gone: true}, nil
 	}
 	store := r.Store()
-	// Refuse with a retryable error if this replica has not applied the shard's seal and either:
-	//   - the request asks for the index of that seal, which it signals with First > Last; or
-	//   - this replica is a follower that has not applied the requested entries yet.
+	// Return a retryable error if this replica is too far behind to answer. A replica that has applied the
+	// shard's seal has the whole log. Any other is too far behind if either:
+	//   - the request asks for the index of the seal, which it signals with First > Last; or
+	//   - the replica is a follower that has not applied the requested entries yet.
 	if store == nil || store.Seal() == nil &&
 		(req.GetFirst() > req.GetLast() || req.GetFirst() > store.Meta().GetIndex() && r.Leadership() == nil) {
 		return nil, grpcerr.ToStatus(entity.Errorf(entity.NotExecuted, "the replica of shard %d on node %s is still catching up", shard, s.node.ID))
@@ -207,8 +208,8 @@ func (s *backupService) NoteBackup(ctx context.Context, req *nodev1.NoteBackupRe
 		if replica.ActiveFormat(state) < format.Backups {
 			return entity.Errorf(entity.Invalid, "the cluster records backup times only from format %d on: see \"writ cluster upgrade\"", format.Backups)
 		}
-		// Log is the time up to which the log is archived. Overwrite it even with zero, which is what the
-		// report of a new backup carries. Otherwise the alert about a stale log would fire forever once
+		// The field Log is the time up to which the Raft log is archived. A request that reports a new backup
+		// has zero there. Store that zero, or the alert about a stale log archive would fire forever once
 		// archiving is turned off. If archiving is still on, the backup process reports Log again at once.
 		state.Backups = &nodev1.BackupTimes{Backup: cmp.Or(req.GetTimes().GetBackup(), state.GetBackups().GetBackup()), Log: req.GetTimes().GetLog()}
 		return nil

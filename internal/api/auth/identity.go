@@ -16,7 +16,7 @@ import (
 	"writ/internal/api/grpcerr"
 )
 
-// DefaultTenant is the tenant of a call that names none, on a node without a token table.
+// DefaultTenant is the tenant that a call gets if the node has no tokens and the call names no tenant.
 const DefaultTenant = "default"
 
 const (
@@ -52,8 +52,8 @@ func (id Identity) May(permission Permission) bool {
 	if slices.Contains(id.Permissions, permission) {
 		return true
 	}
-	// A token with all admin permissions also has Deploy and Work. These two are not added to id.Permissions,
-	// so that the token table has the same hash in older versions of Writ, which do not know them.
+	// A token with all admin permissions also has Deploy and Work. Older versions of Writ do not know these
+	// two, so adding them to id.Permissions would make the hash of the same tokens differ between versions.
 	return (permission == Deploy || permission == Work) && !slices.ContainsFunc(adminPermissions(), func(p Permission) bool { return !id.May(p) })
 }
 
@@ -134,7 +134,7 @@ func checkTenant(tenant string) error {
 	return nil
 }
 
-// parseIdentity parses one value of the token table, which is a tenant's name or an object.
+// parseIdentity parses the JSON value that is configured for one token: either a tenant's name or an object.
 func parseIdentity(value []byte) (Identity, *TenantLimits, error) {
 	var entry struct {
 		Identity
@@ -238,5 +238,6 @@ func (id Identity) check() error {
 // Caller converts the identity to the form in which a handler sees it.
 func (id Identity) Caller() entity.Caller { return entity.Caller{Client: id.Name} }
 
-// OwnTenant returns the token's own tenant, which differs from Tenant if the caller has named another.
+// OwnTenant returns the tenant that the token belongs to. It differs from the field Tenant if the caller has
+// asked to act for another tenant.
 func (id Identity) OwnTenant() string { return id.own }

@@ -19,8 +19,8 @@ import (
 // Domain is the domain in the ErrorInfo of every status that Writ creates.
 const Domain = "writ"
 
-// FullNameDetail is the key of an error detail. If a command or query is refused because the call used its
-// short name, this detail holds its full name.
+// FullNameDetail is a key in an error's Details. If a call is refused because it named a command or query
+// without its protobuf package, the value is the full name, with the package.
 const FullNameDetail = "full_name"
 
 // outcome holds the gRPC status code and the default retry delay for one error reason.
@@ -108,8 +108,9 @@ func (o outcome) status(e *entity.Error) *spb.Status {
 // FromStatus converts the error of a call to another node into an *[entity.Error]. The caller passes true for
 // "sent" if any part of the call may have left this node.
 //
-// If ctx has ended, FromStatus returns a context error instead. The other node may notice the deadline before
-// ctx does, so its report that the deadline has passed also becomes a context error.
+// If the call failed because ctx has ended, FromStatus returns a context error instead, unless the cause is
+// [ErrSuperseded]. The other node may notice the deadline before ctx expires here, so a DEADLINE_EXCEEDED
+// status also becomes a context error.
 func FromStatus(ctx context.Context, err error, sent bool) error {
 	if err == nil {
 		return nil
@@ -165,14 +166,14 @@ func decode(st *status.Status) *entity.Error {
 	return e
 }
 
-// addDetail appends a message to the details of a status. Packing fails only for invalid UTF-8, which callers
-// have already replaced. The status remains usable without the detail.
+// addDetail appends a message to the details of a status. If the message cannot be encoded, it is left out,
+// and the status remains usable. Encoding fails only on invalid UTF-8, which callers have already replaced.
 func addDetail(st *spb.Status, detail proto.Message) {
 	if packed, err := anypb.New(detail); err == nil {
 		st.Details = append(st.Details, packed)
 	}
 }
 
-// ErrSuperseded is the cause given when a call's context is cancelled because the called node has not
-// answered and no longer leads the shard.
+// ErrSuperseded is the context.Cause of a call that was cancelled because the called node lost the shard's
+// leadership before it answered.
 var ErrSuperseded = errors.New("it no longer leads the shard and does not answer")

@@ -44,13 +44,13 @@ type Config struct {
 	Browsers Browsers
 	// Console serves / and /console/; it may be nil.
 	Console http.Handler
-	// Workers gets the connections of workers; it may be nil.
+	// Workers takes over the connections that workers open to the HTTP API. It may be nil.
 	Workers *remote.Pool
 	// Version is the binary's version.
 	Version string
 }
 
-// API answers requests on any number of ports. It is safe for concurrent use.
+// API serves Writ's HTTP API, on any number of ports. It is safe for concurrent use.
 type API struct {
 	cfg         Config
 	connections *admission.Connections
@@ -127,15 +127,16 @@ func (a *API) Server(p Port) *http.Server {
 	}
 }
 
-// splitPath splits the path, with its original escapes, after the first segment. It prefers RawPath, because
-// EscapedPath turns %2F into "/" if the path also has a character that Go would escape, such as "|".
+// splitPath splits a request's path after the first segment, and keeps its percent-encoding. It prefers
+// RawPath, because EscapedPath turns %2F into "/" if the path also has a character that Go would escape, such
+// as "|".
 func splitPath(r *http.Request) (first, rest string) {
 	first, rest, _ = strings.Cut(strings.TrimPrefix(cmp.Or(r.URL.RawPath, r.URL.EscapedPath()), "/"), "/")
 	return first, rest
 }
 
-// authenticate identifies the caller. If the connection is still anonymous, it also starts to count it
-// against that caller's connection limit.
+// authenticate identifies the caller. The first authenticated request on a connection also makes that
+// connection count against the caller's connection limit.
 func (a *API) authenticate(w http.ResponseWriter, r *http.Request) (context.Context, auth.Identity, error) {
 	ctx, id, err := a.cfg.Service.Authenticate(r.Context(), r.Header.Values)
 	if err != nil {

@@ -16,8 +16,8 @@ import (
 )
 
 // kindRoute is a GET route that consists of /v1/{kind} and an optional suffix, such as ":count". A suffix
-// begins with a colon, which cannot occur in a kind's name. A slash would be ambiguous, because the word
-// after it could be an entity's id.
+// begins with a colon, which cannot occur in a kind's name. A slash would be ambiguous, because "/count"
+// could also name an entity with the id "count".
 type kindRoute struct {
 	name, suffix, summary string
 	parameters            []string
@@ -36,7 +36,7 @@ func kindRoutes() []kindRoute {
 	}
 }
 
-// kindParameter returns the type and the description of a query parameter.
+// kindParameter returns the type and the description of a URL query parameter of the /v1/{kind} routes.
 func kindParameter(name string) (typ, text string) {
 	p := map[string][2]string{
 		"prefix":        {"string", "Select ids with this prefix."},

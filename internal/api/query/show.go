@@ -61,8 +61,8 @@ type history struct {
 	*writv1.ShowResponse
 	store *persistence.Store
 	ref   entity.Ref
-	// The field "visible" gives access to the entity's tables as the kind's queries see them. For a read
-	// model, these are the tables of the revision that the entity currently serves.
+	// The field "visible" gives access to the entity's tables as query handlers see them. A read model has
+	// separate tables for each revision, and only those of the revision that answers reads are visible.
 	visible entity.Entries
 	limit   int
 	scanned int
@@ -116,7 +116,8 @@ func (h *history) commands() error {
 		version uint64
 		encoded []byte
 	}
-	// Collect up to twice the limit before sorting and truncating, so that sorting is rare.
+	// Only the latest h.limit commands are shown. Let the list grow to twice that length before sorting it and
+	// dropping the older ones, so that sorting is rare.
 	var latest []key
 	var floor uint64
 	keepLatest := func() {
@@ -173,7 +174,7 @@ func eachPending(store *persistence.Store, ref entity.Ref, visit func(*recordv1.
 	return err
 }
 
-// pending adds the commands whose deferred replies are pending.
+// pending adds to the Show response the commands that still wait for a deferred reply.
 func (h *history) pending() error {
 	if err := eachPending(h.store, h.ref, func(_ *recordv1.Key, c *writv1.ShowResponse_Command) {
 		h.Commands, h.scanned = append(h.Commands, c), h.scanned+1

@@ -11,8 +11,8 @@ import (
 )
 
 // A bundle carries, in one call, the batches for several shards that one node leads. That call is only the
-// first attempt for each batch. If a batch is refused or its node loses the leadership, the batch is retried
-// on its own.
+// first attempt for each batch. If the node refuses a batch or no longer leads its shard, that batch is
+// retried on its own.
 
 // LeaderOf returns the node that is believed to lead a shard, or "" if none is known.
 func (r *Router) LeaderOf(shard uint32) string {

@@ -36,8 +36,8 @@ const (
 )
 
 // Open loads the files that cfg names. When a later reload changes the gossip keys or the certificates, it
-// calls the callback renewed with the current gossip keys. The callback can then replace the connections that
-// use the old keys or certificates.
+// calls the callback "renewed" with the current gossip keys. The callback can then replace the connections
+// that use the old keys or certificates.
 func Open(cfg Config, renewed func(ring [][]byte), log *slog.Logger) (*Set, error) {
 	s := &Set{Credentials: auth.OpenCredentials(), cfg: cfg, log: log, renewed: renewed, changed: make(chan struct{}, 1)}
 	var errs []error

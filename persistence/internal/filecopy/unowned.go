@@ -13,14 +13,14 @@ import (
 // unowned is the data of a shard that belongs to no entity. During a split, all of it is copied to the first
 // child's file, and it is divided between the children only at the end.
 type unowned struct {
-	// bounds holds what the purge bucket remembers about removed entities and lanes: the values under
-	// codec.PurgeFence, PurgeFloor, PurgeOwnHorizonKey and PurgeSourceHorizon. Both children get all of them,
-	// because it is not known to which child the removed entities would belong.
+	// The field "bounds" holds what the shard remembers about purged entities and lanes: the values under the
+	// keys codec.PurgeFence, PurgeFloor, PurgeOwnHorizonKey and PurgeSourceHorizon. In a split, both children
+	// get all of these values, because it is not known to which child the purged entities would belong.
 	bounds *memtable.Level
 	totals codec.PurgeTotals
 }
 
-// portion holds what one child shard gets of the parent's counters, and of the data that belongs to no
+// portion is one child's share, in a split, of the parent shard's counters and of the data that belongs to no
 // entity.
 type portion struct {
 	pairs    *memtable.Level
@@ -54,9 +54,9 @@ func (e *unowned) divide(parent *recordv1.ShardMeta, children []*target) [2]port
 	for _, x := range children[1].file.Keys().All() {
 		n.KeysLive += x.Keys
 	}
-	// An audit expects a shard to count one command (Decided) for each of its idempotency keys. But keys can
-	// outlive their purged entity. That entity's commands are counted in the purge totals, which go to the
-	// first child. If the second child holds such keys, move their share of the totals to it.
+	// An audit expects a shard's counter Decided to include one command for each of its idempotency keys. But
+	// keys can remain after their entity is purged. The commands of purged entities are counted in e.totals,
+	// which goes to the first child. For each such key in the second child, move one command to that child.
 	if orphaned := n.KeysLive - min(n.KeysLive, n.Decided); orphaned > 0 {
 		n.Decided, e.totals.Decided = n.KeysLive, e.totals.Decided-orphaned
 		putPurgePair(low.pairs, codec.PurgeTotalsKey, e.totals.Encode())
@@ -70,9 +70,10 @@ func (e *unowned) divide(parent *recordv1.ShardMeta, children []*target) [2]port
 	}
 	if parent.Epoch > 1 {
 		// Recompute the first child's count of applied events from its applied marks, instead of giving it
-		// what is left of the parent's count. After a restore, the parent's count can be higher than its marks
-		// add up to, because it includes events that a restored emitter has repeated. The audit tolerates that
-		// surplus only in a shard with marks from such an emitter, and the first child may have none.
+		// what is left of the parent's count. After a restore, the parent's count can exceed the sum of its
+		// applied marks, because it includes events that a restored emitter has sent again. The audit allows
+		// that surplus only in a shard that has an applied mark for such an emitter, and the first child may
+		// have none.
 		low.counters.Applied = children[0].tally.counters.Applied + e.totals.Applied
 	}
 	return [2]portion{low, high}

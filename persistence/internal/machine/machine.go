@@ -22,7 +22,8 @@ import (
 
 // Hooks tell the store about applied records. They must not change the shard's data.
 type Hooks struct {
-	// EntityChanged receives the change number and the key of an entity whose state was written.
+	// EntityChanged is called when an entity's state is written or deleted. It receives the number that orders
+	// this change among the shard's changes, and the entity's key in the store.
 	EntityChanged func(number uint64, key string)
 	// TermStarted receives the first record of a new leader.
 	TermStarted func(*logentry.TermStart)
@@ -54,8 +55,9 @@ func New(hooks Hooks) *Machine { return &Machine{hooks: hooks, digest: xxhash.Ne
 // bytes must not change until Apply has returned.
 func (sm *Machine) Decode(entry []byte) error { return sm.entry.Decode(entry) }
 
-// Apply writes the effects of the decoded entry to the view. It returns one result per record: nil if
-// the record took effect, or the reason why it was refused. It panics if the file is corrupt.
+// Apply carries out the log entry that Decode read last, and writes the changes to the given view of the
+// shard. It returns one result per record: nil if the record took effect, or the reason why it was refused.
+// It panics if the shard file is corrupt.
 func (sm *Machine) Apply(v *shardfile.View, index, term uint64) []error {
 	sm.view = v
 	header := sm.Header
@@ -134,8 +136,8 @@ func (sm *Machine) seal(encoded []byte, index, term uint64) error {
 	return nil
 }
 
-// put writes a pair, updates its bucket's hash, and returns the pair's hash. The parameter "old" must be the
-// result of looking the key up, or the zero value if the key is known not to exist.
+// put writes a key-value pair, updates the bucket's hash, and returns the pair's hash. The parameter "old"
+// must be the result of looking the key up, or the zero value if the key is known not to exist.
 func (sm *Machine) put(b codec.Bucket, key string, value []byte, old shardfile.Found) uint64 {
 	hash := codec.PairHash(sm.digest, b, key, value)
 	sm.Header.Hashes[b-1] += hash - old.Hash(sm.digest, b, key)
@@ -143,8 +145,8 @@ func (sm *Machine) put(b codec.Bucket, key string, value []byte, old shardfile.F
 	return hash
 }
 
-// delete removes a pair, if it exists, and updates its bucket's hash. The parameter "old" must be the result
-// of looking the key up.
+// delete removes a key and its value, if the key exists, and updates the bucket's hash. The parameter "old"
+// must be the result of looking the key up.
 func (sm *Machine) delete(b codec.Bucket, key string, old shardfile.Found) {
 	if old.Exists() {
 		sm.Header.Hashes[b-1] -= old.Hash(sm.digest, b, key)

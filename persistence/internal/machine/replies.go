@@ -49,8 +49,8 @@ func (sm *Machine) hasTimer(name string) bool {
 	return sm.view.Get(codec.TimersBucket, string(sm.key)).Exists()
 }
 
-// countReply updates the entity's count of pending deferred replies if m adds or removes the timer of such a
-// reply. It must be called before m is applied.
+// countReply updates the entity's count of pending deferred replies if the given mutation adds or removes
+// one. Each such reply is stored as a timer. countReply must be called before the mutation is applied.
 func (sm *Machine) countReply(v *codec.Entity, m *logentry.Mutation) {
 	if len(m.Subkey) != entity.ReplyTimerLength || !entity.IsReplyTimer(string(m.Subkey)) {
 		return

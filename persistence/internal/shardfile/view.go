@@ -22,14 +22,16 @@ type View struct {
 	tx             *bolt.Tx
 	root           *boltcheck.Bucket
 	buckets        [codec.BucketCount + 1]*boltcheck.Bucket
-	// The field "read" counts the bytes that the view has read from blocks and chunks.
+	// The field "read" counts the bytes that the view has read from the file's blocks, and from the chunks in
+	// which large values are stored.
 	read int
 	// key and blocks are reused by every lookup in the file, to avoid allocating new buffers.
 	key    []byte
 	blocks block.Cursor
 }
 
-// NewView returns a view that the caller must close. Both levels may be nil.
+// NewView returns a view of a shard file and of the two levels of its overlay: the newest changes, and those
+// being flushed. Either level may be nil. The caller must close the view.
 func NewView(f *File, active, frozen *memtable.Level) *View {
 	return &View{active: active, frozen: frozen, file: f}
 }
@@ -70,7 +72,7 @@ func (v *View) Pin() error {
 	return err
 }
 
-// BytesRead returns how much the view has read from the blocks and chunks of a packed file.
+// BytesRead returns how many bytes the view has read from a packed file, including the chunks of large values.
 func (v *View) BytesRead() int { return v.read }
 
 // bucket returns a bucket of the file, and begins the read transaction if necessary.
@@ -78,8 +80,8 @@ func (v *View) bucket(b codec.Bucket) *boltcheck.Bucket {
 	if v.buckets[b] == nil {
 		v.open()
 		v.buckets[b] = bucketIn(v.root, b)
-		// A missing bucket means corruption. The exception is a plain file, in which the buckets of later
-		// formats do not exist until their first write.
+		// A missing bucket means corruption, with one exception. In a plain file (before format 4), the
+		// buckets from TablesBucket on do not exist until something is written to them.
 		if v.buckets[b] == nil && (v.file.packed || b < codec.TablesBucket) {
 			panic(block.ErrMissing)
 		}
@@ -127,7 +129,7 @@ func (f Found) Hash(d *xxhash.Digest, b codec.Bucket, key string) uint64 {
 	return codec.PairHash(d, b, key, f.Value)
 }
 
-// Get looks a key up, starting with the newest level.
+// Get looks a key up, first in the overlay and then in the shard file.
 func (v *View) Get(b codec.Bucket, key string) Found {
 	f := v.Probe(b, key)
 	if f.chunked {
@@ -136,8 +138,8 @@ func (v *View) Get(b codec.Bucket, key string) Found {
 	return f
 }
 
-// Probe is like Get, but does not read the chunks of a large value. It is for callers that only overwrite or
-// delete the key. They must not use the returned value.
+// Probe is like Get, but does not load a large value, which is stored separately in chunks. It is for callers
+// that only overwrite or delete the key. They must not use the result's Value field.
 func (v *View) Probe(b codec.Bucket, key string) Found {
 	if it, ok := v.active.Get(b, key); ok {
 		return Found{Value: it.Value, origin: inActive, item: it}
@@ -177,8 +179,8 @@ func (v *View) load(reference []byte) []byte {
 	return value
 }
 
-// Put writes a pair with the given hash to the active level. The parameter "old" must be the result of Get
-// for the key, or the zero value if the caller knows that the key does not exist.
+// Put writes a key-value pair and its hash to the overlay. The parameter "old" must be the result of Get or
+// Probe for the key, or the zero value if the caller knows that the key does not exist.
 func (v *View) Put(b codec.Bucket, key string, value []byte, hash uint64, old Found) {
 	if b == codec.TablesBucket && !old.Exists() {
 		v.active.CutGap(key)
@@ -187,17 +189,17 @@ func (v *View) Put(b codec.Bucket, key string, value []byte, hash uint64, old Fo
 		v.active.Change(b, key, old.item, value, hash)
 		return
 	}
-	// Item.Fresh means that no older level and no file holds the key. If this write replaces a deletion in
-	// the active level, take the flag from that deletion. The parameter "old" cannot be trusted then, because
-	// a caller that skipped Get passes the zero Found even if the file still holds the deleted key.
+	// Item.Fresh means that the key is only in v.active, not in v.frozen or the file. If this write replaces
+	// a deletion in v.active, copy the flag from that deletion instead of deriving it from "old". A caller
+	// that did not look the key up passes a zero "old", even if the file still holds the deleted key.
 	it, deleted := v.active.Put(b, key, memtable.Item{Value: value, Hash: hash, Fresh: old.origin == absent})
 	if deleted != nil {
 		it.Fresh = deleted.Fresh
 	}
 }
 
-// Delete records the deletion of an existing key in the active level. The parameter "old" must be the result
-// of Get.
+// Delete deletes an existing key. The deletion is recorded in the overlay until it is flushed. The parameter
+// "old" must be the result of Get or Probe for that key.
 func (v *View) Delete(b codec.Bucket, key string, old Found) {
 	switch {
 	case old.origin != inActive:
@@ -209,8 +211,8 @@ func (v *View) Delete(b codec.Bucket, key string, old Found) {
 	}
 }
 
-// NoteGap records the range of keys that is empty after table entries of one entity were deleted, so that
-// cursors can jump over it. Call it after the deletion, and pass the first of the deleted keys.
+// NoteGap records that a range of one entity's table keys is empty, so that cursors can jump over the range.
+// Call it after deleting table entries, and pass the first of the deleted keys.
 func (v *View) NoteGap(entity, key string) {
 	end := codec.PrefixEnd(entity)
 	if c := v.Cursor(codec.TablesBucket, entity); c.Seek(key) {
@@ -221,7 +223,7 @@ func (v *View) NoteGap(entity, key string) {
 	}
 }
 
-// FindKey returns the encoded KeyRecord of an idempotency key in one of the live generations, or nil.
+// FindKey searches the given key generations for an idempotency key, and returns its encoded KeyRecord or nil.
 func (v *View) FindKey(live keyindex.Generations, tuple []byte) []byte {
 	switch {
 	case len(live) == 0:
@@ -252,22 +254,23 @@ func (v *View) StoredKeysOf(generation uint64, name []byte, visit func(record []
 	return x == nil || x.KeysOf(v.idem(), name, visit)
 }
 
-// ReadOutcomes visits the idempotency keys in block n of the key generation whose index is x. The file must
-// be packed.
+// ReadOutcomes visits the idempotency keys, with their outcomes, in the nth block of a key generation. The
+// parameter x is that generation's key index. The file must be packed.
 func (v *View) ReadOutcomes(x *keyindex.Index, n uint32, visit keyindex.Visitor) {
 	x.ReadBlock(v.idem(), n, visit)
 }
 
-// viewPool keeps the views of short reads for reuse, with their transactions, buckets and cursors, because
-// opening those costs more than a lookup. Each File value has its own pool. The pool must be drained before
-// the file is written or closed, because bbolt may then wait for all transactions.
+// viewPool lets short reads reuse views. An idle view keeps its bbolt transaction, buckets and cursors open,
+// because opening them costs more than a lookup. Each File value has its own pool. Drain the pool before
+// writing or closing the file, because either operation can wait for all open transactions to end.
 type viewPool struct {
 	mu      sync.Mutex
 	idle    []*View
 	drained bool
 }
 
-// maxIdleViews limits the size of a pool. Further concurrent reads open their own views.
+// maxIdleViews is the number of views that a viewPool keeps for reuse. If more reads run at the same time,
+// the others open new views.
 const maxIdleViews = 8
 
 // Borrow returns a view from the file's pool. The caller must release it before the store replaces f with a
@@ -289,7 +292,7 @@ func (f *File) Borrow(active, frozen *memtable.Level) (v *View) {
 // Release returns a borrowed view to its pool.
 func (v *View) Release() {
 	p := v.file.views
-	v.active, v.frozen, v.file = nil, nil, nil // an idle view must not keep flushed levels in memory
+	v.active, v.frozen, v.file = nil, nil, nil // an idle view must not keep the flushed overlay in memory
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	keep := len(p.idle) < maxIdleViews
