@@ -20,8 +20,8 @@ import (
 // Delete deletes an entity of a shard that this node leads, without running a handler. It returns when the
 // deletion is committed.
 //
-// If the entity is the ledger of a read model, it is reset instead of deleted. The ledger keeps its record of
-// which revision serves reads, but loses its counts of missing journal entries.
+// If the entity is the ledger of a read model, it is reset instead of deleted. The ledger still records which
+// revision serves reads, but forgets how many journal entries the read model has missed.
 func (r *Runtime) Delete(ctx context.Context, number uint32, ref entity.Ref) (err error) {
 	c := admission.NewCall(ctx)
 	c.Work = activation.ForcedDeletion{}
@@ -33,8 +33,8 @@ func (r *Runtime) Delete(ctx context.Context, number uint32, ref entity.Ref) (er
 }
 
 // Maintain makes an entity do one step of its background work for journals and read models, and reports
-// whether anything was committed. This node must lead the entity's shard. If the returned error has no
-// [entity.Reason], the entity's work is stuck, and the error says why.
+// whether anything was committed. This node must lead the entity's shard. An error without an [entity.Reason]
+// means that the entity cannot make progress with that work, and its text says why.
 func (r *Runtime) Maintain(ctx context.Context, number uint32, ref entity.Ref, work *journalv1.Maintenance) (bool, error) {
 	if r.cfg.Journals.Plan(ref.Kind) == nil {
 		return false, entity.Errorf(entity.Invalid, "kind %q has neither a journal nor a projection", ref.Kind)
@@ -102,10 +102,10 @@ func (r *Runtime) SettleCall(ctx context.Context, number uint32, req *nodev1.Set
 	return err
 }
 
-// HoldSinkCalls blocks a shard's new calls to sinks until the returned function is called. It waits for the
-// calls in progress to finish, or for ctx to end, and returns how many remain. A split needs this because
-// sealing a shard interrupts those calls, and an interrupted call parks its lane if the sink cannot safely
-// repeat it.
+// HoldSinkCalls keeps a shard from starting calls to sinks until the returned function is called. It waits
+// for the calls in progress to finish, or for ctx to end, and returns how many are still in progress. A split
+// uses it because sealing a shard would interrupt those calls. An interrupted call parks its lane if the sink
+// cannot safely repeat it.
 func (r *Runtime) HoldSinkCalls(ctx context.Context, number uint32) (open int, release func()) {
 	s := r.shard(number)
 	if s == nil {
@@ -171,9 +171,10 @@ func (r *Runtime) UnpurgedLanes(number uint32) iter.Seq2[entity.Ref, entity.Ref]
 	}
 }
 
-// TimerDelay returns why a due timer does not fire, for a shard that this node leads. It covers only the
-// reasons that are kept in memory, such as a suspect clock or a refused attempt, and not the reason that is
-// stored in the timer. It returns "" if there is none.
+// TimerDelay returns why a due timer has not fired, or "" if no reason is known. This node must lead the
+// timer's shard. TimerDelay knows only the reasons that are kept in memory, for example that the node does
+// not trust its clock, or that the last attempt to fire the timer was refused. It ignores any reason that is
+// stored with the timer.
 func (r *Runtime) TimerDelay(number uint32, ref entity.Ref, name string) string {
 	held, s := r.cfg.TimersHeld(), r.shard(number)
 	if held != "" || s == nil {

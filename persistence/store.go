@@ -69,9 +69,9 @@ func newHeader(cfg Config) *recordv1.ShardMeta {
 	}
 }
 
-// Open opens a shard file and checks its integrity and identity. That reads the whole file, unless
-// [Config.QuickOpen] applies. The error is a *[CorruptionError] if the file itself is at fault. Other errors may
-// be transient, for example if the file does not exist or is in use.
+// Open opens a shard file and checks its integrity and identity. The check reads the whole file, unless
+// [Config.QuickOpen] applies. If the file itself is at fault, the error is a *[CorruptionError]. Other
+// errors, such as a file that is missing or in use, may be transient.
 func Open(cfg Config) (*Store, error) {
 	cfg = cfg.withDefaults()
 	if err := cfg.Validate(); err != nil {
@@ -135,15 +135,16 @@ func (s *Store) Close() error {
 	return errors.Join(err, file.Close())
 }
 
-// Apply applies the log entry with the given Raft index. The result depends only on the content and the
-// entry, and Apply never waits for a flush. Each record takes effect completely or not at all, and
-// readers see either none or all of the entry. An entry whose index is not above the last one is skipped.
+// Apply applies the log entry with the given Raft index. The result depends only on the shard's data and the
+// entry, and Apply never waits for a flush. Each record takes effect completely or not at all, and readers
+// see either none or all of the entry. Apply skips an entry whose index is at or below the last applied
+// index.
 //
 // The slice "results" has one value per record. The value is nil if the record took effect. Otherwise it is
 // an [*entity.Error] with the reason NOT_EXECUTED, and [Refused] tells which check the record failed.
 //
-// An error means that the entry cannot be decoded or the file cannot be read. No part of the entry
-// will reach the file, and the replica must stop.
+// The separate result "err" is not nil if the entry cannot be decoded or the file cannot be read. No part of
+// the entry will then reach the file, and the replica must stop.
 func (s *Store) Apply(index, term uint64, entry []byte) (results []error, err error) {
 	invalid := s.machine.Decode(entry)
 	if invalid == nil {
@@ -180,8 +181,8 @@ func (s *Store) Apply(index, term uint64, entry []byte) (results []error, err er
 	return results, nil
 }
 
-// Refused returns the name of the check that a record failed in Apply, such as "term", "version" or
-// "key". It returns "" for any other result.
+// Refused takes a record's result from Apply, and returns the name of the check that the record failed, such
+// as "term", "version" or "key". It returns "" if the result is not such a failure.
 func Refused(result error) string {
 	var e *entity.Error
 	if !errors.As(result, &e) || e.Reason != entity.NotExecuted {
@@ -271,17 +272,17 @@ func (s *Store) FileBytes() (total, live int64) {
 	return s.file.Size()
 }
 
-// ExpiredThrough returns the time at which the newest expired idempotency key was accepted, in Unix
-// nanoseconds. It covers all kinds together. To decide whether a command is too old to be deduplicated, use
-// [Store.KeyHorizon] instead.
+// ExpiredThrough returns the latest acceptance time of any idempotency key that has expired, in Unix
+// nanoseconds. The value is for the whole shard, not for one kind. To decide whether a command is too old to
+// be deduplicated, use [Store.KeyHorizon] instead.
 func (s *Store) ExpiredThrough() int64 {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return s.machine.Header.ExpiredThrough
 }
 
-// Expirable returns the number of the newest key generation that can expire at the given log time, because
-// its interval has ended. It returns false if no generation that is still stored can expire.
+// Expirable returns the number of the newest stored key generation whose interval has ended by the given log
+// time. That generation and all older ones can be expired. It returns false if there is no such generation.
 func (s *Store) Expirable(logTime int64) (throughGeneration uint64, ok bool) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -294,8 +295,9 @@ func (s *Store) Expirable(logTime int64) (throughGeneration uint64, ok bool) {
 	return throughGeneration, ok
 }
 
-// WaitFlushed requests a flush if necessary, and waits until the file contains the given index. If the
-// index is above the last applied one, it waits for everything that was applied before the call.
+// WaitFlushed waits until the entries up to the given log index are in the shard file, and requests a flush
+// if necessary. If that index has not been applied yet, it waits only for the entries that were applied
+// before the call.
 func (s *Store) WaitFlushed(ctx context.Context, index uint64) error {
 	s.mu.RLock()
 	want := s.state.change

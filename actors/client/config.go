@@ -29,8 +29,9 @@ type Config struct {
 	// Tenant is the tenant to act for, unless a call uses [WithTenant]. The
 	// default is the token's own tenant.
 	Tenant string
-	// Private lets the client send commands that are declared with entity.Private. It is for operators' tools:
-	// all commands are then refused unless the token has the permission "repair".
+	// Private lets the client send commands that are declared with entity.Private. It is meant for operators'
+	// tools. If it is set, the token must have the permission "repair", or every command is refused,
+	// including those that are not private.
 	Private bool
 	// TLS secures the connections. If it is nil, they are unencrypted.
 	TLS *tls.Config

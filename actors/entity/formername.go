@@ -13,9 +13,10 @@ import (
 //
 //	Grant.Handle(k, grant, entity.FormerName("lab.v1.Grant"))
 //
-// Idempotency keys are scoped by the command's name, so without this option a retry that spans the deploy
-// would be executed again. With it, both names share their keys, and the handler also gets the commands and
-// timers that have the former name. The message must keep its field numbers and types.
+// Idempotency keys are scoped by the command's name. Without this option, a command that is sent before the
+// rename is deployed and retried afterwards would be executed twice. With it, both names share their keys,
+// and the handler also gets the commands and timers that have the former name. The message must keep its
+// field numbers and types.
 //
 // Keys continue to be stored under the former name, which makes a rolling deploy and its rollback safe. Keep
 // the option for good, like a reserved field number. If the command moves again, add a second FormerName

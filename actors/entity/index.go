@@ -18,11 +18,11 @@ const (
 	IndexOrderBytes = 256
 )
 
-// Index lets clients find the kind's entities by a value, or by a range of values in the order of their
-// bytes. The function value computes an entity's value from its state, as a UTF-8 string; "" leaves the
-// entity out of the index. The function runs whenever a state is stored. It must depend on the state alone
-// and not change it. If the function panics, the command still takes effect, and queries report that the
-// index is incomplete.
+// Index lets clients find the kind's entities by a value, or by a range of values in bytewise order. The
+// function "value" computes an entity's value from its state, as a UTF-8 string; "" leaves the entity out of
+// the index. The function runs whenever a state is stored. It must depend on the state alone and not change
+// it. If the function panics, the command still takes effect, and queries report that the index is
+// incomplete.
 //
 // Existing entities are indexed in the background. When the function changes,
 // give it a new [Revision].

@@ -21,19 +21,20 @@ type Sink[S, Q, A proto.Message] struct {
 	use            *sinkUse
 }
 
-// sinkUse records how the kind uses a sink. All copies of a Sink share it.
+// sinkUse records whether a Sink has been attached to a kind, and whether that kind handles the sink's
+// answers. All copies of a Sink value share one sinkUse.
 type sinkUse struct{ attached, answered atomic.Bool }
 
-// NewSink declares a sink, for the kind that sends to it. settings is the part of the sink's JSON
-// definition that is the same in every cluster, and may be empty. The operator's definition adds
-// the rest, usually an address and a secret.
+// NewSink declares a sink for the kind that sends to it. Q is the type of the requests, and A the type of the
+// receiver's replies. The parameter "settings" is the part of the sink's JSON definition that is the same in
+// every cluster, and may be empty. The operator's definition adds the rest, usually an address and a secret.
 //
 //	var Charges = entity.NewSink[*v1.Charge, *v1.Receipt](Subscriptions, "processor",
 //		`{"http": {"key_window": "24h", "declined": [402]}}`)
 //
-// To send several types of request to one sink, or from several kinds, declare it for each. Their
-// settings must be equal or empty. If the reply is not JSON or is of no interest, let A be a message
-// without fields, such as *emptypb.Empty.
+// To send several types of request to one sink, or to send from several kinds, call NewSink once for each
+// type and kind. All of those calls that give settings must give the same ones. If the reply is not JSON or
+// is of no interest, let A be a message without fields, such as *emptypb.Empty.
 func NewSink[Q, A, S proto.Message](kind Name[S], name, settings string) Sink[S, Q, A] {
 	return Sink[S, Q, A]{declared[S]{kind}, name, settings, &sinkUse{}}
 }
@@ -45,8 +46,8 @@ func (d Sink[S, Q, A]) Name() string { return d.name }
 // handler. The limit exists because the answer includes a copy of the request.
 const MaxAnsweredRequest = 64 << 10
 
-// Emit sends a request, as [Context.Emit] does. Requests with the same id are sent in order. The id is
-// usually the emitter's own.
+// Emit sends a request to the sink, as [Context.Emit] sends an event. The id names the destination within the
+// sink, and is usually the emitter's own id. An emitter's requests with the same id are sent in order.
 func (d Sink[S, Q, A]) Emit(c *Context, id string, request Q) {
 	d.admit(c, request)
 	c.Emit(To(d.name, id), request)
@@ -58,8 +59,9 @@ func (d Sink[S, Q, A]) EmitWithKey(c *Context, id string, request Q, key string)
 	c.EmitWithKey(To(d.name, id), request, key)
 }
 
-// admit aborts the handler if the sink is not declared for the emitting kind, if that kind has called neither
-// OnAnswer nor WithoutAnswer, or if the request is too large to be answered.
+// admit checks that the running handler may send the request, and aborts the handler if not. The sink must be
+// declared for the handler's kind, and that kind must have called OnAnswer or WithoutAnswer. With OnAnswer,
+// the request must not exceed [MaxAnsweredRequest].
 func (d Sink[S, Q, A]) admit(c *Context, request Q) {
 	switch {
 	case c.self.Kind != d.Kind():
@@ -92,9 +94,9 @@ type Answer[Q, A proto.Message] struct {
 	Body    []byte
 }
 
-// OnAnswer defines the handler that gets exactly one answer for each request. It is an event handler. It is
-// not called for a temporary failure or a misconfigured sink: in those cases the sink retries or parks the
-// request.
+// OnAnswer defines the event handler that receives the sink's answers, exactly one for each request. A
+// temporary failure or a misconfigured sink does not produce an answer: in those cases the sink retries or
+// parks the request.
 //
 // If the receiver accepted a request but the body of its reply cannot be decoded as A, the answer is parked
 // until you deploy a version that can decode it.

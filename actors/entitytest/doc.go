@@ -1,4 +1,4 @@
-// Package entitytest tests kinds in milliseconds, with every check of a node.
+// Package entitytest runs tests of kinds in milliseconds, with all the checks that a real node makes.
 //
 //	func TestUnpaidOrderEnds(t *testing.T) {
 //		entitytest.Explore(t, shop.Kinds, func(t *testing.T, w *entitytest.World) {

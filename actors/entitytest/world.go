@@ -24,8 +24,8 @@ import (
 const (
 	// maxQuiesce limits the virtual time of a Quiesce, because timers can keep events flowing for ever.
 	maxQuiesce = 10 * time.Minute
-	// maxWait limits the virtual time for which a test can block, because virtual time would otherwise run
-	// for ever.
+	// maxWait limits how long a test may stay blocked, in virtual time. Without a limit, a stuck test would
+	// never fail, because the virtual clock would keep advancing.
 	maxWait = time.Hour
 )
 
@@ -112,8 +112,9 @@ func (w *World) Client() *client.Client { return w.client }
 func (w *World) Seed() uint64 { return w.seed }
 
 // Quiesce delivers events until all are applied. It also rebuilds read models, and removes journal entries
-// that are past their retention. It does not wait for events that are held or parked. If an event's handler
-// has returned NotYet, Quiesce retries the event only if some state has changed since then.
+// that are past their retention. It does not wait for events that are parked, or blocked by [World.Hold]. If
+// an event's handler has returned NotYet, Quiesce retries the event only if some state has changed since
+// then.
 func (w *World) Quiesce() {
 	w.t.Helper()
 	w.watchdog.Reset(maxWait)
@@ -153,8 +154,8 @@ func (w *World) moving() (*persistence.LaneName, error) {
 		case waits.why == nil:
 			return &l.LaneName, nil
 		case waits.changes != w.changes():
-			// The handler returned NotYet, but some state has changed since. Make the lane retry now instead
-			// of after its delay, which may last minutes.
+			// The destination's handler returned NotYet for the lane's event, but some state has changed
+			// since then. Make the lane retry now, instead of after a backoff that may last minutes.
 			w.node.Load().runtime.RoutesChanged()
 			return &l.LaneName, nil
 		}
@@ -162,16 +163,16 @@ func (w *World) moving() (*persistence.LaneName, error) {
 	return nil, err
 }
 
-// resume resumes a parked lane, as a node does when the lane's sink is defined. If it fails, Quiesce tries
-// again.
+// resume resumes a lane that was parked because its sink had no definition, as a real node does once the sink
+// is defined. If that fails, Quiesce tries again.
 func (w *World) resume(l persistence.LaneName) {
 	_ = w.node.Load().runtime.UpdateLane(w.t.Context(), 0, &recordv1.LaneUpdate{
 		Source: protoref.Of(l.Source), Destination: protoref.Of(l.Destination), Change: &recordv1.LaneUpdate_Resume{Resume: true},
 	})
 }
 
-// Advance quiesces, moves the clock and quiesces again. Timers fire at their times on the way,
-// and keys are forgotten after their window.
+// Advance moves the virtual clock forward by d, and calls [World.Quiesce] before and after. As the clock
+// moves, each timer fires at its due time, and idempotency keys are forgotten once their window has passed.
 func (w *World) Advance(d time.Duration) {
 	w.t.Helper()
 	if d < 0 {
@@ -204,8 +205,7 @@ func (w *World) Crash() {
 	w.Outage(0)
 }
 
-// Outage is a crash followed by a period without a node, during which timers
-// cannot fire.
+// Outage crashes the node, and restarts it after d of virtual time. Timers cannot fire in between.
 func (w *World) Outage(d time.Duration) {
 	w.t.Helper()
 	w.watchdog.Stop()
@@ -235,8 +235,8 @@ func (w *World) Deploy(kinds func() []entity.Definer) {
 	w.Quiesce()
 }
 
-// Redeliver quiesces, and then resends every event that was applied and every command that has an idempotency
-// key. The test fails if that changes anything.
+// Redeliver checks that duplicates have no effect. It calls [World.Quiesce], and then resends every event
+// that was applied and every command that has an idempotency key. The test fails if that changes anything.
 func (w *World) Redeliver() {
 	w.t.Helper()
 	w.Quiesce()
@@ -248,7 +248,9 @@ func (w *World) Redeliver() {
 			_, err = w.network.deliver(w.t.Context(), &nodev1.DeliverRequest{Rows: []*recordv1.Row{event}})
 		}
 		if entity.ReasonOf(err) == entity.NotExecuted && w.store.UsesPurge() {
-			err = nil // the lane of a deleted entity was purged, so late copies of its events are refused
+			// This refusal is expected: once a deleted entity's lane has been purged, late copies of its
+			// events are refused.
+			err = nil
 		}
 		w.must(err)
 	}
@@ -263,8 +265,8 @@ func (w *World) Redeliver() {
 	}
 }
 
-// conclude runs the final checks of a test. It releases all holds, redelivers everything, reports events that
-// still wait, and audits the store.
+// conclude runs the final checks of a test. It ends every [World.Hold], calls [World.Redeliver], reports the
+// events that are still undelivered, and audits the store.
 func (w *World) conclude() {
 	w.t.Helper()
 	for _, release := range w.releases {

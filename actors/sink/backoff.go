@@ -25,8 +25,8 @@ const (
 )
 
 // backoff returns the delay before the next attempt, which grows exponentially with the number of attempts so
-// far. If attempts are recorded before they are made (p.OpenMark) and the receiver remembers idempotency keys
-// only for p.KeyWindow, the delay is capped so that several attempts fit into that time.
+// far. If it is safe to repeat a call only within p.KeyWindow (see p.OpenMark), the delay is capped so that
+// several attempts fit into that time.
 func backoff(attempts uint32, p connectors.Promise) time.Duration {
 	d := min(firstBackoff<<min(attempts-1, 20), maxBackoff)
 	if p.OpenMark && p.KeyWindow > 0 {
@@ -35,8 +35,8 @@ func backoff(attempts uint32, p connectors.Promise) time.Duration {
 	return d - rand.N(d/4+1)
 }
 
-// breaker is a circuit breaker that holds back a node's lanes while a receiver is down. Without it, every
-// lane would retry on its own, at the cost of one commit per attempt.
+// breaker is a circuit breaker that delays a node's calls to a sink while the sink's receiver is down.
+// Without it, every lane to that sink would retry on its own, at the cost of one commit per attempt.
 type breaker struct {
 	mu       sync.Mutex
 	failures int

@@ -15,8 +15,8 @@ import (
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
-// maxTaskBytes limits the size of a task's results. Once it is reached, the worker runs no further steps of
-// the task, and the node sends them in a later task.
+// maxTaskBytes limits the size of a task's results. Once the results reach it, the worker leaves out the
+// task's remaining steps, and the node sends those steps again in a later task.
 const maxTaskBytes = 1 << 20
 
 // taskRun holds an entity's state and tables as the steps of a task change them.
@@ -29,7 +29,8 @@ type taskRun struct {
 	tables  tables
 }
 
-// runTask runs the steps of a task, and adds their payloads to out.
+// runTask runs the steps of a task that arrived in the frame "in", and returns their results. It appends the
+// results' payloads to the response frame "out".
 func runTask(registry *entity.Registry, in *workerproto.Frame, task *workerproto.Task, out *workerproto.Frame) (results []workerproto.Result) {
 	r := &taskRun{task: task, in: in, out: out, def: registry.Kind(task.Kind), exists: task.Exists}
 	r.state, r.tables.pages = r.bytes(task.State), pages{r}

@@ -7,8 +7,9 @@ import (
 	"time"
 )
 
-// IssuedAt parses the time of a command's first attempt. It refuses the empty and zero times that programs
-// write for "none", because they would disable the protection against late retries.
+// IssuedAt parses the time at which a command was first sent. It refuses an empty string and a zero time,
+// which programs often write to mean "not set". Accepting those would disable the check that refuses a retry
+// whose idempotency key may already have been forgotten.
 func IssuedAt(text string) (time.Time, error) {
 	const otherwise = "give the time of the first attempt, or leave it out"
 	// Also accept a space between the date and the time, as databases and Python print it.

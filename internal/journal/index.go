@@ -12,20 +12,22 @@ import (
 	journalv1 "writ/proto/writ/journal/v1"
 )
 
-// The hidden indexes of this package sort entities into numbered classes, such as "has work left". The class
-// is stored in the field of an index value that normally holds the index's revision. The store already counts
-// entities by that field, so the size of each class is known without a scan.
+// This package keeps hidden (internal) secondary indexes, which sort entities into numbered classes, such as
+// "has work left". Each index value has a field for the index's revision, and these indexes store the class
+// there instead. The store already counts entities by that field, so the size of each class is known without
+// a scan.
 
-// Behind marks the entities that lag behind for one revision of a read model: they still have journal entries
-// to send to that revision, or to fold into it. It is a class (a numbered group of entities) in the index
-// that [Target.Index] names.
+// Behind is the class (a numbered group of entities in an index) of the entities that have not caught up with
+// a read model. Such an entity still has journal entries to send to the read model, or to fold. Each revision
+// of the read model has its own index for this, which [Target.Index] names.
 const Behind = 1
 
-// These values in the index [Plan.Upkeep] say which background work an entity of a read model needs. The
-// index groups all such entities under the class number 0; see [Plan.Indexed].
+// These constants are values in the hidden index that [Plan.Upkeep] names. Each says which background work an
+// entity of a read model needs. The index sorts entities into numbered classes, and puts all that need such
+// work in class 0; see [Plan.Indexed].
 const (
-	// Unshown marks an entity that does not serve any revision of its read model yet, so its state is still
-	// empty.
+	// Unshown marks an entity whose reads do not return any revision of its read model yet. They see an empty
+	// state.
 	Unshown    = "1"
 	hasGarbage = "2"
 )
@@ -66,10 +68,10 @@ func DueValue(at int64) string { return fmt.Sprintf("%019d", max(at, 0)) }
 // Indexed computes an entity's values in this package's hidden indexes from its header h. It appends them to
 // the given buffer, which holds an encoded writ.record.v1.Indexed.
 //
-// What the index [Plan.Upkeep] holds depends on the kind. For an entity that keeps journals, it holds the log
-// time at which old entries must be removed. The entities of a read model are instead grouped into numbered
-// classes. An entity's class is the revision that its reads return, or 0 if it has no such revision yet or
-// still has obsolete table entries to remove.
+// The content of the index [Plan.Upkeep] depends on the kind. For an entity that keeps journals, it is the
+// log time at which old entries must be removed. The entities of a read model are instead grouped into
+// numbered classes. An entity's class is the revision whose results its reads return. The class is 0 if there
+// is no such revision yet, or if the entity still has obsolete table entries to remove.
 func (p *Plan) Indexed(indexed []byte, h *journalv1.Header) []byte {
 	for _, t := range p.Targets {
 		if p.behind(h, t) {
@@ -124,8 +126,8 @@ func (p *Plan) due(h *journalv1.Header) int64 {
 	return due
 }
 
-// ageSlices sets how long expired journal entries are left in place: for 1/ageSlices of the retention period.
-// The delay lets one commit remove many entries.
+// ageSlices sets how long journal entries stay after they have expired: the delay is the retention period
+// divided by ageSlices. The delay lets one commit remove many entries.
 const ageSlices = 24
 
 func dueOf(kept *entity.KeptJournal, j *journalv1.Journal) int64 {

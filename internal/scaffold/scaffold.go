@@ -37,8 +37,9 @@ type Project struct {
 }
 
 // Plan validates the arguments and prepares a project without writing anything. The project is named after
-// its directory. The second argument is the project's module path. The third says where to get Writ: the
-// directory of a clone, or a module as PATH@VERSION. Both have defaults if they are empty.
+// its directory, dir. The parameter "module" is the project's Go module path. The parameter "writ" says where
+// to get Writ's source: either the directory of a clone, or a module as PATH@VERSION. If either of these two
+// is empty, a default is used.
 func Plan(dir, module, writ string) (*Project, error) {
 	p, name, err := newProject(dir)
 	if err != nil {
@@ -93,9 +94,10 @@ func (p *Project) Write() error {
 	return nil
 }
 
-// RunTidy runs "go mod tidy" in the written project, and writes its output to log. It must run before the user
-// replaces the project's .proto file. "go mod tidy" needs the generated code, but code for a new .proto file
-// cannot be generated until "go mod tidy" has run.
+// RunTidy runs "go mod tidy" in the project, which must have been written, and sends the output to the given
+// writer. It must run before the user replaces the project's .proto file. After that, the two steps would
+// depend on each other: "go mod tidy" needs the generated code, and generating code for the new file needs
+// "go mod tidy".
 func (p *Project) RunTidy(ctx context.Context, log io.Writer) error {
 	tidy := exec.CommandContext(ctx, "go", "mod", "tidy")
 	tidy.Dir, tidy.Stdout, tidy.Stderr = p.Dir, log, log

@@ -36,8 +36,8 @@ func HasSplit(m sharding.Map, shard uint32) bool {
 	if m.Len() == 0 || shard > sharding.MaxNumber {
 		return false
 	}
-	// Find the shard that now owns the first hash of this shard's range. A higher number means that the owner
-	// is a descendant, because children have higher numbers than their parent.
+	// Find the shard that now owns the first hash of this shard's range. If that owner has a higher shard
+	// number, it is a descendant, because children have higher numbers than their parent.
 	return m.LocateHash(m.Tree().Range(shard).First) > shard
 }
 
@@ -55,8 +55,8 @@ func ErrSealed(shard uint32) *entity.Error {
 		With(refusedDetail, sealed).With("shard", strconv.FormatUint(uint64(shard), 10))
 }
 
-// IsSealed reports whether an error means that the shard has split. That is true of [ErrSealed], and of the
-// store's refusal of a record after the seal.
+// IsSealed reports whether an error means that the shard has split. It matches [ErrSealed], and the error
+// with which a sealed shard's store refuses a record.
 func IsSealed(err error) bool {
 	e, ok := errors.AsType[*entity.Error](err)
 	return ok && e.Reason == entity.NotExecuted && e.Details[refusedDetail] == sealed

@@ -85,8 +85,8 @@ func (h *History) take(now time.Time, interval time.Duration, backlog uint64) {
 	h.taken++
 }
 
-// percentile returns the midpoint of the bucket that contains the given percentile, in seconds. It returns 0
-// if there were no commands.
+// percentile estimates a percentile of command latency, in seconds, from a histogram's counts. It returns the
+// midpoint of the bucket that contains the percentile, or 0 if the histogram is empty.
 func percentile(counts []uint64, total, percent uint64) float32 {
 	var seen uint64
 	for i, n := range counts {

@@ -19,7 +19,8 @@ import (
 type requests struct {
 	total   *prometheus.CounterVec
 	seconds *prometheus.HistogramVec
-	// submitted caches the series for a successful Submit, which is nearly every response of a busy node.
+	// The field "submitted" caches the Prometheus series for successful Submit calls, because those make up
+	// nearly all responses of a busy node.
 	submitted requestSeries
 	history   History
 }

@@ -41,15 +41,15 @@ func (p *pass) exclusively(ctx context.Context, work func() error) error {
 	}
 }
 
-// background runs one step of a shard's background audit. It recounts the shard if necessary, and compares the
-// next batch of its lanes with their other ends. It skips a shard that has not changed since it was last found
-// healthy.
+// background runs one step of a shard's background audit. It recounts the shard if necessary. It then takes
+// the next few lanes, and compares what the emitter and the destination have stored for each. It skips a
+// shard that has not changed since it was last found healthy, unless that was more than maxAuditAge ago.
 func (p *pass) background(ctx context.Context, reports map[string][]*nodev1.ShardStatus) error {
 	s := p.known
 	_, hash := p.store.StateHash()
 	switch now := string(hash); {
-	// Recount in every round while a replica is known to differ, even if the local hash is unchanged. A repair
-	// of that replica does not change the local hash, so it would otherwise go unnoticed.
+	// While another replica's state hash is known to differ, recount every time, even if the local hash is
+	// unchanged. A repair of that replica does not change the local hash, so it would otherwise go unnoticed.
 	case now != s.hash || len(s.replicas) > 0 || time.Since(s.finished) >= maxAuditAge || p.otherContent(ctx, reports):
 		if _, err := p.recount(ctx); err != nil {
 			return err
@@ -60,10 +60,12 @@ func (p *pass) background(ctx context.Context, reports map[string][]*nodev1.Shar
 	return p.step(ctx, &s.walk)
 }
 
-// otherContent reports whether another replica has a different state hash at the same log index, which happens
-// if a node's file was changed while the node was down. It writes nothing to the log. It caches each node's
-// answer in the map "reports" for the rest of the audit round. A difference does not become an audit finding;
-// it only makes the caller recount the shard.
+// otherContent reports whether another replica's state hash differs from the local one at the same log index.
+// That happens if a node's file was changed while the node was down. A difference is not an audit finding; it
+// only makes the caller recount the shard.
+//
+// otherContent writes nothing to the log. It asks the other nodes for the status of their shards, and caches
+// the answers in the map "reports", so that each node is asked only once per sweep over the shards.
 func (p *pass) otherContent(ctx context.Context, reports map[string][]*nodev1.ShardStatus) bool {
 	st := p.replica.Status()
 	index, hash := p.store.StateHash()
@@ -107,8 +109,9 @@ func (p *pass) recount(ctx context.Context) (*nodev1.AuditShardResponse, error) 
 		KeysLive: found.KeysLive, KeysExpired: found.KeysExpired, Effects: found.Effects,
 		RowsNumbered: found.Numbered, RowsPending: found.Pending, RowsSkipped: found.Skipped,
 		LanesParked: found.Parked, Applied: found.Applied,
-		// found.Differences lists earlier mismatches of state hashes, which may have been repaired since. Show
-		// them in the response, but do not store or count them as findings below.
+		// found.Differences lists past cases in which a new leader's state hash differed from this replica's.
+		// The cause may have been repaired since, so show them in the response, but do not store or count
+		// them as findings below.
 		Findings: slices.Concat(found.Differences, found.Findings),
 	}
 	s, differ := p.known, p.compareReplicas(ctx, id, res)
@@ -124,8 +127,9 @@ func (p *pass) recount(ctx context.Context) (*nodev1.AuditShardResponse, error) 
 		}
 	}
 	for node, finding := range differ {
-		// Count a finding only if the node had none before. Comparing the old and the new finding would not
-		// work, because their text contains a log index that changes each time.
+		// Count a mismatch of this node's replica only if the previous audit of the shard found none on that
+		// node. Comparing the old and the new finding would not work, because their text contains a log index
+		// that changes each time.
 		if s.replicas[node] == "" {
 			p.count(res.GetShard(), Replicas, finding)
 		}

@@ -15,8 +15,8 @@
 //   - batcher.go: the Leadership packs waiting records into one log entry.
 //   - loop.go: one goroutine steps the cores of all groups. Another writes their entries and
 //     votes with one sync (internal/raftlog), while internal/transport sends their messages.
-//   - deferral.go: what no commit waits for is done later and in batches: sending entries to followers
-//     beyond the fastest majority (roundtrips.go), and applying them on followers.
+//   - deferral.go: work that a commit does not depend on is done later, in batches. That work is sending
+//     entries to the followers outside the fastest majority (roundtrips.go), and applying entries on followers.
 //   - apply.go: one goroutine per group applies committed entries and answers their proposers.
 //   - trim.go truncates the log, but keeps what backups and followers that are catching up
 //     still need. A follower that is behind the start of the log gets a copy of the shard
@@ -46,8 +46,8 @@
 //
 // # Failures
 //
-// A core panics when it cannot continue, and pebble exits the process when a commit fails.
-// Neither may take the node down. Instead, the replica is marked failed, stops sending and
+// A Raft core panics when it cannot continue, and by default pebble exits the process when a commit
+// fails. Neither may take the node down. Instead, the replica is marked failed, stops sending and
 // loses its leadership; if the shared log has failed, all replicas of the node do. A
 // goroutine that uses a failed log is ended with runtime.Goexit, so its deferred calls run.
 // A failed log store may leave goroutines blocked inside pebble, and only a restart

@@ -52,7 +52,7 @@ type group struct {
 
 	suspended  atomic.Bool            // set while the group neither sends nor receives
 	hanging    atomic.Pointer[string] // the hanging write that the watchdog last found
-	ledFlush   bool                   // set if the replica led during a hanging flush, which suspends it until the flush ends
+	ledFlush   bool                   // the replica led while a flush hung; it is suspended until that flush ends
 	flushes    flushWatch
 	leadership atomic.Pointer[Leadership] // the latest leadership; the meta group has none
 
@@ -86,9 +86,9 @@ func (h *Host) newGroup(key raftlog.Key, m machine, logger *slog.Logger) *group 
 	return g
 }
 
-// start checks the group's log against its state machine, and adds the group to the node's event loop. The
-// given snapshot says how far the state machine has applied the log. Call start through syncutil.Isolate,
-// because a failure of the log terminates the calling goroutine.
+// start checks that the group's Raft log is consistent with its state machine, and adds the group to the
+// node's event loop. The given snapshot says how far the state machine has applied the log. Call start
+// through syncutil.Isolate: if the log fails, the goroutine that called start is terminated.
 func (g *group) start(at consensus.Snapshot, bootstrap []Server) error {
 	if len(bootstrap) > 0 && g.log.Pristine() && at.Index == 0 {
 		g.log.Write(consensus.Bootstrap(bootstrap))
@@ -159,7 +159,8 @@ func (g *group) ask(f func(*consensus.Core, *request)) *request {
 	return r
 }
 
-// submit proposes an entry in a term. If entry is nil, it performs a linearizable read.
+// submit proposes a log entry on behalf of the leader of the given Raft term. If entry is nil, it requests a
+// linearizable read instead.
 func (g *group) submit(term uint64, entry []byte) *request {
 	return g.ask(func(c *consensus.Core, r *request) {
 		if entry == nil {
@@ -223,8 +224,8 @@ func (g *group) awaitRole(ctx context.Context, wanted func(consensus.Role) bool)
 	return role, false
 }
 
-// watchLeader calls the given function with the current role, and again whenever the leader or the term
-// changes.
+// watchLeader calls the given function with this replica's current Raft role, and again whenever the leader
+// or the term changes.
 func (g *group) watchLeader(tell func(consensus.Role)) {
 	for last, ok := g.view().Role, true; ok; {
 		tell(last)

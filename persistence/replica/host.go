@@ -61,9 +61,10 @@ type Host struct {
 	kept     []raftlog.Key // the replicas that were on disk before this start
 }
 
-// NewHost opens the node's log and starts listening. If the log is corrupt, NewHost still succeeds: every
-// replica opened on the host is quarantined with that reason, and OpenMeta returns the *LogCorruptionError.
-// It fails if the log belongs to another node, is open in another process, or cannot be read.
+// NewHost opens the node's Raft log and starts listening. It fails if the log belongs to another node, is
+// open in another process, or cannot be read. It does not fail if the log is corrupt. Instead, every replica
+// opened on the host is then quarantined because of the corruption, and OpenMeta returns a
+// *LogCorruptionError.
 func NewHost(c Config) (*Host, error) {
 	c = c.withDefaults()
 	if err := c.Validate(); err != nil {
@@ -210,7 +211,8 @@ func (h *Host) Reopen(c ShardConfig) error {
 	}
 	h.mu.Lock()
 	if !slices.Contains(h.kept, r.key) {
-		h.kept = append(h.kept, r.key) // Host.Kept must report this possible voter even if reopening fails
+		// The replica's group may need it as a voter, so Host.Kept must report it even if reopening fails.
+		h.kept = append(h.kept, r.key)
 	}
 	h.mu.Unlock()
 	h.forget(r)
@@ -238,8 +240,8 @@ func (h *Host) forget(r *Replica) {
 	}
 }
 
-// ActiveFormat returns the format that this node may write. That is the active format in its replica of the
-// meta group, which may lag behind the cluster's but never exceeds it.
+// ActiveFormat returns the format that this node may write. That is the active format according to this
+// node's replica of the meta group. It may be older than the cluster's active format, but is never newer.
 func (h *Host) ActiveFormat() uint32 {
 	h.mu.Lock()
 	meta := h.meta
@@ -288,9 +290,9 @@ func (h *Host) server(generation uint64) Server {
 	return Server{Node: h.config.Node, Incarnation: h.config.Incarnation, Generation: generation}
 }
 
-// Kept returns the replica generation that this node already has on disk for a shard and epoch, or 0 if it
-// has none. It considers the replicas that the host found in its log at startup and has not dropped since,
-// and picks the newest. Such a replica may be a voter that its group needs.
+// Kept returns the generation of the newest replica that this node has on disk for a shard and epoch, or 0 if
+// there is none. It considers the replicas that the host found in its log at startup or has tried to reopen,
+// unless they were dropped since. Such a replica matters because its group may need it as a voter.
 func (h *Host) Kept(shard uint32, epoch uint64) (generation uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

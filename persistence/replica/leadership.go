@@ -50,8 +50,8 @@ func newLeadership(ctx context.Context, shared *rounds, shard uint32, epoch, ter
 // Context returns a context that is cancelled when leadership is lost. Its cause says why.
 func (l *Leadership) Context() context.Context { return l.ctx }
 
-// Epoch returns the shard's epoch. Together with Term, it is the fencing token of everything done under this
-// leadership.
+// Epoch returns the shard's epoch. The epoch and the term together identify this leadership. Records carry
+// both as a fencing token, so that those of a former leader are refused.
 func (l *Leadership) Epoch() uint64 { return l.epoch }
 
 // Term returns the Raft term of this leadership.
@@ -64,18 +64,18 @@ func (l *Leadership) LogTime() int64 { return l.logTime + int64(time.Since(l.beg
 // Propose queues a record for the shard's next log entry, and never blocks. It sets the record's epoch and
 // term, and keeps no reference to it.
 //
-// done is called exactly once, in the order of the Propose and Barrier calls, from one goroutine, and must
-// not block. Its error is nil if the record was committed and applied. NotExecuted and Overloaded mean that
-// it never will be, and OutcomeUnknown means that it may be.
+// The callback "done" is called exactly once, and must not block. One goroutine runs all callbacks, in the
+// order of the Propose and Barrier calls. The callback's error is nil if the record was committed and
+// applied. NotExecuted and Overloaded mean that the record will never be applied. OutcomeUnknown means that
+// it may or may not be.
 func (l *Leadership) Propose(rec *recordv1.Record, done func(error)) {
 	rec.Epoch = l.epoch
 	rec.Term = l.term
 	l.batcher.add(rec, done, 0)
 }
 
-// ProposeWithin is like Propose, for a record that is not urgent. The record waits to be batched into the
-// shard's next log entry. If no other record causes an entry within timeout, the record is proposed in an
-// entry of its own.
+// ProposeWithin is like Propose, for a record that is not urgent. The record waits so that it can share a log
+// entry with the next urgent record. If none is proposed within the timeout, the record is proposed anyway.
 func (l *Leadership) ProposeWithin(timeout time.Duration, rec *recordv1.Record, done func(error)) {
 	rec.Epoch = l.epoch
 	rec.Term = l.term
@@ -90,9 +90,9 @@ func (l *Leadership) ProposeWithin(timeout time.Duration, rec *recordv1.Record, 
 // leadership. Otherwise a round of heartbeats does.
 func (l *Leadership) Barrier(done func(error)) { l.batcher.add(nil, done, 0) }
 
-// Checkpoint proposes a record that makes every replica remember the state hash that it has when it applies
-// that record. The hash is kept under the given audit name. Checkpoint waits until this replica has applied
-// the record.
+// Checkpoint proposes a checkpoint record, and waits until this replica has applied it. When a replica
+// applies the record, it remembers its current state hash under the given audit name, so that the replicas'
+// hashes can be compared.
 func (l *Leadership) Checkpoint(ctx context.Context, audit string) error {
 	result := make(chan error, 1)
 	l.Propose(&recordv1.Record{Body: &recordv1.Record_Checkpoint{Checkpoint: &recordv1.Checkpoint{Audit: audit}}},
@@ -129,16 +129,16 @@ func (r *Replica) runLeaderships() {
 	}
 }
 
-// lead creates the Leadership for a term, and returns when it has ended.
+// lead creates the Leadership for a term, and blocks until that Leadership has ended.
 func (r *Replica) lead(term uint64) {
 	l := newLeadership(r.ctx, &r.host.loop.rounds, r.key.Shard, r.key.Epoch, term, r.store.Meta().GetLogTime(), r.host.ActiveFormat, r.submit)
 	l.checkSeal = r.store.CheckSeal
 	defer l.batcher.close()
 	defer l.end(errLost)
 	deposed := func(now consensus.Role) bool { return !now.Leads || now.Term != term }
-	// Store the leadership before checking the term, so that a concurrent change of term is never missed. A
-	// new term is visible in r.view() before any entry of that term is applied. So either the check below sees
-	// the new term, or the goroutine that applies entries sees this leadership and ends it (in
+	// Publish the new Leadership before checking the term, so that a concurrent change of term is never
+	// missed. A new term is visible in r.view() before any entry of that term is applied. So either the check
+	// below sees the new term, or the goroutine that applies entries sees this Leadership and ends it (in
 	// group.supersede).
 	r.leadership.Store(l)
 	if deposed(r.view().Role) {

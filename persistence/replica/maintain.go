@@ -78,8 +78,8 @@ func (r *Replica) Checked() time.Time {
 	return time.Time{}
 }
 
-// Compact rewrites the shard file without its free pages, while the replica serves. It waits for
-// the compactions of other shards on this node.
+// Compact rewrites the shard file without its free pages, while the replica keeps serving. If another shard
+// on this node is being compacted, Compact waits for its turn.
 func (r *Replica) Compact(ctx context.Context) error {
 	store := r.Store()
 	if store == nil {

@@ -64,8 +64,8 @@ func (g *group) Remove(ctx context.Context, s Server) error {
 	return g.change(ctx, "remove "+s.String(), func(m consensus.Members) (consensus.Members, error) { return m.Without(s), nil })
 }
 
-// change makes one membership change. It first performs a linearizable read, so that the applied
-// configuration is the latest one.
+// change makes one change to the Raft group's members. The function "step" computes the new members from the
+// current ones. To be sure that those are current, change first performs a linearizable read.
 func (g *group) change(ctx context.Context, what string, step func(consensus.Members) (consensus.Members, error)) error {
 	v := g.view()
 	if !v.Leads {

@@ -27,8 +27,9 @@ func (r *Replica) apply(e consensus.Entry) (results []error, err error) {
 	switch unflushed, limit := r.store.UnflushedBytes(), r.host.config.UnflushedMax; {
 	case err != nil:
 	case (unflushed > limit || r.store.Backlogged()) && !r.view().Leads:
-		// On a follower, wait for a flush, so that replaying the log cannot exceed the memory budget. A
-		// leader need not wait, because admission control slows its clients down.
+		// On a follower, wait for a flush, so that the unflushed changes cannot exceed their memory limit
+		// while it catches up on the log. A leader need not wait, because admission control slows its clients
+		// down.
 		err = r.persist()
 	case unflushed > limit:
 		err = fmt.Errorf("%d bytes are applied but not in the shard file: the disk does not keep up", unflushed)
@@ -65,7 +66,7 @@ func (r *Replica) install(path string, _ consensus.Snapshot) error {
 	return r.store.Replace(path)
 }
 
-// snapshotOf returns the index, term and configuration of a shard file.
+// snapshotOf returns the Raft index, term and membership that a shard file's header records.
 func snapshotOf(meta *recordv1.ShardMeta) (consensus.Snapshot, error) {
 	c, err := consensus.DecodeConfiguration(meta.GetConfigurationIndex(), meta.GetConfiguration())
 	if err != nil {

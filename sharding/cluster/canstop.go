@@ -24,10 +24,10 @@ type StopView struct {
 	Reporter                 NodeReporter
 }
 
-// CheckStop reports whether every Raft group that a node takes part in would keep a majority of healthy,
-// caught-up voters without that node. A voter that does not answer counts as unhealthy. The check applies
-// even if the node to be stopped does not answer, because the caller may be on the minority side of a
-// partition.
+// CheckStop reports whether the given node can be stopped safely. It can if each of its Raft groups would
+// keep a majority of healthy, caught-up voters without it. A voter that does not answer counts as unhealthy.
+// CheckStop does not assume that the given node is already down if it does not answer, because the caller may
+// be on the minority side of a partition.
 func CheckStop(ctx context.Context, node string, view StopView) (*nodev1.StopCheck, error) {
 	nodes := slices.Sorted(maps.Keys(view.State().GetNodes()))
 	if !slices.Contains(nodes, node) {
@@ -71,9 +71,9 @@ func (c stopCheck) reasons(state *nodev1.MetaState, metaVoters, metaLearners []s
 	if reason := c.checkMeta(state, metaVoters, metaLearners); reason != "" {
 		reasons = append(reasons, "the meta group "+reason)
 	}
-	// If another node refuses to serve (see StateRefusing), do not let c.node stop, even if the two share no
-	// shard. That halts a rolling upgrade to a bad binary. Skip this rule if c.node itself refuses to serve,
-	// because it must stop to be rolled back.
+	// Do not let c.node stop while another node refuses to serve because its binary would misread stored data
+	// (StateRefusing), even if the two share no shard. This rule halts a rolling upgrade to a bad binary. It
+	// does not apply if c.node itself refuses to serve, because that node must stop to be rolled back.
 	refusing := func(r *nodev1.ShardStatus) bool { return r.GetState() == StateRefusing }
 	for _, node := range slices.Sorted(maps.Keys(c.later)) {
 		shards := c.later[node].GetShards()
@@ -84,8 +84,8 @@ func (c stopCheck) reasons(state *nodev1.MetaState, metaVoters, metaLearners []s
 	for _, p := range state.GetShards() {
 		groups, origin := []*nodev1.ShardPlacement{p}, ""
 		for _, split := range state.GetSplits() {
-			// If the shard is about to be sealed, check its children instead. The seal can happen at any
-			// moment, and only the children serve the data after it.
+			// If the shard is splitting and about to be sealed, check its children instead. The seal can
+			// happen at any moment, and from then on only the children serve the data.
 			if split.GetParent() == p.GetShard() && split.GetPhase() == nodev1.Split_SEALING {
 				groups, origin = split.GetChildren(), fmt.Sprintf(" (being split from shard %d)", p.GetShard())
 			}
@@ -144,9 +144,9 @@ func (c stopCheck) checkShard(p *nodev1.ShardPlacement) string {
 }
 
 // checkMajority returns the reason why a Raft group would lack a majority if c.node stopped, or "" if it
-// would keep one. If c.node is in the list "joining", it counts as a voter, because it can be promoted at any
-// moment. The function "problem" is called for each other voter that has answered, and returns why that voter
-// is unhealthy, or "".
+// would keep one. The list "joining" names the nodes that are about to become voters. If c.node is among
+// them, it counts as a voter, because it can be promoted at any moment. The function "problem" is called for
+// each other voter that has sent a status report, and returns why that voter is unhealthy, or "".
 func (c stopCheck) checkMajority(voters, joining []string, problem func(node string) string) string {
 	if !slices.Contains(voters, c.node) && !slices.Contains(joining, c.node) {
 		return ""

@@ -137,7 +137,7 @@ func (c *Controller) Step(ctx context.Context) (more bool, err error) {
 		c.notice.set("")
 		return false, nil
 	}
-	voters, learners := c.config.Members.Members() // read before the meta state, as manageMembers requires
+	voters, learners := c.config.Members.Members() // must be read before the meta state; see manageMembers
 	state := c.config.Meta.State()
 	if state.GetClusterId() == "" {
 		return c.update(ctx, c.begin)
@@ -183,8 +183,8 @@ func (c *Controller) begin(s *nodev1.MetaState) error {
 	return nil
 }
 
-// placeInitial places the shards once all initial nodes have registered. If it ran earlier, the first node
-// would get all replicas.
+// placeInitial makes the first placement of the shards, once all initial nodes have registered. Without that
+// wait, the first node to register would get all replicas.
 func (c *Controller) placeInitial(ctx context.Context, state *nodev1.MetaState) (bool, error) {
 	expected := slices.Clone(c.config.InitialNodes)
 	voters, _ := c.config.Members.Members()

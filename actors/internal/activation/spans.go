@@ -49,8 +49,8 @@ func (in *inbox) appliedBefore(event *recordv1.Row) {
 	}
 }
 
-// endSpan ends a span, which may be nil. For a failed handler it records only how the handler failed, because
-// the details may be confidential.
+// endSpan ends a span, which may be nil. If err is a handler's failure, the span records only the type of
+// failure and not its message, which may be confidential.
 func endSpan(span trace.Span, err error) {
 	if span != nil {
 		if failed, ok := errors.AsType[*handlerError](err); ok {
@@ -60,8 +60,8 @@ func endSpan(span trace.Span, err error) {
 	}
 }
 
-// traceAfter returns the traceparent to pass on to the work that follows from span. If span is nil, it
-// returns the given parent.
+// traceAfter returns the W3C traceparent that makes later work a child of the given span. If the span is nil,
+// it returns the given parent unchanged.
 func traceAfter(span trace.Span, parent string) string {
 	if span == nil {
 		return parent

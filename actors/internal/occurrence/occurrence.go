@@ -13,8 +13,8 @@ import (
 // Repeats reports whether a timer has an interval or a calendar.
 func Repeats(timer *recordv1.Timer) bool { return timer.GetEvery() > 0 || timer.GetCalendar() != nil }
 
-// Finder returns a function that finds the first occurrence of a repeating timer after a given
-// time. It fails only if this node does not know the timer's zone or cron syntax.
+// Finder returns a function that computes when a repeating timer is next due after a given time. Times are in
+// Unix nanoseconds. Finder fails only if this node does not know the timer's time zone or cron syntax.
 func Finder(timer *recordv1.Timer) (after func(int64) int64, err error) {
 	if every := timer.GetEvery(); every > 0 {
 		return func(at int64) int64 {
@@ -34,9 +34,9 @@ func Finder(timer *recordv1.Timer) (after func(int64) int64, err error) {
 	return func(at int64) int64 { return nanos.Due(calendar.After(time.Unix(0, at))) }, nil
 }
 
-// Latest returns a repeating timer's last occurrence at or before now. It takes the function that Finder has
-// returned for the timer, and any known occurrence at or before now. That function can only search forwards,
-// so Latest does a binary search between the known occurrence and now.
+// Latest returns the last time, up to and including "now", at which a repeating timer was due. The parameter
+// "after" is the timer's function from [Finder], and "known" is any due time up to "now". That function can
+// only search forwards, so Latest does a binary search between those two times.
 func Latest(after func(int64) int64, known, now int64) int64 {
 	for limit := now; known < limit && after(known) <= now; { // no occurrence lies in (limit, now]
 		middle := known + (limit-known)/2

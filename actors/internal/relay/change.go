@@ -23,12 +23,15 @@ type Change struct {
 // committing the skip at the emitter. Copies of the event may still be in a mailbox or on the network, so
 // only the destination can decide whether the event is applied or skipped.
 //
-// It returns false and no error if there is no such event to skip. When the caller then proposes the skip,
-// the state machine either refuses it or finds that it is already done.
+// It returns false and no error if the event with the given sequence number is not the first one waiting in
+// the lane. The caller may still propose the skip at the emitter, whose state machine then either refuses it
+// or finds that it is already done.
 func (s *Sender) SkipAtDestination(
 	ctx context.Context, leadership ports.Leadership, store ports.Store, source, destination entity.Ref, sequence uint64,
 ) (taken bool, err error) {
-	cfg, stamp := s.cfg, stampOf(leadership, s.ticks.Load()) // the stamp must be taken before the lane is read; see job.read
+	// Take the delivery's stamp before reading the lane. Otherwise the stamp could be newer than a purge of
+	// the destination's applied mark, and a duplicate would go unrecognized; see job.read.
+	cfg, stamp := s.cfg, stampOf(leadership, s.ticks.Load())
 	lane, err := store.Lane(source, destination)
 	if err != nil || lane.GetConfirmed()+1 != sequence {
 		return false, err
@@ -68,8 +71,9 @@ func DeliverOne(
 	return answer, nil
 }
 
-// changed handles the commit result of an operator's change, and restarts the
-// lane.
+// changed handles the result of committing an operator's change to a lane, such as a pause or a skip. Unless
+// the change certainly had no effect, it reloads the lane from the store and restarts delivery. It then
+// passes the result to the relay's owner.
 func (r *relay) changed(l *Lane, err error) {
 	change := small.Shift(&l.changes)
 	change.Err = err

@@ -130,9 +130,9 @@ func (c *devCommand) awaitUse(ctx context.Context, nodes []*node.Node, worker *d
 	if err := worker.start(ctx); err != nil {
 		return err
 	}
-	// Do not call define() if the cluster requires tokens and there are no sinks or sources to define. It
-	// would still ask the node for the existing definitions, and if WRIT_TOKEN is not set, the node would
-	// refuse that request and log the refusal.
+	// Skip defining sinks and sources if there are none to define and the cluster requires tokens. Even with
+	// nothing to define, define() asks the node for the existing definitions. Without WRIT_TOKEN, the node
+	// would refuse that request and log the refusal.
 	if c.Tokens == "" || c.Definitions != (devDefinitions{}) {
 		if err := define(ctx, std, ready.Nodes[0].GRPC, wanted); err != nil {
 			return err

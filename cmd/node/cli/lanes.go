@@ -123,8 +123,8 @@ type laneTable struct {
 	note  string
 }
 
-// lanesShown is the maximum number of lanes that a subcommand lists after changing lanes. The limit keeps the
-// summary below the list visible.
+// lanesShown is the maximum number of lanes that a subcommand lists after it has changed lanes. It keeps a
+// long list from burying the summary that is printed after it.
 const lanesShown = 20
 
 func newLaneTable(out io.Writer, json bool) *laneTable {

@@ -19,8 +19,8 @@ type Question struct {
 	// About identifies the event to explain. If its sequence number is 0, the question is about the entity in
 	// About.Source instead.
 	About *recordv1.EventId
-	// Key is an idempotency key that was used on the entity About.Source. Command is the type of the key's
-	// command, if known.
+	// Key is the idempotency key of a command that was sent to the entity in About.Source. Command is that
+	// command's type, if known.
 	Key, Command string
 }
 
@@ -59,8 +59,8 @@ type explainer struct {
 	out         io.Writer
 	now         time.Time
 	causalTrace causalTrace
-	// decision is the line of output that states the result: the outcome of the key, or what happened to an
-	// event that has left the outbox.
+	// decision is the line of output that answers the question: the outcome of the command with the requested
+	// idempotency key, or what happened to the requested event if it is not in the outbox.
 	decision string
 	// explained holds the ids of the sink calls that were already described, because an explanation can reach
 	// the same call more than once.
@@ -83,7 +83,7 @@ func (x *explainer) ago(unixNano int64) string {
 	return fmt.Sprintf("%s (%v ago)", at.UTC().Format("2006-01-02T15:04:05.000Z"), x.now.Sub(at).Round(time.Millisecond))
 }
 
-// where names an entity's shard and the shard's leader.
+// where prints which shard an entity is in, and which node leads that shard.
 func (x *explainer) where(ref *recordv1.Ref, seen *nodev1.InspectResponse) {
 	x.say(0, "%s of tenant %s is in shard %d, led by %s in term %d.", NameOf(ref), ref.GetTenant(), seen.GetShard(), seen.GetLeader(), seen.GetTerm())
 }
@@ -158,9 +158,11 @@ func (x *explainer) consequences(ctx context.Context, ref *recordv1.Ref, seen *n
 }
 
 // emittedBy reports whether the command with the stored key k emitted the given event. Normally the command's
-// outcome lists its events by lane. If it lists none, emittedBy compares the acceptance times of the command
-// and the event. That can wrongly match an event of another command to the same entity: two commands share an
-// acceptance time if they had the same issued_at, and it was ahead of the leader's clock.
+// outcome lists its events by lane. If it lists none, emittedBy checks whether the command and the event have
+// the same acceptance time.
+//
+// That check can wrongly match an event of another command to the same entity. Two commands get the same
+// acceptance time if their issued_at times are equal and ahead of the leader's clock.
 func emittedBy(k *recordv1.Key, outcome *recordv1.Outcome, event *recordv1.Row) bool {
 	if len(outcome.GetEmitted()) == 0 {
 		return event.GetAcceptedAt() == k.GetAcceptedAt() && event.GetParent() == nil
@@ -211,8 +213,8 @@ func traceID(traceparent string) string {
 	return parts[1]
 }
 
-// event writes whether the requested event is still in its emitter's outbox, and if so, why. The
-// InspectResponse must describe the emitter.
+// event prints whether the requested event is still in its emitter's outbox, and if so, why. The parameter
+// "seen" must be the result of inspecting that emitter.
 func (x *explainer) event(ctx context.Context, asked *recordv1.EventId, seen *nodev1.InspectResponse) {
 	source, number := asked.GetSource(), asked.GetSequence()
 	x.where(source, seen)
@@ -220,7 +222,8 @@ func (x *explainer) event(ctx context.Context, asked *recordv1.EventId, seen *no
 		x.decide("Event %d does not exist: %s has emitted %d.", number, NameOf(source), last)
 		return
 	}
-	// If a waiting event has the requested number but not the requested epoch, this variable gets its epoch.
+	// The outbox may hold an event with the requested sequence number but from a different epoch. This
+	// variable records that epoch.
 	var other uint64
 	if x.waitingEvents(ctx, 0, source, seen, func(event *recordv1.Row) bool {
 		if event.GetSequence() != number {
@@ -271,7 +274,7 @@ func eventsShown(seen *nodev1.InspectResponse) int {
 	return longest
 }
 
-// entity explains an entity's state, timers and lanes.
+// entity prints a description of an entity's state, timers and lanes.
 func (x *explainer) entity(ctx context.Context, ref *recordv1.Ref, seen *nodev1.InspectResponse) {
 	x.where(ref, seen)
 	e := seen.GetEntity()
@@ -329,8 +332,8 @@ func (x *explainer) waitingEvents(ctx context.Context, depth int, source *record
 	return n
 }
 
-// downstream writes why any follow-up events are still undelivered. These are the events that the entity "at"
-// emitted while it handled the given event.
+// downstream prints why the events that followed from the given event are still undelivered, if any are.
+// Those are the events that its destination, the entity "at", emitted while handling it.
 func (x *explainer) downstream(ctx context.Context, depth int, at *recordv1.Ref, seen *nodev1.InspectResponse, event *recordv1.Row) {
 	x.waitingEvents(ctx, depth, at, seen, func(next *recordv1.Row) bool {
 		parent := next.GetParent()

@@ -30,8 +30,8 @@ func (s *Server) shardWaitsFor(ctx context.Context, shard uint32, through int64)
 		return "", cmp.Or[error](err, entity.Errorf(entity.NotExecuted, "node %s does not lead shard %d", s.ID, shard))
 	}
 	p := s.Parts()
-	// Wait until this node knows that the cluster has been resumed. Until then, its sources look paused, and
-	// would not be checked.
+	// A restored cluster starts out paused. Report a wait until this node knows that the cluster has been
+	// resumed. Before that, the node sees its sources as paused, so the check below would skip them.
 	if ok, _ := p.CaughtUp(); !ok || p.Restore().GetPaused() {
 		return fmt.Sprintf("node %s to learn that the cluster is resumed", s.ID), nil
 	}
@@ -42,8 +42,8 @@ func (s *Server) shardWaitsFor(ctx context.Context, shard uint32, through int64)
 		return "", nil
 	}
 	err = a.lanes(shard, store).each(persistence.OpenLanes, persistence.LaneName{}, nil, func(l persistence.LaneState, _ *nodev1.LaneInfo) (bool, error) {
-		// Do not wait for a lane whose handler returned NotYet. That handler may need a timer to fire, and
-		// timers are held until the shard has caught up.
+		// Do not wait for a lane whose destination's handler returned NotYet. That handler may need a timer
+		// to fire, and after a restore no timer fires until the shard has caught up.
 		if l.Lane.GetStatus() != recordv1.Lane_ACTIVE || p.Runtime.LanePostponed(shard, l.Source, l.Destination) {
 			return true, ctx.Err()
 		}
@@ -56,9 +56,9 @@ func (s *Server) shardWaitsFor(ctx context.Context, shard uint32, through int64)
 	return waiting, err
 }
 
-// reachesAHandler reports whether delivering an event will run a handler. Timers must wait for such events
-// after a restore, because the handler could cancel a timer. An event to a sink counts only if its emitter
-// handles the sink's answer. An event to a paused destination never counts.
+// reachesAHandler reports whether delivering an event will run a handler. After a restore, timers must not
+// fire until such events are delivered, because the handler could cancel a timer. For an event to a sink, the
+// result is true only if the emitter handles the sink's answer. For a paused destination, it is always false.
 func (s *Server) reachesAHandler(p *localnode.Parts, event *recordv1.Row) bool {
 	if p.Paused(event.GetDestination()) {
 		return false

@@ -35,7 +35,9 @@ func Rejection(answer *writv1.SubmitResponse) *spb.Status {
 		outcomeDetail: outcomeRejected,
 		versionDetail: strconv.FormatUint(answer.GetVersion(), 10),
 	}
-	maps.Copy(details, entity.OwnDetails(Info(stored).GetMetadata())) // the runtime limited their size when it stored them
+	// The handler's details need no size check here, because the runtime limited them when it stored the
+	// rejection.
+	maps.Copy(details, entity.OwnDetails(Info(stored).GetMetadata()))
 	if at := answer.GetAcceptedAt(); at != nil {
 		details[acceptedAtDetail] = at.AsTime().Format(time.RFC3339Nano)
 	}

@@ -14,8 +14,9 @@ func (a *API) console(w http.ResponseWriter, r *http.Request, p Port) {
 	a.serve(w, r, func(r *http.Request) error {
 		err := a.cfg.Browsers.admitHost(r)
 		if _, id, unknown := a.cfg.Service.Authenticate(r.Context(), r.Header.Values); err == nil && unknown == nil {
-			// Assign the connection to the caller only if there is a valid token. A missing token is no error
-			// here: the page itself needs none, and the console checks the token when the page requests data.
+			// If the request has a valid token, attribute the connection to that caller, for the connection
+			// limits. A missing token is not an error here: the page itself needs none, and the console
+			// checks the token when the page requests data.
 			err = connOf(r).Claim(id)
 		}
 		if err == nil {

@@ -20,8 +20,9 @@ import (
 // time, so a kind can have any number of tables.
 const maxCountedTables = 256
 
-// CountStored counts the stored states, tables and journals of all tenants, by kind and message type. It reads
-// every entity on its shard's leader, in short steps that yield to commands, so the result is not a snapshot.
+// CountStored counts the stored states, tables and journals of all tenants, by kind and message type. Each
+// shard's leader reads all of its entities, in short steps between which commands keep running. The result is
+// therefore not a consistent snapshot.
 func (s *Service) CountStored(ctx context.Context, req *nodev1.CountStoredRequest) (*nodev1.CountStoredResponse, error) {
 	shards, err := s.shards()
 	if err != nil {
@@ -114,16 +115,17 @@ type storedScan struct {
 	at      entity.Ref // the last entity that was counted
 	scanned int
 	found   storedKinds
-	// upgraded returns the names of a kind's tables that have an entity.UpgradeTable. All entries of such a
-	// table must be read, so a scan can stop in the middle of one. In that case s.entry is the key at which
-	// to resume, and s.seen lists the (table, message type) pairs already counted for that entity.
+	// The function "upgraded" returns the names of a kind's tables that are declared with
+	// entity.UpgradeTable. Such a table can mix message types, so all of its entries must be read, and the
+	// request may reach its limit partway through. s.entry is then the key at which to resume, and s.seen
+	// lists the (table, message type) pairs already counted for the entity s.at.
 	upgraded func(kind string) []string
 	entry    string
 	seen     []string
 }
 
-// kind counts the remaining entities of the current kind. It stops early, and returns false, when the scan
-// reaches the limit maxScanned.
+// kind counts the entities that come after s.at and have the same tenant and kind. It stops early, and
+// returns false, when the request has read maxScanned entities and table entries.
 func (s *storedScan) kind() (done bool, err error) {
 	type state struct {
 		id, message string
@@ -175,7 +177,7 @@ func (s *storedScan) kind() (done bool, err error) {
 	return false, nil
 }
 
-// entity counts the current entity, whose state has the given type.
+// entity adds the entity s.at to the scan's counts. The argument is the message type of the entity's state.
 func (s *storedScan) entity(state string) error {
 	kind := s.found.kind(s.at.Kind)
 	kind.States[state]++
@@ -195,7 +197,7 @@ func (s *storedScan) entity(state string) error {
 			if err != nil {
 				return err
 			}
-			// The type is empty if the journal's entries were removed after its header was read above. In
+			// OldestType returns "" if the journal's entries were removed after the header was read above. In
 			// that case there is nothing to count.
 			if message != "" {
 				counts.Entries[message] += n
@@ -226,9 +228,9 @@ func countTables(kind *nodev1.KindStorage, tables entity.Entries, except []strin
 	return nil // countTable has set MoreTables
 }
 
-// ledger counts an encoded ledger of read models, an internal entity of which each tenant has one. It takes
-// from the ledger the serving revision of each read model, and the number of journal entries that were lost
-// through deletions.
+// ledger adds the data of a tenant's read model ledger, given as that entity's encoded state, to the scan's
+// results. The ledger supplies the serving revision of each read model, and the number of journal entries
+// that were removed by deletions.
 func (s *storedScan) ledger(data []byte) error {
 	s.scanned++
 	ledger := &journalv1.Ledger{}

@@ -15,8 +15,8 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// tunnelFrameBytes is the size of a tunnel's frames. It is below the lowest message limit that a node can
-// have.
+// tunnelFrameBytes is the size of a tunnel's frames. A frame of this size fits within a node's gRPC message
+// size limit, however low that limit is configured.
 const tunnelFrameBytes = 32 << 10
 
 // meshTransport implements mesh.Transport for a [Pool]: it probes, dials and tunnels to other nodes.
@@ -57,9 +57,9 @@ func (t meshTransport) Tunnel(ctx, life context.Context, via, address string) (n
 	if err != nil {
 		end()
 		t.pool.release(l)
-		// Include only the error's text, and do not wrap the error. gRPC would pass a wrapped status on to
-		// the call, and the caller would mistake the intermediary's status for the answer of the node that it
-		// called.
+		// Include only the error's text, and do not wrap the error. gRPC would return a wrapped status as the
+		// result of the RPC that needs this tunnel. Its caller would then mistake the relaying node's status
+		// for the answer of the node that it called.
 		return nil, fmt.Errorf("tunnel through node %s: %s", via, err.Error())
 	}
 	near, far := net.Pipe() // the pipe gives the tunnel read and write deadlines
@@ -89,8 +89,8 @@ func (t meshTransport) Rerouted(address string, broken bool) {
 	t.pool.retire(func(l *link) bool { return l.address == address }, broken)
 }
 
-// tunnelStream is the client or server side of the gRPC stream between the node that opened a tunnel and the
-// intermediary.
+// tunnelStream is either end of the gRPC stream between the node that opened a tunnel and the node that
+// relays it.
 type tunnelStream interface {
 	Send(*nodev1.TunnelFrame) error
 	Recv() (*nodev1.TunnelFrame, error)
@@ -146,7 +146,8 @@ func (s meshService) Tunnel(stream grpc.BidiStreamingServer[nodev1.TunnelFrame, 
 		// here only because its node is restarting.
 		return grpcerr.ToStatus(entity.Errorf(entity.NotExecuted, "no tunnel to %q: %v", grpcerr.Short(first.GetAddress(), 64), err))
 	}
-	go func() { // the stream's context ends when this handler returns
+	// This goroutine cannot leak, because the stream's context ends when this handler returns.
+	go func() {
 		select {
 		case <-s.stopping:
 		case <-stream.Context().Done():

@@ -26,9 +26,9 @@ func SyncData(f *os.File) error { return syscall.Fdatasync(int(f.Fd())) }
 // It turns readahead off for f.
 func ReadUncached(f *os.File, b []byte, at int64) (int, error) {
 	fd := int(f.Fd())
-	// Turn readahead off before the read below, which tests for cached pages. Otherwise that read would start
-	// readahead, so later pages would look cached and would never be dropped. Ignore errors, because this is
-	// only advice.
+	// The first read below returns only data that is already in the page cache. Turn readahead off before it.
+	// Otherwise that read would start readahead, and the pages fetched that way would look as if they had
+	// been cached before, so they would never be dropped. Ignore errors, because this is only advice.
 	_ = unix.Fadvise(fd, 0, 0, unix.FADV_RANDOM)
 	cached, err := unix.Preadv2(fd, [][]byte{b}, at, unix.RWF_NOWAIT)
 	if err != nil { // nothing is cached, or the file system cannot tell

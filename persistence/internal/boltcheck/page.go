@@ -127,8 +127,9 @@ func (p page) checkNode(first []byte) error {
 	return nil
 }
 
-// checkLayout checks that a branch or leaf is exactly as bbolt writes one: the pairs are in order and
-// without gaps, and the page has no spare overflow page. A wrong count or size always violates that.
+// checkLayout checks that a branch or leaf page is laid out exactly as bbolt writes one: its key-value pairs
+// are sorted and have no gaps between them, and it has no more overflow pages than it needs. A corrupt
+// element count, key size or value size always fails this check.
 func (p page) checkLayout(pageSize uint64) error {
 	end := uint64(pageHeaderSize + p.count()*ElementSize)
 	for i := 0; i < p.count() && end <= uint64(len(p)); i++ {

@@ -15,8 +15,8 @@ import (
 type tally struct {
 	hashes [codec.BucketCount + 1]uint64
 	digest xxhash.Digest
-	// The fields "counters" and "stats" are tracked only in a split. A compaction copies them from the source
-	// file.
+	// The fields "counters" and "stats" are tracked only when the file is copied for a split. A compaction
+	// takes their values from the original file.
 	counters *recordv1.Counters
 	stats    indexstats.Table
 }

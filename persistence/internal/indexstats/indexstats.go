@@ -18,8 +18,9 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// Counts describes the entities of one tenant and kind in a shard. Readers find out whether an index is
-// complete by comparing these counts, instead of trusting a separate flag that could be wrong.
+// Counts holds the numbers of entities of one tenant and kind in a shard. To find out whether a secondary
+// index is complete, compare the number of entities that it covers with Live. There is no separate "complete"
+// flag, because it could be wrong.
 type Counts struct {
 	Tenant, Kind string
 	// Live counts the entities that have a state, and Deleted the tombstones.
@@ -77,7 +78,8 @@ type Table struct {
 // Kind returns the Counts for a codec.KindKey, or nil if the shard has never had such an entity.
 func (t *Table) Kind(key string) *Counts { return t.byKind[key] }
 
-// At returns a copy of the i-th Counts, in the order in which the kinds first appeared.
+// At returns a copy of the i-th Counts in the table, or false if there are not that many. The Counts are
+// ordered by when their tenant and kind were first counted.
 func (t *Table) At(i int) (_ Counts, ok bool) {
 	if i >= len(t.all) {
 		return Counts{}, false
@@ -104,8 +106,8 @@ func (t *Table) of(key string) *Counts {
 	return n
 }
 
-// Add counts the entity record v, which is stored under key, in the Counts of its kind. Pass n = 1 to add the
-// entity, or n = -1 to subtract it.
+// Add updates the Counts of an entity's kind, given the entity's key and value in the state bucket. Pass n =
+// 1 to add the entity, or n = -1 to subtract it.
 func (t *Table) Add(key string, v codec.Entity, n int64) { t.of(key).add(v, n) }
 
 // Change updates the counts for an entity whose record changes from "old" to "now", and marks the Counts of

@@ -15,19 +15,22 @@ import (
 type Set struct {
 	indexes []*Index // in ascending order of generation
 	filters *filterCache
-	// misses remembers key hashes that the filters of all runs have ruled out, which makes a second lookup
-	// cheap. A leader looks each new key up twice: before it executes the command, and in Apply. A full
-	// lookup costs a CPU cache miss for each sorted run of keys.
+	// The field "misses" caches the hashes of idempotency keys that were looked up and are known to be in no
+	// run. That makes a second lookup cheap, and a leader looks each new key up twice: before it executes the
+	// command, and in Apply. A full lookup checks the filter of every run, at the cost of one CPU cache miss
+	// each.
 	misses [256]atomic.Uint64
 }
 
-// filterCache accounts for the filters that a store keeps in memory.
+// filterCache tracks how much memory a store's cached filters use, and holds their limit. A filter lets a
+// lookup rule out that part of a run contains a key.
 type filterCache struct {
 	limit func() int64
 	bytes atomic.Int64
 }
 
-// NewSet returns an empty Set that keeps at most filterBytes() of filters in memory.
+// NewSet returns an empty Set. The function filterBytes returns how much memory the Set may use to cache
+// filters, which let a lookup skip the runs that do not contain a key.
 func NewSet(filterBytes func() int64) *Set { return &Set{filters: &filterCache{limit: filterBytes}} }
 
 // Empty returns an empty Set that shares the memory limit for filters with s.
@@ -61,10 +64,12 @@ func (s *Set) Index(generation uint64) *Index {
 	return nil
 }
 
-// Write appends the idempotency keys of one flush (the given level) to their generations in the file, and
-// merges runs. It drops the generations whose number is at most the parameter "expired". It returns a new
-// Set, to be used once the transaction has committed, and the changed indexes, whose headers the caller must
-// store.
+// Write appends the idempotency keys in the given memtable level, which is being flushed, to their key
+// generations in the file, and merges runs. It drops the generations up to and including the number
+// "expired".
+//
+// Write returns a new Set, which replaces s once the transaction has committed. It also returns the indexes
+// that have changed. The caller must store their headers.
 func (s *Set) Write(idem *boltcheck.Bucket, level *memtable.Level, expired uint64) (next *Set, changed []*Index, err error) {
 	next = s.Empty()
 	next.indexes = slices.DeleteFunc(slices.Clone(s.indexes), func(x *Index) bool { return x.Generation <= expired })
@@ -73,7 +78,9 @@ func (s *Set) Write(idem *boltcheck.Bucket, level *memtable.Level, expired uint6
 			next.indexes = slices.Insert(next.indexes, i, &Index{Generation: n})
 		}
 	}
-	mayFinish := len(level.Generations()) > 0 // per flush, merge the runs of at most one generation that has stopped growing
+	// A generation that gets no more keys has its runs merged one last time. Do that for at most one
+	// generation per flush.
+	mayFinish := len(level.Generations()) > 0
 	for i, x := range next.indexes {
 		grows := slices.Contains(level.Generations(), x.Generation)
 		from := len(x.runs)
@@ -96,8 +103,9 @@ func (s *Set) Write(idem *boltcheck.Bucket, level *memtable.Level, expired uint6
 // FilterBytes returns the size of the filters that are in memory.
 func (s *Set) FilterBytes() int64 { return s.filters.bytes.Load() }
 
-// TrimFilters recomputes how much memory the cached filters use, leaving out those of runs that no longer
-// exist. If the total exceeds the memory limit, it evicts the filters of the oldest generations.
+// TrimFilters enforces the memory limit for the runs' cached lookup filters, by evicting those of the oldest
+// key generations. It also recomputes the memory in use, so that the filters of runs that no longer exist
+// stop counting.
 func (s *Set) TrimFilters() {
 	kept, limit := int64(0), s.filters.limit()
 	for _, x := range slices.Backward(s.indexes) {
@@ -114,7 +122,8 @@ func (s *Set) TrimFilters() {
 	s.filters.bytes.Store(kept)
 }
 
-// filter returns the filter of segment n of a run, and caches it if the limit allows.
+// filter returns the filter of segment n of a run, which can rule out that the segment contains a key. It
+// caches the filter if the Set's memory limit allows.
 func (s *Set) filter(idem func() *boltcheck.Bucket, x *Index, r *run, n int) ribbon {
 	if cached := r.filters[n].Load(); cached != nil {
 		return cached[:filterSize(min(segmentEntries, r.entries-n*segmentEntries))]
@@ -131,8 +140,8 @@ func (s *Set) filter(idem func() *boltcheck.Bucket, x *Index, r *run, n int) rib
 	return stored
 }
 
-// candidate is a segment (a piece of a sorted run of key hashes) whose range includes the hash that Set.Find
-// looks for.
+// candidate is a segment that may contain the idempotency key that Set.Find is looking for, because the key's
+// hash lies in the segment's range. A segment is a piece of a sorted run of key hashes.
 type candidate struct {
 	index  *Index
 	run, n uint32

@@ -31,12 +31,12 @@ type Scan struct {
 	steps   int
 }
 
-// scanStride is the number of steps between two checks whether a scan should end.
+// scanStride is how often [Scan.Step] checks whether the scan should end: once in this many calls.
 const scanStride = 1024
 
-// NewScan begins a scan that sees the file together with the unflushed changes in the two given levels. The
-// levels must not change afterwards. The caller must exclude writers during the call, and must close the scan.
-// The scan ends early if the function "stopped" returns an error.
+// NewScan begins a scan that sees the file together with the unflushed changes in the two given memtable
+// levels, which must not change afterwards. The caller must keep writers out while NewScan runs, and must
+// close the scan. The scan ends early if the function "stopped" returns an error.
 func NewScan(f *File, active, frozen *memtable.Level, summary *Summary, stopped func() error) (*Scan, error) {
 	s := &Scan{
 		View:        View{active: active, frozen: frozen, file: f},
@@ -47,8 +47,8 @@ func NewScan(f *File, active, frozen *memtable.Level, summary *Summary, stopped 
 	for _, g := range summary.Generations {
 		s.Numbers = append(s.Numbers, g.Number)
 	}
-	// Begin the read transaction now. If it began later, it could see flushed changes that are newer than the
-	// scan's in-memory changes (active and frozen).
+	// Begin the read transaction now. If it began later, it could see a later flush, and the file would then
+	// be newer than the scan's two in-memory levels.
 	return s, s.Pin()
 }
 
@@ -94,9 +94,9 @@ func (s *Scan) PinnedShare() float64 {
 	return float64(db.Stats().PendingPageN) * float64(db.Info().PageSize) / float64(s.tx.Size())
 }
 
-// CheckFile checks the whole file for corruption, as the scan sees it. It does not compare the file's header
-// with an expected [Identity]. If the function "pause" is not nil, CheckFile calls it between reads. The check
-// does not fill the page cache.
+// CheckFile checks the whole shard file for corruption, in the state that it had when the scan began. It does
+// not compare the file's header with an expected [Identity], and does not fill the page cache. If the
+// function "pause" is not nil, CheckFile calls it between reads.
 func (s *Scan) CheckFile(pause func() error) error {
 	f, err := s.pinFile(pause)
 	if err != nil {
@@ -133,11 +133,12 @@ func (s *Scan) CopyFile(to *os.File) error {
 	return to.Truncate(from.size) // truncate, because an earlier attempt may have copied more
 }
 
-// pauseBytes is the amount of data that a pinnedFile reads between two pauses.
+// pauseBytes is the number of bytes that a pinnedFile reads between two calls of its pause function.
 const pauseBytes = 256 << 10
 
-// pinnedFile reads a shard file as it was when a scan began. bbolt does not overwrite any page that
-// the scan's transaction can reach, except for the two meta pages, so those are kept in memory.
+// pinnedFile reads a shard file as it was when a scan began. This works because bbolt does not overwrite the
+// pages that the scan's read transaction can reach. The exception is bbolt's two meta pages, so pinnedFile
+// keeps a copy of those in memory.
 type pinnedFile struct {
 	scan  *Scan
 	metas []byte

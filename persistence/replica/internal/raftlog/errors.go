@@ -17,7 +17,7 @@ import (
 // ErrCorrupt marks corruption that pebble itself does not detect.
 var ErrCorrupt = errors.New("damaged")
 
-// IsCorrupt reports whether an error means that the store read something other than what was written. If in
+// IsCorrupt reports whether an error means that the log's stored data differs from what was written. If in
 // doubt it returns false, because a node that mistakes a healthy log for a corrupt one loses all its
 // replicas.
 func IsCorrupt(err error) bool {
@@ -28,7 +28,8 @@ func IsCorrupt(err error) bool {
 }
 
 // IsCorruptAtOpen is like IsCorrupt, for errors from opening the log and the meta group in an existing
-// directory. There, a missing file, a missing manifest and a panic in a library also count as corruption.
+// directory. For those errors, it also counts a missing file, a missing pebble manifest and a panic in a
+// library as corruption.
 func IsCorruptAtOpen(err error) bool {
 	if err == nil || errors.Is(err, errLocked) || IsNewer(err) {
 		return false
