@@ -16,8 +16,8 @@ type recent struct {
 	// are stored in the two lists "older" and "newer".
 	first        uint64
 	older, newer changeList
-	// waits holds the waits for a next change. A wait for one entity is stored under the key of the entity's
-	// record, and a wait for a whole kind under its codec.KindKey.
+	// waits holds an entry for each entity or kind whose next change someone is waiting for. The map key is
+	// the key of the entity's record, or the codec.KindKey of the kind.
 	waits map[string]*changeWait
 }
 
@@ -40,7 +40,7 @@ const recentBytes = 96 << 10
 type changeWait struct {
 	changed chan struct{}
 	waiters int
-	number  uint64 // number of the change that has ended the wait, or 0
+	number  uint64 // number of the change that woke the waiters; 0 until then, or after wakeAll
 }
 
 // reset wakes all waiters and forgets all changes up to and including the given number.
@@ -111,7 +111,8 @@ func (r *recent) join(key string) *changeWait {
 	return r.waits[key]
 }
 
-// leave removes a waiter. It returns false if the wait had already ended.
+// leave unregisters one goroutine that is waiting on w for a change. It returns false if the waiters on w
+// have already been woken.
 func (r *recent) leave(key string, w *changeWait) bool {
 	if r.waits[key] != w {
 		return false

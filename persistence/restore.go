@@ -31,7 +31,8 @@ func OpenOrphan(path string) (Orphan, error) {
 	return Orphan{s}, err
 }
 
-// edit changes the content under the same lock as Apply.
+// edit calls the given function to change the shard's data without a log entry. It holds the same lock as
+// Apply.
 func (o Orphan) edit(change func(machine.Editor) error) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -63,14 +64,15 @@ func (o Orphan) Rehome(clusterID string, epoch, generation uint64, configuration
 	return o.Meta(), err
 }
 
-// RaiseLane advances the emitter's side of a lane to the sequence that the destination has applied. Otherwise
-// the emitter would reuse sequences, and its next events would be dropped as duplicates.
+// RaiseLane advances the emitter's sequence number for a lane to the number that the destination has applied.
+// Otherwise the emitter would reuse numbers, and its next events would be dropped as duplicates.
 func (o Orphan) RaiseLane(name LaneName, applied uint64) error {
 	return o.edit(func(e machine.Editor) error { return e.RaiseLane(name.Source, name.Destination, applied) })
 }
 
-// RaiseMark advances the destination's applied mark past events that the emitter has already deleted as
-// acknowledged. Otherwise the lane would be parked at the gap forever.
+// RaiseMark advances a lane's applied mark at the destination to acked, the last event that the emitter has
+// deleted as acknowledged. Otherwise the destination would wait for events that no longer exist, and the lane
+// would be parked forever.
 func (o Orphan) RaiseMark(name LaneName, acked uint64) error {
 	return o.edit(func(e machine.Editor) error { return e.RaiseMark(name.Source, name.Destination, acked) })
 }
@@ -105,9 +107,9 @@ func (o Orphan) LastAccepted() int64 {
 	return last
 }
 
-// AdvanceMark moves the destination's applied mark forward to the given position. Unlike RaiseMark, it does
-// not add the events that it passes over to the shard's count of applied events. Use it to recreate a mark
-// that was removed, because the count already includes the events of that mark.
+// AdvanceMark moves a lane's applied mark at the destination forward to the given position. Unlike RaiseMark,
+// it does not increase the shard's count of applied events. Use it to recreate a mark that was removed: the
+// events up to that mark were already counted when they were applied.
 func (o Orphan) AdvanceMark(name LaneName, position uint64) error {
 	return o.edit(func(e machine.Editor) error { return e.AdvanceMark(name.Source, name.Destination, position) })
 }
@@ -120,9 +122,9 @@ func (o Orphan) ParkLane(name LaneName, reason string) error {
 	})
 }
 
-// MarksRemovedThrough reports up to which time this shard may have removed the applied marks of the given
-// emitter's idle lanes. A lane that was last used after that time still has its mark. The result is in the
-// log time of the emitter's shard, and is 0 if no such marks were removed.
+// MarksRemovedThrough tells which lanes from the given emitter may have lost their applied mark in this shard
+// because they were idle. It returns a time: a lane that was last used after it still has its mark. The time
+// is in the log time of the emitter's shard, and is 0 if no such marks were removed.
 func (o Orphan) MarksRemovedThrough(source entity.Ref) (logTime int64, err error) {
 	hash := sharding.Hash(source)
 	err = o.readPurge(func(v *shardfile.View) error {

@@ -5,7 +5,8 @@ import (
 	accountv1 "writ/proto/writ/account/v1"
 )
 
-// These are the names of the kinds, and the id of the single statement entity.
+// These are the names of this package's kinds, and the id of the one entity of the statement kind, which adds
+// up all accounts of a tenant.
 const (
 	AccountKind   = "account"
 	StatementKind = "statement"
@@ -83,7 +84,7 @@ func creditRefused(c *entity.Context, b *accountv1.Balance, refused *accountv1.C
 	if err := settle(c, b, refused); err != nil {
 		return err
 	}
-	b.AmountMinor += refused.GetAmountMinor() // cannot overflow: func credit leaves space for the money in flight
+	b.AmountMinor += refused.GetAmountMinor() // cannot overflow: func credit caps balance plus money in flight
 	post(c, refused.GetAmountMinor(), refused.GetCurrency(), "")
 	return nil
 }
@@ -102,11 +103,12 @@ func settle(c *entity.Context, b *accountv1.Balance, m money) error {
 	return nil
 }
 
-// post emits a Posted event, which tells the statement that this account's balance has changed.
+// post emits a Posted event, which tells the tenant's statement entity that this account's balance has
+// changed.
 //
 // The event's Day comes from the clock, so it can differ when a restored cluster executes the command again.
 // Do not copy this pattern for a request to an http sink, because its receiver expects a repeated idempotency
-// key to come with the same body. Take the date from the command there.
+// key to come with the same body. For such a request, take the date from the command.
 func post(c *entity.Context, amount int64, currency, reference string) {
 	Posted.Emit(c, StatementID, &accountv1.Posted{
 		AmountMinor: amount,

@@ -56,8 +56,8 @@ func consistency(stale bool) writv1.Consistency {
 	return writv1.Consistency_LINEARIZABLE
 }
 
-// Entity is an entity in a list or in a stream of changes. A caller that does not know the
-// state's type names the kind as an entity.Name[proto.Message].
+// Entity is one result of a list or of a change stream. S is the type of its state. If you do not know that
+// type, pass the kind as an entity.Name[proto.Message].
 type Entity[S proto.Message] struct {
 	ID      string
 	Version uint64

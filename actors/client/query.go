@@ -101,8 +101,8 @@ type KeyOutcome struct {
 // KeyOptions are the options of Outcome and Cancel.
 type KeyOptions struct {
 	// IssuedAt is when the command was first sent. If it is set and the key may have been forgotten, Outcome
-	// returns Expired and Cancel is refused as EXPIRED. If it is zero, the results NeverSeen and Cancelled
-	// say nothing about a command that is older than the idempotency window.
+	// returns Expired and Cancel is refused as EXPIRED. If it is zero, a command that is older than the
+	// idempotency window may be reported as NeverSeen or Cancelled even though it was executed.
 	IssuedAt time.Time
 }
 

@@ -40,8 +40,9 @@ func (n *nodes) newSharedStream(e *endpoint) *sharedStream {
 	})
 }
 
-// shares reports whether the call can use the stream that carries all callers' commands to a node. It cannot
-// if the caller has attached its own gRPC metadata, such as a traceparent or a token.
+// shares reports whether the call can use a node's shared stream, which carries the commands of all this
+// client's callers. It cannot if the caller has attached its own gRPC metadata, such as a traceparent or a
+// token.
 func (k *call) shares(ctx context.Context) bool {
 	if k.command == nil || k.client.cfg.Unary {
 		return false

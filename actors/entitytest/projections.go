@@ -8,8 +8,7 @@ import (
 
 // maintainJournals makes one pass of rebuilding read models and removing expired journal entries, and reports
 // whether another pass is needed. A read model needs no further pass if its state is CURRENT, STUCK or
-// INCOMPLETE. Nor does it if it waits for events that cannot be delivered, for example because of
-// [World.Hold].
+// INCOMPLETE, or if it waits for events that cannot be delivered (for example, because of [World.Hold]).
 func (w *World) maintainJournals() bool {
 	w.t.Helper()
 	n := w.node.Load()

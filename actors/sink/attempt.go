@@ -27,7 +27,8 @@ type Attempt struct {
 	call *sinkv1.Call
 	// expires is the time after which repeating the call is unsafe, or zero if there is no such time.
 	expires time.Time
-	// notBefore is the earliest start if the receiver has asked for a lower rate, and zero otherwise.
+	// notBefore is the earliest time at which this attempt may be sent. It is zero unless the receiver has
+	// asked for a lower rate of calls.
 	notBefore time.Time
 	results   []connectors.Result
 }
@@ -78,8 +79,8 @@ func (a *Attempt) send(ctx context.Context) (results []connectors.Result) {
 	for _, row := range a.rows[1:] {
 		e, err := k.event(row)
 		if err != nil {
-			// Send only the events before this one. Begin refuses this event later, when it is the first in
-			// its lane.
+			// This event cannot be converted for the connector, so send only the events before it. Begin will
+			// refuse it later, when it is the first in its lane.
 			break
 		}
 		a.events = append(a.events, e)
@@ -106,8 +107,8 @@ func (a *Attempt) send(ctx context.Context) (results []connectors.Result) {
 }
 
 // End returns the [Step] that follows from the results of Send: the updated ledger, the events to mark as
-// applied, and any refusal or transient error. Pass the entity's current ledger, not the one that Begin got,
-// because other lanes may have changed it since.
+// applied, and any refusal or transient error. Pass the sink's ledger as it is now, not the one that was
+// passed to Begin, because calls for other lanes may have changed it since.
 func (a *Attempt) End(l *sinkv1.Ledger) Step {
 	k, d := a.sink, edit(l)
 	step := Step{Ledger: d.Ledger}
@@ -134,9 +135,9 @@ func (a *Attempt) End(l *sinkv1.Ledger) Step {
 		case guarded(call) && !knowsKey(r.Answer):
 			return k.unknown(d, call, "the refusal of its repetition says nothing of the earlier attempt")
 		case r.Answer != nil && k.cfg.answers(row) && (guarded(call) || !call.GetInDoubt()):
-			// The refusal is final, so end the call. That is safe even if an earlier attempt is in doubt.
-			// This branch is then reached only if the receiver has recognized the idempotency key, so its
-			// refusal applies to the earlier attempt too.
+			// The refusal is final, so end the call. That is safe even if an earlier attempt is in doubt:
+			// such a call gets here only if the receiver has recognized the idempotency key, so the refusal
+			// applies to the earlier attempt too.
 			d.decide(call, sinkv1.Call_REFUSED)
 		default:
 			call.State = sinkv1.Call_REFUSED
@@ -152,8 +153,8 @@ func (a *Attempt) End(l *sinkv1.Ledger) Step {
 	return step
 }
 
-// knowsKey reports whether a refusal proves that the receiver has looked up the call's idempotency key. A
-// refusal without that proof may come from a proxy, or from a check that runs before the lookup.
+// knowsKey reports whether a response that refuses a call proves that the receiver has looked up the call's
+// idempotency key. Other refusals may come from a proxy, or from a check that runs before the lookup.
 func knowsKey(reply *connectors.Answer) bool {
 	return reply != nil && (reply.Replayed || reply.Status == http.StatusPaymentRequired)
 }
@@ -169,8 +170,9 @@ func (k *sink) postpone(d draft, call *sinkv1.Call, r connectors.Result) error {
 	}
 	call.NotBefore = k.cfg.Clock().Add(wait).UnixNano()
 	call.InDoubt = call.GetInDoubt() || r.Outcome == connectors.Unknown
-	// Store the call if the ledger has space. A full ledger is tolerable here. It turns away only a call that
-	// it does not hold yet, and it already holds every call that must not be lost (see func guarded).
+	// Store the call in the sink's ledger, and ignore a refusal because the ledger is full. Only a call that
+	// is not in the ledger yet can be refused, and every call that must not be lost is already there (see
+	// func guarded).
 	d.keep(call)
 	return k.retry(wait, call)
 }

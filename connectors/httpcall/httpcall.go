@@ -63,9 +63,10 @@ func Open(object []byte, secrets connectors.Secrets) (connectors.Connector, erro
 	case s.Unknown == "park" && s.KeyWindow != 0:
 		return nil, errors.New(`"unknown": "park" repeats no call, so "key_window" would mean nothing: leave one of them out`)
 	}
-	// Reuse connections only if calls may be repeated, which requires a KeyWindow. The receiver can close an
-	// idle connection just as a request is sent on it, which leaves the outcome unknown. If that call could
-	// not be repeated, its lane would be parked until an operator decided the outcome.
+	// Reuse connections only if calls may be repeated, which requires that the receiver remembers idempotency
+	// keys (KeyWindow). The receiver can close an idle connection just as a request is sent on it, which
+	// leaves the outcome unknown. If that call could not be repeated, its lane would be parked until an
+	// operator decided the outcome.
 	return &caller{settings: s, Client: web.NewClient(s.KeyWindow > 0, s.Certificates, secrets), secrets: secrets}, nil
 }
 
@@ -105,8 +106,8 @@ func (c *caller) Send(ctx context.Context, events []connectors.Event) []connecto
 			key = `"` + key + `"`
 		}
 		// Set the header's name in lower case, so that net/http does not recognize it as an idempotency key.
-		// Otherwise net/http would retry the request by itself, without counting the attempt or respecting
-		// the key window.
+		// Otherwise net/http would retry the request by itself. The sink would not count that attempt, or
+		// check that the receiver still remembers the key (KeyWindow).
 		r.Header[strings.ToLower(c.KeyHeader)] = []string{key}
 		reply, failure := c.Do(r)
 		if reply == nil {
@@ -144,8 +145,8 @@ func (c *caller) classify(reply *web.Reply, inDoubt bool) connectors.Result {
 	case unread(status), retry == "true", status < 400, status == http.StatusForbidden && !slices.Contains(c.Declined, status),
 		again && retry != "false" && !c.legacy && (status == http.StatusConflict || !c.declines(status)):
 		// The receiver turned the request away before it looked up the idempotency key, so retry. Reporting
-		// the call as declined would tell the emitter that it had no effect, although an earlier attempt may
-		// have had one.
+		// the call as declined would tell the emitter that the call had no effect, but an earlier attempt may
+		// have succeeded.
 		return reply.Failure(connectors.Trouble)
 	}
 	result := reply.Failure(connectors.Refused)

@@ -18,12 +18,12 @@ import (
 // shows that it was added before. It runs atomically, so a stream gets no duplicates even if lanes share it
 // or it is trimmed.
 //
-// Redis does not roll back a script that fails halfway. If the final HSET of the lane's position failed, a
-// retry would add the event again. The script therefore tests that HSET before the XADD, by rewriting the old
-// position.
+// Redis does not roll back a script that fails halfway. If XADD added the event and the final HSET failed to
+// store the lane's new position, a retry would add the event again. So before the XADD, the script checks
+// that HSET works, by storing the old position again.
 //
 // The hash field named by ARGV[3] holds the highest cluster epoch that any sender has had. The script returns
-// -1 if this sender's epoch is lower, which means that a restored cluster has replaced the sender's.
+// -1 if this sender's epoch is lower, which means that a restored cluster has replaced the sender's cluster.
 const script = `
 local latest = redis.call('HGET', KEYS[2], ARGV[3]) or string.rep('0', #ARGV[4])
 if latest > ARGV[4] then return -1 end
@@ -36,9 +36,9 @@ redis.call('HSET', KEYS[2], ARGV[1], ARGV[2])
 return 1`
 
 // checkScript is the Lua script that tests the Redis commands which Send needs, without writing anything. It
-// calls the write commands with invalid arguments on purpose. Redis checks the arguments last, after
-// permissions, free memory and that it is not a replica. An error about the arguments therefore means that a
-// real write would work.
+// calls the write commands with invalid arguments on purpose. Redis first checks that the user has
+// permission, that memory is free, and that the server is not a replica. It checks the arguments last, so an
+// error about them means that a real write would work.
 //
 // ARGV[3] is set if the stream's key has placeholders. The tested keys are then only examples, so the check
 // passes even if an ACL denies access to them.

@@ -18,7 +18,8 @@ const (
 	// as far apart, the time between them counts as a gap.
 	MaxLogEvery = time.Minute
 	minGap      = 2 * MaxLogEvery
-	// deadAfter is the age at which a backup's "running" file is considered abandoned.
+	// deadAfter is how long a backup can go without renewing its marker file, named "running", before the
+	// backup is considered abandoned.
 	deadAfter = 15 * time.Minute
 	// TimeLayout formats a time precisely enough to identify a cut.
 	TimeLayout = "2006-01-02T15:04:05.000Z07:00"
@@ -28,7 +29,8 @@ const (
 type Listing struct {
 	// Backups are the finished backups, oldest first.
 	Backups []*Listed `json:"backups"`
-	// Running has the ids of the backups whose "running" file was renewed recently.
+	// Running has the ids of the backups that are in progress. Such a backup keeps renewing a marker file
+	// named "running", which must be younger than deadAfter.
 	Running []string `json:"running"`
 	// Damaged has a line for each backup whose manifest cannot be read.
 	Damaged []string `json:"damaged"`
@@ -64,8 +66,8 @@ type Summary struct {
 	Until   time.Time `json:"until"`
 	Key     string    `json:"key,omitempty"`
 	Shards  int       `json:"shards"`
-	// Copied is the number of shards that were copied instead of being reused from an earlier backup. The
-	// field NewBytes is the size of the files that were not reused.
+	// Copied is the number of shards that this backup copied, instead of reusing their files from an earlier
+	// backup. NewBytes is the size of the files that were not reused.
 	Copied   int   `json:"copied"`
 	Bytes    int64 `json:"bytes"`
 	NewBytes int64 `json:"new_bytes"`
@@ -86,7 +88,8 @@ func (c *Cut) Summary() Summary {
 	return s
 }
 
-// moment identifies a cut without requiring its manifest to be read.
+// moment names the cut of a backup or recovery point, and holds its time. It can be built without reading the
+// cut's manifest.
 type moment struct {
 	backup, id string
 	until      time.Time

@@ -22,9 +22,9 @@ func (p *Pointer) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// At returns the part of v that a pointer refers to, or nil if there is none. A pointer that leads through a
-// null returns that null. If embedded is set, the pointer may lead into a string that contains an object; see
-// [Value.Embedded].
+// At returns the part of v that the JSON pointer p refers to, or nil if there is none. If the path meets a
+// JSON null before its end, At returns that null. If the flag "embedded" is true, the path may continue
+// inside a string that contains a JSON object; see [Value.Embedded].
 func (v *Value) At(p Pointer, embedded bool) *Value {
 	for _, step := range strings.Split(string(p), "/")[1:] {
 		if v == nil || v.Sort == Null {

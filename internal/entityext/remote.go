@@ -23,7 +23,7 @@ type Upcoming struct {
 // all to a worker at once. It is implemented by the entity.Entries value that an activation gives to its
 // handlers.
 type Lookahead interface {
-	// Upcoming returns at most limit waiting messages, in order.
+	// Upcoming returns the next messages that are waiting for this entity, in order, up to the given limit.
 	Upcoming(limit int) []Upcoming
 	// Prepared returns a pointer to a variable that lasts from one handler call to the next. The handler uses
 	// it to keep the results that the worker has already computed for the upcoming messages. The activation

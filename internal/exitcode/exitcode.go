@@ -68,7 +68,8 @@ type Result struct {
 	Details  map[string]string `json:"details,omitempty"`
 	// Status is the matching exit status.
 	Status int `json:"-"`
-	// Unfinished is set if a deferred reply ended without a result. A retry gets the same answer.
+	// Unfinished is set if the command's deferred reply ended without a result. Retrying the command with the
+	// same key returns the same error.
 	Unfinished bool `json:"-"`
 }
 
@@ -120,6 +121,6 @@ func DetailsText(details map[string]string) string {
 	return text.String()
 }
 
-// UnfinishedAdvice tells the user what to do after a deferred reply has ended without a result.
+// UnfinishedAdvice tells the user what to do about a command whose deferred reply has ended without a result.
 const UnfinishedAdvice = "do not send it with a new key, which could execute it twice; " +
 	`"writ explain --entity KIND/ID --key KEY" shows how far it got`

@@ -26,13 +26,14 @@ func waits(s *journalv1.Slot) bool { return s.GetFolded() < s.GetStored() }
 // of the entries as it can, and queues the rest in the entity's tables.
 //
 // What Take does when a fold function fails depends on the feed's revision. If that revision serves reads and
-// is the newest in this binary, no rebuild is under way, and Take returns the error. That parks the lane from
+// is the newest in this binary (so no rebuild is under way), Take returns the error. That parks the lane from
 // the feed's emitter, while the entries of other emitters continue to be folded.
 //
 // For any other revision, Take queues the entries and succeeds. The feeds of all revisions share the lane, so
-// parking it during a deploy or after a rollback would also stop the revisions that work. Take also queues a
-// feed that this binary cannot decode or has no fold function for, and one whose revision already has a
-// queue.
+// parking it during a deploy or after a rollback would also stop the revisions that work.
+//
+// Take also queues a feed if this binary cannot decode it or has no fold function for it, or if earlier feeds
+// of the same revision are still queued.
 func (t *Turn) Take(state proto.Message, feed *journalv1.Feed) error {
 	if err := t.load(); err != nil {
 		return err
@@ -61,8 +62,8 @@ func (t *Turn) Take(state proto.Message, feed *journalv1.Feed) error {
 			err = t.store(slot, feed)
 		}
 	}
-	// Ignore a StuckError. The feed has been stored, and background maintenance reports why it cannot be
-	// folded.
+	// Ignore a StuckError, which means that a journal entry in the feed cannot be folded. The feed has been
+	// stored, and background maintenance reports the error.
 	if err != nil && !isStuck(err) {
 		return err
 	}
@@ -110,8 +111,8 @@ func (t *Turn) hiddenState(slot *journalv1.Slot) (proto.Message, error) {
 	return t.Plan.Def.DecodeState(e.Type, e.Data)
 }
 
-// show switches the entity to the serving revision: it replaces the entity's state with that revision's
-// state, and discards all older revisions.
+// show switches an entity of a read model to the serving revision. It replaces the entity's state with the
+// state that was computed for that revision, and discards the data of all older revisions.
 func (t *Turn) show(state proto.Message) error {
 	serving := t.serving(t.Plan.Def.Name())
 	if serving <= t.header.GetShown() {
@@ -145,8 +146,9 @@ func (t *Turn) discard(prefix string) {
 	t.header.Garbage, t.changed = append(t.header.Garbage, []byte(prefix)), true
 }
 
-// cleanUp removes as many obsolete table entries (garbage) as fit into the commit, and saves the header. It
-// deletes the entity if no revision has any data left in the entity.
+// cleanUp removes as many obsolete table entries as fit into the commit. The entity's header lists their key
+// prefixes as Garbage, and cleanUp saves the updated header. It deletes the entity if no revision of the
+// projection has any data left in it.
 func (t *Turn) cleanUp() error {
 	h := t.header
 	limit, free := 0, 0

@@ -13,8 +13,8 @@ import (
 )
 
 // Admit refuses commands while the disk is nearly full, or a shard's flushes cannot keep up. After the node
-// starts, Admit also refuses them until the meta state is current. With an outdated contract, new idempotency
-// keys could be forgotten too early.
+// starts, Admit also refuses them until the meta state is current. Otherwise the node might use outdated
+// deduplication windows, and forget new idempotency keys too early.
 func (p *Parts) Admit(shard uint32) error {
 	if ok, reason := p.CaughtUp(); !ok {
 		return entity.Errorf(entity.NotExecuted, "node %s cannot accept commands until it has the current contract from the meta group: %s", p.node.ID, reason)
@@ -98,10 +98,10 @@ func (p *Parts) Restore() *nodev1.Restore {
 	return lineage.Latest(p.Meta.State())
 }
 
-// UnderReplicated returns the reason why a restored shard has too few replicas to accept commands, or "" if
-// it has enough. The check applies only while the restored cluster is still paused. It waits for the shard to
-// be copied to the cluster's initial nodes, so that no command is stored on fewer disks than the operator
-// expects.
+// UnderReplicated returns a message if a restored shard has too few replicas to accept commands, or "" if it
+// has enough. The check applies only while the restored cluster is still paused. It holds commands back until
+// the shard has been copied to the cluster's initial nodes, so that no command is stored on fewer disks than
+// the operator expects.
 func (p *Parts) UnderReplicated(shard uint32, voters int) string {
 	if want := min(p.node.InitialNodes, int(p.Meta.State().GetReplication())); voters < want && p.Restore().GetPaused() {
 		return fmt.Sprintf("restored shard %d has %d of %d replicas so far: start the other initial nodes on empty data directories", shard, voters, want)

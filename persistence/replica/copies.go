@@ -49,18 +49,21 @@ type copies struct {
 	older  map[*fileCopy]struct{} // still being read
 }
 
-// fileCopy is a temporary, reference-counted copy of a shard file. It is deleted once it has no readers, if a
-// newer copy has replaced it or it is older than copyLife.
+// fileCopy is a temporary, reference-counted copy of a shard file. It becomes obsolete when a newer copy
+// replaces it or it is older than copyLife. An obsolete copy is deleted once it has no readers.
 type fileCopy struct {
 	path    string
 	header  transport.SnapshotHeader
 	made    time.Time
 	readers int
-	until   time.Time // until when the log entries that follow the copy are retained; reading the copy extends this
-	slow    bool      // reading it has taken longer than maxPin
+	// until is the time up to which the log entries that follow the copy are retained. Reading the copy
+	// extends it.
+	until time.Time
+	slow  bool // reading it has taken longer than maxPin
 }
 
-// open returns the latest copy, or makes one that is as current as possible.
+// open opens a copy of the shard file, to be sent to a follower. It reuses the latest copy if that is recent
+// enough, and otherwise makes a new one that is as current as possible.
 func (c *copies) open() (transport.SnapshotHeader, io.ReadCloser, error) {
 	c.making.Lock()
 	defer c.making.Unlock()
@@ -182,7 +185,8 @@ func (c *copies) copyFile() (path string, header *recordv1.ShardMeta, err error)
 	return c.replica.store.CopyFile(c.dir)
 }
 
-// keep retains the log entries that follow a copy while the copy is being read. The caller holds mu.
+// keep retains the log entries after a shard file copy's index while the copy is being read. The caller holds
+// mu.
 func (c *copies) keep(copied *fileCopy) {
 	copied.until = time.Now().Add(pinWhile)
 	c.pin(copied.header.Index)
@@ -203,8 +207,9 @@ func (c *copies) pin(index uint64) {
 	c.replica.log.Pin(index, now.Add(pinWhile))
 }
 
-// renew extends the retention of the log entries that follow a copy. It is called whenever a chunk of the
-// copy has been read. Without those entries, the receiver would need another copy, and might never catch up.
+// renew extends the time for which the log entries after a shard file copy's index are retained. It is called
+// whenever a chunk of the copy has been read. Without those entries, the follower that receives the copy
+// would need another one, and might never catch up.
 func (c *copies) renew(copied *fileCopy) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -235,7 +240,7 @@ func (c *copies) release(copied *fileCopy) {
 	}
 }
 
-// sweep deletes the latest copy if it is old and nobody reads it.
+// sweep deletes the latest copy of the shard file if it is older than copyLife and has no readers.
 func (c *copies) sweep() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -245,8 +250,8 @@ func (c *copies) sweep() {
 	}
 }
 
-// close discards the latest copy and refuses to make new copies, because nothing would delete them after the
-// close.
+// close discards the latest copy of the shard file. It also prevents new copies from being made, because
+// nothing would delete them.
 func (c *copies) close() {
 	c.mu.Lock()
 	c.closed = true
@@ -272,8 +277,9 @@ func (c *copies) remove(copied *fileCopy) {
 	}
 }
 
-// sentFile is a copy of a shard file that is being sent to a follower. It does not embed the *os.File,
-// because methods such as WriteTo would bypass sentFile.Read, which keeps the log from being trimmed.
+// sentFile is a copy of a shard file that is being sent to a follower. Its Read method extends the time for
+// which the log entries that follow the copy are retained. It does not embed the *os.File, because methods
+// such as WriteTo would then bypass Read.
 type sentFile struct {
 	file   *os.File
 	copies *copies

@@ -8,26 +8,26 @@ import (
 )
 
 const (
-	// stableOwner is the name of the value in the shared log that records which node, incarnation and cluster
-	// the log belongs to.
+	// stableOwner is the key under which the node's Raft log stores its owner: the node, incarnation and
+	// cluster that the log belongs to.
 	stableOwner = "writ/owner"
-	// takenOver is appended to the owner that the log records (see stableOwner), to lock out old binaries that
-	// speak the first replication protocol. Such a binary takes the longer text for another node's name, so it
-	// refuses the directory and prints the text, which tells the operator what to do. The text is a disk
-	// format: if one word changes, the data directories of earlier releases no longer open.
+	// takenOver is appended to the owner's name in the Raft log (see stableOwner), to lock out old binaries
+	// that use replication protocol 1. Such a binary does not recognize the longer name as its own. It
+	// refuses the directory and prints the name, whose suffix tells the operator what to do. The text is part
+	// of the disk format: if one word changes, the data directories of earlier releases no longer open.
 	takenOver = " under a newer version of the program (replication protocol 2: start that version, or restore the copies of all data folders from before the upgrade)"
 	// takeOverBytes is the free disk space that is required to convert the log of an older version. It is
 	// enough for the first elections after the upgrade.
 	takeOverBytes = raftlog.MemTableBytes
 )
 
-// checkOwner refuses a log that belongs to another node, incarnation or cluster, because this node must not
-// take over the votes and acknowledgements in it. It returns a function that records this node as the owner.
-// The caller must call that function after all other checks have passed.
+// checkOwner refuses a Raft log that belongs to another node, incarnation or cluster, because this node must
+// not take over the votes and acknowledgements in it. It returns a function that records this node as the
+// owner. The caller must call that function after all other checks have passed.
 //
-// Recording the owner is also all that is needed to convert a log of the first replication protocol. The
-// stored entries, votes and snapshots keep their meaning, so for Raft the upgrade is only a restart of all
-// nodes.
+// That function also converts a log that an older version of Writ wrote with replication protocol 1, because
+// only the record of the owner has to change. The stored entries, votes and snapshots keep their meaning, so
+// for Raft the upgrade is only a restart of all nodes.
 func (h *Host) checkOwner(log *raftlog.Store, dir string) (claim func(), err error) {
 	self := fmt.Sprintf("node %s, incarnation %s, of cluster %s", h.config.Node, h.config.Incarnation, h.config.ClusterID)
 	l := log.NodeValues()

@@ -23,7 +23,7 @@ import (
 // replica with the later End has every committed entry that the other replica has.
 type End struct{ Term, Index uint64 }
 
-// After reports whether e is later than another end.
+// After reports whether e is later in a Raft log than other, comparing terms first and then indexes.
 func (e End) After(other End) bool {
 	return cmp.Or(cmp.Compare(e.Term, other.Term), cmp.Compare(e.Index, other.Index)) > 0
 }
@@ -38,7 +38,8 @@ type Remains struct {
 	Damage []string
 }
 
-// ShardRemains is a copy of a shard file with its log applied.
+// ShardRemains describes what Salvage has recovered of one shard: a copy of the shard file, to which the
+// shard's Raft log has been applied.
 type ShardRemains struct {
 	Shard uint32
 	File  string
@@ -116,8 +117,8 @@ func (h *Host) salvageMeta(r *Remains, generation uint64) error {
 	return err
 }
 
-// salvageShard copies a shard file and applies its log. If the log is corrupt, it keeps the file with the
-// entries applied so far.
+// salvageShard copies a shard file and applies the shard's Raft log to the copy. If the log is corrupt, it
+// keeps the copy with the entries applied so far.
 func (h *Host) salvageShard(r *Remains, path, to string) error {
 	if err := duplicate(path, to); err != nil {
 		return err

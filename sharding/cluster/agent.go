@@ -59,8 +59,8 @@ func (a *Agent) steps() []stepFunc {
 	return []stepFunc{a.config.Registrar.Step, a.config.Controller.Step, a.config.Reconciler.Step}
 }
 
-// Run calls the Step methods of the registrar, the controller and the reconciler repeatedly, until the
-// context ends. It returns when all three have stopped.
+// Run calls the Step methods of the [Registrar], the [Controller] and the [Reconciler] repeatedly, each in
+// its own goroutine, until the context ends. It returns when all three have stopped.
 func (a *Agent) Run(ctx context.Context) {
 	var group sync.WaitGroup
 	for i, step := range a.steps() {
@@ -69,8 +69,8 @@ func (a *Agent) Run(ctx context.Context) {
 	group.Wait()
 }
 
-// Poke requests a step now, because the meta state, a leader or the membership has changed. It never blocks,
-// and several pokes may be merged into one.
+// Poke makes the agent's loops run their next step now. Call it when the meta state, a leader or the
+// membership has changed. It never blocks, and several calls may cause only one step.
 func (a *Agent) Poke() {
 	for _, poke := range a.pokes {
 		select {
@@ -80,7 +80,7 @@ func (a *Agent) Poke() {
 	}
 }
 
-// State says what the node is waiting for, or returns "".
+// State describes what the node's cluster management is waiting for, or returns "" if there is nothing.
 func (a *Agent) State() string {
 	var list []string
 	for _, s := range []string{a.config.Registrar.State(), a.config.Controller.State(), a.config.Reconciler.State()} {

@@ -12,8 +12,8 @@ import (
 )
 
 // manageMembers makes one change to the meta group's members, if one is needed. The caller must read the
-// lists of voters and learners first, and the meta state afterwards. Otherwise a node that has just
-// registered a new incarnation could look outdated, and be removed.
+// lists of voters and learners first, and the meta state afterwards. Otherwise the lists could contain a
+// node's new incarnation that the meta state does not have yet, and that member would be removed as outdated.
 func (c *Controller) manageMembers(ctx context.Context, voters, learners []Server, state *nodev1.MetaState, seen *observation) error {
 	if len(voters) == 0 {
 		return nil // no configuration is committed yet
@@ -196,7 +196,7 @@ func (v memberView) deadVotersHurt() bool {
 	return living/2 < len(v.voters)/2
 }
 
-// named reports whether any incarnation of a node is in the configuration.
+// named reports whether any incarnation of a node is a voter or learner of the meta group.
 func (v memberView) named(node string) bool {
 	is := func(s Server) bool { return s.Node == node }
 	return slices.ContainsFunc(v.voters, is) || slices.ContainsFunc(v.learners, is)
@@ -223,8 +223,9 @@ func (v memberView) gone(s Server) bool {
 	return false
 }
 
-// mayRemove reports whether s can be removed. The remaining voters must have a live majority. The leader may
-// remove itself only after all other voters that must leave have been removed.
+// mayRemove reports whether the server s can be removed from the meta group. A learner always can. A voter
+// can if a majority of the remaining voters is alive. The leader may remove itself only after all other
+// voters that must leave have been removed.
 func (v memberView) mayRemove(s Server) bool {
 	if !slices.Contains(v.voters, s) {
 		return true

@@ -16,7 +16,8 @@ const (
 	// MaxShards is the maximum number of shards in a cluster.
 	MaxShards = 4096
 	// narrowestRange limits how many times a hash range can be halved: a shard owns at least 1/narrowestRange
-	// of all hashes. The limit exists because a client's routing table grows as the smallest range shrinks.
+	// of all hashes. The limit exists because a client's routing table doubles in size whenever the smallest
+	// range is halved.
 	narrowestRange = 1 << 14
 )
 
@@ -173,7 +174,9 @@ func startSplit(s *nodev1.MetaState, split *nodev1.Split, parent *nodev1.ShardPl
 
 // finishSplit replaces the parent with its children in the placement.
 func finishSplit(s *nodev1.MetaState, split *nodev1.Split) {
-	s.InitialShards = uint32(shardmap.Tree(s)) // store this before adding shards, because an unset InitialShards defaults to the current number of shards
+	// Store InitialShards before the split adds shards. While it is unset, it defaults to the current number of
+	// shards, which is about to change.
+	s.InitialShards = uint32(shardmap.Tree(s))
 	parent := placeOf(s, split.GetParent())
 	for _, child := range split.GetChildren() {
 		child.Formed = true

@@ -71,7 +71,8 @@ func (g *Gossip) watchName(ctx context.Context) {
 	}
 }
 
-// uncontested waits until all known conflicts are resolved, and reports whether this process keeps its name.
+// uncontested reports whether this process may keep its node name. It first waits until all known conflicts
+// with other processes that claim the same name are resolved.
 func (g *Gossip) uncontested(ctx context.Context) bool {
 	done := make(chan struct{})
 	select {
@@ -94,7 +95,8 @@ func (g *Gossip) answer(m instance) {
 	g.send(m.reply, g.instance(messageAnswer))
 }
 
-// send sends an instance message on a best-effort basis. The asking side retries.
+// send sends a question or an answer about who uses this node's name. It does not retry, because the process
+// that asks repeats its question.
 func (g *Gossip) send(addr string, m instance) {
 	if err := g.list.SendToAddress(memberlist.Address{Addr: addr, Name: g.name}, m.encode()); err != nil {
 		g.logger.Debug("gossip: instance message not sent", slog.String("to", addr), slog.Any("error", err))

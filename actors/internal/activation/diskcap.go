@@ -11,9 +11,9 @@ import (
 // keyCost is the approximate number of bytes that storing one command's key takes.
 const keyCost = 512
 
-// checkDiskCap refuses a command if the node has reached its disk cap, unless the command frees space. It
-// runs after the handler, whose result shows whether it does. Without that exception, a node whose disk is
-// filled with states could never get below the cap again.
+// checkDiskCap refuses a command if the node has reached its disk cap, unless the command frees space.
+// Without that exception, a node whose disk is filled with entity states could never get below the cap again.
+// The check runs after the handler, because the handler's result d shows whether space is freed.
 func (cmds *commands) checkDiskCap(d *decision) error {
 	if cmds.a.cfg.DiskCapped == nil {
 		return nil

@@ -12,10 +12,10 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// A schedule is stored as an ordinary timer. Before that timer fires, it is compared with the schedule's
-// declaration in this binary. A new leader does not wait until then: it triggers the comparison by sending a
-// Firing for each declared schedule. That Firing has Set == 0, which matches no stored timer, so the timer
-// does not actually fire.
+// A schedule is stored as an ordinary timer. Before that timer fires, it is compared with the schedule as
+// this binary declares it. A new leader does not wait for the due time: it triggers the comparison by sending
+// a Firing (a request to fire a timer) for each declared schedule. The request's Set field, the entity
+// version at which the timer was set, is 0. That matches no stored timer, so the timer does not fire.
 
 // scheduleID identifies a declared schedule.
 type scheduleID struct {
@@ -25,9 +25,9 @@ type scheduleID struct {
 
 func isSchedule(timer string) bool { return strings.HasPrefix(timer, entity.SchedulePrefix) }
 
-// reschedule makes the stored timer of a schedule match the schedule's declaration, by setting, replacing or
-// removing the timer. The parameter "stored" is nil if there is no timer. If the timer already matches,
-// reschedule returns false and leaves the call c unanswered.
+// reschedule makes the stored timer of a schedule match the schedule as this binary declares it, by setting,
+// replacing or removing the timer. The parameter "stored" is nil if there is no timer. It reports whether it
+// has taken over the call c. If the timer already matches, it returns false, and the caller must answer c.
 func (t *timers) reschedule(c *admission.Call, name string, stored *recordv1.Timer) bool {
 	a := t.a
 	want, err := t.declared(name, stored)
@@ -64,7 +64,8 @@ func (t *timers) declared(name string, stored *recordv1.Timer) (*recordv1.Timer,
 	}
 	from, due := a.cfg.Clock(), time.Unix(0, stored.GetDue())
 	// If the schedule's period is unchanged, keep the stored due time, so that no occurrence fires twice even
-	// if the clock has gone back. An overdue timer stays overdue even if the period has changed.
+	// if the clock has gone back. If the timer is overdue, also start from its stored due time when the
+	// period has changed, instead of from the current time.
 	samePeriod := stored.GetEvery() == int64(s.Timer.Every) && stored.GetCalendar().GetCron() == s.Timer.Cron &&
 		stored.GetCalendar().GetZone() == s.Timer.Zone
 	if stored != nil && (due.Before(from) || samePeriod && s.Next(due).Equal(due)) {

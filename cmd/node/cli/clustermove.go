@@ -45,7 +45,7 @@ type clusterDrainCommand struct {
 
 // Run implements the subcommand.
 func (c *clusterDrainCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
-	if c.Undo { // there is nothing to wait for, because leaderships return gradually
+	if c.Undo { // do not wait for the node to get its leaderships back, which happens gradually
 		return c.setState(ctx, std, cluster.Observe(""), c.Node, nodev1.NodeEntry_ACTIVE, nil)
 	}
 	return c.setState(ctx, std, cluster.Observe(""), c.Node, nodev1.NodeEntry_DRAINING, adminclient.DrainLeft)

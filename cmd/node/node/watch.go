@@ -34,8 +34,9 @@ func (n *Node) routesChanged() {
 	}
 }
 
-// gatherRoutes is the minimum time between two wake-ups by spreadRoutes. The components that it wakes iterate
-// over all shards, so the many leader changes that follow a node's failure are handled in batches.
+// gatherRoutes is the minimum interval at which spreadRoutes tells the background components that routes have
+// changed. Each time, they iterate over all shards, so the interval batches the many leader changes that
+// follow a node's failure.
 const gatherRoutes = 20 * time.Millisecond
 
 // spreadRoutes wakes the background components after routes have changed. It reacts to the first change at
@@ -68,10 +69,10 @@ const (
 	readyCheck   = time.Second
 )
 
-// These are the service names for gRPC health checks. The empty name, which a probe sends by default, reports
-// liveness, as healthAlive does. If it reported readiness, a default liveness probe would restart any node
-// that is not ready. Such a restart cannot restore a lost quorum, and interrupts replicas that are catching
-// up.
+// These are the service names for gRPC health checks. A probe sends the empty name by default, and that name
+// reports liveness, like healthAlive. If it reported readiness, a default liveness probe would restart any
+// node that is not ready. Such a restart cannot restore a lost quorum, and interrupts replicas that are
+// catching up.
 const (
 	healthAlive = "liveness"
 	healthStart = "startup"

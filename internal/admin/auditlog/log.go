@@ -40,8 +40,10 @@ type Log struct {
 	logger *slog.Logger
 	wake   chan struct{} // wakes Run
 
-	mu        sync.Mutex
-	recent    map[call]*nodev1.Order // the entries are replaced, never modified, because readers share them
+	mu sync.Mutex
+	// recent holds the audit log entries in which further similar calls can still be counted. An entry is
+	// replaced, never modified, because readers share it.
+	recent    map[call]*nodev1.Order
 	unwritten nodev1.AuditLog
 	last      int64 // the newest entry's time
 	tallies   map[call]*tally
@@ -81,9 +83,9 @@ func (l *Log) Begin(who, from, method string, request proto.Message) (end func(o
 	}
 }
 
-// Refused records an admin operation that the caller was not allowed to run. Even a flood of them causes only
-// a few log lines per minute, and one write per writePause. The request of an unauthenticated caller is not
-// recorded.
+// Refused records an admin operation that the caller was not allowed to run. Even a flood of refusals causes
+// only a few lines per minute in the node's log, and one write to the meta group per writePause. If the
+// caller is not authenticated, the text of its request is left out.
 func (l *Log) Refused(who, from, method string, request proto.Message, reason string) {
 	like, text := call{outcome: reason}, ""
 	if who != "" {
@@ -159,7 +161,7 @@ func (l *Log) add(like call, from, method, request string, calls uint64) uint64 
 	o := proto.CloneOf(l.recent[like])
 	if o == nil {
 		if time.Duration(l.last-now) > shareFor {
-			l.last = 0 // the clock was ahead; do not carry that time into later entries
+			l.last = 0 // the clock has been set back; do not give new entries times in the future
 		}
 		l.last = max(now, l.last+1)
 		o = &nodev1.Order{First: l.last, Node: l.node, Who: like.who, From: from, Method: method, Outcome: like.outcome}
@@ -190,7 +192,7 @@ func (l *Log) Unwritten() []*nodev1.Order {
 	return slices.Clone(l.unwritten.GetOrders())
 }
 
-// Flush writes the unwritten entries to the meta group, and waits at most a second.
+// Flush writes the audit log entries that are not stored yet to the meta group. It gives up after a second.
 func (l *Log) Flush(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, writeFor)
 	defer cancel()

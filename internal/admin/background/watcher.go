@@ -68,8 +68,8 @@ func (w *Watcher) Run(ctx context.Context, after func()) {
 
 // View returns this node's latest evaluation of the exactly-once guarantee. The caller must not modify it.
 func (w *Watcher) View() *writv1.Guarantee {
-	// Before the first tick, evaluate again on each call, because the node may have become ready since the
-	// first evaluation.
+	// Until Run's ticker has fired once, evaluate the guarantee on every call. The result that Run stored at
+	// startup may be from before the node became ready.
 	if !w.ticked.Load() {
 		w.check(time.Now())
 	}

@@ -17,20 +17,21 @@ import (
 // node for as long as that node answers and is up to date. It is not safe for concurrent use.
 type Observer struct {
 	cluster *Cluster
-	// leaving is the node that the operation removes, if any. The observer never asks that node, because a
-	// removed node does not learn when its removal is complete.
+	// leaving is the node that the admin operation removes from the cluster, if any. The observer never asks
+	// that node for the status, because a removed node does not learn when its removal is complete.
 	leaving string
 	// version is the lowest version of the meta state that the observer accepts. An older state may predate
-	// the operation.
+	// the admin operation that is being followed.
 	version uint64
 	conn    *nodeConn
 }
 
-// Observe returns an observer. The parameter leaving names a node that it must not ask, or is empty. Close
-// the observer after use.
+// Observe returns an Observer, which the caller must close. If the admin operation removes a node, pass that
+// node's name so that the Observer never asks it for the status. Otherwise pass "".
 func (c *Cluster) Observe(leaving string) *Observer { return &Observer{cluster: c, leaving: leaving} }
 
-// Connect returns a client for the first suitable node, with which to start the operation.
+// Connect returns a client with which to start an admin operation. It connects to the first node that
+// answers, is up to date, and is not the node that the operation removes.
 func (w *Observer) Connect(ctx context.Context) (nodev1.AdminServiceClient, error) {
 	_, err := w.choose(ctx)
 	return nodev1.NewAdminServiceClient(w.conn), err
@@ -39,7 +40,8 @@ func (w *Observer) Connect(ctx context.Context) (nodev1.AdminServiceClient, erro
 // Require makes Status skip nodes whose meta state is older than version.
 func (w *Observer) Require(version uint64) { w.version = max(w.version, version) }
 
-// Status asks the node that answered last. If that one fails or is behind, it asks the others.
+// Status returns the cluster's status, from the node that answered most recently. If that node fails or its
+// meta state is out of date, Status asks the other nodes.
 func (w *Observer) Status(ctx context.Context) (*nodev1.StatusResponse, error) {
 	if w.conn != nil {
 		asked, cancel := context.WithTimeout(ctx, probeTimeout)
@@ -88,7 +90,8 @@ func (w *Observer) Close() {
 	}
 }
 
-// unsuitable returns an UNAVAILABLE error. When a probe returns it, [Cluster.connect] tries the next node.
+// unsuitable returns an UNAVAILABLE error for a node that an Observer must not use. When the check of a node
+// returns this error, [Cluster.connect] tries the next node.
 func unsuitable(format string, args ...any) error {
 	return Readable(status.Errorf(codes.Unavailable, format, args...))
 }
@@ -104,10 +107,10 @@ type Progress struct {
 	Seconds float64 `json:"seconds"`
 }
 
-// revertedAfter is how long the cluster's status must continuously show no sign of an operation before Await
-// concludes that it was reverted. One poll is not enough, because it may return a meta state from before the
-// operation. Such a state cannot always be recognized by its version: a leader that runs an older release
-// does not report the version that the operation created.
+// revertedAfter is how long the cluster's status must continuously show no sign of an admin operation before
+// Await concludes that the operation was reverted. One poll is not enough, because it may return a meta state
+// from before the operation. Comparing meta state versions does not always detect that, because a leader that
+// runs an older release does not say which version contains the operation.
 const revertedAfter = 5 * time.Second
 
 // Await polls the cluster's status until an admin operation is complete, or until the given time to wait has

@@ -56,7 +56,7 @@ func exactTime(nanos int64) string {
 	return time.Unix(0, nanos).UTC().Format(time.RFC3339Nano)
 }
 
-// numberOf returns a parameter that is a whole number, or 0 if it is absent.
+// numberOf parses the named query parameter as a whole number. It returns 0 if the parameter is absent.
 func numberOf(q url.Values, name string) (uint64, error) {
 	if !q.Has(name) {
 		return 0, nil

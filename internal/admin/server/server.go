@@ -51,7 +51,8 @@ type Deps struct {
 	Apps     *apps.Set
 	// CountWorkers returns the number of this node's workers that can run the kinds of one version of an app.
 	CountWorkers func(app, hash string, kinds ...string) int
-	// Samples returns this node's activity samples for the last hour.
+	// Samples returns periodic measurements of this node, such as its throughput and latency, for the last
+	// hour.
 	Samples func() []*nodev1.Sample
 }
 
@@ -81,10 +82,12 @@ func (s *Server) Reporter() cluster.NodeReporter { return reporter{s} }
 // CrashMeta gives package crashloop access to the meta group.
 func (s *Server) CrashMeta() crashloop.Meta { return crashMeta{s} }
 
-// KeysCluster lets the key watcher compare the keys of all nodes.
+// KeysCluster returns an adapter through which keys.Watch compares the certificates, gossip keys and tokens
+// of all nodes.
 func (s *Server) KeysCluster() keys.Cluster { return security{node: s} }
 
-// VerifyCluster lets the consistency checker reach other shards and replicas.
+// VerifyCluster returns an adapter through which the audit (package verify) reaches other shards and
+// replicas.
 func (s *Server) VerifyCluster() verify.Cluster { return verifyCluster{reporter{s}} }
 
 // WriteAuditLog appends entries to the cluster's audit log.

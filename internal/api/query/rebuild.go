@@ -18,15 +18,17 @@ import (
 )
 
 const (
-	// While the remaining work can make no progress, the pause between rounds doubles from roundPause up to
-	// maxRoundPause.
+	// roundPause is the pause between two rounds of background work on journals and read models. While there
+	// is work but none of it makes progress, the pause doubles up to maxRoundPause.
 	roundPause    = 50 * time.Millisecond
 	maxRoundPause = 5 * time.Second
-	// askTimeout limits the time that one round spends on calls to other nodes for one read model.
+	// askTimeout limits the time that one round of background work spends on calls to other nodes for one
+	// read model.
 	askTimeout = 10 * time.Second
 )
 
-// activity says whether a round found no work, found only work that has to wait, or made progress.
+// activity is the result of a round of background work on journals and read models: it found no work, found
+// only work that has to wait, or made progress.
 type activity int
 
 const (
@@ -104,8 +106,9 @@ func (s *Service) RunJournals(ctx context.Context) {
 		case idle:
 			pause = every
 		}
-		// Pause briefly before listening for wake-ups. An entity that is stuck on a journal entry sends a
-		// wake-up with each of its commits, and would otherwise keep this loop spinning.
+		// Pause briefly before listening on Journals.Woken, which signals new work. An entity that cannot
+		// fold a journal entry signals it with each of its commits, and would otherwise keep this loop
+		// spinning.
 		shortest := min(pause, 4*roundPause)
 		select {
 		case <-time.After(shortest):
@@ -138,8 +141,9 @@ type tenantShard struct {
 	kinds      []persistence.IndexStats
 }
 
-// round is one pass of the background work on journals and read models, over all tenants. Each job (a set of
-// entities that need the same work) handles one page of its entities per round.
+// round is one pass of the background work on journals and read models, over all tenants. The work is divided
+// into jobs, each a set of entities that need the same work. A round handles one page of entities from each
+// job.
 type round struct {
 	*Service
 	activity activity
@@ -176,7 +180,8 @@ func (s *Service) round(ctx context.Context) *round {
 	b.states, b.jobs = r.states, r.jobs
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	// If the problems have changed, run another round soon, so that the status of the read models shows them.
+	// If the errors that hold up the read models have changed, run another round soon, so that the status of
+	// the read models shows them.
 	if !maps.Equal(b.problems, r.problems) {
 		r.note(working)
 	}
@@ -215,7 +220,9 @@ func (r *round) tenantShards() map[string][]tenantShard {
 			tenants[n.Tenant] = held
 		}
 	}
-	if b := &r.rebuilder; !slices.Equal(led, b.led) { // another leader may have switched revisions, so drop the cached ledgers
+	// Drop the cached ledgers of the read models if this node's leaderships have changed. Another node may
+	// have switched the serving revision in the meantime.
+	if b := &r.rebuilder; !slices.Equal(led, b.led) {
 		b.led, b.ledgers = led, map[string]readLedger{}
 	}
 	return tenants
@@ -278,9 +285,9 @@ func (r *round) model(ctx context.Context, m journal.Model, held []tenantShard) 
 	return err == nil && state != writv1.Projection_DEPLOYING
 }
 
-// advance returns a read model's status, and switches to the newest revision if that is fully rebuilt. To
-// save calls, it asks the other shards only when a switch may be due. It does not ask them if the newest
-// revision already serves, or while the local shards are still rebuilding.
+// advance returns a read model's status, and switches reads to the newest revision if that is fully rebuilt.
+// To save network calls, it skips asking the other shards for their progress if the newest revision already
+// serves reads, or while the local shards are still rebuilding.
 func (r *round) advance(ctx context.Context, m journal.Model, held []tenantShard) (_ *writv1.Projection, err error) {
 	b, def := &r.rebuilder, r.cfg.Registry.Kind(m.Kind)
 	newest, parts, behind := journal.Newest(def), make([]*nodev1.ProjectionPart, len(held)), uint64(0)
@@ -310,10 +317,10 @@ func (r *round) advance(ctx context.Context, m journal.Model, held []tenantShard
 	if !counted || !canSwitch(p) {
 		return p, nil
 	}
-	// Count the remaining work of all shards a second time before switching, because the shards answer at
-	// different times. The first count proves that all journal entries have reached the read model. But an
-	// entity may have received its last entries after its own shard had answered, and may not have applied
-	// them to its state yet.
+	// Before switching reads to the new revision, count the remaining work of all shards a second time,
+	// because the shards answer at different times. The first count proves that all journal entries have
+	// reached the read model. But an entity may have received its last entries after its own shard had
+	// answered, and may not have applied them to its state yet.
 	if parts, err = r.census(ctx, m); err != nil {
 		return nil, err
 	}

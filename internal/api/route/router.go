@@ -131,17 +131,18 @@ func (r *Router) Changed() <-chan struct{} {
 // Route sends a client's call to the leader of its entity's shard, or a stale read to any replica. It retries
 // after NOT_EXECUTED for up to LeaderWait.
 //
-// If the leader stops responding and another node takes over, Route sends the call once more, provided that
-// safeToRepeatLate allows it. The new leader knows the keys of all executed commands, so it cannot execute
-// one twice. If that second attempt fails, the result stays OUTCOME_UNKNOWN, since a refusal says nothing
-// about the first attempt.
+// If the leader stops responding and another node takes over, Route sends the call once more, unless it is a
+// command without issued_at (see safeToRepeatLate). The new leader knows the keys of all executed commands,
+// so it cannot execute one twice. If that second attempt fails, Route returns OUTCOME_UNKNOWN, because the
+// first attempt may still have been executed.
 func (r *Router) Route(ctx context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
 	ref, err := CallRef(req)
 	if err != nil {
 		return nil, err
 	}
 	send := func(ctx context.Context, at candidate) (*nodev1.ForwardResponse, error) {
-		// Each attempt gets its own request, because the executor may still hold an earlier one.
+		// Each attempt gets its own request, because the Executor may still be using that of an earlier
+		// attempt.
 		own := &nodev1.ForwardRequest{
 			ClusterId: r.cfg.ClusterID(),
 			Shard:     at.shard,
@@ -221,14 +222,14 @@ func (r *Router) replicas(shard uint32, preferred string) []candidate {
 
 type sender[Resp any] func(ctx context.Context, at candidate) (Resp, error)
 
-// toLeader sends a call to the leader of an entity's shard, and follows one redirect. After NOT_EXECUTED it
-// retries, as soon as the table names another leader or a short pause has passed.
+// toLeader sends a call to the leader of an entity's shard, and follows one redirect. After NOT_EXECUTED, it
+// retries as soon as the routing table names another leader, or else after a short pause.
 func toLeader[Resp any](ctx context.Context, r *Router, ref entity.Ref, wait time.Duration, send sender[Resp]) (Resp, error) {
 	return atOwner(r, ref, func(shard uint32) (Resp, error) { return toLeaderOf(ctx, r, shard, wait, send) })
 }
 
-// atOwner calls ask for the shard that owns an entity. If that shard has split, it repeats the call for the
-// child.
+// atOwner calls the given function with the shard that owns an entity. If that shard turns out to have split,
+// it calls the function again with the child shard that now owns the entity.
 func atOwner[Resp any](r *Router, ref entity.Ref, ask func(shard uint32) (Resp, error)) (resp Resp, err error) {
 	shards, hash := r.cfg.Table.Map(), sharding.Hash(ref)
 	if shards.Len() == 0 {
@@ -246,8 +247,8 @@ func atOwner[Resp any](r *Router, ref entity.Ref, ask func(shard uint32) (Resp, 
 	}
 }
 
-// hasSplit reports whether a shard has split, according to the given refusal or the routing table. If the
-// refusal says so, hasSplit updates the table.
+// hasSplit reports whether a shard has split. That is the case if the routing table says so, or if the given
+// error says that the shard is sealed. In the latter case, hasSplit also updates the table.
 func (r *Router) hasSplit(shard uint32, refusal error) bool {
 	if shardmap.IsSealed(refusal) {
 		r.cfg.Table.NoteSealed(shard)
@@ -259,7 +260,7 @@ func (r *Router) hasSplit(shard uint32, refusal error) bool {
 func toLeaderOf[Resp any](ctx context.Context, r *Router, shard uint32, wait time.Duration, send sender[Resp]) (Resp, error) {
 	var none Resp
 	send = unlessSuperseded(r, send)
-	var over <-chan time.Time // the timer for the whole wait, which starts at the first refusal
+	var over <-chan time.Time // limits the total wait for a leader; started at the first refusal
 	again := firstRetry
 	for try := 1; ; try++ {
 		// Get the channel before reading the table, so that no change is missed.
@@ -292,8 +293,9 @@ func toLeaderOf[Resp any](ctx context.Context, r *Router, shard uint32, wait tim
 	}
 }
 
-// follow tries the candidates in order until one returns something other than NOT_EXECUTED. If a refusal
-// names another leader, follow tries that node and stops.
+// follow sends a call to the candidates in order, until one returns something other than NOT_EXECUTED or says
+// that the shard is sealed. If a refusal names another node as the leader, follow sends the call there and
+// returns that node's answer, whatever it is.
 func follow[Resp any](ctx context.Context, shard uint32, candidates []candidate, send sender[Resp]) (Resp, error) {
 	var resp Resp
 	if len(candidates) == 0 {
@@ -364,9 +366,9 @@ func (r *Router) waitForOther(ctx context.Context, shard uint32, tried []candida
 	}
 }
 
-// hint returns the error for a call that no leader accepted. If the shard has no leader or the leader is
-// unreachable, the message says so. The last attempt's own error, such as a refused connection, would mislead
-// the reader.
+// hint returns the error for a call that no leader accepted, given the error of the last attempt. If the
+// shard has no leader or the leader is unreachable, hint replaces the message with one that says so. The
+// original message, such as "connection refused", would be misleading.
 func (r *Router) hint(shard uint32, err error) error {
 	located := r.located(shard, err)
 	if e, ok := errors.AsType[*entity.Error](located); ok {
@@ -380,7 +382,8 @@ func (r *Router) hint(shard uint32, err error) error {
 	return located
 }
 
-// located returns a copy of an error with details that name the shard and its presumed leader.
+// located returns a copy of an *entity.Error whose Details also name the shard and its presumed leader. It
+// returns any other error unchanged.
 func (r *Router) located(shard uint32, err error) error {
 	e, ok := errors.AsType[*entity.Error](err)
 	if !ok {
@@ -394,8 +397,8 @@ func (r *Router) located(shard uint32, err error) error {
 	return own
 }
 
-// anyReplica tries the local replica, then the leader, then the others, each
-// once, until one answers.
+// anyReplica sends a stale read to the replicas of an entity's shard until one answers. It tries the local
+// replica, then the leader, then the others, each once.
 func anyReplica[Resp any](ctx context.Context, r *Router, ref entity.Ref, send sender[Resp]) (Resp, error) {
 	return atOwner(r, ref, func(shard uint32) (Resp, error) { return anyReplicaOf(ctx, r, shard, send) })
 }

@@ -31,9 +31,9 @@ type coverer struct {
 }
 
 // cover replaces m.Shards with a set of shards that covers every hash exactly once, in the order of their
-// ranges. It prefers a child to its parent, because a child is created after the parent's last change. If
-// only one child has a file, the other is created by splitting the parent. A range for which no file exists
-// gets an empty shard.
+// ranges. For a shard that has split, it prefers a child's file to the parent's, because a child is created
+// after the parent's last change. If only one child has a file, cover creates the other child's file from the
+// parent's. A range for which no file exists gets an empty shard.
 func (m *Material) cover(ctx context.Context, work string) (sharding.Map, error) {
 	placed, err := shardmap.Of(m.Meta)
 	if err != nil || placed.Len() == 0 {
@@ -99,7 +99,8 @@ func (c *coverer) choose(ctx context.Context, shard uint32) error {
 	return c.choose(ctx, high)
 }
 
-// split creates those children of a shard for which no file was found.
+// split creates the files of a parent shard's two children from the parent's file. A child for which a file
+// was already found keeps that file.
 func (c *coverer) split(ctx context.Context, parent Shard, low, high uint32) error {
 	defer func() { _ = os.Remove(parent.File) }() // only frees disk space
 	if c.found[low].File != "" && c.found[high].File != "" {

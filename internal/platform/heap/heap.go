@@ -11,7 +11,8 @@ import (
 )
 
 const (
-	// share caps the argument of [SetFloor] at 1/4 of the process's memory limit.
+	// share is the divisor that limits [SetFloor]: the heap floor is at most a quarter of the process's
+	// memory limit.
 	share = 4
 	// goPercent is Go's default GOGC, and goMinimum is its minimum heap size at that setting.
 	goPercent = 100
@@ -54,8 +55,9 @@ func keep(floor uint64) {
 	live := samples[0].Value.Uint64()
 	limit, _ := goLimit()
 	debug.SetGCPercent(percent(goal(floor, live, limit), live, samples[1].Value.Uint64()+samples[2].Value.Uint64()))
-	// Run keep again after the next collection, which frees this object. The object holds a pointer because
-	// Go batches tiny objects without pointers, and might free them much later.
+	// Call this function again after the next collection, by attaching it as a cleanup to an unreachable
+	// object. The object holds a pointer because Go batches tiny objects without pointers, and might free
+	// them much later.
 	runtime.AddCleanup(new(*byte), keep, floor)
 }
 

@@ -14,7 +14,7 @@ import (
 	"time"
 )
 
-// Summary describes the certificates in use by their fingerprints.
+// Summary identifies the certificates that a node is using. It holds their fingerprints.
 type Summary struct {
 	Certificate, Issuer string
 	Authorities         []string
@@ -30,8 +30,8 @@ type certificates struct {
 	roots    *x509.CertPool
 }
 
-// parse parses a node's PEM files. It refuses a certificate that other nodes with the same authorities would
-// refuse.
+// parse parses a node's PEM files. It also verifies the node's certificate against the given certificate
+// authorities, as other nodes would, and returns an error if they would refuse it.
 func parse(nodeName string, certificate, key, authorities []byte) (*certificates, error) {
 	c := &certificates{nodeName: nodeName, roots: x509.NewCertPool()}
 	roots, err := parsePEM(authorities)

@@ -78,8 +78,8 @@ var BucketNames = [BucketCount + 1]string{
 	"meta", "state", "idem", "outbox", "applied", "lanes", "timers", "parked", "tables", "indexes", "purge",
 }
 
-// BucketsOf returns the buckets that exist in a format. A shard's header has hashes only for these buckets,
-// so that old and new versions of Writ write the same header.
+// BucketsOf returns the buckets that exist in the format f. A shard's header has hashes only for these
+// buckets, so that a newer version of Writ, which knows more buckets, writes the same header as an older one.
 func BucketsOf(f uint32) []Bucket {
 	if f < format.Catalog {
 		return Buckets[:ParkedBucket]
@@ -90,8 +90,8 @@ func BucketsOf(f uint32) []Bucket {
 	return Buckets[:]
 }
 
-// HashOf returns a bucket's hash from a header. If the format has no such bucket, it returns 0, the hash of
-// an empty one.
+// HashOf returns the hash of a bucket's content, as stored in a shard's header. If the header's format has no
+// such bucket, it returns 0, which is the hash of an empty bucket.
 func HashOf(header *recordv1.ShardMeta, b Bucket) uint64 {
 	if int(b) > len(header.Hashes) {
 		return 0
@@ -165,7 +165,8 @@ func CutRef(key string) (ref entity.Ref, rest string, err error) {
 	return ref, key, nil
 }
 
-// CutLane decodes the two entity names at the start of a key, and returns the rest.
+// CutLane decodes the names of a lane's two entities from the start of a stored key, and returns the rest of
+// the key.
 func CutLane(key string) (first, second entity.Ref, rest string, err error) {
 	if first, rest, err = CutRef(key); err != nil {
 		return entity.Ref{}, entity.Ref{}, "", err
@@ -176,7 +177,7 @@ func CutLane(key string) (first, second entity.Ref, rest string, err error) {
 	return first, second, rest, nil
 }
 
-// CutPart decodes the first part of a tuple, and returns the rest.
+// CutPart decodes the length-prefixed string at the start of a stored key, and returns the rest of the key.
 func CutPart(key string) (part, rest string, err error) {
 	var size uint64
 	for i := 0; i < len(key) && i < binary.MaxVarintLen64; i++ {
@@ -218,7 +219,8 @@ func CutKind(key string) (kind, rest string) {
 	return key[:len(key)-len(rest)], rest
 }
 
-// NameSize returns the size of the encoded entity name at the start of a tuple.
+// NameSize returns the size in bytes of the encoded entity name (tenant, kind and id) at the start of its
+// argument.
 func NameSize(tuple []byte) (size int) {
 	for range 3 {
 		part, n := binary.Uvarint(tuple[size:])

@@ -23,7 +23,8 @@ type Config struct {
 	Dial    func(ctx context.Context, addr string) (net.Conn, error)
 	// DialTimeout limits connecting and the handshake.
 	DialTimeout time.Duration
-	// IdleTimeout is how long a peer may be silent, or take to receive one chunk.
+	// IdleTimeout is how long a connection may go without data from the peer. It also limits each write,
+	// which is at most chunkBytes long.
 	IdleTimeout time.Duration
 	// Format returns the cluster's active format.
 	Format  func() uint32
@@ -31,13 +32,15 @@ type Config struct {
 	Logger  *slog.Logger
 }
 
-// Handler is the receiving side of a node. Its methods are called concurrently.
+// Handler receives the Raft messages and snapshots that other nodes send to this one. Its methods are called
+// concurrently.
 type Handler interface {
 	// Inspect sees each message before Receive does. An error ends the connection.
 	Inspect(Envelope) error
 	// Receive takes messages that arrived together. It may block until ctx ends.
 	Receive(ctx context.Context, messages []Envelope)
-	// ReceiveSnapshot refuses an offer, or accepts it and reads the content. Its result is sent to the peer.
+	// ReceiveSnapshot is called when a peer offers a snapshot. It either refuses the snapshot or reads its
+	// content. The result is sent to the peer.
 	ReceiveSnapshot(*Incoming) error
 	// Lost is called when the last open connection from a node has ended.
 	Lost(node string)
@@ -66,7 +69,8 @@ func New(ctx context.Context, c Config) *Transport {
 	return &Transport{ctx: ctx, config: c, outgoing: map[route]*syncutil.Queue[Envelope]{}, incoming: map[string]int{}}
 }
 
-// Connected reports whether a connection for messages to or from a node is open or being opened.
+// Connected reports whether a connection that carries Raft messages to or from the given node is open or
+// being opened.
 func (t *Transport) Connected(node string) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
