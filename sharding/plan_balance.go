@@ -13,9 +13,9 @@ import (
 // replicas are balanced exactly.
 const tolerance = 16
 
-// exceeds reports whether one host (with burden b) is so much heavier than another that it should give that
-// host a replica or leadership of the given weight. Every such move lowers the sum of the hosts' squared
-// weights, so balancing terminates.
+// exceeds reports whether a host with the load b should give a replica or leadership of the given weight to a
+// host with the load "other". It should if it is heavier by more than that weight plus a margin (see
+// tolerance). Every such move lowers the sum of the hosts' squared weights, so balancing terminates.
 func (b burden) exceeds(other burden, weight int64) bool {
 	return b.weight-other.weight > weight+(b.weight-b.count*BaseWeight)/tolerance
 }
@@ -57,15 +57,16 @@ func (p *planner) spreadLoad(yield func(*shard, Change) bool) {
 	if !p.mayRebalance() {
 		return
 	}
-	// widest is the largest weight difference so far between two hosts that have a possible move, even one
-	// that cannot start yet.
+	// widest is the largest weight difference among the pairs of hosts seen so far. A pair counts only if a
+	// replica could move between its hosts, now or after other moves have finished.
 	widest := int64(0)
 	for _, pair := range p.imbalances() {
 		from, to := pair.from, pair.to
 		switch free := p.free(from) && p.free(to); {
 		case 2*pair.gap < widest:
-			// Stop, because the remaining weight differences are less than half the largest one. The moves
-			// that reduce the larger differences may remove these too.
+			// Stop, because the remaining pairs of hosts differ in weight by less than half as much as the
+			// most unequal pair that has a possible move. Moves between the more unequal pairs may balance
+			// them too.
 			return
 		case pair.gap != from.replicas.weight-to.replicas.weight, widest > 0 && !free:
 			continue
@@ -98,10 +99,10 @@ func (p *planner) imbalances() (found []imbalance) {
 }
 
 // movable picks a replica that can move now from the first host to the second, and returns it with its shard.
-// It skips moves that would worsen the spread over zones. It prefers the shard that leaves the smallest
-// weight difference between the two hosts, then one whose preferred leader is not on the first host, and then
-// the one with the highest rendezvous hash. The last result is true if there is any candidate, even one that
-// must wait for other moves.
+// It skips moves that would worsen the spread over zones. It prefers the move that leaves the smallest weight
+// difference between the two hosts. On a tie, it prefers a shard whose preferred leader is not the first
+// host, and then the shard with the highest rendezvous hash for the second host. The result "possible" is
+// true if any replica could move, even if it must first wait for other moves.
 func (p *planner) movable(from, to *host) (best *shard, replica member, possible bool) {
 	gap := from.replicas.weight - to.replicas.weight
 	rest := func(s *shard) int64 { return max(gap-2*s.weight, 2*s.weight-gap) }
@@ -157,8 +158,7 @@ func (p *planner) mayRebalance() bool {
 	})
 }
 
-// attainable counts the nodes that could hold a replica of the shard, the dead
-// ones included.
+// attainable returns the number of nodes that could hold a replica of the shard, including dead nodes.
 func (p *planner) attainable(s *shard) (n int) {
 	for _, h := range p.hosts {
 		if h.listed && (!h.Draining || holds(s.members, h)) {
@@ -181,8 +181,9 @@ func (p *planner) spreadLeaders(yield func(*shard, Change) bool) {
 func (p *planner) nextTransfer() (*shard, *host) {
 	sources := slices.Clone(p.usable)
 	slices.SortStableFunc(sources, func(a, b *host) int { return cmp.Compare(b.leads.weight, a.leads.weight) })
-	// All searches share the set of visited hosts. The sources are tried heaviest first, and a host that is
-	// too busy to relieve one source is also too busy to relieve a lighter one.
+	// All calls of lastHop share the set of visited hosts. The hosts that could give up a leadership
+	// (sources) are tried heaviest first. A host that is too heavy to take a leadership from one source is
+	// also too heavy to take one from a lighter source, so it need not be visited again.
 	seen := map[*host]bool{}
 	for _, source := range sources {
 		if seen[source] || !source.leads.exceeds(sources[len(sources)-1].leads, BaseWeight) {
@@ -195,14 +196,14 @@ func (p *planner) nextTransfer() (*shard, *host) {
 	return nil, nil
 }
 
-// lastHop finds a leadership transfer that helps to relieve the host "source", and returns the shard and its
-// new leader. It searches breadth first for the nearest host that is light enough to lead one more shard.
-// That host may be reachable only through a chain, in which each host passes one leadership to the next.
-// lastHop returns the last transfer of the chain, because making that one first keeps the hosts in between
-// from becoming overloaded.
+// lastHop finds a leadership transfer that helps the host "source" to lead fewer shards, and returns the
+// shard and its new leader. It searches breadth first for the nearest host that is light enough to lead one
+// more shard. That host may be reachable only through a chain, in which each host passes one leadership to
+// the next. lastHop returns the last transfer of the chain, because making that one first keeps the hosts in
+// between from becoming overloaded.
 //
-// If leaderships differ in weight, lastHop considers only direct transfers, because a host in the middle of a
-// chain would gain a different weight than it gives up.
+// If some shards weigh more on their leaders than others, lastHop considers only direct transfers, because a
+// host in the middle of a chain would gain a different weight than it gives up.
 func (p *planner) lastHop(source *host, seen map[*host]bool) (*shard, *host) {
 	seen[source] = true
 	for queue := []*host{source}; len(queue) > 0; queue = queue[1:] {

@@ -184,7 +184,8 @@ type retryDecision struct {
 	// The field "link" is set if the node or the connection to it is failing, so that the retry should go to
 	// another node.
 	link bool
-	// The field "lost" is set if the failing node was reachable earlier, as opposed to never reached.
+	// The field "lost" is set if the node of the failed attempt had been reachable before. It is not set for
+	// a node that the client has never reached.
 	lost bool
 	// foreign is set if the server is not a Writ node, so that retrying it cannot help.
 	foreign bool
@@ -221,8 +222,8 @@ func classify(a answer, sent bool) retryDecision {
 	case codes.ResourceExhausted:
 		return retryDecision{again: true, unknown: sent}
 	case codes.Internal, codes.Unknown, codes.DataLoss:
-		// If the request was sent, these codes mean that the gRPC stream broke. Otherwise they mean that the
-		// request could not be encoded.
+		// If the request was sent, the codes of this case mean that the gRPC stream broke, so retry.
+		// Otherwise they mean that the request could not be encoded, which a retry cannot fix.
 		return retryDecision{again: sent, unknown: sent}
 	default:
 		return retryDecision{unknown: sent && a.err.Code != codes.Unimplemented}

@@ -111,8 +111,8 @@ func Errorf(reason Reason, format string, args ...any) *Error {
 	return &Error{Reason: reason, Message: fmt.Sprintf(format, args...)}
 }
 
-// maxLimit is the largest value of any limit. It is small enough that sums of limits and sizes cannot
-// overflow.
+// maxLimit is the largest value that can be configured for any limit (see CheckLimit). It is small enough
+// that sums of limits and sizes cannot overflow.
 const maxLimit = 1 << 40
 
 // CheckLimit validates the configured value of a limit. name is the limit's name as listed in

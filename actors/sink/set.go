@@ -59,7 +59,7 @@ type sink struct {
 	name     string
 	stored   *nodev1.Definition
 	declared bool              // the binary's declaration was merged into stored
-	lineage  *nodev1.MetaState // a meta state, from which event ids are derived; it need not be the latest
+	lineage  *nodev1.MetaState // supplies the cluster's lineage for event ids; an older state will do
 	broken   error             // why this node has no connector
 	out      connectors.Connector
 	promise  connectors.Promise
@@ -69,8 +69,8 @@ type sink struct {
 	throttle throttle
 	breaker  breaker
 	health   health
-	// inUse tracks the calls that use this revision's connector. It admits no new calls once the revision has
-	// been replaced.
+	// inUse tracks the calls that use this connector. It admits no new calls once the sink's definition has
+	// been replaced or removed.
 	inUse longlock.Gate
 }
 

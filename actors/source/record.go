@@ -22,7 +22,8 @@ const webhookPrefix = "webhook "
 
 func webhookIdentity(id string) []byte { return digest("webhook", id) }
 
-// identity returns a hash that is the same for all copies of a record in a topic or a table.
+// identity returns a hash of a record's content: its key, type, body and headers, except traceparent. If the
+// same record was written to a topic or a table twice, both copies have the same hash.
 func identity(r connectors.Record) []byte {
 	parts := []string{"record", r.Key, r.Type, string(r.Body)}
 	for _, name := range slices.Sorted(maps.Keys(r.Headers)) {
@@ -33,8 +34,8 @@ func identity(r connectors.Record) []byte {
 	return digest(parts...)
 }
 
-// storedRecord returns the copy of a record that is stored for a retry. It returns nil if the record has no
-// content or is too large.
+// storedRecord returns a copy of a source's record that can be stored, so that the record can be retried if
+// it becomes a problem. It returns nil if the record could not be read (r.Err is set) or is too large.
 func storedRecord(r connectors.Record, limits Limits) *sourcev1.Record {
 	kept := &sourcev1.Record{Key: []byte(r.Key), Type: []byte(r.Type), Body: r.Body}
 	for _, name := range slices.Sorted(maps.Keys(r.Headers)) {
@@ -55,8 +56,9 @@ func recordOf(p *sourcev1.Problem) connectors.Record {
 	return r
 }
 
-// convert translates a record into a command, or into a problem if that fails. It returns neither if the
-// record is ignored. If the last argument is false, the results omit the fields that were added in format 4.
+// convert translates a source's record into a command, or into a problem if that fails. It returns neither if
+// the source's definition ignores the record. The fields that format 4 added to commands and problems are set
+// only if the parameter "extended" is true.
 func (d *definition) convert(r connectors.Record, limits Limits, extended bool) (*sourcev1.Command, *sourcev1.Problem) {
 	t, err := d.translate(r, limits)
 	if err != nil {

@@ -136,7 +136,8 @@ type client struct {
 	conn net.Conn
 }
 
-// allow sets the timeout for the next steps. The session's context can still end them earlier.
+// allow sets the connection's deadline to the given time from now. The session's context can still interrupt
+// reads and writes earlier.
 func (c *client) allow(d time.Duration) { _ = c.conn.SetDeadline(time.Now().Add(d)) }
 
 // session connects, logs in and calls use.
@@ -180,7 +181,8 @@ func (m *mailer) session(ctx context.Context, use func(*client) error) error {
 		return errors.New(connectors.Redact(cmp.Or(ctx.Err(), err).Error(), encode([]byte(auth.initial())), encode([]byte(auth.secret)), auth.secret))
 	}
 	err = use(c)
-	c.allow(time.Second) // wait only briefly for QUIT, because the sink cannot commit the outcomes until this returns
+	// Wait only briefly for QUIT, because the sink cannot commit the mails' outcomes until the session has ended.
+	c.allow(time.Second)
 	_ = c.Quit()
 	return err
 }
@@ -216,8 +218,8 @@ func (m *mailer) greet(c *client, auth *login) error {
 func (m *mailer) deliver(c *client, e *connectors.Event) connectors.Result {
 	var l letter
 	if len(m.To) > 0 {
-		// The sink's definition has fixed recipients, so the event need not describe a mail. Any event is
-		// mailed to them.
+		// The sink's definition names the recipients, so the event's body need not have the fields of a mail.
+		// Send the body, whatever it contains, as the mail's text.
 		l = letter{To: m.To, Subject: fmt.Sprintf("%s %d from %s", e.Type, e.Sequence, e.Source()), Text: string(e.Body)}
 	} else if err := connectors.Decode(e.Body, &l); err != nil {
 		return connectors.Unfit(fmt.Errorf(`the sink has no "to", and the event is not a valid mail: %w`, err))

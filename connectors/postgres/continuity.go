@@ -14,8 +14,9 @@ import (
 )
 
 // This file checks that reading can safely continue from a stored position: the table must not have been
-// replaced, and the server must not have lost commits. A position consists of transaction ids. A server that
-// has lost commits reuses their ids, so new rows would look as if they had already been read.
+// replaced, and the server must not have lost commits. A position records which transactions have been read,
+// by their ids. A server that has lost commits reuses their ids, so new rows would look as if they had
+// already been read.
 
 // tableState describes the table and its server, as seen in one snapshot.
 type tableState struct {
@@ -33,9 +34,9 @@ type tableState struct {
 	wal, replayed int64
 }
 
-// snapshot returns the set of finished transactions, cut off after the highest txid in the table. It never
-// cuts off ids below atLeast. The transactions that are left out have written no rows to the table, so the
-// source need not stop if the server loses them in a crash or a failover.
+// snapshot returns the server's finished transactions, up to the highest transaction id (txid) in the table.
+// Finished transactions with ids below atLeast are always included. Those that are left out have written no
+// rows to the table, so the source need not stop if the server loses them in a crash or a failover.
 func (t *tableState) snapshot(atLeast int64) snapshot {
 	return t.finished.below(max(t.newest+1, atLeast))
 }
@@ -76,10 +77,11 @@ func (c *cursor) probe(ctx context.Context) error {
 	return nil
 }
 
-// inspectTable is the query for the table's quoted name, the server's identity, and whether the table's
-// definition is safe to read. The reader could skip rows unless txid is the real transaction id, id is
-// unique, and neither is null. A partitioned table cannot enforce unique ids, because its primary key must
-// include the partition key. Its id column must instead have a default value that generates unique ids.
+// inspectTable is the query that returns the table's quoted name and the server's identity, and checks the
+// table's definition. The column txid must hold the id of the inserting transaction, the column id must be
+// unique, and neither may be null. Otherwise the source could skip rows. A partitioned table cannot enforce
+// unique ids, because its primary key must include the partition key. Its id column must instead have a
+// default value that generates unique ids.
 const inspectTable = `
 select t::text, %s, (select oid::int8 from pg_database where datname = current_database()),
 	extract(epoch from date_trunc('second', pg_postmaster_start_time()))::int8,
@@ -162,7 +164,7 @@ func (c *cursor) verify(ctx context.Context, t *tableState) error {
 	case !t.finished.covers(c.at.reading):
 		return c.stop("the server has lost transactions that were already read, in a failover or a restore")
 	}
-	if was.started == 0 { // a position from version 0.2.0, which identifies only the last row
+	if was.started == 0 { // Writ 0.2.0 stored this position, and recorded only the last row that was read
 		c.at.latest = anchor{id: c.at.id, txid: c.at.done.next}
 	}
 	failover := changed(was.timeline, is.timeline)
@@ -222,9 +224,9 @@ func (c *cursor) verifyAnchor(ctx context.Context, t *tableState, a *anchor, int
 	return nil
 }
 
-// findAnchors gives the source's position new anchors, which it lacks after a seek or if version 0.2.0 stored
-// it. An anchor is a row that was already read, and whose continued presence shows that no commits were lost.
-// Both of the position's anchors are set to the row with the highest id among those that count as read.
+// findAnchors sets the two anchors of the source's position. An anchor is a row that was already read: as
+// long as it is still in the table, the server has lost no commits. A position has no anchors after a seek,
+// or if Writ 0.2.0 stored it. Both are set to the row with the highest id that the position has passed.
 func (c *cursor) findAnchors(ctx context.Context, t *tableState) error {
 	a, err := c.readAnchor(ctx, t, c.at.passedSQL()+" order by o.id desc", true)
 	c.at.highest, c.at.latest = a, a

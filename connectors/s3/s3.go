@@ -195,9 +195,9 @@ func (b *bucket) CheckSamples(ctx context.Context, samples []connectors.Event) e
 	case reply == nil:
 		return errors.New(failure.Reason)
 	case !reply.OK() && reply.Status != http.StatusForbidden:
-		// Any failure other than 403 means that the bucket is unusable. A 403 may just mean that
-		// s3:ListBucket is denied, which HEAD needs but sending does not. Discard the cached credentials in
-		// case they have expired, because a reply to HEAD has no body that would say so.
+		// Any failure other than 403 means that the bucket is unusable. A 403 may just mean that the sink
+		// lacks s3:ListBucket, which HEAD needs but uploads do not. Discard the cached credentials in case
+		// they have expired. A reply to HEAD has no body, so it cannot say whether they have.
 		b.chain.Reset()
 		return fmt.Errorf(`the bucket answers %d %s: check "url", "region" and the credentials`, reply.Status, http.StatusText(reply.Status))
 	}

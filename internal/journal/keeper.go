@@ -27,15 +27,16 @@ type Keeper struct {
 // Model names the read model of one tenant.
 type Model struct{ Tenant, Kind string }
 
-// Plan holds what this package needs to know about a kind that keeps journals or is a read model: the
-// revisions involved, and the names of its internal indexes.
+// Plan describes a kind that keeps journals or is a read model. It lists the read model revisions that the
+// kind feeds or implements, and the names of the kind's internal indexes.
 type Plan struct {
 	Def *entity.Definition
 	// Targets lists the read model revisions that are computed from this kind's journals. If the kind is
 	// itself a read model, the list holds the kind's own revisions. It is sorted by [Target.Index].
 	Targets []Target
-	// Upkeep is the name of the hidden index that finds the entities which must trim a journal, remove
-	// obsolete table entries, or switch to another revision. See [Plan.Indexed].
+	// Upkeep is the name of an internal index that finds the entities with maintenance to do: trimming a
+	// journal, removing obsolete table entries, or switching to another revision of a read model. See
+	// [Plan.Indexed].
 	Upkeep string
 }
 
@@ -53,8 +54,8 @@ func New(registry *entity.Registry) *Keeper {
 	return &Keeper{registry: registry, woken: make(chan struct{}, 1), serving: map[Model]uint32{}}
 }
 
-// planned caches the plans for one snapshot of the registry. A deploy replaces the snapshot, and the plans
-// are then computed again.
+// planned caches the [Plan] of each kind, for one snapshot of the registry of kinds. Deploying an app
+// replaces the snapshot, and the plans are then computed again.
 type planned struct {
 	kinds *entityext.Snapshot[*entity.Definition]
 	plans map[string]*Plan
@@ -118,7 +119,7 @@ func (k *Keeper) Serving(m Model) uint32 {
 	return k.serving[m]
 }
 
-// Learn records the serving revisions that were read from a tenant's ledger.
+// Learn caches the serving revision of each of a tenant's read models, as read from the tenant's ledger.
 func (k *Keeper) Learn(tenant string, serving map[string]uint32) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -129,8 +130,8 @@ func (k *Keeper) Learn(tenant string, serving map[string]uint32) {
 }
 
 // SetServingCheck sets the function that [Keeper.CheckShown] calls when this node knows no serving revision
-// of a read model. The function must ask the cluster. It returns nil if reads may go ahead, because a
-// revision serves after all or because there are no journal entries to build the read model from.
+// of a read model. The function must ask the cluster, and return nil if reads are allowed. They are allowed
+// if the read model does have a serving revision, or if there are no journal entries to build it from.
 func (k *Keeper) SetServingCheck(check func(Model) error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -138,8 +139,9 @@ func (k *Keeper) SetServingCheck(check func(Model) error) {
 }
 
 // CheckShown returns an error if an entity of a read model cannot be read yet. That is the case if the read
-// model has no serving revision, or if the entity has not switched to its first revision. The callback may be
-// called twice, and must read the entity's current header each time.
+// model has no serving revision, or if the entity has not switched to its first revision. The callback must
+// read the entity's current header, the table entry that says which revision the entity uses. It may be
+// called twice.
 func (k *Keeper) CheckShown(m Model, header func() (*journalv1.Header, error)) error {
 	k.mu.RLock()
 	serves, check := k.serving[m] > 0, k.check
@@ -149,7 +151,8 @@ func (k *Keeper) CheckShown(m Model, header func() (*journalv1.Header, error)) e
 		if err := check(m); err != nil {
 			return err
 		}
-		// Read the header again, because the rebuild may have reached the entity during the check.
+		// Read the header again, because a rebuild of the read model may have switched the entity to its
+		// first revision meanwhile.
 		h, err = header()
 	}
 	if err == nil && h.GetShown() == 0 && len(h.GetSlots()) > 0 {

@@ -26,8 +26,9 @@ type Cluster interface {
 	Map() sharding.Map
 	Shards(ctx context.Context, node string) ([]*nodev1.ShardStatus, error)
 	ReplicaStatus(ctx context.Context, node string, req *nodev1.ReplicaStatusRequest) (*nodev1.ReplicaStatusResponse, error)
-	// LookupLanes asks a shard's leader what that shard has stored about each requested lane, as its emitter
-	// or its destination. The leader waits for a read barrier, and then calls [Ends] to build the answer.
+	// LookupLanes asks a shard's leader for the stored state of each requested lane. The shard can hold
+	// either end of a lane: the emitter or the destination. The leader waits for a read barrier, and then
+	// calls [Ends] to build the answer.
 	LookupLanes(ctx context.Context, req *nodev1.LookupLanesRequest) (*nodev1.LookupLanesResponse, error)
 }
 
@@ -44,8 +45,9 @@ type Auditor struct {
 }
 
 const (
-	// reportWait limits the wait for another node's shard status. hashWait limits the wait for a replica to
-	// apply an audit's checkpoint record and report its state hash.
+	// reportWait limits the wait for another node's shard status. hashWait limits the wait for a replica's
+	// state hash, which the replica computes when it applies the checkpoint record that an audit writes to
+	// the log.
 	reportWait = time.Second
 	hashWait   = 10 * time.Second
 	// auditThrottle limits the auditor's CPU use. The pause after a round of audits is at least the time
@@ -56,9 +58,10 @@ const (
 	// maxAuditAge is the time after which a shard is audited again even if it has not changed. It is long
 	// because an audit writes a checkpoint and barriers to the logs, which an idle cluster should rarely do.
 	maxAuditAge = 30 * time.Minute
-	// lanesPerStep is the number of outgoing lanes, and also of incoming lanes, that one round compares.
+	// lanesPerStep limits how many of a shard's outgoing lanes one round of audits checks. The same limit
+	// applies separately to its incoming lanes.
 	lanesPerStep = 5000
-	// auditTimeout bounds the work on one shard in one round.
+	// auditTimeout limits the time that one round of audits spends on one shard.
 	auditTimeout = time.Minute
 )
 
@@ -101,16 +104,16 @@ type shardAudit struct {
 // laneWalk tracks the progress of checking all lanes of a shard, which can take several rounds. A walk visits
 // each outgoing lane and each incoming lane once. The zero value is a walk that has finished.
 type laneWalk struct {
-	// hash is the shard's state hash when this check of all lanes began, or "" once the lookup of a lane has
-	// failed. The check counts as complete only if the shard still has this hash at the end.
+	// hash is the shard's state hash at the start of this walk over all lanes. It is cleared if a lane cannot
+	// be compared. The shard is marked as healthy only if its state hash equals this one at the end.
 	hash           string
 	sources, marks *persistence.LaneName // the last outgoing and the last incoming lane visited, or nil when done
 }
 
 func (w *laneWalk) over() bool { return w.sources == nil && w.marks == nil }
 
-// laneEnd identifies one end of a lane. The field "class" says which end, by naming the finding that an audit
-// of that end can produce: Lost for the emitter's end, and Phantom for the destination's.
+// laneEnd identifies one end of a lane. The field "class" is Lost for the emitter's end, and Phantom for the
+// destination's end. These are the classes of the findings that an audit of each end can produce.
 type laneEnd struct {
 	persistence.LaneName
 	class Class

@@ -33,7 +33,7 @@ import (
 // the state that it was computed from, and is applied only if that version is still current.
 var _ machine = (*Meta)(nil)
 
-// metaState is the immutable state after one entry.
+// metaState is the meta group's state as of one Raft log entry. It is immutable.
 type metaState struct {
 	consensus.Snapshot
 	content *nodev1.MetaState
@@ -172,9 +172,9 @@ func (m *Meta) listSnapshots() (dirs []string, err error) {
 	return slices.SortedFunc(maps.Keys(indexes), func(a, b string) int { return cmp.Compare(indexes[b], indexes[a]) }), err
 }
 
-// newestSnapshot returns the newest intact snapshot, or the empty state if there is none. Skipping a corrupt
-// snapshot is harmless if the log still has all entries after the older one, which group.start checks. A read
-// error other than corruption is returned, because that snapshot may be intact.
+// newestSnapshot returns the newest intact snapshot, or the empty state if there is none. It skips corrupt
+// snapshots. That is harmless if the log still has all entries after the snapshot that it returns, which
+// group.start checks. It fails on any other read error, because the unreadable snapshot may be intact.
 func (m *Meta) newestSnapshot() (*metaState, error) {
 	dirs, err := m.listSnapshots()
 	for _, dir := range dirs {
@@ -225,9 +225,9 @@ func (m *Meta) readState(path string, sum []byte) (*nodev1.MetaState, error) {
 	return s, formatOf(s)
 }
 
-// logIsComplete reports whether the log begins at the first entry, so that it can replace a lost snapshot. In
-// a forced recovery no log is open yet, and it returns true: [Salvage] detects missing entries later, when it
-// replays the log.
+// logIsComplete reports whether the meta group's log begins at the first entry, so that the state can be
+// rebuilt without a snapshot. During a forced recovery, the log is not open yet and logIsComplete returns
+// true. [Salvage] then detects any missing entries when it replays the log.
 func (m *Meta) logIsComplete() bool {
 	if m.log == nil {
 		return true

@@ -30,8 +30,9 @@ type loss struct {
 	Quarantined bool `json:"set_aside,omitempty"`
 }
 
-// quarantineDir is the subdirectory of the data directory that holds quarantined data, with one directory per
-// loss. Their names are NUMBER-TIME-INCARNATION, so that they sort correctly even if the clock is wrong.
+// quarantineDir is the subdirectory of the data directory that holds quarantined data, with one directory for
+// each time that the node lost its Raft log. They are named NUMBER-TIME-INCARNATION. The number comes first,
+// so that they sort correctly even if the clock is wrong.
 const quarantineDir = "quarantine"
 
 // quarantineName matches the directories that Writ creates in the quarantine. Other entries are left alone.
@@ -93,9 +94,10 @@ func (id *Identity) Loss() (reason, directory string, ok bool) {
 // rejoins reports whether the node has lost its log and has not been admitted by its cluster since.
 func (r identityRecord) rejoins() bool { return r.Loss != nil && r.Loss.Quarantined }
 
-// moveToQuarantine moves the data to quarantine and generates a new incarnation, if a loss was recorded. A
-// crash at any point is safe: the identity file names the old incarnation until the last step, and a node
-// refuses to run as that incarnation without its log.
+// moveToQuarantine moves the node's data to quarantine and generates a new incarnation. It does nothing
+// unless NoteLoss has recorded that the node lost its Raft log. A crash at any point is safe: the identity
+// file names the old incarnation until the last step, and a node refuses to run as that incarnation without
+// its log.
 func (id *Identity) moveToQuarantine() error {
 	r := id.record
 	if r.Loss == nil || r.Loss.Quarantined {
@@ -122,7 +124,8 @@ func (id *Identity) moveToQuarantine() error {
 	}
 	moved := *r.Loss
 	moved.Quarantined = true
-	// Keep Member true, so that the node never takes part in forming a new cluster.
+	// Mark the new incarnation as a member of its cluster (r.Member), so that the node never takes part in
+	// forming a new one.
 	r.Incarnation, r.HeldData, r.Member, r.Bootstrap, r.Loss = incarnation, false, true, nil, &moved
 	return id.write(r)
 }
@@ -144,7 +147,9 @@ func (id *Identity) move(name, to string) error {
 		return id.leave(from, to)
 	}
 	switch err := os.Rename(from, to); {
-	case errors.Is(err, syscall.EBUSY), errors.Is(err, syscall.EXDEV), errors.Is(err, fs.ErrExist): // ErrExist: an operator is moving the directory by hand
+	// EBUSY and EXDEV mean that the directory is a mount point. ErrExist means that the target already exists,
+	// because an operator is moving the data to quarantine by hand.
+	case errors.Is(err, syscall.EBUSY), errors.Is(err, syscall.EXDEV), errors.Is(err, fs.ErrExist):
 		return id.leave(from, to)
 	case err != nil:
 		return dirError(id.dir, fmt.Errorf("move the damaged data to quarantine: %w", err))
@@ -189,7 +194,8 @@ func (id *Identity) explain(to string, r identityRecord) error {
 	return errors.Join(durable.WriteFile(filepath.Join(to, reasonFile), []byte(text), 0o640), durable.WriteFile(filepath.Join(to, identityFile), identity, 0o640))
 }
 
-// rejoined records that the cluster has admitted the new incarnation.
+// rejoined records that the cluster has admitted this node again, after the node lost its Raft log and became
+// a new incarnation.
 func (id *Identity) rejoined() error {
 	return id.change(func(r *identityRecord) error {
 		r.Loss = nil
@@ -213,9 +219,9 @@ func (id *Identity) Quarantine() ([]string, error) {
 	return list, nil
 }
 
-// Prune deletes all quarantine directories except the oldest, the newest, and the one created for the log
-// loss that the node is still recovering from. Otherwise a faulty disk would fill up with corrupt copies. The
-// oldest is kept because it usually holds the most data.
+// Prune deletes quarantine directories, so that a faulty disk does not fill up with corrupt copies. It keeps
+// the newest one, and the oldest, which usually holds the most data. If the node is still recovering from the
+// loss of its log, it also keeps the directory that was created for that loss.
 func (id *Identity) Prune() error {
 	list, err := id.Quarantine()
 	if err != nil {

@@ -38,7 +38,7 @@ type Gossip struct {
 	poke      chan struct{}      // wakes the rejoin loop
 	conflicts chan string        // the address of another process that claims this node's name
 	instances chan instance      // incoming questions and answers about which process has this node's name
-	settle    chan chan struct{} // asks watchName to resolve known name conflicts, then close the channel sent
+	settle    chan chan struct{} // asks watchName to resolve name conflicts; it then closes the inner channel
 	failed    chan error         // receives at most one error
 	settled   chan struct{}      // closed after the first join round
 

@@ -27,7 +27,7 @@ type outbox struct {
 
 	relay *actor.PID  // nil if no relay is running
 	work  []any       // messages to send to the relay once the current message has been handled
-	check *time.Timer // triggers checkRelay; nil if the relay reports by itself when it is idle
+	check *time.Timer // triggers checkRelay; nil for an activation's first relay, which reports when it is idle
 	// changes holds the operators' calls that the relay has not answered yet.
 	changes map[*relay.Change]*admission.Call
 
@@ -85,8 +85,8 @@ func (o *outbox) lastNumber(to entity.Ref) (uint64, error) {
 // one of the entity's earlier lanes may have been removed, the new lane must not reuse that lane's numbers.
 // The result is then the total number of events that the entity has emitted.
 //
-// Call newLaneBase only after looking for the lane in the store and not finding it. In the opposite order, a
-// lane that is removed between the two steps would go unnoticed.
+// Call newLaneBase only after looking for the lane in the store and not finding it. If it were called first,
+// the lane could be removed before the lookup, and the new lane would then reuse its numbers.
 func (o *outbox) newLaneBase() (uint64, error) {
 	a := o.a
 	if a.sequence == 0 {
@@ -116,8 +116,8 @@ func (o *outbox) committed(commit *recordv1.Commit) {
 	kept := relay.MaxIdleLanes
 	if o.a.sink.calls != nil {
 		// If the entity belongs to a sink, do not cache the last sequence numbers of its idle lanes. A purge
-		// could make a cached number stale, and the next commit that used the number would be refused. For a
-		// sink, that would lose the result of a call to the external system.
+		// could remove such a lane, and the next commit that used the cached number would be refused. A
+		// sink's commit holds the result of a call to the external system, which would then be lost.
 		kept = 0
 	}
 	for _, event := range commit.GetRows() {
@@ -142,7 +142,7 @@ func (o *outbox) enqueue(work any) {
 // shard actor then sees that Counts.Relaying is above zero, and starts the entity again.
 func (o *outbox) wakeRelay(c actor.Context) {
 	if o.stopping && o.a.phase == active {
-		return // an idle relay is stopping, so keep the work for the next one
+		return // the relay is stopping because it was idle, so keep the work for the next relay
 	}
 	if len(o.work) > 0 && o.relay == nil && o.a.phase == active {
 		o.startRelay(c)
@@ -177,7 +177,7 @@ func (o *outbox) startRelay(c actor.Context) {
 	}
 }
 
-// relayTicks is the number of ticks between two checks of whether a relay is idle.
+// relayTicks is the time between two checks of whether a relay is idle, as a multiple of Config.TickInterval.
 const relayTicks = 2
 
 func (o *outbox) checkRelayLater() {
@@ -214,7 +214,7 @@ func (o *outbox) endRelay(now bool) {
 
 // relayEnded handles the termination of the relay.
 func (o *outbox) relayEnded() {
-	if !o.stopping { // the relay has failed, so restart the entity after a delay
+	if !o.stopping { // nobody asked the relay to stop, so it has failed: restart the entity after a delay
 		o.failed = true
 		o.a.stopAccepting()
 	}
@@ -243,8 +243,8 @@ func (o *outbox) changeLane(c *admission.Call, change *relay.Change) {
 }
 
 func (o *outbox) laneChanged(change *relay.Change) {
-	// The call may already have been answered by relayEnded, because the relay's Terminated message can
-	// overtake this message.
+	// The call may already have been answered by relayEnded, because the notice that the relay has terminated
+	// can arrive before the relay's answer.
 	if c := o.changes[change]; c != nil {
 		delete(o.changes, change)
 		c.Answer(nil, change.Err)

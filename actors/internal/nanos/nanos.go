@@ -28,16 +28,16 @@ func Add(at int64, span time.Duration) int64 {
 	return math.MaxInt64
 }
 
-// WindowSlices is the number of slices into which a window is divided. Keys that expire in the same slice are
-// removed together.
+// WindowSlices is the number of equal intervals into which a deduplication window is divided. Idempotency
+// keys that expire in the same interval are removed together.
 const WindowSlices = 24
 
 // Expiry returns logTime plus window, rounded up to a multiple of window/WindowSlices.
 //
-// The rounding limits the number of distinct expiry times. The store groups idempotency keys that expire in
-// the same interval into a key generation, and looks up each new key in all generations. The interval's
-// length is derived from the cluster's initial window, and never changes. Without the rounding, a much longer
-// window would spread its keys over thousands of generations.
+// The rounding limits the number of key generations, all of which the store must search for each new key. A
+// key generation holds the idempotency keys that expire in the same interval. That interval's length is
+// derived from the window with which the cluster was created, and never changes. Without the rounding, a
+// window that is much longer than that one would spread its keys over thousands of generations.
 func Expiry(logTime int64, window time.Duration) int64 {
 	end, slice := Add(logTime, window), max(1, int64(window)/WindowSlices)
 	if over := end % slice; over != 0 {

@@ -40,7 +40,7 @@ type pass struct {
 	review  review
 	nextDue int64 // see Purger.nextDue
 
-	lanes    map[laneName]uint64 // the lanes to close, with the number of events that each has acknowledged
+	lanes    map[laneName]uint64 // the lanes to close, each with the number of its last acknowledged event
 	requests []*nodev1.DeliverRequest
 	entities []*recordv1.Purge
 	idle     []*admission.Call
@@ -63,8 +63,9 @@ func (p *pass) run(ctx context.Context) error {
 	return errors.Join(err, unread)
 }
 
-// plan reads the lanes that are queued for closing and the entities that are due for removal, and decides
-// what the pass does with each.
+// plan decides what this pass removes. It reads the entities that are due for removal, and the lanes that the
+// store has queued for closing. A lane is queued when its destination is being purged, or when an earlier
+// pass has closed it but not yet removed it.
 func (p *pass) plan() error {
 	p.lanes = map[laneName]uint64{}
 	store, queued := p.Store, 0
@@ -77,9 +78,9 @@ func (p *pass) plan() error {
 		p.after = laneName{}
 	}
 	var due []entity.Ref
-	// Do not remove entities while timers are held, which happens if the node distrusts its clock, or if a
-	// restored cluster has not yet delivered its waiting events. Still remove the lanes that are queued for
-	// closing, because a closed lane blocks new events to its destination until it is removed.
+	// Do not remove entities while this node must not fire timers. That is the case if it distrusts its
+	// clock, or if a restored cluster has not yet delivered its waiting events. Lanes are removed regardless.
+	// Removal first closes a lane, which blocks new events to its destination until the removal has finished.
 	if err == nil && p.cfg.TimersHeld() == "" {
 		due, err = store.DueEntities(p.Leadership.LogTime(), maxPage)
 	}
@@ -114,7 +115,7 @@ func (p *pass) planEntity(ref entity.Ref) error {
 	}
 	def := p.cfg.Registry.Kind(ref.Kind)
 	step := &recordv1.Purge{Step: recordv1.Purge_RESCHEDULE, Entity: protoref.Of(ref), Number: rec.GetVersion(), Due: retryTime(p.cfg, p.Leadership, def)}
-	ledger, _ := sink.LedgerOf(rec) // an unreadable ledger is treated like any other state
+	ledger, _ := sink.LedgerOf(rec) // nil unless the entity's state is a readable ledger of a sink
 	destinations, sources, err := p.Store.Peers(ref, maxPeers)
 	switch {
 	case err != nil:
@@ -238,8 +239,8 @@ func (p *pass) closeLanes(ctx context.Context, fence []byte) error {
 	return errors.Join(failed, p.propose(ctx, steps))
 }
 
-// requestFor builds the request that asks another shard to carry out a purge step on one of its entities. The
-// request is encoded as the delivery of an empty event between the two given entities.
+// requestFor builds a request that asks the shard of the entity "to" to carry out a purge step on that
+// entity. The request is encoded as the delivery of an empty event, whose emitter is the entity "from".
 func requestFor(step *recordv1.Purge, to, from entity.Ref) *nodev1.DeliverRequest {
 	return &nodev1.DeliverRequest{Purge: step, Rows: []*recordv1.Row{{Source: protoref.Of(from), Destination: protoref.Of(to), LaneSequence: 1}}}
 }

@@ -180,7 +180,7 @@ func (n *Node) open() (err error) {
 	n.local.Disk = disk.NewGuard(n.cfg.Dir, n.cfg.FreeMin, n.log, n.local.ShedLeaderships)
 	cannotFound := n.checkNewCluster()
 	if cannotFound != nil && len(n.cfg.InitialNodes) == 1 && len(n.cfg.Join) == 0 {
-		return cannotFound // fail now, because this node has no other cluster to join
+		return cannotFound // the node cannot form a new cluster with its settings, and has no other node to join
 	}
 	if err := n.bind(); err != nil {
 		return err
@@ -221,9 +221,9 @@ func (n *Node) openGossip() (err error) {
 		advertise = net.JoinHostPort(n.cfg.Advertise, port)
 	}
 	// Announce the cluster id in gossip only if this node is already a member, and not if it has merely
-	// promised to form that cluster. Gossip ignores nodes that announce a different id. If another cluster
-	// already exists and keeps the new one from forming, an early announcement would hide that cluster from
-	// this node, which then could not report the cause.
+	// promised to form that cluster. Once a node announces an id, its gossip ignores nodes with a different
+	// one. But an existing cluster may be the reason why the new one cannot form, and this node must see that
+	// cluster in order to report it.
 	clusterID := ""
 	if n.local.Identity.Member() {
 		clusterID = n.local.Identity.ClusterID()

@@ -95,7 +95,7 @@ func (c *Cluster) Addresses(name string) node.Addresses {
 	return c.Node(name).Addresses()
 }
 
-// Node returns a running node. A restart replaces it with a new one.
+// Node returns the running node with the given name. The result is no longer valid once that node restarts.
 func (c *Cluster) Node(name string) *node.Node {
 	c.tb.Helper()
 	return c.member(name, true).running.Load()

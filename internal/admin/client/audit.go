@@ -109,7 +109,9 @@ func Recount(ctx context.Context, admin nodev1.AdminServiceClient, wait time.Dur
 	for kind, closed := range calls.GetClosedBySink() {
 		marks[kind] += closed
 	}
-	if calls.GetPurged() == callsBefore.GetPurged() { // the two counts are comparable only if no entity was purged between them
+	// The sinks' calls were counted before and after the shards were audited. The two counts are comparable
+	// only if no entity was purged in between.
+	if calls.GetPurged() == callsBefore.GetPurged() {
 		r.compareSinks(callsBefore.GetBySink(), calls.GetBySink(), marks, skips)
 	}
 	r.conclude()

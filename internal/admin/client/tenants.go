@@ -55,8 +55,8 @@ func (r *TenantRemoval) Check(ctx context.Context, cluster *Cluster) error {
 	return r.checkUnused(ctx, cluster.Admin(), status.GetMeta().GetSources())
 }
 
-// checkUnused returns an error as long as a source or an undelivered event would create the tenant's entities
-// again.
+// checkUnused returns an error if the tenant still has a source or an undelivered event. Either could
+// recreate the tenant's entities after they have been deleted.
 func (r *TenantRemoval) checkUnused(ctx context.Context, admin nodev1.AdminServiceClient, sources map[string]*nodev1.Definition) error {
 	for _, name := range slices.Sorted(maps.Keys(sources)) {
 		var source struct{ Tenant string }
@@ -115,9 +115,9 @@ func (r *TenantRemoval) awaitDelivery(ctx context.Context, admin nodev1.AdminSer
 	}
 }
 
-// resetLedger deletes the internal entity that tracks the tenant's read models (the ledger). The ledger has
-// counted the deleted journal entries as lost. If it were kept and the tenant's name were used again, every
-// rebuild would report those entries as missing.
+// resetLedger deletes the internal entity that tracks the tenant's read models (the ledger). When Run deletes
+// an entity, the ledger counts that entity's journal entries as lost. If the ledger were kept and the
+// tenant's name were used again, every rebuild of a read model would report those entries as missing.
 func (r *TenantRemoval) resetLedger(ctx context.Context, admin nodev1.AdminServiceClient) error {
 	_, err := admin.DeleteEntities(ctx, &nodev1.DeleteEntitiesRequest{Tenant: r.Tenant, Kind: journal.LedgerKind, Ids: []string{journal.LedgerID}})
 	if ReasonOf(grpcstatus.Convert(err)) == string(entity.Invalid) { // no kind has a journal

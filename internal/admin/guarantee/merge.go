@@ -9,13 +9,15 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// Merge combines several nodes' views of the guarantee. The first view must be that of the calling node. A
-// precondition is met only if it is met on every node. Its Since field is then the latest Since of all views.
-// For an unmet precondition, it is the earliest Since of the views in which it is unmet.
+// Merge combines several nodes' reports (views) on whether the preconditions of Writ's guarantee are met. The
+// first view must be that of the calling node. A precondition is met only if it is met on every node. Its
+// Since field is then the latest Since of all views. For an unmet precondition, it is the earliest Since of
+// the views in which it is unmet.
 //
-// Some preconditions can only be evaluated by each node for itself. They are reported as unknown while a node
-// is silent (does not answer). If that node is known to be down, new leaders now check its shards, so only
-// those preconditions that belong to the clause "degradation" are reported as unknown.
+// Some preconditions can only be evaluated by each node for itself, so they are reported as unknown while a
+// node is silent (does not answer). A silent node that is known to be down is an exception, because other
+// nodes now lead and check its shards. It makes only the preconditions of the guarantee's "degradation"
+// clause unknown.
 func Merge(views []*writv1.Guarantee, silent []string, down func(node string) bool, now time.Time) *writv1.Guarantee {
 	g := &writv1.Guarantee{Contract: views[0].GetContract(), Silent: silent}
 	evidence := map[clause][]string{}
@@ -35,8 +37,9 @@ func Merge(views []*writv1.Guarantee, silent []string, down func(node string) bo
 			}
 		}
 		for _, c := range v.GetClauses() {
-			// From each node, keep only the line of the clause's evidence that is about that node, which is
-			// the first. The other lines are added again below, once for the whole cluster.
+			// Each clause of the guarantee comes with lines of supporting text (evidence). Keep only the
+			// first line, which is about the reporting node. The other lines are about the whole cluster, and
+			// are added once below.
 			if own := ownEvidence(clause(c.GetName())); own && len(c.GetEvidence()) > 0 {
 				evidence[clause(c.GetName())] = append(evidence[clause(c.GetName())], c.GetEvidence()[0])
 			}
@@ -68,8 +71,8 @@ func connected(view *writv1.Guarantee) bool {
 	return met == 2
 }
 
-// ownEvidence reports whether the evidence that a node gives for a clause begins with a line about that node
-// itself.
+// ownEvidence reports whether the first line of a clause's evidence is about the node that reported it. A
+// clause is one part of Writ's guarantee, and its evidence is the text that supports the clause's status.
 func ownEvidence(c clause) bool {
 	return c == clauseScope || c == clauseReplay || c == clauseBoundary
 }

@@ -39,7 +39,8 @@ func atOwner[Resp any](ctx context.Context, a *admin, ref entity.Ref, answer fun
 
 // noteSeal updates the routing table if err says that a shard has split, so that later calls reach its
 // children. It returns err, with one exception: for a shard that is known to have split, NOT_EXECUTED becomes
-// [shardmap.ErrSealed]. That is needed because a split can look like a lost leadership.
+// [shardmap.ErrSealed]. Otherwise the caller could mistake the split for a change of leader, and retry on the
+// parent.
 func (s *Server) noteSeal(shard uint32, err error) error {
 	if shardwalk.Sealed(err) {
 		s.Table.NoteSealed(shard)

@@ -33,7 +33,7 @@ func (s security) WhoAmI(ctx context.Context, _ *nodev1.WhoAmIRequest) (*nodev1.
 
 // Keys implements SecurityService.
 func (s security) Keys(ctx context.Context, _ *nodev1.KeysRequest) (*nodev1.KeysResponse, error) {
-	if len(s.Names()) == 0 { // with no nodes known, the comparison would wrongly find no differences
+	if len(s.Names()) == 0 { // with no nodes known, comparing their keys would wrongly find no differences
 		return nil, grpcerr.ToStatus(s.node.ErrNotFormed())
 	}
 	return s.node.KeyWatch.Compare(ctx), nil
@@ -74,8 +74,8 @@ func (s security) checkCluster(id string) error {
 	return nil
 }
 
-// auditLogParts returns the node's cluster components, through which the audit log is reached. It returns an
-// error if the cluster does not keep an audit log yet.
+// auditLogParts returns the node's components, which include the meta group that stores the audit log. It
+// returns an error if the cluster has not formed, or if its format is too old to keep an audit log.
 func (s security) auditLogParts() (*localnode.Parts, error) {
 	p := s.node.Parts()
 	if p == nil || len(p.Meta.State().GetShards()) == 0 {
@@ -93,8 +93,8 @@ func (s security) ListOrders(_ context.Context, req *nodev1.ListOrdersRequest) (
 	if err != nil {
 		return nil, grpcerr.ToStatus(err)
 	}
-	// Read the unwritten entries before the stored log. In the other order, both reads would miss an entry
-	// that is written between them.
+	// Read the audit log's entries that are still in memory before those in the meta state. In the other
+	// order, an entry that is written to the meta state between the two reads would be missed.
 	unwritten := s.node.AuditLog.Unwritten()
 	return auditlog.List(p.Meta.State().GetAuditLog(), unwritten, req), nil
 }

@@ -34,14 +34,14 @@ func (c *Conn) Context(ctx context.Context) context.Context {
 		return ctx
 	}
 	switch calls, set := c.calls.Load(), c.set; {
-	// Forbid waiting once more than 7/8 of the connection's gRPC streams are in use. The usual threshold of
-	// 3/4 would be too low, because change streams alone may use that many.
+	// Forbid the call to wait for a deferred reply or a version if over 7/8 of the connection's gRPC streams
+	// are in use. The 3/4 of NearlyFull would be too low, because change streams alone may use that many.
 	case 8*calls > 7*set.maxStreams:
 		return WithoutWaiting(ctx, "gateway.ConnectionStreams")
 	case calls == 1 && 2*set.busy.Load() > int64(set.max) && 2*set.Stats().Clients > set.max:
-		// Forbid waiting once more than half of the allowed connections are busy. The usual threshold of 3/4
-		// would be too high: a tenant may be limited to 3/4 of the connections (see fairShare), so none would
-		// be left for its calls that do not wait.
+		// Forbid the call to wait for a deferred reply or a version if over half of the allowed connections
+		// are busy. The 3/4 of NearlyFull would be too high: a tenant may be limited to 3/4 of the
+		// connections (see fairShare), so none would be left for its calls that do not wait.
 		return WithoutWaiting(ctx, "gateway.Connections")
 	}
 	return ctx
@@ -67,8 +67,8 @@ func (a *Gate) nearlyFull(t *tenantLoad, c charge) string {
 	case NearlyFull(calls, a.maxCalls), shared && overShare(t.calls, a.maxCalls-calls, fairShare/waitFactor):
 		return a.limit
 	case c.bytes*int64(a.maxCalls) <= a.maxBytes/32:
-		// Skip the limit on bytes for a request this small. The limit on calls already keeps such requests
-		// from using much memory.
+		// Ignore the limit on bytes for a very small request. Even if the maximum number of calls were in
+		// progress, requests of this size would use at most 1/32 of that limit.
 		return ""
 	case 2*bytes > a.maxBytes, shared && overShare(t.bytes, a.maxBytes-bytes, a.byteShare/waitFactor):
 		return "gateway.InFlightBytes"
@@ -76,7 +76,8 @@ func (a *Gate) nearlyFull(t *tenantLoad, c charge) string {
 	return ""
 }
 
-// waitFactor keeps a tenant's waiting calls from using up its whole fair share of a resource. For calls that
-// wait, fairShare and Gate.byteShare are divided by waitFactor. For example, a tenant may hold up to three
-// times as many call slots as are free, but a new call may wait only if the tenant holds fewer than are free.
+// waitFactor keeps a tenant's waiting calls (see [WithoutWaiting]) from using up its whole fair share of a
+// limit. For such calls, fairShare and Gate.byteShare are divided by waitFactor. For example, a tenant may
+// use up to three times as many call slots as are still free on the node. But its new calls may wait only
+// while it uses fewer slots than are free.
 const waitFactor = 3

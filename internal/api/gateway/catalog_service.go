@@ -34,8 +34,8 @@ type CatalogService struct {
 	lists, streams *admission.Gate
 }
 
-// answerBytes is how much of the memory limit is reserved for a list call, or for a change stream of a whole
-// kind. It is used instead of the request's size, because the responses are far larger than the request.
+// answerBytes is how many bytes a list call, or a change stream of a whole kind, counts toward the limit on
+// bytes in flight. It replaces the request's size, because the responses are far larger than the request.
 const answerBytes = 1 << 20
 
 // NewCatalogService returns a service that uses the credentials and limits of api.
@@ -51,7 +51,7 @@ func (s *CatalogService) List(ctx context.Context, req *writv1.ListRequest) (*wr
 	return find(ctx, s, "List", req, req.GetSelection(), s.catalog.List)
 }
 
-// Count returns the number of entities in a selection.
+// Count returns the number of entities that match the request.
 func (s *CatalogService) Count(ctx context.Context, req *writv1.CountRequest) (*writv1.CountResponse, error) {
 	return find(ctx, s, "Count", req, req.GetSelection(), s.catalog.Count)
 }

@@ -89,7 +89,7 @@ func (s *NodeService) Promise(ctx context.Context, req *nodev1.PromiseRequest) (
 	return resp, s.status(err)
 }
 
-// Register adds a node to the registry, or updates its entry.
+// Register adds a node to the cluster's list of nodes, or updates its entry.
 func (s *NodeService) Register(ctx context.Context, req *nodev1.RegisterRequest) (*nodev1.RegisterResponse, error) {
 	resp, err := s.cfg.Control.Register(ctx, req)
 	return resp, s.status(err)
@@ -111,7 +111,7 @@ func (s *NodeService) LookupLanes(ctx context.Context, req *nodev1.LookupLanesRe
 	return inCluster(ctx, s, req, s.cfg.Control.LookupLanes)
 }
 
-// NoteCrashes records the messages that crashed another node.
+// NoteCrashes records which messages another node was handling when it crashed.
 func (s *NodeService) NoteCrashes(ctx context.Context, req *nodev1.NoteCrashesRequest) (*nodev1.NoteCrashesResponse, error) {
 	return inCluster(ctx, s, req, s.cfg.Control.NoteCrashes)
 }

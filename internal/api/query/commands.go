@@ -21,14 +21,14 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// These constants limit the work that one shard does for one call of FindCommands. The shard stops after
-// stepEntities entities, after reading stepOutcomes outcomes, or at the end of an entity once it has scanned
-// maxKeys keys.
+// These constants limit the work that one shard does for one call of FindCommands. The shard stops after it
+// has visited stepEntities entities or read stepOutcomes outcomes. It also stops once it has scanned maxKeys
+// idempotency keys, but finishes the current entity first.
 const (
 	stepEntities = 1000
 	stepOutcomes = 5000
-	// lookupCost is the work of finding an entity's keys or reading one outcome, for throttling. Its unit is
-	// the work of scanning one key.
+	// lookupCost is the cost of finding an entity's keys, or of reading one outcome, when a search is
+	// throttled. Scanning one key costs 1.
 	lookupCost = 50
 )
 
@@ -77,8 +77,9 @@ func (s *Service) checkCommandSearch(req *nodev1.FindCommandsRequest) error {
 }
 
 // mergeCommands combines the shards' results into one sorted page, which holds at most the given number of
-// commands. The page extends no further than the earliest position at which a shard stopped searching. The
-// result "last" is the position after which the next page starts, or nil if the search is complete.
+// commands. If some shards stopped searching early, the page ends at the earliest of their positions, so that
+// no command is skipped. The result "last" is the position after which the next page starts, or nil if the
+// search is complete.
 func mergeCommands(parts []*nodev1.CommandsPart, size int) (res *nodev1.FindCommandsResponse, last *nodev1.CommandPlace) {
 	res = &nodev1.FindCommandsResponse{}
 	for _, p := range parts {
@@ -165,8 +166,8 @@ type candidate struct {
 	pending *writv1.ShowResponse_Command
 }
 
-// entity adds the matching commands of one entity to c.part. If the scan reaches one of its limits, entity
-// sets c.part.Last to the position at which it stopped.
+// entity adds the matching commands of one entity to the shard's results (c.part). If the scan reaches one of
+// its limits, the method sets c.part.Last to the position at which it stopped.
 func (c *commandScan) entity(ref entity.Ref) error {
 	candidates, err := c.candidates(ref)
 	if err != nil {

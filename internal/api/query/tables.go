@@ -17,7 +17,7 @@ const (
 	entriesBytes = 512 << 10
 )
 
-// tables adds the names of the entity's non-empty tables to the response.
+// tables adds the names of the entity's non-empty tables to the response of a Show call.
 func (h *history) tables() error {
 	for from := ""; len(h.Tables) <= h.limit; {
 		e, err := h.visible.First(from, ownTables)
@@ -31,8 +31,8 @@ func (h *history) tables() error {
 	return nil
 }
 
-// entries adds one page of a table to the response. The entries are read one by one, so they can come from
-// different versions of the entity.
+// entries adds one page of a table's entries to the response of a Show call. They are read one by one, so
+// they can come from different versions of the entity.
 func (h *history) entries(table string, from []byte) error {
 	if table == "" || strings.Contains(table, "\x00") || table >= ownTables { // no kind has such a table
 		return nil

@@ -38,8 +38,9 @@ func orNone(limit memlimit.Provider) uint64 {
 	return bytes
 }
 
-// derive chooses the memory budget of the process. An argument of 0 means that the value is not set or not
-// known. For goLimit, math.MaxInt64 means the same.
+// derive chooses the memory budget of the process. Its arguments are the configured budget, GOMEMLIMIT, the
+// container's memory limit and the machine's memory. Each is 0 if it is not set or not known. An unset
+// GOMEMLIMIT may also be math.MaxInt64.
 func derive(requested, goLimit, container, machine uint64) Limit {
 	const unknownMemory = 4 << 30
 	total, of := machine, "the machine's memory"

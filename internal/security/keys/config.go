@@ -115,14 +115,15 @@ func holds(ring [][]byte, key []byte) bool {
 	return slices.ContainsFunc(ring, func(k []byte) bool { return bytes.Equal(k, key) })
 }
 
-// plainAt returns 0 if the node sends unencrypted gossip, 1 if it accepts unencrypted gossip but does not
-// send any, and -1 if it does neither.
+// plainAt says how a list of gossip keys treats unencrypted gossip, which a nil key allows. It returns 0 if
+// the node sends unencrypted gossip, 1 if it only accepts it, and -1 if it does neither.
 func plainAt(ring [][]byte) int {
 	return min(1, slices.IndexFunc(ring, func(key []byte) bool { return key == nil }))
 }
 
 // checkStep returns an error if replacing the gossip keys would cut a running node off from the others. For
-// example, a half-written first line would make the node encrypt with a key that no other node has.
+// example, the node encrypts with the first key in the file. If that line is only half written, no other node
+// has the key.
 func checkStep(from, to [][]byte) error {
 	switch {
 	case plainAt(from) != plainAt(to):

@@ -47,8 +47,8 @@ type bitset []uint64
 func (s bitset) has(i uint64) bool { return s[i/64]&(1<<(i%64)) != 0 }
 func (s bitset) set(i uint64)      { s[i/64] |= 1 << (i % 64) }
 
-// Visitor receives the pairs of a file, bucket by bucket and in key order. The path holds the names of
-// the buckets that contain the pair. The key and the value are only valid during the call.
+// Visitor receives the key-value pairs of a file, bucket by bucket and in key order. The path holds the names
+// of the buckets that contain the pair. The key and the value are only valid during the call.
 type Visitor func(path []string, key, value []byte) error
 
 // Open finds the file's last transaction, and checks that the file is long enough for it.
@@ -76,8 +76,9 @@ func (f *File) beginWalk() {
 	f.used, f.unread = make(bitset, f.meta.high()/64+1), make(bitset, f.meta.high()/64+1)
 }
 
-// Walk checks every page that is in use, and calls visit for every pair. It begins with the top-level bucket
-// whose name is in the parameter "first", and continues with the other buckets in the order of their names.
+// Walk checks every page that is in use, and calls visit for every key-value pair. It begins with the
+// top-level bucket whose name is in the parameter "first", and continues with the other buckets in the order
+// of their names.
 func (f *File) Walk(first string, visit Visitor) error {
 	f.beginWalk()
 	headers := map[string][]byte{}
@@ -137,7 +138,8 @@ func (f *File) walkBucket(path []string, header []byte, visit Visitor, skipLeave
 	return w.leaf(inline)
 }
 
-// leafVisitor returns a function that visits the pairs of a leaf, and walks the buckets in it.
+// leafVisitor returns a function that visits the key-value pairs of a leaf page, and walks the buckets that
+// are nested in that page.
 func (f *File) leafVisitor(path []string, visit Visitor, skipLeaves func(path []string) bool) func(page) error {
 	return func(p page) (err error) {
 		for i := 0; i < p.count() && err == nil; i++ {
@@ -275,7 +277,7 @@ func (f *File) readRest(p page) (page, error) {
 	case p.count() > 0 && need <= uint64(len(p)):
 		at, keySize, valueSize := p.locate(p.count() - 1)
 		need = at + keySize + valueSize
-	default: // the last element is on an overflow page, so use a generous estimate of the size
+	default: // the last element's header is on an overflow page that is not read yet, so estimate generously
 		need *= 1 << 10
 	}
 	if p.overflow() > need/f.meta.pageSize()+1 {
@@ -310,8 +312,8 @@ func (f *File) claim(id uint64) (page, error) {
 }
 
 // FreelistPages returns how many pages bbolt needs to store a freelist with the given number of entries. The
-// stored list may take one page more. bbolt computes the size first, and only then shortens the list by
-// taking the pages in which to store it.
+// list in a file may occupy one page more. That is because bbolt computes the list's size first, and then
+// allocates the pages for it from the list itself, which shortens the list.
 func FreelistPages(free, pageSize int64) int64 { return (pageHeaderSize+8*free)/pageSize + 1 }
 
 // CheckFreelist checks that the stored list of free pages names no page that is in use, because bbolt
@@ -355,7 +357,8 @@ func (f *File) CheckFreelist() error {
 type overlap struct{ leaf, free uint64 }
 
 // checkNoOverlap reads the header of each given leaf, and checks that its overflow pages end before the next
-// free page. A busy file has thousands of such leaves, at scattered places, so it reads several at a time.
+// free page. It reads several headers in parallel, because a file with many writes can have thousands of
+// leaves to check, at scattered places.
 func (f *File) checkNoOverlap(suspects []overlap) error {
 	var errs [parallelReads]error
 	var readers sync.WaitGroup

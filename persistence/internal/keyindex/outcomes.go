@@ -27,9 +27,9 @@ const (
 	segmentPart      = 'r' // run, segment
 
 	partKeySize = 1 + 4 + 4
-	// outcomeBlock is the size of a block of outcomes before compression. Compression removes the repeated
-	// names of kinds and messages. To replay an outcome to a retry, the store must decompress one whole
-	// block.
+	// outcomeBlock is the size of a block of outcomes before compression. A larger block compresses better,
+	// because the names of kinds and messages repeat. But the store must decompress a whole block to replay
+	// one outcome.
 	outcomeBlock = 16 << 10
 )
 
@@ -74,9 +74,9 @@ func (p parts) outcomes(n uint32, visit Visitor) {
 // entity name, command type and key, and must not be kept. The record is the key's encoded KeyRecord.
 type Visitor func(tuple, record []byte) bool
 
-// readOutcomes decodes a block of outcomes, and calls visit for each idempotency key in it. Each key is
-// stored as the entity's encoded name and a KeyRecord, both preceded by their size. The command type and key
-// for the visitor's tuple come from the KeyRecord.
+// readOutcomes decodes a block of outcomes, and calls visit for each idempotency key in it. The block holds
+// two values for each key, each preceded by its size: the entity's encoded name, and a KeyRecord, which
+// contains the command type, the key and the outcome.
 func readOutcomes(compressed []byte, visit Visitor) error {
 	b, err := s2.Decode(nil, compressed)
 	if err != nil {

@@ -87,7 +87,8 @@ func (sm *Machine) checkEntity(c *logentry.Commit) error {
 	return nil
 }
 
-// planEntity starts a new plan by loading an entity's record. It refuses an entity of another shard.
+// planEntity loads an entity's stored record into sm.plan, which holds the lookups for the record that is
+// being applied. It refuses an entity of another shard.
 func (sm *Machine) planEntity(n codec.Name) error {
 	p := &sm.plan
 	p.name = codec.AppendName(p.name[:0], n)
@@ -119,8 +120,8 @@ func (sm *Machine) checkOwner(encoded []byte, n codec.Name) error {
 	return nil
 }
 
-// checkKey checks that the commit's idempotency key is not stored yet, and that its generation has not
-// expired.
+// checkKey checks that the commit's idempotency key is not stored yet, and that it does not belong to a key
+// generation that has already been deleted.
 func (sm *Machine) checkKey(c *logentry.Commit) error {
 	p := &sm.plan
 	if c.Outcome == nil {
@@ -241,7 +242,9 @@ func (sm *Machine) checkMarks(c *logentry.Commit) error {
 		}
 		last := &p.marks[at].value
 		next := last.Sequence + 1
-		if m.Opens && m.LaneSequence > next { // from format 5 on, a new lane may skip positions; do not check the format, because the emitter's shard may reach it before this one
+		// From format 5 on, the first event of a new lane may skip positions. Allow that whatever this shard's
+		// format is, because the emitter's shard may have been upgraded first.
+		if m.Opens && m.LaneSequence > next {
 			last.Base += m.LaneSequence - next
 			next = m.LaneSequence
 		}
@@ -255,11 +258,15 @@ func (sm *Machine) checkMarks(c *logentry.Commit) error {
 			last.Opened = m.Opened
 		}
 		last.Epoch, last.Sequence, last.UsedAt = m.Epoch, m.LaneSequence, sm.useTime()
-		last.Base = min(last.Base, m.LaneSequence-1) // keep Base below Sequence, which a restored emitter may have moved back
+		// Sequence minus Base is the number of events applied from the lane. Keep it positive, although a
+		// restored emitter may have moved Sequence back.
+		last.Base = min(last.Base, m.LaneSequence-1)
 		switch {
 		case m.Skipped:
 			last.Skipped = m.LaneSequence
-		case m.LaneSequence <= last.Skipped: // a restored emitter has reused the sequence of the skipped event
+		// last.Skipped is the number of the lane's last skipped event. Forget it if the emitter has gone back
+		// to that number or an earlier one, which happens after a restore.
+		case m.LaneSequence <= last.Skipped:
 			last.Skipped = 0
 		}
 	}

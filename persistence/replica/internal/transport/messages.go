@@ -99,7 +99,7 @@ func (t *Transport) Send(messages []Envelope) {
 	}
 }
 
-// carry opens one connection, and writes the queued messages to it until it fails.
+// carry opens one connection to a node, and sends the queued messages until the connection fails.
 func (t *Transport) carry(to route, q *syncutil.Queue[Envelope]) {
 	ctx, cancel := context.WithCancel(t.ctx)
 	defer func() {
